@@ -1,11 +1,18 @@
-// The types and helpers that all benchmarks share. A benchmark measures Waypost and its competitors in several runs, and returns rows of
-// samples. Samples with the same index come from the same run, so report.ts can compare them in pairs.
+// The types and helpers that all benchmarks share. A benchmark measures Waypost and its competitors
+// in several runs, and returns rows of samples. Samples with the same index come from the same run,
+// so report.ts can compare them in pairs.
 
 export const WAYPOST = 'Waypost'
-/** The baseline of the edge: a Worker and Durable Object that do the same job with as little code as possible. */
+/**
+ * The baseline of the edge: a Worker and Durable Object that do the same job with as little code as
+ * possible.
+ */
 export const BARE = 'bare platform'
 
-/** An upper limit for Waypost's median. With `relativeTo`, it limits the ratio to that competitor instead. */
+/**
+ * An upper limit for Waypost's median. With `relativeTo`, it limits the ratio to that competitor
+ * instead.
+ */
 export interface Goal {
   readonly max: number
   readonly relativeTo?: string
@@ -38,7 +45,10 @@ export interface Benchmark {
 /** Benchmarks report their current step here, and run.ts displays it. */
 export const progress = { show(_step: string): void {} }
 
-/** Measures the contestants one after another in each round. The order rotates, so that none of them always goes first. */
+/**
+ * Measures the contestants one after another in each round. The order rotates, so that none of them
+ * always goes first.
+ */
 export async function inTurns<Name extends string, Result>(
   names: readonly Name[],
   rounds: number,
@@ -55,7 +65,10 @@ export async function inTurns<Name extends string, Result>(
   return results
 }
 
-/** Measures the contestants at the same time. Use it only for loads that leave the machine mostly idle, or they slow each other down. */
+/**
+ * Measures the contestants at the same time. Use it only for loads that leave the machine mostly
+ * idle, or they slow each other down.
+ */
 export async function together<Name extends string, Result>(
   names: readonly Name[],
   rounds: number,
@@ -77,7 +90,9 @@ export async function byName<Name extends string, Result>(
   return Object.fromEntries(await Promise.all(names.map(async (name) => [name, await work(name)])))
 }
 
-/** Picks one number from each result. A contestant for which `pick` returns undefined is left out. */
+/**
+ * Picks one number from each result. A contestant for which `pick` returns undefined is left out.
+ */
 export function samplesOf<Result>(
   results: Readonly<Record<string, readonly Result[]>>,
   pick: (result: Result) => number | undefined,
@@ -91,7 +106,9 @@ export function samplesOf<Result>(
 export type Side = 'ours' | 'bare'
 export const SIDES = ['ours', 'bare'] as const
 
-/** Builds a row that compares Waypost with one baseline. `ratioMax` is the goal, if there is one. */
+/**
+ * Builds a row that compares Waypost with one baseline. `ratioMax` is the goal, if there is one.
+ */
 export function row(
   name: string,
   unit: string,
@@ -102,14 +119,24 @@ export function row(
   return { name, title: name, unit, samples: { [WAYPOST]: ours, baseline: bare }, goals }
 }
 
-/** Returns a function that does the work on its first call, and returns the same promise from then on. */
+/**
+ * Returns a function that does the work on its first call, and returns the same promise from then
+ * on.
+ */
 export function cached<Result>(work: () => Promise<Result>): () => Promise<Result> {
   let result: Promise<Result> | undefined
   return () => (result ??= work())
 }
 
-/** Rejects if the work takes too long, so that a lost message fails one benchmark instead of hanging the whole run. */
-export async function within<Result>(limitMs: number, what: string, work: Promise<Result>): Promise<Result> {
+/**
+ * Rejects if the work takes too long, so that a lost message fails one benchmark instead of hanging
+ * the whole run.
+ */
+export async function within<Result>(
+  limitMs: number,
+  what: string,
+  work: Promise<Result>,
+): Promise<Result> {
   const late = Promise.withResolvers<never>()
   const timer = setTimeout(
     () => late.reject(new Error(`${what} took more than ${limitMs / 1_000} s`)),
@@ -137,7 +164,10 @@ export const systemMs = () => Number(process.hrtime.bigint()) / 1e6
 
 export const sleep = (ms: number) => new Promise<void>((resolve) => setTimeout(resolve, ms))
 
-/** Calls `work` for each item, with at most `concurrency` calls at a time. The results are in no particular order. */
+/**
+ * Calls `work` for each item, with at most `concurrency` calls at a time. The results are in no
+ * particular order.
+ */
 export async function mapConcurrently<Item, Result>(
   items: readonly Item[],
   concurrency: number,

@@ -1,5 +1,5 @@
-// Measures broadcasts: in a room of 100 members, each message of 200 bytes goes to everyone else. Costs are reported per delivery, and each
-// message causes 99 deliveries.
+// Measures broadcasts: in a room of 100 members, each message of 200 bytes goes to everyone else.
+// Costs are reported per delivery, and each message causes 99 deliveries.
 
 import { encode } from '../protocol/core/wire/frames.ts'
 import {
@@ -20,7 +20,10 @@ import { type Server, withServers } from './server.ts'
 const ROOM_SIZE = 100
 const FRAME_BYTES = 200
 const IDLE_RATE_PER_SECOND = 50
-/** Number of members that send under load. Each sends again as soon as all others have received its last message. */
+/**
+ * Number of members that send under load. Each sends again as soon as all others have received its
+ * last message.
+ */
 const SENDERS = 25
 const WARM_UP_MS = 500
 const SETTLE_MS = 300
@@ -81,7 +84,12 @@ class Audience {
   }
 }
 
-function broadcast(name: string, goal: number, order: typeof inTurns, round: 'idle' | 'load'): Benchmark {
+function broadcast(
+  name: string,
+  goal: number,
+  order: typeof inTurns,
+  round: 'idle' | 'load',
+): Benchmark {
   return {
     name,
     run: (effort) =>

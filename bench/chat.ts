@@ -1,5 +1,6 @@
-// Compares the same small chat written with Waypost, PeerJS, Trystero and PartyKit (see pages/). A host is already in a room, and a new
-// visitor with an empty cache joins it. Each library talks to its own server, and all servers are equally far away.
+// Compares the same small chat written with Waypost, PeerJS, Trystero and PartyKit (see pages/). A
+// host is already in a room, and a new visitor with an empty cache joins it. Each library talks to
+// its own server, and all servers are equally far away.
 
 import type { Page } from 'playwright-core'
 import { installFolder } from '../scripts/install-folder.ts'
@@ -31,7 +32,11 @@ type Library = (typeof LIBRARIES)[number]
 
 const LOOPBACK = { roundTripMs: 0 }
 /** Lighthouse's "Slow 4G". */
-const SLOW_4G = { roundTripMs: 150, downBytesPerSecond: 1_600_000 / 8, upBytesPerSecond: 750_000 / 8 }
+const SLOW_4G = {
+  roundTripMs: 150,
+  downBytesPerSecond: 1_600_000 / 8,
+  upBytesPerSecond: 750_000 / 8,
+}
 const PHONE_CPU_SLOWDOWN = 6
 /** A single visit without network delay is too noisy, so such a run is the median of this many. */
 const LOOPBACK_VISITS_PER_RUN = 3
@@ -54,33 +59,58 @@ async function startServer(stack: AsyncDisposableStack, library: Library): Promi
 
 interface Stage {
   readonly site: Site
-  /** Opens a guest's page in a new room with the host. The host leaves when that page closes. `prepare` runs before the page loads. */
+  /**
+   * Opens a guest's page in a new room with the host. The host leaves when that page closes.
+   * `prepare` runs before the page loads.
+   */
   visit(library: Library, prepare?: (guest: Page) => Promise<unknown>): Promise<Page>
 }
 
-/** Starts the servers and the hosts. One visit to each warms them up, as earlier visitors would have. */
-async function openStage(stack: AsyncDisposableStack, guests: Conditions, hosts = guests): Promise<Stage> {
+/**
+ * Starts the servers and the hosts. One visit to each warms them up, as earlier visitors would
+ * have.
+ */
+async function openStage(
+  stack: AsyncDisposableStack,
+  guests: Conditions,
+  hosts = guests,
+): Promise<Stage> {
   const site = stack.use(await serveSite(LIBRARIES.map(pageOf)))
   const ports = await byName(LIBRARIES, (library) => startServer(stack, library))
   progress.show('warming up')
-  const [guestNetwork, hostNetwork] = [stack.use(new Network(guests)), stack.use(new Network(hosts))]
+  const [guestNetwork, hostNetwork] = [
+    stack.use(new Network(guests)),
+    stack.use(new Network(hosts)),
+  ]
   const sitePort = await guestNetwork.route(site.port, { multiplexed: true })
   const newPage = await openBrowser(stack)
   const parties = await byName(LIBRARIES, async (library) => {
     const host = await newPage()
     await host.goto(`http://127.0.0.1:${site.port}/${pageOf(library)}/`)
     const port = ports[library]
-    return { host, hostPort: await hostNetwork.route(port), guestPort: await guestNetwork.route(port) }
+    return {
+      host,
+      hostPort: await hostNetwork.route(port),
+      guestPort: await guestNetwork.route(port),
+    }
   })
   const visit: Stage['visit'] = async (library, prepare) => {
     const { host, hostPort, guestPort } = parties[library]
     const room = crypto.randomUUID()
-    const hosting = host.evaluate(([port, room]) => hostRoom(port, room), [`${hostPort}`, room] as const)
-    const [guest] = await Promise.all([newPage(), within(VISIT_MS_MAX, `hosting with ${library}`, hosting)])
+    const hosting = host.evaluate(([port, room]) => hostRoom(port, room), [
+      `${hostPort}`,
+      room,
+    ] as const)
+    const [guest] = await Promise.all([
+      newPage(),
+      within(VISIT_MS_MAX, `hosting with ${library}`, hosting),
+    ])
     // This call fails if the whole browser is closing, and then there is nothing to leave.
     guest.once('close', () => host.evaluate((room) => leaveRoom(room), room).catch(() => {}))
     await prepare?.(guest)
-    await guest.goto(`http://127.0.0.1:${sitePort}/${pageOf(library)}/?port=${guestPort}&room=${room}`)
+    await guest.goto(
+      `http://127.0.0.1:${sitePort}/${pageOf(library)}/?port=${guestPort}&room=${room}`,
+    )
     return guest
   }
   await byName(LIBRARIES, async (library) => {
@@ -91,7 +121,10 @@ async function openStage(stack: AsyncDisposableStack, guests: Conditions, hosts 
   return { site, visit }
 }
 
-/** Waits for the guest's first answer and for its direct connection. The times count from the start of the navigation. */
+/**
+ * Waits for the guest's first answer and for its direct connection. The times count from the start
+ * of the navigation.
+ */
 function timesOf(library: Library, guest: Page) {
   const times = guest.evaluate(
     async (connectsDirectly) => ({
@@ -120,7 +153,10 @@ function connecting(name: string, where: string, roundTripMs: number, ratioMax: 
           if (directAtMs !== undefined) direct.push(directAtMs - startedAtMs)
           await guest.close()
         }
-        return { answerMs: median(answer), directMs: direct.length > 0 ? median(direct) : undefined }
+        return {
+          answerMs: median(answer),
+          directMs: direct.length > 0 ? median(direct) : undefined,
+        }
       })
       return [
         {
@@ -142,12 +178,19 @@ function connecting(name: string, where: string, roundTripMs: number, ratioMax: 
   }
 }
 
-/** Runs in the page before its scripts. It removes ML-KEM, ML-DSA and ChaCha20-Poly1305, which the WebCrypto of most phones lacks. */
+/**
+ * Runs in the page before its scripts. It removes ML-KEM, ML-DSA and ChaCha20-Poly1305, which the
+ * WebCrypto of most phones lacks.
+ */
 function removeModernAlgorithms(): void {
-  const prototype = SubtleCrypto.prototype as unknown as Record<string, (...args: unknown[]) => unknown>
+  const prototype = SubtleCrypto.prototype as unknown as Record<
+    string,
+    (...args: unknown[]) => unknown
+  >
   const { importKey } = prototype
   prototype.importKey = function (format, ...rest) {
-    if (String(format).startsWith('raw-')) return Promise.reject(new TypeError(`unknown format ${format}`))
+    if (String(format).startsWith('raw-'))
+      return Promise.reject(new TypeError(`unknown format ${format}`))
     return importKey!.call(this, format, ...rest)
   }
   for (const name of [
@@ -166,7 +209,8 @@ async function makeSlowPhone(page: Page): Promise<void> {
   const session = await page.context().newCDPSession(page)
   await session.send('Emulation.setCPUThrottlingRate', { rate: PHONE_CPU_SLOWDOWN })
   await session.send('Network.enable')
-  // TCP already goes through our proxies, so the first rule exempts it. The rule without a pattern catches WebRTC, and delays each direction.
+  // TCP already goes through our proxies, so the first rule exempts it. The rule without a pattern
+  // catches WebRTC, and delays each direction.
   await session.send('Network.emulateNetworkConditionsByRule', {
     offline: false,
     matchedNetworkConditions: [
@@ -189,13 +233,23 @@ export const slowPhone: Benchmark = {
     const samples = await inTurns(LIBRARIES, rounds, async (library) => {
       await using guest = await stage.visit(library, makeSlowPhone)
       const times = guest.evaluate(async () => [await visit.answered, await visit.ping()] as const)
-      const [answeredAtMs, roundTripMs] = await within(VISIT_MS_MAX, `a visit with ${library}`, times)
+      const [answeredAtMs, roundTripMs] = await within(
+        VISIT_MS_MAX,
+        `a visit with ${library}`,
+        times,
+      )
       // The comparison would be unfair if Chromium let WebRTC bypass the slow network.
       if (roundTripMs < 0.9 * SLOW_4G.roundTripMs)
-        throw new Error(`${library} was not throttled: its round trip took ${roundTripMs.toFixed(0)} ms`)
+        throw new Error(
+          `${library} was not throttled: its round trip took ${roundTripMs.toFixed(0)} ms`,
+        )
       return answeredAtMs
     })
-    const goals = [{ max: 1_930 }, { max: 1, relativeTo: 'PeerJS' }, { max: 1, relativeTo: 'Trystero' }]
+    const goals = [
+      { max: 1_930 },
+      { max: 1, relativeTo: 'PeerJS' },
+      { max: 1, relativeTo: 'Trystero' },
+    ]
     return [
       {
         name: 'phone/answer',
@@ -214,11 +268,15 @@ async function scriptKilobytes(site: Site, page: Page, untilMs: number): Promise
     const entries = performance.getEntriesByType('resource') as PerformanceResourceTiming[]
     return entries.filter(({ responseEnd }) => responseEnd <= untilMs).map(({ name }) => name)
   }, untilMs)
-  return [...new Set(urls)].reduce((sum, url) => sum + site.gzipBytesOf(new URL(url).pathname), 0) / 1_000
+  return (
+    [...new Set(urls)].reduce((sum, url) => sum + site.gzipBytesOf(new URL(url).pathname), 0) /
+    1_000
+  )
 }
 
 function scriptSize(name: string, hasModernCrypto: boolean): Benchmark {
-  const prepare = async (page: Page) => hasModernCrypto || page.addInitScript(removeModernAlgorithms)
+  const prepare = async (page: Page) =>
+    hasModernCrypto || page.addInitScript(removeModernAlgorithms)
   const where = hasModernCrypto ? '' : ', with JavaScript crypto'
   return {
     name,

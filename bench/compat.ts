@@ -1,5 +1,6 @@
-// Measures the compatibility routes for other libraries: 200 clients in pairs send messages of 1.2 KB to each other. Each route is compared
-// with a bare object, and with the library's own server. All servers are put under load at the same time.
+// Measures the compatibility routes for other libraries: 200 clients in pairs send messages of 1.2
+// KB to each other. Each route is compared with a bare object, and with the library's own server.
+// All servers are put under load at the same time.
 
 import { installFolder } from '../scripts/install-folder.ts'
 import * as parties from '../test/compat/parties/library.ts'
@@ -58,7 +59,10 @@ class Pairs {
     this.#sends[this.#sent++ % CLIENTS]?.()
   }
 
-  /** Throws if messages were lost, because a server that drops messages would appear to use less CPU. */
+  /**
+   * Throws if messages were lost, because a server that drops messages would appear to use less
+   * CPU.
+   */
   async settle(): Promise<void> {
     for (let tries = 0; this.#received < this.#sent; tries++) {
       if (tries === 200) throw new Error(`only ${this.#received} of ${this.#sent} messages arrived`)
@@ -81,18 +85,27 @@ async function round(all: readonly Pairs[], ms: number): Promise<readonly number
     )
       for (const pairs of all) pairs.send()
   await Promise.all(all.map((pairs) => pairs.settle()))
-  return all.map(({ server }, at) => ((cpuMilliseconds(server.pid) - before[at]!) * 1_000) / messages)
+  return all.map(
+    ({ server }, at) => ((cpuMilliseconds(server.pid) - before[at]!) * 1_000) / messages,
+  )
 }
 
-/** `others` holds the servers to compare with, keyed by the suffix of their row's name. Only the row without a suffix has a goal. */
-function compat(wire: CompatWire, others: Readonly<Record<string, () => Promise<Server>>>): Benchmark {
+/**
+ * `others` holds the servers to compare with, keyed by the suffix of their row's name. Only the row
+ * without a suffix has a goal.
+ */
+function compat(
+  wire: CompatWire,
+  others: Readonly<Record<string, () => Promise<Server>>>,
+): Benchmark {
   const name = `compat/${wire.name}`
   return {
     name,
     async run({ rounds, roundMs }) {
       const all: Pairs[] = []
       try {
-        for (const start of [edge(wire.edge), ...Object.values(others)]) all.push(new Pairs(await start()))
+        for (const start of [edge(wire.edge), ...Object.values(others)])
+          all.push(new Pairs(await start()))
         await Promise.all(all.map((pairs) => pairs.connect(wire)))
         await sleep(300)
         const samples: (readonly number[])[] = []
@@ -100,7 +113,12 @@ function compat(wire: CompatWire, others: Readonly<Record<string, () => Promise<
           samples.push(await round(all, roundMs))
         const of = (server: number) => samples.slice(-rounds).map((each) => each[server]!)
         return Object.keys(others).map((ending, at) =>
-          row(name + ending, 'CPU-s/1M', { ours: of(0), bare: of(at + 1) }, ending === '' ? GOAL : null),
+          row(
+            name + ending,
+            'CPU-s/1M',
+            { ours: of(0), bare: of(at + 1) },
+            ending === '' ? GOAL : null,
+          ),
         )
       } finally {
         for (const { server } of all) await server.stop()

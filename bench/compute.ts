@@ -1,5 +1,6 @@
-// Measures vector averaging and distributed tasks across eight pages of one Chromium. The baseline is a ring all-reduce over data channels,
-// with no additional encryption, group formation or fault tolerance. Larger groups run in the simulator.
+// Measures vector averaging and distributed tasks across eight pages of one Chromium. The baseline
+// is a ring all-reduce over data channels, with no additional encryption, group formation or fault
+// tolerance. Larger groups run in the simulator.
 
 import type { Page } from 'playwright-core'
 import { allDirect, allMet, openComputeIn } from '../test/compute/pages.ts'
@@ -85,7 +86,10 @@ async function connectRing(pages: readonly Page[]): Promise<void> {
   }
 }
 
-/** Returns how long it takes until all pages have the averaged vector, and the mean number of megabytes sent per page. */
+/**
+ * Returns how long it takes until all pages have the averaged vector, and the mean number of
+ * megabytes sent per page.
+ */
 async function average(pages: readonly Page[], compress: 'bare' | 'int8' | 'top' | false) {
   const inAll = <Result>(work: (how: typeof compress) => Result) =>
     Promise.all(pages.map((page) => page.evaluate(work, compress)))
@@ -97,10 +101,14 @@ async function average(pages: readonly Page[], compress: 'bare' | 'int8' | 'top'
   const startedMs = performance.now()
   await inAll(
     async (compress) =>
-      void (await (compress === 'bare' ? bareAverage() : computing.compute.average(vector, { compress }))),
+      void (await (compress === 'bare'
+        ? bareAverage()
+        : computing.compute.average(vector, { compress }))),
   )
   const ms = performance.now() - startedMs
-  const sizes = await inAll((compress) => compress === 'bare' || computing.rounds.at(-1)?.peers === 8)
+  const sizes = await inAll(
+    (compress) => compress === 'bare' || computing.rounds.at(-1)?.peers === 8,
+  )
   if (sizes.includes(false)) throw new Error('the pages did not form one group')
   const bytes = await inAll(() => channelBytes)
   return { ms, megabytes: bytes.reduce((sum, each) => sum + each) / PAGES / 1e6 }
@@ -108,8 +116,11 @@ async function average(pages: readonly Page[], compress: 'bare' | 'int8' | 'top'
 
 async function averages(pages: readonly Page[], rounds: number): Promise<Row[]> {
   const variants = ['bare', ...GOALS.map(({ compress }) => compress)] as const
-  const results = new Map(variants.map((variant) => [variant, [] as Awaited<ReturnType<typeof average>>[]]))
-  // The first round opens the streams, and establishes the reference vector that `top` compression needs.
+  const results = new Map(
+    variants.map((variant) => [variant, [] as Awaited<ReturnType<typeof average>>[]]),
+  )
+  // The first round opens the streams, and establishes the reference vector that `top` compression
+  // needs.
   for (let round = 0; round <= rounds; round++)
     for (const variant of variants) results.get(variant)!.push(await average(pages, variant))
   const samples = (variant: (typeof variants)[number], metric: 'ms' | 'megabytes') => ({
@@ -124,7 +135,12 @@ async function averages(pages: readonly Page[], rounds: number): Promise<Row[]> 
   })
   return GOALS.flatMap(({ compress, time, bytes }) => [
     row(`compute/average/${compress || 'exact'}`, 'ms', samples(compress, 'ms'), time),
-    row(`compute/average/${compress || 'exact'}/bytes`, 'MB a peer', samples(compress, 'megabytes'), bytes),
+    row(
+      `compute/average/${compress || 'exact'}/bytes`,
+      'MB a peer',
+      samples(compress, 'megabytes'),
+      bytes,
+    ),
   ])
 }
 

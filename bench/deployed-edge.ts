@@ -1,5 +1,5 @@
-// The edge as `npx waypost deploy` publishes it beside a site: built from the package, minified, mounted at /edge, and with the default
-// features and limits.
+// The edge as `npx waypost deploy` publishes it beside a site: built from the package, minified,
+// mounted at /edge, and with the default features and limits.
 
 import { randomBytes } from 'node:crypto'
 import { readFileSync } from 'node:fs'
@@ -25,9 +25,13 @@ export const deployedWorker = cached(async (): Promise<Worker> => {
   const config: WranglerConfig = JSON.parse(readFileSync(join(folder, 'wrangler.json'), 'utf8'))
   return {
     script: await bundle({ stdin: { contents: SOURCE, resolveDir: folder }, minify: true }),
-    classes: Object.fromEntries(config.durable_objects.bindings.map((each) => [each.name, each.class_name])),
+    classes: Object.fromEntries(
+      config.durable_objects.bindings.map((each) => [each.name, each.class_name]),
+    ),
     settings: {
-      ...Object.fromEntries(Object.entries(config.vars).map(([name, value]) => [name, String(value)])),
+      ...Object.fromEntries(
+        Object.entries(config.vars).map(([name, value]) => [name, String(value)]),
+      ),
       PASS_SECRET: randomBytes(32).toString('base64url'),
       // The default STUN servers are on the internet. No contestant gets any.
       ICE_SERVERS: '[]',
@@ -35,7 +39,10 @@ export const deployedWorker = cached(async (): Promise<Worker> => {
   }
 })
 
-/** Starts the edge for browser pages. They all have the same address, so it gets as many free passes as separate visitors would. */
+/**
+ * Starts the edge for browser pages. They all have the same address, so it gets as many free passes
+ * as separate visitors would.
+ */
 export async function startEdgeForPages(settings: Worker['settings'] = {}): Promise<Workerd> {
   const worker = await deployedWorker()
   return startWorkerd({

@@ -1,5 +1,5 @@
-// Compares shared documents with y-websocket's own server and with Hocuspocus. Each library has a writing page and a reading page (see
-// pages/), which share a text of 10,000 characters.
+// Compares shared documents with y-websocket's own server and with Hocuspocus. Each library has a
+// writing page and a reading page (see pages/), which share a text of 10,000 characters.
 
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
@@ -43,8 +43,14 @@ const ACTION_MS_MAX = 60_000
 
 const pageOf = (library: Library) => `document-${library.toLowerCase()}`
 
-function call<Name extends keyof Actions>(page: Page, name: Name, ...args: Parameters<Actions[Name]>) {
-  const result = page.evaluate(`editor.then((actions) => actions.${name}(...${JSON.stringify(args)}))`)
+function call<Name extends keyof Actions>(
+  page: Page,
+  name: Name,
+  ...args: Parameters<Actions[Name]>
+) {
+  const result = page.evaluate(
+    `editor.then((actions) => actions.${name}(...${JSON.stringify(args)}))`,
+  )
   return within(
     ACTION_MS_MAX,
     `${name}() in ${page.url()}`,
@@ -54,24 +60,35 @@ function call<Name extends keyof Actions>(page: Page, name: Name, ...args: Param
 
 async function startServer(stack: AsyncDisposableStack, library: Library): Promise<number> {
   if (library === WAYPOST) return stack.use(await startEdgeForPages()).port
-  const child = fork(join(root, 'bench', 'competitors', 'document-server.ts'), [library.toLowerCase()], {
-    stdio: ['ignore', 'ignore', 'inherit', 'ipc'],
-  })
+  const child = fork(
+    join(root, 'bench', 'competitors', 'document-server.ts'),
+    [library.toLowerCase()],
+    {
+      stdio: ['ignore', 'ignore', 'inherit', 'ipc'],
+    },
+  )
   stack.defer(() => void child.kill())
   const [port] = await Promise.race([once(child, 'message'), once(child, 'exit').then(() => [])])
   if (port === undefined) throw new Error(`the ${library} server exited while starting`)
   return port
 }
 
-/** Returns a Yjs update with the initial text, which was inserted in runs of 20 characters at random positions. */
+/**
+ * Returns a Yjs update with the initial text, which was inserted in runs of 20 characters at random
+ * positions.
+ */
 function initialText(): number[] {
   const [doc, random] = [new Y.Doc(), seeded(1)]
   const text = doc.getText()
-  while (text.length < TEXT_LENGTH) text.insert(Math.floor(random() * text.length), 'twenty keys in a row')
+  while (text.length < TEXT_LENGTH)
+    text.insert(Math.floor(random() * text.length), 'twenty keys in a row')
   return [...Y.encodeStateAsUpdate(doc)]
 }
 
-/** Opens a writer and a reader for each library, and waits until both have the text. Only the reader's connection is delayed. */
+/**
+ * Opens a writer and a reader for each library, and waits until both have the text. Only the
+ * reader's connection is delayed.
+ */
 async function openPairs(stack: AsyncDisposableStack, roundTripMs: number) {
   installFolder('bench/competitors')
   const site = stack.use(await serveSite(LIBRARIES.map(pageOf)))
@@ -112,9 +129,15 @@ export const typing: Benchmark = {
       const bytesBefore = pair.receivedBytes
       const typed = await call(pair.writer, 'type', KEYSTROKES_PER_RUN, KEYSTROKE_PAUSE_MS)
       await call(pair.reader, 'shownAt', typed.at(-1)![0])
-      return { library, typed, bytes: (pair.receivedBytes - bytesBefore) / typed.length, delayMs: 0 }
+      return {
+        library,
+        typed,
+        bytes: (pair.receivedBytes - bytesBefore) / typed.length,
+        delayMs: 0,
+      }
     })
-    // The times are collected afterwards, so that collecting them cannot delay another library's keystrokes.
+    // The times are collected afterwards, so that collecting them cannot delay another library's
+    // keystrokes.
     for (const result of Object.values(results).flat()) {
       const delays: number[] = []
       for (const [length, atMs] of result.typed)
@@ -151,7 +174,9 @@ function reloading(name: string, where: string, roundTripMs: number): Benchmark 
         const times: number[] = []
         while (times.length < (effort === QUICK ? 1 : RELOADS_PER_RUN)) {
           await reader.reload()
-          times.push((await call(reader, 'shownAt', TEXT_LENGTH)) - (await call(reader, 'loadedAt')))
+          times.push(
+            (await call(reader, 'shownAt', TEXT_LENGTH)) - (await call(reader, 'loadedAt')),
+          )
           // Lets the page finish its background work before the next measurement.
           await sleep(250)
         }

@@ -1,8 +1,10 @@
-// A study that compares our mesh with textbook Kademlia, in which any node can contact any other. Its lookups are iterative, with
-// alpha = 3, k = 20 and no disjoint paths. A request takes one round trip, and a dead node costs a timeout.
+// A study that compares our mesh with textbook Kademlia, in which any node can contact any other.
+// Its lookups are iterative, with alpha = 3, k = 20 and no disjoint paths. A request takes one
+// round trip, and a dead node costs a timeout.
 //
-// The model favours Kademlia: connections are free, records are stored on exactly the twenty closest nodes, and routing tables
-// are refreshed without any traffic. test/sim/README.md has the results.
+// The model favours Kademlia: connections are free, records are stored on exactly the twenty
+// closest nodes, and routing tables are refreshed without any traffic. test/sim/README.md has the
+// results.
 //
 //   node bench/kademlia.ts [scenario] [peers] [seed]
 
@@ -59,7 +61,9 @@ class Textbook implements Baseline {
     done: (result: TextbookResult) => void,
   ): void {
     const startedAtMs = this.#world.nowMs
-    const candidates = this.#knownTo(origin, key).map((peer): Candidate => ({ peer, hops: 1, state: 'new' }))
+    const candidates = this.#knownTo(origin, key).map(
+      (peer): Candidate => ({ peer, hops: 1, state: 'new' }),
+    )
     const known = new Set([origin, ...candidates.map(({ peer }) => peer)])
     let inFlight = 0
     let requests = 0
@@ -75,7 +79,9 @@ class Textbook implements Baseline {
         known.add(peer)
         candidates.push({ peer, hops, state: 'new' })
       }
-      candidates.sort((a, b) => compareDistance(this.#lives.node(a.peer), this.#lives.node(b.peer), key))
+      candidates.sort((a, b) =>
+        compareDistance(this.#lives.node(a.peer), this.#lives.node(b.peer), key),
+      )
     }
     const goesOn = () => {
       if (over) return
@@ -123,7 +129,10 @@ class Textbook implements Baseline {
     })
   }
 
-  /** Returns the malicious nodes nearest to the key. A malicious node refers lookups only to other malicious nodes. */
+  /**
+   * Returns the malicious nodes nearest to the key. A malicious node refers lookups only to other
+   * malicious nodes.
+   */
   #conspirators(key: Uint8Array): number[] {
     return this.#lives.nearest(
       key,
@@ -136,11 +145,13 @@ class Textbook implements Baseline {
   #knownTo(peer: number, key: Uint8Array): number[] {
     const node = this.#lives.node(peer)
     const phaseMs = fnv1a(`phase ${peer}`) % REFRESH_MS
-    const refreshed = Math.floor((this.#world.passedMs + phaseMs) / REFRESH_MS) * REFRESH_MS - phaseMs
+    const refreshed =
+      Math.floor((this.#world.passedMs + phaseMs) / REFRESH_MS) * REFRESH_MS - phaseMs
     const atMs = Math.max(0, refreshed, (this.#lives.all[peer] as Life).fromMs)
     const bucket = sharedBits(node, key)
     const known = this.#bucket(peer, node, bucket, atMs)
-    // The nodes in all nearer buckets are roughly equally far from the key, so they are added first. The farther buckets follow in order.
+    // The nodes in all nearer buckets are roughly equally far from the key, so they are added
+    // first. The farther buckets follow in order.
     for (let nearer = bucket + 1; known.length < K && nearer <= 40; nearer++)
       known.push(...this.#bucket(peer, node, nearer, atMs))
     for (let farther = bucket - 1; known.length < K && farther >= 0; farther--)
@@ -154,7 +165,8 @@ class Textbook implements Baseline {
     const [from, to] = this.#lives.range(flipped, bucket + 1)
     const there: number[] = []
     if (to - from <= 2 * SAMPLED) {
-      for (let other = from; other < to; other++) if (this.#lives.wasThere(other, atMs)) there.push(other)
+      for (let other = from; other < to; other++)
+        if (this.#lives.wasThere(other, atMs)) there.push(other)
     } else {
       const random = new Random(`${peer} ${bucket} ${atMs}`)
       for (let i = 0; i < 4 * SAMPLED && there.length < SAMPLED; i++) {

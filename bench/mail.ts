@@ -1,10 +1,20 @@
-// Measures the edge's CPU time for storing mail that a real client sends to a contact who is offline. The baseline is a bare Durable Object
-// that gets one request for each message, with a body of the same size, and inserts one row.
+// Measures the edge's CPU time for storing mail that a real client sends to a contact who is
+// offline. The baseline is a bare Durable Object that gets one request for each message, with a
+// body of the same size, and inserts one row.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { BARE, type Benchmark, inTurns, progress, type Row, sleep, WAYPOST, within } from './benchmark.ts'
+import {
+  BARE,
+  type Benchmark,
+  inTurns,
+  progress,
+  type Row,
+  sleep,
+  WAYPOST,
+  within,
+} from './benchmark.ts'
 import { deployedWorker } from './deployed-edge.ts'
 import { cpuCost } from './process-cost.ts'
 import { bareWorker, startWorkerd } from './server.ts'
@@ -12,7 +22,10 @@ import { Visitor } from './visitors.ts'
 
 const TEXT = 'See you tomorrow at ten.'
 const SINGLE_MESSAGES = 30
-/** Both servers get single messages at the same pace, because a request costs more when the server has been idle before it. */
+/**
+ * Both servers get single messages at the same pace, because a request costs more when the server
+ * has been idle before it.
+ */
 const SINGLE_INTERVAL_MS = 40
 const BURST_MESSAGES = 100
 const SEND_MS_MAX = 120_000
@@ -39,8 +52,15 @@ const LOADS = [
   },
 ]
 
-/** Connects two people, who exchange a message in each direction and so become contacts. Then the recipient goes offline. */
-async function waypostSender(stack: AsyncDisposableStack, port: number, sender: Visitor): Promise<Send> {
+/**
+ * Connects two people, who exchange a message in each direction and so become contacts. Then the
+ * recipient goes offline.
+ */
+async function waypostSender(
+  stack: AsyncDisposableStack,
+  port: number,
+  sender: Visitor,
+): Promise<Send> {
   const directory = stack.adopt(mkdtempSync(join(tmpdir(), 'waypost-bench-')), (path) =>
     rmSync(path, { recursive: true }),
   )
@@ -52,7 +72,9 @@ async function waypostSender(stack: AsyncDisposableStack, port: number, sender: 
     [recipient, bob, ada],
   ] as const) {
     const received = new Promise((resolve) => to.channel('mail').on('message', resolve))
-    const sent = visitor.does(() => from.channel('mail').send(TEXT, { to: to.id, timeoutMs: SEND_MS_MAX }))
+    const sent = visitor.does(() =>
+      from.channel('mail').send(TEXT, { to: to.id, timeoutMs: SEND_MS_MAX }),
+    )
     await within(SEND_MS_MAX, 'the first mail', Promise.all([sent, received]))
   }
   return async () => {
@@ -95,7 +117,13 @@ export const mail: Benchmark = {
         const { pid, send } = contestants[contestant]
         return (await cpuCost(pid, () => apply(send))) / messages
       })
-      rows.push({ name, title, unit: 'CPU ms', samples, goals: [{ max: ratioMax, relativeTo: BARE }] })
+      rows.push({
+        name,
+        title,
+        unit: 'CPU ms',
+        samples,
+        goals: [{ max: ratioMax, relativeTo: BARE }],
+      })
     }
     return rows
   },

@@ -1,5 +1,6 @@
-// Measures the memory used by an idle socket. Members join rooms and stay silent until the objects hibernate, and the server's memory
-// growth is divided by the number of sockets. A server reuses memory that it has already allocated, so each round starts fresh servers.
+// Measures the memory used by an idle socket. Members join rooms and stay silent until the objects
+// hibernate, and the server's memory growth is divided by the number of sockets. A server reuses
+// memory that it has already allocated, so each round starts fresh servers.
 
 import { type Benchmark, row, SIDES, type Side, sleep } from './benchmark.ts'
 import { residentKilobytes } from './process-cost.ts'

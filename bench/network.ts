@@ -1,5 +1,5 @@
-// Simulates the network between a browser and the servers with local TCP proxies. Chromium's own throttling cannot replace them, because it
-// does not delay the messages on a WebSocket.
+// Simulates the network between a browser and the servers with local TCP proxies. Chromium's own
+// throttling cannot replace them, because it does not delay the messages on a WebSocket.
 
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
@@ -10,7 +10,10 @@ export interface Conditions {
   readonly upBytesPerSecond?: number
 }
 
-/** One direction of the network link. All connections share its bandwidth, and their data waits in one queue. */
+/**
+ * One direction of the network link. All connections share its bandwidth, and their data waits in
+ * one queue.
+ */
 class Direction {
   readonly #delayMs: number
   readonly #bytesPerMs: number
@@ -41,8 +44,9 @@ export class Network implements Disposable {
   }
 
   /**
-   * Returns a port that reaches `port` through this network. A new connection costs a round trip for the TCP handshake. With `multiplexed`
-   * it does not, which imitates HTTP/2, where all of a page's files share one connection.
+   * Returns a port that reaches `port` through this network. A new connection costs a round trip
+   * for the TCP handshake. With `multiplexed` it does not, which imitates HTTP/2, where all of a
+   * page's files share one connection.
    */
   async route(port: number, { multiplexed = false } = {}): Promise<number> {
     if (this.#roundTripMs === 0) return port
@@ -64,7 +68,8 @@ export class Network implements Disposable {
   #forward(from: Socket, to: Socket, direction: Direction, earliestAtMs: number): void {
     this.#resources.defer(() => void from.destroy())
     from.setNoDelay(true)
-    // Timers with different delays can fire out of order, so each one runs the oldest pending action.
+    // Timers with different delays can fire out of order, so each one runs the oldest pending
+    // action.
     const pending: (() => void)[] = []
     const later = (bytes: number, action: () => void) => {
       pending.push(action)

@@ -1,18 +1,20 @@
-// Measures the CPU seconds (all threads, user and kernel) and the resident memory of a process. Elapsed time would
-// depend more on other programs on the machine than on the server.
+// Measures the CPU seconds (all threads, user and kernel) and the resident memory of a process.
+// Elapsed time would depend more on other programs on the machine than on the server.
 
 import { execFileSync } from 'node:child_process'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { setTimeout } from 'node:timers/promises'
 
-// The unit of the times in /proc. USER_HZ is part of the kernel's ABI, and is 100 on every Linux that Node supports.
+// The unit of the times in /proc. USER_HZ is part of the kernel's ABI, and is 100 on every Linux
+// that Node supports.
 const TICKS_PER_SECOND = 100
 const SETTLE_MS = 100
 
 export function cpuSeconds(pid: number): number {
   const path = `/proc/${pid}/stat`
   if (existsSync(path)) {
-    // The second field is the command name in parentheses, which may contain anything. The fields after it are fixed.
+    // The second field is the command name in parentheses, which may contain anything. The fields
+    // after it are fixed.
     const fields = readFileSync(path, 'utf8')
       .replace(/^.*\) /s, '')
       .split(' ')
@@ -23,9 +25,10 @@ export function cpuSeconds(pid: number): number {
 }
 
 /**
- * Returns the CPU time, with microsecond precision where Linux provides it. Use this for work that is too short to measure in ticks, in a
- * process whose threads do not exit. When measuring another process, wait until it is idle, because Linux updates a thread's CPU time only
- * when the thread stops running.
+ * Returns the CPU time, with microsecond precision where Linux provides it. Use this for work that
+ * is too short to measure in ticks, in a process whose threads do not exit. When measuring another
+ * process, wait until it is idle, because Linux updates a thread's CPU time only when the thread
+ * stops running.
  */
 export function cpuMilliseconds(pid: number): number {
   if (pid === process.pid) {
@@ -45,13 +48,21 @@ export function cpuMilliseconds(pid: number): number {
   return nanoseconds / 1e6
 }
 
-/** Returns the CPU time of a process's main thread, which is where workerd runs JavaScript. The caveat of `cpuMilliseconds` applies. */
+/**
+ * Returns the CPU time of a process's main thread, which is where workerd runs JavaScript. The
+ * caveat of `cpuMilliseconds` applies.
+ */
 export function mainThreadMilliseconds(pid: number): number {
   const path = `/proc/${pid}/task/${pid}/schedstat`
-  return existsSync(path) ? Number(readFileSync(path, 'utf8').split(' ')[0]) / 1e6 : cpuMilliseconds(pid)
+  return existsSync(path)
+    ? Number(readFileSync(path, 'utf8').split(' ')[0]) / 1e6
+    : cpuMilliseconds(pid)
 }
 
-/** Returns the CPU milliseconds that a server spends on the work, including what it does shortly after its last response. */
+/**
+ * Returns the CPU milliseconds that a server spends on the work, including what it does shortly
+ * after its last response.
+ */
 export async function cpuCost(pid: number, work: () => Promise<unknown>): Promise<number> {
   await setTimeout(SETTLE_MS)
   const beforeMs = cpuMilliseconds(pid)

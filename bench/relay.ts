@@ -1,5 +1,6 @@
-// Measures relaying: 200 clients in rooms of 8 send frames of 1.2 KB, each addressed to one other member. Low load shows the cost of a
-// single frame. Saturation shows how much is saved when the room batches frames.
+// Measures relaying: 200 clients in rooms of 8 send frames of 1.2 KB, each addressed to one other
+// member. Low load shows the cost of a single frame. Saturation shows how much is saved when the
+// room batches frames.
 
 import { PAYLOAD_AT } from '../protocol/core/wire/frame-registry.ts'
 import { encode } from '../protocol/core/wire/frames.ts'
@@ -27,7 +28,10 @@ const FRAME_BYTES = 1_200
 /** Offset of the sender's index in the payload. It follows the timestamp. */
 const SENDER_AT = 8
 const LOW_RATE_PER_SECOND = 2_000
-/** Number of frames that each member keeps in flight. This is comparable to a link's window or a burst of ICE candidates. */
+/**
+ * Number of frames that each member keeps in flight. This is comparable to a link's window or a
+ * burst of ICE candidates.
+ */
 const IN_FLIGHT = 16
 const WARM_UP_MS = 500
 /** Time allowed after a round for the frames in flight to arrive. */
@@ -43,8 +47,8 @@ const clock = new Float64Array(1)
 const clockBytes = new Uint8Array(clock.buffer)
 
 /**
- * A message from one member to another. It is encoded only once, because encoding costs more than sending, and only its timestamp is
- * updated.
+ * A message from one member to another. It is encoded only once, because encoding costs more than
+ * sending, and only its timestamp is updated.
  */
 class RelayMessage {
   readonly #from: Member
@@ -81,19 +85,29 @@ class Traffic {
     for (const member of rooms.flat()) member.onFrame = (frame) => this.#onFrameReceived(frame)
   }
 
-  /** Sends frames at random intervals, averaging `ratePerSecond`. Each goes from a random member to another member of the same room. */
+  /**
+   * Sends frames at random intervals, averaging `ratePerSecond`. Each goes from a random member to
+   * another member of the same room.
+   */
   async open(ratePerSecond: number, ms: number): Promise<void> {
     const end = performance.now() + ms
     let next = performance.now()
     while (performance.now() < end) {
-      for (; next <= performance.now(); next += (-Math.log(1 - Math.random()) * 1_000) / ratePerSecond) {
+      for (
+        ;
+        next <= performance.now();
+        next += (-Math.log(1 - Math.random()) * 1_000) / ratePerSecond
+      ) {
         this.#send(Math.floor(Math.random() * ROOMS * ROOM_SIZE))
       }
       await sleep(0)
     }
   }
 
-  /** Starts a closed loop, in which each member sends a new message whenever one of its earlier messages is delivered. */
+  /**
+   * Starts a closed loop, in which each member sends a new message whenever one of its earlier
+   * messages is delivered.
+   */
   begin(): void {
     this.#running = true
     this.#arrived = (sender) => {

@@ -1,8 +1,12 @@
-// Summarizes a row's samples for the terminal and for the results page: medians, ranges, paired ratios, and whether the goals are met.
+// Summarizes a row's samples for the terminal and for the results page: medians, ranges, paired
+// ratios, and whether the goals are met.
 
 import { type Goal, median, type Row, WAYPOST } from './benchmark.ts'
 
-/** Formats a number with three significant digits, or as a whole number if it has more digits than that. */
+/**
+ * Formats a number with three significant digits, or as a whole number if it has more digits than
+ * that.
+ */
 export const formatNumber = (value: number) =>
   value >= 99.95 || value === 0 ? Math.round(value).toLocaleString('en-US') : value.toPrecision(3)
 
@@ -14,7 +18,10 @@ export function summarize(values: readonly number[], unit: string, format = form
   return `${format(median(values))}${unit && ` ${unit}`}${low === high ? '' : ` (${low}–${high})`}`
 }
 
-/** Divides Waypost's samples by a competitor's, run by run. Noise that lasts for a whole run affects both, and so cancels out. */
+/**
+ * Divides Waypost's samples by a competitor's, run by run. Noise that lasts for a whole run affects
+ * both, and so cancels out.
+ */
 export function ratiosTo({ name, samples }: Row, competitor: string): number[] {
   const [ours, theirs] = [samples[WAYPOST], samples[competitor]]
   if (ours === undefined || ours.length !== theirs?.length)

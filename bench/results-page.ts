@@ -1,5 +1,6 @@
-// Renders the generated parts of docs/benchmarks.md. The page asks for them with a pair of comments, of which the first names the section and
-// the rows that belong in it: `<!-- results edge: mail join -->` … `<!-- end -->`.
+// Renders the generated parts of docs/benchmarks.md. The page asks for them with a pair of
+// comments, of which the first names the section and the rows that belong in it:
+// `<!-- results edge: mail join -->` … `<!-- end -->`.
 
 import { formatMarkdown } from '../scripts/format/markdown.ts'
 import { type Row, WAYPOST } from './benchmark.ts'
@@ -30,7 +31,8 @@ function comparisons(rows: readonly Row[]): Section {
       summarize(row.samples[WAYPOST]!, row.unit),
       others
         .map(
-          ([name, values]) => `${name}: ${summarize(values, row.unit)}, ratio ${summarizeRatios(row, name)}`,
+          ([name, values]) =>
+            `${name}: ${summarize(values, row.unit)}, ratio ${summarizeRatios(row, name)}`,
         )
         .join('<br>'),
       row.goals
@@ -41,12 +43,19 @@ function comparisons(rows: readonly Row[]): Section {
   const panels = rows.map(({ title, unit, samples }) => ({
     title,
     unit,
-    bars: Object.entries(samples).map(([label, values]) => ({ label, values, isOurs: label === WAYPOST })),
+    bars: Object.entries(samples).map(([label, values]) => ({
+      label,
+      values,
+      isOurs: label === WAYPOST,
+    })),
   }))
   return { table: [['', WAYPOST, 'Others', 'Goal'], ...lines], panels }
 }
 
-/** Scaling rows are named `scaling/SIZE/METRIC`. The table has a line for each metric, and a column for each size. */
+/**
+ * Scaling rows are named `scaling/SIZE/METRIC`. The table has a line for each metric, and a column
+ * for each size.
+ */
 function growth(rows: readonly Row[]): Section {
   const sizeOf = ({ name }: Row) => Number(name.split('/')[1])
   const labelOf = (row: Row) => `${sizeOf(row).toLocaleString('en-US')} peers`
@@ -54,7 +63,11 @@ function growth(rows: readonly Row[]): Section {
   const panels = [...Map.groupBy(sorted, ({ title }) => title)].map(([title, sizes]) => ({
     title,
     unit: sizes[0]!.unit,
-    bars: sizes.map((row) => ({ label: labelOf(row), values: row.samples[WAYPOST]!, isOurs: true })),
+    bars: sizes.map((row) => ({
+      label: labelOf(row),
+      values: row.samples[WAYPOST]!,
+      isOurs: true,
+    })),
   }))
   const lines = panels.map(({ title, unit, bars }) => [
     title,
@@ -70,7 +83,9 @@ function provenance(results: readonly Result[]): string {
   )
   const sentences = [...groups].map(([circumstances, rows]) => {
     // The scaling rows of one size are always measured together, so they are named together.
-    const names = new Set(rows.map(({ name }) => `\`${name.replace(/(?<=^scaling\/\d+)\/.*/, '')}\``))
+    const names = new Set(
+      rows.map(({ name }) => `\`${name.replace(/(?<=^scaling\/\d+)\/.*/, '')}\``),
+    )
     return `Measured ${circumstances}${groups.size > 1 ? `: ${[...names].join(', ')}` : ''}.`
   })
   return sentences.join('\n')

@@ -1,5 +1,6 @@
-// A common interface for room members that send and receive frames on either server. In our room, members follow the full protocol,
-// including reporting how many bytes they have read. The bare room gets the same frames.
+// A common interface for room members that send and receive frames on either server. In our room,
+// members follow the full protocol, including reporting how many bytes they have read. The bare
+// room gets the same frames.
 
 import { randomBytes } from 'node:crypto'
 import { READ_REPORT_BYTES } from '../protocol/core/room/server/limits.ts'
@@ -34,7 +35,12 @@ export class Member {
   }
 
   /** Joins a bare room, where the slot serves as the member's address. */
-  static async joinBare(server: Server, room: string, slot: number, greeted: boolean): Promise<Member> {
+  static async joinBare(
+    server: Server,
+    room: string,
+    slot: number,
+    greeted: boolean,
+  ): Promise<Member> {
     const headers = { slot: String(slot), ...(greeted && { greet: 'yes' }) }
     const socket = await openSocket(server.port, `/v1/rooms/${room}`, headers)
     const member = new Member(socket)
@@ -53,7 +59,9 @@ export class Member {
       metadata: new Uint8Array(),
     } as const
     const protocols = (await offerOf(join)).join(', ')
-    const socket = await openSocket(server.port, `/v1/rooms/${room}`, { 'Sec-WebSocket-Protocol': protocols })
+    const socket = await openSocket(server.port, `/v1/rooms/${room}`, {
+      'Sec-WebSocket-Protocol': protocols,
+    })
     const member = new Member(socket)
     return new Promise((resolve, reject) => {
       socket.onClose = () => reject(new Error('the socket closed before the welcome arrived'))
@@ -87,8 +95,15 @@ export class Member {
 }
 
 /** With `greeted`, the bare room sends its members as many bytes on a join as our room does. */
-export function enter(server: Server, room: string, slot: number, greeted = false): Promise<Member> {
-  return server.side === 'ours' ? Member.join(server, room) : Member.joinBare(server, room, slot, greeted)
+export function enter(
+  server: Server,
+  room: string,
+  slot: number,
+  greeted = false,
+): Promise<Member> {
+  return server.side === 'ours'
+    ? Member.join(server, room)
+    : Member.joinBare(server, room, slot, greeted)
 }
 
 interface CrowdOptions {
@@ -96,7 +111,10 @@ interface CrowdOptions {
   readonly greeted?: boolean
 }
 
-/** Fills rooms. Members of a room join one after another, so that they get the same slots on both servers. */
+/**
+ * Fills rooms. Members of a room join one after another, so that they get the same slots on both
+ * servers.
+ */
 export async function crowd(
   server: Server,
   rooms: number,

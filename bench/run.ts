@@ -1,4 +1,5 @@
-// `npm run bench` runs the benchmarks, and prints each row as soon as it is measured. README.md explains the options.
+// `npm run bench` runs the benchmarks, and prints each row as soon as it is measured. README.md
+// explains the options.
 
 import { parseArgs } from 'node:util'
 import { type Benchmark, FULL, progress, QUICK, type Row } from './benchmark.ts'
@@ -67,12 +68,17 @@ function fail(message: string): never {
   process.exit(2)
 }
 
-/** Selects benchmarks by a comma-separated list of names. A name such as `scaling` also selects everything below it. */
+/**
+ * Selects benchmarks by a comma-separated list of names. A name such as `scaling` also selects
+ * everything below it.
+ */
 function select(list: string): readonly Benchmark[] {
   const groups = list.split(',').map((wanted) => {
     const found = ALL.filter(({ name }) => `${name}/`.startsWith(`${wanted}/`))
     if (found.length > 0) return found
-    return fail(`There is no benchmark "${wanted}". Choose from ${ALL.map(({ name }) => name).join(', ')}.`)
+    return fail(
+      `There is no benchmark "${wanted}". Choose from ${ALL.map(({ name }) => name).join(', ')}.`,
+    )
   })
   return [...new Set(groups.flat())]
 }
@@ -84,7 +90,8 @@ if (options.publish && (await busyCores()) > BUSY_CORES_MAX)
     'Other programs are using the CPU, which would distort the results. Stop them before you use --publish.',
   )
 
-// Each server adds a listener that stops it when this process exits, and a comparison can exceed Node's default limit of ten.
+// Each server adds a listener that stops it when this process exits, and a comparison can exceed
+// Node's default limit of ten.
 process.setMaxListeners(30)
 
 // A terminal shows the progress on a single line, which each step overwrites.

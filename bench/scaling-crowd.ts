@@ -1,4 +1,5 @@
-// A process that holds some members of a room for scaling.ts, which tells it when to add one and which message to wait for.
+// A process that holds some members of a room for scaling.ts, which tells it when to add one and
+// which message to wait for.
 
 import { performance } from 'node:perf_hooks'
 import type { Room } from '../client/index.ts'
@@ -7,7 +8,10 @@ import type { CrowdRequest } from './scaling.ts'
 import { Visitor } from './visitors.ts'
 
 const JOIN_MS_MAX = 120_000
-/** This process counts as idle when its event loop is busy for less than this share of a short pause. */
+/**
+ * This process counts as idle when its event loop is busy for less than this share of a short
+ * pause.
+ */
 const IDLE_UTILIZATION = 0.5
 const IDLE_CHECK_MS = 10
 const IDLE_CHECKS_MAX = 200
@@ -17,7 +21,8 @@ const members: Room[] = []
 const deliveries = new Map<string, { receivers: number } & PromiseWithResolvers<number>>()
 
 function deliveryOf(text: string) {
-  if (!deliveries.has(text)) deliveries.set(text, { receivers: 0, ...Promise.withResolvers<number>() })
+  if (!deliveries.has(text))
+    deliveries.set(text, { receivers: 0, ...Promise.withResolvers<number>() })
   return deliveries.get(text)!
 }
 
@@ -37,8 +42,8 @@ async function addMember(): Promise<void> {
 }
 
 /**
- * Waits until the members have reacted to the last join. They share one thread, so joining faster than that would make their timeouts expire,
- * which would not happen on separate devices.
+ * Waits until the members have reacted to the last join. They share one thread, so joining faster
+ * than that would make their timeouts expire, which would not happen on separate devices.
  */
 async function idle(): Promise<void> {
   for (let checks = 0; checks < IDLE_CHECKS_MAX; checks++) {

@@ -1,5 +1,6 @@
-// Measures how a room's costs grow with its size. All members are real clients. Separate processes (scaling-crowd.ts) fill the room except
-// for one place. In each run, a new visitor joins, sends messages to everyone, and leaves.
+// Measures how a room's costs grow with its size. All members are real clients. Separate processes
+// (scaling-crowd.ts) fill the room except for one place. In each run, a new visitor joins, sends
+// messages to everyone, and leaves.
 
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
@@ -44,13 +45,20 @@ const STEP_MS_MAX = 120_000
 /** The crowd counts as idle when it uses less than this share of a core. */
 const IDLE_CPU_SHARE = 0.25
 const IDLE_CHECK_MS = 200
-/** Each client takes about this much memory for each other member (measured in December 2026), and the crowd holds all clients. */
+/**
+ * Each client takes about this much memory for each other member (measured in December 2026), and
+ * the crowd holds all clients.
+ */
 const BYTES_PER_PAIR = 16_000
-/** One process for 1,000 members would have a heap of over 10 GB, and all of them would stall during its garbage collections. */
+/**
+ * One process for 1,000 members would have a heap of over 10 GB, and all of them would stall during
+ * its garbage collections.
+ */
 const MEMBERS_PER_PROCESS = 100
 /**
- * The first member sends a message after this many joins. A client sets up its state for broadcasts when it receives its first one, and if
- * 1,000 clients did that at once on one machine, their connections would time out.
+ * The first member sends a message after this many joins. A client sets up its state for broadcasts
+ * when it receives its first one, and if 1,000 clients did that at once on one machine, their
+ * connections would time out.
  */
 const GREET_EVERY = 50
 
@@ -105,7 +113,9 @@ async function gather(stack: AsyncDisposableStack, port: number, members: number
   return {
     async received(text) {
       const arrivals = Promise.all(groups.map((group) => group.request({ kind: 'receive', text })))
-      return Math.max(...(await within(STEP_MS_MAX, 'delivering a message to all members', arrivals)))
+      return Math.max(
+        ...(await within(STEP_MS_MAX, 'delivering a message to all members', arrivals)),
+      )
     },
     async idle() {
       for (let waitedMs = 0; waitedMs < STEP_MS_MAX; waitedMs += IDLE_CHECK_MS) {
@@ -119,7 +129,10 @@ async function gather(stack: AsyncDisposableStack, port: number, members: number
 }
 
 async function visit(edge: Workerd, crowd: Crowd, size: number): Promise<Record<Metric, number>> {
-  /** Returns how long the work took, and what it cost the edge until everything was idle again. `work` returns the time at which it ended. */
+  /**
+   * Returns how long the work took, and what it cost the edge until everything was idle again.
+   * `work` returns the time at which it ended.
+   */
   const measure = async (work: () => Promise<number>) => {
     let ms = 0
     const cpuMs = await cpuCost(edge.pid, async () => {

@@ -1,5 +1,5 @@
-// Runs Workers in workerd, each in a process of its own, so that its CPU time can be measured. They run without wrangler's development proxy,
-// which would use three times as much CPU as they do.
+// Runs Workers in workerd, each in a process of its own, so that its CPU time can be measured. They
+// run without wrangler's development proxy, which would use three times as much CPU as they do.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -21,7 +21,10 @@ export interface Worker {
 
 export interface Workerd extends AsyncDisposable {
   readonly port: number
-  /** Each of these ports leads to a separate isolate of the Worker, which shares the Durable Objects behind `port`. */
+  /**
+   * Each of these ports leads to a separate isolate of the Worker, which shares the Durable Objects
+   * behind `port`.
+   */
   readonly sparePorts: readonly number[]
   readonly pid: number
   stop(): Promise<void>
@@ -34,8 +37,9 @@ export interface Server extends Workerd {
 const config = sourceConfig()
 
 /**
- * The edge for load generators, with every feature enabled. One generated socket sends far more than a real member may, so the limits are
- * too high to be reached. The code that checks them still runs.
+ * The edge for load generators, with every feature enabled. One generated socket sends far more
+ * than a real member may, so the limits are too high to be reached. The code that checks them still
+ * runs.
  */
 const unlimitedEdge = async (): Promise<Worker> => ({
   script: await bundle({ entryPoints: ['workers/index.ts'] }),
@@ -60,14 +64,20 @@ export const bareWorker = async (): Promise<Worker> => ({
   settings: {},
 })
 
-/** Starts one side of a comparison that uses a load generator. Benchmarks with real clients use deployed-edge.ts instead. */
+/**
+ * Starts one side of a comparison that uses a load generator. Benchmarks with real clients use
+ * deployed-edge.ts instead.
+ */
 export async function serve(side: Side): Promise<Server> {
   return { side, ...(await startWorkerd(await (side === 'ours' ? unlimitedEdge() : bareWorker()))) }
 }
 
 export async function startWorkerd(worker: Worker, spareIsolates = 0): Promise<Workerd> {
   const stateFolder = mkdtempSync(join(tmpdir(), 'waypost-bench-'))
-  const bindings = Object.entries(worker.classes).map(([name, class_name]) => ({ name, class_name }))
+  const bindings = Object.entries(worker.classes).map(([name, class_name]) => ({
+    name,
+    class_name,
+  }))
   const workerd = launchWorker({
     project: root,
     config: { ...config, durable_objects: { bindings }, vars: worker.settings },

@@ -1,5 +1,6 @@
-// Builds the modules in pages/ with Vite, each as an application of its own, and serves them with Brotli and caching headers as a CDN would.
-// The pages import Waypost's sources for the sake of their types, but the build replaces those imports with the npm package.
+// Builds the modules in pages/ with Vite, each as an application of its own, and serves them with
+// Brotli and caching headers as a CDN would. The pages import Waypost's sources for the sake of
+// their types, but the build replaces those imports with the npm package.
 
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
@@ -54,11 +55,15 @@ async function buildPage(page: string): Promise<void> {
     },
     build: { write: false, rolldownOptions: { input: sourceOf(page) } },
   })) as Rolldown.RolldownOutput
-  const chunks = new Map(output.flatMap((each) => (each.type === 'chunk' ? [[each.fileName, each]] : [])))
+  const chunks = new Map(
+    output.flatMap((each) => (each.type === 'chunk' ? [[each.fileName, each]] : [])),
+  )
   for (const [name, { code }] of chunks) add(`/${page}/${name}`, 'text/javascript', code)
-  // As in the HTML that Vite writes, the page preloads everything that its entry imports statically.
+  // As in the HTML that Vite writes, the page preloads everything that its entry imports
+  // statically.
   const needed = new Set([output[0].fileName])
-  for (const name of needed) for (const imported of chunks.get(name)?.imports ?? []) needed.add(imported)
+  for (const name of needed)
+    for (const imported of chunks.get(name)?.imports ?? []) needed.add(imported)
   const [entry, ...imports] = [...needed].map((name) => `/${page}/${name}`)
   const preloads = imports.map((path) => `<link rel="modulepreload" href="${path}">`).join('')
   const head = `<link rel="icon" href="data:,"><script type="module" src="${entry}"></script>${preloads}`

@@ -1,8 +1,10 @@
-// A study of plain Snowflake+ among 400 members, of which 80 are hostile. It shows why agreements do not use sampling.
+// A study of plain Snowflake+ among 400 members, of which 80 are hostile. It shows why agreements
+// do not use sampling.
 //
-// Members choose between two values, and the edge offers the second value to 15% of them. Hostile members respond with the first value to
-// 40 targeted members, and with the second value to everyone else. In one variant, the edge also drops every response that carries the
-// first value to a member that is not targeted.
+// Members choose between two values, and the edge offers the second value to 15% of them. Hostile
+// members respond with the first value to 40 targeted members, and with the second value to
+// everyone else. In one variant, the edge also drops every response that carries the first value to
+// a member that is not targeted.
 //
 //   node bench/snowflake.ts [attacks] [seed]
 
@@ -25,13 +27,16 @@ function snowflakeAcceptsTwo(random: Random, dropsAnswers: boolean): boolean {
   for (let poll = 0; poll < POLLS; poll++)
     for (const member of honest.filter(({ successes }) => successes < TO_ACCEPT)) {
       const sampled = random.sample(member.partners, SAMPLE)
-      const first = sampled.filter((id) => honest[id - HOSTILE]?.prefersFirst ?? member.isTarget).length
+      const first = sampled.filter(
+        (id) => honest[id - HOSTILE]?.prefersFirst ?? member.isTarget,
+      ).length
       const [received, second] = [dropsAnswers && !member.isTarget ? 0 : first, SAMPLE - first]
       if ((member.prefersFirst ? second : received) >= TO_PREFER) {
         member.prefersFirst = !member.prefersFirst
         member.successes = 0
       }
-      member.successes = (member.prefersFirst ? received : second) >= TO_SUCCEED ? member.successes + 1 : 0
+      member.successes =
+        (member.prefersFirst ? received : second) >= TO_SUCCEED ? member.successes + 1 : 0
     }
   const accepted = honest.filter(({ successes }) => successes === TO_ACCEPT)
   return new Set(accepted.map(({ prefersFirst }) => prefersFirst)).size === 2
@@ -40,7 +45,9 @@ function snowflakeAcceptsTwo(random: Random, dropsAnswers: boolean): boolean {
 const [attacks = 100, seed = 1] = process.argv.slice(2).map(Number)
 const random = new Random(seed)
 for (const dropsAnswers of [false, true]) {
-  const forks = Array.from({ length: attacks }).filter(() => snowflakeAcceptsTwo(random, dropsAnswers)).length
+  const forks = Array.from({ length: attacks }).filter(() =>
+    snowflakeAcceptsTwo(random, dropsAnswers),
+  ).length
   process.stdout.write(
     `edge drops answers: ${dropsAnswers}; two values accepted in ${forks} of ${attacks} attacks\n`,
   )

@@ -1,5 +1,6 @@
-// A small WebSocket client on a TCP socket. Node's built-in client would use as much CPU as the server under test. This client supports
-// only what benchmarks need: whole messages, and a server that never fragments.
+// A small WebSocket client on a TCP socket. Node's built-in client would use as much CPU as the
+// server under test. This client supports only what benchmarks need: whole messages, and a server
+// that never fragments.
 
 import { randomBytes } from 'node:crypto'
 import { connect, type Socket as TcpSocket } from 'node:net'
@@ -37,7 +38,10 @@ export class Prepared {
 }
 
 export class Socket {
-  /** Set this handler once the socket is open. The bytes are a view of the received data, and valid only until the handler returns. */
+  /**
+   * Set this handler once the socket is open. The bytes are a view of the received data, and valid
+   * only until the handler returns.
+   */
   onMessage: (message: Uint8Array) => void = () => {}
   /** Like `onMessage`, but for text messages. */
   onText: (message: Uint8Array) => void = () => {}
@@ -56,7 +60,10 @@ export class Socket {
     if (early.length > 0) this.#rest = early
   }
 
-  /** Delivers messages that arrived together with the response to the upgrade. Call it after setting `onMessage`. */
+  /**
+   * Delivers messages that arrived together with the response to the upgrade. Call it after setting
+   * `onMessage`.
+   */
   start(): void {
     if (this.#rest === undefined) return
     const early = this.#rest
@@ -73,7 +80,10 @@ export class Socket {
     return new Prepared(BINARY, message, this.#mask)
   }
 
-  /** Combines all messages from one turn of the event loop into a single write, as a client's kernel does under load. */
+  /**
+   * Combines all messages from one turn of the event loop into a single write, as a client's kernel
+   * does under load.
+   */
   sendPrepared({ bytes }: Prepared): void {
     if (this.#outgoing.length === 0) {
       if (Socket.#unwritten.length === 0) setImmediate(Socket.#writeAll)
@@ -144,7 +154,9 @@ export class Socket {
   }
 }
 
-/** Resolves when the socket is open. Rejects with the status line if the server does not upgrade. */
+/**
+ * Resolves when the socket is open. Rejects with the status line if the server does not upgrade.
+ */
 export function openSocket(
   port: number,
   path: string,

@@ -1,4 +1,5 @@
-// Measures what a new isolate costs: loading the Worker, and handling its first join, which the Worker has only rehearsed.
+// Measures what a new isolate costs: loading the Worker, and handling its first join, which the
+// Worker has only rehearsed.
 
 import { BARE, type Benchmark, inTurns, median, sleep, WAYPOST } from './benchmark.ts'
 import { deployedWorker } from './deployed-edge.ts'
@@ -37,12 +38,18 @@ export const coldStart: Benchmark = {
 }
 
 /** Lets a new visitor join a room through `port`, and returns the server's CPU time for that. */
-async function joinCost(contestant: string, { pid }: Workerd, port: number, room: string): Promise<number> {
+async function joinCost(
+  contestant: string,
+  { pid }: Workerd,
+  port: number,
+  room: string,
+): Promise<number> {
   await using stack = new AsyncDisposableStack()
   const visitor = new Visitor()
   await sleep(SETTLE_MS)
   const beforeMs = mainThreadMilliseconds(pid)
-  if (contestant === BARE) stack.adopt(await visitor.joinBare(port, room), (socket) => socket.close())
+  if (contestant === BARE)
+    stack.adopt(await visitor.joinBare(port, room), (socket) => socket.close())
   else {
     const waypost = stack.use(await visitor.connect(port))
     await visitor.does(() => waypost.join(room))
@@ -52,8 +59,9 @@ async function joinCost(contestant: string, { pid }: Workerd, port: number, room
 }
 
 /**
- * Each run joins through an isolate that has never had a request. The Durable Objects run warm in another isolate, but on the same thread, so
- * their share is included, and the result is an upper bound for the Worker's own CPU time.
+ * Each run joins through an isolate that has never had a request. The Durable Objects run warm in
+ * another isolate, but on the same thread, so their share is included, and the result is an upper
+ * bound for the Worker's own CPU time.
  */
 export const firstJoin: Benchmark = {
   name: 'startup/first-join',
@@ -64,7 +72,9 @@ export const firstJoin: Benchmark = {
     const unusedPorts = { [WAYPOST]: [...edge.sparePorts], [BARE]: [...bare.sparePorts] }
     for (let join = 0; join < WARM_UP_JOINS; join++)
       await Promise.all(
-        Object.entries(servers).map(([name, server]) => joinCost(name, server, server.port, 'lobby')),
+        Object.entries(servers).map(([name, server]) =>
+          joinCost(name, server, server.port, 'lobby'),
+        ),
       )
     const samples = await inTurns([WAYPOST, BARE], rounds, (contestant) =>
       joinCost(contestant, servers[contestant], unusedPorts[contestant].pop()!, 'lobby'),

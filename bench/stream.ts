@@ -1,5 +1,6 @@
-// Measures the throughput of a stream between two pages of one Chromium. Our streams are encrypted, ordered and acknowledged by the
-// SDK. They are compared with what the platform provides: a data channel, or sockets to the bare object.
+// Measures the throughput of a stream between two pages of one Chromium. Our streams are encrypted,
+// ordered and acknowledged by the SDK. They are compared with what the platform provides: a data
+// channel, or sockets to the bare object.
 
 import type { Page } from 'playwright-core'
 import { type Benchmark, type Goal, inTurns, QUICK, WAYPOST, within } from './benchmark.ts'
@@ -12,11 +13,17 @@ type Path = 'direct' | 'relay'
 
 const BYTES: Readonly<Record<Path, number>> = { direct: 60_000_000, relay: 40_000_000 }
 const TRANSFER_MS_MAX = 60_000
-/** By default, a room relays 4 MiB a second for each socket. That limit is lifted, because it would be all that this benchmark measures. */
+/**
+ * By default, a room relays 4 MiB a second for each socket. That limit is lifted, because it would
+ * be all that this benchmark measures.
+ */
 const UNLIMITED = { ROOM_TOKENS_PER_SECOND: '1000000', ROOM_BYTES_PER_SECOND: '1073741824' }
 
 declare global {
-  /** Resolves to the time between receiving the first and the last byte, in milliseconds. It is set only in the receiving page. */
+  /**
+   * Resolves to the time between receiving the first and the last byte, in milliseconds. It is set
+   * only in the receiving page.
+   */
   var arrived: Promise<number>
 }
 
@@ -54,8 +61,8 @@ async function ours(from: Page, to: Page, port: number, path: Path, room: string
 }
 
 /**
- * Runs in both pages. The pages exchange signaling messages through the bare object, and then transfer the data over a data channel or over
- * their WebSockets.
+ * Runs in both pages. The pages exchange signaling messages through the bare object, and then
+ * transfer the data over a data channel or over their WebSockets.
  */
 async function bareInPage([url, sends, path, bytes]: readonly [
   string,
@@ -119,7 +126,8 @@ async function bareInPage([url, sends, path, bytes]: readonly [
       })
     } else {
       socket.send(chunk)
-      while (socket.bufferedAmount > HIGH_BYTES) await new Promise((resolve) => setTimeout(resolve, 1))
+      while (socket.bufferedAmount > HIGH_BYTES)
+        await new Promise((resolve) => setTimeout(resolve, 1))
     }
   }
 }
@@ -131,8 +139,15 @@ async function bare(from: Page, to: Page, port: number, path: Path, room: string
   return to.evaluate(() => arrived)
 }
 
-/** Runs in both pages. Uses bare sockets with one call to our cipher per message, which is the minimum cost of an encrypted relay. */
-async function encryptedInPage([url, sends, bytes]: readonly [string, boolean, number]): Promise<void> {
+/**
+ * Runs in both pages. Uses bare sockets with one call to our cipher per message, which is the
+ * minimum cost of an encrypted relay.
+ */
+async function encryptedInPage([url, sends, bytes]: readonly [
+  string,
+  boolean,
+  number,
+]): Promise<void> {
   const BROADCAST = 0x21
   const HIGH_BYTES = 1_048_576
   const TAG_BYTES = 16
@@ -166,11 +181,19 @@ async function encryptedInPage([url, sends, bytes]: readonly [string, boolean, n
   for (let sent = 0; sent < bytes; sent += chunk.length) {
     frame.set(new Uint8Array(await subtle.encrypt(cipher, key, chunk)), 1)
     socket.send(frame)
-    while (socket.bufferedAmount > HIGH_BYTES) await new Promise((resolve) => setTimeout(resolve, 1))
+    while (socket.bufferedAmount > HIGH_BYTES)
+      await new Promise((resolve) => setTimeout(resolve, 1))
   }
 }
 
-async function encrypted(from: Page, to: Page, port: number, _path: Path, room: string, bytes: number) {
+async function encrypted(
+  from: Page,
+  to: Page,
+  port: number,
+  _path: Path,
+  room: string,
+  bytes: number,
+) {
   const url = `ws://127.0.0.1:${port}/${room}`
   await to.evaluate(encryptedInPage, [`${url}?slot=0`, false, bytes] as const)
   await from.evaluate(encryptedInPage, [`${url}?slot=1`, true, bytes] as const)
@@ -180,7 +203,12 @@ async function encrypted(from: Page, to: Page, port: number, _path: Path, room: 
 type Transfer = typeof ours
 
 /** Compares Waypost with the `baselines`, which use the bare object. */
-function stream(path: Path, title: string, baselines: Record<string, Transfer>, goal: Goal): Benchmark {
+function stream(
+  path: Path,
+  title: string,
+  baselines: Record<string, Transfer>,
+  goal: Goal,
+): Benchmark {
   const name = `stream/${path}`
   const transfers: Record<string, Transfer> = { [WAYPOST]: ours, ...baselines }
   return {
@@ -195,11 +223,15 @@ function stream(path: Path, title: string, baselines: Record<string, Transfer>, 
       const samples = await inTurns(Object.keys(transfers), effort.rounds, async (contestant) => {
         await using from = await newPage()
         await using to = await newPage()
-        await Promise.all([from, to].map((page) => page.goto(`http://127.0.0.1:${site.port}/stream/`)))
+        await Promise.all(
+          [from, to].map((page) => page.goto(`http://127.0.0.1:${site.port}/stream/`)),
+        )
         const { port } = contestant === WAYPOST ? edge : bareServer
         const transfer = transfers[contestant]!(from, to, port, path, crypto.randomUUID(), bytes)
         return (
-          ((await within(TRANSFER_MS_MAX, `the transfer with ${contestant}`, transfer)) * 10_000_000) / bytes
+          ((await within(TRANSFER_MS_MAX, `the transfer with ${contestant}`, transfer)) *
+            10_000_000) /
+          bytes
         )
       })
       return [{ name, title, unit: 'ms', samples, goals: [goal] }]

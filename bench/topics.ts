@@ -1,4 +1,5 @@
-// Compares one topic relay object that has 5,000 sockets with a bare object that writes the same bytes to the same number of sockets.
+// Compares one topic relay object that has 5,000 sockets with a bare object that writes the same
+// bytes to the same number of sockets.
 
 import { randomBytes } from 'node:crypto'
 import { nativeEd25519 } from '../protocol/core/crypto/ed25519.ts'
@@ -11,7 +12,16 @@ import { encodeFrames, type TopicFrame } from '../protocol/topics/frames.ts'
 import { PUBLISHER_KEY_LIFETIME_MS, TOPIC_PING_MS } from '../protocol/topics/limits.ts'
 import { messageHeader } from '../protocol/topics/message.ts'
 import { hash, offerOf } from '../test/support/passes.ts'
-import { type Benchmark, inTurns, mapConcurrently, median, QUICK, row, SIDES, sleep } from './benchmark.ts'
+import {
+  type Benchmark,
+  inTurns,
+  mapConcurrently,
+  median,
+  QUICK,
+  row,
+  SIDES,
+  sleep,
+} from './benchmark.ts'
 import { cpuMilliseconds } from './process-cost.ts'
 import { type Server, withServers } from './server.ts'
 import { openSocket, type Socket } from './socket.ts'
@@ -38,7 +48,8 @@ async function subscribe({ side, port }: Server, slot: number): Promise<Socket> 
   const socket = await openSocket(port, '/v1/topics/news', {
     'Sec-WebSocket-Protocol': (await offerOf(join)).join(', '),
   })
-  // Send keep-alive pings, because the relay would otherwise close this idle socket while the other subscribers are still joining.
+  // Send keep-alive pings, because the relay would otherwise close this idle socket while the other
+  // subscribers are still joining.
   setInterval(() => socket.sendText(KEEP_ALIVE_PING), TOPIC_PING_MS).unref()
   return socket
 }
@@ -60,9 +71,14 @@ async function makePublisherKey(): Promise<SigningSession> {
   )
 }
 
-/** Returns a function that sends one message after another, and resolves to the server's CPU time per delivery, in microseconds. */
+/**
+ * Returns a function that sends one message after another, and resolves to the server's CPU time
+ * per delivery, in microseconds.
+ */
 async function audience(server: Server, size: number): Promise<() => Promise<number>> {
-  const sockets = await mapConcurrently([...Array(size).keys()], 20, (slot) => subscribe(server, slot))
+  const sockets = await mapConcurrently([...Array(size).keys()], 20, (slot) =>
+    subscribe(server, slot),
+  )
   const [publisher, ...others] = sockets as [Socket, ...Socket[]]
   const { publisherKey, sign } = await makePublisherKey()
   let missing = 0
@@ -84,7 +100,9 @@ async function audience(server: Server, size: number): Promise<() => Promise<num
       const before = cpuMilliseconds(server.pid)
       missing = others.length
       publisher.send(
-        server.side === 'ours' ? encodeFrames(frames) : new Uint8Array(FRAME_BYTES).fill(FRAME.broadcast),
+        server.side === 'ours'
+          ? encodeFrames(frames)
+          : new Uint8Array(FRAME_BYTES).fill(FRAME.broadcast),
       )
       await new Promise<void>((resolve) => {
         onAllReceived = resolve
@@ -102,7 +120,10 @@ export const topicFanOut: Benchmark = {
   run: (effort) =>
     withServers(async (servers) => {
       const size = effort === QUICK ? SOCKETS.quick : SOCKETS.full
-      const rounds = { bare: await audience(servers.bare, size), ours: await audience(servers.ours, size) }
+      const rounds = {
+        bare: await audience(servers.bare, size),
+        ours: await audience(servers.ours, size),
+      }
       const samples = await inTurns(SIDES, effort.rounds, (side) => rounds[side]())
       return [row('topic/fan-out', 'CPU-s/1M deliveries', samples, 1.05)]
     }),

@@ -1,15 +1,20 @@
-// Makes requests from this Node process look as if they came from separate visitors on the internet.
+// Makes requests from this Node process look as if they came from separate visitors on the
+// internet.
 //
-// The edge exempts loopback addresses from its rate limits and budgets, so plain local requests would skip work that every deployed edge
-// does. Cloudflare passes the visitor's address in the CF-Connecting-IP header, so this module adds that header to the requests of `fetch`
-// and `WebSocket`. The client itself runs unchanged.
+// The edge exempts loopback addresses from its rate limits and budgets, so plain local requests
+// would skip work that every deployed edge does. Cloudflare passes the visitor's address in the
+// CF-Connecting-IP header, so this module adds that header to the requests of `fetch` and
+// `WebSocket`. The client itself runs unchanged.
 
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { subscribe } from 'node:diagnostics_channel'
 import type { Waypost } from '../client/index.ts'
 import { connect, type NodeOptions } from '../test/support/relay-client.ts'
 
-/** The parts of undici's request that are used here: https://github.com/nodejs/undici/blob/main/docs/docs/api/DiagnosticsChannel.md */
+/**
+ * The parts of undici's request that are used here:
+ * https://github.com/nodejs/undici/blob/main/docs/docs/api/DiagnosticsChannel.md
+ */
 export interface OutgoingRequest {
   readonly path: string
   readonly contentLength: number | null
@@ -37,7 +42,10 @@ export class Visitor {
     `3fff:0:${[...crypto.getRandomValues(new Uint16Array(2))].map((part) => part.toString(16)).join(':')}::1`
   readonly requests: OutgoingRequest[] = []
 
-  /** Attributes all requests that `work` causes to this visitor, including those that it causes later. */
+  /**
+   * Attributes all requests that `work` causes to this visitor, including those that it causes
+   * later.
+   */
   does<Result>(work: () => Promise<Result>): Promise<Result> {
     return current.run(this, async () => await work())
   }

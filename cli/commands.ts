@@ -1,5 +1,5 @@
-// The commands of `waypost`. Each declares its arguments and options once, and both its parser and its `--help` page are built from that.
-// A command loads its code only when it runs.
+// The commands of `waypost`. Each declares its arguments and options once, and both its parser and
+// its `--help` page are built from that. A command loads its code only when it runs.
 
 import { extname } from 'node:path'
 import { parseArgs } from 'node:util'
@@ -15,7 +15,9 @@ export interface Command {
 /** An option takes a value if its definition names one. */
 type Option = readonly [help: string, value?: string]
 type Values<Options> = {
-  readonly [Name in keyof Options]?: Options[Name] extends readonly [string, string] ? string : boolean
+  readonly [Name in keyof Options]?: Options[Name] extends readonly [string, string]
+    ? string
+    : boolean
 }
 
 interface Definition<Options> {
@@ -27,11 +29,15 @@ interface Definition<Options> {
   run(args: readonly string[], values: Values<Options>): Promise<void> | void
 }
 
-function command<const Options extends Record<string, Option>>(definition: Definition<Options>): Command {
+function command<const Options extends Record<string, Option>>(
+  definition: Definition<Options>,
+): Command {
   const { summary, args: usage, details, options } = definition
   const entries = Object.entries<Option>({ ...options, help: ['Show this page'] })
   const types = entries.map(([name, [, value]]) => [name, { type: value ? 'string' : 'boolean' }])
-  const lines = entries.map(([name, [help, value = '']]) => `${`  --${name} ${value}`.padEnd(22)} ${help}\n`)
+  const lines = entries.map(
+    ([name, [help, value = '']]) => `${`  --${name} ${value}`.padEnd(22)} ${help}\n`,
+  )
   return {
     summary,
     run(name, args) {
@@ -45,15 +51,20 @@ function command<const Options extends Record<string, Option>>(definition: Defin
         allowPositionals: true,
       })
       const extra = positionals[usage.split(' ').length]
-      if (extra !== undefined) throw new CommandError(`Unexpected argument "${extra}".`, helpHint(name))
+      if (extra !== undefined)
+        throw new CommandError(`Unexpected argument "${extra}".`, helpHint(name))
       return definition.run(positionals, values as Values<Options>)
     },
   }
 }
 
-export const helpHint = (name: string) => `\`npx waypost ${name} --help\` lists its arguments and options.`
+export const helpHint = (name: string) =>
+  `\`npx waypost ${name} --help\` lists its arguments and options.`
 
-/** Imports a feature's module. The path is computed, so that this file still compiles if the feature is deleted. */
+/**
+ * Imports a feature's module. The path is computed, so that this file still compiles if the feature
+ * is deleted.
+ */
 const importFeature = (path: string) => import(`${path}${extname(import.meta.url)}`)
 
 const NEEDS_ADMIN =
@@ -79,9 +90,14 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
       'Vite serves your sources. With the folder of a built site, it is served as a deployment would serve it.',
     options: {
       port: ['The port of your app, or of the edge if there is no app', '<number>'],
-      'edge-port': ['The port of the edge behind Vite. Default: the first free one from 8787', '<number>'],
+      'edge-port': [
+        'The port of the edge behind Vite. Default: the first free one from 8787',
+        '<number>',
+      ],
       host: ['Let other devices on your network open the app'],
-      cloud: ['Imitate Cloudflare, with short-lived isolates, evictions, quotas and billing meters'],
+      cloud: [
+        'Imitate Cloudflare, with short-lived isolates, evictions, quotas and billing meters',
+      ],
     },
     run: async ([folder], { port, 'edge-port': edgePort, cloud = false, host = false }) =>
       (await import('./dev.ts')).dev(new Project('.'), {
@@ -112,11 +128,18 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
     options: {
       listen: ['Where to accept HTTP, such as *:8080. Default: 127.0.0.1:8787', '<address>'],
       data: ['Where to store data and secrets. Default: .waypost/serve', '<folder>'],
-      proxy: ['Trust X-Forwarded-For and X-Forwarded-Proto from these IP addresses or ranges', '<list>'],
+      proxy: [
+        'Trust X-Forwarded-For and X-Forwarded-Proto from these IP addresses or ranges',
+        '<list>',
+      ],
       cluster: ['Join the cluster in this bucket, such as s3://my-bucket/waypost', '<bucket>'],
-      node: ['The private address at which other nodes reach this one, such as 10.0.0.1:7000', '<address>'],
+      node: [
+        'The private address at which other nodes reach this one, such as 10.0.0.1:7000',
+        '<address>',
+      ],
     },
-    run: async ([folder], values) => (await import('./serve.ts')).serve(new Project('.'), folder, values),
+    run: async ([folder], values) =>
+      (await import('./serve.ts')).serve(new Project('.'), folder, values),
   }),
   doctor: command({
     summary: 'Diagnose why peers do not connect',
@@ -155,7 +178,10 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
     details: NEEDS_ADMIN,
     options: {
       replace: ['Also overwrite objects that have data'],
-      at: ['Instead of a file, roll back to a time in the last 30 days, such as 2026-12-24T18:30Z', '<time>'],
+      at: [
+        'Instead of a file, roll back to a time in the last 30 days, such as 2026-12-24T18:30Z',
+        '<time>',
+      ],
       network: ['Restore only this network', '<name>'],
       only: ['Restore only this store, named by its binding in wrangler.toml', '<store>'],
     },
@@ -167,20 +193,25 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
     args: '<url>',
     details: NEEDS_ADMIN,
     options: { count: ['How many items to store. Default: 10000', '<number>'] },
-    run: async ([url], { count }) => (await importFeature('./admin/recovery/index')).drill(url, count),
+    run: async ([url], { count }) =>
+      (await importFeature('./admin/recovery/index')).drill(url, count),
   }),
   peer: {
     summary: 'Run an always-on peer',
     async run(_, args) {
-      process.exitCode = await (await importFeature('../client/node/peer/index')).runPeerCommand(args)
-      // The process normally exits by itself. The timer ends it if a socket is still waiting for an unresponsive edge.
+      process.exitCode = await (await importFeature('../client/node/peer/index')).runPeerCommand(
+        args,
+      )
+      // The process normally exits by itself. The timer ends it if a socket is still waiting for an
+      // unresponsive edge.
       await new Promise((resolve) => setTimeout(resolve, PEER_EXIT_MS).unref())
     },
   },
   wrangler: {
     summary: "Run Cloudflare's wrangler, also if your app does not have it installed",
     async run(_, args) {
-      process.exitCode = (await import('./deploy.ts')).wrangler(new Project('.'), args, 'inherit').status ?? 1
+      process.exitCode =
+        (await import('./deploy.ts')).wrangler(new Project('.'), args, 'inherit').status ?? 1
     },
   },
 }

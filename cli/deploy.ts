@@ -1,14 +1,24 @@
-// `npx waypost deploy` publishes the site, its functions, the edge and the dashboard to the developer's Cloudflare account.
+// `npx waypost deploy` publishes the site, its functions, the edge and the dashboard to the
+// developer's Cloudflare account.
 
 import { spawnSync } from 'node:child_process'
 import { rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { CommandError } from './command-error.ts'
-import { closingSetting, DEV_VARS, newSecret, ownDevVars, refuseAccidentalOpening } from './dev-vars.ts'
+import {
+  closingSetting,
+  DEV_VARS,
+  newSecret,
+  ownDevVars,
+  refuseAccidentalOpening,
+} from './dev-vars.ts'
 import type { Project } from './project.ts'
 import { readConfig, type Settings, writeWorker } from './worker-config.ts'
 
-/** These numbers come from https://developers.cloudflare.com/durable-objects/platform/pricing/ in December 2026. */
+/**
+ * These numbers come from https://developers.cloudflare.com/durable-objects/platform/pricing/ in
+ * December 2026.
+ */
 const LIMITS = `
 What this can cost
   A free account gives all its Workers together 100,000 requests, 100,000 Durable Object requests and 100,000 written rows a day.
@@ -76,7 +86,9 @@ export async function deploy(
   const secrets = {
     // The edge could generate this one, but each new isolate would then have to fetch it.
     PASS_SECRET: known.includes('PASS_SECRET') ? undefined : newSecret(),
-    ADMIN_TOKEN: known.includes('ADMIN_TOKEN') ? undefined : newAdminToken(commandToSet('ADMIN_TOKEN')),
+    ADMIN_TOKEN: known.includes('ADMIN_TOKEN')
+      ? undefined
+      : newAdminToken(commandToSet('ADMIN_TOKEN')),
   }
   upload(project, [...options, ...account], secrets)
 
@@ -99,7 +111,10 @@ function warnOfInvocationLogs({ observability }: Settings): void {
     )
 }
 
-/** An application that works locally would otherwise lose its secrets without notice. `known` are those that the Worker already has. */
+/**
+ * An application that works locally would otherwise lose its secrets without notice. `known` are
+ * those that the Worker already has.
+ */
 function warnOfLocalSecrets(project: Project, known: readonly string[]): void {
   const names = ownDevVars(project.folder).filter((name) => !known.includes(name))
   if (names.length > 0)
@@ -118,8 +133,8 @@ function requireLogin(project: Project): void {
 }
 
 /**
- * Returns the names of the Worker's secrets. It throws if they cannot be listed, because generating new secrets would overwrite those in
- * use.
+ * Returns the names of the Worker's secrets. It throws if they cannot be listed, because generating
+ * new secrets would overwrite those in use.
  */
 function knownSecrets(project: Project, config: readonly string[]): readonly string[] {
   const { status, stdout, stderr } = wrangler(project, ['secret', 'list', ...config], 'pipe')
@@ -134,7 +149,10 @@ function knownSecrets(project: Project, config: readonly string[]): readonly str
   throw new CommandError(`Could not list the Worker's secrets, so nothing was deployed.\n${stderr}`)
 }
 
-/** Generates an admin token and prints it before the upload, because a deploy can still fail after it has stored the secrets. */
+/**
+ * Generates an admin token and prints it before the upload, because a deploy can still fail after
+ * it has stored the secrets.
+ */
 function newAdminToken(commandToSet: string): string | undefined {
   if (process.env.CI)
     return void say(

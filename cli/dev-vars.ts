@@ -1,5 +1,5 @@
-// Manages .dev.vars, which holds the settings and secrets of the local edge. wrangler reads the file too, and git ignores it. The secrets
-// are generated once, so that passes survive a restart.
+// Manages .dev.vars, which holds the settings and secrets of the local edge. wrangler reads the
+// file too, and git ignores it. The secrets are generated once, so that passes survive a restart.
 
 import { randomBytes } from 'node:crypto'
 import { appendFileSync, chmodSync, existsSync, readFileSync } from 'node:fs'
@@ -20,16 +20,19 @@ const DEFAULTS: Readonly<Record<string, () => string>> = {
 }
 
 /**
- * Adds any missing settings without changing existing ones, and returns whether it added any. `secrets` names extra secrets to generate.
+ * Adds any missing settings without changing existing ones, and returns whether it added any.
+ * `secrets` names extra secrets to generate.
  */
 export function ensureDevVars(folder: string, secrets: readonly string[] = []): boolean {
   const path = join(folder, DEV_VARS)
   const text = existsSync(path) ? readFileSync(path, 'utf8') : ''
-  const missing = [...Object.entries(DEFAULTS), ...secrets.map((name) => [name, newSecret] as const)].filter(
-    ([name]) => !new RegExp(`^\\s*(?:export\\s+)?${name}\\s*=`, 'm').test(text),
-  )
+  const missing = [
+    ...Object.entries(DEFAULTS),
+    ...secrets.map((name) => [name, newSecret] as const),
+  ].filter(([name]) => !new RegExp(`^\\s*(?:export\\s+)?${name}\\s*=`, 'm').test(text))
   if (missing.length === 0) return false
-  const lead = text === '' ? '# Settings of the local edge. Delete this file for new secrets.\n' : ''
+  const lead =
+    text === '' ? '# Settings of the local edge. Delete this file for new secrets.\n' : ''
   const end = text === '' || text.endsWith('\n') ? '' : '\n'
   const lines = missing.map(([name, make]) => `${name}=${make()}\n`)
   appendFileSync(path, `${end}${lead}${lines.join('')}`, { mode: 0o600 })
@@ -42,7 +45,9 @@ export function ensureDevVars(folder: string, secrets: readonly string[] = []): 
 export function ignoreInGit(folder: string, names: readonly string[]): void {
   const path = join(folder, '.gitignore')
   const lines = (existsSync(path) ? readFileSync(path, 'utf8') : '').split(/\r?\n/)
-  const missing = names.filter((name) => !lines.some((line) => line.replace(/^\/|[/*]$/g, '') === name))
+  const missing = names.filter(
+    (name) => !lines.some((line) => line.replace(/^\/|[/*]$/g, '') === name),
+  )
   if (missing.length > 0) appendFileSync(path, `${lines.at(-1) && '\n'}${missing.join('\n')}\n`)
 }
 

@@ -19,9 +19,10 @@ import { readSettings, writeWorker } from './worker-config.ts'
 type Middleware = (incoming: IncomingMessage, response: ServerResponse, next: () => void) => void
 
 /**
- * Returns a plugin that makes Vite's development server route requests as a deployment would. A request is served from a matching file, or
- * by the Worker if no file matches. A page load that neither handles gets 404.html or index.html. `worker` is the address of the
- * application's functions, if it has any.
+ * Returns a plugin that makes Vite's development server route requests as a deployment would. A
+ * request is served from a matching file, or by the Worker if no file matches. A page load that
+ * neither handles gets 404.html or index.html. `worker` is the address of the application's
+ * functions, if it has any.
  */
 function devRoutes(folder: string, worker: string | undefined) {
   const has = (path: string) => existsSync(join(folder, path))
@@ -29,7 +30,8 @@ function devRoutes(folder: string, worker: string | undefined) {
     const { pathname, search } = new URL(incoming.url ?? '/', 'http://localhost')
     // Vite serves HTML pages after this middleware, and has already appended the extension.
     if (pathname.endsWith('.html') && has(pathname)) return next()
-    const isPageLoad = incoming.method === 'GET' && incoming.headers.accept?.includes('text/html') === true
+    const isPageLoad =
+      incoming.method === 'GET' && incoming.headers.accept?.includes('text/html') === true
     const wantsPage = isPageLoad && !/^\/(api|auth)(\/|$)/.test(pathname)
     const servePage = () => {
       const page = ['/404.html', '/index.html'].find(has)
@@ -40,7 +42,8 @@ function devRoutes(folder: string, worker: string | undefined) {
     const { url: path, method, headers } = incoming
     const forwarded = request(worker, { path, method, headers }, (answer) => {
       const isHtml = answer.headers['content-type']?.startsWith('text/html')
-      if (answer.statusCode === 404 && wantsPage && !isHtml) return void answer.resume().on('end', servePage)
+      if (answer.statusCode === 404 && wantsPage && !isHtml)
+        return void answer.resume().on('end', servePage)
       answer.pipe(response.writeHead(answer.statusCode ?? 502, answer.headers))
     })
     incoming.pipe(forwarded).on('error', () => response.destroy())
@@ -48,8 +51,9 @@ function devRoutes(folder: string, worker: string | undefined) {
   return {
     name: 'waypost-routes',
     // Returning a function makes Vite install our middleware after its own static file handler.
-    configureServer: (server: { readonly middlewares: { use(middleware: Middleware): void } }) => () =>
-      server.middlewares.use(route),
+    configureServer:
+      (server: { readonly middlewares: { use(middleware: Middleware): void } }) => () =>
+        server.middlewares.use(route),
   }
 }
 
@@ -58,7 +62,10 @@ const EDGE_PORT = 8787
 const PORTS_TRIED_MAX = 20
 const WORKER_CHECK_MS = 200
 const METERS_EVERY_MS = 10_000
-/** Files that Vite must not serve. By default it would, and with `--host` anyone on the local network could read them. */
+/**
+ * Files that Vite must not serve. By default it would, and with `--host` anyone on the local
+ * network could read them.
+ */
 const SECRET_FILES = [`${DEV_VARS}*`, '**/.waypost/**', '**/.wrangler/**']
 
 export interface DevOptions {
@@ -77,7 +84,8 @@ export async function dev(project: Project, chosen: DevOptions): Promise<void> {
   const { folder, port, isShared, isCloud } = chosen
   const site = folder && project.site(folder)
   const usesVite = site === undefined && project.hasPage
-  // Bare workerd starts much faster than wrangler, but cannot serve static files or provide other bindings.
+  // Bare workerd starts much faster than wrangler, but cannot serve static files or provide other
+  // bindings.
   const isBare = (site ?? project.functions ?? project.wranglerConfig) === undefined
   if (isCloud && (project.hasWorker || (site ?? project.functions) !== undefined))
     throw new CommandError(
@@ -103,7 +111,11 @@ export async function dev(project: Project, chosen: DevOptions): Promise<void> {
   const started =
     isCloud || isBare
       ? (isCloud ? startCloudEdge : startBuiltEdge)(project, edgePort)
-      : startWrangler(project, edgePort, await wranglerOptions(project, site, isShared && !usesVite))
+      : startWrangler(
+          project,
+          edgePort,
+          await wranglerOptions(project, site, isShared && !usesVite),
+        )
   const edge = await Promise.race([stopped, started])
   if (!edge) return
   const origin = `http://localhost:${edge.port}`
@@ -136,7 +148,9 @@ function print(edge: string, page: Omit<Page, 'close'> | undefined): void {
           admin,
           `your code  connect('/edge') in the app, and connect('${edge}') elsewhere`,
         ]
-  process.stdout.write(`\nWaypost is running.\n\n  ${lines.join('\n  ')}\n\nPress Ctrl-C to stop.\n`)
+  process.stdout.write(
+    `\nWaypost is running.\n\n  ${lines.join('\n  ')}\n\nPress Ctrl-C to stop.\n`,
+  )
 }
 
 interface Page {
@@ -146,7 +160,10 @@ interface Page {
   close(): Promise<void>
 }
 
-/** Serves the application with Vite. Vite proxies `/edge` to the edge, and `/api/` to the application's own Worker or functions. */
+/**
+ * Serves the application with Vite. Vite proxies `/edge` to the edge, and `/api/` to the
+ * application's own Worker or functions.
+ */
 async function servePage(
   project: Project,
   edge: string,
@@ -166,7 +183,10 @@ async function servePage(
     clearScreen: false,
     logLevel: 'warn',
     customLogger: logger,
-    ...(!project.hasWorker && { appType: 'mpa', plugins: [devRoutes(root, project.functions && edge)] }),
+    ...(!project.hasWorker && {
+      appType: 'mpa',
+      plugins: [devRoutes(root, project.functions && edge)],
+    }),
     server: {
       host: isShared,
       ...(port && { port, strictPort: true }),
@@ -185,14 +205,16 @@ async function servePage(
 
 function startBuiltEdge(project: Project, port: number): Promise<LocalEdge> {
   const wrangler = dirname(project.resolve('wrangler/package.json'))
-  // This is where `wrangler dev --persist-to` keeps objects, so the data survives when the application gains functions.
+  // This is where `wrangler dev --persist-to` keeps objects, so the data survives when the
+  // application gains functions.
   const stateFolder = join(project.workFolder('state'), 'v3', 'do')
   const vars = readDevVars(project.folder)
   return startLocalEdge({ project: wrangler, port, stateFolder, name: project.name, vars })
 }
 
 async function startCloudEdge(project: Project, port: number): Promise<LocalEdge> {
-  // .dev.vars makes clients report every few seconds. We omit that setting, so that the meters show what a deployment would be billed.
+  // .dev.vars makes clients report every few seconds. We omit that setting, so that the meters show
+  // what a deployment would be billed.
   const { REPORT_EVERY_MS: _, ...local } = readDevVars(project.folder)
   const { vars = {} } = await readSettings(project)
   const { controls, close } = await startMiniflareEdge({
@@ -234,7 +256,11 @@ async function wranglerOptions(
 }
 
 /** Starts `wrangler dev`, and resolves once the Worker responds to requests. */
-async function startWrangler(project: Project, port: number, options: readonly string[]): Promise<LocalEdge> {
+async function startWrangler(
+  project: Project,
+  port: number,
+  options: readonly string[],
+): Promise<LocalEdge> {
   const args = [...options, '--port', `${port}`, '--show-interactive-dev-session=false']
   const tool = startTool(project, 'wrangler', args, EDGE_NOISE)
   const failed = tool.ended.then(crashed)
@@ -242,19 +268,30 @@ async function startWrangler(project: Project, port: number, options: readonly s
   for (;;) if (await Promise.race([failed, request()])) return { port, ...tool }
 }
 
-/** wrangler's lines about bindings and the edge's requests. There are so many that they would hide the application's own output. */
+/**
+ * wrangler's lines about bindings and the edge's requests. There are so many that they would hide
+ * the application's own output.
+ */
 const EDGE_NOISE =
   /^(?:env\.\w+ |Binding +Resource|Your Worker has access|\[wrangler:\w+\] [A-Z]+ \/edge\/\S* [1-4])/
 
-/** Runs the `dev` command of a tool, and prints its output except for the lines that match `hidden`. */
-function startTool(project: Project, tool: 'vite' | 'wrangler', options: readonly string[], hidden?: RegExp) {
+/**
+ * Runs the `dev` command of a tool, and prints its output except for the lines that match `hidden`.
+ */
+function startTool(
+  project: Project,
+  tool: 'vite' | 'wrangler',
+  options: readonly string[],
+  hidden?: RegExp,
+) {
   const script = join(dirname(project.resolve(`${tool}/package.json`)), 'bin', `${tool}.js`)
   const child = spawn(process.execPath, [script, 'dev', ...options], {
     cwd: project.folder,
     stdio: ['inherit', hidden ? 'pipe' : 'inherit', 'pipe'],
   })
-  // When wrangler 4.173 is told to stop, it exits without stopping its esbuild, which soon dies with a dump of its goroutines. That
-  // process inherits stderr, so we give the tool a pipe that closes when we exit, instead of our terminal.
+  // When wrangler 4.173 is told to stop, it exits without stopping its esbuild, which soon dies
+  // with a dump of its goroutines. That process inherits stderr, so we give the tool a pipe that
+  // closes when we exit, instead of our terminal.
   child.stderr?.pipe(process.stderr)
   if (child.stdout !== null)
     createInterface(child.stdout).on(
@@ -273,29 +310,45 @@ function startTool(project: Project, tool: 'vite' | 'wrangler', options: readonl
 /** Resolves when the process is told to stop, or when its parent exits. */
 function stopSignal(): Promise<void> {
   return new Promise((resolve) => {
-    for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.once(signal, () => resolve())
+    for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const)
+      process.once(signal, () => resolve())
     onParentExit(resolve)
   })
 }
 
-/** Returns the requested port, or the first free one from 8787. `reserved` is a port that Vite is about to use. */
-async function choosePort(option: string, requested: number | undefined, reserved?: number): Promise<number> {
+/**
+ * Returns the requested port, or the first free one from 8787. `reserved` is a port that Vite is
+ * about to use.
+ */
+async function choosePort(
+  option: string,
+  requested: number | undefined,
+  reserved?: number,
+): Promise<number> {
   const first = requested ?? EDGE_PORT
   const last = requested ?? EDGE_PORT + PORTS_TRIED_MAX
-  for (let port = first; port <= last; port++) if (port !== reserved && (await isFree(port))) return port
+  for (let port = first; port <= last; port++)
+    if (port !== reserved && (await isFree(port))) return port
   throw new CommandError(
-    requested === undefined ? `No port from ${first} to ${last} is free.` : `Port ${requested} is in use.`,
+    requested === undefined
+      ? `No port from ${first} to ${last} is free.`
+      : `Port ${requested} is in use.`,
     `Choose another one with \`${option}\`.`,
   )
 }
 
-/** Browsers resolve "localhost" to both an IPv4 and an IPv6 address, so the port must be free on both. */
-const isFree = async (port: number) => (await canListen(port, '127.0.0.1')) && (await canListen(port, '::1'))
+/**
+ * Browsers resolve "localhost" to both an IPv4 and an IPv6 address, so the port must be free on
+ * both.
+ */
+const isFree = async (port: number) =>
+  (await canListen(port, '127.0.0.1')) && (await canListen(port, '::1'))
 
 function canListen(port: number, host: string): Promise<boolean> {
   return new Promise((resolve) => {
     const server = createServer()
-    // After any other error the port counts as free, because listening on ::1 always fails on a machine without IPv6.
+    // After any other error the port counts as free, because listening on ::1 always fails on a
+    // machine without IPv6.
     server.once('error', ({ code }: NodeJS.ErrnoException) =>
       resolve(code !== 'EADDRINUSE' && code !== 'EACCES'),
     )

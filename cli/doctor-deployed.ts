@@ -1,5 +1,5 @@
-// `npx waypost doctor --deployed` compares a deployment with its performance goals, using measurements taken from this machine and the
-// edge's own metrics.
+// `npx waypost doctor --deployed` compares a deployment with its performance goals, using
+// measurements taken from this machine and the edge's own metrics.
 
 import { get as httpGet } from 'node:http'
 import { connect } from 'node:http2'
@@ -28,7 +28,10 @@ const NO_SITE = {
 } as const
 
 const load = (url: URL) =>
-  fetch(url, { headers: { 'Accept-Encoding': 'br, gzip' }, signal: AbortSignal.timeout(TIMEOUT_MS) })
+  fetch(url, {
+    headers: { 'Accept-Encoding': 'br, gzip' },
+    signal: AbortSignal.timeout(TIMEOUT_MS),
+  })
     .then(async (response) => ({ headers: response.headers, text: await response.text() }))
     .catch(() => ({ headers: new Headers(), text: '' }))
 
@@ -57,7 +60,10 @@ async function siteRows(base: URL, isDeployed: boolean): Promise<Row[]> {
       name: 'cache hits',
       goal: `above ${HITS_GOAL * 100} % of the site's files`,
       advice: 'Files must not pass the Worker. Check `run_worker_first` in wrangler.toml.',
-      ...resultForFiles(hits > HITS_GOAL * FILE_REQUESTS, `${hits} of ${responses.length} requests`),
+      ...resultForFiles(
+        hits > HITS_GOAL * FILE_REQUESTS,
+        `${hits} of ${responses.length} requests`,
+      ),
     },
     {
       name: 'compression',
@@ -74,10 +80,13 @@ async function siteRows(base: URL, isDeployed: boolean): Promise<Row[]> {
     {
       name: 'early hints',
       goal: 'status 103 comes before the start page',
-      advice: 'They need a site on your own domain, with Early Hints switched on in its speed settings.',
+      advice:
+        'They need a site on your own domain, with Early Hints switched on in its speed settings.',
       ...resultForFiles(hasHints, hasHints ? 'received' : 'not received'),
       ...(isDeployed &&
-        (!page.headers.has('Link') || start.hostname.endsWith('.workers.dev')) && { state: 'unknown' }),
+        (!page.headers.has('Link') || start.hostname.endsWith('.workers.dev')) && {
+          state: 'unknown',
+        }),
     },
   ]
 }
@@ -88,7 +97,9 @@ function hasEarlyHints(start: URL): Promise<boolean> {
   return new Promise<boolean>((resolve) => {
     const no = () => resolve(false)
     const headers = { accept: 'text/html', 'sec-fetch-mode': 'navigate' }
-    const request = session.on('error', no).request(headers, { signal: AbortSignal.timeout(TIMEOUT_MS) })
+    const request = session
+      .on('error', no)
+      .request(headers, { signal: AbortSignal.timeout(TIMEOUT_MS) })
     request.on('headers', (early) => early[':status'] === 103 && resolve(true))
     request.on('response', no).on('error', no).on('close', no)
   }).finally(() => session.destroy())
@@ -124,10 +135,13 @@ export async function doctorDeployed(url: string | undefined, venue: Venue = {})
         `result  ${measured || 'not measured'}`,
         `advice  ${state === 'met' ? 'Nothing to do.' : advice}`,
       ]
-      process.stdout.write(`\n${name}: ${STATES[state]}\n${lines.map((line) => `  ${line}\n`).join('')}`)
+      process.stdout.write(
+        `\n${name}: ${STATES[state]}\n${lines.map((line) => `  ${line}\n`).join('')}`,
+      )
       if (state === 'missed') missed++
     }
-  if (missed > 0) throw new CommandError(`${missed} of the goals ${missed === 1 ? 'is' : 'are'} missed.`)
+  if (missed > 0)
+    throw new CommandError(`${missed} of the goals ${missed === 1 ? 'is' : 'are'} missed.`)
   process.stdout.write('\nNo goal is missed.\n')
 }
 
@@ -138,7 +152,8 @@ interface Timing {
 }
 
 /**
- * Times requests, each on a new connection. It stops silently at the first failure, because `fetchBootstrap` reports the cause afterwards.
+ * Times requests, each on a new connection. It stops silently at the first failure, because
+ * `fetchBootstrap` reports the cause afterwards.
  */
 async function timeConnections(base: URL): Promise<Timing[]> {
   const isSecure = base.protocol === 'https:'
@@ -147,9 +162,16 @@ async function timeConnections(base: URL): Promise<Timing[]> {
     const timing = await new Promise<Timing | undefined>((resolve) => {
       let sentAtMs = 0
       const options = { agent: false, signal: AbortSignal.timeout(TIMEOUT_MS) }
-      const request = (isSecure ? httpsGet : httpGet)(new URL('v1/bootstrap', base), options, (response) => {
-        resolve({ ms: performance.now() - sentAtMs, isCloudflare: 'cf-ray' in response.resume().headers })
-      })
+      const request = (isSecure ? httpsGet : httpGet)(
+        new URL('v1/bootstrap', base),
+        options,
+        (response) => {
+          resolve({
+            ms: performance.now() - sentAtMs,
+            isCloudflare: 'cf-ray' in response.resume().headers,
+          })
+        },
+      )
       request.on('socket', (socket) =>
         socket.once(isSecure ? 'secureConnect' : 'connect', () => (sentAtMs = performance.now())),
       )
@@ -236,7 +258,9 @@ async function metricRows(base: URL, isDeployed: boolean): Promise<Row[]> {
     goal: 'errors, latency by region, availability, loss and partitions',
   }
   if (findAdminToken(base) === undefined)
-    return [{ ...row, measured: '', state: 'unknown', advice: 'Set ADMIN_TOKEN in the environment.' }]
+    return [
+      { ...row, measured: '', state: 'unknown', advice: 'Set ADMIN_TOKEN in the environment.' },
+    ]
   const { goals, hasWebhook } = await new AdminApi(base.href, 'doctor').request<{
     goals: (Omit<Row, 'measured'> & { value: string; needsCloudflare: boolean })[]
     hasWebhook: boolean
@@ -248,7 +272,11 @@ async function metricRows(base: URL, isDeployed: boolean): Promise<Row[]> {
     const state = needsCloudflare && !isDeployed ? 'deploy' : 'unknown'
     return { ...goal, name, state, advice: 'Run this again once the edge has had some traffic.' }
   })
-  const alerts = { name: 'alerts', goal: 'a webhook gets them', advice: 'Set the secret ALERT_URL.' }
+  const alerts = {
+    name: 'alerts',
+    goal: 'a webhook gets them',
+    advice: 'Set the secret ALERT_URL.',
+  }
   return [
     ...rows,
     {

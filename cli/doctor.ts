@@ -8,7 +8,10 @@ import { edgeUrl, isLocal, quotaFailure, readJson, tokenFor } from './admin-api.
 import { CommandError } from './command-error.ts'
 import { type Credentials, tryTurn } from './turn.ts'
 
-/** A client's signatures include a timestamp, and the edge refuses them if that differs from its own clock by more than this. */
+/**
+ * A client's signatures include a timestamp, and the edge refuses them if that differs from its own
+ * clock by more than this.
+ */
 const CLOCK_TOLERANCE_S = 60
 const TIMEOUT_MS = 10_000
 
@@ -30,7 +33,8 @@ export interface Venue {
   readonly room?: string
 }
 
-export const NEEDS_TOKEN = "Put a user's token into WAYPOST_TOKEN, or the edge's secret into TOKEN_SECRET"
+export const NEEDS_TOKEN =
+  "Put a user's token into WAYPOST_TOKEN, or the edge's secret into TOKEN_SECRET"
 
 /** Throws a CommandError for the first problem that would prevent peers from connecting. */
 export async function doctor(url: string, venue: Venue = {}): Promise<void> {
@@ -75,7 +79,9 @@ const NATS: Readonly<Record<NatType, string>> = {
 
 function clockState(offMs: number): string {
   const seconds = Math.round(Math.abs(offMs) / 1_000)
-  return seconds < CLOCK_TOLERANCE_S ? 'agrees with the edge' : `is ${seconds} s off. Let the system set it`
+  return seconds < CLOCK_TOLERANCE_S
+    ? 'agrees with the edge'
+    : `is ${seconds} s off. Let the system set it`
 }
 
 async function natState(iceServers: Bootstrap['iceServers']): Promise<string> {
@@ -91,7 +97,10 @@ function say(what: string, text: string): void {
 /** Resolves to undefined if /health does not respond with JSON. */
 export function fetchHealth(base: URL | string) {
   return fetch(new URL('health', base), { signal: AbortSignal.timeout(TIMEOUT_MS) })
-    .then((response) => response.json() as Promise<{ readonly status?: string; readonly reason?: string }>)
+    .then(
+      (response) =>
+        response.json() as Promise<{ readonly status?: string; readonly reason?: string }>,
+    )
     .catch(() => undefined)
 }
 
@@ -99,7 +108,10 @@ async function checkQuota(base: URL): Promise<void> {
   const health = await fetchHealth(base)
   if (health?.status === 'quota') throw quotaFailure(health.reason)
   if (health?.reason === 'the disk is full')
-    throw new CommandError("The edge's disk is full.", 'Free some space on its server. It needs no restart.')
+    throw new CommandError(
+      "The edge's disk is full.",
+      'Free some space on its server. It needs no restart.',
+    )
 }
 
 export async function fetchBootstrap(base: URL) {
@@ -143,15 +155,20 @@ function unreachable(base: URL, error: Error): CommandError {
 }
 
 /**
- * Connects two clients, sends a message between them, and fetches TURN credentials with one client's pass. Resolves to undefined if the edge
- * is closed and we have no token.
+ * Connects two clients, sends a message between them, and fetches TURN credentials with one
+ * client's pass. Resolves to undefined if the edge is closed and we have no token.
  */
 export async function meet(
   base: URL,
   access: string,
   { network = 'default', room: name = crypto.randomUUID() }: Venue,
 ) {
-  const options = { network, relayOnly: true, joinTimeoutMs: TIMEOUT_MS, ...tokenFor(base, network) }
+  const options = {
+    network,
+    relayOnly: true,
+    joinTimeoutMs: TIMEOUT_MS,
+    ...tokenFor(base, network),
+  }
   try {
     await using alice = await connect(base.href, options)
     await using bob = await connect(base.href, options)
@@ -184,7 +201,10 @@ export async function meet(
   }
 }
 
-/** Tests the TURN credentials that the edge issued. `works` is undefined if there is nothing to test. */
+/**
+ * Tests the TURN credentials that the edge issued. `works` is undefined if there is nothing to
+ * test.
+ */
 export async function checkTurn({
   iceServers = [],
   error,
@@ -194,7 +214,8 @@ export async function checkTurn({
     [urls].flat().map((url) => ({ url, credentials })),
   )
   const turn = servers.filter(({ url }) => url.startsWith('turn'))
-  if (turn.length === 0) return { text: 'is not set up. Peers that cannot connect directly use the relay' }
+  if (turn.length === 0)
+    return { text: 'is not set up. Peers that cannot connect directly use the relay' }
   const server = turn.find(({ url }) => /^turn:(?!.*transport=tcp)/.test(url))
   const [address] = server === undefined ? [] : await stunServers(server.url)
   if (server === undefined || address === undefined)

@@ -1,4 +1,5 @@
-// `npx waypost drain` sends an edge's clients to the next edge on their list. With `--undo`, it lets them return.
+// `npx waypost drain` sends an edge's clients to the next edge on their list. With `--undo`, it
+// lets them return.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { AdminApi } from './admin-api.ts'
@@ -11,8 +12,11 @@ export async function drain(edge: string | undefined, isUndo: boolean): Promise<
     {},
   )
   if (isUndo)
-    return void process.stdout.write('The edge is not drained. Its clients return within a minute.\n')
-  if (leaveInMs > 0) process.stdout.write(`Clients leave together in ${Math.ceil(leaveInMs / 1_000)} s …\n`)
+    return void process.stdout.write(
+      'The edge is not drained. Its clients return within a minute.\n',
+    )
+  if (leaveInMs > 0)
+    process.stdout.write(`Clients leave together in ${Math.ceil(leaveInMs / 1_000)} s …\n`)
   await sleep(leaveInMs)
   process.stdout.write(
     `The edge is drained. Clients that know no other working edge stay.\nTo let the others return: npx waypost drain ${edge} --undo\n`,

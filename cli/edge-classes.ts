@@ -7,7 +7,10 @@ export interface ClassConfig {
   readonly exports: Readonly<Record<string, unknown>>
 }
 
-export function withoutClasses<Config extends ClassConfig>(config: Config, names: readonly string[]): Config {
+export function withoutClasses<Config extends ClassConfig>(
+  config: Config,
+  names: readonly string[],
+): Config {
   const { durable_objects: objects, exports } = config
   const bindings = objects.bindings.filter(({ class_name: name }) => !names.includes(name))
   return {

@@ -1,9 +1,11 @@
-// workerd creates a database file for every object that is ever opened, even a room that stores nothing, and never removes it. The budgets
-// cannot count these files, so a stranger could fill the disk with them. This file removes them while the server runs.
+// workerd creates a database file for every object that is ever opened, even a room that stores
+// nothing, and never removes it. The budgets cannot count these files, so a stranger could fill the
+// disk with them. This file removes them while the server runs.
 //
-// A file must not be removed while workerd has it open, or the object's next write would be lost. workerd can open a file at any moment and
-// offers no lock against that. So we pause the process with SIGSTOP, ask Linux which files it has open, remove the others if they are still
-// empty, and resume it. An object whose file is missing starts empty, which is what it was.
+// A file must not be removed while workerd has it open, or the object's next write would be lost.
+// workerd can open a file at any moment and offers no lock against that. So we pause the process
+// with SIGSTOP, ask Linux which files it has open, remove the others if they are still empty, and
+// resume it. An object whose file is missing starts empty, which is what it was.
 
 import type { ChildProcess } from 'node:child_process'
 import { globSync, readdirSync, readFileSync, readlinkSync, rmSync, statSync } from 'node:fs'
@@ -18,9 +20,13 @@ const PAUSE_ATTEMPTS_MAX = 200
 
 const sizeOf = (path: string) => statSync(path, { throwIfNoEntry: false })?.size ?? 0
 /** An object's data may be only in its write-ahead log, for example after a crash. */
-const isEmpty = (path: string) => sizeOf(path) <= EMPTY_DATABASE_BYTES && sizeOf(`${path}-wal`) === 0
+const isEmpty = (path: string) =>
+  sizeOf(path) <= EMPTY_DATABASE_BYTES && sizeOf(`${path}-wal`) === 0
 
-/** Removes the empty databases under `state` that the running `workerd` does not have open. It works only on Linux. */
+/**
+ * Removes the empty databases under `state` that the running `workerd` does not have open. It works
+ * only on Linux.
+ */
 export async function removeEmptyDatabases(state: string, workerd: ChildProcess): Promise<void> {
   const names = globSync(`*/${'?'.repeat(64)}.sqlite`, { cwd: state })
   let empty = names.map((name) => join(state, name)).filter(isEmpty)
@@ -38,7 +44,9 @@ export async function removeEmptyDatabases(state: string, workerd: ChildProcess)
     }
 }
 
-/** Throws if the folder is unreadable, which must not be mistaken for a process without open files. */
+/**
+ * Throws if the folder is unreadable, which must not be mistaken for a process without open files.
+ */
 const inProc = ({ pid }: ChildProcess, folder: string) =>
   readdirSync(`/proc/${pid}/${folder}`).map((name) => `/proc/${pid}/${folder}/${name}`)
 

@@ -12,19 +12,24 @@ export const EXAMPLES = readdirSync(EXAMPLES_FOLDER, { withFileTypes: true })
   .filter((entry) => entry.isDirectory() && !['shared', 'node_modules'].includes(entry.name))
   .map(({ name }) => name)
 
-/** Returns the text of each file of a standalone app: the example's own files, and beside them those that it uses from examples/shared. */
+/**
+ * Returns the text of each file of a standalone app: the example's own files, and beside them those
+ * that it uses from examples/shared.
+ */
 export function filesOf(example: string): ReadonlyMap<string, string> {
   const read = (folder: string) =>
     readdirSync(join(EXAMPLES_FOLDER, folder)).map(
       (name) => [name, readFileSync(join(EXAMPLES_FOLDER, folder, name), 'utf8')] as const,
     )
   const own = read(example)
-  const isUsed = (name: string) => name === 'tsconfig.json' || own.join().includes(`../shared/${name}`)
+  const isUsed = (name: string) =>
+    name === 'tsconfig.json' || own.join().includes(`../shared/${name}`)
   const files = [...own, ...read('shared').filter(([name]) => isUsed(name))]
   const hasServer = own.some(([name]) => name === 'tsconfig.worker.json')
   const standalone = (text: string) => {
     const plain = text.replaceAll('../shared/', './').replace(/^.* biome-ignore .*\n/gm, '')
-    // Unless the server has a tsconfig of its own, the main one must check any functions that the developer adds later.
+    // Unless the server has a tsconfig of its own, the main one must check any functions that the
+    // developer adds later.
     return hasServer ? plain : plain.replace(', "functions.ts", "worker.ts"]', ']')
   }
   return new Map(files.map(([name, text]) => [name, standalone(text)]))

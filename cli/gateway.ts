@@ -1,9 +1,15 @@
-// A proxy between test clients and their edge, which takes the role of Cloudflare's network. Each client has its own URL, in which the path
-// starts with the client's number. That lets the gateway assign the client an IP address and a location, disconnect it, and count its
-// pings.
+// A proxy between test clients and their edge, which takes the role of Cloudflare's network. Each
+// client has its own URL, in which the path starts with the client's number. That lets the gateway
+// assign the client an IP address and a location, disconnect it, and count its pings.
 
 import { once } from 'node:events'
-import { createServer, type IncomingMessage, request, type Server, type ServerResponse } from 'node:http'
+import {
+  createServer,
+  type IncomingMessage,
+  request,
+  type Server,
+  type ServerResponse,
+} from 'node:http'
 import { type AddressInfo, connect, type Socket } from 'node:net'
 import { SOCKET_HEADER } from '../protocol/testing/controls.ts'
 
@@ -40,7 +46,9 @@ export class Gateway {
     this.#hasPublicAddresses = hasPublicAddresses
     this.#onPing = onPing
     this.#server = createServer((incoming, response) => this.#forward(incoming, response))
-    this.#server.on('upgrade', (incoming, socket: Socket, head) => this.#upgrade(incoming, socket, head))
+    this.#server.on('upgrade', (incoming, socket: Socket, head) =>
+      this.#upgrade(incoming, socket, head),
+    )
     this.#addClient()
   }
 
@@ -91,7 +99,13 @@ export class Gateway {
     const { client, path } = this.#route(incoming.url ?? '/')
     if (!client.isOnline) return void incoming.socket.destroy()
     const headers = { ...incoming.headers, ...client.headers }
-    const options = { port: this.#edgePort, host: '127.0.0.1', path, method: incoming.method, headers }
+    const options = {
+      port: this.#edgePort,
+      host: '127.0.0.1',
+      path,
+      method: incoming.method,
+      headers,
+    }
     const forwarded = request(options, (answer) => {
       response.writeHead(answer.statusCode ?? 502, answer.headers).flushHeaders()
       answer.on('error', () => response.destroy()).pipe(response)
@@ -112,7 +126,9 @@ export class Gateway {
     far.write(head)
     client.sockets.add(near)
     far.once('data', (response: Buffer) => {
-      const socketId = new RegExp(`${SOCKET_HEADER}: (\\w+)`, 'i').exec(response.toString('latin1'))?.[1]
+      const socketId = new RegExp(`${SOCKET_HEADER}: (\\w+)`, 'i').exec(
+        response.toString('latin1'),
+      )?.[1]
       if (socketId !== undefined)
         near.on(
           'data',
@@ -134,8 +150,8 @@ export class Gateway {
 }
 
 /**
- * Returns a reader for the bytes that a WebSocket client sends (RFC 6455, section 5.2). The reader calls `onText` for each short text
- * message.
+ * Returns a reader for the bytes that a WebSocket client sends (RFC 6455, section 5.2). The reader
+ * calls `onText` for each short text message.
  */
 function shortTextReader(onText: (text: string) => void): (chunk: Buffer) => void {
   const FINAL_TEXT_FRAME = 0x81
@@ -146,7 +162,8 @@ function shortTextReader(onText: (text: string) => void): (chunk: Buffer) => voi
       const shortLength = bytes.readUInt8(1) & 0x7f
       const maskAt = { 126: 4, 127: 10 }[shortLength] ?? 2
       if (bytes.length < maskAt) return
-      const length = maskAt === 2 ? shortLength : maskAt === 4 ? bytes.readUInt16BE(2) : bytes.readUInt32BE(6)
+      const length =
+        maskAt === 2 ? shortLength : maskAt === 4 ? bytes.readUInt16BE(2) : bytes.readUInt32BE(6)
       const end = maskAt + 4 + length
       if (bytes.length < end) return
       if (bytes[0] === FINAL_TEXT_FRAME && length <= PING_BYTES_MAX) {

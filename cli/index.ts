@@ -1,12 +1,15 @@
 #!/usr/bin/env node
-// The entry point of the `waypost` command. It chooses a command from commands.ts, and prints expected failures without a stack trace.
+// The entry point of the `waypost` command. It chooses a command from commands.ts, and prints
+// expected failures without a stack trace.
 
 import { VERSION } from '../protocol/core/base/version.ts'
 import { CommandError } from './command-error.ts'
 import { COMMANDS, helpHint } from './commands.ts'
 import { isNodeRecent, runOnRecentNode } from './tools.ts'
 
-const summaries = Object.entries(COMMANDS).map(([name, { summary }]) => `  ${name.padEnd(10)} ${summary}\n`)
+const summaries = Object.entries(COMMANDS).map(
+  ([name, { summary }]) => `  ${name.padEnd(10)} ${summary}\n`,
+)
 const USAGE = `Usage: npx waypost <command>\n\n${summaries.join('')}\n${helpHint('<command>')}\n`
 
 const words = process.argv.slice(2)
@@ -34,7 +37,9 @@ run().then(
       String((error as { code?: unknown })?.code).startsWith('ERR_PARSE_ARGS')
     if (!isExpected) throw error
     const [message] = (error as Error).message.split('. To specify a positional argument')
-    process.stderr.write(`\n${message}\n${(error as Partial<CommandError>).hint ?? helpHint(name)}\n`)
+    process.stderr.write(
+      `\n${message}\n${(error as Partial<CommandError>).hint ?? helpHint(name)}\n`,
+    )
     process.exit(1)
   },
 )

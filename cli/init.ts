@@ -9,7 +9,10 @@ import { BUILT_EDGE } from './local-edge.ts'
 import { type PackageJson, type Project, readPackageJson } from './project.ts'
 import { INSTALL_SCRIPTS, isNodeRecent, npmInstall, OWN_PACKAGE, testedVersion } from './tools.ts'
 
-/** These tools are pinned to the versions that Waypost is tested with, because npm would choose older ones when it runs on an old Node. */
+/**
+ * These tools are pinned to the versions that Waypost is tested with, because npm would choose
+ * older ones when it runs on an old Node.
+ */
 const TOOLS = ['miniflare', 'node', 'typescript', 'vite', 'wrangler']
 
 /** The secrets that the examples' servers need. */
@@ -20,10 +23,16 @@ export const SECRETS: Readonly<Record<string, readonly string[]>> = {
 
 const IGNORED = ['node_modules', 'dist', '.waypost', '.wrangler', '.dev.vars']
 
-/** Writes the files of the example, then installs what they need. Throws if any of the example's files already exists in the folder. */
+/**
+ * Writes the files of the example, then installs what they need. Throws if any of the example's
+ * files already exists in the folder.
+ */
 export function init(project: Project, example: string): void {
   if (!EXAMPLES.includes(example))
-    throw new CommandError(`There is no example "${example}".`, `Choose one of ${EXAMPLES.join(', ')}.`)
+    throw new CommandError(
+      `There is no example "${example}".`,
+      `Choose one of ${EXAMPLES.join(', ')}.`,
+    )
   const { folder } = project
   mkdirSync(folder, { recursive: true })
   const files = filesOf(example)
@@ -43,23 +52,34 @@ export function init(project: Project, example: string): void {
   if (!project.hasWorker) writeWorkerConfig(project, files.get('worker.ts'))
   if (example in SECRETS) ensureDevVars(folder, SECRETS[example])
   ignoreInGit(folder, IGNORED)
-  process.stdout.write('Installing Vite, wrangler and Node. This downloads several hundred megabytes …\n')
+  process.stdout.write(
+    'Installing Vite, wrangler and Node. This downloads several hundred megabytes …\n',
+  )
   npmInstall(folder, `Fix the problem shown above, then run \`npm install\` in ${folder}.`)
   if (!isNodeRecent())
     process.stdout.write(
       `\nnpm may warn (EBADENGINE) that Node ${process.versions.node} is too old for these tools. They run on the app's own copy of Node instead.\n`,
     )
   const enter = relative(process.cwd(), folder)
-  process.stdout.write(`\nDone. Start the app with:\n\n${enter && `  cd ${enter}\n`}  npx waypost dev\n`)
+  process.stdout.write(
+    `\nDone. Start the app with:\n\n${enter && `  cd ${enter}\n`}  npx waypost dev\n`,
+  )
 }
 
 /**
- * Generates wrangler.json if the example has a Worker, whose source is `worker`. The example does not include that file, because its bindings depend on
- * the edge's features. Each class that the Worker defines is bound as a Durable Object.
+ * Generates wrangler.json if the example has a Worker, whose source is `worker`. The example does
+ * not include that file, because its bindings depend on the edge's features. Each class that the
+ * Worker defines is bound as a Durable Object.
  */
-export function writeWorkerConfig({ name, folder }: Pick<Project, 'name' | 'folder'>, worker?: string): void {
+export function writeWorkerConfig(
+  { name, folder }: Pick<Project, 'name' | 'folder'>,
+  worker?: string,
+): void {
   if (worker === undefined) return
-  const assets = { directory: 'dist', run_worker_first: ['/edge', '/edge/*', '/api/*', '/parties/*'] }
+  const assets = {
+    directory: 'dist',
+    run_worker_first: ['/edge', '/edge/*', '/api/*', '/parties/*'],
+  }
   const edge = JSON.parse(readFileSync(join(BUILT_EDGE, 'wrangler.json'), 'utf8'))
   for (const [, own = ''] of worker.matchAll(/^export class (\w+)/gm)) {
     edge.durable_objects.bindings.push({ name: own, class_name: own })
@@ -101,7 +121,10 @@ function writePackageJson(
   writeFileSync(join(folder, 'package.json'), `${JSON.stringify(merged, null, 2)}\n`)
 }
 
-/** Returns the tarball that this package was installed from. Returns undefined if the package came from a registry. */
+/**
+ * Returns the tarball that this package was installed from. Returns undefined if the package came
+ * from a registry.
+ */
 function ownSource(folder: string): string | undefined {
   const installedIn = join(OWN_PACKAGE, '..', '..')
   const { dependencies, devDependencies } = readPackageJson(installedIn) ?? {}

@@ -27,7 +27,10 @@ export interface LocalEdgeOptions {
   readonly port: number
   /** Where Durable Objects are stored. */
   readonly stateFolder: string
-  /** The Worker's name. Objects are stored under it in the same way as by wrangler, so that both can use one folder. */
+  /**
+   * The Worker's name. Objects are stored under it in the same way as by wrangler, so that both can
+   * use one folder.
+   */
   readonly name: string
   /** Settings and secrets that override the defaults. */
   readonly vars: Readonly<Record<string, string | number>>
@@ -41,7 +44,11 @@ export interface LocalEdge {
   stop(graceMs?: number): Promise<void>
 }
 
-export async function startLocalEdge({ name, vars, ...options }: LocalEdgeOptions): Promise<LocalEdge> {
+export async function startLocalEdge({
+  name,
+  vars,
+  ...options
+}: LocalEdgeOptions): Promise<LocalEdge> {
   const read = (file: string) => readFileSync(join(BUILT_EDGE, file), 'utf8')
   const scripts = readdirSync(BUILT_EDGE).filter((file) => file.endsWith('.js'))
   const sources = Object.fromEntries(scripts.map((file) => [file, read(file)]))

@@ -1,5 +1,6 @@
-// Starts an edge in Miniflare, inside the simulated platform of workers/testing/platform.ts, and behind the gateway that assigns IP
-// addresses to clients. `waypost/test` and `waypost dev --cloud` use it.
+// Starts an edge in Miniflare, inside the simulated platform of workers/testing/platform.ts, and
+// behind the gateway that assigns IP addresses to clients. `waypost/test` and `waypost dev --cloud`
+// use it.
 
 import { readFileSync } from 'node:fs'
 import type { IncomingMessage, ServerResponse } from 'node:http'
@@ -37,7 +38,10 @@ const PLAIN: CloudOptions = {
 
 /** @hidden */
 export interface EdgeBuild {
-  readonly config: Pick<EdgeConfig, 'compatibility_date' | 'compatibility_flags' | 'durable_objects' | 'vars'>
+  readonly config: Pick<
+    EdgeConfig,
+    'compatibility_date' | 'compatibility_flags' | 'durable_objects' | 'vars'
+  >
   /** The Worker with its object classes, bundled as CommonJS. */
   readonly edge: string
   /** workers/testing/platform.ts, bundled as an ES module. */
@@ -48,11 +52,17 @@ export interface EdgeBuild {
 export interface EdgeOptions {
   /** Settings and secrets, in addition to the defaults. */
   readonly vars?: Vars
-  /** Turns on the production-like mode: several isolates, client addresses, latency and the Free plan's limits. */
+  /**
+   * Turns on the production-like mode: several isolates, client addresses, latency and the Free
+   * plan's limits.
+   */
   readonly cloud?: boolean | CloudOptions
   /** Receives each line that the edge logs. By default, they go to the terminal. */
   readonly onLog?: (line: string) => void
-  /** Receives what a Tail Worker would: one event per invocation, with request headers redacted as on Cloudflare. */
+  /**
+   * Receives what a Tail Worker would: one event per invocation, with request headers redacted as
+   * on Cloudflare.
+   */
   readonly onTail?: (event: Readonly<Record<string, unknown>>) => void
 }
 
@@ -123,12 +133,17 @@ export async function startMiniflareEdge(options: LaunchOptions): Promise<Minifl
   }
 }
 
-export async function control(origin: URL, method: string, args: readonly unknown[]): Promise<unknown> {
+export async function control(
+  origin: URL,
+  method: string,
+  args: readonly unknown[],
+): Promise<unknown> {
   const response = await fetch(new URL(CONTROL_PATH, origin), {
     method: 'POST',
     body: JSON.stringify([method, ...args]),
   })
-  if (!response.ok) throw new Error(`The local edge failed in ${method}(): ${await response.text()}`)
+  if (!response.ok)
+    throw new Error(`The local edge failed in ${method}(): ${await response.text()}`)
   return ((await response.json()) as { readonly result: unknown }).result
 }
 
@@ -137,9 +152,14 @@ async function importMiniflare(): Promise<typeof import('miniflare')> {
     return await import('miniflare')
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== 'ERR_MODULE_NOT_FOUND') throw error
-    const { peerDependencies } = JSON.parse(readFileSync(join(BUILT_EDGE, '../../package.json'), 'utf8'))
+    const { peerDependencies } = JSON.parse(
+      readFileSync(join(BUILT_EDGE, '../../package.json'), 'utf8'),
+    )
     const command = `npm install --save-dev --save-exact miniflare@${peerDependencies.miniflare}`
-    throw new CommandError('This edge runs in `miniflare`, which is not installed.', `Run \`${command}\`.`)
+    throw new CommandError(
+      'This edge runs in `miniflare`, which is not installed.',
+      `Run \`${command}\`.`,
+    )
   }
 }
 
@@ -150,7 +170,11 @@ function packagedBuild(): EdgeBuild {
 
 function miniflareOptions(options: LaunchOptions): MiniflareOptions {
   const { build = packagedBuild(), cloud, vars, stateFolder, onLog = console.log, onTail } = options
-  const { compatibility_date: compatibilityDate, compatibility_flags, durable_objects } = build.config
+  const {
+    compatibility_date: compatibilityDate,
+    compatibility_flags,
+    durable_objects,
+  } = build.config
   const { bindings } = durable_objects
   const manifest = (main: string) => ({
     mainModule: 'main.js',
@@ -175,7 +199,10 @@ function miniflareOptions(options: LaunchOptions): MiniflareOptions {
       ]),
     ]),
     exports: Object.fromEntries(
-      bindings.map(({ class_name }) => [class_name, { type: 'durable-object', storage: 'sqlite' } as const]),
+      bindings.map(({ class_name }) => [
+        class_name,
+        { type: 'durable-object', storage: 'sqlite' } as const,
+      ]),
     ),
     tailConsumers: onTail ? [{ worker: 'tail' }] : [],
   }
@@ -206,8 +233,8 @@ function miniflareOptions(options: LaunchOptions): MiniflareOptions {
 }
 
 /**
- * Returns the module that runs the edge inside the platform. That module imports `build.platform` as platform.js, and needs the
- * compatibility flag `unsafe_module`.
+ * Returns the module that runs the edge inside the platform. That module imports `build.platform`
+ * as platform.js, and needs the compatibility flag `unsafe_module`.
  */
 export function mainModule({ config, edge }: EdgeBuild, cloud: EdgeOptions['cloud']): string {
   const { bindings } = config.durable_objects

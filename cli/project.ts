@@ -9,7 +9,13 @@ import { toolFolder } from './tools.ts'
 
 const WRANGLER_CONFIGS = ['wrangler.json', 'wrangler.jsonc', 'wrangler.toml']
 const FUNCTIONS = ['functions.ts', 'functions.js']
-const PAGES = ['index.html', 'vite.config.ts', 'vite.config.js', 'vite.config.mjs', 'vite.config.mts']
+const PAGES = [
+  'index.html',
+  'vite.config.ts',
+  'vite.config.js',
+  'vite.config.mjs',
+  'vite.config.mts',
+]
 
 const OWN_FOLDER = '.waypost'
 
@@ -18,11 +24,17 @@ export interface Vite {
   createLogger(level: 'warn', options: object): { error(message: string, options?: object): void }
   createServer(options: object): Promise<{
     listen(): Promise<unknown>
-    readonly resolvedUrls: { readonly local: readonly string[]; readonly network: readonly string[] } | null
+    readonly resolvedUrls: {
+      readonly local: readonly string[]
+      readonly network: readonly string[]
+    } | null
     close(): Promise<void>
   }>
   build(options: object): Promise<unknown>
-  /** Added in Vite 6. Passing `null` lets Vite's configuration decide what to build, as `vite build` does. */
+  /**
+   * Added in Vite 6. Passing `null` lets Vite's configuration decide what to build, as `vite build`
+   * does.
+   */
   createBuilder?(options: object, isLegacy: null): Promise<{ buildApp(): Promise<void> }>
   resolveConfig(
     options: object,
@@ -57,8 +69,8 @@ export class Project {
   }
 
   /**
-   * Creates a folder for Waypost's own files, which git ignores. Each command has its own folder, so that commands can run at the same
-   * time.
+   * Creates a folder for Waypost's own files, which git ignores. Each command has its own folder,
+   * so that commands can run at the same time.
    */
   workFolder(name: 'dev' | 'deploy' | 'serve' | 'state'): string {
     const path = join(this.folder, OWN_FOLDER, name)
@@ -72,12 +84,14 @@ export class Project {
   }
 
   /**
-   * True if the application has a Worker of its own, which then mounts the edge. A wrangler configuration without `main` only provides
-   * settings for the generated Worker.
+   * True if the application has a Worker of its own, which then mounts the edge. A wrangler
+   * configuration without `main` only provides settings for the generated Worker.
    */
   get hasWorker(): boolean {
     const config = this.wranglerConfig
-    return config !== undefined && /(?:^|[{,])\s*"?main"?\s*[=:]/m.test(readFileSync(config, 'utf8'))
+    return (
+      config !== undefined && /(?:^|[{,])\s*"?main"?\s*[=:]/m.test(readFileSync(config, 'utf8'))
+    )
   }
 
   /** The path of the file that defines the application's functions, if there is one. */
@@ -96,9 +110,15 @@ export class Project {
     return '@cloudflare/vite-plugin' in { ...dependencies, ...devDependencies }
   }
 
-  /** The name of the Worker. There is no fixed default, because two applications with the same name would overwrite each other. */
+  /**
+   * The name of the Worker. There is no fixed default, because two applications with the same name
+   * would overwrite each other.
+   */
   get name(): string {
-    const rawName = (readPackageJson(this.folder)?.name ?? basename(this.folder)).replace(/^@.*\//, '')
+    const rawName = (readPackageJson(this.folder)?.name ?? basename(this.folder)).replace(
+      /^@.*\//,
+      '',
+    )
     const words = rawName.toLowerCase().match(/[a-z\d]+/g)
     if (words !== null) return words.join('-')
     throw new CommandError(
@@ -121,7 +141,8 @@ export class Project {
 
     const { build, createBuilder } = await this.vite()
     const options = { root: this.folder, logLevel: 'warn' }
-    const built = createBuilder?.(options, null).then((builder) => builder.buildApp()) ?? build(options)
+    const built =
+      createBuilder?.(options, null).then((builder) => builder.buildApp()) ?? build(options)
     await built.catch(({ message }: Error) => {
       throw new CommandError(`Vite could not build the site.\n${message}`)
     })
@@ -157,10 +178,15 @@ export class Project {
     return folders.some((folder) => existsSync(join(folder, tool, 'package.json')))
   }
 
-  /** Returns the path of a tool's module. The application's own version of the tool is used if it has one. */
+  /**
+   * Returns the path of a tool's module. The application's own version of the tool is used if it
+   * has one.
+   */
   resolve(name: string): string {
     const [tool = name] = name.split('/')
-    return createRequire(join(this.has(tool) ? this.folder : toolFolder(tool), 'package.json')).resolve(name)
+    return createRequire(
+      join(this.has(tool) ? this.folder : toolFolder(tool), 'package.json'),
+    ).resolve(name)
   }
 
   #find(names: readonly string[]): string | undefined {

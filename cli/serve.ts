@@ -1,9 +1,11 @@
-// `npx waypost serve` runs the edge, and optionally the application's site, on a server of your own.
+// `npx waypost serve` runs the edge, and optionally the application's site, on a server of your
+// own.
 //
-// It generates the same Worker as `deploy`, wraps it so that it sees the real client address (workers/self-hosted.ts), and hands it to
-// workerd. workerd does everything else: it bundles the Worker, serves the files, stores the objects, and forms the cluster. This process
-// only checks the settings beforehand and supervises the shutdown. It does not restart a crashed workerd, which is the job of systemd or
-// the container runtime.
+// It generates the same Worker as `deploy`, wraps it so that it sees the real client address
+// (workers/self-hosted.ts), and hands it to workerd. workerd does everything else: it bundles the
+// Worker, serves the files, stores the objects, and forms the cluster. This process only checks the
+// settings beforehand and supervises the shutdown. It does not restart a crashed workerd, which is
+// the job of systemd or the container runtime.
 //
 // Except for a site that Vite builds, everything is written to the data folder, so the
 // application's folder can be read-only:
@@ -37,7 +39,13 @@ import { removeEmptyDatabases } from './empty-databases.ts'
 import { BUILT_EDGE } from './local-edge.ts'
 import { type Project, readPackageJson } from './project.ts'
 import { onParentExit, testedVersion, toolFolder } from './tools.ts'
-import { builtSettings, importFrom, readConfig, readSettings, writeWorker } from './worker-config.ts'
+import {
+  builtSettings,
+  importFrom,
+  readConfig,
+  readSettings,
+  writeWorker,
+} from './worker-config.ts'
 import { spawnWorkerd } from './workerd.ts'
 
 export interface ServeOptions {
@@ -50,17 +58,29 @@ export interface ServeOptions {
 
 type Vars = Readonly<Record<string, unknown>>
 
-/** workerd stores objects under the Worker's name. It is fixed, so that renaming the application does not make its data disappear. */
+/**
+ * workerd stores objects under the Worker's name. It is fixed, so that renaming the application
+ * does not make its data disappear.
+ */
 const WORKER_NAME = 'waypost'
 const GENERATED_SECRETS = ['PASS_SECRET', 'ADMIN_TOKEN']
 
-/** Keys of a wrangler configuration that only concern Cloudflare's service. workerd itself names any other key that it cannot honour. */
+/**
+ * Keys of a wrangler configuration that only concern Cloudflare's service. workerd itself names any
+ * other key that it cannot honour.
+ */
 const CLOUDFLARE_ONLY =
   /^(account_id|cache|dev|env|keep_names|keep_vars|limits|logpush|minify|observability|placement|preview_urls|routes?|upload_source_maps|workers_dev)$/
 
-/** After SIGTERM, a single workerd finishes its requests but waits forever for WebSockets to close, so we end it after this time. */
+/**
+ * After SIGTERM, a single workerd finishes its requests but waits forever for WebSockets to close,
+ * so we end it after this time.
+ */
 const DRAIN_MS = 2_000
-/** A cluster node hands its objects over and exits by itself within eight seconds. Docker allows ten. */
+/**
+ * A cluster node hands its objects over and exits by itself within eight seconds. Docker allows
+ * ten.
+ */
 const HANDOVER_MS = 9_000
 
 const SWEEP_MS = 30_000
@@ -81,10 +101,17 @@ export async function serve(project: Project, folder: string | undefined, option
       'For example: --listen 127.0.0.1:8080',
     )
   if (!(await builtSettings()).isProxyList(proxy))
-    throw new CommandError(`"${proxy}" is not a list of IP addresses.`, 'For example: --proxy ::1,10.0.0.0/8')
+    throw new CommandError(
+      `"${proxy}" is not a list of IP addresses.`,
+      'For example: --proxy ::1,10.0.0.0/8',
+    )
   const chosen = options.data ?? project.workFolder('serve')
   const { data, lock } = lockFolder(chosen)
-  const [work, state, settingsFile] = [join(data, 'worker'), join(data, 'state'), join(data, 'settings.env')]
+  const [work, state, settingsFile] = [
+    join(data, 'worker'),
+    join(data, 'state'),
+    join(data, 'settings.env'),
+  ]
   refuseOrphan(state)
   if (cluster === undefined) rmSync(join(state, 'cache'), { recursive: true, force: true })
 
@@ -93,7 +120,10 @@ export async function serve(project: Project, folder: string | undefined, option
   const config = await workerdConfig(project, work, site, overrides, proxy)
   const problems: readonly string[] = (await builtSettings()).selfHostingProblems(config.vars)
   if (problems.length > 0)
-    throw new CommandError(problems.join('\n'), `Correct this in ${settingsFile} or in the environment.`)
+    throw new CommandError(
+      problems.join('\n'),
+      `Correct this in ${settingsFile} or in the environment.`,
+    )
   refuseAccidentalOpening(
     project.folder,
     config.vars,
@@ -109,7 +139,10 @@ export async function serve(project: Project, folder: string | undefined, option
     WORKERD_ESBUILD: createRequire(join(wrangler, 'package.json')).resolve('esbuild/bin/esbuild'),
     WORKERD_CLUSTER_BUCKET: cluster,
   }
-  const workerd = spawnWorkerd(node ? [...args, '--cluster-addr', node] : args, { project: wrangler, env })
+  const workerd = spawnWorkerd(node ? [...args, '--cluster-addr', node] : args, {
+    project: wrangler,
+    env,
+  })
   // The file contains the secrets, and workerd reads it only once.
   const { port } = await workerd.listening.finally(() => rmSync(configFile))
 
@@ -131,15 +164,22 @@ export async function serve(project: Project, folder: string | undefined, option
 function printWarnings(config: { readonly vars: Vars }): void {
   const hasBindings = (key: string) => [(config as Vars)[key] ?? []].flat().length > 0
   if (['kv_namespaces', 'd1_databases', 'r2_buckets'].some(hasBindings)) {
-    say('`waypost backup` does not include your KV, D1 and R2 data. See "Back up and move" in the guide.')
+    say(
+      '`waypost backup` does not include your KV, D1 and R2 data. See "Back up and move" in the guide.',
+    )
   }
 
   if (closingSetting(config.vars) === undefined) {
-    say('Without TOKEN_SECRET, TOKEN_JWKS_URL or an `authorize` hook, everyone who can reach this edge can use it.')
+    say(
+      'Without TOKEN_SECRET, TOKEN_JWKS_URL or an `authorize` hook, everyone who can reach this edge can use it.',
+    )
   }
 }
 
-async function siteToServe(project: Project, folder: string | undefined): Promise<string | undefined> {
+async function siteToServe(
+  project: Project,
+  folder: string | undefined,
+): Promise<string | undefined> {
   if (folder !== undefined) {
     return project.site(folder)
   }
@@ -150,28 +190,36 @@ async function siteToServe(project: Project, folder: string | undefined): Promis
 }
 
 /**
- * workerd lets two processes use one folder, which would run each object twice. We use SQLite's lock because the operating system releases
- * it when the process dies, so it cannot go stale.
+ * workerd lets two processes use one folder, which would run each object twice. We use SQLite's
+ * lock because the operating system releases it when the process dies, so it cannot go stale.
  */
 function lockFolder(folder: string) {
   try {
-    for (const name of ['worker', 'state']) mkdirSync(join(folder, name), { recursive: true, mode: 0o700 })
+    for (const name of ['worker', 'state'])
+      mkdirSync(join(folder, name), { recursive: true, mode: 0o700 })
     // SQLite would open a read-only folder without complaint.
     accessSync(folder, constants.W_OK)
     const lock = new DatabaseSync(join(folder, 'lock'))
     lock.exec('BEGIN EXCLUSIVE')
-    // systemd's state folder is a symbolic link, and the bundler resolves relative imports from the real path.
+    // systemd's state folder is a symbolic link, and the bundler resolves relative imports from the
+    // real path.
     return { data: realpathSync(folder), lock }
   } catch (error) {
     const { message } = error as Error
     const [problem, remedy] = /is locked/.test(message)
       ? [`Another server is using ${folder}.`, 'Stop it']
-      : [`The data folder ${folder} cannot be written: ${message}.`, 'Check its free space and permissions']
+      : [
+          `The data folder ${folder} cannot be written: ${message}.`,
+          'Check its free space and permissions',
+        ]
     throw new CommandError(problem, `${remedy}, or choose another folder with --data.`)
   }
 }
 
-/** If this command is killed with SIGKILL, its workerd keeps running without the lock, which a child process cannot inherit. */
+/**
+ * If this command is killed with SIGKILL, its workerd keeps running without the lock, which a child
+ * process cannot inherit.
+ */
 function refuseOrphan(state: string): void {
   const isOrphan = (pid: string) => {
     try {
@@ -196,10 +244,14 @@ async function sweep(state: string, child: ChildProcess): Promise<void> {
     )
 }
 
-/** Returns the contents of the settings file, overridden by the environment. Creates missing secrets. */
+/**
+ * Returns the contents of the settings file, overridden by the environment. Creates missing
+ * secrets.
+ */
 async function readOverrides(file: string, isCluster: boolean): Promise<Vars> {
   const { SETTINGS } = await builtSettings()
-  // The rest of the environment is withheld from the Worker, because it includes the keys to the cluster and its bucket.
+  // The rest of the environment is withheld from the Worker, because it includes the keys to the
+  // cluster and its bucket.
   const names = [
     ...Object.keys(SETTINGS),
     'IDENTITY_SECRET',
@@ -230,7 +282,10 @@ async function readOverrides(file: string, isCluster: boolean): Promise<Vars> {
   return readOverrides(file, isCluster)
 }
 
-/** Writes the Worker's entry point into `work`, and returns a configuration in the subset of wrangler's format that workerd understands. */
+/**
+ * Writes the Worker's entry point into `work`, and returns a configuration in the subset of
+ * wrangler's format that workerd understands.
+ */
 async function workerdConfig(
   project: Project,
   work: string,
@@ -244,8 +299,13 @@ async function workerdConfig(
   const FEATURES = overrides.FEATURES ?? own.vars?.FEATURES ?? ''
   const config = project.hasWorker
     ? own
-    : (await writeWorker(project, work, site, { ...own, name: WORKER_NAME, vars: { ...own.vars, FEATURES } }))
-        .config
+    : (
+        await writeWorker(project, work, site, {
+          ...own,
+          name: WORKER_NAME,
+          vars: { ...own.vars, FEATURES },
+        })
+      ).config
   const base = project.hasWorker ? project.folder : work
   const main = importFrom(work, resolve(base, config.main as string))
   writeFileSync(
@@ -257,7 +317,8 @@ export default selfHosted(worker, ${JSON.stringify(proxy)})
 `,
   )
   const files = (project.hasWorker && site) || config.assets?.directory
-  // Loopback addresses are limited too. Otherwise an undeclared proxy on this machine would switch off all limits.
+  // Loopback addresses are limited too. Otherwise an undeclared proxy on this machine would switch
+  // off all limits.
   const vars: Vars = { RATE_LIMIT_LOCAL: 'on', ...config.vars, ...overrides, SELF_HOSTED: 'true' }
   return {
     ...Object.fromEntries(Object.entries(config).filter(([key]) => !CLOUDFLARE_ONLY.test(key))),
@@ -269,18 +330,26 @@ export default selfHosted(worker, ${JSON.stringify(proxy)})
   }
 }
 
-/** Returns the folder of the wrangler that Waypost is tested with. Another version's workerd may store its data differently. */
+/**
+ * Returns the folder of the wrangler that Waypost is tested with. Another version's workerd may
+ * store its data differently.
+ */
 function pinnedWrangler(project: Project): string {
   const own = project.has('wrangler') && dirname(project.resolve('wrangler/package.json'))
   const isPinned = own && readPackageJson(own)?.version === testedVersion('wrangler')
   return isPinned ? own : join(toolFolder('wrangler'), 'node_modules', 'wrangler')
 }
 
-/** Resolves to true when the process is told to stop. Later signals are ignored, because exiting early would leave workerd behind. */
+/**
+ * Resolves to true when the process is told to stop. Later signals are ignored, because exiting
+ * early would leave workerd behind.
+ */
 function stopSignal(): Promise<true> {
   return new Promise((resolve) => {
-    for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => resolve(true))
-    // A server outlives the script that started it, unless that is npm, which exits on SIGTERM without passing it on.
+    for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const)
+      process.on(signal, () => resolve(true))
+    // A server outlives the script that started it, unless that is npm, which exits on SIGTERM
+    // without passing it on.
     if (process.env.npm_command !== undefined) onParentExit(() => resolve(true))
   })
 }

@@ -1,15 +1,29 @@
-// Prepares a built site for Cloudflare: a copy of its folder with cache rules, early hints, and a service worker.
+// Prepares a built site for Cloudflare: a copy of its folder with cache rules, early hints, and a
+// service worker.
 
 import { createHash } from 'node:crypto'
-import { cpSync, existsSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import {
+  cpSync,
+  existsSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs'
 import { join, posix } from 'node:path'
 
 /**
- * Returns the source of sw.js. `hashed` files are served from the cache. The `others`, including the start page, are served from the cache
- * only if the network fails, or if a proxy answers that the server behind it is down (status 502 or above). A new version waits until all
- * tabs of the old one are closed, so that those tabs keep their files.
+ * Returns the source of sw.js. `hashed` files are served from the cache. The `others`, including
+ * the start page, are served from the cache only if the network fails, or if a proxy answers that
+ * the server behind it is down (status 502 or above). A new version waits until all tabs of the old
+ * one are closed, so that those tabs keep their files.
  */
-function serviceWorker(version: string, hashed: readonly string[], others: readonly string[]): string {
+function serviceWorker(
+  version: string,
+  hashed: readonly string[],
+  others: readonly string[],
+): string {
   return `// Made by \`npx waypost deploy\`. Put your own sw.js into the site to replace it.
 const CACHE = 'waypost-site-${version}'
 const HASHED = ${JSON.stringify(hashed)}
@@ -42,17 +56,29 @@ addEventListener('fetch', (event) => {
 }
 
 const IMMUTABLE = 'Cache-Control: public, max-age=31536000, immutable'
-/** Cloudflare allows 100 rules of up to 2,000 characters per line. We leave half of the rules to the application. */
+/**
+ * Cloudflare allows 100 rules of up to 2,000 characters per line. We leave half of the rules to the
+ * application.
+ */
 const RULES_MAX = 50
 const HINTS_MAX = 10
-/** Larger files are not precached for offline use, because every visitor would have to download them. */
+/**
+ * Larger files are not precached for offline use, because every visitor would have to download
+ * them.
+ */
 const OFFLINE_FILE_BYTES_MAX = 2 * 1024 * 1024
 /** Code has a higher limit, because the page may not start without it. */
 const OFFLINE_CODE_BYTES_MAX = 8 * 1024 * 1024
 
-/** Matches the content hash that bundlers put before a file extension: eight base64url characters, or at least eight hex digits. */
+/**
+ * Matches the content hash that bundlers put before a file extension: eight base64url characters,
+ * or at least eight hex digits.
+ */
 const HASH = /[.-]([\w-]{8}|[\da-f]{8,})(?:\.[a-z\d]+)+$/
-/** Matches text that only looks like a hash, such as facebook, SemiBold, 20260101, 1200x630 and dark-2x. */
+/**
+ * Matches text that only looks like a hash, such as facebook, SemiBold, 20260101, 1200x630 and
+ * dark-2x.
+ */
 const WORDS = /^(?:[A-Z]?[a-z]{2,}|[A-Z]{2,}(?![a-z])|\d+x?|[_-])+$/
 /** Files and folders with these names are never published. */
 const PRIVATE = /^(?:node_modules|\.(?!well-known$|assetsignore$).*)$/
@@ -65,9 +91,13 @@ export function prepareSite(source: string, target: string): void {
   const read = (file: string) =>
     existsSync(join(target, file)) ? readFileSync(join(target, file), 'utf8') : ''
   const folders = hashedFolders(files)
-  const pages = files.filter((file) => file.endsWith('.html')).sort((one, other) => one.length - other.length)
+  const pages = files
+    .filter((file) => file.endsWith('.html'))
+    .sort((one, other) => one.length - other.length)
   const preloads = new Map(
-    pages.slice(0, RULES_MAX).map((file) => [pathOfPage(file), preloadsOf(read(file), file, files)]),
+    pages
+      .slice(0, RULES_MAX)
+      .map((file) => [pathOfPage(file), preloadsOf(read(file), file, files)]),
   )
   writeFileSync(join(target, '_headers'), headersOf(read('/_headers'), folders, preloads))
   if (files.includes('/sw.js') || !files.includes('/index.html')) return
@@ -102,14 +132,16 @@ function filesOf(source: string, folder = '/'): string[] {
 }
 
 /**
- * Returns the topmost folders in which every file name has a content hash. A wrong guess would leave an outdated file in browser caches for
- * a year, so at least half of the hashes must also look random.
+ * Returns the topmost folders in which every file name has a content hash. A wrong guess would
+ * leave an outdated file in browser caches for a year, so at least half of the hashes must also
+ * look random.
  */
 export function hashedFolders(files: readonly string[], folder = '/'): string[] {
   const inside = files.filter((file) => file.startsWith(folder))
   const hashes = inside.map((file) => HASH.exec(posix.basename(file))?.[1])
   const random = hashes.filter((hash) => hash !== undefined && !WORDS.test(hash))
-  if (folder !== '/' && !hashes.includes(undefined) && random.length * 2 >= hashes.length) return [folder]
+  if (folder !== '/' && !hashes.includes(undefined) && random.length * 2 >= hashes.length)
+    return [folder]
   const names = inside.flatMap((file) => /^[^/]+\//.exec(file.slice(folder.length))?.[0] ?? [])
   return [...new Set(names)].flatMap((name) => hashedFolders(inside, folder + name))
 }
@@ -131,14 +163,18 @@ function preloadsOf(html: string, page: string, files: readonly string[]): Prelo
     const address = /\s(?:src|href)=["']?([^"'\s>]+)/i.exec(tag)?.[1]
     if (address === undefined || !(isStyle || isModule || /^<script/i.test(tag))) return []
     const file = posix.resolve(posix.dirname(page), address)
-    // A browser uses a preloaded file only if the preload has the same CORS mode as the tag that needs the file.
+    // A browser uses a preloaded file only if the preload has the same CORS mode as the tag that
+    // needs the file.
     const mode = isModule || /\scrossorigin/i.test(tag) ? '; crossorigin' : ''
     const link = `<${encodeURI(file)}>; rel=preload; as=${isStyle ? 'style' : 'script'}${mode}`
     return files.includes(file) ? { file, link } : []
   })
 }
 
-/** Cloudflare concatenates the values of all matching rules, so we do not set a header that the application already sets. */
+/**
+ * Cloudflare concatenates the values of all matching rules, so we do not set a header that the
+ * application already sets.
+ */
 function headersOf(
   own: string,
   folders: readonly string[],
@@ -156,6 +192,7 @@ function headersOf(
           .join(', ')}\n`,
     )
   const rules = [...(sets('Cache-Control') ? [] : cacheRules), ...(sets('Link') ? [] : hints)]
-  // If two rules have the same path, Cloudflare keeps only the last, so the application's rules go last.
+  // If two rules have the same path, Cloudflare keeps only the last, so the application's rules go
+  // last.
   return `${rules.slice(0, RULES_MAX).join('')}${own}`
 }

@@ -1,4 +1,5 @@
-// `waypost/test`: a complete edge for an application's tests, with an adjustable clock and a simulation of Cloudflare's billing meters.
+// `waypost/test`: a complete edge for an application's tests, with an adjustable clock and a
+// simulation of Cloudflare's billing meters.
 
 import { randomBytes } from 'node:crypto'
 import type { Controls } from '../protocol/testing/controls.ts'
@@ -11,19 +12,22 @@ export type { LaunchOptions as EdgeOptions }
 /** A running edge for tests, as returned by `startEdge()`. */
 export interface TestEdge extends Controls, AsyncDisposable {
   /**
-   * The URL for `connect()`, in Node or in a browser. Each read returns a new URL for the same edge, so read it once per client.
-   * `setOnline` uses these URLs to tell clients apart. In the production-like mode, each URL also has its own IP address.
+   * The URL for `connect()`, in Node or in a browser. Each read returns a new URL for the same
+   * edge, so read it once per client. `setOnline` uses these URLs to tell clients apart. In the
+   * production-like mode, each URL also has its own IP address.
    */
   readonly url: string
   /**
-   * Returns a new URL whose requests come from this IP address. `cf` replaces fields of `request.cf`, such as `country` or `asn`.
+   * Returns a new URL whose requests come from this IP address. `cf` replaces fields of
+   * `request.cf`, such as `country` or `asn`.
    *
    * @example
    * const visitor = await connect(edge.urlFrom('203.0.113.7', { country: 'NZ' }))
    */
   urlFrom(address: string, cf?: Readonly<Record<string, unknown>>): string
   /**
-   * Disconnects a client from the edge, or lets it reconnect. Direct connections between browsers stay open.
+   * Disconnects a client from the edge, or lets it reconnect. Direct connections between browsers
+   * stay open.
    *
    * @example
    * edge.setOnline(waypost, false)
@@ -42,7 +46,8 @@ export interface TestEdge extends Controls, AsyncDisposable {
 }
 
 /**
- * Starts an edge with empty storage. It needs `miniflare` among the application's development dependencies.
+ * Starts an edge with empty storage. It needs `miniflare` among the application's development
+ * dependencies.
  *
  * @example
  * await using edge = await startEdge({ cloud: true })
@@ -55,8 +60,8 @@ export async function startEdge(options: LaunchOptions = {}): Promise<TestEdge> 
     PASS_SECRET: randomBytes(32).toString('base64url'),
     // No STUN servers are configured, so that tests run without internet access.
     ICE_SERVERS: '[]',
-    // The production-like mode keeps the defaults of a deployment. In the plain mode, all clients share one IP address, so its allowance of
-    // free passes is raised.
+    // The production-like mode keeps the defaults of a deployment. In the plain mode, all clients
+    // share one IP address, so its allowance of free passes is raised.
     ...(!options.cloud && { NETWORK_VIEW: 'open', FREE_PASSES_PER_HOUR: 1_000_000 }),
     ...options.vars,
   }

@@ -1,10 +1,20 @@
-// Installs the tools that a command needs and the application lacks: wrangler, Vite, or a recent Node.
+// Installs the tools that a command needs and the application lacks: wrangler, Vite, or a recent
+// Node.
 //
-// They go into the user's cache folder, and not into the application. Adding Waypost to an existing application therefore changes none of
-// its dependencies, and works with any package manager. This file also runs on Node 20.
+// They go into the user's cache folder, and not into the application. Adding Waypost to an existing
+// application therefore changes none of its dependencies, and works with any package manager. This
+// file also runs on Node 20.
 
 import { spawn, spawnSync } from 'node:child_process'
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
 import { createRequire } from 'node:module'
 import { homedir } from 'node:os'
 import { delimiter, dirname, join } from 'node:path'
@@ -13,7 +23,10 @@ import { CommandError } from './command-error.ts'
 /** The folder in which Waypost itself is installed. */
 export const OWN_PACKAGE = dirname(createRequire(import.meta.url).resolve('waypost/package.json'))
 
-/** npm runs a package's install scripts only if package.json allows it, and these packages do not work without their scripts. */
+/**
+ * npm runs a package's install scripts only if package.json allows it, and these packages do not
+ * work without their scripts.
+ */
 export const INSTALL_SCRIPTS = { node: true, workerd: true, esbuild: true }
 
 /** Returns the version of the given package that Waypost's own tests use. */
@@ -23,7 +36,10 @@ export function testedVersion(name: string): string | undefined {
   return versionIn('package.json') ?? versionIn('examples/package.json')
 }
 
-/** Returns a folder whose `node_modules` contains the tested version of a tool. The first call downloads it. */
+/**
+ * Returns a folder whose `node_modules` contains the tested version of a tool. The first call
+ * downloads it.
+ */
 export function toolFolder(name: string): string {
   const version = testedVersion(name)
   const cache = join(process.env.XDG_CACHE_HOME || join(homedir(), '.cache'), 'waypost')
@@ -31,12 +47,20 @@ export function toolFolder(name: string): string {
   if (existsSync(folder)) return folder
   process.stderr.write(`Downloading ${name} ${version} into ${cache}. This happens only once.\n`)
   mkdirSync(cache, { recursive: true })
-  // The folder gets its name last, so that an interrupted download is never mistaken for a complete one.
+  // The folder gets its name last, so that an interrupted download is never mistaken for a complete
+  // one.
   const partial = mkdtempSync(join(cache, 'partial-'))
   try {
-    const manifest = { private: true, dependencies: { [name]: version }, allowScripts: INSTALL_SCRIPTS }
+    const manifest = {
+      private: true,
+      dependencies: { [name]: version },
+      allowScripts: INSTALL_SCRIPTS,
+    }
     writeFileSync(join(partial, 'package.json'), JSON.stringify(manifest))
-    npmInstall(partial, `Fix the problem shown above, or add ${name}@${version} to your application.`)
+    npmInstall(
+      partial,
+      `Fix the problem shown above, or add ${name}@${version} to your application.`,
+    )
     if (!existsSync(folder)) renameSync(partial, folder) // Another command may have been faster.
   } finally {
     rmSync(partial, { recursive: true, force: true })
@@ -46,7 +70,8 @@ export function toolFolder(name: string): string {
 
 /** Runs `npm install` in a folder. In a terminal, npm shows its own progress. */
 export function npmInstall(folder: string, hint: string): void {
-  // Remove the folders that npx added to PATH, because this installation may replace the `node` binary in them.
+  // Remove the folders that npx added to PATH, because this installation may replace the `node`
+  // binary in them.
   const path = (process.env.PATH ?? '')
     .split(delimiter)
     .filter((entry) => !entry.endsWith(join('node_modules', '.bin')))
@@ -70,7 +95,8 @@ export function runOnRecentNode(): Promise<number> {
   const name = process.platform === 'win32' ? 'node.exe' : 'node'
   const node = join(toolFolder('node'), 'node_modules', 'node', 'bin', name)
   const child = spawn(node, process.argv.slice(1), { stdio: 'inherit' })
-  // A terminal sends Ctrl-C to the child too. Forwarding it would look like a second Ctrl-C, which skips the clean shutdown.
+  // A terminal sends Ctrl-C to the child too. Forwarding it would look like a second Ctrl-C, which
+  // skips the clean shutdown.
   process.on('SIGINT', () => process.stdin.isTTY || child.kill('SIGINT'))
   for (const signal of ['SIGTERM', 'SIGHUP'] as const) process.on(signal, () => child.kill(signal))
   onParentExit(() => child.kill())
@@ -85,7 +111,10 @@ export function runOnRecentNode(): Promise<number> {
 
 const PARENT_CHECK_MS = 250
 
-/** npm does not forward SIGTERM to the command that it runs, so a long-running command also has to watch its parent process. */
+/**
+ * npm does not forward SIGTERM to the command that it runs, so a long-running command also has to
+ * watch its parent process.
+ */
 export function onParentExit(listener: () => void): void {
   const parent = process.ppid
   const timer = setInterval(() => {

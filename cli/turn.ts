@@ -1,4 +1,5 @@
-// A minimal TURN client (RFC 8656) for `waypost doctor`. It tests credentials by requesting a relayed address, as a browser would.
+// A minimal TURN client (RFC 8656) for `waypost doctor`. It tests credentials by requesting a
+// relayed address, as a browser would.
 
 import { createHash, createHmac } from 'node:crypto'
 import {
@@ -25,16 +26,24 @@ export interface Credentials {
   readonly credential: string
 }
 
-/** Returns `refused` if the server rejects the credentials. A successful allocation is left to expire by itself. */
+/**
+ * Returns `refused` if the server rejects the credentials. A successful allocation is left to
+ * expire by itself.
+ */
 export async function tryTurn(
   server: UdpAddress,
   credentials: Credentials,
 ): Promise<'works' | 'refused' | 'silent'> {
-  // Both requests use one socket, because the server's nonce is valid only for the client port that received it.
+  // Both requests use one socket, because the server's nonce is valid only for the client port that
+  // received it.
   return withSocket((socket) => allocate(socket, server, credentials))
 }
 
-async function allocate(socket: UdpSocket, server: UdpAddress, { username, credential }: Credentials) {
+async function allocate(
+  socket: UdpSocket,
+  server: UdpAddress,
+  { username, credential }: Credentials,
+) {
   // The server always rejects the first request, and tells us the realm and nonce to sign with.
   const challenge = await exchange(socket, server, allocateRequest([[REQUESTED_TRANSPORT, UDP]]))
   if (challenge === undefined) return 'silent'
@@ -51,7 +60,8 @@ async function allocate(socket: UdpSocket, server: UdpAddress, { username, crede
   ]
   const answer = await exchange(socket, server, allocateRequest(attributes, key))
   if (answer === undefined) return 'silent'
-  return Buffer.from(answer).readUInt16BE(0) === ALLOCATED && !stunAttributes(answer).has(ERROR_CODE)
+  return Buffer.from(answer).readUInt16BE(0) === ALLOCATED &&
+    !stunAttributes(answer).has(ERROR_CODE)
     ? 'works'
     : 'refused'
 }
@@ -60,7 +70,8 @@ function allocateRequest(attributes: readonly [number, Uint8Array][], key?: Buff
   const encoded = attributes.map(([type, value]) => encodeAttribute(type, value))
   const message = Buffer.concat([stunMessage(ALLOCATE), ...encoded])
   if (key === undefined) return withLength(message, 0)
-  // The signature covers the length field, so that field must already count the 24 bytes of the signature attribute.
+  // The signature covers the length field, so that field must already count the 24 bytes of the
+  // signature attribute.
   const signature = createHmac('sha1', key).update(withLength(message, 24)).digest()
   return Buffer.concat([message, encodeAttribute(MESSAGE_INTEGRITY, signature)])
 }

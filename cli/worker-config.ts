@@ -1,5 +1,5 @@
-// Generates a Worker and a wrangler configuration for an application that has no Worker of its own. `deploy` uploads them, and `dev` and
-// `serve` run them.
+// Generates a Worker and a wrangler configuration for an application that has no Worker of its own.
+// `deploy` uploads them, and `dev` and `serve` run them.
 
 import { writeFileSync } from 'node:fs'
 import { join, relative, sep } from 'node:path'
@@ -23,7 +23,10 @@ export interface Settings {
     readonly logs?: { readonly enabled?: boolean; readonly invocation_logs?: boolean }
   }
   readonly exports?: Readonly<Record<string, { readonly state?: string }>>
-  readonly assets?: { readonly directory?: string; readonly run_worker_first?: boolean | readonly string[] }
+  readonly assets?: {
+    readonly directory?: string
+    readonly run_worker_first?: boolean | readonly string[]
+  }
 }
 
 export const builtSettings = () => import(pathToFileURL(join(BUILT_EDGE, 'settings.js')).href)
@@ -34,10 +37,15 @@ const EDGE_PATHS = ['/edge', '/edge/*']
 const DORMANT_ALARM_MS = 7 * 86_400_000
 
 /**
- * Writes the Worker into `folder`, and returns its name and configuration. `site` is the folder of the built site, if there is one.
- * `settings` replaces the application's wrangler configuration.
+ * Writes the Worker into `folder`, and returns its name and configuration. `site` is the folder of
+ * the built site, if there is one. `settings` replaces the application's wrangler configuration.
  */
-export async function writeWorker(project: Project, folder: string, site?: string, settings?: Settings) {
+export async function writeWorker(
+  project: Project,
+  folder: string,
+  site?: string,
+  settings?: Settings,
+) {
   const own = settings ?? (await readSettings(project))
   const features: readonly string[] = (await builtSettings()).enabledFeatures(own.vars?.FEATURES)
   const { optional, ...whole } = edgeConfig()
@@ -49,7 +57,8 @@ export async function writeWorker(project: Project, folder: string, site?: strin
   if (site !== undefined) prepareSite(site, join(folder, 'site'))
   writeFileSync(
     join(folder, 'worker.js'),
-    workerSource(folder, features, project.functions, site !== undefined) + dormantSource(dormantClasses),
+    workerSource(folder, features, project.functions, site !== undefined) +
+      dormantSource(dormantClasses),
   )
   const first = own.assets?.run_worker_first || []
   const assets = {
@@ -66,10 +75,13 @@ export async function writeWorker(project: Project, folder: string, site?: strin
     ...edge,
     ...own,
     main: 'worker.js',
-    compatibility_flags: [...new Set([...edge.compatibility_flags, ...(own.compatibility_flags ?? [])])],
+    compatibility_flags: [
+      ...new Set([...edge.compatibility_flags, ...(own.compatibility_flags ?? [])]),
+    ],
     vars: { ...edge.vars, ...own.vars },
     exports: { ...whole.exports, ...own.exports },
-    // Switching logs on must not switch on the invocation logs by accident, because they contain access tokens.
+    // Switching logs on must not switch on the invocation logs by accident, because they contain
+    // access tokens.
     observability: {
       ...edge.observability,
       ...own.observability,
@@ -86,7 +98,10 @@ export async function writeWorker(project: Project, folder: string, site?: strin
 export const importFrom = (folder: string, path: string) =>
   `from ${JSON.stringify(`./${relative(folder, path).replaceAll(sep, '/')}`)}`
 
-/** Returns the source of the Worker. If there are no files and no functions, the edge is mounted at `/`. */
+/**
+ * Returns the source of the Worker. If there are no files and no functions, the edge is mounted at
+ * `/`.
+ */
 function workerSource(
   folder: string,
   features: readonly string[],
@@ -138,7 +153,10 @@ export async function readConfig(project: Project, config: string | undefined): 
     return wrangler.experimental_readRawConfig({ config }).rawConfig
   } catch (error) {
     const { message, location } = error as Error & { readonly location?: { readonly line: number } }
-    throw new CommandError(`${config} is invalid: ${message}`, location ? `See line ${location.line}.` : '')
+    throw new CommandError(
+      `${config} is invalid: ${message}`,
+      location ? `See line ${location.line}.` : '',
+    )
   }
 }
 
@@ -158,6 +176,7 @@ export async function readSettings(project: Project): Promise<Settings> {
     )
   const { invalidSettings } = await builtSettings()
   const problems: readonly string[] = invalidSettings(settings.vars ?? {})
-  if (problems.length > 0) throw new CommandError(problems.join('\n'), `Correct the vars in ${config}.`)
+  if (problems.length > 0)
+    throw new CommandError(problems.join('\n'), `Correct the vars in ${config}.`)
   return settings
 }

@@ -1,6 +1,6 @@
-// Runs a Worker directly in the workerd binary that comes with wrangler. `waypost dev`, `npm start`,
-// the tests and the benchmarks all start their edges here. Miniflare could do this too, but just
-// importing it takes twice as long as this entire startup.
+// Runs a Worker directly in the workerd binary that comes with wrangler. `waypost dev`,
+// `npm start`, the tests and the benchmarks all start their edges here. Miniflare could do this
+// too, but just importing it takes twice as long as this entire startup.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -85,14 +85,19 @@ export function launchWorker(options: WorkerOptions): Workerd {
   // The configuration contains secrets, so it is deleted as soon as workerd has read it. Windows
   // may refuse to delete files that a running process has mapped.
   const removeFolder = () => rmSync(folder, { recursive: true, force: true })
-  const released: Promise<unknown> = process.platform === 'win32' ? workerd.ended : workerd.listening
+  const released: Promise<unknown> =
+    process.platform === 'win32' ? workerd.ended : workerd.listening
   void released.then(removeFolder, removeFolder)
 
   return workerd
 }
 
 /** Runs `workerd serve` with a configuration whose main socket is named `http`. */
-export function spawnWorkerd(args: readonly string[], options: ProcessOptions, socketCount = 1): Workerd {
+export function spawnWorkerd(
+  args: readonly string[],
+  options: ProcessOptions,
+  socketCount = 1,
+): Workerd {
   const { project, env, onLog } = options
   const binary: string = createRequire(join(project, 'package.json'))('workerd').default
   const output = onLog === undefined ? 'inherit' : 'pipe'
@@ -133,7 +138,10 @@ export function spawnWorkerd(args: readonly string[], options: ProcessOptions, s
 /** workerd reports the port of each socket on its fourth file descriptor, as a line of JSON. */
 function listeningPorts(child: ChildProcess, socketCount: number): Workerd['listening'] {
   return new Promise((resolve, reject) => {
-    const timer = setTimeout(() => fail(`no answer in ${START_TIMEOUT_MS / 1_000} s`), START_TIMEOUT_MS)
+    const timer = setTimeout(
+      () => fail(`no answer in ${START_TIMEOUT_MS / 1_000} s`),
+      START_TIMEOUT_MS,
+    )
     const fail = (reason: string) => {
       clearTimeout(timer)
       reject(new CommandError(`The edge did not start: ${reason}.`))

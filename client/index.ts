@@ -48,7 +48,8 @@ export type {
 const load = async () => (await import('./core/identity/identity-manager.ts')).identitiesIn()
 
 /**
- * The persistent identities on this device. An identity is created the first time its name is passed to `connect()`.
+ * The persistent identities on this device. An identity is created the first time its name is
+ * passed to `connect()`.
  *
  * @example
  * const names = (await identities.list()).map(({ name }) => name)

@@ -1,5 +1,5 @@
-// The entry point of `waypost/node`, which extends the client with direct links, file-based identities, and peer discovery that does not
-// need the edge.
+// The entry point of `waypost/node`, which extends the client with direct links, file-based
+// identities, and peer discovery that does not need the edge.
 
 export { identitiesIn } from './core/identity/identity-manager.ts'
 export type {

@@ -1,4 +1,5 @@
-// Opens the features that are listed in features.ts. This module is loaded together with those features.
+// Opens the features that are listed in features.ts. This module is loaded together with those
+// features.
 
 import { WaypostError } from '../protocol/core/base/errors.ts'
 import { orAborted } from '../protocol/core/base/promises.ts'
@@ -7,9 +8,14 @@ import type { WaypostClient } from './core/client.ts'
 import { BLOCKED, setBlocked } from './core/room/blocked-peers.ts'
 import * as features from './features.ts'
 
-/** Opens all features that are not yet in `opened`. If one fails, the others still open, and the call then rejects with that error. */
+/**
+ * Opens all features that are not yet in `opened`. If one fails, the others still open, and the
+ * call then rejects with that error.
+ */
 export async function openFeatures(waypost: Waypost, opened: Set<unknown>): Promise<void> {
-  const missing = Object.values<(waypost: Waypost) => unknown>(features).filter((open) => !opened.has(open))
+  const missing = Object.values<(waypost: Waypost) => unknown>(features).filter(
+    (open) => !opened.has(open),
+  )
   const results = await Promise.allSettled(
     missing.map(async (open) => {
       await open(waypost)
@@ -24,11 +30,20 @@ async function restoreBlocked(client: WaypostClient): Promise<void> {
     setBlocked(client, key.slice(BLOCKED.length), true)
 }
 
-/** Resolves when a client with a persistent identity may be handed to the application. Closes the client if that fails. */
-export async function started(client: WaypostClient, signal = new AbortController().signal): Promise<void> {
+/**
+ * Resolves when a client with a persistent identity may be handed to the application. Closes the
+ * client if that fails.
+ */
+export async function started(
+  client: WaypostClient,
+  signal = new AbortController().signal,
+): Promise<void> {
   void client.parts.lifecycle?.ended.then((reason) => client.close(reason))
   try {
-    await orAborted(Promise.all([restoreBlocked(client), client.features?.extensions.ready]), signal)
+    await orAborted(
+      Promise.all([restoreBlocked(client), client.features?.extensions.ready]),
+      signal,
+    )
   } catch (problem) {
     await client.close(problem instanceof WaypostError ? problem : undefined)
     throw problem

@@ -1,7 +1,8 @@
-// `waypost/react`. No context provider is needed, because each hook takes its client or handle as an argument.
+// `waypost/react`. No context provider is needed, because each hook takes its client or handle as
+// an argument.
 //
-// This file adds the hooks of the optional features to those of the core. Each one imports its feature when it is first used, so a page
-// downloads only the features that it needs.
+// This file adds the hooks of the optional features to those of the core. Each one imports its
+// feature when it is first used, so a page downloads only the features that it needs.
 
 import { WaypostError } from '../protocol/core/base/errors.ts'
 import { orAborted, sleep } from '../protocol/core/base/promises.ts'
@@ -58,15 +59,21 @@ const CLIENTS: Kind<true, string | readonly string[], ConnectOptions, Waypost, u
 }
 
 /**
- * Creates a client while the component is mounted, and closes it afterwards. Use it instead of `connect()` when the options depend on the
- * user who is signed in. A new `identity` creates a new client. Call it once, near the root of your app, and pass the client down.
+ * Creates a client while the component is mounted, and closes it afterwards. Use it instead of
+ * `connect()` when the options depend on the user who is signed in. A new `identity` creates a new
+ * client. Call it once, near the root of your app, and pass the client down.
  *
- * `state` is `closed` after a sign-out in any tab, or once this device has been removed. `useStatus` tells whether the client is online.
- * When the login has ended, `error.code` is `not-allowed` while the client stays open. Call `retry()` once the user has signed in again.
- * Use the `signOut` of the status, which also works when there is no open client, but then needs `discardUnsent`.
+ * `state` is `closed` after a sign-out in any tab, or once this device has been removed.
+ * `useStatus` tells whether the client is online. When the login has ended, `error.code` is
+ * `not-allowed` while the client stays open. Call `retry()` once the user has signed in again. Use
+ * the `signOut` of the status, which also works when there is no open client, but then needs
+ * `discardUnsent`.
  *
  * @example
- * const [waypost, { error }] = useWaypost('/edge', { token: () => fetch('/api/token'), identity: user.id })
+ * const [waypost, { error }] = useWaypost('/edge', {
+ *   token: () => fetch('/api/token'),
+ *   identity: user.id,
+ * })
  */
 export function useWaypost(
   edge: string | readonly string[] | null | undefined,
@@ -78,7 +85,8 @@ export function useWaypost(
     const name = typeof options?.identity === 'string' ? options.identity : options?.identity?.name
     if (name === undefined)
       throw new WaypostError('closed', 'there is no open client or identity to sign out')
-    if (status.state === 'closed' && !(await identities.list()).some((each) => each.name === name)) return
+    if (status.state === 'closed' && !(await identities.list()).some((each) => each.name === name))
+      return
     // Even a removed device must ask, because the removal is only an edge's word.
     if (how?.discardUnsent) return identities.forget(name)
     throw new WaypostError('unsent-work', 'some edits or messages may exist only on this device', {
@@ -96,7 +104,8 @@ export type DocumentDetails = Pick<SharedDocument, 'role' | 'synced' | 'saved'> 
 }
 
 const DOCUMENTS: Kind<Waypost, string, DocumentOptions, SharedDocument, DocumentDetails> = {
-  open: async (waypost, name, options) => (await loadDocuments()).openDocument(waypost, name, options),
+  open: async (waypost, name, options) =>
+    (await loadDocuments()).openDocument(waypost, name, options),
   watch: (document, changed) =>
     (['state', 'status', 'members'] as const).map((event) => document.on(event, changed)),
   read: ({ state, error, role, synced, saved, members }) => ({
@@ -112,8 +121,9 @@ const DOCUMENTS: Kind<Waypost, string, DocumentOptions, SharedDocument, Document
 }
 
 /**
- * Opens a document while the component is mounted. The component re-renders when the document's status or members change, but not on every
- * edit. Use `useContent` or an editor to show the content. After edits have been discarded, the hook opens a new copy.
+ * Opens a document while the component is mounted. The component re-renders when the document's
+ * status or members change, but not on every edit. Use `useContent` or an editor to show the
+ * content. After edits have been discarded, the hook opens a new copy.
  *
  * @example
  * const [notes, { saved, members, error }] = useDocument(waypost, 'notes')
@@ -143,8 +153,9 @@ export interface AwarenessPeer<State> {
 }
 
 /**
- * Returns the awareness states of the others who have a document open, and a function that merges fields into your own. Use it for cursors
- * and selections that only the document's members may see. The state must be JSON, and is not stored.
+ * Returns the awareness states of the others who have a document open, and a function that merges
+ * fields into your own. Use it for cursors and selections that only the document's members may see.
+ * The state must be JSON, and is not stored.
  *
  * @example
  * const [others, update] = useAwareness<{ x: number; y: number }>(notes)
@@ -169,7 +180,8 @@ export function useAwareness<State extends object = Record<string, unknown>>(
 }
 
 /**
- * Returns a part of a document's content, and re-renders when that part changes. `select` must return plain data, and not a Yjs type.
+ * Returns a part of a document's content, and re-renders when that part changes. `select` must
+ * return plain data, and not a Yjs type.
  *
  * @example
  * const todos = useContent(notes, (doc) => doc.getArray<string>('todos').toArray())
@@ -194,16 +206,22 @@ const followDocuments: Follow<Waypost, ListedDocument> = async (waypost, show, s
 }
 
 /**
- * Lists the user's documents, including those that others have shared. The list is undefined while it loads, and then stays up to date.
+ * Lists the user's documents, including those that others have shared. The list is undefined while
+ * it loads, and then stays up to date.
  *
  * @example
  * const [documents = []] = useDocuments(waypost)
  */
-export function useDocuments(waypost: Pending<Waypost>): [readonly ListedDocument[] | undefined, ListStatus] {
+export function useDocuments(
+  waypost: Pending<Waypost>,
+): [readonly ListedDocument[] | undefined, ListStatus] {
   return useList(waypost, followDocuments)
 }
 
-/** The edge does not announce changes to a user's devices, so a visible page reloads the list at this interval. */
+/**
+ * The edge does not announce changes to a user's devices, so a visible page reloads the list at
+ * this interval.
+ */
 const DEVICES_REFRESH_MS = 15_000
 
 const followDevices: Follow<Waypost, Device> = async (waypost, show, signal) => {
@@ -216,7 +234,8 @@ const followDevices: Follow<Waypost, Device> = async (waypost, show, signal) => 
 }
 
 /**
- * Lists the user's devices. The list is undefined while it loads, and is then reloaded every 15 seconds, and after an outage.
+ * Lists the user's devices. The list is undefined while it loads, and is then reloaded every 15
+ * seconds, and after an outage.
  *
  * @example
  * const [devices, { refresh }] = useDevices(waypost)
@@ -250,7 +269,10 @@ export function useTopic<Message = unknown>(
   return useHandle(TOPICS, waypost, name, options) as ReturnType<typeof useTopic<Message>>
 }
 
-/** What `useAgreement` accepts: a room for that room's agreement, or the client for the network-wide one. */
+/**
+ * What `useAgreement` accepts: a room for that room's agreement, or the client for the network-wide
+ * one.
+ */
 export type AgreementScope = Parameters<typeof openAgreement>[0] | Waypost
 
 /** The details of an agreement that `useAgreement` returns beside it. */
@@ -259,13 +281,17 @@ export type AgreementDetails = Pick<Agreement, 'members' | 'canVote'>
 const AGREEMENTS: Kind<AgreementScope, true, AgreementOptions, Agreement, AgreementDetails> = {
   open: async (scope, _, options) =>
     (await import('./agreement/index.ts').catch(loadFailed)).openAgreement(scope, options),
-  watch: (agreement, changed) => [agreement.on('state', changed), agreement.on('decision', changed)],
+  watch: (agreement, changed) => [
+    agreement.on('state', changed),
+    agreement.on('decision', changed),
+  ],
   read: ({ state, error, members, canVote }) => ({ state, error, members, canVote }),
   isReadableWhenClosed: true,
 }
 
 /**
- * Opens the agreement of a room, or that of the network, while the component is mounted. Read its decisions with `useValue`.
+ * Opens the agreement of a room, or that of the network, while the component is mounted. Read its
+ * decisions with `useValue`.
  *
  * @example
  * const [agreement, { members }] = useAgreement<string>(room)

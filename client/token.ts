@@ -1,4 +1,5 @@
-// `waypost/token`: creates tokens and identity secrets on an application's own server, in any runtime with WebCrypto.
+// `waypost/token`: creates tokens and identity secrets on an application's own server, in any
+// runtime with WebCrypto.
 
 import {
   type Access,
@@ -13,7 +14,8 @@ export type { Access }
 
 const LIFETIME_MS = 3_600_000
 
-// These are defined here, because importing the client's helpers would make a server load the whole client.
+// These are defined here, because importing the client's helpers would make a server load the whole
+// client.
 const bytesOf = (text: string) => new TextEncoder().encode(text)
 const base64url = (bytes: Uint8Array) =>
   btoa(String.fromCharCode(...bytes))
@@ -22,7 +24,8 @@ const base64url = (bytes: Uint8Array) =>
     .replaceAll('=', '')
 
 /**
- * Returns a JWT (HS256) for `connect(edge, { token })`. `secret` is the edge's TOKEN_SECRET, which must never reach a browser.
+ * Returns a JWT (HS256) for `connect(edge, { token })`. `secret` is the edge's TOKEN_SECRET, which
+ * must never reach a browser.
  *
  * @example
  * const token = await createToken(env.TOKEN_SECRET, { userId: user.id, rooms: ['team-*'] })
@@ -38,7 +41,14 @@ export async function createToken(secret: string, access: Access): Promise<strin
   const exp = Math.floor((expiresAt?.getTime() ?? Date.now() + LIFETIME_MS) / 1_000)
   const parts = [
     { alg: 'HS256', typ: 'JWT' },
-    { ...rest, sub, exp, iat: issuedAt.getTime() / 1_000, aud: TOKEN_AUDIENCE, jti: crypto.randomUUID() },
+    {
+      ...rest,
+      sub,
+      exp,
+      iat: issuedAt.getTime() / 1_000,
+      aud: TOKEN_AUDIENCE,
+      jti: crypto.randomUUID(),
+    },
   ]
   const signed = parts.map((part) => base64url(bytesOf(JSON.stringify(part)))).join('.')
   const token = `${signed}.${await hmac(secret, signed)}`
@@ -49,12 +59,14 @@ export async function createToken(secret: string, access: Access): Promise<strin
 }
 
 /**
- * Returns a user's secret for `connect(edge, { identity: { name, secret } })`. The result is the same on every call, so there is nothing to
- * store. Send it only to that user, with `Cache-Control: no-store`.
+ * Returns a user's secret for `connect(edge, { identity: { name, secret } })`. The result is the
+ * same on every call, so there is nothing to store. Send it only to that user, with
+ * `Cache-Control: no-store`.
  *
- * `serverSecret` is a random value that only your server knows. Whoever has it can derive every user's keys, and changing it changes every
- * user's identity. So do not use TOKEN_SECRET, which the edge knows and which you may have to rotate. Raise a user's `version`, which
- * starts at 1, to replace a stolen identity.
+ * `serverSecret` is a random value that only your server knows. Whoever has it can derive every
+ * user's keys, and changing it changes every user's identity. So do not use TOKEN_SECRET, which the
+ * edge knows and which you may have to rotate. Raise a user's `version`, which starts at 1, to
+ * replace a stolen identity.
  *
  * @example
  * const secret = await createIdentitySecret(env.IDENTITY_SECRET, { userId: user.id })
@@ -71,7 +83,10 @@ export async function createIdentitySecret(
     throw new TypeError('createIdentitySecret: userId must be a string that is not empty')
   if (!Number.isSafeInteger(version) || version < 1)
     throw new TypeError('createIdentitySecret: version must be a positive integer')
-  return IDENTITY_SECRET_PREFIX + (await hmac(serverSecret, `waypost/1 identity secret ${version} ${userId}`))
+  return (
+    IDENTITY_SECRET_PREFIX +
+    (await hmac(serverSecret, `waypost/1 identity secret ${version} ${userId}`))
+  )
 }
 
 async function hmac(secret: string, text: string): Promise<string> {

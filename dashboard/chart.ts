@@ -1,4 +1,5 @@
-// Draws the time-series charts of the Network and Operations pages, and offers the same data as a table for screen readers.
+// Draws the time-series charts of the Network and Operations pages, and offers the same data as a
+// table for screen readers.
 
 import uPlot from 'uplot'
 import { make, panel, setText } from './dom.ts'
@@ -38,7 +39,10 @@ export class ChartPanel<Point extends { readonly atMs: number }> {
   readonly #note = make('p', { class: 'empty' })
   readonly #table: Table
 
-  /** If `isSparse` is set, each measured value is drawn as a dot, and the number above a chart is the latest measured value. */
+  /**
+   * If `isSparse` is set, each measured value is drawn as a dot, and the number above a chart is
+   * the latest measured value.
+   */
   constructor(id: string, specs: readonly ChartSpec<Point>[], isSparse = false) {
     this.#specs = specs
     this.#charts = specs.map((spec) => new Chart(spec, isSparse))
@@ -53,12 +57,22 @@ export class ChartPanel<Point extends { readonly atMs: number }> {
     )
   }
 
-  /** `listed` are the points to include in the table. `totals`, keyed by chart title, are shown instead of a chart's latest value. */
-  show(points: readonly Point[], listed: readonly Point[], note: string, totals: Totals = {}): void {
+  /**
+   * `listed` are the points to include in the table. `totals`, keyed by chart title, are shown
+   * instead of a chart's latest value.
+   */
+  show(
+    points: readonly Point[],
+    listed: readonly Point[],
+    note: string,
+    totals: Totals = {},
+  ): void {
     setText(this.#note, note)
     for (const chart of this.#charts) chart.show(points, totals)
     const cells = (point: Point) =>
-      this.#specs.flatMap(({ lines, format }) => lines.map(({ value }) => formatted(value(point), format)))
+      this.#specs.flatMap(({ lines, format }) =>
+        lines.map(({ value }) => formatted(value(point), format)),
+      )
     this.#table.show(listed.map((point) => [dateTime(point.atMs), ...cells(point)]).reverse())
   }
 }
@@ -68,7 +82,10 @@ const formatted = (value: number | null, format: (value: number) => string) =>
 
 const HEIGHT = 116
 const DAY_SECONDS = 86_400
-/** The possible distances between time labels, in seconds. Labels show no seconds, so they would repeat if they were less than a minute apart. */
+/**
+ * The possible distances between time labels, in seconds. Labels show no seconds, so they would
+ * repeat if they were less than a minute apart.
+ */
 const TIME_STEPS = [
   ...[1, 2, 5, 10, 15, 30, 60, 180, 360, 720].map((minutes) => minutes * 60),
   ...[1, 2, 7, 15, 30, 90, 180].map((days) => days * DAY_SECONDS),
@@ -111,7 +128,11 @@ class Chart<Point extends { readonly atMs: number }> {
         columns[index]?.findLast((value) => value !== null || !this.#isSparse) ?? null,
         format,
       )
-      return lines.length > 1 ? `${text} ${label.toLowerCase()}` : this.#isSparse ? `Latest: ${text}` : text
+      return lines.length > 1
+        ? `${text} ${label.toLowerCase()}`
+        : this.#isSparse
+          ? `Latest: ${text}`
+          : text
     })
     setText(this.#now, totals[title] ?? latest.join(', '))
     this.#plot?.setData(this.#data)
@@ -127,7 +148,8 @@ class Chart<Point extends { readonly atMs: number }> {
   #resize(): void {
     const width = this.#container.clientWidth
     if (width === 0 || (this.#data[0]?.length ?? 0) === 0) return
-    if (this.#plot === undefined) this.#plot = new uPlot(this.#options(width), this.#data, this.#container)
+    if (this.#plot === undefined)
+      this.#plot = new uPlot(this.#options(width), this.#data, this.#container)
     else if (this.#plot.width !== width) this.#plot.setSize({ width, height: HEIGHT })
   }
 
@@ -149,7 +171,10 @@ class Chart<Point extends { readonly atMs: number }> {
       scales: {
         // Given a single point, uPlot would make the axis years long.
         x: {
-          range: ({ data: [times] }) => [(times[0] ?? 0) - (times.length === 1 ? 60 : 0), times.at(-1) ?? 0],
+          range: ({ data: [times] }) => [
+            (times[0] ?? 0) - (times.length === 1 ? 60 : 0),
+            times.at(-1) ?? 0,
+          ],
         },
         // The axis begins at zero, so that heights are proportional to values.
         y: { range: (_, __, top) => [0, max ?? Math.max(1, top * 1.1)] },
@@ -160,7 +185,8 @@ class Chart<Point extends { readonly atMs: number }> {
           space: 60,
           incrs: TIME_STEPS,
           size: 26,
-          values: (_, times, __, ___, step) => times.map((each) => timeLabel(new Date(each * 1_000), step)),
+          values: (_, times, __, ___, step) =>
+            times.map((each) => timeLabel(new Date(each * 1_000), step)),
         },
         {
           ...axis,

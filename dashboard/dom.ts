@@ -3,7 +3,11 @@
 type Attributes = Readonly<Record<string, string>>
 
 /** Throws if the element is missing or has another type. */
-export function find<E extends Element>(within: ParentNode, selector: string, kind: new () => E): E {
+export function find<E extends Element>(
+  within: ParentNode,
+  selector: string,
+  kind: new () => E,
+): E {
   const found = within.querySelector(selector)
   if (!(found instanceof kind)) throw new Error(`the page has no ${kind.name} at '${selector}'`)
   return found
@@ -15,17 +19,23 @@ export function make<Name extends keyof HTMLElementTagNameMap>(
   ...content: (Node | string)[]
 ): HTMLElementTagNameMap[Name] {
   const element = document.createElement(name)
-  for (const [attribute, value] of Object.entries(attributes)) element.setAttribute(attribute, value)
+  for (const [attribute, value] of Object.entries(attributes))
+    element.setAttribute(attribute, value)
   element.append(...content)
   return element
 }
 
-/** Sets an element's text only if it has changed, which preserves the selection and avoids a reflow. */
+/**
+ * Sets an element's text only if it has changed, which preserves the selection and avoids a reflow.
+ */
 export function setText(element: Element, text: string): void {
   if (element.textContent !== text) element.textContent = text
 }
 
-/** Replaces only the children that have changed, so that selected text and scroll positions survive an update. */
+/**
+ * Replaces only the children that have changed, so that selected text and scroll positions survive
+ * an update.
+ */
 export function setChildren(parent: Element, children: readonly Element[]): void {
   for (const [index, child] of children.entries()) {
     const current = parent.children[index]
@@ -35,7 +45,10 @@ export function setChildren(parent: Element, children: readonly Element[]): void
   while (parent.children.length > children.length) parent.lastElementChild?.remove()
 }
 
-/** Returns a section with a heading. `beside` is shown next to the heading, and `class` adds to the section's classes. */
+/**
+ * Returns a section with a heading. `beside` is shown next to the heading, and `class` adds to the
+ * section's classes.
+ */
 export function panel(
   {
     id,
@@ -45,7 +58,12 @@ export function panel(
   }: { id: string; title: string; beside?: Node[]; class?: string },
   ...content: Node[]
 ): HTMLElement {
-  const head = make('div', { class: 'panel-head' }, make('h2', { id: `${id}-title` }, title), ...beside)
+  const head = make(
+    'div',
+    { class: 'panel-head' },
+    make('h2', { id: `${id}-title` }, title),
+    ...beside,
+  )
   return make(
     'section',
     { id, class: `panel ${classes}`, 'aria-labelledby': `${id}-title` },
@@ -54,17 +72,25 @@ export function panel(
   )
 }
 
-export function button(text: string, onClick: () => void, attributes: Attributes = {}): HTMLButtonElement {
+export function button(
+  text: string,
+  onClick: () => void,
+  attributes: Attributes = {},
+): HTMLButtonElement {
   const element = make('button', { type: 'button', ...attributes }, text)
   element.addEventListener('click', onClick)
   return element
 }
 
 /**
- * Returns a button that asks for confirmation on the first click, and acts on the second. `target` names what the button acts on,
- * for screen readers.
+ * Returns a button that asks for confirmation on the first click, and acts on the second. `target`
+ * names what the button acts on, for screen readers.
  */
-export function confirmButton(text: string, target: string, onConfirm: () => void): HTMLButtonElement {
+export function confirmButton(
+  text: string,
+  target: string,
+  onConfirm: () => void,
+): HTMLButtonElement {
   let isArmed = false
   const arm = (armed: boolean) => {
     isArmed = armed

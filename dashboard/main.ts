@@ -22,7 +22,11 @@ interface PageEntry {
 const PAGES = {
   try: { title: 'Try it', load: () => import('./demo/page.ts') },
   network: { title: 'Network', style: 'network.css', load: () => import('./monitoring/page.ts') },
-  operations: { title: 'Operations', style: 'operations.css', load: () => import('./operations/page.ts') },
+  operations: {
+    title: 'Operations',
+    style: 'operations.css',
+    load: () => import('./operations/page.ts'),
+  },
   admin: { title: 'Administration', style: 'admin.css', load: () => import('./admin/page.ts') },
   doctor: { title: 'Doctor', style: 'doctor.css', load: () => import('./doctor/page.ts') },
 } as const satisfies Readonly<Record<PageName, PageEntry>>
@@ -100,7 +104,10 @@ find(document, 'main', HTMLElement).prepend(quotaNotice)
 function showHealth(health: Health): void {
   quotaNotice.hidden = health.kind !== 'quota'
   if (health.kind === 'quota')
-    setText(quotaNotice, `The edge is out of quota: ${health.reason}. See "Budgets" in docs/operations.md.`)
+    setText(
+      quotaNotice,
+      `The edge is out of quota: ${health.reason}. See "Budgets" in docs/operations.md.`,
+    )
   switch (health.kind) {
     case 'up':
       return setPill(pill, 'good', `Edge up · ${milliseconds(health.roundTripMs)} ms`)

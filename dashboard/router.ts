@@ -3,7 +3,10 @@
 import { unlessThrown } from '../protocol/core/base/unless-thrown.ts'
 
 export interface Page {
-  /** Called when the page is shown. `rest` is the decoded part of the URL fragment that follows the page's name. */
+  /**
+   * Called when the page is shown. `rest` is the decoded part of the URL fragment that follows the
+   * page's name.
+   */
   show(rest: string): void
   /** Called when the user switches to another page. The page should stop polling. */
   hide(): void
@@ -18,8 +21,8 @@ export interface Route {
 }
 
 /**
- * `#network` and `#network/name` are pages. Any other fragment is the name of a room on the Try it page. A room that has the same
- * name as a page is addressed as `#try/network`, for example.
+ * `#network` and `#network/name` are pages. Any other fragment is the name of a room on the Try it
+ * page. A room that has the same name as a page is addressed as `#try/network`, for example.
  */
 export function routeOf(hash: string): Route {
   const [, name, rest] = /^#([a-z]+)(?:\/(.*))?$/s.exec(hash) ?? []
@@ -32,5 +35,6 @@ export const addressOf = (page: PageName, rest: string): string =>
   rest === '' ? `#${page}` : `#${page}/${encodeURIComponent(rest)}`
 
 function decoded(text: string): string {
-  return unlessThrown(() => decodeURIComponent(text)) ?? text // The percent-encoding may be invalid.
+  // The percent-encoding may be invalid.
+  return unlessThrown(() => decodeURIComponent(text)) ?? text
 }

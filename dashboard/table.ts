@@ -21,7 +21,10 @@ export class Table {
     this.element = make('div', attributes, make('table', {}, head, this.#body))
   }
 
-  /** Replaces only the rows, so the table keeps its focus and scroll position. The first cell of each row is its heading. */
+  /**
+   * Replaces only the rows, so the table keeps its focus and scroll position. The first cell of
+   * each row is its heading.
+   */
   show(rows: readonly Row[]): void {
     const none = make('tr', {}, make('td', { colspan: `${this.#columns}`, class: 'empty' }, 'None'))
     this.#body.replaceChildren(...(rows.length === 0 ? [none] : rows.map(rowOf)))
@@ -29,5 +32,10 @@ export class Table {
 }
 
 function rowOf([first = '', ...cells]: Row): HTMLElement {
-  return make('tr', {}, make('th', { scope: 'row' }, first), ...cells.map((cell) => make('td', {}, cell)))
+  return make(
+    'tr',
+    {},
+    make('th', { scope: 'row' }, first),
+    ...cells.map((cell) => make('td', {}, cell)),
+  )
 }

@@ -1,6 +1,9 @@
 // Shortens untrusted names and notes, and removes characters that affect the surrounding text.
 
-/** Matches control characters and bidirectional overrides. Zero-width joiners are not matched, because emoji and Persian need them. */
+/**
+ * Matches control characters and bidirectional overrides. Zero-width joiners are not matched,
+ * because emoji and Persian need them.
+ */
 const INVISIBLE = /[\p{Cc}\u061c\u200b\u200e\u200f\u2028-\u202e\u2060-\u2069\ufeff]/gu
 const VISIBLE = /[\p{L}\p{N}\p{P}\p{S}]/u
 

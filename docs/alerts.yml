@@ -1,5 +1,5 @@
-# Alerts on what /metrics says, as Prometheus reads them (rule_files). Isolates come and go and each counts its own: rates are summed over
-# whatever isolates were scraped.
+# Alerts on what /metrics says, as Prometheus reads them (rule_files). Isolates come and go and each
+# counts its own: rates are summed over whatever isolates were scraped.
 groups:
   - name: waypost
     rules:

@@ -1,5 +1,5 @@
-// Declares the few globals beyond ECMAScript that every host provides and that protocol/ needs. Code in protocol/ must not use any others,
-// such as clocks, timers or sockets.
+// Declares the few globals beyond ECMAScript that every host provides and that protocol/ needs.
+// Code in protocol/ must not use any others, such as clocks, timers or sockets.
 
 declare class TextEncoder {
   encode(text?: string): Uint8Array<ArrayBuffer>
@@ -13,5 +13,8 @@ declare class TextDecoder {
 
 declare class URL {
   constructor(url: string)
-  readonly searchParams: { get(name: string): string | null; set(name: string, value: string): void }
+  readonly searchParams: {
+    get(name: string): string | null
+    set(name: string, value: string): void
+  }
 }

@@ -1,7 +1,15 @@
 // Builds the files that an edge serves: the dashboard, and the client for pages without a bundler.
 
 import { hash } from 'node:crypto'
-import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
 import { basename, join, parse } from 'node:path'
 import { build, type Plugin } from 'esbuild'
 import type { Plugin as ClientPlugin } from 'rolldown'
@@ -9,7 +17,10 @@ import { browserBundle } from './bundle.ts'
 import { bundlePageClient } from './client-bundle.ts'
 import { dist, root } from './paths.ts'
 
-/** The dashboard loads nothing from other origins, and no page may frame it. Pages of other origins may load the client. */
+/**
+ * The dashboard loads nothing from other origins, and no page may frame it. Pages of other origins
+ * may load the client.
+ */
 export const DASHBOARD_HEADERS: Readonly<Record<string, string>> = {
   'Access-Control-Allow-Origin': '*',
   'Content-Security-Policy':
@@ -21,7 +32,10 @@ export const DASHBOARD_HEADERS: Readonly<Record<string, string>> = {
   'Permissions-Policy': 'camera=(), microphone=(), geolocation=()',
 }
 
-/** Makes the dashboard import the client from `waypost.js`, like any other page, instead of bundling it. */
+/**
+ * Makes the dashboard import the client from `waypost.js`, like any other page, instead of bundling
+ * it.
+ */
 const client: Plugin = {
   name: 'client',
   setup: ({ onResolve }) =>
@@ -36,7 +50,9 @@ export async function dashboardFiles(
   const names = readdirSync(source, { recursive: true, encoding: 'utf8' })
   const pages = names.filter((name) => /^[^/\\]+\.(html|svg)$/.test(name))
   // Each page of the dashboard loads its stylesheet together with its code.
-  const entries = names.filter((name) => /^(main\.ts|style\.css)$|-worker\.ts$|[/\\].*\.css$/.test(name))
+  const entries = names.filter((name) =>
+    /^(main\.ts|style\.css)$|-worker\.ts$|[/\\].*\.css$/.test(name),
+  )
   const { outputFiles } = await build({
     ...browserBundle,
     plugins: [client],
@@ -47,11 +63,16 @@ export async function dashboardFiles(
   return new Map([
     ...pages.map((name) => [name, readFileSync(join(source, name))] as const),
     ...outputFiles.map(({ path, contents }) => [basename(path), contents] as const),
-    ...(await bundlePageClient(plugins)).map(({ fileName, code }) => [fileName, Buffer.from(code)] as const),
+    ...(await bundlePageClient(plugins)).map(
+      ({ fileName, code }) => [fileName, Buffer.from(code)] as const,
+    ),
   ])
 }
 
-/** Returns the dashboard's files and headers in the format that `edgeWith` (workers/mounted-edge.ts) expects. */
+/**
+ * Returns the dashboard's files and headers in the format that `edgeWith` (workers/mounted-edge.ts)
+ * expects.
+ */
 export async function packedDashboard(plugins?: readonly ClientPlugin[]) {
   const files = [...(await dashboardFiles(plugins))].map(([name, content]) => [
     name,
@@ -67,7 +88,10 @@ export async function packedDashboard(plugins?: readonly ClientPlugin[]) {
 export async function buildDashboard(): Promise<void> {
   const headers = Object.entries(DASHBOARD_HEADERS).map(([name, value]) => `  ${name}: ${value}\n`)
   const files = new Map(await dashboardFiles())
-  replaceFolder(join(dist, 'dashboard'), files.set('_headers', Buffer.from(`/*\n${headers.join('')}`)))
+  replaceFolder(
+    join(dist, 'dashboard'),
+    files.set('_headers', Buffer.from(`/*\n${headers.join('')}`)),
+  )
 }
 
 /** Writes only the changed files, each atomically, because an edge may be serving the folder. */

@@ -1,9 +1,9 @@
-// Builds `waypost/edge` into dist/edge: the Worker, its Durable Object classes, the dashboard's files, and the wrangler.json configuration
-// that is needed to deploy them.
+// Builds `waypost/edge` into dist/edge: the Worker, its Durable Object classes, the dashboard's
+// files, and the wrangler.json configuration that is needed to deploy them.
 //
-// The repository's export lists include every feature and class. An application should get only the default features from the main entry
-// point, and each optional feature from a separate entry point. The build therefore splits those lists by the folder that each line exports
-// from.
+// The repository's export lists include every feature and class. An application should get only the
+// default features from the main entry point, and each optional feature from a separate entry
+// point. The build therefore splits those lists by the folder that each line exports from.
 
 import { readdirSync, readFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
@@ -25,7 +25,9 @@ const { compatibility_date, compatibility_flags, durable_objects, exports, obser
   unstable_readConfig({ config: join(root, 'wrangler.toml') })
 const BINDINGS: readonly { name: string; class_name: string }[] = durable_objects.bindings
 
-/** Returns the exports of a list that belong to `part`, which is an optional feature or 'default'. */
+/**
+ * Returns the exports of a list that belong to `part`, which is an optional feature or 'default'.
+ */
 function exportsOf(part: string, list: string): string {
   const lines = readFileSync(join(root, list), 'utf8').match(/^export \{[^}]*\} from '.*'$/gm) ?? []
   const partOf = (line: string) => OPTIONAL.find((name) => line.includes(`/${name}/`)) ?? 'default'
@@ -64,7 +66,10 @@ export { edge }`,
   settings: `export { enabledFeatures, invalidSettings, isProxyList, SETTINGS, selfHostingProblems } from './scripts/wrangler-vars.ts'`,
   /** `waypost serve` wraps the Worker with this entry. */
   'self-hosted': `export { selfHosted } from './workers/self-hosted.ts'`,
-  /** A complete edge for the CLI. It contains every feature, but enables only those listed in the FEATURES setting. */
+  /**
+   * A complete edge for the CLI. It contains every feature, but enables only those listed in the
+   * FEATURES setting.
+   */
   worker: `export * from './${CLASSES}'\n${edgeSource(`./${WORKER_FEATURES}`)}\nexport default edge()`,
 }
 
@@ -78,7 +83,8 @@ const options = {
   conditions: ['workerd', 'worker', 'browser'],
   external: ['cloudflare:*', 'node:*', 'workerd:*'],
   loader: { '.sql': 'text' },
-  // If Yjs sees `process`, it inspects the terminal, which makes workerd load its Node compatibility layer on every cold start.
+  // If Yjs sees `process`, it inspects the terminal, which makes workerd load its Node
+  // compatibility layer on every cold start.
   define: { 'process.env.NODE_ENV': '"production"', process: 'undefined' },
   logLevel: 'warning',
   chunkNames: 'chunk-[hash]',
@@ -104,9 +110,13 @@ export async function buildEdge(): Promise<void> {
   const optional = Object.fromEntries(OPTIONAL.map((name) => [name, classesOf(name)]))
   const whole = { ...platform, durable_objects, exports, vars }
   addJson('all-features.json', { ...whole, optional })
-  // An application's own Worker selects features through its exports, so it does not need the FEATURES setting.
+  // An application's own Worker selects features through its exports, so it does not need the
+  // FEATURES setting.
   const { FEATURES: _, ...ownVars } = vars
-  addJson('wrangler.json', { ...withoutClasses(whole, Object.values(optional).flat()), vars: ownVars })
+  addJson('wrangler.json', {
+    ...withoutClasses(whole, Object.values(optional).flat()),
+    vars: ownVars,
+  })
   add('index.d.ts', declarations(classesOf('default')))
   add('objects.d.ts', objectDeclarations(classesOf('default')))
   for (const name of OPTIONAL) add(`feature-${name}.d.ts`, objectDeclarations(classesOf(name)))
@@ -116,7 +126,12 @@ export async function buildEdge(): Promise<void> {
 
 /** Bundles a part of `waypost/test`. cli/miniflare-edge.ts puts the parts together. */
 async function singleFile(entry: string, format: 'cjs' | 'esm'): Promise<string> {
-  const single = { entryPoints: [entry], splitting: false, format, plugins: [entries, dashboardFiles] }
+  const single = {
+    entryPoints: [entry],
+    splitting: false,
+    format,
+    plugins: [entries, dashboardFiles],
+  }
   const { outputFiles } = await build({ ...options, ...single, write: false })
   return outputFiles.map(({ text }) => text).join('')
 }
@@ -133,9 +148,13 @@ async function dashboardSources(): Promise<readonly string[]> {
   return Object.keys(metafile.inputs)
 }
 
-/** The built files include third-party packages whose licenses require their text to be distributed. */
+/**
+ * The built files include third-party packages whose licenses require their text to be distributed.
+ */
 function licensesOf(sources: readonly string[]): string {
-  const folders = sources.flatMap((path) => /^.*node_modules\/(?:@[^/]+\/)?[^/]+/.exec(path)?.[0] ?? [])
+  const folders = sources.flatMap(
+    (path) => /^.*node_modules\/(?:@[^/]+\/)?[^/]+/.exec(path)?.[0] ?? [],
+  )
   return [...new Set(folders)]
     .sort()
     .map((folder) => {
@@ -163,11 +182,17 @@ const entries: Plugin = {
   },
 }
 
-/** Embeds the built dashboard as a module, so that it does not depend on the application's static assets. */
+/**
+ * Embeds the built dashboard as a module, so that it does not depend on the application's static
+ * assets.
+ */
 const dashboardFiles: Plugin = {
   name: 'dashboard',
   setup({ onResolve, onLoad }) {
-    onResolve({ filter: new RegExp(`^${DASHBOARD}$`) }, ({ path }) => ({ path, namespace: 'dashboard' }))
+    onResolve({ filter: new RegExp(`^${DASHBOARD}$`) }, ({ path }) => ({
+      path,
+      namespace: 'dashboard',
+    }))
     onLoad({ filter: /./, namespace: 'dashboard' }, async () => {
       const { files, headers } = await packedDashboard()
       const contents = `export const files = ${JSON.stringify(files)}
@@ -177,7 +202,10 @@ export const headers = ${JSON.stringify(headers)}`
   },
 }
 
-/** These declarations avoid Cloudflare's types, so that they also compile in projects that use the DOM types. */
+/**
+ * These declarations avoid Cloudflare's types, so that they also compile in projects that use the
+ * DOM types.
+ */
 const objectDeclarations = (
   classes: readonly string[],
 ) => `// The Durable Object classes of an edge. Your Worker exports them all.

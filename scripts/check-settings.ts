@@ -1,5 +1,5 @@
-// Checks the settings in wrangler.toml before a deploy, and lists the invalid ones. Secrets cannot be read from here; if one is invalid,
-// the edge reports that in response to every request.
+// Checks the settings in wrangler.toml before a deploy, and lists the invalid ones. Secrets cannot
+// be read from here; if one is invalid, the edge reports that in response to every request.
 //
 // node scripts/check-settings.ts [wrangler.toml]
 

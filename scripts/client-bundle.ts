@@ -7,28 +7,40 @@ import { root, withForwardSlashes } from './paths.ts'
 const CORE = join(root, 'client', 'index.ts')
 
 /**
- * Chromium compiles a function when it is first called, on the page's main thread. If a file begins with this line, Chromium 136 and later
- * instead compiles all of its functions on a background thread while the file loads. That reduces the time to the first message by up to
- * half.
+ * Chromium compiles a function when it is first called, on the page's main thread. If a file begins
+ * with this line, Chromium 136 and later instead compiles all of its functions on a background
+ * thread while the file loads. That reduces the time to the first message by up to half.
  */
 const COMPILE_AHEAD = '//# allFunctionsCalledOnLoad'
 
 /**
- * An application may import these modules without `connect`. They get a separate chunk, because bundlers are best at removing unused code
- * when it fills a whole file.
+ * An application may import these modules without `connect`. They get a separate chunk, because
+ * bundlers are best at removing unused code when it fills a whole file.
  */
 const WITHOUT_CONNECT = /\/base\/(errors|version)\.ts$/
-/** JavaScript implementations of the cryptographic algorithms, for browsers that lack native support. */
+/**
+ * JavaScript implementations of the cryptographic algorithms, for browsers that lack native
+ * support.
+ */
 const CRYPTOGRAPHY = /\/crypto\/(noble|hybrid-kem|suite-selector)\.ts$/
-/** Servers import this module through `waypost/token`, and should not have to load the client with it. */
+/**
+ * Servers import this module through `waypost/token`, and should not have to load the client with
+ * it.
+ */
 const TOKEN_RULES = /\/access\/access\.ts$/
-/** Small modules that some pages need early. They get a separate chunk, so that those pages do not have to load a large one. */
+/**
+ * Small modules that some pages need early. They get a separate chunk, so that those pages do not
+ * have to load a large one.
+ */
 const SMALL = /\/tokens\.ts$/
-/** What a page needs to connect directly, and to find out why a socket has failed. It loads while the first room is being joined. */
+/**
+ * What a page needs to connect directly, and to find out why a socket has failed. It loads while
+ * the first room is being joined.
+ */
 const DIRECT = /\/(direct-connections|later-keys|diagnosis)\.ts$/
 /**
- * Code that only some applications use, in chunks of its own. This does not apply to the bundle that an edge serves, whose pages could not
- * download these chunks during an outage of that edge.
+ * Code that only some applications use, in chunks of its own. This does not apply to the bundle
+ * that an edge serves, whose pages could not download these chunks during an outage of that edge.
  */
 const OPTIONAL = {
   streams:
@@ -36,15 +48,17 @@ const OPTIONAL = {
   extras: /\/(password-filter|room-password|debug-log|node-web-socket|node-stun)\.ts$/,
 }
 /**
- * The rest of the core, which a page can come to need without any call from the application: failover, large rooms and the host of features.
- * It loads five seconds after the first join, because the site may later be down, or may have replaced its files with a new release.
+ * The rest of the core, which a page can come to need without any call from the application:
+ * failover, large rooms and the host of features. It loads five seconds after the first join,
+ * because the site may later be down, or may have replaced its files with a new release.
  */
 const LATER =
   /\/(client|protocol)\/core\/(?!.*(identity\/|storage\/|access\/|blake3|noble-classical|pure-ed25519|tunnel-socket|tunnel\/events))/
 
 /**
- * The package keeps its names, layout and doc comments, but its constants are folded into the code that uses them. An application's bundler
- * cannot do that later, because it turns each top-level `const` into a `var` first.
+ * The package keeps its names, layout and doc comments, but its constants are folded into the code
+ * that uses them. An application's bundler cannot do that later, because it turns each top-level
+ * `const` into a `var` first.
  */
 const FOLD_CONSTANTS = {
   compress: { sequences: false, joinVars: false },
@@ -61,7 +75,8 @@ export function pathMatcher(pattern: RegExp): (id: string) => boolean {
 }
 
 const isLater = pathMatcher(LATER)
-const isOptional = (id: string) => Object.values(OPTIONAL).some((pattern) => pathMatcher(pattern)(id))
+const isOptional = (id: string) =>
+  Object.values(OPTIONAL).some((pattern) => pathMatcher(pattern)(id))
 
 export interface ClientBundleOptions {
   /** The source path of each entry point, keyed by its output name. */
@@ -69,16 +84,18 @@ export interface ClientBundleOptions {
   /** The file name pattern for lazily loaded chunks. */
   readonly chunkNames: string
   /**
-   * A `page` bundle is minified and includes all dependencies. Its entry file exports what later chunks need, so no shared chunk has to
-   * load first. A `package` bundle is meant for other bundlers, and imports its dependencies by name.
+   * A `page` bundle is minified and includes all dependencies. Its entry file exports what later
+   * chunks need, so no shared chunk has to load first. A `package` bundle is meant for other
+   * bundlers, and imports its dependencies by name.
    */
   readonly use: 'page' | 'package'
   readonly plugins?: readonly Plugin[]
 }
 
 /**
- * Puts everything that `client/index.ts` imports statically into one file, so that a page loads it with one request. By default, bundlers
- * would split the code that it shares with lazily loaded chunks into many small files.
+ * Puts everything that `client/index.ts` imports statically into one file, so that a page loads it
+ * with one request. By default, bundlers would split the code that it shares with lazily loaded
+ * chunks into many small files.
  */
 export async function bundleClient({
   entries,
@@ -96,7 +113,8 @@ export async function bundleClient({
     platform: 'browser',
     external: isPage ? /^node:/ : isPackageImport,
     preserveEntrySignatures: isPage ? 'allow-extension' : 'strict',
-    // Without this, the initial script would have to export every constant that only later chunks need.
+    // Without this, the initial script would have to export every constant that only later chunks
+    // need.
     optimization: { inlineConst: { mode: 'all', pass: 2 } },
     plugins: [
       ...plugins,
@@ -127,14 +145,19 @@ export async function bundleClient({
         { name: 'cryptography', test: pathMatcher(CRYPTOGRAPHY) },
         { name: 'direct', test: pathMatcher(DIRECT) },
         { name: 'later', test: (id) => isLater(id) && (isPage || !isOptional(id)) },
-        ...Object.entries(OPTIONAL).map(([name, pattern]) => ({ name, test: pathMatcher(pattern) })),
+        ...Object.entries(OPTIONAL).map(([name, pattern]) => ({
+          name,
+          test: pathMatcher(pattern),
+        })),
       ],
     },
   })
   return output.filter((file) => file.type === 'chunk')
 }
 
-/** Returns the client as an edge serves it. Pages import `waypost.js`, which loads the other chunks. */
+/**
+ * Returns the client as an edge serves it. Pages import `waypost.js`, which loads the other chunks.
+ */
 export function bundlePageClient(plugins: readonly Plugin[] = []): Promise<readonly OutputChunk[]> {
   return bundleClient({
     entries: { waypost: 'client/index.ts' },

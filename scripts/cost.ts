@@ -1,7 +1,7 @@
-// `npm run cost` measures real clients in the production-like mode, and records the results in docs/cost.md.
-// `npm run cost -- direct mail` measures only those scenarios, and prints the cost of each class and method.
-// `--minutes 5` shortens each simulated user session. `--real-time` runs the sessions without advancing any clock, to check that the
-// simulation is accurate.
+// `npm run cost` measures real clients in the production-like mode, and records the results in
+// docs/cost.md. `npm run cost -- direct mail` measures only those scenarios, and prints the cost of
+// each class and method. `--minutes 5` shortens each simulated user session. `--real-time` runs the
+// sessions without advancing any clock, to check that the simulation is accurate.
 
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
@@ -26,7 +26,9 @@ const print = (text: string) => process.stdout.write(`${text}\n`)
 async function measure(name: string): Promise<Result> {
   const scenario = SCENARIOS[name]
   if (scenario === undefined)
-    throw new Error(`There is no scenario "${name}". Choose from ${Object.keys(SCENARIOS).join(', ')}.`)
+    throw new Error(
+      `There is no scenario "${name}". Choose from ${Object.keys(SCENARIOS).join(', ')}.`,
+    )
   const startMs = performance.now()
   const args = [
     name,

@@ -1,5 +1,6 @@
-// `npm run demo` starts an edge and 24 real peers, opens the dashboard, and narrates a tour in which each step checks its own result.
-// The network keeps running afterwards, until Ctrl-C. The steps are in demo/tour.ts, and the peers in demo/network.ts.
+// `npm run demo` starts an edge and 24 real peers, opens the dashboard, and narrates a tour in
+// which each step checks its own result. The network keeps running afterwards, until Ctrl-C. The
+// steps are in demo/tour.ts, and the peers in demo/network.ts.
 
 import { spawn } from 'node:child_process'
 import { inspect, parseArgs } from 'node:util'
@@ -23,8 +24,10 @@ function fail(problem: string): never {
 function readOptions() {
   const flag = { type: 'boolean', default: true } as const
   try {
-    return parseArgs({ options: { port: { type: 'string' }, open: flag, pauses: flag }, allowNegative: true })
-      .values
+    return parseArgs({
+      options: { port: { type: 'string' }, open: flag, pauses: flag },
+      allowNegative: true,
+    }).values
   } catch (error) {
     return fail(`${(error as Error).message}\n${USAGE}`)
   }
@@ -36,7 +39,8 @@ async function choosePort(requested: string | undefined): Promise<number> {
     return fail(`no free port from ${PORTS[0]} to ${PORTS.at(-1)}`)
   }
   const port = Number(requested)
-  if (!Number.isInteger(port) || port < 1 || port > 65_535) fail(`"${requested}" is not a port\n${USAGE}`)
+  if (!Number.isInteger(port) || port < 1 || port > 65_535)
+    fail(`"${requested}" is not a port\n${USAGE}`)
   return (await isFree(port)) ? port : fail(`port ${port} is taken`)
 }
 
@@ -44,11 +48,14 @@ function openInBrowser(url: string): void {
   const openers: Partial<Record<NodeJS.Platform, string>> = { darwin: 'open', win32: 'explorer' }
   // The browser gets its own process group, so that Ctrl-C does not close it.
   spawn(openers[process.platform] ?? 'xdg-open', [url], { stdio: 'ignore', detached: true })
-    .on('error', () => console.log('No browser could be started here, so open the dashboard yourself.'))
+    .on('error', () =>
+      console.log('No browser could be started here, so open the dashboard yourself.'),
+    )
     .unref()
 }
 
-// Node warns that each post-quantum algorithm of its WebCrypto is experimental, which would interrupt the narration.
+// Node warns that each post-quantum algorithm of its WebCrypto is experimental, which would
+// interrupt the narration.
 process.removeAllListeners('warning')
 process.on('warning', (warning) => warning.name === 'ExperimentalWarning' || console.warn(warning))
 
@@ -77,7 +84,9 @@ try {
   await network.startEdge()
   const dashboard = `${network.url}/#network`
   console.log(`\n  dashboard    ${dashboard}\n  admin token  ${network.adminToken}\n`)
-  console.log('The edge runs in workerd. All peers run in this process, each with its own keys and sockets.')
+  console.log(
+    'The edge runs in workerd. All peers run in this process, each with its own keys and sockets.',
+  )
   if (options.open) openInBrowser(dashboard)
   for (const step of TOUR) await narrator.tell(step, () => step.run(network, narrator))
   console.log(`\nAll ${TOUR.length} steps passed in ${narrator.seconds} s.`)

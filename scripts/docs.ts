@@ -1,10 +1,20 @@
-// Serves the documentation site (`npm run docs`), or builds it into dist/docs (`npm run docs:build`). VitePress is installed on first use.
+// Serves the documentation site (`npm run docs`), or builds it into dist/docs
+// (`npm run docs:build`). VitePress is installed on first use.
 //
-// DOCS_BASE is the path under which the site will be hosted, such as `/waypost/`. Links to source files need the repository's address,
-// which GitHub Actions provides in GITHUB_SERVER_URL and GITHUB_REPOSITORY.
+// DOCS_BASE is the path under which the site will be hosted, such as `/waypost/`. Links to source
+// files need the repository's address, which GitHub Actions provides in GITHUB_SERVER_URL and
+// GITHUB_REPOSITORY.
 
 import { spawn } from 'node:child_process'
-import { existsSync, globSync, mkdirSync, readFileSync, rmSync, watch, writeFileSync } from 'node:fs'
+import {
+  existsSync,
+  globSync,
+  mkdirSync,
+  readFileSync,
+  rmSync,
+  watch,
+  writeFileSync,
+} from 'node:fs'
 import { dirname, join } from 'node:path'
 import { assembleSite } from './docs/site.ts'
 import { installFolder } from './install-folder.ts'
@@ -13,14 +23,22 @@ import { root } from './paths.ts'
 const TOOLS = join(root, 'docs', '.vitepress')
 const PAGES = join(TOOLS, 'pages')
 
-/** Updates VitePress's source folder, and returns whether all links are intact. Unchanged files are left alone, so that they do not reload. */
+/**
+ * Updates VitePress's source folder, and returns whether all links are intact. Unchanged files are
+ * left alone, so that they do not reload.
+ */
 function writePages(): boolean {
-  const { GITHUB_SERVER_URL: server, GITHUB_REPOSITORY: name, GITHUB_SHA: commit = 'HEAD' } = process.env
+  const {
+    GITHUB_SERVER_URL: server,
+    GITHUB_REPOSITORY: name,
+    GITHUB_SHA: commit = 'HEAD',
+  } = process.env
   const repository = server && name ? { url: `${server}/${name}`, commit } : undefined
   const { files, deadLinks } = assembleSite({ repository, base: process.env.DOCS_BASE })
   for (const entry of globSync('**', { cwd: PAGES, withFileTypes: true })) {
     const path = join(entry.parentPath, entry.name)
-    if (entry.isFile() && !files.has(path.slice(PAGES.length + 1).replaceAll('\\', '/'))) rmSync(path)
+    if (entry.isFile() && !files.has(path.slice(PAGES.length + 1).replaceAll('\\', '/')))
+      rmSync(path)
   }
   for (const [name, content] of files) {
     const path = join(PAGES, name)
@@ -32,7 +50,10 @@ function writePages(): boolean {
   return deadLinks.length === 0
 }
 
-/** Rewrites the pages shortly after a source changes. The delay lets an editor or git finish a series of writes. */
+/**
+ * Rewrites the pages shortly after a source changes. The delay lets an editor or git finish a
+ * series of writes.
+ */
 function watchSources(): void {
   let timer: NodeJS.Timeout | undefined
   const changed = (_: unknown, name: string | null) => {

@@ -1,5 +1,5 @@
-// The types of `waypost/edge`, which mounts the edge in your own Worker. They avoid Cloudflare's types, so that they also compile in projects
-// that use the DOM types.
+// The types of `waypost/edge`, which mounts the edge in your own Worker. They avoid Cloudflare's
+// types, so that they also compile in projects that use the DOM types.
 
 import type { Access, AccessRequest } from '../protocol/core/access/access.ts'
 
@@ -16,8 +16,8 @@ export interface EdgeOptions<Env = unknown> {
   /** The path at which the edge is mounted. Default: '/edge'. */
   readonly path?: string
   /**
-   * Decides who may enter. Return what the user may do, or false to refuse. The edge calls it for each request, and about twice a minute
-   * for each open socket.
+   * Decides who may enter. Return what the user may do, or false to refuse. The edge calls it for
+   * each request, and about twice a minute for each open socket.
    *
    * @example
    * const waypost = edge({
@@ -28,20 +28,24 @@ export interface EdgeOptions<Env = unknown> {
    * })
    */
   authorize?(request: AuthorizeRequest, env: Env): Access | false | Promise<Access | false>
-  /** Your partyserver classes, by the names of their bindings. The edge serves them at `/parties`. */
+  /**
+   * Your partyserver classes, by the names of their bindings. The edge serves them at `/parties`.
+   */
   readonly parties?: Readonly<Record<string, abstract new (...args: never[]) => object>>
 }
 
 /**
- * Creates the handler that answers Waypost's clients and serves the dashboard. Pass it every request under `path`. Your Worker must also
- * export the edge's Durable Object classes from `waypost/edge/objects`.
+ * Creates the handler that answers Waypost's clients and serves the dashboard. Pass it every
+ * request under `path`. Your Worker must also export the edge's Durable Object classes from
+ * `waypost/edge/objects`.
  *
  * @example
  * const waypost = edge({ path: '/edge' })
  *
  * export default {
  *   fetch(request, env, context) {
- *     if (new URL(request.url).pathname.startsWith('/edge')) return waypost.fetch(request, env, context)
+ *     if (new URL(request.url).pathname.startsWith('/edge'))
+ *       return waypost.fetch(request, env, context)
  *     return new Response('Hello from your own Worker')
  *   },
  * }

@@ -1,5 +1,5 @@
-// Finds or installs a Chromium for the browser tests. This is plain JavaScript, because the setup script runs it on whichever Node version
-// the host has. Only `installBrowser` downloads anything.
+// Finds or installs a Chromium for the browser tests. This is plain JavaScript, because the setup
+// script runs it on whichever Node version the host has. Only `installBrowser` downloads anything.
 
 import { spawnSync } from 'node:child_process'
 import { accessSync, constants, existsSync } from 'node:fs'
@@ -13,7 +13,8 @@ const DOWNLOAD_MS_MAX = 300_000
 
 const CANDIDATES = {
   linux: [
-    // The headless shell is the same engine without a UI, and saves tests a third of their CPU time.
+    // The headless shell is the same engine without a UI, and saves tests a third of their CPU
+    // time.
     '/usr/bin/chromium-headless-shell',
     '/usr/bin/chromium',
     '/usr/bin/google-chrome',
@@ -56,8 +57,9 @@ async function playwrightBrowser() {
 }
 
 /**
- * Returns the path of a Chromium that can be started, or undefined. WAYPOST_CHROMIUM takes precedence. If it points to a file that is not
- * executable, this throws instead of looking for another browser.
+ * Returns the path of a Chromium that can be started, or undefined. WAYPOST_CHROMIUM takes
+ * precedence. If it points to a file that is not executable, this throws instead of looking for
+ * another browser.
  * @returns {Promise<string | undefined>}
  */
 export async function findBrowser() {
@@ -67,18 +69,21 @@ export async function findBrowser() {
     throw new Error(`WAYPOST_CHROMIUM names ${named}, which cannot be executed`)
   }
   const platform = process.platform
-  const usual = platform === 'darwin' || platform === 'win32' ? CANDIDATES[platform] : CANDIDATES.linux
+  const usual =
+    platform === 'darwin' || platform === 'win32' ? CANDIDATES[platform] : CANDIDATES.linux
   return usual.find(isExecutable) ?? (await playwrightBrowser())
 }
 
 /**
- * Installs Chromium. Debian's package is preferred when running as root, because it installs the required libraries. Playwright's build is
- * the fallback.
+ * Installs Chromium. Debian's package is preferred when running as root, because it installs the
+ * required libraries. Playwright's build is the fallback.
  * @param {(line: string) => void} say
- * @returns {Promise<string | undefined>} a description of the problem, or undefined if a browser is now installed
+ * @returns {Promise<string | undefined>} a description of the problem, or undefined if a browser is
+ * now installed
  */
 export async function installBrowser(say) {
-  const debian = process.platform === 'linux' && process.getuid?.() === 0 && existsSync('/usr/bin/apt-get')
+  const debian =
+    process.platform === 'linux' && process.getuid?.() === 0 && existsSync('/usr/bin/apt-get')
   const attempts = debian ? [fromDebian, fromPlaywright] : [fromPlaywright]
   for (const attempt of attempts) {
     attempt(say)
@@ -109,14 +114,20 @@ function fromDebian(say) {
 function fromPlaywright(say) {
   say('playwright-core install chromium')
   const cli = join(root, 'node_modules', 'playwright-core', 'cli.js')
-  const { status, error, stdout, stderr } = spawnSync(process.execPath, [cli, 'install', '--no-shell', 'chromium'], {
-    stdio: ['ignore', process.stderr.isTTY ? 2 : 'pipe', 'pipe'],
-    encoding: 'utf8',
-    timeout: DOWNLOAD_MS_MAX,
-  })
+  const { status, error, stdout, stderr } = spawnSync(
+    process.execPath,
+    [cli, 'install', '--no-shell', 'chromium'],
+    {
+      stdio: ['ignore', process.stderr.isTTY ? 2 : 'pipe', 'pipe'],
+      encoding: 'utf8',
+      timeout: DOWNLOAD_MS_MAX,
+    },
+  )
 
   // Playwright prints a stack trace for each of its attempts, and the first line has the cause.
   if (status !== 0) {
-    say(`the download failed: ${error?.message ?? (stderr || stdout || '').trim().split('\n', 1)[0]}`)
+    say(
+      `the download failed: ${error?.message ?? (stderr || stdout || '').trim().split('\n', 1)[0]}`,
+    )
   }
 }

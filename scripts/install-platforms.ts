@@ -1,8 +1,10 @@
-// `npm run install:platforms` installs what the conformance suite needs besides Chromium and Node: Debian's builds of Firefox and WebKitGTK,
-// and the pinned releases of Bun and Deno. It fails if any of them is still missing afterwards, so that CI cannot skip one unnoticed.
+// `npm run install:platforms` installs what the conformance suite needs besides Chromium and Node:
+// Debian's builds of Firefox and WebKitGTK, and the pinned releases of Bun and Deno. It fails if
+// any of them is still missing afterwards, so that CI cannot skip one unnoticed.
 //
-// If it can, it also fetches Debian's Caddy and coturn for the self-hosting tests. It only unpacks those two, because installing them would
-// start a web server and a TURN relay on this machine, now and after every boot.
+// If it can, it also fetches Debian's Caddy and coturn for the self-hosting tests. It only unpacks
+// those two, because installing them would start a web server and a TURN relay on this machine, now
+// and after every boot.
 
 import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, readdirSync } from 'node:fs'
@@ -22,13 +24,19 @@ const DEBIAN_PACKAGES: Partial<Record<PlatformName, readonly string[]>> = {
 /** The package of each program that the self-hosting tests need. */
 const SERVER_PACKAGES = { caddy: 'caddy', turnserver: 'coturn', curl: 'curl' }
 
-/** Returns the command's output, or undefined if it failed. Its errors are printed, and what is still missing is reported at the end. */
+/**
+ * Returns the command's output, or undefined if it failed. Its errors are printed, and what is
+ * still missing is reported at the end.
+ */
 function run(command: string, ...args: string[]): string | undefined {
   console.log(command, ...args)
   const env = { ...process.env, DEBIAN_FRONTEND: 'noninteractive' }
   const options = { cwd: SERVERS_FOLDER, env, encoding: 'utf8', maxBuffer: Infinity } as const
   mkdirSync(SERVERS_FOLDER, { recursive: true })
-  const { status, stdout } = spawnSync(command, args, { ...options, stdio: ['ignore', 'pipe', 'inherit'] })
+  const { status, stdout } = spawnSync(command, args, {
+    ...options,
+    stdio: ['ignore', 'pipe', 'inherit'],
+  })
   return status === 0 ? stdout : undefined
 }
 
@@ -39,7 +47,11 @@ const missingServers = () =>
 run('npm', 'ci', '--prefix', RUNTIMES_FOLDER, '--no-audit')
 const packages = (await missingPlatforms()).flatMap((name) => DEBIAN_PACKAGES[name] ?? [])
 const servers = missingServers()
-if (packages.length + servers.length > 0 && process.getuid?.() === 0 && existsSync('/usr/bin/apt-get')) {
+if (
+  packages.length + servers.length > 0 &&
+  process.getuid?.() === 0 &&
+  existsSync('/usr/bin/apt-get')
+) {
   run('apt-get', 'update')
   if (packages.length > 0) run('apt-get', 'install', '-y', '--no-install-recommends', ...packages)
   for (const name of servers) run('apt-get', 'download', '-o', 'APT::Sandbox::User=root', name)
@@ -59,6 +71,8 @@ const missing = await missingPlatforms()
 for (const name of missing) {
   const names = DEBIAN_PACKAGES[name]?.join(' ')
   const remedy = names ? `On Debian, run \`sudo apt-get install ${names}\`. Elsewhere, set` : 'Set'
-  console.error(`${name} could not be installed. ${remedy} WAYPOST_${name.toUpperCase()} to its executable.`)
+  console.error(
+    `${name} could not be installed. ${remedy} WAYPOST_${name.toUpperCase()} to its executable.`,
+  )
 }
 process.exit(missing.length === 0 ? 0 : 1)

@@ -1,5 +1,6 @@
-// `npm run test:long -- FEATURE [--RUN [SIZE]]… [--seed N]` runs the long versions of a feature's randomized tests, which are listed in the
-// `long-runs.ts` of its test folder. If no run is named, all of them run. Passing the same seed reproduces a run.
+// `npm run test:long -- FEATURE [--RUN [SIZE]]… [--seed N]` runs the long versions of a feature's
+// randomized tests, which are listed in the `long-runs.ts` of its test folder. If no run is named,
+// all of them run. Passing the same seed reproduces a run.
 
 import { globSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
@@ -13,7 +14,8 @@ const files = new Map(
     pathToFileURL(join(root, path)).href,
   ]),
 )
-const runsOf = async (feature: string): Promise<LongRuns> => (await import(files.get(feature) ?? '')).runs
+const runsOf = async (feature: string): Promise<LongRuns> =>
+  (await import(files.get(feature) ?? '')).runs
 
 const [feature = '', ...words] = process.argv.slice(2)
 if (!files.has(feature)) {

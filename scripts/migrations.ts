@@ -1,5 +1,6 @@
-// `npm run migrations [-- folder…]` runs drizzle-kit for each `schema.ts` under durable-objects/, or for those in the given folders. It
-// writes the SQL into `migrations/` beside the schema, with an `index.ts` to pass to `Tables` (durable-objects/core/tables.ts).
+// `npm run migrations [-- folder…]` runs drizzle-kit for each `schema.ts` under durable-objects/,
+// or for those in the given folders. It writes the SQL into `migrations/` beside the schema, with
+// an `index.ts` to pass to `Tables` (durable-objects/core/tables.ts).
 
 import { execFileSync } from 'node:child_process'
 import { globSync, readFileSync, writeFileSync } from 'node:fs'
@@ -12,8 +13,9 @@ const DRIZZLE_KIT = 'scripts/drizzle/node_modules/drizzle-kit/bin.cjs'
 const BIOME = 'node_modules/@biomejs/biome/bin/biome'
 
 /**
- * A rowid table needs a separate index for its primary key, unless the key is a single integer. Cloudflare bills each write to that index
- * as an additional row. drizzle-kit cannot write WITHOUT ROWID, so it is added here.
+ * A rowid table needs a separate index for its primary key, unless the key is a single integer.
+ * Cloudflare bills each write to that index as an additional row. drizzle-kit cannot write WITHOUT
+ * ROWID, so it is added here.
  */
 function withoutRowIds(sql: string): string {
   return sql.replace(/^CREATE TABLE .*\n(?:\t.*\n)+\)/gm, (table) =>
@@ -27,7 +29,12 @@ function generate(name: string): void {
   const out = `${ROOT}/${name}/migrations`
   const files = () => globSync(`${out}/*.sql`).sort()
   const before = files()
-  const options = { dialect: 'sqlite', casing: 'snake_case', schema: `${ROOT}/${name}/schema.ts`, out }
+  const options = {
+    dialect: 'sqlite',
+    casing: 'snake_case',
+    schema: `${ROOT}/${name}/schema.ts`,
+    out,
+  }
   const flags = Object.entries(options).map(([flag, value]) => `--${flag}=${value}`)
   execFileSync(process.execPath, [DRIZZLE_KIT, 'generate', ...flags, `--name=${basename(name)}`], {
     stdio: 'inherit',
@@ -48,5 +55,7 @@ function generate(name: string): void {
 installFolder('scripts/drizzle')
 
 const chosen = process.argv.slice(2)
-for (const name of chosen.length > 0 ? chosen : globSync('**/schema.ts', { cwd: ROOT }).map(dirname))
+for (const name of chosen.length > 0
+  ? chosen
+  : globSync('**/schema.ts', { cwd: ROOT }).map(dirname))
   generate(withForwardSlashes(name))

@@ -28,7 +28,10 @@ export const PACKAGE_FOLDERS: readonly PackageFolder[] = [
   {
     folder: 'test/dht/ipfs',
     tsconfigs: ['test/dht/ipfs/tsconfig.json'],
-    tests: ['test/dht/ipfs/delegated-routing.client.test.ts', 'test/dht/ipfs/unixfs.client.test.ts'],
+    tests: [
+      'test/dht/ipfs/delegated-routing.client.test.ts',
+      'test/dht/ipfs/unixfs.client.test.ts',
+    ],
   },
   {
     folder: 'test/documents/editors',
@@ -39,6 +42,8 @@ export const PACKAGE_FOLDERS: readonly PackageFolder[] = [
 
 /** Returns the folders that must be installed to run the given test files. */
 export function foldersNeededBy(testFiles: readonly string[]): string[] {
-  const needed = PACKAGE_FOLDERS.filter(({ tests }) => tests.some((test) => testFiles.includes(test)))
+  const needed = PACKAGE_FOLDERS.filter(({ tests }) =>
+    tests.some((test) => testFiles.includes(test)),
+  )
   return needed.map(({ folder }) => folder)
 }

@@ -8,16 +8,23 @@ import { bundleClient } from './client-bundle.ts'
 import { root } from './paths.ts'
 
 /**
- * Pairs of output name and source file for package.json's `exports` and `bin`, and for each feature's CLI commands. dist/edge is excluded,
- * because `buildEdge` builds it.
+ * Pairs of output name and source file for package.json's `exports` and `bin`, and for each
+ * feature's CLI commands. dist/edge is excluded, because `buildEdge` builds it.
  */
 const ENTRIES = [...Object.values(manifest.exports), ...Object.values(manifest.bin)]
   .map((target) => (typeof target === 'string' ? target : target.default))
   .flatMap((path) => /dist\/(?!edge\/)(.+)\.js$/.exec(path)?.[1] ?? [])
-  .concat(globSync('cli/*/**/index.ts', { cwd: root }).map((path) => path.slice(0, -3).replaceAll('\\', '/')))
+  .concat(
+    globSync('cli/*/**/index.ts', { cwd: root }).map((path) =>
+      path.slice(0, -3).replaceAll('\\', '/'),
+    ),
+  )
   .map((name) => [name, `${name}.ts`] as const)
 
-/** Web Workers are bundled separately, because the client's chunks use dynamic imports, which Vite cannot bundle into a worker. */
+/**
+ * Web Workers are bundled separately, because the client's chunks use dynamic imports, which Vite
+ * cannot bundle into a worker.
+ */
 const isWebWorker = (name: string) => name.endsWith('/worker')
 
 export async function writePackageScripts(folder: string): Promise<void> {

@@ -1,4 +1,5 @@
-// Absolute paths for scripts and project tests, so that none of them depends on the working directory.
+// Absolute paths for scripts and project tests, so that none of them depends on the working
+// directory.
 
 import { dirname, join, relative } from 'node:path'
 import { fileURLToPath } from 'node:url'

@@ -13,6 +13,7 @@ function isFreeOn(port: number, host: string): Promise<boolean> {
   })
 }
 
-// Check both loopback addresses, because a browser may resolve "localhost" to either and must not reach another program.
+// Check both loopback addresses, because a browser may resolve "localhost" to either and must not
+// reach another program.
 export const isFree = async (port: number) =>
   (await isFreeOn(port, '127.0.0.1')) && (await isFreeOn(port, '::1'))

@@ -1,5 +1,6 @@
-// `npm run screenshots` retakes the dashboard's pictures in docs/operations.md. It runs the tour of `npm run demo`, and keeps that network
-// running until the charts have some history. The pictures show real measurements, so take them on an idle machine.
+// `npm run screenshots` retakes the dashboard's pictures in docs/operations.md. It runs the tour of
+// `npm run demo`, and keeps that network running until the charts have some history. The pictures
+// show real measurements, so take them on an idle machine.
 //
 //   npm run screenshots -- [--minutes <length of the history>] [--folder <path>]
 

@@ -1,10 +1,19 @@
-// Makes a fresh clone runnable: installs the dependencies in the lockfile, makes sure that Node 24 is available and, with --browser, finds
-// or installs Chromium. This is plain JavaScript without dependencies, because it runs on the host's Node (20 or newer) before anything is
-// installed. If there is nothing to do, it exits silently within a few milliseconds.
+// Makes a fresh clone runnable: installs the dependencies in the lockfile, makes sure that Node 24
+// is available and, with --browser, finds or installs Chromium. This is plain JavaScript without
+// dependencies, because it runs on the host's Node (20 or newer) before anything is installed. If
+// there is nothing to do, it exits silently within a few milliseconds.
 
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
 import { delimiter, dirname, join, sep } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { findBrowser, installBrowser } from './find-browser.mjs'
@@ -12,7 +21,8 @@ import { findBrowser, installBrowser } from './find-browser.mjs'
 const root = join(dirname(fileURLToPath(import.meta.url)), '..')
 const windows = process.platform === 'win32'
 
-// Node 22.18 is the first release that runs TypeScript files without a flag; wrangler itself requires 22.0.
+// Node 22.18 is the first release that runs TypeScript files without a flag; wrangler itself
+// requires 22.0.
 const NODE_MIN = [22, 18]
 
 /** @param {string} line */
@@ -27,8 +37,8 @@ const fail = (problem) => {
   process.exit(1)
 }
 
-// `npm run` puts the `node` from node_modules first in PATH. An installation replaces that binary, so npm must run on the host's Node
-// instead.
+// `npm run` puts the `node` from node_modules first in PATH. An installation replaces that binary,
+// so npm must run on the host's Node instead.
 const hostPath = (process.env.PATH ?? '')
   .split(delimiter)
   .filter((entry) => !entry.endsWith(join('node_modules', '.bin')))
@@ -54,7 +64,8 @@ async function npm(args, cwd = root) {
 
 /**
  * @param {string} path
- * @returns {Record<string, LockEntry> | undefined} the packages listed in a lockfile, keyed by folder
+ * @returns {Record<string, LockEntry> | undefined} the packages listed in a lockfile, keyed by
+ * folder
  */
 function packagesIn(path) {
   try {
@@ -64,10 +75,14 @@ function packagesIn(path) {
   }
 }
 
-/** @typedef {{ version?: string, optional?: boolean, os?: string[], cpu?: string[], libc?: string[] }} LockEntry */
+/**
+ * @typedef {{ version?: string, optional?: boolean, os?: string[], cpu?: string[], libc?: string[]
+ * }} LockEntry
+ */
 
 /**
- * Each optional package contains the binary for one platform, so it is expected to be missing on other platforms.
+ * Each optional package contains the binary for one platform, so it is expected to be missing on
+ * other platforms.
  * @param {LockEntry} entry
  */
 function isForThisMachine(entry) {
@@ -86,7 +101,8 @@ function whyInstall() {
   for (const [folder, entry] of Object.entries(wanted)) {
     if (folder === '' || !isForThisMachine(entry)) continue
     const name = folder.slice(folder.lastIndexOf('node_modules/') + 'node_modules/'.length)
-    if (installed[folder]?.version !== entry.version) return `${name} ${entry.version} is not installed`
+    if (installed[folder]?.version !== entry.version)
+      return `${name} ${entry.version} is not installed`
     if (!existsSync(join(root, folder))) return `${name} has gone from node_modules`
   }
   return undefined
@@ -124,7 +140,8 @@ async function ensureNode() {
     if (existsSync(ours)) rmSync(ours, { force: true })
     return
   }
-  // The `node` package downloads its binary in an install script, so the binary is missing if install scripts are disabled.
+  // The `node` package downloads its binary in an install script, so the binary is missing if
+  // install scripts are disabled.
   say('fetching Node 24, which the tools need (its install script was skipped)')
   await npm(['rebuild', 'node', '--ignore-scripts=false'])
   if (works()) return
@@ -173,7 +190,8 @@ function takeNodeFrom(folder) {
 
 /**
  * Does the work of `npm ci` in two processes. The `node` package downloads its binary in an install
- * script. npm would start that only after unpacking everything else, which adds a third to the time.
+ * script. npm would start that only after unpacking everything else, which adds a third to the
+ * time.
  */
 async function ensurePackages() {
   const why = whyInstall()

@@ -38,7 +38,10 @@ function fail(problem: string): never {
   process.exit(1)
 }
 
-/** Reads the port argument. Without a preceding `--`, npm consumes the `--port` flag itself and passes on only the number. */
+/**
+ * Reads the port argument. Without a preceding `--`, npm consumes the `--port` flag itself and
+ * passes on only the number.
+ */
 function portArgument(): string | undefined {
   try {
     const { values, positionals } = parseArgs({
@@ -47,11 +50,16 @@ function portArgument(): string | undefined {
     })
     return values.port ?? positionals[0]
   } catch (error) {
-    return fail(`${error instanceof Error ? error.message : error}\nusage: npm start -- [--port <number>]`)
+    return fail(
+      `${error instanceof Error ? error.message : error}\nusage: npm start -- [--port <number>]`,
+    )
   }
 }
 
-/** Returns the port given on the command line or in the environment. If one is given, no other port is tried. */
+/**
+ * Returns the port given on the command line or in the environment. If one is given, no other port
+ * is tried.
+ */
 function requestedPort(): number | undefined {
   const text = portArgument() ?? process.env.PORT
   if (text === undefined || text === '') return undefined
@@ -132,7 +140,9 @@ async function stopEdge(): Promise<void> {
 }
 
 async function checkHealth(): Promise<void> {
-  const response = await fetch(`${address}/health`, { signal: AbortSignal.timeout(HEALTH_TIMEOUT_MS) })
+  const response = await fetch(`${address}/health`, {
+    signal: AbortSignal.timeout(HEALTH_TIMEOUT_MS),
+  })
   const text = await response.text()
   if (response.ok) {
     return

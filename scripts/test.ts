@@ -117,7 +117,13 @@ async function runTests(files: readonly string[]): Promise<FileResult[]> {
   if (runnable.length > 0) {
     progress.update(results)
     const cases = flags.all ? 'all' : 'sample'
-    await runVitest({ config: 'vitest.config.ts', files: runnable, cases, logPath: join(root, LOG), onResult })
+    await runVitest({
+      config: 'vitest.config.ts',
+      files: runnable,
+      cases,
+      logPath: join(root, LOG),
+      onResult,
+    })
   }
 
   progress.clear()

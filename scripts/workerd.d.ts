@@ -1,5 +1,5 @@
-// Declares the globals that exist in workerd but not in Node. Scripts and tests need them because they import the Worker's code to read its
-// routes and settings.
+// Declares the globals that exist in workerd but not in Node. Scripts and tests need them because
+// they import the Worker's code to read its routes and settings.
 
 declare const WebSocketPair: new () => {
   readonly 0: WebSocket

@@ -1,4 +1,5 @@
-// Checks that the [vars] section of a configuration file contains only valid settings and no secrets.
+// Checks that the [vars] section of a configuration file contains only valid settings and no
+// secrets.
 
 import {
   type AddressList,
@@ -12,17 +13,25 @@ import { FEATURES } from '../workers/core/optional-features.ts'
 import { settings, TWO_TURN_SERVICES, turnProblem } from '../workers/core/settings/settings.ts'
 import * as features from '../workers/features.ts'
 
-export const SETTINGS: SettingTable = Object.assign({}, ...withCore(features).map(({ settings }) => settings))
+export const SETTINGS: SettingTable = Object.assign(
+  {},
+  ...withCore(features).map(({ settings }) => settings),
+)
 
 /** Returns an error message for each problem. */
 export function problemsInVars(vars: Readonly<Record<string, unknown>>): readonly string[] {
   const names = Object.keys(vars)
   const secrets = names.filter((name) => SETTINGS[name]?.isSecret)
-  const others = Object.entries(SETTINGS).filter(([name, { isSecret }]) => name in vars && !isSecret)
+  const others = Object.entries(SETTINGS).filter(
+    ([name, { isSecret }]) => name in vars && !isSecret,
+  )
   return [
-    ...names.filter((name) => !(name in SETTINGS)).map((name) => `${name} is no setting of this edge`),
+    ...names
+      .filter((name) => !(name in SETTINGS))
+      .map((name) => `${name} is no setting of this edge`),
     ...secrets.map(
-      (name) => `${name} is a secret and must be in no file: \`npx wrangler secret put ${name}\` sets it`,
+      (name) =>
+        `${name} is a secret and must be in no file: \`npx wrangler secret put ${name}\` sets it`,
     ),
     ...problemsIn(Object.fromEntries(others), vars),
     // Secrets are not visible from here. The edge itself reports any that are missing.
@@ -30,9 +39,14 @@ export function problemsInVars(vars: Readonly<Record<string, unknown>>): readonl
   ]
 }
 
-/** Checks an application's settings. Unknown names are allowed, because its functions may have their own vars. */
+/**
+ * Checks an application's settings. Unknown names are allowed, because its functions may have their
+ * own vars.
+ */
 export function invalidSettings(vars: Readonly<Record<string, unknown>>): readonly string[] {
-  return problemsInVars(Object.fromEntries(Object.entries(vars).filter(([name]) => name in SETTINGS)))
+  return problemsInVars(
+    Object.fromEntries(Object.entries(vars).filter(([name]) => name in SETTINGS)),
+  )
 }
 
 /** Returns the optional features that the setting FEATURES lists. */

@@ -8,8 +8,8 @@
 // more, so those are listed here by what they catch. Patterns leave out `test/` and `.test.ts`.
 
 import { globSync } from 'node:fs'
-import { root, withForwardSlashes } from '../scripts/paths.ts'
 import { posix } from 'node:path'
+import { root, withForwardSlashes } from '../scripts/paths.ts'
 
 const WITH_REAL_PARTS = ['**/*.{browser,build,client,edge,faults,recipes}']
 
@@ -110,13 +110,17 @@ const WITH_CHROMIUM = [
   'recipes/pages.recipes',
 ]
 
-const all = globSync('test/**/*.test.ts', { cwd: root, exclude: ['**/node_modules'] }).map(withForwardSlashes).sort()
+const all = globSync('test/**/*.test.ts', { cwd: root, exclude: ['**/node_modules'] })
+  .map(withForwardSlashes)
+  .sort()
 
 /** Throws if a pattern matches nothing, so that a renamed file cannot drop out unnoticed. */
 function findFiles(patterns: readonly string[]): ReadonlySet<string> {
   const files = patterns.flatMap(expandBraces).flatMap((pattern) => {
     const glob = `test/${pattern}.test.ts`
-    const matches = all.filter((file) => (glob.includes('*') ? posix.matchesGlob(file, glob) : file === glob))
+    const matches = all.filter((file) =>
+      glob.includes('*') ? posix.matchesGlob(file, glob) : file === glob,
+    )
     if (matches.length === 0) {
       throw new Error(`test/suites.ts lists ${pattern}, but there is no such test`)
     }

@@ -1,4 +1,5 @@
-// The edge's entry point. It exports the Worker and the Durable Object classes that wrangler.toml binds.
+// The edge's entry point. It exports the Worker and the Durable Object classes that wrangler.toml
+// binds.
 
 import { EdgeObject } from '../durable-objects/core/edge-object.ts'
 import type { ObjectFeature } from '../durable-objects/core/feature.ts'

@@ -1,4 +1,5 @@
-// Implements `waypost/edge`, which mounts the edge and its dashboard under a path of an application's own Worker.
+// Implements `waypost/edge`, which mounts the edge and its dashboard under a path of an
+// application's own Worker.
 
 import { createEdge } from './core/edge.ts'
 import type { Authorize, EdgeFeature } from './core/feature.ts'
@@ -7,7 +8,10 @@ import { exportedFeatures, exportLine } from './core/middleware/enabled.ts'
 import { OPTIONAL_FEATURES } from './core/optional-features.ts'
 
 export interface EdgeOptions {
-  /** The path of the edge. Requests for other paths are handled as if the edge were at the root. Default: '/edge'. */
+  /**
+   * The path of the edge. Requests for other paths are handled as if the edge were at the root.
+   * Default: '/edge'.
+   */
   readonly path?: string
   readonly authorize?: Authorize
   /** Options for individual features, keyed by feature name. */
@@ -20,8 +24,8 @@ interface Configurable {
 }
 
 /**
- * The built dashboard. Its files are stored uncompressed, because decompressing a file takes most of the CPU time that a request may use on
- * the Free plan.
+ * The built dashboard. Its files are stored uncompressed, because decompressing a file takes most
+ * of the CPU time that a request may use on the Free plan.
  */
 export interface DashboardFiles {
   readonly headers: Readonly<Record<string, string>>
@@ -65,7 +69,9 @@ export function edgeWith(
   }
 }
 
-/** Passes each option to the feature of the same name, both in the Worker and in Durable Objects. */
+/**
+ * Passes each option to the feature of the same name, both in the Worker and in Durable Objects.
+ */
 function configured(
   options: Readonly<Record<string, unknown>>,
   features: Readonly<Record<string, EdgeFeature>>,
@@ -75,10 +81,16 @@ function configured(
   for (const [name, option] of Object.entries(options)) {
     const configure = all[name]?.configure
     if (name in OPTIONAL_FEATURES && !(name in all))
-      throw new TypeError(`edge: ${name} is disabled; add this line to your Worker: ${exportLine(name)}`)
+      throw new TypeError(
+        `edge: ${name} is disabled; add this line to your Worker: ${exportLine(name)}`,
+      )
     // A misspelt `authorize` must not leave the edge open.
     if (configure === undefined) {
-      const known = ['path', 'authorize', ...Object.keys(all).filter((each) => all[each]?.configure)]
+      const known = [
+        'path',
+        'authorize',
+        ...Object.keys(all).filter((each) => all[each]?.configure),
+      ]
       throw new TypeError(`edge: unknown option '${name}'; use ${known.join(' or ')}`)
     }
     objectFeatures.find((feature) => feature.name === name)?.configure?.(option)
@@ -87,7 +99,11 @@ function configured(
   return all
 }
 
-function fileOf({ files, headers }: DashboardFiles, name: string, request: Request): Response | undefined {
+function fileOf(
+  { files, headers }: DashboardFiles,
+  name: string,
+  request: Request,
+): Response | undefined {
   const file = Object.hasOwn(files, name) ? files[name] : undefined
   if (file === undefined) return undefined
   const type = TYPES[name.slice(name.lastIndexOf('.') + 1)] ?? 'application/octet-stream'

@@ -1,9 +1,10 @@
-// Wraps the Worker that `npx waypost serve` runs, and does the part of Cloudflare's network that the edge relies on: it tells the Worker
-// who is calling, and whether the call used HTTPS.
+// Wraps the Worker that `npx waypost serve` runs, and does the part of Cloudflare's network that
+// the edge relies on: it tells the Worker who is calling, and whether the call used HTTPS.
 //
-// Rate limits, budgets and the audit log read the client's address from CF-Connecting-IP. Cloudflare overwrites that header, but bare
-// workerd passes on whatever the client sent. So we overwrite it too, with the address of the TCP connection. Forwarding headers count only
-// if that connection comes from a proxy that the operator has declared.
+// Rate limits, budgets and the audit log read the client's address from CF-Connecting-IP.
+// Cloudflare overwrites that header, but bare workerd passes on whatever the client sent. So we
+// overwrite it too, with the address of the TCP connection. Forwarding headers count only if that
+// connection comes from a proxy that the operator has declared.
 
 import {
   type AddressList,
@@ -17,7 +18,10 @@ interface Handler {
   fetch(request: Request, env: never, context: ExecutionContext): Response | Promise<Response>
 }
 
-/** Cloudflare or a proxy normally sets these, so an application may trust them. Cloudflare Access's token is signed, and can stay. */
+/**
+ * Cloudflare or a proxy normally sets these, so an application may trust them. Cloudflare Access's
+ * token is signed, and can stay.
+ */
 const FORGEABLE = /^(cf-(?!access-jwt)|x-forwarded-|(forwarded|x-real-ip|true-client-ip)$)/
 const WARNING_INTERVAL_MS = 60_000
 /** A refused client has this long to read the reason and answer the close frame. */
@@ -44,16 +48,22 @@ export function selfHosted(worker: Handler, proxies: string): Handler {
           `Ignoring X-Forwarded-For from ${address}. If that is your proxy, add --proxy ${address}`,
         )
       }
-      // Each proxy appends the address that called it, and the client may have made up the entries before that. So we read from the right,
-      // and stop at the first address that is not a trusted proxy.
+      // Each proxy appends the address that called it, and the client may have made up the entries
+      // before that. So we read from the right, and stop at the first address that is not a trusted
+      // proxy.
       while (forwarded.length > 0 && isAddressAllowed(trusted, address))
         address = bareAddress(forwarded.pop() as string)
       for (const name of request.headers.keys()) if (FORGEABLE.test(name)) headers.delete(name)
       headers.set('CF-Connecting-IP', address)
-      // The application's functions may read these headers too, so they must not be forgeable either.
+      // The application's functions may read these headers too, so they must not be forgeable
+      // either.
       headers.set('X-Forwarded-For', address)
       headers.set('X-Forwarded-Proto', url.protocol.slice(0, -1))
-      const response = await worker.fetch(new Request(url, new Request(request, { headers })), env, context)
+      const response = await worker.fetch(
+        new Request(url, new Request(request, { headers })),
+        env,
+        context,
+      )
       const refused = refusedSocketOf(response)
       if (refused !== undefined) context.waitUntil(dropUnlessClosed(refused, context))
       return response
@@ -62,8 +72,9 @@ export function selfHosted(worker: Handler, proxies: string): Handler {
 }
 
 /**
- * workerd keeps reading from a closed socket until the client answers, and buffers up to 32 MiB of an unfinished message. So a stranger could
- * fill the memory of even a closed edge. Aborting the request is the only way to drop the connection.
+ * workerd keeps reading from a closed socket until the client answers, and buffers up to 32 MiB of
+ * an unfinished message. So a stranger could fill the memory of even a closed edge. Aborting the
+ * request is the only way to drop the connection.
  */
 async function dropUnlessClosed(socket: WebSocket, context: ExecutionContext): Promise<void> {
   await scheduler.wait(CLOSE_MS)
@@ -71,7 +82,10 @@ async function dropUnlessClosed(socket: WebSocket, context: ExecutionContext): P
   context.abort(new Error('dropped a refused WebSocket whose client did not close it'))
 }
 
-/** Removes the port, the brackets and the IPv4-mapped prefix from an address such as `[::ffff:192.0.2.1]:4711`. */
+/**
+ * Removes the port, the brackets and the IPv4-mapped prefix from an address such as
+ * `[::ffff:192.0.2.1]:4711`.
+ */
 function bareAddress(text: string): string {
   const [, ipv6, ipv4] = /^\[(.*)\](?::\d+)?$|^([\d.]+):\d+$/.exec(text.trim()) ?? []
   return (ipv6 ?? ipv4 ?? text.trim()).replace(/^::ffff:(?=\d+\.)/i, '')

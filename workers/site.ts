@@ -1,5 +1,6 @@
-// The Worker that `npx waypost deploy` publishes. It routes requests to the edge, to the application's functions, or to a fallback page.
-// Cloudflare serves static files itself, before it calls the Worker.
+// The Worker that `npx waypost deploy` publishes. It routes requests to the edge, to the
+// application's functions, or to a fallback page. Cloudflare serves static files itself, before it
+// calls the Worker.
 
 interface Handler {
   fetch(request: Request, env: never, context: ExecutionContext): Response | Promise<Response>
@@ -17,7 +18,9 @@ const NO_STORE = { 'Cache-Control': 'no-store' }
 
 export function site(edge: Handler, functions?: Handler) {
   if (functions !== undefined && typeof functions?.fetch !== 'function')
-    throw new TypeError('the default export of the functions must be a hono app, or have a fetch method')
+    throw new TypeError(
+      'the default export of the functions must be a hono app, or have a fetch method',
+    )
   return {
     async fetch(request: Request, env: SiteEnv, context: ExecutionContext): Promise<Response> {
       const { pathname } = new URL(request.url)
@@ -35,9 +38,13 @@ export function site(edge: Handler, functions?: Handler) {
 }
 
 const notFound = () => new Response('Not found', { status: 404 })
-const isHtml = ({ headers }: Response) => headers.get('Content-Type')?.startsWith('text/html') === true
+const isHtml = ({ headers }: Response) =>
+  headers.get('Content-Type')?.startsWith('text/html') === true
 
-/** Returns the matching file, or a fallback page if the browser is navigating. A missing script or image remains a 404. */
+/**
+ * Returns the matching file, or a fallback page if the browser is navigating. A missing script or
+ * image remains a 404.
+ */
 async function fallbackOf(request: Request, { ASSETS }: SiteEnv): Promise<Response | undefined> {
   const { method, url, headers } = request
   if (ASSETS === undefined || (method !== 'GET' && method !== 'HEAD')) return undefined
@@ -53,7 +60,8 @@ async function fallbackOf(request: Request, { ASSETS }: SiteEnv): Promise<Respon
     const page = await ASSETS.fetch(new Request(new URL(path, url), { method }))
     if (!page.ok) continue
     const response = new Response(page.body, { status, headers: page.headers })
-    // The same path returns a 404 to requests that do not accept HTML, so this page must not be cached.
+    // The same path returns a 404 to requests that do not accept HTML, so this page must not be
+    // cached.
     response.headers.set('Cache-Control', 'no-store')
     return response
   }

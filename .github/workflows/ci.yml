@@ -20,7 +20,8 @@ concurrency:
 jobs:
   test:
     runs-on: ubuntu-latest
-    # The tests install Debian's browsers as root. Node 20 is the oldest version on which a fresh clone must work.
+    # The tests install Debian's browsers as root. Node 20 is the oldest version on which a fresh
+    # clone must work.
     container:
       image: node:20-bookworm
       options: --init --shm-size=2g

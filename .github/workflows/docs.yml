@@ -1,4 +1,5 @@
-# Builds the documentation site for every change, which fails on a dead link, and publishes the site of main on GitHub Pages.
+# Builds the documentation site for every change, which fails on a dead link, and publishes the site
+# of main on GitHub Pages.
 name: Docs
 
 on:

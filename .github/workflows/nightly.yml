@@ -1,4 +1,5 @@
-# Runs all tests each night, and the long randomized ones with a new seed. A failing job prints the command and the seed that reproduce it.
+# Runs all tests each night, and the long randomized ones with a new seed. A failing job prints the
+# command and the seed that reproduce it.
 name: Nightly
 
 on:

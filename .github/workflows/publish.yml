@@ -1,4 +1,5 @@
-# Publishes a version tag to npm, with provenance. It needs no token, because npm trusts this workflow. CONTRIBUTING.md has the steps.
+# Publishes a version tag to npm, with provenance. It needs no token, because npm trusts this
+# workflow. CONTRIBUTING.md has the steps.
 name: Publish
 
 on:

@@ -1,5 +1,6 @@
-// Baseline versions of the compatibility servers. Each does only what is needed to deliver an honest client's message, with no checks or
-// limits. They keep their state in memory, so each runs a timer that prevents hibernation.
+// Baseline versions of the compatibility servers. Each does only what is needed to deliver an
+// honest client's message, with no checks or limits. They keep their state in memory, so each runs
+// a timer that prevents hibernation.
 
 import { DurableObject } from 'cloudflare:workers'
 
@@ -35,7 +36,10 @@ class BareSockets extends DurableObject<Objects> {
   }
 }
 
-/** A minimal PeerJS server. It is sharded over sixteen Durable Objects like ours, or runs as a single object for all peer ids. */
+/**
+ * A minimal PeerJS server. It is sharded over sixteen Durable Objects like ours, or runs as a
+ * single object for all peer ids.
+ */
 export class BarePeerjs extends BareSockets {
   readonly stubs = new Map<string, DurableObjectStub<BareSockets>>()
 
@@ -65,7 +69,9 @@ export class BareTracker extends BareSockets {
   override webSocketMessage(from: WebSocket, data: string): void {
     const { action, info_hash, peer_id, offers = [] } = JSON.parse(data)
     const swarm = this.join(info_hash, from)
-    from.send(JSON.stringify({ action, info_hash, interval: 30, complete: 0, incomplete: swarm.size }))
+    from.send(
+      JSON.stringify({ action, info_hash, interval: 30, complete: 0, incomplete: swarm.size }),
+    )
     for (const socket of swarm)
       if (socket !== from && offers.length > 0)
         socket.send(JSON.stringify({ action, info_hash, peer_id, ...offers.pop() }))

@@ -1,5 +1,5 @@
-// The bare counterpart of a mailbox: a Durable Object that stores each message with one HTTP request and one insert. It has no owners,
-// proofs, priorities, limits or expiry.
+// The bare counterpart of a mailbox: a Durable Object that stores each message with one HTTP
+// request and one insert. It has no owners, proofs, priorities, limits or expiry.
 
 import { DurableObject } from 'cloudflare:workers'
 
@@ -12,7 +12,10 @@ export class BareMailbox extends DurableObject {
   }
 
   override async fetch(request: Request): Promise<Response> {
-    this.ctx.storage.sql.exec('INSERT INTO messages (envelope) VALUES (?)', await request.arrayBuffer())
+    this.ctx.storage.sql.exec(
+      'INSERT INTO messages (envelope) VALUES (?)',
+      await request.arrayBuffer(),
+    )
     return new Response(null, { status: 201 })
   }
 }

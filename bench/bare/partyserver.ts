@@ -1,4 +1,5 @@
-// A partyserver application without Waypost. Its `Chat` class behaves like the partyserver class that the benchmark runs on our edge.
+// A partyserver application without Waypost. Its `Chat` class behaves like the partyserver class
+// that the benchmark runs on our edge.
 
 import { type Connection, routePartykitRequest, Server, type WSMessage } from 'partyserver'
 

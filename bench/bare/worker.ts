@@ -11,6 +11,8 @@ interface Objects {
 export default {
   fetch(request: Request, { ROOMS, MAILBOXES }: Objects): Promise<Response> {
     const { pathname } = new URL(request.url)
-    return (pathname.startsWith('/v1/mailboxes/') ? MAILBOXES : ROOMS).getByName(pathname).fetch(request)
+    return (pathname.startsWith('/v1/mailboxes/') ? MAILBOXES : ROOMS)
+      .getByName(pathname)
+      .fetch(request)
   },
 }

@@ -9,7 +9,9 @@ if (process.argv[2] === 'hocuspocus') {
   await new Server({ address: '127.0.0.1', port, quiet: true, stopOnSignals: false }).listen()
 } else {
   Object.assign(process.env, { HOST: '127.0.0.1', PORT: `${port}` })
-  await import(new URL('src/server.js', import.meta.resolve('@y/websocket-server/package.json')).href)
+  await import(
+    new URL('src/server.js', import.meta.resolve('@y/websocket-server/package.json')).href
+  )
 }
 process.send?.(port)
 process.once('disconnect', () => process.exit())

@@ -1,5 +1,6 @@
-// Compares our gossip without an edge to @libp2p/gossipsub, using the same graph, latencies and messages. Both
-// run in virtual time, so the machine's load does not affect the results. Byte counts exclude the transport.
+// Compares our gossip without an edge to @libp2p/gossipsub, using the same graph, latencies and
+// messages. Both run in virtual time, so the machine's load does not affect the results. Byte
+// counts exclude the transport.
 //
 //   node bench/gossipsub.ts [nodes] [seed]
 
@@ -35,7 +36,9 @@ class Graph {
     this.#positions = Array.from({ length: size }, () => randomPosition(random))
     this.neighbours = this.#positions.map(() => new Set())
     for (let cycle = 0; cycle < 3; cycle++) {
-      const order = this.#positions.map((_, node) => [random.unit(), node] as const).sort(([a], [b]) => a - b)
+      const order = this.#positions
+        .map((_, node) => [random.unit(), node] as const)
+        .sort(([a], [b]) => a - b)
       for (const [at, [, a]] of order.entries()) {
         const [, b] = order[(at + 1) % size] as (typeof order)[0]
         this.neighbours[a]?.add(b)
@@ -64,12 +67,14 @@ function ours(graph: Graph, random: Random): Outcome & { readonly keyBytes: numb
   function dispatch(node: number, input: GossipInput): void {
     const { machine, alarm } = nodes[node] as (typeof nodes)[0]
     for (const effect of machine.receive(input, wheel.nowMs)) {
-      if (effect.kind === 'check') dispatch(node, { kind: 'checked', check: effect, verdict: 'valid' })
+      if (effect.kind === 'check')
+        dispatch(node, { kind: 'checked', check: effect, verdict: 'valid' })
       if (effect.kind === 'deliver')
         outcome.latencies.push(wheel.nowMs - timeOf(effect.message.id, wheel.nowMs))
       if (effect.kind !== 'send') continue
       const { to, frames } = effect
-      outcome[frames[0]?.kind === 'publisherKey' ? 'keyBytes' : 'bytes'] += encodeFrames(frames).length
+      outcome[frames[0]?.kind === 'publisherKey' ? 'keyBytes' : 'bytes'] +=
+        encodeFrames(frames).length
       wheel.after(graph.delayMs(node, Number(to)), () =>
         dispatch(Number(to), { kind: 'frames', from: `${node}`, frames }),
       )
@@ -80,7 +85,9 @@ function ours(graph: Graph, random: Random): Outcome & { readonly keyBytes: numb
     dispatch(node, {
       kind: 'frames',
       from: RELAY,
-      frames: [{ kind: 'welcome', nowMs: wheel.nowMs, node: '', edgeKey: new Uint8Array(), pass: '' }],
+      frames: [
+        { kind: 'welcome', nowMs: wheel.nowMs, node: '', edgeKey: new Uint8Array(), pass: '' },
+      ],
     })
     dispatch(node, { kind: 'relayLost' })
     for (const other of others)
@@ -88,7 +95,9 @@ function ours(graph: Graph, random: Random): Outcome & { readonly keyBytes: numb
   }
   wheel.run(1_000)
   outcome.bytes = 0
-  const publisherKeys = Array.from({ length: PUBLISHERS }, (_, node) => toyPublisherKey(node, wheel.nowMs))
+  const publisherKeys = Array.from({ length: PUBLISHERS }, (_, node) =>
+    toyPublisherKey(node, wheel.nowMs),
+  )
   for (let i = 0; i < MESSAGES; i++) {
     const publisherKey = publisherKeys[i % PUBLISHERS] as (typeof publisherKeys)[0]
     dispatch(i % PUBLISHERS, {
@@ -103,7 +112,10 @@ function ours(graph: Graph, random: Random): Outcome & { readonly keyBytes: numb
 
 /** The gossipsub internals that we hook into to run it in virtual time. */
 interface Internals {
-  readonly streamsOutbound: Map<string, { pushPrefixed(data: { readonly byteLength: number }): void }>
+  readonly streamsOutbound: Map<
+    string,
+    { pushPrefixed(data: { readonly byteLength: number }): void }
+  >
   handleReceivedRpc(...args: unknown[]): Promise<void>
   heartbeat(): Promise<void>
 }
@@ -111,7 +123,8 @@ interface Internals {
 async function startNodes(graph: Graph) {
   const nodes: Libp2p<{ identify: unknown; pubsub: GossipSub }>[] = []
   for (const node of graph.neighbours.keys()) {
-    // With this `Dlo`, the mesh covers the whole graph. We call the heartbeat ourselves in virtual time.
+    // With this `Dlo`, the mesh covers the whole graph. We call the heartbeat ourselves in virtual
+    // time.
     const pubsub = gossipsub({ Dlo: 6, heartbeatInterval: 3_600_000 })
     nodes.push(
       await createLibp2p({
@@ -127,10 +140,12 @@ async function startNodes(graph: Graph) {
   }
   for (const [a, node] of nodes.entries()) {
     node.services.pubsub.subscribe(TOPIC)
-    for (const b of graph.neighbours[a] ?? []) if (a < b) await node.dial(nodes[b]?.getMultiaddrs() ?? [])
+    for (const b of graph.neighbours[a] ?? [])
+      if (a < b) await node.dial(nodes[b]?.getMultiaddrs() ?? [])
   }
   for (const [a, { services }] of nodes.entries()) {
-    while (services.pubsub.getSubscribers(TOPIC).length < (graph.neighbours[a]?.size ?? 0)) await sleep(50)
+    while (services.pubsub.getSubscribers(TOPIC).length < (graph.neighbours[a]?.size ?? 0))
+      await sleep(50)
     await (services.pubsub as unknown as Internals).heartbeat()
   }
   await sleep(2_000)

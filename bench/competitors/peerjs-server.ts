@@ -1,5 +1,5 @@
-// Runs PeerServer in its own process, as in a deployment, so that its work does not slow down the benchmark's process. It sends its port to
-// the parent process, and exits when the parent does.
+// Runs PeerServer in its own process, as in a deployment, so that its work does not slow down the
+// benchmark's process. It sends its port to the parent process, and exits when the parent does.
 
 import { PeerServer } from 'peer'
 

@@ -1,24 +1,35 @@
-// Simulates clients that choose relays one after another, using a given strategy. They know only what real clients could know: the
-// relay order from the bootstrap response, ping times for the first few relays, and slightly stale loads.
+// Simulates clients that choose relays one after another, using a given strategy. They know only
+// what real clients could know: the relay order from the bootstrap response, ping times for the
+// first few relays, and slightly stale loads.
 
 import type { Region } from '../../protocol/core/edge/regions.ts'
 import { peopleIn, seededLatency, seededRegion } from '../../test/sim/latency.ts'
 import { Random } from '../../test/sim/random.ts'
-import { BOUNDED_LOAD, byScore, indexOfMin, STRATEGIES, type Strategy, type Target } from './strategies.ts'
+import {
+  BOUNDED_LOAD,
+  byScore,
+  indexOfMin,
+  STRATEGIES,
+  type Strategy,
+  type Target,
+} from './strategies.ts'
 
 export interface CrowdSetup {
   readonly clients: number
   readonly relays: number
   readonly seed: number
-  /** Maximum staleness of the reported loads, measured in the number of clients that have chosen since. */
+  /**
+   * Maximum staleness of the reported loads, measured in the number of clients that have chosen
+   * since.
+   */
   readonly stale: number
 }
 
 /** Number of relays at the top of the list that a client pings before choosing one. */
 export const PINGED = 6
 /**
- * The bootstrap response lists a relay last if its load exceeds its fair share by this factor. The factor is below our target, because
- * the reported loads are stale.
+ * The bootstrap response lists a relay last if its load exceeds its fair share by this factor. The
+ * factor is below our target, because the reported loads are stale.
  */
 const OVERLOADED = 1.15
 
@@ -46,7 +57,10 @@ export interface CrowdOutcome {
   readonly maxOverMean: number
   readonly p50Ms: number
   readonly p90Ms: number
-  /** The p90 of each client's latency ratio: its round-trip time to the chosen relay, divided by that to the nearest relay. */
+  /**
+   * The p90 of each client's latency ratio: its round-trip time to the chosen relay, divided by
+   * that to the nearest relay.
+   */
   readonly p90OfRatios: number
 }
 
@@ -70,7 +84,8 @@ export class Crowd {
     const [latency, region] = [seededLatency(random), seededRegion(random)]
     this.#regionOf = (client) => region(`client ${client}`)
     const regions = Array.from({ length: relays }, (_, i) => region(`relay ${i}`))
-    // Operators know where their users are, so the relays of a region are sized to share that region's users.
+    // Operators know where their users are, so the relays of a region are sized to share that
+    // region's users.
     this.#relays = regions.map((own) => ({
       region: own,
       weight: (relays * peopleIn(own)) / regions.filter((other) => other === own).length,
@@ -100,7 +115,9 @@ export class Crowd {
     for (let client = 0; client < clients; client++) {
       if (client % stale === 0 && knows) known = reported(now, client)
       const index =
-        prices === undefined ? this.#choose(method, strategy, known, client) : this.#cheapest(client, prices)
+        prices === undefined
+          ? this.#choose(method, strategy, known, client)
+          : this.#cheapest(client, prices)
       ;(now[index] as Relay).inFlight++
       const [ms, best] = [this.#msOf(client, index), Math.min(...this.#row(client))]
       chosen.push(ms)
@@ -117,11 +134,18 @@ export class Crowd {
     }
   }
 
-  #choose(method: Method, strategy: Strategy | undefined, known: readonly Relay[], client: number): number {
+  #choose(
+    method: Method,
+    strategy: Strategy | undefined,
+    known: readonly Relay[],
+    client: number,
+  ): number {
     if (method === 'oracle') return this.#cheapest(client, [])
     const request = { region: this.#regionOf(client), key: `network ${client % 500}` }
     const measures =
-      method === 'power-of-two' || method === 'weighted-response-time' || method.startsWith('nearest')
+      method === 'power-of-two' ||
+      method === 'weighted-response-time' ||
+      method.startsWith('nearest')
     const order = measures || method === 'score' ? byScore(known, request) : known
     const indexOf = (target: Target) => Number(target.id.slice('relay '.length))
     if (method === 'score') return indexOf(order[0] as Target)
@@ -145,8 +169,8 @@ export class Crowd {
   }
 
   /**
-   * Computes a price for each relay, so that no relay exceeds the load bound when each client minimizes round-trip time plus price. The
-   * result is nearly optimal.
+   * Computes a price for each relay, so that no relay exceeds the load bound when each client
+   * minimizes round-trip time plus price. The result is nearly optimal.
    */
   #prices(bound: number): readonly number[] {
     const { clients } = this.#setup
@@ -183,7 +207,10 @@ function strategyOf(method: Method, random: () => number): Strategy | undefined 
   return method in STRATEGIES ? STRATEGIES[method as keyof typeof STRATEGIES](random) : undefined
 }
 
-/** Returns the relays as a bootstrap response describes them, including each relay's load and whether it is overloaded. */
+/**
+ * Returns the relays as a bootstrap response describes them, including each relay's load and
+ * whether it is overloaded.
+ */
 function reported(now: readonly Relay[], clients: number): readonly Relay[] {
   const shares = sharesOf(now, clients).map((share) => Math.max(1, share))
   return now.map((relay, i) => ({

@@ -1,4 +1,5 @@
-// Prints the load balancing results shown in test/sim/README.md: `npm run test:long -- core --balancing 100000`.
+// Prints the load balancing results shown in test/sim/README.md:
+// `npm run test:long -- core --balancing 100000`.
 
 import { simulateFailover } from '../../test/core/load-balancing/failover-clients.ts'
 import { Crowd, METHODS } from './clients.ts'

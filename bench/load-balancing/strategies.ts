@@ -1,5 +1,6 @@
-// Load balancing strategies, for comparison in the simulation. The product uses only the score and rendezvous hashing. An application's
-// edges share no state, so requests cannot be distributed freely among them.
+// Load balancing strategies, for comparison in the simulation. The product uses only the score and
+// rendezvous hashing. An application's edges share no state, so requests cannot be distributed
+// freely among them.
 
 import type { Random } from '../../protocol/core/base/machine-interface.ts'
 import { hash } from '../../protocol/core/base/rendezvous-hash.ts'
@@ -34,7 +35,8 @@ export const STRATEGIES = {
     () =>
     (targets, { region }) => {
       const maxLoad = Math.max(...targets.map(({ inFlight, weight }) => inFlight / weight))
-      const milesTo = (target: Target) => (region === undefined ? 0 : milesBetween(region, target.region))
+      const milesTo = (target: Target) =>
+        region === undefined ? 0 : milesBetween(region, target.region)
       // The load only breaks ties between targets in the same region.
       return indexOfMin(
         targets,
@@ -44,7 +46,9 @@ export const STRATEGIES = {
   'consistent-hash': () => boundedHash,
   'power-of-two': (random) => (targets, client) => {
     const first = draw(targets, random, ({ weight }) => weight)
-    const second = draw(targets, random, (target) => (target === targets[first] ? 0 : target.weight))
+    const second = draw(targets, random, (target) =>
+      target === targets[first] ? 0 : target.weight,
+    )
     if (second < 0) return first
     const [one, other] = [targets[first] as Target, targets[second] as Target]
     const cost = ({ latencyMs = 0, inFlight, weight }: Target) =>
@@ -57,7 +61,10 @@ export const STRATEGIES = {
   },
 } as const satisfies Readonly<Record<string, (random: Random) => Strategy>>
 
-export function byScore<Each extends Target>(targets: readonly Each[], { region }: Client): readonly Each[] {
+export function byScore<Each extends Target>(
+  targets: readonly Each[],
+  { region }: Client,
+): readonly Each[] {
   const worth = (target: Each) => (target.isWell ? 1_000 : 0) + relayScore(target, region)
   return targets.toSorted((one, other) => worth(other) - worth(one))
 }
@@ -69,7 +76,11 @@ export function indexOfMin(targets: readonly Target[], costOf: (target: Target) 
 }
 
 /** Returns a random index. A target with twice the share is twice as likely. */
-function draw(targets: readonly Target[], random: Random, shareOf: (target: Target) => number): number {
+function draw(
+  targets: readonly Target[],
+  random: Random,
+  shareOf: (target: Target) => number,
+): number {
   const isAnyWell = targets.some(({ isWell }) => isWell)
   const shares = targets.map((target) => (target.isWell || !isAnyWell ? shareOf(target) : 0))
   let left = random() * shares.reduce((sum, share) => sum + share, 0)
@@ -80,7 +91,10 @@ function draw(targets: readonly Target[], random: Random, shareOf: (target: Targ
   return found < 0 ? shares.findLastIndex((share) => share > 0) : found
 }
 
-/** Weighted round robin, smoothed so that a target with a high weight is not chosen several times in a row. */
+/**
+ * Weighted round robin, smoothed so that a target with a high weight is not chosen several times in
+ * a row.
+ */
 function roundRobin(): Strategy {
   const owed = new Map<string, number>()
   return (targets) => {
@@ -92,7 +106,10 @@ function roundRobin(): Strategy {
   }
 }
 
-/** Maximum load of a target, as a multiple of its fair share. Beyond that, keys go to the next target. */
+/**
+ * Maximum load of a target, as a multiple of its fair share. Beyond that, keys go to the next
+ * target.
+ */
 export const BOUNDED_LOAD = 1.25
 
 function boundedHash(targets: readonly Target[], { key }: Client): number {

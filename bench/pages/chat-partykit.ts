@@ -1,4 +1,5 @@
-// A chat with partysocket. The server, bare/partyserver.ts, forwards every message, so there is never a direct connection.
+// A chat with partysocket. The server, bare/partyserver.ts, forwards every message, so there is
+// never a direct connection.
 
 import { PartySocket } from 'partysocket'
 import { run } from './chat.ts'

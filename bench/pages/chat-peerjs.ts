@@ -3,7 +3,11 @@
 import { Peer } from 'peerjs'
 import { run } from './chat.ts'
 
-const optionsFor = (port: string) => ({ host: '127.0.0.1', port: Number(port), config: { iceServers: [] } })
+const optionsFor = (port: string) => ({
+  host: '127.0.0.1',
+  port: Number(port),
+  config: { iceServers: [] },
+})
 
 run({
   async host(port, room) {

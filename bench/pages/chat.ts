@@ -1,11 +1,16 @@
-// What the chat pages of all libraries share. A host waits in a room and answers every message. A guest joins that room as soon as its page
-// has loaded, sends a message, and records when the answer arrives.
+// What the chat pages of all libraries share. A host waits in a room and answers every message. A
+// guest joins that room as soon as its page has loaded, sends a message, and records when the
+// answer arrives.
 
 export interface Chat {
   /** Resolves once guests can reach this page. The result leaves the room. */
   host(port: string, room: string): Promise<() => unknown>
   /** Resolves to a function that sends a message, as soon as the library accepts one. */
-  join(port: string, room: string, events: { answered(): void; direct(): void }): Promise<() => unknown>
+  join(
+    port: string,
+    room: string,
+    events: { answered(): void; direct(): void },
+  ): Promise<() => unknown>
 }
 
 /** All times are in milliseconds since the navigation began. */

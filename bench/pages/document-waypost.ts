@@ -1,4 +1,5 @@
-// A shared text with Waypost. The page has a persistent identity, so it also stores the document on the device.
+// A shared text with Waypost. The page has a persistent identity, so it also stores the document on
+// the device.
 
 import { openDocument } from '../../client/documents/index.ts'
 import { connect } from '../../client/index.ts'

@@ -1,4 +1,5 @@
-// What the document pages of all libraries share: a shared text on the screen, and the actions with which the benchmark edits and times it.
+// What the document pages of all libraries share: a shared text on the screen, and the actions with
+// which the benchmark edits and times it.
 
 import * as Y from 'yjs'
 
@@ -34,7 +35,10 @@ function actionsFor(shared: SharedDocument) {
   return {
     paste: (update: readonly number[]) => Y.applyUpdate(shared.doc, Uint8Array.from(update)),
 
-    /** Appends characters, with random pauses that average `pauseMs`. Returns the text's length and the time for each keystroke. */
+    /**
+     * Appends characters, with random pauses that average `pauseMs`. Returns the text's length and
+     * the time for each keystroke.
+     */
     async type(keystrokes: number, pauseMs: number): Promise<(readonly [number, number])[]> {
       const typed: (readonly [number, number])[] = []
       while (typed.length < keystrokes) {

@@ -1,4 +1,5 @@
-// Gives the stream benchmark access to the client. That benchmark runs the rest of its code with `page.evaluate()`.
+// Gives the stream benchmark access to the client. That benchmark runs the rest of its code with
+// `page.evaluate()`.
 
 import { connect } from '../../client/index.ts'
 

@@ -1,5 +1,5 @@
-// Baseline routing strategies to compare ours with. The two learning strategies observe the round-trip time of each route that they
-// choose.
+// Baseline routing strategies to compare ours with. The two learning strategies observe the
+// round-trip time of each route that they choose.
 
 import type { Random } from '../../test/sim/random.ts'
 import { minBy } from './internet.ts'
@@ -33,7 +33,10 @@ export function baselines(random: Random): Record<string, Strategy> {
   }
 }
 
-/** Moving averages in which older measurements decay. The expected time acts as a prior with the weight of two measurements. */
+/**
+ * Moving averages in which older measurements decay. The expected time acts as a prior with the
+ * weight of two measurements.
+ */
 class Means {
   readonly #sums = new Map<string, { count: number; ms: number }>()
 
@@ -60,7 +63,9 @@ function thompson(random: Random): Strategy {
   }
 }
 
-/** Ridge regression over four features, with a bonus for uncertainty. Times are in units of 200 ms. */
+/**
+ * Ridge regression over four features, with a bonus for uncertainty. Times are in units of 200 ms.
+ */
 function linUcb(random: Random): Strategy {
   const means = new Means()
   let inverse = [0, 1, 2, 3].map((row) => [0, 1, 2, 3].map((column) => Number(row === column)))

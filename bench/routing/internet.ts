@@ -1,5 +1,5 @@
-// A model of the Internet for routing simulations. Hosts are grouped into 24 areas around central hosts, and the first nine of those
-// centres also represent the regions of an edge.
+// A model of the Internet for routing simulations. Hosts are grouped into 24 areas around central
+// hosts, and the first nine of those centres also represent the regions of an edge.
 
 import type { Latency } from '../../test/sim/latency.ts'
 
@@ -21,18 +21,24 @@ export class Internet {
   constructor(latency: Latency) {
     const all = Array.from({ length: HOSTS }, (_, index) => index)
     this.#roundTripMs = all.map((one) => all.map((other) => 2 + 2 * latency(`${one}`, `${other}`)))
-    // Greedy k-median: each new centre is the one that most reduces the total distance from hosts to their nearest centre.
+    // Greedy k-median: each new centre is the one that most reduces the total distance from hosts
+    // to their nearest centre.
     let nearestMs = all.map(() => Number.POSITIVE_INFINITY)
     while (this.#centres.length < AREAS) {
       const before = nearestMs
-      const withCentre = (centre: number) => before.map((ms, host) => Math.min(ms, this.#ms(centre, host)))
+      const withCentre = (centre: number) =>
+        before.map((ms, host) => Math.min(ms, this.#ms(centre, host)))
       const centre = minBy(all, (each) => withCentre(each).reduce((sum, ms) => sum + ms))
       this.#centres.push(centre)
       nearestMs = withCentre(centre)
     }
     const nearest = (host: number, count: number) =>
       minBy(all.slice(0, count), (at) => this.#toCentre(host, at))
-    this.hosts = all.map((index) => ({ index, region: nearest(index, REGIONS), area: nearest(index, AREAS) }))
+    this.hosts = all.map((index) => ({
+      index,
+      region: nearest(index, REGIONS),
+      area: nearest(index, AREAS),
+    }))
   }
 
   between(one: Host, other: Host): number {

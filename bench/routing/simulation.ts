@@ -1,4 +1,5 @@
-// Simulates the choice of a path and of a TURN server for many new links, with the client's own decision code and with baselines.
+// Simulates the choice of a path and of a TURN server for many new links, with the client's own
+// decision code and with baselines.
 
 import type { PathName } from '../../protocol/core/base/traffic.ts'
 import { relayScore } from '../../protocol/core/edge/relay-score.ts'
@@ -14,15 +15,18 @@ import { type Host, Internet, REGIONS } from './internet.ts'
 /** Number of phases in a run. Different routes are slow in each phase. */
 const PHASES = 4
 /**
- * The model's assumptions: the fraction of peer pairs that need TURN, and the fractions of direct and relayed routes that are slow in each
- * phase.
+ * The model's assumptions: the fraction of peer pairs that need TURN, and the fractions of direct
+ * and relayed routes that are slow in each phase.
  */
 const NEEDS_TURN = 0.2
 const SLOW_DIRECT = 0.15
 const SLOW_RELAYED = 0.02
 /** Extra round-trip time of the one TURN server that is slow in each phase. */
 const SLOW_SERVER_MS = 150
-/** Number of area pairs between which links are created. It is small, so that the learning strategies get enough data for each pair. */
+/**
+ * Number of area pairs between which links are created. It is small, so that the learning
+ * strategies get enough data for each pair.
+ */
 const AREA_PAIRS = 60
 
 const OURS = 'Waypost'
@@ -80,12 +84,17 @@ function choosePath(routes: Record<PathName, Route>, webrtcCents: number, random
   return routes[choice.path]
 }
 
-/** The oracle and the baselines may choose TURN even if a direct path exists, although ICE does not allow real links to do so. */
+/**
+ * The oracle and the baselines may choose TURN even if a direct path exists, although ICE does not
+ * allow real links to do so.
+ */
 function simulatePaths(internet: Internet, links: number, random: Random): Results {
   const results = new Results()
   const strategies = Object.entries(baselines(random))
   const areas = Map.groupBy(internet.hosts, ({ area }) => area)
-  const pairs = Array.from({ length: AREA_PAIRS }, () => [0, 1].map(() => random.pick([...areas.values()])))
+  const pairs = Array.from({ length: AREA_PAIRS }, () =>
+    [0, 1].map(() => random.pick([...areas.values()])),
+  )
   for (let link = 0; link < links; link++) {
     const [a, b] = random.pick(pairs).map((hosts) => random.pick(hosts)) as [Host, Host]
     const between = `${a.area} ${b.area}`
@@ -95,7 +104,8 @@ function simulatePaths(internet: Internet, links: number, random: Random): Resul
     }
     const through = (kind: string, region: number): Route => ({
       key: `${between} ${kind} ${region}`,
-      expectedMs: internet.betweenRegions(a.region, region) + internet.betweenRegions(b.region, region) + 40,
+      expectedMs:
+        internet.betweenRegions(a.region, region) + internet.betweenRegions(b.region, region) + 40,
       trueMs: internet.toServer(a, region) + internet.toServer(b, region) + slowMs(SLOW_RELAYED),
     })
     const direct = {
@@ -116,7 +126,10 @@ function simulatePaths(internet: Internet, links: number, random: Random): Resul
   return results
 }
 
-/** The hosts have no coordinates, so TURN servers are scored by the round-trip time between regions instead of by distance. */
+/**
+ * The hosts have no coordinates, so TURN servers are scored by the round-trip time between regions
+ * instead of by distance.
+ */
 function simulateTurn(internet: Internet, links: number, random: Random): Results {
   const results = new Results()
   const strategies = Object.entries(baselines(random))
@@ -134,18 +147,23 @@ function simulateTurn(internet: Internet, links: number, random: Random): Result
       internet.toServer(host, server) + (server === slow ? SLOW_SERVER_MS / 2 : 0)
     const routes = servers.map((server) => ({
       key: `${a.region} ${b.region} ${server}`,
-      expectedMs: internet.betweenRegions(a.region, server) + internet.betweenRegions(b.region, server) + 40,
+      expectedMs:
+        internet.betweenRegions(a.region, server) + internet.betweenRegions(b.region, server) + 40,
       trueMs: legMs(a, server) + legMs(b, server),
     }))
     for (const [name, choose] of strategies) results.add(name, choose(routes))
     const timed = serversToTime(scoresOf(a), scoresOf(b)).map(Number)
-    const timesOf = (host: Host) => perServer(timed, (server) => measured(legMs(host, server), random))
+    const timesOf = (host: Host) =>
+      perServer(timed, (server) => measured(legMs(host, server), random))
     results.add(OURS, routes[Number(fastestServer(timesOf(a), timesOf(b)))] as Route)
   }
   return results
 }
 
-/** Uses measured round-trip times if their data file exists next to the project, and the simulator's map otherwise. */
+/**
+ * Uses measured round-trip times if their data file exists next to the project, and the simulator's
+ * map otherwise.
+ */
 export function simulateRouting(links: number, { seed, print }: LongRunOptions): LongRunResult {
   const random = new Random(seed)
   const real = measuredLatency(random)
@@ -161,7 +179,11 @@ export function simulateRouting(links: number, { seed, print }: LongRunOptions):
   const goals = [
     ['path p95 / oracle', paths.ratio('oracle', 0.95), 1.05],
     ['TURN p95 / oracle', turn.ratio('oracle', 0.95), 1.1],
-    ['worst percentile / WebRTC', Math.max(...shares.map((share) => paths.ratio(WEBRTC, share))), 1.02],
+    [
+      'worst percentile / WebRTC',
+      Math.max(...shares.map((share) => paths.ratio(WEBRTC, share))),
+      1.02,
+    ],
   ] as const
   return {
     faults: goals

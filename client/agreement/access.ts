@@ -1,5 +1,6 @@
-// Lets another feature, such as the DAG, make decisions in an agreement. Keys that begin with `waypost/` are reserved for features. The
-// application never sees their proposals or decisions, and a member abstains on such a key unless a feature has claimed it.
+// Lets another feature, such as the DAG, make decisions in an agreement. Keys that begin with
+// `waypost/` are reserved for features. The application never sees their proposals or decisions,
+// and a member abstains on such a key unless a feature has claimed it.
 
 import type { OpenAgreement } from './open-agreement.ts'
 
@@ -15,5 +16,7 @@ export const accesses = new WeakMap<object, AgreementAccess>()
 export function agreementAccessOf(agreement: object, caller: string): AgreementAccess {
   const access = accesses.get(agreement)
   if (access !== undefined) return access
-  throw new TypeError(`${caller}: the first argument must be an agreement, from await openAgreement()`)
+  throw new TypeError(
+    `${caller}: the first argument must be an agreement, from await openAgreement()`,
+  )
 }

@@ -3,37 +3,44 @@
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { CallOptions, Handle, HandleEvents, On, PeerId } from '../core/index.ts'
 
-/** A list of members. Each is given by its peer id or, on a closed edge, by the id of a user who has connected before. */
+/**
+ * A list of members. Each is given by its peer id or, on a closed edge, by the id of a user who has
+ * connected before.
+ */
 export type MemberList = readonly (PeerId | { readonly userId: string })[]
 
 /** The options of `openAgreement()`. */
 export interface AgreementOptions<Value = unknown> extends CallOptions {
   /**
-   * The id of the agreement to expect, which usually comes from an invitation. If it is set, any other agreement is refused and
-   * no new one is founded.
+   * The id of the agreement to expect, which usually comes from an invitation. If it is set, any
+   * other agreement is refused and no new one is founded.
    */
   readonly id?: string
   /**
-   * The initial members. An agreement that was founded with different members is refused. By default, the
-   * founder is the only initial member.
+   * The initial members. An agreement that was founded with different members is refused. By
+   * default, the founder is the only initial member.
    */
   readonly members?: MemberList
   /**
-   * Decides whether this client votes for another member's proposal, for example by asking the user. Any answer other than `true` is a
-   * final no. By default, the client approves everything except changes to a network's `supernodes`.
+   * Decides whether this client votes for another member's proposal, for example by asking the
+   * user. Any answer other than `true` is a final no. By default, the client approves everything
+   * except changes to a network's `supernodes`.
    *
-   * If several open handles have this option, all must approve. Once the last of them has closed, the client abstains until another one
-   * opens.
+   * If several open handles have this option, all must approve. Once the last of them has closed,
+   * the client abstains until another one opens.
    *
    * @example
-   * const agreement = await openAgreement(room, { approve: ({ key, value }) => confirm(`Set ${key} to ${value}?`) })
+   * const agreement = await openAgreement(room, {
+   *   approve: ({ key, value }) => confirm(`Set ${key} to ${value}?`),
+   * })
    */
   approve?(proposal: OpenProposal<Value | readonly PeerId[]>): boolean | Promise<boolean>
 }
 
 /**
- * A group that makes final decisions by voting, as returned by `openAgreement()`. While too few members are reachable for a quorum, the
- * agreement is halted, and `error` has the code `too-few-peers`. Existing decisions stay readable.
+ * A group that makes final decisions by voting, as returned by `openAgreement()`. While too few
+ * members are reachable for a quorum, the agreement is halted, and `error` has the code
+ * `too-few-peers`. Existing decisions stay readable.
  */
 export interface Agreement<Value = unknown> extends Handle {
   /** The hash of the founding record. Pass it to `verifyDecision` to check a proof. */
@@ -42,11 +49,14 @@ export interface Agreement<Value = unknown> extends Handle {
   readonly members: readonly PeerId[]
   /** The members who cannot be reached at the moment. */
   readonly missing: readonly PeerId[]
-  /** True if you are a member and your vote is on this device. Your other devices can read and propose, but get no calls of `approve`. */
+  /**
+   * True if you are a member and your vote is on this device. Your other devices can read and
+   * propose, but get no calls of `approve`.
+   */
   readonly canVote: boolean
   /**
-   * Moves your vote from another device to this one. The move is a decision that all members approve automatically, so it needs a quorum,
-   * in which the other device counts if it is online.
+   * Moves your vote from another device to this one. The move is a decision that all members
+   * approve automatically, so it needs a quorum, in which the other device counts if it is online.
    *
    * @example
    * if (!agreement.canVote) await agreement.moveVoteHere()
@@ -55,8 +65,9 @@ export interface Agreement<Value = unknown> extends Handle {
   /**
    * Proposes a value for a key, and resolves once the members have made it final.
    *
-   * @throws {WaypostError} `rejected` if too many members refused the proposal, which can then never become final, or `declined` if
-   * another proposal for the key wins. After a `timeout`, it may still become final. `error.tally` shows how the members answered.
+   * @throws {WaypostError} `rejected` if too many members refused the proposal, which can then
+   * never become final, or `declined` if another proposal for the key wins. After a `timeout`, it
+   * may still become final. `error.tally` shows how the members answered.
    * @example
    * const decision = await agreement.propose('winner', 'ada')
    */
@@ -80,11 +91,14 @@ export interface Agreement<Value = unknown> extends Handle {
 
 /** The events of an agreement. */
 export interface AgreementEvents<Value = unknown> extends HandleEvents {
-  /** Emitted for every decision, including changes to `members`, and the key `device/<member>` when a vote has moved. */
+  /**
+   * Emitted for every decision, including changes to `members`, and the key `device/<member>` when
+   * a vote has moved.
+   */
   decision(decision: Decision<Value | readonly PeerId[]>): void
   /**
-   * The edge has misbehaved, or its storage for this agreement is full. If the edge signed two conflicting offers,
-   * `evidence` holds both.
+   * The edge has misbehaved, or its storage for this agreement is full. If the edge signed two
+   * conflicting offers, `evidence` holds both.
    */
   problem(error: WaypostError, evidence: readonly Uint8Array[]): void
 }
@@ -116,8 +130,8 @@ export interface Decision<Value = unknown> extends VerifiedDecision<Value> {
   /** A proof that anyone can check offline with `verifyDecision(proof, agreement.id)`. */
   readonly proof: Uint8Array<ArrayBuffer>
   /**
-   * Returns a shorter proof that starts at the earlier `members` decision that `id` identifies. Check it with
-   * `verifyDecision(proof, id)`.
+   * Returns a shorter proof that starts at the earlier `members` decision that `id` identifies.
+   * Check it with `verifyDecision(proof, id)`.
    */
   proofSince(id: string): Uint8Array<ArrayBuffer>
 }

@@ -1,4 +1,5 @@
-// `waypost/agreement`: lets the members of a room or network make final decisions, whose proofs can be verified offline.
+// `waypost/agreement`: lets the members of a room or network make final decisions, whose proofs can
+// be verified offline.
 
 import { checkProof, passwordTag } from '../../protocol/agreement/crypto/signatures.ts'
 import { NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
@@ -42,8 +43,8 @@ export type {
 type AnyRoom = Pick<Room, 'name' | keyof Handle>
 
 /**
- * Opens a room's agreement, founding it if the room has none. If you pass the client instead of a room, this function opens the
- * network-wide agreement.
+ * Opens a room's agreement, founding it if the room has none. If you pass the client instead of a
+ * room, this function opens the network-wide agreement.
  *
  * @example
  * const agreement = await openAgreement(room, { members: [waypost.id, peer.id] })
@@ -54,7 +55,8 @@ export async function openAgreement<Value = unknown>(
   options: AgreementOptions<Value> = {},
 ): Promise<Agreement<Value>> {
   checkOptions('openAgreement', options, ['id', 'members', 'approve', 'timeoutMs', 'signal'])
-  // Reject an `id` that is undefined by mistake. Otherwise we would accept whichever agreement happens to exist.
+  // Reject an `id` that is undefined by mistake. Otherwise we would accept whichever agreement
+  // happens to exist.
   if ('id' in options) checkId('openAgreement', options.id)
   if (options.members !== undefined) checkMembers('openAgreement', options.members)
   if (typeof (options.approve ?? checkId) !== 'function')
@@ -74,20 +76,31 @@ export async function openAgreement<Value = unknown>(
       const tag = access?.password === undefined ? '' : await tagOf(host, name, access.password)
       resource.closed.throwIfAborted()
       const scope = access === undefined ? networkScope(host) : roomScope(access)
-      const agreement = new OpenAgreement(host, { ...scope, tag }, options as AgreementOptions, resource)
+      const agreement = new OpenAgreement(
+        host,
+        { ...scope, tag },
+        options as AgreementOptions,
+        resource,
+      )
       agreementsOf(host).add(agreement)
       resource.closed.addEventListener('abort', () => agreementsOf(host).delete(agreement))
       resource.timeoutError = (timeoutMs = DEFAULT_TIMEOUT_MS) => {
         const cause = agreement.edge.cause as WaypostError | undefined
         const problem = `opening the agreement took more than ${timeoutMs} ms`
         return cause
-          ? new WaypostError('timeout', `${problem} (${cause.message})`, { cause, hint: cause.hint })
-          : new WaypostError('timeout', problem, { hint: 'A long history needs a larger `timeoutMs`.' })
+          ? new WaypostError('timeout', `${problem} (${cause.message})`, {
+              cause,
+              hint: cause.hint,
+            })
+          : new WaypostError('timeout', problem, {
+              hint: 'A long history needs a larger `timeoutMs`.',
+            })
       }
       return agreement.start()
     },
     api: async (agreement, handle) => {
-      // In a large room we have no link to most members, so link events alone would not tell us when they join or leave.
+      // In a large room we have no link to most members, so link events alone would not tell us
+      // when they join or leave.
       if (room)
         for (const event of ['join', 'leave'] as const)
           handle.own(room.on(event, () => agreement.updateState()))
@@ -104,7 +117,8 @@ export async function openAgreement<Value = unknown>(
 }
 
 /**
- * Verifies a decision's proof offline. `id` is the agreement's id, or the id that was passed to `proofSince`.
+ * Verifies a decision's proof offline. `id` is the agreement's id, or the id that was passed to
+ * `proofSince`.
  *
  * @throws {WaypostError} `unverified` if the proof is invalid.
  * @example
@@ -114,12 +128,16 @@ export async function verifyDecision<Value = unknown>(
   proof: Uint8Array,
   id: string,
 ): Promise<VerifiedDecision<Value>> {
-  if (!(proof instanceof Uint8Array)) throw new TypeError('verifyDecision: the proof must be a Uint8Array')
+  if (!(proof instanceof Uint8Array))
+    throw new TypeError('verifyDecision: the proof must be a Uint8Array')
   checkId('verifyDecision', id)
   const certificate = await checkProof(await openSuite(), proof.slice(), id)
   if (certificate === undefined)
     throw new WaypostError('unverified', 'the proof is not valid for this agreement')
-  return { ...proposalOf(certificate.vertex), number: certificate.number } as VerifiedDecision<Value>
+  return {
+    ...proposalOf(certificate.vertex),
+    number: certificate.number,
+  } as VerifiedDecision<Value>
 }
 
 function checkId(what: string, id: unknown): void {
@@ -127,7 +145,11 @@ function checkId(what: string, id: unknown): void {
     throw new TypeError(`${what}: id must be the \`id\` of an agreement, which has 43 characters`)
 }
 
-async function tagOf({ suite, network }: FeatureHost, room: string, password: string): Promise<string> {
+async function tagOf(
+  { suite, network }: FeatureHost,
+  room: string,
+  password: string,
+): Promise<string> {
   const key = await roomPasswordKey(subtleFor('agreement passwords'), password, network, room)
   return passwordTag(suite.hash, key)
 }
@@ -141,7 +163,8 @@ function roomScope(access: RoomAccess): Omit<Scope, 'tag'> {
       if (key.startsWith('ban/'))
         access.exclude(
           ({ id, access }) =>
-            ledger.isBanned(id) || ledger.isBanned(access?.userId ?? access?.unconfirmedUserId ?? id),
+            ledger.isBanned(id) ||
+            ledger.isBanned(access?.userId ?? access?.unconfirmedUserId ?? id),
         )
     },
   }
@@ -155,8 +178,8 @@ function networkScope(host: FeatureHost): Omit<Scope, 'tag'> {
     name: NETWORK_ROOM,
     endpoints: () => room.members,
     enforce({ key, value }) {
-      // The list is validated, because a modified client may have proposed an invalid one. With a valid list, `configure` can fail only
-      // if its code cannot be loaded.
+      // The list is validated, because a modified client may have proposed an invalid one. With a
+      // valid list, `configure` can fail only if its code cannot be loaded.
       if (key === 'supernodes')
         configure(host.waypost, { supernodes: isPeerList(value) ? value : [] }).catch(
           host.reportFailure('applying the supernodes'),

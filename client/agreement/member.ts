@@ -1,12 +1,16 @@
-// Hosts the member machine in a client. It verifies incoming messages, signs votes, and stores what it has
-// signed. Tasks run one at a time.
+// Hosts the member machine in a client. It verifies incoming messages, signs votes, and stores what
+// it has signed. Tasks run one at a time.
 
 import { checkMessage, signBallot, signersOf } from '../../protocol/agreement/crypto/signatures.ts'
 import { decodeMessage, encodeMessage } from '../../protocol/agreement/crypto/wire.ts'
 import { type Epoch, Ledger } from '../../protocol/agreement/ledger.ts'
 import { AGREEMENT_FRAME_BYTES_MAX } from '../../protocol/agreement/limits.ts'
 import { MemberMachine } from '../../protocol/agreement/member/machine.ts'
-import type { MemberEffect, MemberInput, VotingRecord } from '../../protocol/agreement/member/types.ts'
+import type {
+  MemberEffect,
+  MemberInput,
+  VotingRecord,
+} from '../../protocol/agreement/member/types.ts'
 import {
   type Ballot,
   type Certificate,
@@ -28,11 +32,17 @@ import {
   storageBelow,
 } from '../core/index.ts'
 
-/** Maximum number of frames from one peer that may wait for verification in a client. Further frames are dropped. */
+/**
+ * Maximum number of frames from one peer that may wait for verification in a client. Further frames
+ * are dropped.
+ */
 const UNCHECKED_FRAMES_MAX = 64
 
 export type Report =
-  | Extract<MemberEffect, { kind: 'requestApproval' | 'withdraw' | 'decided' | 'closed' | 'accuse' }>
+  | Extract<
+      MemberEffect,
+      { kind: 'requestApproval' | 'withdraw' | 'decided' | 'closed' | 'accuse' }
+    >
   | Extract<Message, { kind: 'head' }>
 
 export interface MemberOwner {
@@ -69,7 +79,10 @@ export class Member {
   #queue: Promise<unknown> = Promise.resolve()
   #alarm: Alarm | undefined
   #unlock: (() => void) | undefined
-  /** Fails once another tab has taken over the voting. A vote is stored before it is sent, so a stale tab cannot contradict that tab. */
+  /**
+   * Fails once another tab has taken over the voting. A vote is stored before it is sent, so a
+   * stale tab cannot contradict that tab.
+   */
   #commitRecord: Storage['commit']
   #isClosed = false
 
@@ -103,7 +116,8 @@ export class Member {
   }
 
   receive(from: string, bytes: Uint8Array): void {
-    if (from !== EDGE && bytes.length > AGREEMENT_FRAME_BYTES_MAX) return this.#host.dropped('too-large')
+    if (from !== EDGE && bytes.length > AGREEMENT_FRAME_BYTES_MAX)
+      return this.#host.dropped('too-large')
     const waiting = this.#unchecked.get(from) ?? 0
     if (from !== EDGE && waiting >= UNCHECKED_FRAMES_MAX) return this.#host.dropped('rate-limited')
     this.#unchecked.set(from, waiting + 1)
@@ -175,8 +189,8 @@ export class Member {
               : this.#owner.report(effect),
           )
       case 'decided':
-        return Promise.all([this.#saveDecision(effect.certificate), this.#beginDecision()]).then(() =>
-          this.#owner.report(effect),
+        return Promise.all([this.#saveDecision(effect.certificate), this.#beginDecision()]).then(
+          () => this.#owner.report(effect),
         )
       default:
         return this.#owner.report(effect)
@@ -189,7 +203,8 @@ export class Member {
     const isFor = (peer: string) =>
       to === peer || to === EVERYONE || (to === MEMBERS && ledger.epoch.has(peer))
     const bytes = encodeMessage(message)
-    for (const endpoint of this.#owner.endpoints()) if (isFor(endpoint.id)) this.#owner.send(endpoint, bytes)
+    for (const endpoint of this.#owner.endpoints())
+      if (isFor(endpoint.id)) this.#owner.send(endpoint, bytes)
     if (isFor(self)) this.dispatch({ kind: 'message', from: self, message })
   }
 
@@ -213,7 +228,9 @@ export class Member {
 
   async #saveDecision(certificate: Certificate): Promise<void> {
     if (this.#host.isPersistent && certificate.number > this.#loaded)
-      await this.#storage.commit(new Map([[`decisions/${certificate.number}`, encodeMessage(certificate)]]))
+      await this.#storage.commit(
+        new Map([[`decisions/${certificate.number}`, encodeMessage(certificate)]]),
+      )
   }
 
   /** Loads stored decisions, including any that another tab has stored in the meantime. */
@@ -221,8 +238,8 @@ export class Member {
     const after = `decisions/${this.machine.ledger.number - 1}`
     for (const [, bytes] of await this.#storage.list('decisions/', { after })) {
       const message = (await decodeMessage(this.#host.suite.hash, bytes)) as Certificate
-      // Another tab may have stored a later checkpoint, whose certificates were not signed by our current
-      // members.
+      // Another tab may have stored a later checkpoint, whose certificates were not signed by our
+      // current members.
       if (message.votes.length !== this.machine.ledger.epoch.signaturesFor('commit')) return
       this.#loaded = message.number
       await this.#dispatch({ kind: 'message', from: EDGE, message })
@@ -230,7 +247,12 @@ export class Member {
   }
 
   #saveRecord({ number, round, voted = '', lock }: VotingRecord): Promise<void> {
-    const record = { number, round, voted, lock: lock === undefined ? NO_BYTES : encodeMessage(lock) }
+    const record = {
+      number,
+      round,
+      voted,
+      lock: lock === undefined ? NO_BYTES : encodeMessage(lock),
+    }
     return this.#commitRecord(new Map([['record', t.encode(RECORD, record)]]))
   }
 
@@ -238,7 +260,13 @@ export class Member {
     const bytes = await this.#storage.get('record')
     if (bytes === undefined) return { number: 0, round: 0 }
     const { number, round, voted, lock } = t.decode(RECORD, bytes)
-    const certificate = lock.length > 0 ? await decodeMessage(this.#host.suite.hash, lock) : undefined
-    return { number, round, voted: voted || undefined, lock: certificate as Certificate | undefined }
+    const certificate =
+      lock.length > 0 ? await decodeMessage(this.#host.suite.hash, lock) : undefined
+    return {
+      number,
+      round,
+      voted: voted || undefined,
+      lock: certificate as Certificate | undefined,
+    }
   }
 }

@@ -1,4 +1,5 @@
-// Turns the application's list of members into peer ids, and chooses the device that holds each member's vote.
+// Turns the application's list of members into peer ids, and chooses the device that holds each
+// member's vote.
 
 import { sortPeers } from '../../protocol/agreement/crypto/wire.ts'
 import { type Ledger, ORIGINAL_DEVICE } from '../../protocol/agreement/ledger.ts'
@@ -21,7 +22,9 @@ export function checkMembers(what: string, members: MemberList): void {
     )
 }
 
-/** Resolves to each member's peer id, followed by the ids of any identities that it has replaced. */
+/**
+ * Resolves to each member's peer id, followed by the ids of any identities that it has replaced.
+ */
 export function idsOf(waypost: Waypost, members: MemberList): Promise<[string, ...string[]][]> {
   const resolve = async (member: MemberList[number]): Promise<[string, ...string[]]> => {
     if (typeof member === 'string') return [member]
@@ -32,8 +35,9 @@ export function idsOf(waypost: Waypost, members: MemberList): Promise<[string, .
 }
 
 /**
- * Resolves to the members in canonical order, and to the device of each. Current members keep their device. A new member gets the one that
- * is in the room, or else the one that the directory saw last, or else the one that generated its identity.
+ * Resolves to the members in canonical order, and to the device of each. Current members keep their
+ * device. A new member gets the one that is in the room, or else the one that the directory saw
+ * last, or else the one that generated its identity.
  */
 export async function listOf(
   { waypost, self, links }: FeatureHost,
@@ -41,7 +45,9 @@ export async function listOf(
   others: readonly Endpoint[],
   ledger?: Ledger,
 ) {
-  const present = new Map<string, string>([...others, self].map(({ id, connectionId }) => [id, connectionId]))
+  const present = new Map<string, string>(
+    [...others, self].map(({ id, connectionId }) => [id, connectionId]),
+  )
   const ofAbsent = async (peer: string) => {
     const deviceId = links.isEdgeClosed ? await usersOf(waypost).lastDeviceOf(peer) : undefined
     return deviceId === undefined ? ORIGINAL_DEVICE : nameOf(deviceId)
@@ -55,15 +61,23 @@ export async function listOf(
   }
 }
 
-/** Resolves to true if a name from `listOf` refers to this device. An ephemeral identity has no other device. */
+/**
+ * Resolves to true if a name from `listOf` refers to this device. An ephemeral identity has no
+ * other device.
+ */
 export async function isThisDevice({ waypost, self }: FeatureHost, name: string): Promise<boolean> {
   const { isOwnConnection } = self
   return (
-    !isOwnConnection || (await isOwnConnection(name)) || name === nameOf(await usersOf(waypost).deviceId())
+    !isOwnConnection ||
+    (await isOwnConnection(name)) ||
+    name === nameOf(await usersOf(waypost).deviceId())
   )
 }
 
-/** Shortens a device id to the size of a connection id. The first bit is set, because the original device owns every name without it. */
+/**
+ * Shortens a device id to the size of a connection id. The first bit is set, because the original
+ * device owns every name without it.
+ */
 function nameOf(deviceId: string): string {
   const [first = 0, ...rest] = parsePeerId(deviceId).subarray(0, SESSION_BYTES)
   return toBase64url(Uint8Array.of(first | 0x80, ...rest))

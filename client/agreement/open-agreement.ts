@@ -1,5 +1,5 @@
-// An agreement that this client has open. This module loads the agreement from the edge or founds it there, and implements the public
-// API on top of the member machine.
+// An agreement that this client has open. This module loads the agreement from the edge or founds
+// it there, and implements the public API on top of the member machine.
 
 import { isSignedFor, roomHash, signVertex } from '../../protocol/agreement/crypto/signatures.ts'
 import {
@@ -51,17 +51,23 @@ export interface Scope {
   readonly tag: string
   endpoints(): readonly Endpoint[]
   /**
-   * Throws if this user has read-only access. A network's agreement needs no such check, because the edge never makes a read-only
-   * user a member.
+   * Throws if this user has read-only access. A network's agreement needs no such check, because
+   * the edge never makes a read-only user a member.
    */
   requireSend?(): void
-  /** Applies a new decision. In a room, the client hides banned peers, and in a network, it adopts the new list of supernodes. */
+  /**
+   * Applies a new decision. In a room, the client hides banned peers, and in a network, it adopts
+   * the new list of supernodes.
+   */
   enforce(decision: Decision, ledger: Ledger): void
   /** Called when the agreement has closed. */
   release?(): void
 }
 
-/** A feature that has claimed a reserved key. It is asked about all proposals for the key, including its own. */
+/**
+ * A feature that has claimed a reserved key. It is asked about all proposals for the key, including
+ * its own.
+ */
 type Claimant = { asked(proposal: Proposal): void; decided(decision: Decision): void }
 
 export class OpenAgreement {
@@ -109,7 +115,8 @@ export class OpenAgreement {
   receive(from: Endpoint, bytes: Uint8Array): void {
     const member = this.#parts?.member
     if (toBase64url(bytes.subarray(0, SIZES.hash)) !== member?.machine.ledger.founding.id) return
-    if (this.#voters.some(({ id }) => id === from.id)) member.receive(from.id, bytes.subarray(SIZES.hash))
+    if (this.#voters.some(({ id }) => id === from.id))
+      member.receive(from.id, bytes.subarray(SIZES.hash))
   }
 
   /** Users without the `send` right receive the decisions, but do not vote. */
@@ -127,10 +134,13 @@ export class OpenAgreement {
     const present = new Set<string>(
       [...reached, ...(member.canVote ? [this.#host.self] : [])].map(({ id }) => id),
     )
-    member.missing = epoch.members.filter((peer) => !present.has(peer) && peer !== member.machine.ledger.edge)
+    member.missing = epoch.members.filter(
+      (peer) => !present.has(peer) && peer !== member.machine.ledger.edge,
+    )
     const hasQuorum =
       [...present].filter((peer) => epoch.has(peer)).length >= epoch.quorum &&
-      [...present].filter((peer) => member.signers.has(peer)).length >= epoch.signaturesFor('commit')
+      [...present].filter((peer) => member.signers.has(peer)).length >=
+        epoch.signaturesFor('commit')
     const isCutOff = epoch.isLarge && !this.#isConnected
     const error = isCutOff || !hasQuorum ? haltedError(member, isCutOff) : undefined
     this.#resource.setState(
@@ -157,7 +167,9 @@ export class OpenAgreement {
     this.updateState()
   }
 
-  /** Handles the socket's events strictly in order, even though checking a welcome is asynchronous. */
+  /**
+   * Handles the socket's events strictly in order, even though checking a welcome is asynchronous.
+   */
   #enqueue(task: () => unknown): void {
     this.#frames = this.#frames
       .then(() => !this.#isClosed && task())
@@ -165,13 +177,18 @@ export class OpenAgreement {
   }
 
   #fromEdge(bytes: Uint8Array): void {
-    // Reconnecting after this refusal is pointless, because we would just resend the refused proposal.
+    // Reconnecting after this refusal is pointless, because we would just resend the refused
+    // proposal.
     if (bytes[0] === FRAME.refusal && bytes[1] === REFUSAL.quota)
       return void this.#resource.end(
-        new WaypostError('quota', 'the edge cannot store the agreement, because a quota is used up'),
+        new WaypostError(
+          'quota',
+          'the edge cannot store the agreement, because a quota is used up',
+        ),
       )
     const frame = tryDecode(EDGE_FRAME, bytes)
-    if (frame === undefined) return // After any other refusal, the edge closes the socket with the same code.
+    // After any other refusal, the edge closes the socket with the same code.
+    if (frame === undefined) return
     if (frame.kind === 'batch') return this.#enqueue(() => this.#receiveBatch(frame.messages))
     this.edge.accepted(AGREEMENT_PING_MS, frame.pass)
     this.#enqueue(() => this.#welcomed(frame))
@@ -183,17 +200,32 @@ export class OpenAgreement {
 
   async #welcomed(welcome: Welcome): Promise<void> {
     const { suite, network, self } = this.#host
-    const room = await roomHash(suite.hash, agreementObjectName(network, this.#scope.name, this.#scope.tag))
+    const room = await roomHash(
+      suite.hash,
+      agreementObjectName(network, this.#scope.name, this.#scope.tag),
+    )
     const expected = this.#parts?.member.machine.ledger.founding.id ?? this.#options.id
     if (welcome.founding.length === 0 && expected === undefined) {
-      const list = await listOf(this.#host, this.#options.members ?? [self.id], this.#scope.endpoints())
+      const list = await listOf(
+        this.#host,
+        this.#options.members ?? [self.id],
+        this.#scope.endpoints(),
+      )
       const [value, devices] = [[welcome.edge, ...list.value], list.devices]
-      const draft = { agreement: room, timeMs: Date.now(), seen: 0, key: 'founding', value, devices }
+      const draft = {
+        agreement: room,
+        timeMs: Date.now(),
+        seen: 0,
+        key: 'founding',
+        value,
+        devices,
+      }
       const vertex = await signVertex(suite.hash, self.key, draft)
       return this.edge.send(encodeMessage({ kind: 'proposal', vertex }))
     }
     const founding = await decodeVertex(suite.hash, welcome.founding).catch(() => undefined)
-    const isOfNetwork = founding?.key === 'founding' && founding.proposer === (founding.value as string[])[0]
+    const isOfNetwork =
+      founding?.key === 'founding' && founding.proposer === (founding.value as string[])[0]
     const isExpected =
       founding?.key === 'founding' &&
       founding.id === (expected ?? founding.id) &&
@@ -213,14 +245,19 @@ export class OpenAgreement {
   }
 
   #unexpectedError(found: string): WaypostError {
-    return new WaypostError('unverified', `the edge has ${found} agreement for '${this.#scope.name}'`, {
-      hint: 'Check `id` and `members`. If they are correct, a stranger founded the agreement first, it was deleted, or the edge is misbehaving.',
-    })
+    return new WaypostError(
+      'unverified',
+      `the edge has ${found} agreement for '${this.#scope.name}'`,
+      {
+        hint: 'Check `id` and `members`. If they are correct, a stranger founded the agreement first, it was deleted, or the edge is misbehaving.',
+      },
+    )
   }
 
   /**
-   * Checks that the agreement was founded with the expected members. If a stranger had founded the agreement as its only member, that
-   * stranger could still forge proofs after adding the expected members.
+   * Checks that the agreement was founded with the expected members. If a stranger had founded the
+   * agreement as its only member, that stranger could still forge proofs after adding the expected
+   * members.
    */
   async #hasFirstMembers({ value }: Vertex, { members }: AgreementOptions): Promise<boolean> {
     if (members === undefined) return true
@@ -239,14 +276,20 @@ export class OpenAgreement {
         // A failed send is harmless, because the machine resends whatever gets lost.
         else
           this.#host
-            .send(to, concat([prefix, bytes]), { priority: 'high', share: 'consensus', mayHandshake: true })
+            .send(to, concat([prefix, bytes]), {
+              priority: 'high',
+              share: 'consensus',
+              mayHandshake: true,
+            })
             .catch(() => {})
       },
       report: (report) => !this.#isClosed && this.#report(member, proposals, report),
       isThisDevice: (device) => isThisDevice(this.#host, device),
       lostLock: () => void this.#resource.end(lockLostError()),
       failed: (cause) =>
-        void this.#resource.end(new WaypostError('storage-failed', 'a vote could not be stored', { cause })),
+        void this.#resource.end(
+          new WaypostError('storage-failed', 'a vote could not be stored', { cause }),
+        ),
     })
     const proposals = new Proposals(this.#host, member)
     return { member, proposals }
@@ -306,20 +349,26 @@ export class OpenAgreement {
       approve: (id: string) => member.dispatch({ kind: 'approved', vertex: id }),
       propose: (key: string, value: unknown, signal: AbortSignal) =>
         proposals.propose({ key, value }, { signal, timeoutMs: Infinity }),
-      /** Reports the key's past decisions and open proposals, and then new ones until the signal aborts. */
+      /**
+       * Reports the key's past decisions and open proposals, and then new ones until the signal
+       * aborts.
+       */
       claim: (key: string, signal: AbortSignal, claimant: Claimant) => {
         signal.throwIfAborted()
         this.#claimants.set(key, claimant)
         signal.addEventListener('abort', () => this.#claimants.delete(key))
         for (const each of decisions)
-          if (each.vertex.key === key) claimant.decided(decisionOf(ledger.founding, decisions, each))
+          if (each.vertex.key === key)
+            claimant.decided(decisionOf(ledger.founding, decisions, each))
         for (const each of ledger.open.values())
           if (each.key === key && member.isVoting) claimant.asked(proposalOf(each))
       },
     }
   }
 
-  /** Returns the methods of one handle. Throws unless this is the agreement that the caller expects. */
+  /**
+   * Returns the methods of one handle. Throws unless this is the agreement that the caller expects.
+   */
   async api(
     options: AgreementOptions,
     handle: OpenHandle<AgreementEvents>,
@@ -354,7 +403,8 @@ export class OpenAgreement {
       },
       updateMembers: async (members, callOptions) => {
         checkMembers('updateMembers', members)
-        const seen = ledger.number - 1 // A list that is decided during the lookups must count as a conflict.
+        // A list that is decided during the lookups must count as a conflict.
+        const seen = ledger.number - 1
         const list = await listOf(this.#host, members, this.#scope.endpoints(), ledger)
         return propose('updateMembers', { key: 'members', seen, ...list }, callOptions) as Promise<
           Decision<string[]>
@@ -371,7 +421,8 @@ export class OpenAgreement {
 }
 
 function haltedError({ missing, machine }: Member, isCutOff: boolean): WaypostError {
-  const away = missing.length > 0 ? `these members are missing: ${namesOf(missing)}` : 'it has no members yet'
+  const away =
+    missing.length > 0 ? `these members are missing: ${namesOf(missing)}` : 'it has no members yet'
   const hint = missing.includes(machine.self)
     ? "This member's vote is on another device. Open the agreement there, or call `moveVoteHere()` while enough others are online."
     : 'Voting resumes when more than two thirds of the members are back.'
@@ -385,5 +436,9 @@ function haltedError({ missing, machine }: Member, isCutOff: boolean): WaypostEr
 function fullError(): WaypostError {
   const hint =
     'Raise AGREEMENT_BYTES_MAX at the edge. Until then, only agreements of up to 64 members can keep deciding.'
-  return new WaypostError('too-large', 'the edge has reached its storage limit for this agreement', { hint })
+  return new WaypostError(
+    'too-large',
+    'the edge has reached its storage limit for this agreement',
+    { hint },
+  )
 }

@@ -1,10 +1,24 @@
-// Handles proposals on behalf of the application: validates its proposals, waits for them to be decided, and calls its `approve` function
-// for the proposals of other members.
+// Handles proposals on behalf of the application: validates its proposals, waits for them to be
+// decided, and calls its `approve` function for the proposals of other members.
 
 import { signVertex } from '../../protocol/agreement/crypto/signatures.ts'
-import { copyOfValue, type Draft, encodeProof, encodeValue } from '../../protocol/agreement/crypto/wire.ts'
-import { isHousekeeping, isRuleKey, type Objection, withdrawalKey } from '../../protocol/agreement/ledger.ts'
-import { openProposalsMax, RULE_VALUE_BYTES_MAX, VALUE_BYTES_MAX } from '../../protocol/agreement/limits.ts'
+import {
+  copyOfValue,
+  type Draft,
+  encodeProof,
+  encodeValue,
+} from '../../protocol/agreement/crypto/wire.ts'
+import {
+  isHousekeeping,
+  isRuleKey,
+  type Objection,
+  withdrawalKey,
+} from '../../protocol/agreement/ledger.ts'
+import {
+  openProposalsMax,
+  RULE_VALUE_BYTES_MAX,
+  VALUE_BYTES_MAX,
+} from '../../protocol/agreement/limits.ts'
 import type { Certificate, Vertex } from '../../protocol/agreement/types.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -31,8 +45,8 @@ export function proposalOf(vertex: Vertex): Proposal {
 }
 
 /**
- * Converts a certificate into the application's view of a decision. `all` holds every certificate, ordered by
- * number.
+ * Converts a certificate into the application's view of a decision. `all` holds every certificate,
+ * ordered by number.
  */
 export function decisionOf(
   founding: Vertex,
@@ -59,7 +73,8 @@ export function decisionOf(
   }
 }
 
-export const isPeerList = (value: unknown): value is string[] => Array.isArray(value) && value.every(isPeerId)
+export const isPeerList = (value: unknown): value is string[] =>
+  Array.isArray(value) && value.every(isPeerId)
 
 /** Returns true if the key is reserved for another feature. See access.ts. */
 export const isFeatureKey = (key: string): boolean => key.startsWith('waypost/')
@@ -71,7 +86,9 @@ export function checkProposal(key: string, value: unknown): void {
   if (key === 'members' || key === 'founding')
     throw new RangeError(`propose: the key '${key}' is reserved; use updateMembers()`)
   if (isHousekeeping(key) || isFeatureKey(key))
-    throw new RangeError("propose: keys that begin with 'device/', 'withdrawn/' or 'waypost/' are reserved")
+    throw new RangeError(
+      "propose: keys that begin with 'device/', 'withdrawn/' or 'waypost/' are reserved",
+    )
   const { length } = encodeValue(key, value)
   if (isRuleKey(key) && length > RULE_VALUE_BYTES_MAX) throw errorOf('invalid', key)
   if (length > VALUE_BYTES_MAX)
@@ -85,7 +102,8 @@ export const namesOf = (peers: readonly string[]): string =>
   peers.slice(0, 3).join(', ') + (peers.length > 3 ? ` and ${peers.length - 3} more` : '')
 
 function errorOf(objection: Objection | undefined, key: string): Error {
-  const refused = (problem: string, hint: string) => new WaypostError('not-allowed', problem, { hint })
+  const refused = (problem: string, hint: string) =>
+    new WaypostError('not-allowed', problem, { hint })
   if (objection === 'invalid')
     return new TypeError(
       `propose: invalid value for '${key}'; \`owner\` takes a peer id or null, \`ban/…\` takes true or false, and \`role/<peer id>\` takes a short string or null`,
@@ -105,10 +123,14 @@ function errorOf(objection: Objection | undefined, key: string): Error {
 export class Proposals {
   readonly #host: FeatureHost
   readonly #member: Member
-  /** The `approve` functions of the open handles. If one throws, the error is reported just as if an event listener had thrown it. */
-  readonly #approver = new Listeners<{ approve: Required<AgreementOptions>['approve'] }>('agreement', [
-    'approve',
-  ])
+  /**
+   * The `approve` functions of the open handles. If one throws, the error is reported just as if an
+   * event listener had thrown it.
+   */
+  readonly #approver = new Listeners<{ approve: Required<AgreementOptions>['approve'] }>(
+    'agreement',
+    ['approve'],
+  )
   /** Pending `propose` calls, keyed by vertex id. */
   readonly #waiting = new Map<string, PromiseWithResolvers<Decision>>()
   readonly #approvalRequests = new Map<string, AbortController>()
@@ -125,8 +147,9 @@ export class Proposals {
   }
 
   /**
-   * Adds a handle's `approve` function until the handle closes. Once there has been such a function, we abstain while there is none, so that
-   * closing a dialog's handle does not approve everything.
+   * Adds a handle's `approve` function until the handle closes. Once there has been such a
+   * function, we abstain while there is none, so that closing a dialog's handle does not approve
+   * everything.
    */
   addHandle(handle: Pick<OpenHandle, 'own'>, approve: AgreementOptions['approve']): void {
     if (approve !== undefined || this.#approvesByDefault === undefined) this.#askAgain()
@@ -182,8 +205,8 @@ export class Proposals {
   async requestApproval(vertex: Vertex): Promise<void> {
     const { self, ledger } = this.#member.machine
     this.#abortApprovalRequests()
-    // Besides our own proposals, only a network's member list is approved automatically. We do not trust the edge's proposals in
-    // a room, where the edge could be posing as a member.
+    // Besides our own proposals, only a network's member list is approved automatically. We do not
+    // trust the edge's proposals in a room, where the edge could be posing as a member.
     const isNetworkList = ledger.isOfNetwork && vertex.key === 'members'
     let isApproved = true
     if (vertex.proposer !== self && !isNetworkList && !isHousekeeping(vertex.key)) {
@@ -192,7 +215,8 @@ export class Proposals {
       this.#approvalRequests.set(vertex.id, request)
       this.#unanswered.add(vertex)
       request.signal.addEventListener('abort', () => this.#unanswered.delete(vertex))
-      // Supernodes need explicit approval, or a single member could change the topology of the whole network.
+      // Supernodes need explicit approval, or a single member could change the topology of the
+      // whole network.
       const answers = this.#approvesByDefault
         ? [!this.#namesSupernodes(vertex.key)]
         : this.#approver.emit('approve', { ...proposalOf(vertex), signal: request.signal } as never)
@@ -219,7 +243,9 @@ export class Proposals {
   refused(vertex: Vertex, objection: Objection | undefined): void {
     const waiting = this.#waiting.get(vertex.id)
     waiting?.reject(
-      objection === 'withdrawn' ? this.#unfinished('rejected', vertex) : errorOf(objection, vertex.key),
+      objection === 'withdrawn'
+        ? this.#unfinished('rejected', vertex)
+        : errorOf(objection, vertex.key),
     )
   }
 
@@ -237,7 +263,8 @@ export class Proposals {
   #unfinished(code: 'rejected' | 'timeout', vertex: Vertex): WaypostError {
     const { machine, missing: away } = this.#member
     const tally = machine.tallyOf(vertex)
-    if (machine.ledger.epoch.isLarge) tally.missing = tally.missing.filter((peer) => away.includes(peer))
+    if (machine.ledger.epoch.isLarge)
+      tally.missing = tally.missing.filter((peer) => away.includes(peer))
     const silent = tally.missing.length > 0 ? `, with no answer from ${namesOf(tally.missing)}` : ''
     const count = `${tally.no.length} of ${machine.ledger.epoch.members.length} members`
     const error =

@@ -15,30 +15,34 @@ export interface NodeWorker {
 /** The options of `openCompute()`. */
 export interface ComputeOptions extends CallOptions {
   /**
-   * Starts a Web Worker, or a worker thread in Node, whose script calls `serve`. Without it, this peer runs no tasks itself, but can still
-   * distribute them to peers.
+   * Starts a Web Worker, or a worker thread in Node, whose script calls `serve`. Without it, this
+   * peer runs no tasks itself, but can still distribute them to peers.
    */
   readonly worker?: () => Worker | NodeWorker
   /** The maximum number of workers, which are started on demand. Default: half of the CPU cores. */
   readonly workers?: number
   /**
-   * Makes groups of more than 16 peers average first among peers with short round trips. This helps when the peers are at a few sites of
-   * equal size, and can be slower otherwise. All peers should set it. Default: false.
+   * Makes groups of more than 16 peers average first among peers with short round trips. This helps
+   * when the peers are at a few sites of equal size, and can be slower otherwise. All peers should
+   * set it. Default: false.
    */
   readonly clusters?: boolean
 }
 
-/** Runs tasks and averages vectors together with the other peers in a room. `openCompute()` returns it. */
+/**
+ * Runs tasks and averages vectors together with the other peers in a room. `openCompute()` returns
+ * it.
+ */
 export interface Compute extends Handle {
   /** The other peers in the room that have opened compute. */
   readonly peers: readonly ComputePeer[]
   /**
-   * Averages a vector with those of other peers. To take part, a peer must call `average` within 2 s, with the same name, vector length
-   * and compression.
+   * Averages a vector with those of other peers. To take part, a peer must call `average` within 2
+   * s, with the same name, vector length and compression.
    *
-   * The default mode is designed for model training and scales outliers down, so the average of 1, 2 and 9 is 1.67 rather than 4.
-   * Pass `compress: false` for the exact mean. A peer that joins later receives the group's average, and contributes from its
-   * second call on.
+   * The default mode is designed for model training and scales outliers down, so the average of 1,
+   * 2 and 9 is 1.67 rather than 4. Pass `compress: false` for the exact mean. A peer that joins
+   * later receives the group's average, and contributes from its second call on.
    *
    * @example
    * weights = await compute.average(weights, { name: 'model' })
@@ -48,11 +52,11 @@ export interface Compute extends Handle {
     options?: AverageOptions,
   ): Promise<Float32Array<ArrayBuffer>>
   /**
-   * Runs the named task on each input, spread over the workers of all peers. Resolves to the results in the
-   * order of the inputs.
+   * Runs the named task on each input, spread over the workers of all peers. Resolves to the
+   * results in the order of the inputs.
    *
-   * The call times out when no result has arrived for 30 seconds. For slower tasks, pass `timeoutMs`, which
-   * limits the whole call instead.
+   * The call times out when no result has arrived for 30 seconds. For slower tasks, pass
+   * `timeoutMs`, which limits the whole call instead.
    *
    * @example
    * const squares = await compute.map([1, 2, 3], 'square')
@@ -63,15 +67,16 @@ export interface Compute extends Handle {
     options?: MapOptions<Result>,
   ): Promise<Result[]>
   /**
-   * Saves a checkpoint of up to four million values. Resolves to its CID once three other peers have a copy. If there are fewer than three
-   * other peers, it waits for all of them.
+   * Saves a checkpoint of up to four million values. Resolves to its CID once three other peers
+   * have a copy. If there are fewer than three other peers, it waits for all of them.
    *
    * @example
    * const cid = await compute.save(weights)
    */
   save(vector: Float32Array | readonly number[], options?: CallOptions): Promise<string>
   /**
-   * Loads a checkpoint that `save` has stored. Rejects with `not-found` if all peers that hold it are offline.
+   * Loads a checkpoint that `save` has stored. Rejects with `not-found` if all peers that hold it
+   * are offline.
    *
    * @example
    * weights = await compute.load(cid)
@@ -96,8 +101,8 @@ export interface AverageOptions extends CallOptions {
    */
   readonly name?: string
   /**
-   * 'int8', the default, reduces the data to a quarter of its size and limits the influence of malicious peers. 'top' reduces the data
-   * to about 2% of its size. `false` gives the exact mean.
+   * 'int8', the default, reduces the data to a quarter of its size and limits the influence of
+   * malicious peers. 'top' reduces the data to about 2% of its size. `false` gives the exact mean.
    */
   readonly compress?: 'int8' | 'top' | false
 }
@@ -105,18 +110,18 @@ export interface AverageOptions extends CallOptions {
 /** The options of `compute.map()`. */
 export interface MapOptions<Result = unknown> extends Transfer {
   /**
-   * How many peers must return the same result before it is accepted. A result from your own worker needs no confirmation. Use 1 to
-   * trust every peer. Default: 2.
+   * How many peers must return the same result before it is accepted. A result from your own worker
+   * needs no confirmation. Use 1 to trust every peer. Default: 2.
    */
   readonly copies?: number
   /**
-   * Names the job so that its results are saved on this device, and repeating the call after a reload resumes the job. It
-   * requires a persistent `identity`.
+   * Names the job so that its results are saved on this device, and repeating the call after a
+   * reload resumes the job. It requires a persistent `identity`.
    */
   readonly job?: string
   /**
-   * Called for each result as it arrives, in any order. If a peer is caught cheating, its results are
-   * recomputed and reported again.
+   * Called for each result as it arrives, in any order. If a peer is caught cheating, its results
+   * are recomputed and reported again.
    */
   readonly onResult?: (result: Result, info: ResultInfo) => void
 }
@@ -126,8 +131,8 @@ export interface ResultInfo {
   /** The index of the input. */
   readonly index: number
   /**
-   * The peer that computed the result. Undefined if your own worker did, or if the result was saved before a
-   * reload.
+   * The peer that computed the result. Undefined if your own worker did, or if the result was saved
+   * before a reload.
    */
   readonly from: ComputePeer | undefined
 }
@@ -139,10 +144,14 @@ export interface ComputeEvents extends HandleEvents {
   /** Emitted when a peer has opened or closed compute. */
   peers(peers: readonly ComputePeer[]): void
   /**
-   * A peer returned a wrong result, and gets no more tasks from this call. If this happens to every peer, the
-   * task is probably not deterministic.
+   * A peer returned a wrong result, and gets no more tasks from this call. If this happens to every
+   * peer, the task is probably not deterministic.
    */
-  mismatch(info: { readonly from: ComputePeer; readonly task: string; readonly index: number }): void
+  mismatch(info: {
+    readonly from: ComputePeer
+    readonly task: string
+    readonly index: number
+  }): void
 }
 
 /** Statistics about one call of `compute.average()`. */
@@ -156,6 +165,9 @@ export interface Round {
   readonly bytes: number
   /** The duration of the call, including the wait for other peers. */
   readonly ms: number
-  /** The pattern in which the peers exchanged values. An exact mean uses a ring if that avoids slow relayed links. */
+  /**
+   * The pattern in which the peers exchanged values. An exact mean uses a ring if that avoids slow
+   * relayed links.
+   */
   readonly schedule: 'butterfly' | 'ring'
 }

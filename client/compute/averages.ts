@@ -2,11 +2,21 @@
 
 import { encodeValues } from '../../protocol/compute/averaging/compression.ts'
 import { Averaging } from '../../protocol/compute/averaging/machine.ts'
-import type { AveragingEffect, AveragingInput, Vector } from '../../protocol/compute/averaging/types.ts'
+import type {
+  AveragingEffect,
+  AveragingInput,
+  Vector,
+} from '../../protocol/compute/averaging/types.ts'
 import { ATTEMPTS_MAX, DATA_BYTES_MAX } from '../../protocol/compute/limits.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { checkOptions, type FeatureHost, MachineRunner, type Resource, within } from '../core/index.ts'
+import {
+  checkOptions,
+  type FeatureHost,
+  MachineRunner,
+  type Resource,
+  within,
+} from '../core/index.ts'
 import type { AverageOptions, ComputeEvents } from './api.ts'
 import { hashOf, vectorOf } from './calls.ts'
 import type { Peers } from './peers.ts'
@@ -19,7 +29,12 @@ export class Averages {
   /** The calls in progress, keyed by tag. */
   readonly #calls = new Map<string, PromiseWithResolvers<Vector> & { readonly name: string }>()
 
-  constructor(host: FeatureHost, peers: Peers, listeners: Resource<ComputeEvents>, clusters: boolean) {
+  constructor(
+    host: FeatureHost,
+    peers: Peers,
+    listeners: Resource<ComputeEvents>,
+    clusters: boolean,
+  ) {
     this.#host = host
     this.#peers = peers
     this.#listeners = listeners
@@ -46,12 +61,15 @@ export class Averages {
       throw new TypeError("average: compress must be 'int8', 'top' or false")
     const vector = vectorOf('average', values, DATA_BYTES_MAX)
     // There is no default timeout, because the machine ends the call after a few stalled rounds.
-    const limits = { ...options, timeoutMs: options.timeoutMs ?? Infinity, closed: this.#peers.closed }
+    const limits = {
+      ...options,
+      timeoutMs: options.timeoutMs ?? Infinity,
+      closed: this.#peers.closed,
+    }
     return within('average', limits, async (signal) => {
-      const tag = (await hashOf(this.#host, utf8(JSON.stringify([name, vector.length, compress])))).slice(
-        0,
-        16,
-      )
+      const tag = (
+        await hashOf(this.#host, utf8(JSON.stringify([name, vector.length, compress])))
+      ).slice(0, 16)
       signal.throwIfAborted()
       if (this.#calls.has(tag))
         throw new TypeError(
@@ -81,8 +99,8 @@ export class Averages {
     this.#calls.delete(effect.tag)
     if (effect.kind === 'resolve') {
       this.#listeners.emit('round', { name: call.name, ...effect.report })
-      // A round without peers completes without any I/O. Yield to the event loop, or a training loop would
-      // freeze the page and never notice new peers.
+      // A round without peers completes without any I/O. Yield to the event loop, or a training
+      // loop would freeze the page and never notice new peers.
       if (effect.report.peers === 1) return void setTimeout(call.resolve, 0, effect.vector)
       return call.resolve(effect.vector)
     }

@@ -6,7 +6,10 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { FeatureHost } from '../core/index.ts'
 
-/** Validates a vector and returns a copy of it, because the application may change its array during the call. */
+/**
+ * Validates a vector and returns a copy of it, because the application may change its array during
+ * the call.
+ */
 export function vectorOf(call: string, values: unknown, bytesMax: number): Vector {
   const isNumbers = Array.isArray(values) && values.every((value) => typeof value === 'number')
   if (!(values instanceof Float32Array) && !isNumbers)
@@ -14,9 +17,13 @@ export function vectorOf(call: string, values: unknown, bytesMax: number): Vecto
   const vector = new Float32Array(values)
   if (vector.length === 0) throw new RangeError(`${call}: the vector is empty`)
   if (vector.byteLength > bytesMax)
-    throw new WaypostError('too-large', `${call}: the vector has more than ${bytesMax / 4} values`, {
-      hint: 'Split it into several vectors.',
-    })
+    throw new WaypostError(
+      'too-large',
+      `${call}: the vector has more than ${bytesMax / 4} values`,
+      {
+        hint: 'Split it into several vectors.',
+      },
+    )
   for (let i = 0; i < vector.length; i++)
     if (!(Math.abs(vector[i] as number) <= VALUE_MAX))
       throw new RangeError(
@@ -30,6 +37,9 @@ export function checkCount(what: string, count: number, max: number): void {
     throw new RangeError(`${what} must be a whole number from 1 to ${max}`)
 }
 
-export async function hashOf({ suite }: FeatureHost, ...parts: readonly Uint8Array[]): Promise<string> {
+export async function hashOf(
+  { suite }: FeatureHost,
+  ...parts: readonly Uint8Array[]
+): Promise<string> {
   return toBase64url(await suite.hash.sha256(...parts))
 }

@@ -1,5 +1,5 @@
-// Implements `compute.save` and `compute.load`. Checkpoints are stored in the DHT and replicated to other
-// peers in the room.
+// Implements `compute.save` and `compute.load`. Checkpoints are stored in the DHT and replicated to
+// other peers in the room.
 
 import { decodeValues, encodeValues } from '../../protocol/compute/averaging/compression.ts'
 import type { Vector } from '../../protocol/compute/averaging/types.ts'
@@ -24,19 +24,22 @@ import type { Peers } from './peers.ts'
 /** How many other peers hold a checkpoint when `save` resolves. */
 const CHECKPOINT_COPIES = 3
 /**
- * Maximum size of a checkpoint, which is four million values. Three such checkpoints fit on one device. A larger one fails with
- * `too-large`.
+ * Maximum size of a checkpoint, which is four million values. Three such checkpoints fit on one
+ * device. A larger one fails with `too-large`.
  */
 const CHECKPOINT_BYTES_MAX = 16 * MIB
 /**
- * Maximum total size of the checkpoints on one device. It is below the DHT's storage limit of 64 MiB. Old checkpoints are evicted to stay
- * within this limit.
+ * Maximum total size of the checkpoints on one device. It is below the DHT's storage limit of 64
+ * MiB. Old checkpoints are evicted to stay within this limit.
  */
 const CHECKPOINTS_BYTES_MAX = 50 * MIB
 /** How long a peer has to fetch a checkpoint before we request a replica from the next peer. */
 const REPLICATION_TIMEOUT_MS = 60_000
 
-/** Every checkpoint begins with these bytes, so that a peer cannot trick us into storing, and later deleting, other DHT content. */
+/**
+ * Every checkpoint begins with these bytes, so that a peer cannot trick us into storing, and later
+ * deleting, other DHT content.
+ */
 const MAGIC = utf8('waypost/float32\n')
 
 /** A checkpoint stored on this device. `owner` is the peer that saved it. */
@@ -68,7 +71,8 @@ export class Checkpoints {
     peers.onChange((name, isPresent) => {
       for (const { peer, answer } of this.#requests) if (peer === name && !isPresent) answer(false)
     })
-    // After a reload, the DHT starts serving its stored content only on first use, so trigger that now.
+    // After a reload, the DHT starts serving its stored content only on first use, so trigger that
+    // now.
     this.#list()
       .then(([first]) => first && this.#dht.providers(first[0]))
       .catch(host.reportFailure('serving stored checkpoints'))
@@ -111,8 +115,8 @@ export class Checkpoints {
   }
 
   /**
-   * Without `timeoutMs`, each step has its own limit: the DHT times out when it stalls, and a peer has
-   * `REPLICATION_TIMEOUT_MS` to make its copy.
+   * Without `timeoutMs`, each step has its own limit: the DHT times out when it stalls, and a peer
+   * has `REPLICATION_TIMEOUT_MS` to make its copy.
    */
   #within<Result>(
     what: string,
@@ -120,11 +124,18 @@ export class Checkpoints {
     work: (limits: CallOptions & { readonly signal: AbortSignal }) => Promise<Result>,
   ): Promise<Result> {
     const limits = { timeoutMs: timeoutMs ?? Infinity, signal, closed: this.#peers.closed }
-    return within(what, limits, (signal) => work({ signal, ...(timeoutMs !== undefined && { timeoutMs }) }))
+    return within(what, limits, (signal) =>
+      work({ signal, ...(timeoutMs !== undefined && { timeoutMs }) }),
+    )
   }
 
-  async #fetch(cid: string, limits: CallOptions, onProgress?: Transfer['onProgress']): Promise<Uint8Array> {
-    const refuse = () => new RangeError(`load: ${cid} is not a checkpoint; use a CID that save() returned`)
+  async #fetch(
+    cid: string,
+    limits: CallOptions,
+    onProgress?: Transfer['onProgress'],
+  ): Promise<Uint8Array> {
+    const refuse = () =>
+      new RangeError(`load: ${cid} is not a checkpoint; use a CID that save() returned`)
     const tooLarge = new AbortController()
     try {
       const bytes = await this.#dht.get(cid, {
@@ -135,13 +146,17 @@ export class Checkpoints {
           else if (total > 0) onProgress?.(fraction)
         },
       })
-      if (bytes.length % 4 !== 0 || !equalBytes(bytes.subarray(0, MAGIC.length), MAGIC)) throw refuse()
+      if (bytes.length % 4 !== 0 || !equalBytes(bytes.subarray(0, MAGIC.length), MAGIC))
+        throw refuse()
       return bytes
     } catch (cause) {
       if (tooLarge.signal.aborted) throw refuse()
       if ((cause as WaypostError).code !== 'peer-unreachable') throw cause
       const hint = 'Try again when one of them is online.'
-      throw new WaypostError('not-found', `load: all peers that hold ${cid} are offline`, { cause, hint })
+      throw new WaypostError('not-found', `load: all peers that hold ${cid} are offline`, {
+        cause,
+        hint,
+      })
     }
   }
 
@@ -161,10 +176,12 @@ export class Checkpoints {
 
   #replicateFor(peer: string, cid: string): void {
     const owner = this.#peers.infoOf(peer)?.id
-    const answer = (isStored: boolean) => this.#peers.send(peer, { kind: 'replicated', cid, isStored })
+    const answer = (isStored: boolean) =>
+      this.#peers.send(peer, { kind: 'replicated', cid, isStored })
     const downloads = this.#downloads.get(peer) ?? { last: Promise.resolve(), count: 0 }
     if (owner === undefined || downloads.count >= 8) return answer(false)
-    const store = async (limits: CallOptions) => this.#store(await this.#fetch(cid, limits), owner, limits)
+    const store = async (limits: CallOptions) =>
+      this.#store(await this.#fetch(cid, limits), owner, limits)
     this.#downloads.set(peer, downloads)
     downloads.count++
     downloads.last = downloads.last
@@ -180,8 +197,8 @@ export class Checkpoints {
   }
 
   /**
-   * Stores a checkpoint. To make room, it evicts the oldest checkpoints of whichever owner uses the most
-   * space.
+   * Stores a checkpoint. To make room, it evicts the oldest checkpoints of whichever owner uses the
+   * most space.
    */
   async #store(bytes: Uint8Array, owner: string, limits: CallOptions): Promise<string> {
     const { storage } = this.#host
@@ -191,7 +208,8 @@ export class Checkpoints {
       )
     return withLock(storage, 'checkpoints', async () => {
       const stored = await this.#list()
-      const sizeOf = (list: readonly StoredCheckpoint[]) => list.reduce((sum, [, , size]) => sum + size, 0)
+      const sizeOf = (list: readonly StoredCheckpoint[]) =>
+        list.reduce((sum, [, , size]) => sum + size, 0)
       const used = ([, one]: StoredCheckpoint) =>
         sizeOf(stored.filter(([, other]) => other === one)) + (one === owner ? bytes.length : 0)
       while (sizeOf(stored) + bytes.length > CHECKPOINTS_BYTES_MAX) {

@@ -1,4 +1,5 @@
-// `waypost/compute`: lets the peers in a room average vectors, distribute tasks and store checkpoints.
+// `waypost/compute`: lets the peers in a room average vectors, distribute tasks and store
+// checkpoints.
 
 import { WORKERS_MAX } from '../../protocol/compute/limits.ts'
 import { yieldToChat } from '../connections/index.ts'
@@ -32,10 +33,13 @@ export type {
 } from './api.ts'
 
 /**
- * Opens compute in a room, and resolves once the client knows which other members have opened it too. Compute closes when the room closes.
+ * Opens compute in a room, and resolves once the client knows which other members have opened it
+ * too. Compute closes when the room closes.
  *
  * @example
- * const compute = await openCompute(room, { worker: () => new Worker('tasks.js', { type: 'module' }) })
+ * const compute = await openCompute(room, {
+ *   worker: () => new Worker('tasks.js', { type: 'module' }),
+ * })
  */
 export async function openCompute<Presence extends object>(
   room: Room<Presence>,
@@ -44,11 +48,18 @@ export async function openCompute<Presence extends object>(
   const access = accessOf(room, 'openCompute')
   checkOptions('openCompute', options, ['worker', 'workers', 'clusters', 'timeoutMs', 'signal'])
   const cores = globalThis.navigator?.hardwareConcurrency ?? 2
-  const { worker, workers = Math.min(WORKERS_MAX, Math.ceil(cores / 2)), clusters = false } = options
+  const {
+    worker,
+    workers = Math.min(WORKERS_MAX, Math.ceil(cores / 2)),
+    clusters = false,
+  } = options
   if (worker !== undefined && typeof worker !== 'function')
-    throw new TypeError('openCompute: worker must be a function, as in { worker: () => new Worker(…) }')
+    throw new TypeError(
+      'openCompute: worker must be a function, as in { worker: () => new Worker(…) }',
+    )
   checkCount('openCompute: workers', workers, WORKERS_MAX)
-  if (typeof clusters !== 'boolean') throw new TypeError('openCompute: clusters must be true or false')
+  if (typeof clusters !== 'boolean')
+    throw new TypeError('openCompute: clusters must be true or false')
   const host = hostOf(access.waypost, 'compute')
   const create = async (resource: Resource<ComputeEvents>) => {
     const peers = new Peers(host, access, worker === undefined ? 0 : workers)

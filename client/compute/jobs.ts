@@ -24,7 +24,9 @@ import type { Peers } from './peers.ts'
 /** Results of an unfinished job are deleted after a week. */
 const JOB_RETENTION_MS = 7 * 24 * 3_600_000
 
-/** Saves the results of an unfinished job on this device, so that `map` can resume after a reload. */
+/**
+ * Saves the results of an unfinished job on this device, so that `map` can resume after a reload.
+ */
 class SavedResults {
   readonly #storage: Storage
   readonly #id: string
@@ -37,8 +39,8 @@ class SavedResults {
   }
 
   /**
-   * Opens a job's results and deletes expired jobs. The job's id is a hash that includes the task and its inputs, so a call with
-   * different inputs starts afresh.
+   * Opens a job's results and deletes expired jobs. The job's id is a hash that includes the task
+   * and its inputs, so a call with different inputs starts afresh.
    */
   static async open(
     host: FeatureHost,
@@ -59,7 +61,10 @@ class SavedResults {
     return new Map(entries.map(([key, data]) => [Number(key.split('/')[2]), data]))
   }
 
-  /** Resolves once the change is on disk. Changes made during a commit are batched into the next one. */
+  /**
+   * Resolves once the change is on disk. Changes made during a commit are batched into the next
+   * one.
+   */
   set(index: number, data: Uint8Array | undefined): Promise<void> {
     if (this.#changes.size === 0)
       this.#writing = this.#writing.then(() => {
@@ -74,7 +79,9 @@ class SavedResults {
   async delete(): Promise<void> {
     await this.#writing
     const keys = (await this.#storage.list(`results/${this.#id}/`)).map(([key]) => key)
-    await this.#storage.commit(new Map([...keys, `jobs/${this.#id}`].map((key) => [key, undefined])))
+    await this.#storage.commit(
+      new Map([...keys, `jobs/${this.#id}`].map((key) => [key, undefined])),
+    )
   }
 }
 
@@ -122,7 +129,8 @@ export class Jobs {
         "map: the second argument must be the name of a task in your worker's serve({ … }); code is never sent",
       )
     checkCount('map: copies', copies, PEERS_MAX)
-    if (job !== undefined && typeof job !== 'string') throw new TypeError('map: job must be a string')
+    if (job !== undefined && typeof job !== 'string')
+      throw new TypeError('map: job must be a string')
     if (job !== undefined && !this.#host.isPersistent)
       throw new TypeError(
         "map: `job` needs a persistent identity to save its results; use connect(edge, { identity: 'me' })",
@@ -130,9 +138,13 @@ export class Jobs {
     const inputs = Array.from(values, (value, i) => encodeCbor([value], `map: inputs[${i}]`))
     const large = inputs.findIndex(({ length }) => length > DATA_BYTES_MAX)
     if (large >= 0)
-      throw new WaypostError('too-large', `map: inputs[${large}] is larger than ${DATA_BYTES_MAX} bytes`, {
-        hint: 'Split it into several tasks.',
-      })
+      throw new WaypostError(
+        'too-large',
+        `map: inputs[${large}] is larger than ${DATA_BYTES_MAX} bytes`,
+        {
+          hint: 'Split it into several tasks.',
+        },
+      )
     let resultAtMs = 0
     const onResult: MapOptions<Result>['onResult'] = (result, info) => {
       resultAtMs = nowMs()
@@ -143,8 +155,13 @@ export class Jobs {
       { ...options, closed: this.#peers.closed, progressAtMs: () => resultAtMs },
       async (signal) => {
         const saved =
-          job === undefined ? undefined : await SavedResults.open(this.#host, [job, task, copies], inputs)
-        const results = await this.#run({ ...options, task, copies, inputs, signal, onResult }, saved)
+          job === undefined
+            ? undefined
+            : await SavedResults.open(this.#host, [job, task, copies], inputs)
+        const results = await this.#run(
+          { ...options, task, copies, inputs, signal, onResult },
+          saved,
+        )
         await saved?.delete()
         return results
       },
@@ -166,7 +183,10 @@ export class Jobs {
     const job = randomU32(Math.random)
     const request = { kind: 'task', job, name: task } as const
     const { promise, resolve, reject } = Promise.withResolvers<void>()
-    /** The peers that were assigned tasks. We remember them because they may have left by the time their results are verified. */
+    /**
+     * The peers that were assigned tasks. We remember them because they may have left by the time
+     * their results are verified.
+     */
     const assignees = new Map<string, ComputePeer | undefined>()
     // Report progress only after saving, so that it never counts results that a reload would lose.
     const record = (index: number, data?: Uint8Array) => {
@@ -229,7 +249,11 @@ export class Jobs {
 /** Treats a result that is not valid CBOR as an error thrown by the task. */
 function checked(frame: Frame<'result'>): Frame<'result'> {
   if (unlessMalformed(() => decodeCbor(frame.data)) !== undefined) return frame
-  return { ...frame, status: 'threw', data: encodeCbor(['a peer returned an invalid result'], 'message') }
+  return {
+    ...frame,
+    status: 'threw',
+    data: encodeCbor(['a peer returned an invalid result'], 'message'),
+  }
 }
 
 function errorOf(
@@ -247,9 +271,13 @@ function errorOf(
         hint: "Check the name, and that the worker has { type: 'module' } and calls serve({ … }).",
       })
     case 'disputed':
-      return new WaypostError('unverified', `map: peers return different results for inputs[${index}]`, {
-        hint: 'Pass a `worker`, so that this page can decide. A task with random results needs `copies: 1`.',
-      })
+      return new WaypostError(
+        'unverified',
+        `map: peers return different results for inputs[${index}]`,
+        {
+          hint: 'Pass a `worker`, so that this page can decide. A task with random results needs `copies: 1`.',
+        },
+      )
     case 'too-few-peers':
       return new WaypostError(
         'peer-unreachable',

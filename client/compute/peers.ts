@@ -1,9 +1,14 @@
-// Tracks which room members have opened compute, and carries the frames between them. Members first exchange `hello` frames as
-// ordinary messages. All other frames are sent on streams.
+// Tracks which room members have opened compute, and carries the frames between them. Members first
+// exchange `hello` frames as ordinary messages. All other frames are sent on streams.
 
 import type { Link } from '../../protocol/compute/averaging/types.ts'
 import { encodeFrame, type Frame, tryDecodeFrame } from '../../protocol/compute/frames.ts'
-import { DATA_BYTES_MAX, HEARTBEAT_MS, PEERS_MAX, WORKERS_MAX } from '../../protocol/compute/limits.ts'
+import {
+  DATA_BYTES_MAX,
+  HEARTBEAT_MS,
+  PEERS_MAX,
+  WORKERS_MAX,
+} from '../../protocol/compute/limits.ts'
 import { badValue } from '../../protocol/core/base/basic-codecs.ts'
 import { Reader, WireError, Writer } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -25,17 +30,20 @@ import {
 } from '../core/index.ts'
 import type { ComputePeer } from './api.ts'
 
-/** Maximum size of a frame: `DATA_BYTES_MAX` plus room for a header. A larger frame resets the stream. */
+/**
+ * Maximum size of a frame: `DATA_BYTES_MAX` plus room for a header. A larger frame resets the
+ * stream.
+ */
 const FRAME_BYTES_MAX = DATA_BYTES_MAX + KIB
 /**
- * How long `openCompute` waits for members to answer its greeting. Members that have not opened compute never
- * answer.
+ * How long `openCompute` waits for members to answer its greeting. Members that have not opened
+ * compute never answer.
  */
 const HELLO_MS = 1_500
 
 /**
- * Writes a frame, prefixed with its length in four bytes. `data` is always the last field of a frame, so it can be written without
- * being copied.
+ * Writes a frame, prefixed with its length in four bytes. `data` is always the last field of a
+ * frame, so it can be written without being copied.
  */
 export async function writeFrame(
   writer: WritableStreamDefaultWriter<Uint8Array>,
@@ -49,8 +57,8 @@ export async function writeFrame(
 }
 
 /**
- * Yields frames until the stream ends, and throws if the stream fails or a frame is invalid. `onProgress` is
- * called for each chunk of a large frame except the first.
+ * Yields frames until the stream ends, and throws if the stream fails or a frame is invalid.
+ * `onProgress` is called for each chunk of a large frame except the first.
  */
 export async function* readFrames(
   readable: ReadableStream<Uint8Array>,
@@ -64,17 +72,23 @@ export async function* readFrames(
   })
   for (let next = await reader.read(); !next.done; next = await reader.read()) {
     if (splitter.hasPartialFrame) onProgress()
-    for (const bytes of splitter.push(next.value)) yield tryDecodeFrame(bytes.subarray(4)) ?? badValue()
+    for (const bytes of splitter.push(next.value))
+      yield tryDecodeFrame(bytes.subarray(4)) ?? badValue()
   }
   if (splitter.hasPartialFrame) throw new WireError('truncated')
 }
 
 /** The streams that we open to each peer, and the bandwidth class of each. */
-const SHARES = { averages: 'bulk', data: 'bulk', heartbeats: 'telemetry', control: 'control' } as const
+const SHARES = {
+  averages: 'bulk',
+  data: 'bulk',
+  heartbeats: 'telemetry',
+  control: 'control',
+} as const
 type StreamName = keyof typeof SHARES
 /**
- * The stream that each kind of frame uses. `drop` shares a stream with the tasks, so that it cannot overtake them. Kinds that are
- * not listed use the `control` stream.
+ * The stream that each kind of frame uses. `drop` shares a stream with the tasks, so that it cannot
+ * overtake them. Kinds that are not listed use the `control` stream.
  */
 const STREAM_OF: Partial<Record<Frame['kind'], StreamName>> = {
   values: 'averages',
@@ -85,8 +99,8 @@ const STREAM_OF: Partial<Record<Frame['kind'], StreamName>> = {
   heartbeat: 'heartbeats',
 }
 /**
- * Maximum number of bytes queued for one peer. If the queue grows beyond this, the peer has stopped reading, so we remove the peer
- * until it greets us again.
+ * Maximum number of bytes queued for one peer. If the queue grows beyond this, the peer has stopped
+ * reading, so we remove the peer until it greets us again.
  */
 const UNSENT_BYTES_MAX = 4 * FRAME_BYTES_MAX
 /** How long `close` waits for queued frames to be delivered. */
@@ -127,9 +141,11 @@ export class Peers {
     this.#access = access
     Peers.#roomsOf(host).set(access.name, this)
     const timer = setInterval(() => this.update(), HEARTBEAT_MS)
-    // A frozen page runs no code, so it sends a goodbye first to keep other peers from waiting for it. It greets them again when it
-    // resumes.
-    globalThis.document?.addEventListener('freeze', () => this.#sayGoodbye(), { signal: this.closed })
+    // A frozen page runs no code, so it sends a goodbye first to keep other peers from waiting for
+    // it. It greets them again when it resumes.
+    globalThis.document?.addEventListener('freeze', () => this.#sayGoodbye(), {
+      signal: this.closed,
+    })
     this.closed.addEventListener('abort', () => clearInterval(timer))
   }
 
@@ -161,7 +177,9 @@ export class Peers {
     return this.#closing.signal
   }
 
-  /** Registers a handler for frames from any peer, including the frames that we send to ourselves. */
+  /**
+   * Registers a handler for frames from any peer, including the frames that we send to ourselves.
+   */
   onFrame(handler: (from: string, frame: Frame) => void): void {
     this.#frameHandlers.push(handler)
   }
@@ -188,23 +206,37 @@ export class Peers {
     const peer = this.#peers.get(name)
     const link = peer && this.#host.links.of(peer.endpoint)
     const kbps = Math.round(peer?.link?.rateKbps ?? 0)
-    return { isRelayed: link?.receivedAtMs === undefined, roundTripMs: link?.roundTripMs ?? 0, kbps }
+    return {
+      isRelayed: link?.receivedAtMs === undefined,
+      roundTripMs: link?.roundTripMs ?? 0,
+      kbps,
+    }
   }
 
-  /** Delivers the frame, and removes the peer if that fails. Frames on the same stream stay in order. */
+  /**
+   * Delivers the frame, and removes the peer if that fails. Frames on the same stream stay in
+   * order.
+   */
   send(to: string, frame: Frame): void {
     if (to === this.self) return queueMicrotask(() => this.#deliver(to, frame))
     const peer = this.#peers.get(to)
     if (peer !== undefined) this.#write(peer, frame).catch(() => this.#remove(peer))
   }
 
-  /** Closes compute. The streams are flushed first, because slower peers may still need our last values for their average. */
+  /**
+   * Closes compute. The streams are flushed first, because slower peers may still need our last
+   * values for their average.
+   */
   async close(): Promise<void> {
     if (this.closed.aborted) return
     const hint = 'Open it again.'
     this.#closing.abort(new WaypostError('closed', `compute in '${this.room}' is closed`, { hint }))
     const writers = [...this.#peers.values()].flatMap((peer) => [...peer.writers.values()])
-    await withDeadline(Promise.allSettled(writers.map((writer) => writer.close())), FLUSH_MS, () => {})
+    await withDeadline(
+      Promise.allSettled(writers.map((writer) => writer.close())),
+      FLUSH_MS,
+      () => {},
+    )
     this.#sayGoodbye()
     const rooms = Peers.#roomsOf(this.#host)
     if (rooms.get(this.room) === this) rooms.delete(this.room)
@@ -244,25 +276,40 @@ export class Peers {
   }
 
   #receiveHello({ id, connectionId }: Endpoint, { type, workers }: Frame<'hello'>): void {
-    const endpoint = this.#members.find((member) => member.connectionId === connectionId && member.id === id)
+    const endpoint = this.#members.find(
+      (member) => member.connectionId === connectionId && member.id === id,
+    )
     const known = this.#peers.get(connectionId)
     if (this.closed.aborted) return
     if (endpoint === undefined) return this.#host.dropped('not-a-member')
     if (type === 'goodbye') return known && this.#remove(known)
-    if (known === undefined && this.#peers.size + 1 >= PEERS_MAX) return this.#host.dropped('too-large')
+    if (known === undefined && this.#peers.size + 1 >= PEERS_MAX)
+      return this.#host.dropped('too-large')
     if (type === 'request') this.#sendHello(endpoint, 'response')
     if (known !== undefined) return
     const info = { ...contactOf(endpoint), connectionId, workers: Math.min(workers, WORKERS_MAX) }
-    this.#peers.set(connectionId, { endpoint, info, streams: new Set(), writers: new Map(), unsentBytes: 0 })
+    this.#peers.set(connectionId, {
+      endpoint,
+      info,
+      streams: new Set(),
+      writers: new Map(),
+      unsentBytes: 0,
+    })
     this.#changed(connectionId, true)
   }
 
-  async #receiveStream(from: Endpoint, stream: WaypostStream, frames: AsyncIterable<Frame>): Promise<void> {
+  async #receiveStream(
+    from: Endpoint,
+    stream: WaypostStream,
+    frames: AsyncIterable<Frame>,
+  ): Promise<void> {
     const peer = this.#peers.get(from.connectionId)
-    if (peer === undefined || peer.streams.size >= 2 * Object.keys(SHARES).length) return stream.reset()
+    if (peer === undefined || peer.streams.size >= 2 * Object.keys(SHARES).length)
+      return stream.reset()
     peer.streams.add(stream)
     try {
-      for await (const frame of frames) if (peer.streams.has(stream)) this.#deliver(from.connectionId, frame)
+      for await (const frame of frames)
+        if (peer.streams.has(stream)) this.#deliver(from.connectionId, frame)
     } catch (error) {
       this.#remove(peer)
       if (error instanceof WireError) this.#host.dropped('malformed')
@@ -289,8 +336,11 @@ export class Peers {
     peer.streams.add(stream)
     peer.writers.set(name, writer)
     // Start with a hello, because the stream may overtake our answer to the peer's greeting.
-    Promise.all([writeFrame(writer, this.#hello('response')), writer.closed]).catch(() => this.#remove(peer))
-    // Holding the link keeps a direct connection to the peer open, and lets us read its measured rate.
+    Promise.all([writeFrame(writer, this.#hello('response')), writer.closed]).catch(() =>
+      this.#remove(peer),
+    )
+    // Holding the link keeps a direct connection to the peer open, and lets us read its measured
+    // rate.
     if (name === 'averages')
       peer.held = hold(this.#access.waypost, peer.endpoint).then(
         (link) => (peer.link = link),
@@ -300,8 +350,8 @@ export class Peers {
   }
 
   /**
-   * Removes a peer and resets its streams, which signals to the peer that frames may have been lost. If the peer is still in the room,
-   * the next call of `#update` greets it again.
+   * Removes a peer and resets its streams, which signals to the peer that frames may have been
+   * lost. If the peer is still in the room, the next call of `#update` greets it again.
    */
   #remove(peer: Peer): void {
     const name = peer.endpoint.connectionId

@@ -1,4 +1,5 @@
-// Runs our own tasks and those of other peers in Web Workers or Node worker threads, serving the peers round-robin.
+// Runs our own tasks and those of other peers in Web Workers or Node worker threads, serving the
+// peers round-robin.
 
 import type { Frame } from '../../protocol/compute/frames.ts'
 import { DATA_BYTES_MAX, HEARTBEAT_MS } from '../../protocol/compute/limits.ts'
@@ -7,10 +8,16 @@ import { type Alarm, nowMs, setAlarm } from '../core/index.ts'
 import type { NodeWorker } from './api.ts'
 import type { Peers } from './peers.ts'
 
-/** Maximum number and total size of the tasks that one peer may have queued here. Further tasks are declined. */
+/**
+ * Maximum number and total size of the tasks that one peer may have queued here. Further tasks are
+ * declined.
+ */
 const QUEUED_TASKS_MAX = 1_024
 const QUEUED_BYTES_MAX = 2 * DATA_BYTES_MAX
-/** How long a peer's task may occupy a worker. After that, the worker is replaced and the task is declined. */
+/**
+ * How long a peer's task may occupy a worker. After that, the worker is replaced and the task is
+ * declined.
+ */
 const PEER_TASK_MS_MAX = 300_000
 /** How long a worker has to load its script and call `serve` before its task is declined. */
 const WORKER_START_MS = 20_000
@@ -18,8 +25,8 @@ const WORKER_START_MS = 20_000
 type Task = Frame<'task'> & { readonly from: string }
 
 /**
- * The messages that `serve` posts. The `waypost` field distinguishes them from the application's own
- * messages.
+ * The messages that `serve` posts. The `waypost` field distinguishes them from the application's
+ * own messages.
  */
 type WorkerMessage =
   | { readonly waypost: 'serving'; readonly names: readonly string[] }
@@ -61,7 +68,10 @@ export class WorkerPool {
   #enqueue(task: Task): void {
     const queue = [...(this.#queues.get(task.from) ?? []), task]
     const bytes = queue.reduce((sum, { data }) => sum + data.length, 0)
-    if (task.from !== this.#peers.self && (queue.length > QUEUED_TASKS_MAX || bytes > QUEUED_BYTES_MAX))
+    if (
+      task.from !== this.#peers.self &&
+      (queue.length > QUEUED_TASKS_MAX || bytes > QUEUED_BYTES_MAX)
+    )
       return this.#answer(task, 'declined', 'too many of our tasks are already queued at a peer')
     this.#queues.set(task.from, queue)
     this.#heartbeat ??= setAlarm(nowMs() + HEARTBEAT_MS, () => this.#beat())
@@ -75,7 +85,8 @@ export class WorkerPool {
       if (remaining.length === 0) this.#queues.delete(peer)
       else this.#queues.set(peer, remaining)
     }
-    for (const thread of this.#threads) if (thread.task && isDropped(thread.task)) this.#terminate(thread)
+    for (const thread of this.#threads)
+      if (thread.task && isDropped(thread.task)) this.#terminate(thread)
     this.#next()
   }
 
@@ -83,7 +94,8 @@ export class WorkerPool {
     const running = [...this.#threads].flatMap(({ task }) => task?.from ?? [])
     const owners = new Set([...this.#queues.keys(), ...running])
     for (const owner of owners) this.#peers.send(owner, { kind: 'heartbeat' })
-    this.#heartbeat = owners.size === 0 ? undefined : setAlarm(nowMs() + HEARTBEAT_MS, () => this.#beat())
+    this.#heartbeat =
+      owners.size === 0 ? undefined : setAlarm(nowMs() + HEARTBEAT_MS, () => this.#beat())
   }
 
   /** Assigns waiting tasks to idle workers, and starts workers up to the limit. */
@@ -168,9 +180,15 @@ export class WorkerPool {
     this.#threads.delete(thread)
   }
 
-  #answer({ from, job, index }: Task, status: Frame<'result'>['status'], result: Uint8Array | string): void {
+  #answer(
+    { from, job, index }: Task,
+    status: Frame<'result'>['status'],
+    result: Uint8Array | string,
+  ): void {
     const data =
-      typeof result === 'string' ? encodeCbor([result.slice(0, 1_000).toWellFormed()], 'message') : result
+      typeof result === 'string'
+        ? encodeCbor([result.slice(0, 1_000).toWellFormed()], 'message')
+        : result
     this.#peers.send(from, { kind: 'result', job, index, status, data })
   }
 }
@@ -186,7 +204,9 @@ function listen(
     worker.on('exit', (code) => onFailure(`it exited with code ${code}`))
     worker.on('message', (message) => onMessage(message as WorkerMessage | undefined))
   } else {
-    worker.addEventListener('error', ({ message = 'its script did not load' }) => onFailure(message))
+    worker.addEventListener('error', ({ message = 'its script did not load' }) =>
+      onFailure(message),
+    )
     worker.addEventListener('message', ({ data }) => onMessage(data))
   }
 }

@@ -1,9 +1,13 @@
-// `waypost/compute/worker`: runs tasks inside a Web Worker or a Node worker thread. Peers name a task and send its input, never code.
+// `waypost/compute/worker`: runs tasks inside a Web Worker or a Node worker thread. Peers name a
+// task and send its input, never code.
 
 import { DATA_BYTES_MAX } from '../../protocol/compute/limits.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 
-/** `run` is declared as a method, because TypeScript then allows implementations with a narrower input type. */
+/**
+ * `run` is declared as a method, because TypeScript then allows implementations with a narrower
+ * input type.
+ */
 interface Task {
   /** Computes the result for one input. */
   run(input: unknown): unknown
@@ -15,16 +19,22 @@ export type Tasks = Readonly<Record<string, Task['run']>>
 /** The worker's end of its channel to the main thread. */
 type Port = Pick<MessagePort, 'addEventListener' | 'postMessage'>
 
-/** Returns undefined on a main thread. Node's module is looked up at run time, so that bundlers see no import of it. */
+/**
+ * Returns undefined on a main thread. Node's module is looked up at run time, so that bundlers see
+ * no import of it.
+ */
 function parentPort(): Port | undefined {
   const { process } = globalThis as { process?: { getBuiltinModule?(name: string): unknown } }
-  const threads = process?.getBuiltinModule?.('worker_threads') as { parentPort: Port | null } | undefined
+  const threads = process?.getBuiltinModule?.('worker_threads') as
+    | { parentPort: Port | null }
+    | undefined
   const isWebWorker = typeof document === 'undefined' && typeof postMessage === 'function'
   return isWebWorker ? (globalThis as unknown as Port) : (threads?.parentPort ?? undefined)
 }
 
 /**
- * Offers these tasks to the peers in the room. Call it once, in the worker's script. The same script works in browsers and in Node.
+ * Offers these tasks to the peers in the room. Call it once, in the worker's script. The same
+ * script works in browsers and in Node.
  *
  * @example
  * serve({ square: (x: number) => x * x })
@@ -35,8 +45,13 @@ export function serve(tasks: Tasks): void {
     throw new TypeError(
       'serve: call it in a Web Worker or a worker thread, and pass that worker to openCompute',
     )
-  if (typeof tasks !== 'object' || Object.values(tasks ?? [0]).some((task) => typeof task !== 'function'))
-    throw new TypeError('serve: expected an object of functions, as in serve({ square: (x) => x * x })')
+  if (
+    typeof tasks !== 'object' ||
+    Object.values(tasks ?? [0]).some((task) => typeof task !== 'function')
+  )
+    throw new TypeError(
+      'serve: expected an object of functions, as in serve({ square: (x) => x * x })',
+    )
   port.addEventListener('message', async ({ data: request }) => {
     if (request?.waypost !== 'task') return
     try {

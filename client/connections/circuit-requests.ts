@@ -1,5 +1,6 @@
-// Signs and verifies requests for a circuit between two room members. A request passes through the relay that it names. Without the
-// signature, any relay could occupy the receiver with a forged request, and so make the relay that was really chosen appear to fail.
+// Signs and verifies requests for a circuit between two room members. A request passes through the
+// relay that it names. Without the signature, any relay could occupy the receiver with a forged
+// request, and so make the relay that was really chosen appear to fail.
 
 import { endpointOf, keyOf } from '../../protocol/connections/frames.ts'
 import type { RoomCircuit } from '../../protocol/connections/relay-table.ts'
@@ -17,13 +18,25 @@ export const REQUEST = t.record({
   signature: t.bytes(SIZES.signature),
 })
 
-export async function signRequest({ self }: FeatureHost, to: string, { relay, number }: RoomCircuit) {
+export async function signRequest(
+  { self }: FeatureHost,
+  to: string,
+  { relay, number }: RoomCircuit,
+) {
   const signature = await self.key.sign(CONTEXT, utf8(`${keyOf(self)} ${relay} ${to} ${number}`))
   return t.encode(REQUEST, { number, publicKey: self.key.publicKey, signature })
 }
 
-/** Resolves to the number of the circuit, or to undefined unless the member `from` has requested it from us through this relay. */
-export async function verifyRequest(host: FeatureHost, from: string, relay: string, bytes: Uint8Array) {
+/**
+ * Resolves to the number of the circuit, or to undefined unless the member `from` has requested it
+ * from us through this relay.
+ */
+export async function verifyRequest(
+  host: FeatureHost,
+  from: string,
+  relay: string,
+  bytes: Uint8Array,
+) {
   const [request, { hash, signatures }] = [t.tryDecode(REQUEST, bytes), host.suite]
   if (!request || !(await isKeyOf(hash, parsePeerId(endpointOf(from).id), request.publicKey)))
     return undefined

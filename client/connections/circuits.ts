@@ -1,5 +1,6 @@
-// Circuits connect two peers while the edge is unreachable. A neighbour that both are linked to acts as their relay peer, and forwards
-// their handshake and WebRTC signals. If the two peers find no direct path, the relay peer keeps forwarding their encrypted records.
+// Circuits connect two peers while the edge is unreachable. A neighbour that both are linked to
+// acts as their relay peer, and forwards their handshake and WebRTC signals. If the two peers find
+// no direct path, the relay peer keeps forwarding their encrypted records.
 
 import { type CircuitFrame, endpointOf, keyOf } from '../../protocol/connections/frames.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
@@ -8,7 +9,10 @@ import type { Endpoint, FeatureHost, LinkControl } from '../core/index.ts'
 import { isRelayPeer } from './device.ts'
 import type { Traffic } from './traffic.ts'
 
-/** Maximum number of incoming circuits through a single neighbour. Requests for further circuits are ignored. */
+/**
+ * Maximum number of incoming circuits through a single neighbour. Requests for further circuits are
+ * ignored.
+ */
 const CIRCUITS_PER_NEIGHBOUR_MAX = 4
 
 interface OpenCircuit {
@@ -23,7 +27,10 @@ export class Circuits {
   readonly #isHeld: (peer: string) => boolean
   /** The open circuits, keyed by the peer at the other end. */
   readonly #open = new Map<string, OpenCircuit>()
-  /** For each link that began as a circuit, the relay peer of that circuit. The entry remains after the circuit has closed. */
+  /**
+   * For each link that began as a circuit, the relay peer of that circuit. The entry remains after
+   * the circuit has closed.
+   */
   readonly #introducers = new WeakMap<Endpoint, string>()
 
   constructor(
@@ -73,7 +80,10 @@ export class Circuits {
     circuit?.end.close()
   }
 
-  /** Closes all circuits. This is called when the edge is reachable again, because the edge is a better relay than a neighbour. */
+  /**
+   * Closes all circuits. This is called when the edge is reachable again, because the edge is a
+   * better relay than a neighbour.
+   */
   closeAll(): void {
     for (const peer of [...this.#open.keys()]) this.close(peer)
   }
@@ -98,7 +108,8 @@ export class Circuits {
 
   receive(from: Endpoint, { as, peer, bytes }: CircuitFrame): void {
     const relayPeer = keyOf(from)
-    const circuit = this.#open.get(peer) ?? (as === 'closed' ? undefined : this.#accept(peer, relayPeer))
+    const circuit =
+      this.#open.get(peer) ?? (as === 'closed' ? undefined : this.#accept(peer, relayPeer))
     if (circuit?.relayPeer !== relayPeer) return this.#host.dropped('stale')
     if (as === 'closed') this.close(peer)
     else circuit.end.receive(as, bytes)
@@ -111,7 +122,10 @@ export class Circuits {
       : undefined
   }
 
-  /** A circuit may pass through only one relay peer, so the links on both sides of that peer must be direct. */
+  /**
+   * A circuit may pass through only one relay peer, so the links on both sides of that peer must be
+   * direct.
+   */
   #holdsDirect(peer: string): boolean {
     return this.#isHeld(peer) && this.#isDirect(peer)
   }
@@ -120,7 +134,10 @@ export class Circuits {
     return this.#host.links.of(endpointOf(peer))?.receivedAtMs !== undefined
   }
 
-  /** Closes a circuit when the peers connect directly, or when the peer or its relay peer disconnects. */
+  /**
+   * Closes a circuit when the peers connect directly, or when the peer or its relay peer
+   * disconnects.
+   */
   #linkChanged(changed: string): void {
     for (const [peer, { relayPeer }] of [...this.#open]) {
       if (peer !== changed && relayPeer !== changed) continue

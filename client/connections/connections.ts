@@ -1,4 +1,5 @@
-// Wires up the connection pool, bandwidth shaping, circuits and overlays of one client, and routes incoming frames to them.
+// Wires up the connection pool, bandwidth shaping, circuits and overlays of one client, and routes
+// incoming frames to them.
 
 import { keyOf, type OverlayFrame, tryDecodeFrame } from '../../protocol/connections/frames.ts'
 import { DEGREE_MAX, SLOW_KBPS } from '../../protocol/connections/limits.ts'
@@ -49,14 +50,17 @@ export function changedSettings(
   checkOptions('configure', changes, Object.keys(DEFAULTS))
   const changed = { ...settings, ...changes }
   for (const [name, value] of Object.entries(changed)) {
-    if (name in CHOICES) checkChoice(`configure: ${name}`, value, CHOICES[name as keyof typeof CHOICES])
+    if (name in CHOICES)
+      checkChoice(`configure: ${name}`, value, CHOICES[name as keyof typeof CHOICES])
     else if (name in RATES || name in NUMBERS) checkNumber(name, value)
   }
   if (!Array.isArray(changed.supernodes) || !changed.supernodes.every(isPeerId))
     throw new TypeError('configure: supernodes must be an array of peer ids')
   for (const [low, high] of ORDERED)
     if (changed[low] > changed[high])
-      throw new RangeError(`configure: ${low} (${changed[low]}) must not exceed ${high} (${changed[high]})`)
+      throw new RangeError(
+        `configure: ${low} (${changed[low]}) must not exceed ${high} (${changed[high]})`,
+      )
   for (const [name, [min, max]] of Object.entries(RANGES)) {
     const value = changed[name as keyof typeof RANGES]
     if (value < min || value > max)
@@ -64,7 +68,9 @@ export function changedSettings(
   }
   // Otherwise a healthy but idle link would be suspected, or even closed, between two pings.
   if (changed.suspectMs < changed.pingIntervalMs + PATH_SILENCE_MS)
-    throw new RangeError(`configure: suspectMs must exceed pingIntervalMs by at least ${PATH_SILENCE_MS}`)
+    throw new RangeError(
+      `configure: suspectMs must exceed pingIntervalMs by at least ${PATH_SILENCE_MS}`,
+    )
   if (changed.degreeHigh > DEGREE_MAX)
     throw new RangeError(`configure: degreeHigh must be at most ${DEGREE_MAX}`)
   return changed
@@ -75,11 +81,19 @@ function checkNumber(name: string, value: unknown): void {
     throw new TypeError(`configure: ${name} must be a number`)
   if (value === 0 && (name === 'superLinks' || name === 'hubLinks')) return
   if (value <= 0) throw new RangeError(`configure: ${name} must be positive, not ${value}`)
-  if (name in NUMBERS && !Number.isFinite(value)) throw new RangeError(`configure: ${name} must be finite`)
+  if (name in NUMBERS && !Number.isFinite(value))
+    throw new RangeError(`configure: ${name} must be finite`)
 }
 
-/** Keeps one link open until the application releases it, and reconnects whenever the link fails. */
-function holdLink({ id, connectionId }: Endpoint, host: FeatureHost, pool: Pool, traffic: Traffic): HeldLink {
+/**
+ * Keeps one link open until the application releases it, and reconnects whenever the link fails.
+ */
+function holdLink(
+  { id, connectionId }: Endpoint,
+  host: FeatureHost,
+  pool: Pool,
+  traffic: Traffic,
+): HeldLink {
   const peer = { id, connectionId }
   let state: HeldLink['state'] = 'connecting'
   const release = () => {
@@ -90,10 +104,11 @@ function holdLink({ id, connectionId }: Endpoint, host: FeatureHost, pool: Pool,
     changed: (_, next) => {
       state = next === 'failed' ? 'connecting' : next
       if (next !== 'failed') return
-      // The pool applies a backoff before the next attempt. If the client has forgotten the endpoint, we release the link instead of
-      // retrying.
+      // The pool applies a backoff before the next attempt. If the client has forgotten the
+      // endpoint, we release the link instead of retrying.
       if (host.links.of(peer) === undefined) release()
-      else setAlarm(nowMs(), () => holder.hold(peer)) // The retry is deferred, so that other events are handled first.
+      // The retry is deferred, so that other events are handled first.
+      else setAlarm(nowMs(), () => holder.hold(peer))
     },
     leastUseful: () => undefined,
   })
@@ -123,19 +138,27 @@ export interface JoinedOverlay {
 
 export class Connections {
   readonly host: FeatureHost
-  /** The pool, bandwidth and topology machines all read this object, so a changed setting applies to their next decision. */
+  /**
+   * The pool, bandwidth and topology machines all read this object, so a changed setting applies to
+   * their next decision.
+   */
   readonly settings: ConnectionSettings = { ...DEFAULTS }
   readonly pool: Pool
   readonly traffic: Traffic
   readonly circuits: Circuits
   readonly #relays: RoomRelays
-  /** The overlays that this client has joined, keyed by the number that identifies each overlay in frames. */
+  /**
+   * The overlays that this client has joined, keyed by the number that identifies each overlay in
+   * frames.
+   */
   readonly overlays = new Map<number, JoinedOverlay>()
 
   constructor(host: FeatureHost, isLive: () => boolean) {
     this.host = host
     this.traffic = new Traffic(host, this.settings, isLive)
-    this.circuits = new Circuits(host, this.settings, this.traffic, (peer) => this.pool.isHeld(peer))
+    this.circuits = new Circuits(host, this.settings, this.traffic, (peer) =>
+      this.pool.isHeld(peer),
+    )
     this.pool = new Pool(host, this.settings, this.traffic, this.circuits)
     this.#relays = new RoomRelays(host, this.settings, this.traffic)
     host.extend({ streamShaper: this.traffic })
@@ -152,7 +175,8 @@ export class Connections {
   configure(changes: Partial<ConnectionSettings>): void {
     Object.assign(this.settings, changedSettings(this.settings, changes))
     const { uploadKbps, peerUploadKbps } = this.settings
-    const redundancy = Math.min(uploadKbps, peerUploadKbps) < SLOW_KBPS ? 'off' : this.settings.redundancy
+    const redundancy =
+      Math.min(uploadKbps, peerUploadKbps) < SLOW_KBPS ? 'off' : this.settings.redundancy
     this.host.links.configure({ ...this.settings, redundancy, shaper: this.traffic })
     this.pool.configured()
     void this.#relays.configured()
@@ -162,7 +186,8 @@ export class Connections {
   hold(peer: Contact | string): HeldLink {
     this.host.signal.throwIfAborted()
     const id = typeof peer === 'string' ? peer : peer?.id
-    if (typeof id !== 'string') throw new TypeError('hold: the second argument must be a peer or its id')
+    if (typeof id !== 'string')
+      throw new TypeError('hold: the second argument must be a peer or its id')
     const link = this.host.links.of(
       typeof peer !== 'string' && 'connectionId' in peer ? (peer as Endpoint) : (id as PeerId),
     )

@@ -1,4 +1,5 @@
-// Decides whether this device should relay messages for other peers. By default, phones, hidden tabs and devices in data saver mode do not.
+// Decides whether this device should relay messages for other peers. By default, phones, hidden
+// tabs and devices in data saver mode do not.
 
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import { isServer } from '../core/index.ts'
@@ -9,8 +10,9 @@ interface Device {
 }
 
 /**
- * Returns true if this client should forward messages for others. In `auto` mode, phones, devices in data saver mode and hidden tabs do
- * not. Neither do Web Workers and native apps, which cannot tell whether the user is present.
+ * Returns true if this client should forward messages for others. In `auto` mode, phones, devices
+ * in data saver mode and hidden tabs do not. Neither do Web Workers and native apps, which cannot
+ * tell whether the user is present.
  */
 export function isRelayPeer({ mode }: ConnectionSettings): boolean {
   if (mode !== 'auto' || isServer()) return mode !== 'light'

@@ -1,8 +1,8 @@
-// Finds candidate neighbours for an overlay. Peers meet in hidden rooms called groups: each peer stays in a home group, and briefly joins a
-// second group to open links to random peers.
+// Finds candidate neighbours for an overlay. Peers meet in hidden rooms called groups: each peer
+// stays in a home group, and briefly joins a second group to open links to random peers.
 //
-// A member's metadata consists of its origin (location, network and join time), which the edge writes, followed by one byte of flags and an
-// optional placement, which the member writes itself.
+// A member's metadata consists of its origin (location, network and join time), which the edge
+// writes, followed by one byte of flags and an optional placement, which the member writes itself.
 
 import { keyOf, type Placement, placementCodec } from '../../protocol/connections/frames.ts'
 import { RETRY_MS } from '../../protocol/connections/limits.ts'
@@ -10,7 +10,12 @@ import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import type { Member, TopologyInput } from '../../protocol/connections/topology/types.ts'
 import { encode, tryDecode } from '../../protocol/core/base/codec.ts'
 import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
-import { GROUP_PREFIX, isOwnEntry, ORIGIN_BYTES, readOrigin } from '../../protocol/core/room/origin.ts'
+import {
+  GROUP_PREFIX,
+  isOwnEntry,
+  ORIGIN_BYTES,
+  readOrigin,
+} from '../../protocol/core/room/origin.ts'
 import {
   type Alarm,
   type Endpoint,
@@ -27,7 +32,10 @@ type Traits = Pick<Member, 'isRelayPeer' | 'isReachable' | 'isServer' | 'placeme
 
 interface GroupOptions {
   readonly name: string
-  /** True if we join the group only temporarily. We can then connect to its permanent members, but they do not pick us as a neighbour. */
+  /**
+   * True if we join the group only temporarily. We can then connect to its permanent members, but
+   * they do not pick us as a neighbour.
+   */
   readonly isTemporary: boolean
   readonly traits: Traits
   /** Called when the roster or the room's state has changed. */
@@ -37,7 +45,10 @@ interface GroupOptions {
 const FLAG = { relayPeer: 1, reachable: 2, server: 4, temporary: 8 } as const
 const JOIN_TIMEOUT_MS = 15_000
 
-/** Joins the room of one group, and converts its roster into the form that the topology machine needs. */
+/**
+ * Joins the room of one group, and converts its roster into the form that the topology machine
+ * needs.
+ */
 class GroupRoom {
   readonly name: string
   state: 'joining' | 'joined' | 'interrupted' | 'closed' = 'joining'
@@ -71,7 +82,9 @@ class GroupRoom {
     })
   }
 
-  /** The permanent members of the group. The list includes this client if this is its home group. */
+  /**
+   * The permanent members of the group. The list includes this client if this is its home group.
+   */
   get residents(): readonly Member[] {
     return [...this.#members]
       .filter(([, { isTemporary }]) => !isTemporary)
@@ -111,7 +124,8 @@ class GroupRoom {
     const { self } = this.#host
     const isOwn = isOwnEntry(known) && known.id === self.id
     const joinedAtMs = origin.joinedAtSeconds * 1_000
-    if (isOwn) this.#aheadMs = Math.min(this.#aheadMs ?? Number.POSITIVE_INFINITY, nowMs() - joinedAtMs)
+    if (isOwn)
+      this.#aheadMs = Math.min(this.#aheadMs ?? Number.POSITIVE_INFINITY, nowMs() - joinedAtMs)
     const has = (flag: number) => ((known.metadata[ORIGIN_BYTES] ?? 0) & flag) !== 0
     const peer = keyOf(isOwn ? self : known)
     this.#members.set(peer, {
@@ -138,7 +152,10 @@ class GroupRoom {
       this.#isTemporary && FLAG.temporary,
     ]
     const byte = flags.reduce<number>((all, flag) => all | Number(flag), 0)
-    return Uint8Array.of(byte, ...(placement === undefined ? [] : encode(placementCodec, placement)))
+    return Uint8Array.of(
+      byte,
+      ...(placement === undefined ? [] : encode(placementCodec, placement)),
+    )
   }
 }
 
@@ -153,7 +170,11 @@ export class Groups {
   #isOffline = false
   #rejoin: Alarm | undefined
 
-  constructor(host: FeatureHost, settings: ConnectionSettings, dispatch: (input: TopologyInput) => void) {
+  constructor(
+    host: FeatureHost,
+    settings: ConnectionSettings,
+    dispatch: (input: TopologyInput) => void,
+  ) {
     this.#host = host
     this.#settings = settings
     this.#dispatch = dispatch
@@ -207,12 +228,18 @@ export class Groups {
     group?.connect(endpoint)
   }
 
-  /** Publishes this client's traits to the group, for example after it has become a light peer or has learned its NAT type. */
+  /**
+   * Publishes this client's traits to the group, for example after it has become a light peer or
+   * has learned its NAT type.
+   */
   describe(): void {
     this.#home?.describe(this.traits)
   }
 
-  /** Publishes a placement. It passes through the codec first, so that we cluster by the same rounded values as the other members. */
+  /**
+   * Publishes a placement. It passes through the codec first, so that we cluster by the same
+   * rounded values as the other members.
+   */
   place(placement: Placement | undefined): void {
     this.#placement = placement && tryDecode(placementCodec, encode(placementCodec, placement))
     this.describe()
@@ -238,7 +265,10 @@ export class Groups {
     this.#home = room
   }
 
-  /** While the edge is unreachable, the machine keeps the last roster, so the roles and networks of peers stay known. */
+  /**
+   * While the edge is unreachable, the machine keeps the last roster, so the roles and networks of
+   * peers stay known.
+   */
   #homeChanged(room: GroupRoom): void {
     if (room.state === 'joining') return
     if (room.state === 'joined') {

@@ -1,5 +1,5 @@
-// `waypost/connections` manages a client's direct links and divides its bandwidth. The implementation is loaded on demand, so a page that
-// only chats never downloads it.
+// `waypost/connections` manages a client's direct links and divides its bandwidth. The
+// implementation is loaded on demand, so a page that only chats never downloads it.
 
 import { LIVE_MS } from '../../protocol/connections/limits.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
@@ -24,8 +24,8 @@ import type {
 } from './types.ts'
 
 /**
- * While `yieldToChat` is active, bulk streams keep yielding for this long after each reliable message, because people pause while they
- * chat.
+ * While `yieldToChat` is active, bulk streams keep yielding for this long after each reliable
+ * message, because people pause while they chat.
  */
 const CHAT_MS = 60_000
 
@@ -49,18 +49,24 @@ declare module '../core/index.ts' {
 }
 
 /**
- * Changes bandwidth limits and other connection settings. Settings that you leave out keep their current values.
+ * Changes bandwidth limits and other connection settings. Settings that you leave out keep their
+ * current values.
  *
- * @throws {TypeError | RangeError} if a setting is unknown or invalid. In that case, nothing is changed.
+ * @throws {TypeError | RangeError} if a setting is unknown or invalid. In that case, nothing is
+ * changed.
  * @example
  * await configure(waypost, { uploadKbps: 2_000, linksMax: 12 })
  */
-export async function configure(waypost: Waypost, settings: Partial<ConnectionSettings>): Promise<void> {
+export async function configure(
+  waypost: Waypost,
+  settings: Partial<ConnectionSettings>,
+): Promise<void> {
   ;(await loaderOf(waypost).load()).configure(settings)
 }
 
 /**
- * Opens a direct link to a peer and keeps it open until you release it, reconnecting after failures.
+ * Opens a direct link to a peer and keeps it open until you release it, reconnecting after
+ * failures.
  *
  * @throws {WaypostError} `peer-unreachable` if the peer shares no room with this client.
  * @example
@@ -73,10 +79,14 @@ export async function hold(waypost: Waypost, peer: Contact | PeerId): Promise<He
 }
 
 /**
- * Joins an overlay, which is a mesh of direct links among all peers that pass the same name. This function is meant for feature authors.
+ * Joins an overlay, which is a mesh of direct links among all peers that pass the same name. This
+ * function is meant for feature authors.
  *
  * @example
- * const overlay = await joinOverlay(waypost, 'news', { neighbour() {}, message: (from, bytes) => console.log(bytes) })
+ * const overlay = await joinOverlay(waypost, 'news', {
+ *   neighbour() {},
+ *   message: (from, bytes) => console.log(bytes),
+ * })
  * overlay.setGroups('waypost/group/news')
  * overlay.setSize(20)
  */
@@ -93,7 +103,8 @@ export async function joinOverlay(
 }
 
 /**
- * Lets a feature keep links open to peers of its own choice. The connection pool opens the links, monitors them and limits their number.
+ * Lets a feature keep links open to peers of its own choice. The connection pool opens the links,
+ * monitors them and limits their number.
  * @hidden
  */
 export async function openHolder(waypost: Waypost, listener: HolderListener): Promise<Holder> {
@@ -101,8 +112,8 @@ export async function openHolder(waypost: Waypost, listener: HolderListener): Pr
 }
 
 /**
- * Makes bulk streams also yield to the application's reliable messages, until the signal is aborted. Features that stream continuously
- * call this.
+ * Makes bulk streams also yield to the application's reliable messages, until the signal is
+ * aborted. Features that stream continuously call this.
  * @hidden
  */
 export function yieldToChat(waypost: Waypost, signal: AbortSignal): void {
@@ -121,7 +132,10 @@ export function openConnections(waypost: Waypost): void {
 
 const loaderOf = oncePer((waypost: Waypost) => new Loader(hostOf(waypost, 'connections')))
 
-/** Loads the implementation when a peer sends us a frame, or when a stream transfers data during a call or a game. */
+/**
+ * Loads the implementation when a peer sends us a frame, or when a stream transfers data during a
+ * call or a game.
+ */
 class Loader {
   /** The number of active `yieldToChat` requests. */
   chatRequests = 0
@@ -138,7 +152,9 @@ class Loader {
 
   constructor(host: FeatureHost) {
     this.#host = host
-    host.onMessage((from, bytes) => void this.load().then((loaded) => loaded.receive(from, bytes), ignore))
+    host.onMessage(
+      (from, bytes) => void this.load().then((loaded) => loaded.receive(from, bytes), ignore),
+    )
     const streamShaper: StreamShaper = {
       turn: (to, share, bytes) => {
         if (!this.#isNeeded()) return undefined

@@ -1,5 +1,6 @@
-// An overlay is a mesh among the peers that joined the same name. This file runs the topology machine (protocol/connections/topology), and
-// connects it to the client's rooms, connection pool and bandwidth shaping.
+// An overlay is a mesh among the peers that joined the same name. This file runs the topology
+// machine (protocol/connections/topology), and connects it to the client's rooms, connection pool
+// and bandwidth shaping.
 
 import { endpointOf, keyOf, type OverlayFrame } from '../../protocol/connections/frames.ts'
 import { SLOW_KBPS } from '../../protocol/connections/limits.ts'
@@ -17,9 +18,18 @@ import { DATAGRAM_BYTES_MAX } from '../../protocol/core/webrtc/negotiation/limit
 import { type Endpoint, MachineRunner, nowMs } from '../core/index.ts'
 import type { Connections, JoinedOverlay } from './connections.ts'
 import { Groups } from './groups.ts'
-import type { Holder, Overlay, OverlayListener, OverlaySendOptions, OverlayStatus } from './types.ts'
+import type {
+  Holder,
+  Overlay,
+  OverlayListener,
+  OverlaySendOptions,
+  OverlayStatus,
+} from './types.ts'
 
-/** Minimum size of a message that is worth compressing. The lower threshold applies if our upload or any neighbour's link is slow. */
+/**
+ * Minimum size of a message that is worth compressing. The lower threshold applies if our upload or
+ * any neighbour's link is slow.
+ */
 const COMPRESS_MIN_BYTES = 512
 const SLOW_COMPRESS_MIN_BYTES = 128
 
@@ -32,7 +42,10 @@ interface Neighbour {
 
 export class ManagedOverlay implements Overlay, JoinedOverlay {
   readonly #name: string
-  /** Identifies the overlay in frames. The number only has to distinguish the few overlays of one client, so a weak hash is enough. */
+  /**
+   * Identifies the overlay in frames. The number only has to distinguish the few overlays of one
+   * client, so a weak hash is enough.
+   */
   readonly #number: number
   readonly #listener: OverlayListener
   readonly #connections: Connections
@@ -48,7 +61,8 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     host.signal.throwIfAborted()
     this.#name = name
     this.#number = hash(name)
-    if (overlays.has(this.#number)) throw new RangeError(`joinOverlay: '${name}' has already been joined`)
+    if (overlays.has(this.#number))
+      throw new RangeError(`joinOverlay: '${name}' has already been joined`)
     overlays.set(this.#number, this)
     this.#listener = listener
     this.#connections = connections
@@ -57,7 +71,13 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       this.#runner.dispatch(input)
     })
     this.#machine = new Topology({
-      self: { peer: keyOf(host.self), cell: 0, network: 0, joinedAtMs: nowMs(), ...this.#groups.traits },
+      self: {
+        peer: keyOf(host.self),
+        cell: 0,
+        network: 0,
+        joinedAtMs: nowMs(),
+        ...this.#groups.traits,
+      },
       random: Math.random,
       settings,
       roundTripOf: (peer) => host.links.of(endpointOf(peer))?.roundTripMs,
@@ -72,7 +92,9 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     })
     const { signal } = this.#left
     host.signal.addEventListener('abort', () => this.leave(), { signal })
-    globalThis.document?.addEventListener('visibilitychange', () => this.#groups.describe(), { signal })
+    globalThis.document?.addEventListener('visibilitychange', () => this.#groups.describe(), {
+      signal,
+    })
     if (host.signal.aborted) this.leave() // The client closed while this code was loading.
   }
 
@@ -99,7 +121,8 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   get compressFromBytes(): number {
     const { traffic, settings } = this.#connections
     const isSlow =
-      settings.uploadKbps < SLOW_KBPS || this.neighbours.some((endpoint) => traffic.policy(endpoint).isSlow)
+      settings.uploadKbps < SLOW_KBPS ||
+      this.neighbours.some((endpoint) => traffic.policy(endpoint).isSlow)
     return isSlow ? SLOW_COMPRESS_MIN_BYTES : COMPRESS_MIN_BYTES
   }
 
@@ -112,7 +135,14 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       loadPercent: own.loadPercent,
     }
     const { isRelayPeer } = this
-    return { name: this.#name, shape, role, isRelayPeer, neighbours: this.#neighbours.size, cluster }
+    return {
+      name: this.#name,
+      shape,
+      role,
+      isRelayPeer,
+      neighbours: this.#neighbours.size,
+      cluster,
+    }
   }
 
   send(to: Endpoint, bytes: Uint8Array, options: OverlaySendOptions = {}): Promise<boolean> {
@@ -173,9 +203,11 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   #linkChanged(endpoint: Endpoint, state: LinkState): void {
     const peer = keyOf(endpoint)
     const neighbour = this.#neighbours.get(peer)
-    if (neighbour !== undefined && state !== 'failed') this.#suspect(neighbour, state === 'suspected')
+    if (neighbour !== undefined && state !== 'failed')
+      this.#suspect(neighbour, state === 'suspected')
     if (state === 'suspected') return
-    this.#groups.describe() // A connection attempt may have revealed our NAT type, which the group needs to know.
+    // A connection attempt may have revealed our NAT type, which the group needs to know.
+    this.#groups.describe()
     this.#runner.dispatch({
       kind: 'link',
       peer,

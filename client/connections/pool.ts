@@ -23,7 +23,9 @@ import type { Holder, HolderListener } from './types.ts'
 
 interface Holding {
   readonly listener: HolderListener
-  /** The peers whose links are held open, each with an optional function that starts the connection. */
+  /**
+   * The peers whose links are held open, each with an optional function that starts the connection.
+   */
   readonly peers: Map<string, (() => void) | undefined>
 }
 
@@ -36,7 +38,12 @@ export class Pool {
   readonly #holdings = new Map<string, Holding>()
   #lastHolder = 0
 
-  constructor(host: FeatureHost, settings: ConnectionSettings, traffic: Traffic, circuits: Circuits) {
+  constructor(
+    host: FeatureHost,
+    settings: ConnectionSettings,
+    traffic: Traffic,
+    circuits: Circuits,
+  ) {
     this.#host = host
     this.#traffic = traffic
     this.#circuits = circuits
@@ -57,7 +64,8 @@ export class Pool {
   }
 
   /**
-   * Sets the core's limit on direct connections a little above the size of the pool, to leave room for connections that are still opening.
+   * Sets the core's limit on direct connections a little above the size of the pool, to leave room
+   * for connections that are still opening.
    */
   configured(): void {
     this.#host.extend({ featureLinksMax: this.#machine.linksMax + CONNECTING_MAX })
@@ -101,11 +109,12 @@ export class Pool {
   }
 
   /**
-   * Reports the state of each link. A circuit is never pinged and always counts as alive, because its relay peer notifies us if the other
-   * end is lost.
+   * Reports the state of each link. A circuit is never pinged and always counts as alive, because
+   * its relay peer notifies us if the other end is lost.
    */
   *#reports(): Iterable<LinkReport> {
-    for (const { endpoint, isReachable, isConnecting, isUsed, receivedAtMs } of this.#host.links.all) {
+    for (const { endpoint, isReachable, isConnecting, isUsed, receivedAtMs } of this.#host.links
+      .all) {
       const peer = keyOf(endpoint)
       const isCircuit = this.#circuits.relayPeerOf(peer) !== undefined
       if (!isConnecting && !isCircuit) continue

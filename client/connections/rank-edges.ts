@@ -7,10 +7,16 @@ import { nowMs } from '../core/index.ts'
 /** Number of requests that measure an edge's latency and reliability. */
 const SAMPLES = 4
 const ANSWER_TIMEOUT_MS = 3_000
-/** We read no more than this of a response, so that an edge gains nothing by padding it, and cannot fill our memory. */
+/**
+ * We read no more than this of a response, so that an edge gains nothing by padding it, and cannot
+ * fill our memory.
+ */
 const READ_BYTES_MAX = 200_000
 
-/** The measurements of one edge. `score` is between 0 and 100, and `load` and `reliability` are fractions from 0 to 1. */
+/**
+ * The measurements of one edge. `score` is between 0 and 100, and `load` and `reliability` are
+ * fractions from 0 to 1.
+ */
 export interface RankedEdge {
   readonly url: string
   readonly score: number
@@ -48,9 +54,12 @@ async function measure(url: string, network: string) {
   // A request that fails counts against the edge's reliability.
   const errors: unknown[] = []
   const failed = (error: unknown) => void errors.push(error)
-  const answers = (await Promise.all(requests.map((each) => each.catch(failed)))).filter((each) => !!each)
+  const answers = (await Promise.all(requests.map((each) => each.catch(failed)))).filter(
+    (each) => !!each,
+  )
   const latencyMs = Math.min(...answers.map(({ ms }) => ms))
-  // The OpenAPI document is the largest response that an edge gives to anyone. It may be compressed, so this is a rough estimate.
+  // The OpenAPI document is the largest response that an edge gives to anyone. It may be
+  // compressed, so this is a rough estimate.
   const large = answers[0] && (await timed(url, '/openapi.json').catch(failed))
   const bandwidthMbps = large ? (8 * large.text.length) / Math.max(1, large.ms) / 1_000 : 0
   // An edge publishes no load, but it demands more proof of work as it gets busier.
@@ -61,13 +70,16 @@ async function measure(url: string, network: string) {
 }
 
 /**
- * Measures the latency, bandwidth, load and reliability of each edge, and returns the edges with the best score first. An edge that never
- * answered has the score 0.
+ * Measures the latency, bandwidth, load and reliability of each edge, and returns the edges with
+ * the best score first. An edge that never answered has the score 0.
  *
- * Peers meet only if they use the same edge. So let one peer rank the edges, such as the creator of a room, and share the result.
+ * Peers meet only if they use the same edge. So let one peer rank the edges, such as the creator of
+ * a room, and share the result.
  *
  * @example
- * const edges = (await rankEdges(['https://one.example/edge', 'https://two.example/edge'])).map(({ url }) => url)
+ * const edges = (await rankEdges(['https://one.example/edge', 'https://two.example/edge'])).map(
+ *   ({ url }) => url,
+ * )
  * const waypost = await connect(edges)
  */
 export async function rankEdges(

@@ -1,9 +1,19 @@
-// Connects room members through a third member during an outage, as protocol/connections/relay-table.ts decides, and forwards the records
-// of other members when this client is their relay.
+// Connects room members through a third member during an outage, as
+// protocol/connections/relay-table.ts decides, and forwards the records of other members when this
+// client is their relay.
 
 import { ForwardingQueue } from '../../protocol/connections/bandwidth/forwarding-queue.ts'
-import { encodeFrame, endpointOf, keyOf, type RelayFrame } from '../../protocol/connections/frames.ts'
-import { RELAY_TICK_MS, RelayTable, type RoomMember } from '../../protocol/connections/relay-table.ts'
+import {
+  encodeFrame,
+  endpointOf,
+  keyOf,
+  type RelayFrame,
+} from '../../protocol/connections/frames.ts'
+import {
+  RELAY_TICK_MS,
+  RelayTable,
+  type RoomMember,
+} from '../../protocol/connections/relay-table.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import { REGIONS } from '../../protocol/core/edge/regions.ts'
 import { type Endpoint, type FeatureHost, type LinkControl, nowMs } from '../core/index.ts'
@@ -11,7 +21,10 @@ import { signRequest, verifyRequest } from './circuit-requests.ts'
 import { isRelayPeer } from './device.ts'
 import type { Traffic } from './traffic.ts'
 
-/** How often we try again to forward the records that are waiting for bandwidth or for acknowledgements. */
+/**
+ * How often we try again to forward the records that are waiting for bandwidth or for
+ * acknowledgements.
+ */
 const DRAIN_MS = 20
 
 export class RoomRelays {
@@ -19,13 +32,27 @@ export class RoomRelays {
   readonly #settings: ConnectionSettings
   readonly #traffic: Traffic
   readonly #table: RelayTable
-  /** The paths that we have added to links. `circuit` is the table's entry for which a path was opened. */
-  readonly #paths = new Map<string, { circuit: object; end: ReturnType<LinkControl['openCircuit']> }>()
+  /**
+   * The paths that we have added to links. `circuit` is the table's entry for which a path was
+   * opened.
+   */
+  readonly #paths = new Map<
+    string,
+    { circuit: object; end: ReturnType<LinkControl['openCircuit']> }
+  >()
   /** For each neighbour, the members that we last offered to reach. We forward to no others. */
   readonly #offered = new Map<string, readonly { readonly peer: string }[]>()
-  readonly #queue = new ForwardingQueue<{ from: string; to: string; isRequest: boolean; bytes: Uint8Array }>()
+  readonly #queue = new ForwardingQueue<{
+    from: string
+    to: string
+    isRequest: boolean
+    bytes: Uint8Array
+  }>()
   #drainTimer: ReturnType<typeof setTimeout> | undefined
-  /** The requests that we have verified in this tick. Each relay gets one signature check per member. */
+  /**
+   * The requests that we have verified in this tick. Each relay gets one signature check per
+   * member.
+   */
   readonly #verified = new Set<string>()
   #forwardedBytes = 0
   #timer: ReturnType<typeof setInterval> | undefined
@@ -69,8 +96,12 @@ export class RoomRelays {
     else this.#table.requested(relay, peer, number)
   }
 
-  #forward(from: string, { peer: to, isRequest, bytes }: Extract<RelayFrame, { kind: 'relayTo' }>): void {
-    if (!this.#offered.get(from)?.some(({ peer }) => peer === to)) return this.#host.dropped('unknown-peer')
+  #forward(
+    from: string,
+    { peer: to, isRequest, bytes }: Extract<RelayFrame, { kind: 'relayTo' }>,
+  ): void {
+    if (!this.#offered.get(from)?.some(({ peer }) => peer === to))
+      return this.#host.dropped('unknown-peer')
     if (!this.#queue.push({ from, to, isRequest, bytes })) this.#host.dropped('over-window')
     if (this.#drainTimer === undefined) this.#drain()
   }
@@ -88,7 +119,8 @@ export class RoomRelays {
   }
 
   #tick(): void {
-    const members = this.#settings.roomRelays === 'on' ? this.#members() : new Map<string, RoomMember>()
+    const members =
+      this.#settings.roomRelays === 'on' ? this.#members() : new Map<string, RoomMember>()
     this.#verified.clear()
     this.#table.tick(members, nowMs(), Math.random)
     this.#offer(this.#settings.relay === 'on' && isRelayPeer(this.#settings) ? members.keys() : [])
@@ -97,11 +129,19 @@ export class RoomRelays {
         end?.close(members.get(peer)?.isCutOff)
     for (const [peer, circuit] of this.#table.circuits) {
       const send = (bytes: Uint8Array, isRequest = false) =>
-        this.#traffic.sendNow(endpointOf(circuit.relay), { kind: 'relayTo', peer, isRequest, bytes })
+        this.#traffic.sendNow(endpointOf(circuit.relay), {
+          kind: 'relayTo',
+          peer,
+          isRequest,
+          bytes,
+        })
       // Signals are not authenticated, so they never go through the relay, which could forge them.
       const forward = (as: string, bytes: Uint8Array) => as === 'relay' && send(bytes)
       // The request is repeated until the peer answers.
-      if (keyOf(this.#host.self) < peer && (!this.#paths.has(peer) || circuit.probedAtMs !== undefined))
+      if (
+        keyOf(this.#host.self) < peer &&
+        (!this.#paths.has(peer) || circuit.probedAtMs !== undefined)
+      )
         void signRequest(this.#host, peer, circuit).then((request) => send(request, true))
       const path = this.#paths.get(peer) ?? {
         circuit,
@@ -115,7 +155,8 @@ export class RoomRelays {
         this.#table.answered(circuit)
         path.end?.confirm(() => Object.assign(circuit, { isStalled: true }))
       }
-      // A failure needs no handling here, because the table notices that the probe stays unanswered.
+      // A failure needs no handling here, because the table notices that the probe stays
+      // unanswered.
       this.#host
         .send(endpointOf(peer), encodeFrame({ kind: 'probe' }), { mayHandshake: true })
         .then(answered, () => {})
@@ -123,7 +164,10 @@ export class RoomRelays {
   }
 
   #offer(neighbours: Iterable<string>): void {
-    const load = Math.min(1, (8 * this.#forwardedBytes) / RELAY_TICK_MS / this.#settings.forwardKbps)
+    const load = Math.min(
+      1,
+      (8 * this.#forwardedBytes) / RELAY_TICK_MS / this.#settings.forwardKbps,
+    )
     this.#forwardedBytes = 0
     this.#offered.clear()
     for (const neighbour of neighbours) {
@@ -142,7 +186,11 @@ export class RoomRelays {
         const { roundTripMs, receivedAtMs = Number.NEGATIVE_INFINITY } = links.of(member) ?? {}
         const { rooms: others = [], isCutOff = true } = members.get(keyOf(member)) ?? {}
         const directMs = nowMs() - receivedAtMs < this.#settings.suspectMs ? roundTripMs : undefined
-        const state = { rooms: [...others, room.name], isCutOff: isCutOff && room.isCutOff(member), directMs }
+        const state = {
+          rooms: [...others, room.name],
+          isCutOff: isCutOff && room.isCutOff(member),
+          directMs,
+        }
         members.set(keyOf(member), { ...state, ...links.qualityOf(member) })
       }
     return members

@@ -1,4 +1,5 @@
-// Runs the bandwidth machine (protocol/connections/bandwidth). Messages and stream data wait here until the machine allows them to be sent.
+// Runs the bandwidth machine (protocol/connections/bandwidth). Messages and stream data wait here
+// until the machine allows them to be sent.
 
 import {
   Bandwidth,
@@ -11,10 +12,19 @@ import { encodeFrame, endpointOf, type Frame, keyOf } from '../../protocol/conne
 import { LIVE_MS } from '../../protocol/connections/limits.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import type { Share } from '../../protocol/core/base/traffic.ts'
-import { type Endpoint, type FeatureHost, MachineRunner, nowMs, type StreamShaper } from '../core/index.ts'
+import {
+  type Endpoint,
+  type FeatureHost,
+  MachineRunner,
+  nowMs,
+  type StreamShaper,
+} from '../core/index.ts'
 import type { OverlaySendOptions } from './types.ts'
 
-/** The key under which the limits per peer apply to the frames that the edge forwards to a whole room. */
+/**
+ * The key under which the limits per peer apply to the frames that the edge forwards to a whole
+ * room.
+ */
 const EDGE = 'edge/'
 /** The size of the largest record, together with the frame in which a relay forwards it. */
 const FORWARDED_BYTES_MAX = 66_000
@@ -26,10 +36,14 @@ export class Traffic implements StreamShaper {
   readonly #runner: MachineRunner<BandwidthInput, BandwidthEffect>
   readonly #waiting = new Map<number, (bytes: number) => void>()
   /**
-   * The bytes that each lane of a link has been granted but has not sent. They belong to the lane rather than to a message, so that a
-   * message that times out while it waits does not waste its grant.
+   * The bytes that each lane of a link has been granted but has not sent. They belong to the lane
+   * rather than to a message, so that a message that times out while it waits does not waste its
+   * grant.
    */
-  readonly #credits = new WeakMap<Endpoint, Record<string, { bytes: number; isRequested: boolean }>>()
+  readonly #credits = new WeakMap<
+    Endpoint,
+    Record<string, { bytes: number; isRequested: boolean }>
+  >()
   #lastTicket = 0
   #liveStreamAtMs = 0
 
@@ -57,13 +71,18 @@ export class Traffic implements StreamShaper {
     return this.#isLive() || nowMs() < this.#liveStreamAtMs + LIVE_MS
   }
 
-  /** Sends a frame as soon as the bandwidth limits allow it. Resolves to false if the frame is refused or lost. */
+  /**
+   * Sends a frame as soon as the bandwidth limits allow it. Resolves to false if the frame is
+   * refused or lost.
+   */
   send(to: Endpoint, frame: Frame, options: OverlaySendOptions): Promise<boolean> {
     const { priority = 'normal', share = 'live', forOthers = false, reliable = true } = options
     const bytes = encodeFrame(frame)
-    if (this.#host.signal.aborted || this.#host.links.of(to) === undefined) return Promise.resolve(false)
+    if (this.#host.signal.aborted || this.#host.links.of(to) === undefined)
+      return Promise.resolve(false)
     return new Promise((resolve) => {
-      // Messages that are granted bandwidth at the same time are sent in the same task, so the link can pack them into one record.
+      // Messages that are granted bandwidth at the same time are sent in the same task, so the link
+      // can pack them into one record.
       const ticket = this.#ticket((granted) =>
         resolve(granted > 0 && this.#transmit(to, bytes, { priority, reliable })),
       )
@@ -79,9 +98,13 @@ export class Traffic implements StreamShaper {
     })
   }
 
-  /** Returns true if the forwarding limits allow a record to this peer now. It asks for the largest size, so that small records get no advantage. */
+  /**
+   * Returns true if the forwarding limits allow a record to this peer now. It asks for the largest
+   * size, so that small records get no advantage.
+   */
   mayForward(peer: string): boolean {
-    // The machine must not recreate its state for a link that has ended. A record to such a peer is refused by `send`.
+    // The machine must not recreate its state for a link that has ended. A record to such a peer is
+    // refused by `send`.
     if (this.#host.links.of(endpointOf(peer)) === undefined) return true
     return this.#machine.mayForward(peer, FORWARDED_BYTES_MAX, nowMs())
   }
@@ -92,7 +115,11 @@ export class Traffic implements StreamShaper {
   }
 
   /** See `MessageShaper`. */
-  gateOf(link: Endpoint & { wake(): void }, lane: string, options: Parameters<FeatureHost['send']>[2] = {}) {
+  gateOf(
+    link: Endpoint & { wake(): void },
+    lane: string,
+    options: Parameters<FeatureHost['send']>[2] = {},
+  ) {
     const isOfChannel = lane === 'control' || lane === 'replies'
     const { priority = 'normal', share = isOfChannel ? 'live' : 'exempt' } = options
     let isCounted = lane === 'control'
@@ -113,7 +140,8 @@ export class Traffic implements StreamShaper {
         this.#runner.dispatch({ ...request, ticket, bytes, isCounted })
         isCounted = false
       }
-      // A closing client has only a second to send its last messages, so the limits no longer apply.
+      // A closing client has only a second to send its last messages, so the limits no longer
+      // apply.
       if (credit.bytes < bytes) return this.#host.signal.aborted
       credit.bytes -= bytes
       return true
@@ -122,8 +150,15 @@ export class Traffic implements StreamShaper {
 
   broadcastTurn(bytes: number): Promise<unknown> | undefined {
     if (this.#host.signal.aborted || !this.#machine.limitsMessage(false)) return undefined
-    // All frames use one priority, so that they stay in order. If the queue is full, the frame is sent anyway.
-    const request = { peer: EDGE, bytes, share: 'live', priority: 'normal', forOthers: false } as const
+    // All frames use one priority, so that they stay in order. If the queue is full, the frame is
+    // sent anyway.
+    const request = {
+      peer: EDGE,
+      bytes,
+      share: 'live',
+      priority: 'normal',
+      forOthers: false,
+    } as const
     return new Promise((resolve) =>
       this.#runner.dispatch({ kind: 'message', ticket: this.#ticket(resolve), ...request }),
     )
@@ -132,7 +167,8 @@ export class Traffic implements StreamShaper {
   turn(to: Endpoint, share: Share, bytes: number): Promise<number> | undefined {
     if (share === 'live') this.#liveStreamAtMs = nowMs()
     const peer = keyOf(to)
-    if (this.#host.signal.aborted || !this.#machine.limitsStream(peer, share, nowMs())) return undefined
+    if (this.#host.signal.aborted || !this.#machine.limitsStream(peer, share, nowMs()))
+      return undefined
     return new Promise((resolve) => {
       this.#runner.dispatch({
         kind: 'stream',

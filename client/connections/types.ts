@@ -13,8 +13,8 @@ export interface HeldLink extends Disposable {
   readonly state: 'connecting' | 'up' | 'suspected' | 'released'
   readonly roundTripMs: number | undefined
   /**
-   * The most recently measured throughput of this client's streams to the peer. It is undefined until the streams have transferred data for one
-   * second.
+   * The most recently measured throughput of this client's streams to the peer. It is undefined
+   * until the streams have transferred data for one second.
    */
   readonly rateKbps: number | undefined
   /** Stops holding the link. If nothing else uses it, the link closes a minute later. */
@@ -23,9 +23,15 @@ export interface HeldLink extends Disposable {
 
 /** @hidden */
 export interface HolderListener {
-  /** Called when a link changes state. Once a link has failed, the pool no longer holds it for this feature. */
+  /**
+   * Called when a link changes state. Once a link has failed, the pool no longer holds it for this
+   * feature.
+   */
   changed(peer: Endpoint, state: LinkState): void
-  /** Called when the pool is full. Returns the peer whose link may be closed, or undefined if the feature needs all of these links. */
+  /**
+   * Called when the pool is full. Returns the peer whose link may be closed, or undefined if the
+   * feature needs all of these links.
+   */
   leastUseful(peers: readonly Endpoint[]): Endpoint | undefined
 }
 
@@ -35,11 +41,14 @@ export interface HolderListener {
  */
 export interface Holder {
   /**
-   * Opens a link as soon as the pool has room. If the peer is in a room whose members connect only on request (a `SelectiveRoom`), pass a
-   * `connect` function that makes that request.
+   * Opens a link as soon as the pool has room. If the peer is in a room whose members connect only
+   * on request (a `SelectiveRoom`), pass a `connect` function that makes that request.
    */
   hold(peer: Endpoint, connect?: () => void): void
-  /** Stops holding a link. With `avoid`, the link closes immediately and the peer is not tried again for a while. */
+  /**
+   * Stops holding a link. With `avoid`, the link closes immediately and the peer is not tried again
+   * for a while.
+   */
   release(peer: Endpoint, options?: { readonly avoid?: boolean }): void
   /** False if a new link would have to wait for room in the pool. */
   readonly hasCapacity: boolean
@@ -66,7 +75,10 @@ export interface OverlaySendOptions {
   readonly priority?: Priority
   /** Default: `live`. */
   readonly share?: Share
-  /** Marks a message that is forwarded on behalf of another peer. Such a message is dropped if it exceeds the forwarding limits. */
+  /**
+   * Marks a message that is forwarded on behalf of another peer. Such a message is dropped if it
+   * exceeds the forwarding limits.
+   */
   readonly forOthers?: boolean
   readonly reliable?: boolean
 }
@@ -74,24 +86,33 @@ export interface OverlaySendOptions {
 /** A mesh of direct links among many peers, as returned by `joinOverlay()`. */
 export interface Overlay {
   /**
-   * Sets the home group, and optionally a second group to join temporarily for links to random peers. Both names must begin with
-   * `waypost/group/`.
+   * Sets the home group, and optionally a second group to join temporarily for links to random
+   * peers. Both names must begin with `waypost/group/`.
    */
   setGroups(home: string, temporary?: string): void
-  /** Sets the number of peers in the overlay, including this one. No links are opened before the first call. */
+  /**
+   * Sets the number of peers in the overlay, including this one. No links are opened before the
+   * first call.
+   */
   setSize(size: number): void
   readonly shape: Shape
   /** False for a light peer, which should not forward messages for others. */
   readonly isRelayPeer: boolean
   readonly neighbours: readonly Endpoint[]
   /**
-   * Resolves to true once the neighbour has received a reliable message, or once an unreliable one has been sent. Resolves to false if the
-   * message cannot be delivered.
+   * Resolves to true once the neighbour has received a reliable message, or once an unreliable one
+   * has been sent. Resolves to false if the message cannot be delivered.
    */
   send(to: Endpoint, bytes: Uint8Array, options?: OverlaySendOptions): Promise<boolean>
-  /** Reports that a neighbour delivered a message that it had advertised, failed to deliver one, or forwarded a forged one. */
+  /**
+   * Reports that a neighbour delivered a message that it had advertised, failed to deliver one, or
+   * forwarded a forged one.
+   */
   report(peer: Endpoint, conduct: Conduct): void
-  /** Minimum size of a message that is worth compressing. The threshold is lower if one of this client's links is slow. */
+  /**
+   * Minimum size of a message that is worth compressing. The threshold is lower if one of this
+   * client's links is slow.
+   */
   readonly compressFromBytes: number
   /** Leaves the overlay and releases its links. */
   leave(): void
@@ -103,7 +124,10 @@ export interface OverlayStatus {
   readonly role: Role
   readonly isRelayPeer: boolean
   readonly neighbours: number
-  /** The peer ids in this client's latency cluster, and the mean load of its hubs. Undefined if the client is in no cluster. */
+  /**
+   * The peer ids in this client's latency cluster, and the mean load of its hubs. Undefined if the
+   * client is in no cluster.
+   */
   readonly cluster: Readonly<{ members: string[]; hubs: string[]; loadPercent: number }> | undefined
 }
 
@@ -112,11 +136,21 @@ export interface ConnectionsStatus {
   readonly held: number
   /** The number of links that go through a relay peer. */
   readonly circuits: number
-  /** The room members that we reach through another member. A reputation starts at 0.5, grows towards 1, and is halved by each failure. */
-  readonly relays: readonly { readonly peer: string; readonly relay: string; readonly reputation: number }[]
+  /**
+   * The room members that we reach through another member. A reputation starts at 0.5, grows
+   * towards 1, and is halved by each failure.
+   */
+  readonly relays: readonly {
+    readonly peer: string
+    readonly relay: string
+    readonly reputation: number
+  }[]
   /** True during a call, a game or a live stream. Bulk streams yield to that traffic. */
   readonly isLive: boolean
-  /** The ids of the preferred supernodes, as set by `configure()` or chosen through the agreement feature. */
+  /**
+   * The ids of the preferred supernodes, as set by `configure()` or chosen through the agreement
+   * feature.
+   */
   readonly supernodes: readonly string[]
   readonly overlays: readonly OverlayStatus[]
 }

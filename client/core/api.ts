@@ -8,13 +8,18 @@ import type { Share } from '../../protocol/core/base/traffic.ts'
 
 export type { ErrorCode, Priority, WaypostError }
 
-/** A client's public id. It is the hash of the client's public key, so no other client can claim it. */
+/**
+ * A client's public id. It is the hash of the client's public key, so no other client can claim it.
+ */
 export type PeerId = string
 
 /** How a message travelled: directly to the peer, through the edge, or into the peer's mailbox. */
 export type Via = 'direct' | 'relay' | 'mailbox'
 
-/** An object with arbitrary fields. It is the type of a presence unless you pass your own type to `join()`. */
+/**
+ * An object with arbitrary fields. It is the type of a presence unless you pass your own type to
+ * `join()`.
+ */
 export type Fields = Record<string, unknown>
 
 /** Options that every long-running call accepts. */
@@ -37,76 +42,100 @@ export interface Closable extends AsyncDisposable {
 }
 
 /** Adds a listener for the named event. Returns a function that removes the listener. */
-export type On<Events> = <Name extends keyof Events>(event: Name, listener: Events[Name]) => () => void
+export type On<Events> = <Name extends keyof Events>(
+  event: Name,
+  listener: Events[Name],
+) => () => void
 
 /**
- * The state of a handle's connection to the edge. `connecting` lasts until the first connection; only a document can be open that early.
- * While `reconnecting`, peers with a direct link stay connected. `closed` is final.
+ * The state of a handle's connection to the edge. `connecting` lasts until the first connection;
+ * only a document can be open that early. While `reconnecting`, peers with a direct link stay
+ * connected. `closed` is final.
  */
 export type HandleState = 'connecting' | 'connected' | 'reconnecting' | 'closed'
 
 /** The event that every handle emits. */
 export interface HandleEvents {
-  /** Emitted when `state` or `error` changes. `closed` is the last event of every handle, whoever closed it. */
+  /**
+   * Emitted when `state` or `error` changes. `closed` is the last event of every handle, whoever
+   * closed it.
+   */
   state(state: HandleState, error?: WaypostError): void
 }
 
 /**
- * What `join`, `openDocument`, `openTopic` and the other `open…` functions return. Each call returns its own handle, and handles with the
- * same name share their state. `close()` removes only what was added through this handle, and gives its pending calls a second to finish.
- * Closing the last handle leaves the room, topic or document.
+ * What `join`, `openDocument`, `openTopic` and the other `open…` functions return. Each call
+ * returns its own handle, and handles with the same name share their state. `close()` removes only
+ * what was added through this handle, and gives its pending calls a second to finish. Closing the
+ * last handle leaves the room, topic or document.
  *
- * Every action on a closed handle fails with `closed`. Reading it and adding listeners stay harmless.
+ * Every action on a closed handle fails with `closed`. Reading it and adding listeners stay
+ * harmless.
  */
 export interface Handle extends Closable {
   /** The state of the handle's connection to the edge. */
   readonly state: HandleState
-  /** Why the handle has closed or does not fully work. Undefined if all is well, or if you closed the handle or the client yourself. */
+  /**
+   * Why the handle has closed or does not fully work. Undefined if all is well, or if you closed
+   * the handle or the client yourself.
+   */
   readonly error: WaypostError | undefined
   /**
-   * Aborted when the handle closes, for whatever reason. Use it to stop the code that uses the handle.
+   * Aborted when the handle closes, for whatever reason. Use it to stop the code that uses the
+   * handle.
    *
    * @example
-   * addEventListener('pointermove', ({ x, y }) => room.updatePresence({ x, y }), { signal: room.signal })
+   * addEventListener('pointermove', ({ x, y }) => room.updatePresence({ x, y }), {
+   *   signal: room.signal,
+   * })
    */
   readonly signal: AbortSignal
-  /** Listens to changes of `state` and `error`, and returns a function that removes the listener. */
+  /**
+   * Listens to changes of `state` and `error`, and returns a function that removes the listener.
+   */
   readonly on: (event: 'state', listener: HandleEvents['state']) => () => void
 }
 
-// ---- the client --------------------------------------------------------------------------------------------------
+// ---- the client ---------------------------------------------------------------------------------
 
 /** The options of `connect()`. */
 export interface ConnectOptions extends Pick<CallOptions, 'signal'> {
   /** The default `timeoutMs` of this client's `join` calls. Default: 30 seconds. */
   readonly joinTimeoutMs?: number
   /**
-   * Peers in different networks cannot see or reach each other. The default network is named 'default'. Any other name must be listed in
-   * the edge's NETWORKS setting.
+   * Peers in different networks cannot see or reach each other. The default network is named
+   * 'default'. Any other name must be listed in the edge's NETWORKS setting.
    */
   readonly network?: string
   /**
-   * Names a persistent identity, which keeps its id across reloads and is shared by all tabs on this device. By default, each client gets a
-   * new id. In an application with logins, use the user's id as the name, so that the next user of the browser gets another identity.
+   * Names a persistent identity, which keeps its id across reloads and is shared by all tabs on
+   * this device. By default, each client gets a new id. In an application with logins, use the
+   * user's id as the name, so that the next user of the browser gets another identity.
    *
-   * With `secret`, the identity is the same on all of the user's devices. `passphrase` locks the copy on this device.
+   * With `secret`, the identity is the same on all of the user's devices. `passphrase` locks the
+   * copy on this device.
    *
    * @example
-   * connect('/edge', { token, identity: { name: user.id, secret: () => fetch('/api/identity-secret') } })
+   * connect('/edge', {
+   *   token,
+   *   identity: { name: user.id, secret: () => fetch('/api/identity-secret') },
+   * })
    */
   readonly identity?:
     | string
     | { readonly name: string; readonly passphrase?: string; readonly secret?: IdentitySecret }
   /**
-   * Returns a token from your server, which a closed edge requires. The client calls this function for each new socket, and when a token
-   * has expired. It passes the name of the `room` or the id of the shared `document` that the token is for. Both are undefined for mail,
-   * the list of documents, the DHT and TURN credentials.
+   * Returns a token from your server, which a closed edge requires. The client calls this function
+   * for each new socket, and when a token has expired. It passes the name of the `room` or the id
+   * of the shared `document` that the token is for. Both are undefined for mail, the list of
+   * documents, the DHT and TURN credentials.
    *
    * A client with this option cannot use an open edge, where strangers could join its rooms. Its
    * calls reject with `not-allowed`.
    *
-   * Return the token, or the `Response` whose body is the token. If the function throws, hangs or returns an error status, the client tries
-   * again with backoff. To refuse the user permanently, return a response with status 401 or 403, or throw a `WaypostError` with the code
+   * Return the token, or the `Response` whose body is the token. If the function throws, hangs or
+   * returns an error status, the client tries again with backoff. To refuse the user permanently,
+   * return a response with status 401 or 403, or throw a `WaypostError` with the code
    * `not-allowed`. Status 401 means that the login has ended, and also sets `status().error`.
    *
    * @example
@@ -114,39 +143,65 @@ export interface ConnectOptions extends Pick<CallOptions, 'signal'> {
    */
   token?(room?: string, document?: string): string | Response | Promise<string | Response>
   /**
-   * Lets this client take the place of something that the user has lost. Pass it only after the user has agreed, and only once.
+   * Lets this client take the place of something that the user has lost. Pass it only after the
+   * user has agreed, and only once.
    *
-   * After `identity-conflict`, `identity: true` makes this client's identity the user's, and the edge refuses the previous one from then on.
-   * After `too-many-devices`, `device: true` removes the least recently seen device, preferring offline ones. `note` is reserved for `replaceIdentity()`.
+   * After `identity-conflict`, `identity: true` makes this client's identity the user's, and the
+   * edge refuses the previous one from then on. After `too-many-devices`, `device: true` removes
+   * the least recently seen device, preferring offline ones. `note` is reserved for
+   * `replaceIdentity()`.
    */
-  readonly replace?: { readonly identity?: boolean; readonly device?: boolean; readonly note?: Uint8Array }
-  /** Sends everything through the relay, so that peers do not learn this device's IP address. Default: false. */
+  readonly replace?: {
+    readonly identity?: boolean
+    readonly device?: boolean
+    readonly note?: Uint8Array
+  }
+  /**
+   * Sends everything through the relay, so that peers do not learn this device's IP address.
+   * Default: false.
+   */
   readonly relayOnly?: boolean
   /** STUN and TURN servers to use instead of those that the edge provides. */
   readonly iceServers?: RTCIceServer[]
-  /** Returns the `traceparent` of the application's own trace (W3C Trace Context). The edge adds its spans to that trace. */
+  /**
+   * Returns the `traceparent` of the application's own trace (W3C Trace Context). The edge adds its
+   * spans to that trace.
+   */
   traceparent?(): string | undefined
-  /** Logs changes of the edge, rooms and links, and background failures, to the console or to this function. It logs no secrets or messages. */
+  /**
+   * Logs changes of the edge, rooms and links, and background failures, to the console or to this
+   * function. It logs no secrets or messages.
+   */
   readonly debug?: boolean | ((line: string) => void)
 }
 
-/** A client, as returned by `connect()`. An application usually has one, and opens its rooms, channels and documents through it. */
+/**
+ * A client, as returned by `connect()`. An application usually has one, and opens its rooms,
+ * channels and documents through it.
+ */
 export interface Waypost extends Closable {
   /** This client's id, which other peers use to address it. */
   readonly id: PeerId
   /**
-   * The user for whom a closed edge has enrolled this client's persistent identity. It is stored with the identity, so it is also known
-   * offline. It is undefined for an ephemeral identity, on an open edge, and until this device has reached the edge once.
+   * The user for whom a closed edge has enrolled this client's persistent identity. It is stored
+   * with the identity, so it is also known offline. It is undefined for an ephemeral identity, on
+   * an open edge, and until this device has reached the edge once.
    */
   readonly userId: string | undefined
-  /** Distinguishes this client from the identity's other tabs and devices. Other peers see it as `peer.connectionId`. */
+  /**
+   * Distinguishes this client from the identity's other tabs and devices. Other peers see it as
+   * `peer.connectionId`.
+   */
   readonly connectionId: string
   /**
-   * Joins a room, creating it if necessary. Resolves once the list of peers is known. Each call returns its own `Handle`.
+   * Joins a room, creating it if necessary. Resolves once the list of peers is known. Each call
+   * returns its own `Handle`.
    *
-   * The client rejoins by itself after a lost connection. Watch `room.state` to show that in your UI.
+   * The client rejoins by itself after a lost connection. Watch `room.state` to show that in your
+   * UI.
    *
-   * @throws {WaypostError} `not-allowed` if the token does not cover this room, `wrong-password`, `room-full` or `edge-unreachable`.
+   * @throws {WaypostError} `not-allowed` if the token does not cover this room, `wrong-password`,
+   * `room-full` or `edge-unreachable`.
    * @example
    * const room = await waypost.join('lobby', { presence: { name: 'Ada' } })
    * room.on('join', (peer) => console.log(`${peer.presence.name} joined`))
@@ -156,8 +211,8 @@ export interface Waypost extends Closable {
     options?: JoinOptions<Presence>,
   ): Promise<Room<Presence>>
   /**
-   * Returns a channel for messages to any peer, addressed by id. With a persistent identity, messages also reach peers that are offline. The
-   * same name returns the same channel.
+   * Returns a channel for messages to any peer, addressed by id. With a persistent identity,
+   * messages also reach peers that are offline. The same name returns the same channel.
    *
    * @example
    * await waypost.channel<string>('mail').send('See you tomorrow', { to: bobId })
@@ -167,7 +222,8 @@ export interface Waypost extends Closable {
     options?: ChannelOptions<Message>,
   ): Channel<Message, Reply>
   /**
-   * Blocks a peer. It disappears from all of your rooms, and its messages are dropped. A persistent identity remembers its blocked peers.
+   * Blocks a peer. It disappears from all of your rooms, and its messages are dropped. A persistent
+   * identity remembers its blocked peers.
    *
    * @example
    * await waypost.block(peer.id)
@@ -175,10 +231,12 @@ export interface Waypost extends Closable {
    */
   block(peer: PeerId, blocked?: boolean): Promise<void>
   /**
-   * Closes the client in all tabs, removes this device from the user's list if the edge is reachable, and deletes the identity from this
-   * device with its documents and mail. Call it before you end the login on your server. It also works after the client has closed.
+   * Closes the client in all tabs, removes this device from the user's list if the edge is
+   * reachable, and deletes the identity from this device with its documents and mail. Call it
+   * before you end the login on your server. It also works after the client has closed.
    *
-   * @throws {WaypostError} `unsent-work` if edits or mail exist only on this device and cannot be sent in time. Nothing is deleted then.
+   * @throws {WaypostError} `unsent-work` if edits or mail exist only on this device and cannot be
+   * sent in time. Nothing is deleted then.
    * @example
    * await waypost.signOut().catch((error) => {
    *   if (error.code !== 'unsent-work' || !confirm('Discard your unsent changes?')) throw error
@@ -187,7 +245,8 @@ export interface Waypost extends Closable {
    */
   signOut(options?: SignOutOptions): Promise<void>
   /**
-   * Returns a snapshot of the client's connection to the edge and of its links to other peers. The `status` event reports changes.
+   * Returns a snapshot of the client's connection to the edge and of its links to other peers. The
+   * `status` event reports changes.
    *
    * @example
    * if (!waypost.status().online) console.log('Reconnecting …')
@@ -214,10 +273,20 @@ export interface SignOutOptions {
 export interface ClientEvents {
   /** Emitted when the client's status changes, for example when it goes offline. */
   status(status: Status): void
-  /** The client has closed. `error` says why, such as `device-removed`. It is undefined after your own call of `close()`. */
+  /**
+   * The client has closed. `error` says why, such as `device-removed`. It is undefined after your
+   * own call of `close()`.
+   */
   close(error: WaypostError | undefined): void
-  /** A user whom this device has looked up before now has a different identity, and therefore a different safety number. */
-  keychange(change: { readonly userId: string; readonly id: PeerId; readonly previousId: PeerId }): void
+  /**
+   * A user whom this device has looked up before now has a different identity, and therefore a
+   * different safety number.
+   */
+  keychange(change: {
+    readonly userId: string
+    readonly id: PeerId
+    readonly previousId: PeerId
+  }): void
 }
 
 /** A snapshot of the client's connectivity, as returned by `waypost.status()`. */
@@ -225,8 +294,8 @@ export interface Status {
   /** True while the client is connected to the edge. Direct links keep working when it is not. */
   readonly online: boolean
   /**
-   * A `not-allowed` error once `token()` has returned status 401, which means that the user must sign in again. It is cleared when
-   * `token()` next succeeds. An outage never sets it.
+   * A `not-allowed` error once `token()` has returned status 401, which means that the user must
+   * sign in again. It is cleared when `token()` next succeeds. An outage never sets it.
    *
    * @example
    * waypost.on('status', ({ error }) => error && location.assign('/login'))
@@ -234,11 +303,20 @@ export interface Status {
   readonly error: WaypostError | undefined
   /** Address of the edge in use. */
   readonly edge: string
-  /** How the client talks to the edge. It switches to `http` automatically while the network blocks WebSockets. */
+  /**
+   * How the client talks to the edge. It switches to `http` automatically while the network blocks
+   * WebSockets.
+   */
   readonly transport: 'websocket' | 'http'
-  /** The type of NAT that this device is behind. The client detects it during the first attempt at a direct connection. */
+  /**
+   * The type of NAT that this device is behind. The client detects it during the first attempt at a
+   * direct connection.
+   */
   readonly nat: 'open' | 'cone' | 'symmetric' | 'udp-blocked' | 'unknown' | undefined
-  /** Number of your reliable messages that have not reached a peer or a mailbox yet, including mail that is waiting in the outbox. */
+  /**
+   * Number of your reliable messages that have not reached a peer or a mailbox yet, including mail
+   * that is waiting in the outbox.
+   */
   readonly unsent: number
   /** The client's links to other peers, each with its current path and round-trip time. */
   readonly links: readonly {
@@ -254,12 +332,17 @@ export interface Status {
 }
 
 /**
- * Returns the secret from which an identity is derived: the result of `createIdentitySecret` (or the `Response` that contains it),
- * `passkeySecret` or `recoveryPhraseSecret`, or 32 secret random bytes. It is called only if this device does not have the identity yet, or if
- * the edge has refused the stored one as replaced or conflicting.
- * If it fails, `connect()` rejects and nothing is stored.
+ * Returns the secret from which an identity is derived: the result of `createIdentitySecret` (or
+ * the `Response` that contains it), `passkeySecret` or `recoveryPhraseSecret`, or 32 secret random
+ * bytes. It is called only if this device does not have the identity yet, or if the edge has
+ * refused the stored one as replaced or conflicting. If it fails, `connect()` rejects and nothing
+ * is stored.
  */
-export type IdentitySecret = () => string | Uint8Array | Response | Promise<string | Uint8Array | Response>
+export type IdentitySecret = () =>
+  | string
+  | Uint8Array
+  | Response
+  | Promise<string | Uint8Array | Response>
 
 /** An identity that is stored on this device, as listed by `identities.list()`. */
 export interface PersistentIdentity {
@@ -280,8 +363,8 @@ export interface Identities {
    */
   list(): Promise<readonly PersistentIdentity[]>
   /**
-   * Returns an encrypted backup, as text, that restores the identity on this or another device. If the identity is locked, pass its
-   * passphrase as `unlock`.
+   * Returns an encrypted backup, as text, that restores the identity on this or another device. If
+   * the identity is locked, pass its passphrase as `unlock`.
    *
    * @example
    * const backup = await identities.export('ada', 'correct horse battery staple')
@@ -289,8 +372,8 @@ export interface Identities {
    */
   export(name: string, passphrase: string, options?: { readonly unlock?: string }): Promise<string>
   /**
-   * Restores an identity from a backup, and resolves to its id. If `lock` is set, opening the identity on this device requires that
-   * passphrase.
+   * Restores an identity from a backup, and resolves to its id. If `lock` is set, opening the
+   * identity on this device requires that passphrase.
    *
    * @example
    * await identities.import('ada', backup, 'correct horse battery staple')
@@ -303,7 +386,8 @@ export interface Identities {
     options?: { readonly lock?: string },
   ): Promise<PeerId>
   /**
-   * Deletes the identity and all data stored with it, and closes its clients. Without a backup, this cannot be undone.
+   * Deletes the identity and all data stored with it, and closes its clients. Without a backup,
+   * this cannot be undone.
    *
    * @example
    * await identities.forget('ada')
@@ -311,37 +395,51 @@ export interface Identities {
   forget(name: string): Promise<void>
 }
 
-// ---- rooms -------------------------------------------------------------------------------------------------------
+// ---- rooms --------------------------------------------------------------------------------------
 
 /** The options of `waypost.join()`. */
 export interface JoinOptions<Presence> extends CallOptions {
   /** Your initial presence, which the other peers see as `peer.presence`. */
   readonly presence?: Partial<Presence>
   /**
-   * The first peer in an empty room sets the password. If a later peer has a different one, or none, `join` rejects with `wrong-password`.
-   * Generate it with `crypto.randomUUID()`, because the edge and other peers can test guesses offline.
+   * The first peer in an empty room sets the password. If a later peer has a different one, or
+   * none, `join` rejects with `wrong-password`. Generate it with `crypto.randomUUID()`, because the
+   * edge and other peers can test guesses offline.
    */
   readonly password?: string | undefined
 }
 
-/** A room that you have joined with `waypost.join()`. It lists the other peers with their presence, and has channels for talking to them. */
+/**
+ * A room that you have joined with `waypost.join()`. It lists the other peers with their presence,
+ * and has channels for talking to them.
+ */
 export interface Room<Presence extends object = Fields> extends Handle {
   readonly name: string
   /** All other peers in the room. Each change produces a new array. */
   readonly peers: readonly Peer<Presence>[]
-  /** Your own claims in this room, which the other peers see as `peer.claims`. Undefined if your server has set none. */
+  /**
+   * Your own claims in this room, which the other peers see as `peer.claims`. Undefined if your
+   * server has set none.
+   */
   readonly claims: Readonly<Claims> | undefined
-  /** Your own presence, which all other peers see. Each field is optional, because it may not have been set yet. */
+  /**
+   * Your own presence, which all other peers see. Each field is optional, because it may not have
+   * been set yet.
+   */
   readonly presence: Partial<Presence>
   /**
-   * Merges the changes into your presence. Updates are throttled, so you can call this as often as you like.
+   * Merges the changes into your presence. Updates are throttled, so you can call this as often as
+   * you like.
    *
    * @example
-   * addEventListener('pointermove', ({ x, y }) => room.updatePresence({ cursor: { x, y } }), { signal: room.signal })
+   * addEventListener('pointermove', ({ x, y }) => room.updatePresence({ cursor: { x, y } }), {
+   *   signal: room.signal,
+   * })
    */
   updatePresence(changes: Partial<Presence>): void
   /**
-   * Returns a named channel that everyone in the room shares. The same name returns the same channel.
+   * Returns a named channel that everyone in the room shares. The same name returns the same
+   * channel.
    *
    * @example
    * const chat = room.channel<string>('chat')
@@ -352,17 +450,23 @@ export interface Room<Presence extends object = Fields> extends Handle {
     options?: ChannelOptions<Message>,
   ): RoomChannel<Message, Reply, Peer<Presence>>
   /**
-   * Shares a media stream with one peer or with the whole room, including peers who join later. Returns a function that stops sharing. The
-   * stream's tracks keep running after that.
+   * Shares a media stream with one peer or with the whole room, including peers who join later.
+   * Returns a function that stops sharing. The stream's tracks keep running after that.
    *
-   * The call follows the stream, so use its `addTrack` and `removeTrack` to switch cameras or to add video. `metadata` can be anything that a
-   * message can hold, up to 3 kB, and receivers get it with the `media` event.
+   * The call follows the stream, so use its `addTrack` and `removeTrack` to switch cameras or to
+   * add video. `metadata` can be anything that a message can hold, up to 3 kB, and receivers get it
+   * with the `media` event.
    *
    * @throws {WaypostError} `unsupported` if the platform has no WebRTC.
    * @example
-   * const stopSharing = room.addMedia(await navigator.mediaDevices.getUserMedia({ audio: true, video: true }))
+   * const stopSharing = room.addMedia(
+   *   await navigator.mediaDevices.getUserMedia({ audio: true, video: true }),
+   * )
    */
-  addMedia(stream: MediaStream, options?: { readonly to?: To; readonly metadata?: unknown }): () => void
+  addMedia(
+    stream: MediaStream,
+    options?: { readonly to?: To; readonly metadata?: unknown },
+  ): () => void
   /**
    * Adds a listener, and returns a function that removes it.
    *
@@ -376,19 +480,23 @@ export interface Room<Presence extends object = Fields> extends Handle {
 /** The events of `room.on()`. */
 export interface RoomEvents<Presence extends object> extends HandleEvents {
   /**
-   * A peer joined after you. Peers that were there before are in `room.peers`. The event does not fire again when a peer merely
-   * reconnects.
+   * A peer joined after you. Peers that were there before are in `room.peers`. The event does not
+   * fire again when a peer merely reconnects.
    */
   join(peer: Peer<Presence>): void
-  /** A peer left the room, lost its access, or did not come back within the grace period of 30 seconds. */
+  /**
+   * A peer left the room, lost its access, or did not come back within the grace period of 30
+   * seconds.
+   */
   leave(peer: Peer<Presence>): void
   /** A peer's `presence`, `state`, `via` or user changed. */
   update(peer: Peer<Presence>): void
   /** Your own presence changed, through this handle or another one. */
   presence(presence: Partial<Presence>): void
   /**
-   * Some of the peer's room-wide messages may have been lost, because this client was disconnected for too long or fell too far behind.
-   * `peer` is undefined if an unknown sender may have joined and left in the meantime, for example after the edge has restarted.
+   * Some of the peer's room-wide messages may have been lost, because this client was disconnected
+   * for too long or fell too far behind. `peer` is undefined if an unknown sender may have joined
+   * and left in the meantime, for example after the edge has restarted.
    *
    * @example
    * room.on('missed', async (peer = room.peers[0]) => {
@@ -397,12 +505,15 @@ export interface RoomEvents<Presence extends object> extends HandleEvents {
    */
   missed(peer: Peer<Presence> | undefined): void
   /**
-   * A peer shares a media stream. `ended` resolves when the peer stops sharing it, removes its last track or leaves. `metadata` is
-   * what the peer passed to `addMedia`, and has not been validated.
+   * A peer shares a media stream. `ended` resolves when the peer stops sharing it, removes its last
+   * track or leaves. `metadata` is what the peer passed to `addMedia`, and has not been validated.
    *
    * @example
    * room.on('media', async (stream, { ended }) => {
-   *   const video = Object.assign(document.createElement('video'), { srcObject: stream, autoplay: true })
+   *   const video = Object.assign(document.createElement('video'), {
+   *     srcObject: stream,
+   *     autoplay: true,
+   *   })
    *   document.body.append(video)
    *   await ended
    *   video.remove()
@@ -410,7 +521,11 @@ export interface RoomEvents<Presence extends object> extends HandleEvents {
    */
   media(
     stream: MediaStream,
-    info: { readonly from: Peer<Presence>; readonly ended: Promise<void>; readonly metadata: unknown },
+    info: {
+      readonly from: Peer<Presence>
+      readonly ended: Promise<void>
+      readonly metadata: unknown
+    },
   ): void
 }
 
@@ -418,16 +533,21 @@ export interface RoomEvents<Presence extends object> extends HandleEvents {
 export interface Contact {
   readonly id: PeerId
   /**
-   * Set by your server, in the peer's token or by `authorize`. The peer cannot choose it. For mail, it comes from the edge's directory of
-   * users, and is undefined if the directory does not confirm one.
+   * Set by your server, in the peer's token or by `authorize`. The peer cannot choose it. For mail,
+   * it comes from the edge's directory of users, and is undefined if the directory does not confirm
+   * one.
    */
   readonly userId?: string | undefined
-  /** Set by your server, in the same way as `userId`. Claims apply to a room, so senders on `waypost.channel()` never have any. */
+  /**
+   * Set by your server, in the same way as `userId`. Claims apply to a room, so senders on
+   * `waypost.channel()` never have any.
+   */
   readonly claims?: Readonly<Claims> | undefined
 }
 
 /**
- * The claims that your server puts into tokens. Declare your own fields to type `peer.claims` everywhere.
+ * The claims that your server puts into tokens. Declare your own fields to type `peer.claims`
+ * everywhere.
  *
  * @example
  * declare module 'waypost' {
@@ -438,26 +558,38 @@ export interface Claims {
   [name: string]: unknown
 }
 
-/** `reconnecting` means that the peer is currently unreachable, both through the edge and directly. Messages to it are queued. */
+/**
+ * `reconnecting` means that the peer is currently unreachable, both through the edge and directly.
+ * Messages to it are queued.
+ */
 export type PeerState = 'connected' | 'reconnecting'
 
-/** A snapshot of one peer in a room. A peer with several tabs in the room appears once for each tab. */
+/**
+ * A snapshot of one peer in a room. A peer with several tabs in the room appears once for each tab.
+ */
 export interface Peer<Presence extends object = Fields> extends Contact {
   /** Unique for each tab. Use it as the React key. */
   readonly connectionId: string
   /** Whether the peer can be reached at the moment. */
   readonly state: PeerState
-  /** The state that the peer shares with the room, such as its name or cursor. The peer chooses it, so do not trust it. */
+  /**
+   * The state that the peer shares with the room, such as its name or cursor. The peer chooses it,
+   * so do not trust it.
+   */
   readonly presence: Partial<Presence>
-  /** Undefined while the peer cannot be reached. `waypost.status().links` has the current round-trip time. */
+  /**
+   * Undefined while the peer cannot be reached. `waypost.status().links` has the current round-trip
+   * time.
+   */
   readonly via: Via | undefined
 }
 
-// ---- channels ----------------------------------------------------------------------------------------------------
+// ---- channels -----------------------------------------------------------------------------------
 
 /**
- * A recipient. A `Peer` addresses that one tab. A peer id or a `userId` addresses all of the recipient's tabs and devices: on a room's
- * channel those in the room, and on `waypost.channel()` also those that are offline. Requests, streams and files go to one connected tab.
+ * A recipient. A `Peer` addresses that one tab. A peer id or a `userId` addresses all of the
+ * recipient's tabs and devices: on a room's channel those in the room, and on `waypost.channel()`
+ * also those that are offline. Requests, streams and files go to one connected tab.
  */
 export type To = Contact | PeerId | { readonly userId: string }
 
@@ -465,23 +597,31 @@ export type To = Contact | PeerId | { readonly userId: string }
 export interface SendOptions extends CallOptions {
   /** Decides which of the waiting messages is sent first. Default: 'normal'. */
   readonly priority?: Priority
-  /** If false, the message is not retransmitted and may be lost. Use this for data that is soon out of date, such as positions. */
+  /**
+   * If false, the message is not retransmitted and may be lost. Use this for data that is soon out
+   * of date, such as positions.
+   */
   readonly reliable?: boolean
 }
 
-/** The options of `send()` on a channel from `waypost.channel()`, which can also reach peers that are offline. */
+/**
+ * The options of `send()` on a channel from `waypost.channel()`, which can also reach peers that
+ * are offline.
+ */
 export interface MailOptions extends SendOptions {
   /**
-   * How long the message may wait for an offline peer, first in your outbox and then in the peer's mailbox. It is independent of
-   * `timeoutMs`, which limits only how long `send()` waits. Default: 7 days. Maximum: 30 days.
+   * How long the message may wait for an offline peer, first in your outbox and then in the peer's
+   * mailbox. It is independent of `timeoutMs`, which limits only how long `send()` waits. Default:
+   * 7 days. Maximum: 30 days.
    *
    * @example
    * await mail.send('Lunch at noon?', { to: bob, ttlMs: 3_600_000 })
    */
   readonly ttlMs?: number
   /**
-   * Also delivers the message to your other tabs and devices, so that they can show both sides of a conversation. They get a `message`
-   * event in which `to` names the recipient. The copy is sent at once, whether or not the message reaches the recipient. Default: false.
+   * Also delivers the message to your other tabs and devices, so that they can show both sides of a
+   * conversation. They get a `message` event in which `to` names the recipient. The copy is sent at
+   * once, whether or not the message reaches the recipient. Default: false.
    *
    * @example
    * dm.on('message', (text, { from, to }) => show((to ?? from).userId, text))
@@ -489,9 +629,11 @@ export interface MailOptions extends SendOptions {
    */
   readonly copyToSelf?: boolean
   /**
-   * If the user has signed out of every device, the message waits at the edge for their next login, for at most 7 days. Without this
-   * option, `send()` rejects with `peer-unreachable` in that case. Such a message is encrypted with the user's long-term key, so it has no
-   * forward secrecy. A dishonest edge can force that for any message with this option, but still cannot read it. Default: false.
+   * If the user has signed out of every device, the message waits at the edge for their next login,
+   * for at most 7 days. Without this option, `send()` rejects with `peer-unreachable` in that case.
+   * Such a message is encrypted with the user's long-term key, so it has no forward secrecy. A
+   * dishonest edge can force that for any message with this option, but still cannot read it.
+   * Default: false.
    *
    * @example
    * await dm.send('Hi', { to: { userId: 'bob' }, keepForNextLogin: true })
@@ -506,8 +648,8 @@ export interface Receipt {
 }
 
 /**
- * A Standard Schema, as made by Zod, Valibot, ArkType and others. A message that does not match the schema is rejected. If that message was
- * addressed only to you, the sender's call fails.
+ * A Standard Schema, as made by Zod, Valibot, ArkType and others. A message that does not match the
+ * schema is rejected. If that message was addressed only to you, the sender's call fails.
  */
 export interface Schema<T> {
   readonly '~standard': {
@@ -521,10 +663,12 @@ export interface ChannelOptions<Message> {
   /** Validates incoming messages, and gives the channel its message type. */
   readonly schema?: Schema<Message>
   /**
-   * Compresses the messages and requests that this client sends on the channel from now on, through any handle. Receivers need no option.
+   * Compresses the messages and requests that this client sends on the channel from now on, through
+   * any handle. Receivers need no option.
    *
-   * Encryption does not hide a message's length, and after compression the length depends on the content. Do not compress messages that
-   * combine a secret with text that someone else can influence. Default: false, except in topics.
+   * Encryption does not hide a message's length, and after compression the length depends on the
+   * content. Do not compress messages that combine a secret with text that someone else can
+   * influence. Default: false, except in topics.
    *
    * @example
    * await room.channel('history', { compress: true }).send(entries)
@@ -533,8 +677,8 @@ export interface ChannelOptions<Message> {
 }
 
 /**
- * Options for operations that report progress. For files, `timeoutMs` limits the time without progress, including outages. Without it, an
- * accepted file outlasts an outage of any length.
+ * Options for operations that report progress. For files, `timeoutMs` limits the time without
+ * progress, including outages. Without it, an accepted file outlasts an outage of any length.
  */
 export interface Transfer extends CallOptions {
   /** Called with a number from 0 to 1. */
@@ -551,7 +695,10 @@ export interface FileOptions extends Transfer {
 
 /** The options of `sendFile()` when it offers a file to everyone in a room. */
 export interface RoomFileOptions extends FileOptions {
-  /** Called as soon as the outcome for one peer is known, while the others may still be deciding or receiving. */
+  /**
+   * Called as soon as the outcome for one peer is known, while the others may still be deciding or
+   * receiving.
+   */
   readonly onResult?: (result: FileResult) => void
 }
 
@@ -559,15 +706,17 @@ export interface RoomFileOptions extends FileOptions {
 export interface FileResult {
   readonly to: Contact & { readonly connectionId: string }
   readonly state: 'received' | 'failed'
-  /** Why the peer does not have the file: for example `declined`, or `timeout` if it did not answer. */
+  /**
+   * Why the peer does not have the file: for example `declined`, or `timeout` if it did not answer.
+   */
   readonly error: WaypostError | undefined
 }
 
 /** The options of `channel.open()`. */
 export interface StreamOptions extends CallOptions {
   /**
-   * The class of traffic that the stream counts as when the upload is limited. Only `bulk` streams yield to calls and games. Default:
-   * 'bulk'.
+   * The class of traffic that the stream counts as when the upload is limited. Only `bulk` streams
+   * yield to calls and games. Default: 'bulk'.
    */
   readonly share?: Share
 }
@@ -575,20 +724,32 @@ export interface StreamOptions extends CallOptions {
 /** A two-way byte stream, made of the platform's own `ReadableStream` and `WritableStream`. */
 export interface ByteStream {
   readonly readable: ReadableStream<Uint8Array<ArrayBuffer>>
-  /** Closing the writable resolves once the peer's client has received all bytes and buffered them for its application to read. */
+  /**
+   * Closing the writable resolves once the peer's client has received all bytes and buffered them
+   * for its application to read.
+   */
   readonly writable: WritableStream<Uint8Array>
-  /** How long a write or close may wait without progress before the stream fails with `timeout`. An idle stream never times out. */
+  /**
+   * How long a write or close may wait without progress before the stream fails with `timeout`. An
+   * idle stream never times out.
+   */
   timeoutMs: number
-  /** Aborts both directions at once. The peer's side fails with the error `reset`, whose `cause` is this code. */
+  /**
+   * Aborts both directions at once. The peer's side fails with the error `reset`, whose `cause` is
+   * this code.
+   */
   reset(code?: number): void
 }
 
 /**
- * A file that a peer has offered. Nothing is transferred before `accept` or `stream` is called, and the offer expires at the sender's
- * `offerTimeoutMs`.
+ * A file that a peer has offered. Nothing is transferred before `accept` or `stream` is called, and
+ * the offer expires at the sender's `offerTimeoutMs`.
  */
 export interface IncomingFile {
-  /** The same whenever the same peer offers the same contents, also after a reload. It is safe to use as a file name. */
+  /**
+   * The same whenever the same peer offers the same contents, also after a reload. It is safe to
+   * use as a file name.
+   */
   readonly id: string
   /** The file's name, as the sender gave it. */
   readonly name: string
@@ -598,18 +759,24 @@ export interface IncomingFile {
   readonly size: number
   /** What the sender passed to `sendFile`. It has not been validated. */
   readonly metadata: unknown
-  /** How much of this file an earlier `accept()` has stored on this device. If it is above 0, the user has accepted the file before. */
+  /**
+   * How much of this file an earlier `accept()` has stored on this device. If it is above 0, the
+   * user has accepted the file before.
+   */
   readonly receivedBytes: number
   /**
-   * Receives the whole file. With a persistent identity, it continues from what an earlier page has received of the same file.
+   * Receives the whole file. With a persistent identity, it continues from what an earlier page has
+   * received of the same file.
    *
-   * @throws {WaypostError} `reset` if the sender cancels, `peer-unreachable` if it leaves, and `timeout` if the offer has expired.
+   * @throws {WaypostError} `reset` if the sender cancels, `peer-unreachable` if it leaves, and
+   * `timeout` if the offer has expired.
    * @example
    * files.on('file', async (offer) => show(await offer.accept()))
    */
   accept(options?: Transfer): Promise<File>
   /**
-   * Accepts the file as a stream, which begins at byte `offset`. Use this for files that do not fit into memory.
+   * Accepts the file as a stream, which begins at byte `offset`. Use this for files that do not fit
+   * into memory.
    *
    * @example
    * files.on('file', (offer) => offer.stream().pipeTo(destination))
@@ -628,23 +795,30 @@ export interface IncomingFile {
 }
 
 /**
- * A named channel for messages, requests, streams and files. One from `waypost.channel()` reaches any peer by its id.
+ * A named channel for messages, requests, streams and files. One from `waypost.channel()` reaches
+ * any peer by its id.
  *
- * A message can be a string, a number, a boolean, bytes, a `Date`, a `Map`, a `Set` or a `bigint`, or plain objects and arrays of these.
+ * A message can be a string, a number, a boolean, bytes, a `Date`, a `Map`, a `Set` or a `bigint`,
+ * or plain objects and arrays of these.
  */
 export interface Channel<Message = unknown, Reply = unknown, From = Contact> {
   /**
-   * Resolves when the peer, or its mailbox, has the message. The promise has the message's `id` at once, even offline, so you can show the
-   * message as pending and match it with its `receipt` events.
+   * Resolves when the peer, or its mailbox, has the message. The promise has the message's `id` at
+   * once, even offline, so you can show the message as pending and match it with its `receipt`
+   * events.
    *
-   * @throws {WaypostError} `user-unknown` if `to` names a user who has never connected, and `edge-unreachable` if the user cannot be looked
-   * up. Nothing is sent in these cases. After a `timeout` with a `messageId`, the client keeps trying.
+   * @throws {WaypostError} `user-unknown` if `to` names a user who has never connected, and
+   * `edge-unreachable` if the user cannot be looked up. Nothing is sent in these cases. After a
+   * `timeout` with a `messageId`, the client keeps trying.
    * @example
    * const sending = waypost.channel('dm').send('Hi', { to: { userId: 'bob' } })
    * showPending(sending.id, 'Hi')
    * await sending
    */
-  send(message: Message, options: MailOptions & { readonly to: To }): Promise<Receipt> & Pick<Receipt, 'id'>
+  send(
+    message: Message,
+    options: MailOptions & { readonly to: To },
+  ): Promise<Receipt> & Pick<Receipt, 'id'>
   /**
    * Sends a message, and resolves with the value that the peer's listener returns.
    *
@@ -657,22 +831,27 @@ export interface Channel<Message = unknown, Reply = unknown, From = Contact> {
   /**
    * Opens a bidirectional stream. Resolves when the peer's client has accepted it.
    *
-   * @throws {WaypostError} `declined` or `not-allowed` if the peer's client will not hand the stream to its application.
+   * @throws {WaypostError} `declined` or `not-allowed` if the peer's client will not hand the
+   * stream to its application.
    * @example
    * const { writable } = await channel.open({ to: peer })
    * await new Blob(['hello']).stream().pipeTo(writable)
    */
   open(options: StreamOptions & { readonly to: To }): Promise<ByteStream>
   /**
-   * Offers a file, and resolves when the peer has all of it. The transfer resumes after an outage, and after the receiver has reloaded.
+   * Offers a file, and resolves when the peer has all of it. The transfer resumes after an outage,
+   * and after the receiver has reloaded.
    *
-   * @throws {WaypostError} `declined` if the peer declines the file, and `timeout` if it does not answer or the transfer stalls.
+   * @throws {WaypostError} `declined` if the peer declines the file, and `timeout` if it does not
+   * answer or the transfer stalls.
    * @example
-   * await channel.sendFile(file, { to: peer, offerTimeoutMs: 120_000 }) // A person has two minutes to accept.
+   * // A person has two minutes to accept.
+   * await channel.sendFile(file, { to: peer, offerTimeoutMs: 120_000 })
    */
   sendFile(file: Blob, options: FileOptions & { readonly to: To }): Promise<void>
   /**
-   * Adds a listener, and returns a function that removes it. Messages wait for the channel's first listener.
+   * Adds a listener, and returns a function that removes it. Messages wait for the channel's first
+   * listener.
    *
    * @example
    * chat.on('message', (text, { from }) => console.log(from.id, text))
@@ -680,12 +859,16 @@ export interface Channel<Message = unknown, Reply = unknown, From = Contact> {
   readonly on: On<ChannelEvents<Message, Reply, From>>
 }
 
-/** A channel from `room.channel()`. It works like a `Channel`, and can also send messages and files to everyone in the room. */
+/**
+ * A channel from `room.channel()`. It works like a `Channel`, and can also send messages and files
+ * to everyone in the room.
+ */
 export interface RoomChannel<Message = unknown, Reply = unknown, From = Contact>
   extends Omit<Channel<Message, Reply, From>, 'send' | 'sendFile'> {
   /**
-   * Without `to`, sends the message to everyone in the room. Resolves as soon as one member or the relay has it, or immediately if nobody
-   * else is in the room. While the client is disconnected, the call waits.
+   * Without `to`, sends the message to everyone in the room. Resolves as soon as one member or the
+   * relay has it, or immediately if nobody else is in the room. While the client is disconnected,
+   * the call waits.
    *
    * @throws {WaypostError} `timeout` if nobody confirms the message in time. It may still arrive.
    * @example
@@ -693,11 +876,13 @@ export interface RoomChannel<Message = unknown, Reply = unknown, From = Contact>
    */
   send(message: Message, options?: SendOptions & { readonly to?: To }): Promise<Receipt>
   /**
-   * Offers a file to everyone in the room, and resolves with one result for each peer. A peer that fails does not make the call reject.
+   * Offers a file to everyone in the room, and resolves with one result for each peer. A peer that
+   * fails does not make the call reject.
    *
    * @example
    * const results = await files.sendFile(photo, { metadata: { album: 'Rome' } })
-   * for (const { to, error } of results) if (error) console.log(`${to.id} did not get it: ${error.message}`)
+   * for (const { to, error } of results)
+   *   if (error) console.log(`${to.id} did not get it: ${error.message}`)
    */
   sendFile(file: Blob, options?: RoomFileOptions & { readonly to?: never }): Promise<FileResult[]>
   /**
@@ -718,15 +903,21 @@ export interface MessageInfo<From> {
   readonly via: Via
   /** When `send()` was called, according to the sender's clock, which may be wrong. */
   readonly sentAt: Date
-  /** Set only on a copy of your own message from another tab or device (see `copyToSelf`). It names that message's recipient. */
+  /**
+   * Set only on a copy of your own message from another tab or device (see `copyToSelf`). It names
+   * that message's recipient.
+   */
   readonly to?: Contact | undefined
   /**
-   * Aborted when a request no longer needs an answer: its sender has cancelled it, timed out or left, or you have left the room or closed
-   * the client. The listener's result is then dropped. For a message from `send()`, it is never aborted.
+   * Aborted when a request no longer needs an answer: its sender has cancelled it, timed out or
+   * left, or you have left the room or closed the client. The listener's result is then dropped.
+   * For a message from `send()`, it is never aborted.
    *
    * @example
    * const search = room.channel<string>('search')
-   * search.on('message', async (query, { signal }) => (await fetch('/search', { method: 'POST', body: query, signal })).json())
+   * search.on('message', async (query, { signal }) =>
+   *   (await fetch('/search', { method: 'POST', body: query, signal })).json(),
+   * )
    */
   readonly signal: AbortSignal
 }
@@ -734,8 +925,8 @@ export interface MessageInfo<From> {
 /** The events of `channel.on()`. */
 export interface ChannelEvents<Message, Reply, From> {
   /**
-   * A message or request arrived. The listener's result is the reply to a request. While a promise that the listener returned is pending,
-   * backpressure slows the sender down.
+   * A message or request arrived. The listener's result is the reply to a request. While a promise
+   * that the listener returned is pending, backpressure slows the sender down.
    */
   // biome-ignore lint/suspicious/noConfusingVoidType: a listener may return nothing
   message(message: Message, info: MessageInfo<From>): Reply | void | Promise<Reply | void>
@@ -744,8 +935,9 @@ export interface ChannelEvents<Message, Reply, From> {
   /** A peer offers a file. */
   file(file: IncomingFile, info: { readonly from: From }): void
   /**
-   * Reports the progress of a message on `waypost.channel()`, whichever path it took: `delivered` and then `read`, or `failed`. Each state is
-   * reported once, and only after `send()` has settled. Receipts require a persistent identity.
+   * Reports the progress of a message on `waypost.channel()`, whichever path it took: `delivered`
+   * and then `read`, or `failed`. Each state is reported once, and only after `send()` has settled.
+   * Receipts require a persistent identity.
    */
   receipt(receipt: MailReceipt): void
 }
@@ -755,8 +947,14 @@ export interface MailReceipt {
   /** The `id` that `send()` returned. */
   readonly id: string
   readonly to: PeerId
-  /** The recipient's user, on an edge with logins. It can be missing if the message was sent to a peer id and the edge is unreachable. */
+  /**
+   * The recipient's user, on an edge with logins. It can be missing if the message was sent to a
+   * peer id and the edge is unreachable.
+   */
   readonly userId?: string | undefined
-  /** `delivered` means that the peer's device has the message, and `read` means that a listener has handled it. */
+  /**
+   * `delivered` means that the peer's device has the message, and `read` means that a listener has
+   * handled it.
+   */
   readonly state: 'delivered' | 'read' | 'failed'
 }

@@ -1,4 +1,5 @@
-// The parts that `connect()` opens before it can create a client: the cipher suite, the identity and the edges.
+// The parts that `connect()` opens before it can create a client: the cipher suite, the identity
+// and the edges.
 
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
@@ -14,7 +15,10 @@ export interface ClientOptions {
   readonly network: string
   /** The default timeout for joining a room. */
   readonly joinTimeoutMs: number | undefined
-  /** The reason why direct connections are disabled, if the platform or the application does not allow them. */
+  /**
+   * The reason why direct connections are disabled, if the platform or the application does not
+   * allow them.
+   */
   notDirect: DeclineReason | undefined
   /** The application's own ICE servers, which replace those of the edge. */
   readonly iceServers: readonly IceServer[] | undefined
@@ -26,12 +30,18 @@ export interface ClientOptions {
 }
 
 export interface ClientParts extends Omit<OpenIdentity, 'storage'>, ClientOptions {
-  /** An ephemeral identity gets its storage with its first feature, which keeps that code out of a page's first script. */
+  /**
+   * An ephemeral identity gets its storage with its first feature, which keeps that code out of a
+   * page's first script.
+   */
   storage?: OpenIdentity['storage']
   readonly suite: Suite
   readonly edges: Edges
   readonly failures: Failures
-  /** True if the identity is stored on this device. An ephemeral identity lasts only as long as the client. */
+  /**
+   * True if the identity is stored on this device. An ephemeral identity lasts only as long as the
+   * client.
+   */
   readonly isPersistent: boolean
 }
 
@@ -42,12 +52,14 @@ export async function openParts(
   signal?: AbortSignal,
 ): Promise<ClientParts> {
   const isPersistent = choice !== undefined
-  // Most browsers have to download cryptography in JavaScript. Loading both at once saves them a round trip.
+  // Most browsers have to download cryptography in JavaScript. Loading both at once saves them a
+  // round trip.
   const [suite, manager] = await Promise.all([
     openSuite(),
     isPersistent && import('./identity/identity-manager.ts'),
   ])
-  const isNode = (globalThis as { process?: { getBuiltinModule?: unknown } }).process?.getBuiltinModule
+  const isNode = (globalThis as { process?: { getBuiltinModule?: unknown } }).process
+    ?.getBuiltinModule
   const nodeSockets = isNode ? await import('./edge/node-web-socket.ts') : undefined
   const opened = manager
     ? await manager.openPersistentIdentity(choice as IdentityChoice, signal)

@@ -1,5 +1,5 @@
-// The client behind the object that `connect()` returns. It owns the rooms, the links to peers and the channels outside rooms, and routes
-// each incoming message to a room, a channel or a feature.
+// The client behind the object that `connect()` returns. It owns the rooms, the links to peers and
+// the channels outside rooms, and routes each incoming message to a room, a channel or a feature.
 //
 // Applications see only `api`. Features reach the client through their host (host/feature-host.ts).
 
@@ -80,7 +80,9 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   streams: Streams | undefined
   /** Undefined until the first feature is open. */
   features: ClientFeatures | undefined
-  /** The client's own channels belong to no room, so every message on them needs the `to` option. */
+  /**
+   * The client's own channels belong to no room, so every message on them needs the `to` option.
+   */
   readonly room = ''
   readonly extraSendOptions = ROUTER_OPTIONS
   readonly wantsReceipts: boolean
@@ -114,15 +116,18 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     parts.edges.events.add('online', this.#statusChanged)
     parts.edges.events.add('wrongUser', () => this.close(foreignIdentityError()))
     if (parts.tokens) parts.tokens.onChange = this.#statusChanged
-    parts.edges.events.add('outage', () => void this.loadFeatures()) // A feature may know of other edges to fail over to.
+    // A feature may know of other edges to fail over to.
+    parts.edges.events.add('outage', () => void this.loadFeatures())
     const close = () => this.close()
     this.api = {
       id: parts.identity.id,
       userId: undefined,
       connectionId: parts.identity.connectionId,
       join: (name, options) => this.#join(name, options),
-      // `open` is typed for rooms. Without a handle in between, `send()` also has the message's id at once.
-      channel: (name, options?: ChannelOptions<never>) => this.channels.open(name, options) as never,
+      // `open` is typed for rooms. Without a handle in between, `send()` also has the message's id
+      // at once.
+      channel: (name, options?: ChannelOptions<never>) =>
+        this.channels.open(name, options) as never,
       block: (peer, isBlocked = true) => block(this, peer, isBlocked),
       signOut: (options) => parts.lifecycle?.signOut(this, options) ?? close(),
       status: () => statusOf(this),
@@ -157,7 +162,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     ;(this.#loadTimer as { unref?: () => void }).unref?.()
   }
 
-  // ---- rooms ---------------------------------------------------------------------------------------------------------
+  // ---- rooms ------------------------------------------------------------------------------------
 
   async #join(name: string, options: JoinOptions<Fields> = {}): Promise<Room<Fields>> {
     checkOptions('join', options, ['presence', 'password', 'timeoutMs', 'signal'], TIMEOUT_MAX_MS)
@@ -181,10 +186,12 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     clients.set(handle, this)
     if (known === undefined) room.show(view)
     room.start()
-    await room.wait(signal, timeoutMs ?? this.parts.joinTimeoutMs ?? JOIN_WITHIN_MS).catch((error) => {
-      void handle.close()
-      throw error
-    })
+    await room
+      .wait(signal, timeoutMs ?? this.parts.joinTimeoutMs ?? JOIN_WITHIN_MS)
+      .catch((error) => {
+        void handle.close()
+        throw error
+      })
     this.#loadFeaturesLater()
     return handle
   }
@@ -194,7 +201,8 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     const room = new ActiveRoom(name, timeoutMs, this, password)
     this.rooms.set(name, room)
     this.connections.add(room.connection)
-    if (nowMs() < this.#forgotRoomAtMs + LATE_ATTEMPT_MS) room.connection.dispatch({ kind: 'preceded' })
+    if (nowMs() < this.#forgotRoomAtMs + LATE_ATTEMPT_MS)
+      room.connection.dispatch({ kind: 'preceded' })
     return room
   }
 
@@ -210,18 +218,20 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   }
 
   #forget(room: ActiveRoom): void {
-    if (this.rooms.get(room.name) !== room) return // The room has been joined again in the meantime.
+    // The room has been joined again in the meantime.
+    if (this.rooms.get(room.name) !== room) return
     this.#forgotRoomAtMs = nowMs()
     this.rooms.delete(room.name)
     this.views.delete(room.name)
     this.#statusChanged()
   }
 
-  // ---- receiving -----------------------------------------------------------------------------------------------------
+  // ---- receiving --------------------------------------------------------------------------------
 
   receive(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void {
     // Unreliable messages from features also arrive here.
-    if (bytes[0] === SERVICE_FEATURE) return this.receiveService(from, 'service', bytes, handling.finish)
+    if (bytes[0] === SERVICE_FEATURE)
+      return this.receiveService(from, 'service', bytes, handling.finish)
     const message = this.decode(from, bytes, via, handling)
     if (message === undefined) return
     if (message.room !== '') {
@@ -230,13 +240,15 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
       this.dropped('wrong-room')
       return handling.refuse('not-in-room')
     }
-    // So far only features use this link, but its endpoint may be about to join one of the application's rooms.
+    // So far only features use this link, but its endpoint may be about to join one of the
+    // application's rooms.
     if (!from.isVisible)
       return this.features
         ? this.features.hold(from, bytes, via, handling)
         : reject(this, message, 'unwanted')
     const sender = { id: from.id, userId: from.access?.userId }
-    const deliver = (handling: Handling) => this.channels.receive({ ...message, handling, from: sender })
+    const deliver = (handling: Handling) =>
+      this.channels.receive({ ...message, handling, from: sender })
     const [, id] = message.values
     const router = this.features?.extensions.messageRouter
     if (router === undefined || !(id instanceof Uint8Array)) deliver(handling)
@@ -244,7 +256,12 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   }
 
   /** Returns undefined if the message is rejected. */
-  decode(from: Endpoint, bytes: Uint8Array, via: Via, handling: Handling): ReceivedMessage | undefined {
+  decode(
+    from: Endpoint,
+    bytes: Uint8Array,
+    via: Via,
+    handling: Handling,
+  ): ReceivedMessage | undefined {
     if (this.links.blocked.has(from.id)) return void reject(this, { handling }, 'unwanted')
     const message = decodeMessage(from, bytes, via, handling)
     if (message === undefined) return void reject(this, { handling }, 'invalid')
@@ -252,7 +269,12 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     return isDenied ? void reject(this, message, 'not-allowed') : message
   }
 
-  receiveService(from: PeerLink, lane: 'streams' | 'service', bytes: Uint8Array, consumed: () => void): void {
+  receiveService(
+    from: PeerLink,
+    lane: 'streams' | 'service',
+    bytes: Uint8Array,
+    consumed: () => void,
+  ): void {
     if (lane === 'streams')
       void this.#openStreams().then((streams) => {
         consumed() // From here on, the streams' own flow control applies.
@@ -276,11 +298,11 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
         .then(consumed)
   }
 
-  // ---- channels of the client ------------------------------------------------------------------------------------------
+  // ---- channels of the client -------------------------------------------------------------------
 
   /**
-   * Sends a message on one of the client's own channels. The message goes to the endpoint in `to`, or to another endpoint of the same peer
-   * if that endpoint is not connected.
+   * Sends a message on one of the client's own channels. The message goes to the endpoint in `to`,
+   * or to another endpoint of the same peer if that endpoint is not connected.
    */
   async send(
     bytes: Uint8Array,
@@ -301,8 +323,12 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     const limits = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
     if (link?.access?.userId && !options.isUnordered)
       limits.timeoutMs =
-        (await (await this.loadFeatures())?.extensions.checkRecipient?.(link, limits)) ?? limits.timeoutMs
-    return link?.send(options.isUnordered ? 'replies' : 'control', bytes, limits) ?? this.#unreachable(to)
+        (await (await this.loadFeatures())?.extensions.checkRecipient?.(link, limits)) ??
+        limits.timeoutMs
+    return (
+      link?.send(options.isUnordered ? 'replies' : 'control', bytes, limits) ??
+      this.#unreachable(to)
+    )
   }
 
   /** Number of the application's reliable messages that have not been delivered yet. */
@@ -323,8 +349,9 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   }
 
   /**
-   * Returns the link to the endpoint in `to`. If that endpoint is not connected, returns the link to another endpoint of the peer or user. If
-   * `what` names a call of the application, this throws when `to` is invalid or the client is closed.
+   * Returns the link to the endpoint in `to`. If that endpoint is not connected, returns the link
+   * to another endpoint of the peer or user. If `what` names a call of the application, this throws
+   * when `to` is invalid or the client is closed.
    */
   linkTo(to: To, what?: string): PeerLink | undefined {
     const { links } = this
@@ -339,16 +366,22 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
 
   #unreachable(to: To): never {
     const { id, userId } = addressOf(to)
-    throw new WaypostError('peer-unreachable', `the peer ${id ?? userId} is in no room with this client`)
+    throw new WaypostError(
+      'peer-unreachable',
+      `the peer ${id ?? userId} is in no room with this client`,
+    )
   }
 
-  // ---- streams -------------------------------------------------------------------------------------------------------
+  // ---- streams ----------------------------------------------------------------------------------
 
   async openStream(endpoint: Endpoint): Promise<PeerStream> {
     return (await this.#openStreams()).openForChannel(endpoint)
   }
 
-  /** All calls wait for the same promise, so that messages stay in order while the code loads. Rejects only if the client has closed. */
+  /**
+   * All calls wait for the same promise, so that messages stay in order while the code loads.
+   * Rejects only if the client has closed.
+   */
   readonly #openStreams = lazy(async () => {
     // Dropping a message because the download has failed would corrupt every stream on its link.
     const code = await loadPersistently(
@@ -360,7 +393,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     return this.streams
   })
 
-  // ---- links ---------------------------------------------------------------------------------------------------------
+  // ---- links ------------------------------------------------------------------------------------
 
   pathChanged(link: PeerLink): void {
     this.features?.linkChanged(link)
@@ -383,16 +416,20 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   }
 
   /**
-   * `moved` means that the client has switched edges. The client then rejoins its rooms at the new edge, but keeps its direct connections.
+   * `moved` means that the client has switched edges. The client then rejoins its rooms at the new
+   * edge, but keeps its direct connections.
    */
   #networkChanged(kind: 'networkChanged' | 'moved'): void {
     for (const connection of this.connections) connection.dispatch({ kind })
     if (kind === 'networkChanged') this.links.networkChanged()
   }
 
-  // ---- closing -------------------------------------------------------------------------------------------------------
+  // ---- closing ----------------------------------------------------------------------------------
 
-  /** Closes the client. It waits up to a second for our last messages to be delivered before it leaves each room. */
+  /**
+   * Closes the client. It waits up to a second for our last messages to be delivered before it
+   * leaves each room.
+   */
   async close(error?: WaypostError): Promise<void> {
     if (this.#isClosed) return
     this.#isClosed = true
@@ -400,7 +437,8 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     for (const stop of this.#stopWatching) stop()
     clearTimeout(this.#loadTimer)
     this.features?.abort(error)
-    // Rooms stop receiving now, but keep their sockets open until the peers have been notified that our streams have ended.
+    // Rooms stop receiving now, but keep their sockets open until the peers have been notified that
+    // our streams have ended.
     const streams = this.streams?.close()
     for (const view of this.views.values()) void view.close(streams, error)
     for (const room of this.rooms.values()) void room.leave(streams)
@@ -409,13 +447,19 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     this.parts.edges.close()
     this.channels.close(new WaypostError('closed', 'this Waypost is closed', { cause: error }))
     this.links.close()
-    // If an enrolled identity conflicts, another user has signed in, who must not inherit its data by replacing it.
-    await this.parts.release(error?.code === 'identity-conflict' && this.api.userId ? undefined : error)
+    // If an enrolled identity conflicts, another user has signed in, who must not inherit its data
+    // by replacing it.
+    await this.parts.release(
+      error?.code === 'identity-conflict' && this.api.userId ? undefined : error,
+    )
     this.listeners.emit('close', error)
   }
 }
 
-/** Builds the result of `waypost.status()`: a few fields for applications, and the details for a bug report. */
+/**
+ * Builds the result of `waypost.status()`: a few fields for applications, and the details for a bug
+ * report.
+ */
 function statusOf(client: WaypostClient): Status {
   const report = reportOf(client)
   return {
@@ -459,7 +503,10 @@ function reportOf({ parts, links, rooms, streams, features, drops }: WaypostClie
   }
 }
 
-/** True for a message or a request outside any room. Replies do not count; they carry a request number instead of a channel name. */
+/**
+ * True for a message or a request outside any room. Replies do not count; they carry a request
+ * number instead of a channel name.
+ */
 export function isForClientChannel({ room, values }: ReceivedMessage): boolean {
   return room === '' && typeof values[0] === 'string'
 }

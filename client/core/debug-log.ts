@@ -1,7 +1,8 @@
 // The log that `connect(edge, { debug })` switches on. It is loaded only then.
 //
-// Nothing else in the client knows about the log. It turns the status report into a set of named facts, and prints those that have changed,
-// after each `status` event and once a second. So it cannot contain tokens, keys, presence or messages, which the report does not have either.
+// Nothing else in the client knows about the log. It turns the status report into a set of named
+// facts, and prints those that have changed, after each `status` event and once a second. So it
+// cannot contain tokens, keys, presence or messages, which the report does not have either.
 
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { ClientReport } from './base/types.ts'
@@ -42,7 +43,10 @@ function* factsOf({ api, rooms, parts }: WaypostClient): Iterable<[subject: stri
     `${online ? `online over ${transport}` : 'no socket open'}${because(problem)}`,
   ]
   for (const { name, state, peers } of report.rooms)
-    yield [`room '${name}'`, `${state}, peers: ${peers}${because(rooms.get(name)?.connection.problem)}`]
+    yield [
+      `room '${name}'`,
+      `${state}, peers: ${peers}${because(rooms.get(name)?.connection.problem)}`,
+    ]
   for (const { peer, connectionId, via = 'unreachable', direct } of report.links) {
     const reason = 'reason' in direct ? ` (${direct.reason})` : ''
     yield [`link to ${peer} ${connectionId.slice(0, 6)}`, `${via}, WebRTC ${direct.state}${reason}`]
@@ -50,7 +54,8 @@ function* factsOf({ api, rooms, parts }: WaypostClient): Iterable<[subject: stri
   if (report.turn !== undefined) yield ['TURN credentials', report.turn.state]
   for (const [activity, { count, last }] of Object.entries(report.failures ?? {}))
     yield [`failures while ${activity}`, `${count}, most recently ${last}`]
-  for (const [reason, count] of Object.entries(report.drops)) yield [`dropped as ${reason}`, `${count}`]
+  for (const [reason, count] of Object.entries(report.drops))
+    yield [`dropped as ${reason}`, `${count}`]
 }
 
 function because(problem: unknown): string {

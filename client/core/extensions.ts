@@ -1,5 +1,6 @@
-// The points at which the core calls into features. The core declares a few things in its public API that it does not implement itself,
-// such as messages to offline peers and `room.addMedia`. A feature supplies them with `host.extend()`.
+// The points at which the core calls into features. The core declares a few things in its public
+// API that it does not implement itself, such as messages to offline peers and `room.addMedia`. A
+// feature supplies them with `host.extend()`.
 
 import type { Share } from '../../protocol/core/base/traffic.ts'
 import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
@@ -10,63 +11,121 @@ import type { Handling, PeerLink } from './link/peer-link.ts'
 import type { Relay } from './link/relay-path.ts'
 import type { DirectExtensions } from './webrtc/direct-path.ts'
 
-/** The extension points of the core. In each client, only one feature may use a given extension point. */
+/**
+ * The extension points of the core. In each client, only one feature may use a given extension
+ * point.
+ */
 export interface Extensions extends DirectExtensions, SignOutHooks {
-  /** Routes the reliable messages of the client's own channels. Without a router, these messages travel only over links. */
+  /**
+   * Routes the reliable messages of the client's own channels. Without a router, these messages
+   * travel only over links.
+   */
   readonly messageRouter?: MessageRouter
-  /** Controls when streams may send. This applies to the streams of the application and of all features. */
+  /**
+   * Controls when streams may send. This applies to the streams of the application and of all
+   * features.
+   */
   readonly streamShaper?: StreamShaper
-  /** `connect()` waits for this, and fails if it rejects. It must be supplied as soon as the feature is opened. */
+  /**
+   * `connect()` waits for this, and fails if it rejects. It must be supplied as soon as the feature
+   * is opened.
+   */
   readonly ready?: Promise<void>
   /** Returns true if the edge has reported that this client's identity replaced another. */
   hasPredecessor?(): boolean
-  /** Returns true if this client remembers another key for the user. The peer then counts as having no user, whatever the edge says. */
+  /**
+   * Returns true if this client remembers another key for the user. The peer then counts as having
+   * no user, whatever the edge says.
+   */
   hasOtherKey?(userId: string | undefined, id: string): boolean
   /**
-   * Called before a message or request of the client's own channels takes a link to a user. Rejects if it must not, and otherwise resolves to
-   * what is left of `timeoutMs`. Calls for one peer settle in order.
+   * Called before a message or request of the client's own channels takes a link to a user. Rejects
+   * if it must not, and otherwise resolves to what is left of `timeoutMs`. Calls for one peer
+   * settle in order.
    */
   checkRecipient?(
     peer: Endpoint,
     limits: { timeoutMs: number; signal?: AbortSignal | undefined },
   ): Promise<number>
-  /** Implements `room.addMedia`, with the metadata encoded as CBOR. Resolves to a function that stops sharing the stream. */
-  addMedia?(room: Room, stream: MediaStream, to: To | undefined, metadata: Uint8Array): Promise<() => void>
-  /** Returns true while the feature has latency-sensitive traffic that does not pass through the links. */
+  /**
+   * Implements `room.addMedia`, with the metadata encoded as CBOR. Resolves to a function that
+   * stops sharing the stream.
+   */
+  addMedia?(
+    room: Room,
+    stream: MediaStream,
+    to: To | undefined,
+    metadata: Uint8Array,
+  ): Promise<() => void>
+  /**
+   * Returns true while the feature has latency-sensitive traffic that does not pass through the
+   * links.
+   */
   hasRealtimeTraffic?(): boolean
-  /** Observes each message in a room. `outcome` is the result of sending it, or the route by which it has arrived. */
+  /**
+   * Observes each message in a room. `outcome` is the result of sending it, or the route by which
+   * it has arrived.
+   */
   traceMessage?(channel: string, id: Uint8Array, outcome: Promise<Via> | Via): void
 }
 
-/** Options of `send()` that the core passes on to the message router, which validates them. Without a router, they have no effect. */
-export const ROUTER_OPTIONS: readonly (keyof MailOptions)[] = ['ttlMs', 'copyToSelf', 'keepForNextLogin']
+/**
+ * Options of `send()` that the core passes on to the message router, which validates them. Without
+ * a router, they have no effect.
+ */
+export const ROUTER_OPTIONS: readonly (keyof MailOptions)[] = [
+  'ttlMs',
+  'copyToSelf',
+  'keepForNextLogin',
+]
 
 export interface MessageRouter {
   /** Called by `host.extend()`, to give the router access to the client's channels. */
   install(port: RouterPort): void
-  /** Number of undelivered messages that no call of `send()` is waiting for. `status().unsent` includes it. */
+  /**
+   * Number of undelivered messages that no call of `send()` is waiting for. `status().unsent`
+   * includes it.
+   */
   readonly unsent: number
   /** Sends a reliable message. The application's `send()` settles with the result. */
   send(message: RoutedMessage): Promise<Via>
-  /** Inspects a message that arrived over a link. The router either calls `deliver`, or settles the message's `handling` itself. */
+  /**
+   * Inspects a message that arrived over a link. The router either calls `deliver`, or settles the
+   * message's `handling` itself.
+   */
   receive(message: LinkedMessage, deliver: (handling: Handling) => void): void
-  /** Called when a peer has left or become unreachable, so that its link cannot deliver messages for now. */
+  /**
+   * Called when a peer has left or become unreachable, so that its link cannot deliver messages for
+   * now.
+   */
   peerLeft(peer: PeerId): void
 }
 
 export interface RouterPort {
-  /** Passes a message to one of the client's channels, after the router has received it over its own transport. */
-  deliver(parties: { from: Contact; to?: Contact }, data: Uint8Array, via: Via, handling: Handling): void
   /**
-   * Returns the endpoint that a message to this recipient would reach over a link right now. If `what` names a call of the application, this
-   * throws when `to` is invalid or the client is closed.
+   * Passes a message to one of the client's channels, after the router has received it over its own
+   * transport.
+   */
+  deliver(
+    parties: { from: Contact; to?: Contact },
+    data: Uint8Array,
+    via: Via,
+    handling: Handling,
+  ): void
+  /**
+   * Returns the endpoint that a message to this recipient would reach over a link right now. If
+   * `what` names a call of the application, this throws when `to` is invalid or the client is
+   * closed.
    */
   endpointOf(to: To, what?: string): Endpoint | undefined
   /** Sends a message over that link. Settles when the link has delivered it or given up. */
   sendByLink(to: To, data: Uint8Array, options: MailOptions): Promise<Via>
   /** Emits a `receipt` event on the named channel, or on all channels if the name is not known. */
   emitReceipt(receipt: MailReceipt, channel?: string): void
-  /** Like `host.isBlocked`, but reads the storage, so it also covers peers that were blocked in other tabs. False if the read fails. */
+  /**
+   * Like `host.isBlocked`, but reads the storage, so it also covers peers that were blocked in
+   * other tabs. False if the read fails.
+   */
   isBlocked(peer: PeerId): Promise<boolean>
 }
 
@@ -88,9 +147,15 @@ export interface LinkedMessage {
 }
 
 export interface StreamShaper {
-  /** Resolves to the number of bytes that the stream may send now. Returns undefined if it may send all of them at once. */
+  /**
+   * Resolves to the number of bytes that the stream may send now. Returns undefined if it may send
+   * all of them at once.
+   */
   turn(to: Endpoint, share: Share, bytes: number): Promise<number> | undefined
-  /** Called when the endpoint acknowledges stream data that we sent (`isOurs`), or sends stream data to us. */
+  /**
+   * Called when the endpoint acknowledges stream data that we sent (`isOurs`), or sends stream data
+   * to us.
+   */
   moved(endpoint: Endpoint, isOurs: boolean, bytes: number): void
 }
 
@@ -100,13 +165,17 @@ export interface ClientFeatures {
   readonly status: FeatureStatus
   /** Passes a message to the feature that it is addressed to. */
   receive(from: Endpoint, message: Uint8Array): void
-  /** Holds a message from an endpoint that may be about to appear in one of the application's rooms. */
+  /**
+   * Holds a message from an endpoint that may be about to appear in one of the application's rooms.
+   */
   hold(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void
   linkChanged(link: PeerLink): void
   /** Applies `hasOtherKey` to a member's access. This must precede any use of that access. */
   checkUser(room: Relay, member: KnownMember): void
   membersChanged(): void
-  /** Called when the client starts closing. `cause` is set unless the application asked for that. */
+  /**
+   * Called when the client starts closing. `cause` is set unless the application asked for that.
+   */
   abort(cause?: unknown): void
   /** Resolves when all features have saved their state. */
   close(): Promise<void>

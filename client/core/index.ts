@@ -1,6 +1,8 @@
-// The only file of the core that features may import. README.md beside this file shows how to write a feature.
+// The only file of the core that features may import. README.md beside this file shows how to write
+// a feature.
 //
-// `hostOf` and `accessOf` give access to a running client. Everything else here is a type, or a helper that needs no client.
+// `hostOf` and `accessOf` give access to a running client. Everything else here is a type, or a
+// helper that needs no client.
 
 // biome-ignore-start assist/source/organizeImports: the exports are grouped by purpose
 

@@ -1,4 +1,5 @@
-// `waypost/dag`: lets the members of an agreement append signed vertices without waiting for a vote, and makes them final in one order.
+// `waypost/dag`: lets the members of an agreement append signed vertices without waiting for a
+// vote, and makes them final in one order.
 
 import * as t from '../../protocol/core/base/codec.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -17,7 +18,14 @@ import {
   openHandle,
   openSuite,
 } from '../core/index.ts'
-import type { Dag, DagEvents, DagOptions, NetworkState, NetworkStateOptions, VerifiedVertex } from './api.ts'
+import type {
+  Dag,
+  DagEvents,
+  DagOptions,
+  NetworkState,
+  NetworkStateOptions,
+  VerifiedVertex,
+} from './api.ts'
 import { keyOf, OpenDag, vertexOf } from './open-dag.ts'
 
 export type { NetworkNode, TopologyChange } from '../../protocol/dag/network-state.ts'
@@ -38,13 +46,15 @@ type AnyAgreement = Pick<Agreement, 'id' | 'members' | keyof Handle>
 const REPORT_INTERVAL_MS = 1_000
 
 /**
- * Opens one of an agreement's DAGs, and resolves once it has caught up with the newest decision. Only members can read it and append to it.
+ * Opens one of an agreement's DAGs, and resolves once it has caught up with the newest decision.
+ * Only members can read it and append to it.
  *
  * @example
  * const seats = await openDag<string, string>(agreement, 'seats', {
  *   apply: ({ author, value }, data) => !data.has(value) && Boolean(data.set(value, author)),
  * })
- * await seats.append('12A') // Rejects with `declined` if another member's vertex for this seat comes first.
+ * // Rejects with `declined` if another member's vertex for this seat comes first.
+ * await seats.append('12A')
  */
 export async function openDag<Value = unknown, Entry = unknown>(
   agreement: AnyAgreement,
@@ -72,16 +82,23 @@ export async function openDag<Value = unknown, Entry = unknown>(
       dagsOf(host).add(dag)
       resource.closed.addEventListener('abort', () => dagsOf(host).delete(dag))
       resource.timeoutError = () =>
-        new WaypostError('timeout', `no member has supplied the newest state of the DAG '${name}'`, {
-          hint: 'Only members can read a DAG, and the edge does not store it. Another member must have it open.',
-        })
+        new WaypostError(
+          'timeout',
+          `no member has supplied the newest state of the DAG '${name}'`,
+          {
+            hint: 'Only members can read a DAG, and the edge does not store it. Another member must have it open.',
+          },
+        )
       return dag.start()
     },
     api: (dag, handle) => {
       const { on } = agreement as Agreement
       const changesMembers = (key: string) => key === 'members' || key.startsWith('ban/')
       handle.own(
-        on('decision', ({ key }) => changesMembers(key) && dag.runner.dispatch({ kind: 'membersChanged' })),
+        on(
+          'decision',
+          ({ key }) => changesMembers(key) && dag.runner.dispatch({ kind: 'membersChanged' }),
+        ),
       )
       handle.own(on('state', () => dag.showState(agreement)))
       dag.showState(agreement)
@@ -107,7 +124,8 @@ export async function openDag<Value = unknown, Entry = unknown>(
 }
 
 /**
- * Verifies offline that a vertex is final in the named DAG of the agreement with this id. Check `isAccepted` to see whether it took effect.
+ * Verifies offline that a vertex is final in the named DAG of the agreement with this id. Check
+ * `isAccepted` to see whether it took effect.
  *
  * @throws {WaypostError} `unverified` if the proof is invalid.
  * @example
@@ -118,22 +136,29 @@ export async function verifyVertex<Value = unknown>(
   id: string,
   name: string,
 ): Promise<VerifiedVertex<Value>> {
-  if (!(proof instanceof Uint8Array)) throw new TypeError('verifyVertex: the proof must be a Uint8Array')
+  if (!(proof instanceof Uint8Array))
+    throw new TypeError('verifyVertex: the proof must be a Uint8Array')
   const parts = t.tryDecode(wire.PROOF, proof.slice())
   const decision = parts && (await verifyDecision(parts.decision, id))
-  const summary = decision?.key === keyOf(name) ? wire.decodeValue(wire.SUMMARY, decision.value) : undefined
+  const summary =
+    decision?.key === keyOf(name) ? wire.decodeValue(wire.SUMMARY, decision.value) : undefined
   if (parts && summary?.order === wire.digestOf(parts.order)) {
     const vertex = await wire.checkVertex(await openSuite(), wire.scopeOf(id, name), parts.vertex)
     for (const [index, entry] of (t.tryDecode(wire.ORDER, parts.order) ?? []).entries())
       if (entry.id === vertex?.id)
-        return { ...vertexOf(vertex), ...entry, checkpoint: summary.number, index } as VerifiedVertex<Value>
+        return {
+          ...vertexOf(vertex),
+          ...entry,
+          checkpoint: summary.number,
+          index,
+        } as VerifiedVertex<Value>
   }
   throw new WaypostError('unverified', 'the proof is not valid for this DAG')
 }
 
 /**
- * Opens the DAG `waypost/network`, in which the members record which of them are online and which links they have. This node then reports
- * its own links, so all members learn the topology.
+ * Opens the DAG `waypost/network`, in which the members record which of them are online and which
+ * links they have. This node then reports its own links, so all members learn the topology.
  *
  * @example
  * const network = await openNetworkState(agreement, { capabilities: ['relay'] })
@@ -149,12 +174,15 @@ export async function openNetworkState(
   const { self, links, isBlocked, reportFailure } = hostOf(access.waypost, 'dag')
   const joined = { type: 'node-joined', peer: self.id, capabilities } as const
   if (!isValidChange({ author: self.id, value: joined }))
-    throw new TypeError('openNetworkState: capabilities must be strings, of up to 900 bytes in total')
+    throw new TypeError(
+      'openNetworkState: capabilities must be strings, of up to 900 bytes in total',
+    )
   const rules = { validate: isValidChange, apply: applyChange }
   const dag = await openDag(agreement, 'waypost/network', { ...limits, ...rules })
   const observe = (peer: string) => {
     const endpoints = access.peers().filter(({ id }) => id === peer)
-    // A peer that we have blocked, or cannot see without the edge, may well still be there for the others.
+    // A peer that we have blocked, or cannot see without the edge, may well still be there for the
+    // others.
     if (endpoints.length === 0)
       return dag.state === 'connected' && !isBlocked(peer as PeerId) ? 'absent' : 'unreachable'
     const link = endpoints.map((endpoint) => links.of(endpoint)).find((each) => each?.isReachable)
@@ -163,12 +191,20 @@ export async function openNetworkState(
   let isAnnounced = false
   let isReporting = false
   const report = async () => {
-    // Of a member's devices only the voting one reports links, because the others would contradict it.
-    if (isReporting || dag.error?.code === 'too-few-peers' || !access.members().includes(self.id)) return
+    // Of a member's devices only the voting one reports links, because the others would contradict
+    // it.
+    if (isReporting || dag.error?.code === 'too-few-peers' || !access.members().includes(self.id))
+      return
     const isListed = isAnnounced && dag.data.has(self.id)
-    const changes = !isListed ? [joined] : access.isVoting() ? changesFor(self.id, dag.data, observe) : []
+    const changes = !isListed
+      ? [joined]
+      : access.isVoting()
+        ? changesFor(self.id, dag.data, observe)
+        : []
     const failed = (error: WaypostError) =>
-      error.code === 'declined' || dag.signal.aborted || reportFailure('reporting the topology')(error)
+      error.code === 'declined' ||
+      dag.signal.aborted ||
+      reportFailure('reporting the topology')(error)
     isReporting = isAnnounced = true
     await Promise.all(changes.map((change) => dag.append(change).catch(failed)))
     isReporting = false

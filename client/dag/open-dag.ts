@@ -1,5 +1,6 @@
-// Hosts the DAG machine in a client. It signs and verifies vertices, and connects the machine to the agreement, in which each DAG has one
-// reserved key. It stores the newest checkpoint under `<number>/0`, and the batches that it has approved since then under `<number>/1/…`.
+// Hosts the DAG machine in a client. It signs and verifies vertices, and connects the machine to
+// the agreement, in which each DAG has one reserved key. It stores the newest checkpoint under
+// `<number>/0`, and the batches that it has approved since then under `<number>/1/…`.
 
 import { signVertex } from '../../protocol/agreement/crypto/signatures.ts'
 import { concat, equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
@@ -30,10 +31,22 @@ const ERRORS = {
   'not-allowed': ['only members may append', 'Ask a member to call `updateMembers`.'],
   'queue-full': ['this member has too many pending vertices', 'Wait until some of them are final.'],
   rejected: ['the vertex is invalid', '`validate` did not return true for it.'],
-  declined: ['the vertex was declined', '`apply` returned false or threw, or the data grew too large.'],
-  timeout: ['the vertex is not final yet', 'Over two thirds of the members must have this DAG open.'],
-  'not-found': ['the vertex has expired, or its outcome was pruned', 'Look for its effect in `data`.'],
-  'checkpoint-mismatch': ['the members computed other data', 'All need the same deterministic `apply`.'],
+  declined: [
+    'the vertex was declined',
+    '`apply` returned false or threw, or the data grew too large.',
+  ],
+  timeout: [
+    'the vertex is not final yet',
+    'Over two thirds of the members must have this DAG open.',
+  ],
+  'not-found': [
+    'the vertex has expired, or its outcome was pruned',
+    'Look for its effect in `data`.',
+  ],
+  'checkpoint-mismatch': [
+    'the members computed other data',
+    'All need the same deterministic `apply`.',
+  ],
 } as const
 const errorOf = (code: keyof typeof ERRORS) =>
   new WaypostError(code, ERRORS[code][0], { hint: ERRORS[code][1] })
@@ -60,7 +73,10 @@ export class OpenDag {
   readonly #inboxes = new Map<string, { bytes: number; queue: Promise<unknown> }>()
   /** The members to whom a large answer is on its way. They get no other until it has arrived. */
   readonly #downloading = new Set<string>()
-  /** The batches that we have stored. A hostile member could otherwise make us write one again with each small proposal. */
+  /**
+   * The batches that we have stored. A hostile member could otherwise make us write one again with
+   * each small proposal.
+   */
   readonly #stored = new WeakSet<Batch>()
   #signing: Promise<unknown> = Promise.resolve()
   #saving: Promise<unknown> = Promise.resolve()
@@ -77,7 +93,8 @@ export class OpenDag {
     this.#resource = resource
     this.#key = keyOf(name)
     this.#scope = wire.scopeOf(agreement.id, name)
-    // A hostile value can make the application's functions throw. All members then treat the vertex alike, and the error is only counted.
+    // A hostile value can make the application's functions throw. All members then treat the vertex
+    // alike, and the error is only counted.
     const attempt = (check: () => boolean) => {
       try {
         return check()
@@ -125,10 +142,14 @@ export class OpenDag {
     if (state !== 'closed') this.#resource.setState(state, error)
   }
 
-  /** A message begins with the scope. Each member's messages are verified in a queue of their own, so that a flood delays only its sender. */
+  /**
+   * A message begins with the scope. Each member's messages are verified in a queue of their own,
+   * so that a flood delays only its sender.
+   */
   receive(from: Endpoint, bytes: Uint8Array): void {
     if (!equalBytes(bytes.subarray(0, this.#scope.length), utf8(this.#scope))) return
-    if (!this.#agreement.peers().some(({ id }) => id === from.id)) return this.#host.dropped('not-a-member')
+    if (!this.#agreement.peers().some(({ id }) => id === from.id))
+      return this.#host.dropped('not-a-member')
     const inbox = this.#inboxes.get(from.id) ?? { bytes: 0, queue: Promise.resolve() }
     const cost = bytes.length + KIB
     if (inbox.bytes + cost > UNCHECKED_BYTES_MAX) return this.#host.dropped('rate-limited')
@@ -164,17 +185,28 @@ export class OpenDag {
         index,
         isAccepted,
         get proof() {
-          return t.encode(wire.PROOF, { vertex: vertex.bytes, order, decision: decision.proof }).slice()
+          return t
+            .encode(wire.PROOF, { vertex: vertex.bytes, order, decision: decision.proof })
+            .slice()
         },
       }
     })
   }
 
-  async #add(value: Uint8Array, final: PromiseWithResolvers<FinalVertex>, ended: AbortSignal): Promise<void> {
+  async #add(
+    value: Uint8Array,
+    final: PromiseWithResolvers<FinalVertex>,
+    ended: AbortSignal,
+  ): Promise<void> {
     const { self, suite } = this.#host
     const { pool, checkpoint } = this.machine
     const content = t.encode(wire.CONTENT, { parents: pool.parentsAfter(this.#previous), value })
-    const draft = { agreement: this.#scope, timeMs: Date.now(), seen: checkpoint.number, key: 'dag' }
+    const draft = {
+      agreement: this.#scope,
+      timeMs: Date.now(),
+      seen: checkpoint.number,
+      key: 'dag',
+    }
     const signed = await signVertex(suite.hash, self.key, { ...draft, value: content })
     const vertex = wire.fromSigned(signed) as wire.Vertex
     const members = this.#agreement.members()
@@ -193,7 +225,12 @@ export class OpenDag {
     if (message?.kind !== 'vertices') return message
     const vertices: wire.Vertex[] = []
     for (const each of message.vertices) {
-      const vertex = await wire.checkVertex(this.#host.suite, this.#scope, each, this.machine.pool.pending)
+      const vertex = await wire.checkVertex(
+        this.#host.suite,
+        this.#scope,
+        each,
+        this.machine.pool.pending,
+      )
       if (vertex === undefined || this.#resource.closed.aborted) return undefined
       vertices.push(vertex)
     }
@@ -216,7 +253,8 @@ export class OpenDag {
         return void this.#agreement
           .propose(this.#key, effect.summary, this.#resource.closed)
           .catch((error) => {
-            if (error.code === 'declined' || this.#resource.closed.aborted) return // Another proposal has won, or we have closed.
+            // Another proposal has won, or we have closed.
+            if (error.code === 'declined' || this.#resource.closed.aborted) return
             this.#host.reportFailure('proposing tips')(error)
             this.runner.dispatch({ kind: 'proposalFailed' })
           })
@@ -225,7 +263,9 @@ export class OpenDag {
         if (!this.#stored.has(effect.batch))
           void this.#save(`${number - 1}/1/${digest}`, { kind: 'vertices', vertices })
         this.#stored.add(effect.batch)
-        void this.#saving.then(() => this.#resource.closed.aborted || this.#agreement.approve(effect.id))
+        void this.#saving.then(
+          () => this.#resource.closed.aborted || this.#agreement.approve(effect.id),
+        )
       }
     }
   }
@@ -251,15 +291,24 @@ export class OpenDag {
       this.#appends.delete(vertex.id)
       this.#resource.emit('final', vertex)
     }
-    this.#resource.emit('checkpoint', { number, size: batch?.vertices.length ?? 0, isSkipped: !batch })
-    // The machine may be several checkpoints ahead of its effects, so the remaining calls are judged only at the last one.
+    this.#resource.emit('checkpoint', {
+      number,
+      size: batch?.vertices.length ?? 0,
+      isSkipped: !batch,
+    })
+    // The machine may be several checkpoints ahead of its effects, so the remaining calls are
+    // judged only at the last one.
     if (checkpoint !== this.machine.checkpoint) return
     for (const [id, append] of this.#appends)
-      if (this.machine.pool.isSettled(id) && this.#appends.delete(id)) append.reject(errorOf('not-found'))
+      if (this.machine.pool.isSettled(id) && this.#appends.delete(id))
+        append.reject(errorOf('not-found'))
     if (!this.machine.isBehind) this.#caughtUp.resolve(this)
   }
 
-  /** A checkpoint replaces the entries before it. Later ones stay, because another tab may be further ahead. */
+  /**
+   * A checkpoint replaces the entries before it. Later ones stay, because another tab may be
+   * further ahead.
+   */
   #save(key: string, message: wire.Message): Promise<unknown> {
     const storage = storageBelow(this.#host.storage, `${this.#scope}/`)
     const save = async () => {
@@ -268,7 +317,9 @@ export class OpenDag {
       await storage.commit(new Map([...deletions, [key, wire.encodeMessage(message)]]))
     }
     const failed = (cause: unknown) =>
-      void this.#resource.end(new WaypostError('storage-failed', 'the DAG could not be stored', { cause }))
+      void this.#resource.end(
+        new WaypostError('storage-failed', 'the DAG could not be stored', { cause }),
+      )
     this.#saving = this.#saving.then(save).catch(failed)
     return this.#saving
   }

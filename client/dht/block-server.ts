@@ -1,5 +1,5 @@
-// Serves locally stored blocks to any peer that knows their hashes. The server holds only one block per stream in memory, however
-// slowly the peer reads.
+// Serves locally stored blocks to any peer that knows their hashes. The server holds only one block
+// per stream in memory, however slowly the peer reads.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
@@ -12,9 +12,10 @@ import type { DhtDrop } from '../../protocol/dht/types.ts'
 import type { WaypostStream } from '../core/index.ts'
 
 /**
- * Limits on incoming block streams, per peer and in total. A peer opens one stream per download, and its earlier streams may
- * still be open. A stream that exceeds the per-peer limit is reset. When the total limit is reached, the least recently used idle
- * stream is reset. If no stream is idle, the new one is reset instead.
+ * Limits on incoming block streams, per peer and in total. A peer opens one stream per download,
+ * and its earlier streams may still be open. A stream that exceeds the per-peer limit is reset.
+ * When the total limit is reached, the least recently used idle stream is reset. If no stream is
+ * idle, the new one is reset instead.
  */
 export const STREAMS_PER_PEER_MAX = 8
 export const STREAMS_MAX = 64
@@ -52,8 +53,8 @@ export class BlockServer {
   }
 
   /**
-   * Makes room for a new stream, resetting the least recently used idle one if necessary. Returns false if all streams are
-   * busy.
+   * Makes room for a new stream, resetting the least recently used idle one if necessary. Returns
+   * false if all streams are busy.
    */
   #makeRoom(): boolean {
     if (this.#streams.size < STREAMS_MAX) return true

@@ -1,5 +1,6 @@
-// Stores the blocks of the content that this client provides. Each content item has a manifest that lists its blocks. Blocks
-// are shared between items, and a block is deleted together with the last item that refers to it.
+// Stores the blocks of the content that this client provides. Each content item has a manifest that
+// lists its blocks. Blocks are shared between items, and a block is deleted together with the last
+// item that refers to it.
 //
 //   content  1 version ‖ 1 complete (0 while blocks are written) ‖ 8 until ms ‖ 33 root block
 //            ‖ 1 codec ‖ (33 block ‖ 4 length) each
@@ -18,14 +19,21 @@ import { type ContentAddress, tryAddress } from './cids.ts'
 import type { Block, FileTree } from './unixfs.ts'
 
 /**
- * Maximum total size of the content that a client stores and provides. Browsers allow much more than this without prompting the user.
+ * Maximum total size of the content that a client stores and provides. Browsers allow much more
+ * than this without prompting the user.
  */
 export const STORED_BYTES_MAX = 64 * MIB
 
-/** Blocks are written to storage in batches of this size, which is sixteen times the block size that `put` uses. */
+/**
+ * Blocks are written to storage in batches of this size, which is sixteen times the block size that
+ * `put` uses.
+ */
 export const COMMIT_BYTES = 4 * MIB
 
-/** Maximum numbers of stored blocks and content items. Both are limited because their indexes are held in memory. */
+/**
+ * Maximum numbers of stored blocks and content items. Both are limited because their indexes are
+ * held in memory.
+ */
 const STORED_BLOCKS_MAX = 8 * 1_024
 const STORED_CONTENTS_MAX = 1_024
 
@@ -91,7 +99,10 @@ export class BlockStore {
     return this.#uses.has(text) ? this.#storage.get(blockName(text)) : Promise.resolve(undefined)
   }
 
-  /** Stores the content until at least `untilMs`. If it does not fit, rejects with `too-large` before writing anything. */
+  /**
+   * Stores the content until at least `untilMs`. If it does not fit, rejects with `too-large`
+   * before writing anything.
+   */
   keep(tree: FileTree, untilMs: number, signal: AbortSignal): Promise<void> {
     return this.#withLock(async () => {
       signal.throwIfAborted()
@@ -111,7 +122,8 @@ export class BlockStore {
         await this.#write(fresh, signal)
         await this.#storage.commit(new Map([this.#entry(content, true)]))
       } catch (problem) {
-        await this.#forget(content).catch(() => {}) // Leftovers are deleted when the store next opens.
+        // Leftovers are deleted when the store next opens.
+        await this.#forget(content).catch(() => {})
         throw problem
       }
     })
@@ -172,14 +184,21 @@ export class BlockStore {
   }
 
   #checkRoom(fresh: readonly Block[]): void {
-    if (!this.hasRoom(fresh.reduce((sum, block) => sum + block.bytes.length, 0))) throw storeFullError(this)
-    if (this.#uses.size + fresh.length > STORED_BLOCKS_MAX || this.#contents.size >= STORED_CONTENTS_MAX)
+    if (!this.hasRoom(fresh.reduce((sum, block) => sum + block.bytes.length, 0)))
+      throw storeFullError(this)
+    if (
+      this.#uses.size + fresh.length > STORED_BLOCKS_MAX ||
+      this.#contents.size >= STORED_CONTENTS_MAX
+    )
       throw tooLarge(
         `at most ${STORED_CONTENTS_MAX} content items with ${STORED_BLOCKS_MAX} blocks in total can be stored; delete some with forget()`,
       )
   }
 
-  /** Runs `work` under a lock that all browser tabs of this identity share, after reloading what the other tabs have stored. */
+  /**
+   * Runs `work` under a lock that all browser tabs of this identity share, after reloading what the
+   * other tabs have stored.
+   */
   #withLock<T>(work: () => Promise<T>): Promise<T> {
     return withLock(this.#storage, 'contents', () => this.#load().then(work))
   }

@@ -1,5 +1,5 @@
-// Parses the CIDs that applications pass in. A CID consists of a hash, which names a block, and a codec, which says how to
-// interpret the block.
+// Parses the CIDs that applications pass in. A CID consists of a hash, which names a block, and a
+// codec, which says how to interpret the block.
 
 import { CID } from 'multiformats/cid'
 import { create } from 'multiformats/hashes/digest'
@@ -18,7 +18,10 @@ export interface ContentAddress {
   readonly block: BlockName
 }
 
-/** Parses a CID. Throws a TypeError or RangeError if the value is not a CID, or if its hash is neither SHA-256 nor BLAKE3. */
+/**
+ * Parses a CID. Throws a TypeError or RangeError if the value is not a CID, or if its hash is
+ * neither SHA-256 nor BLAKE3.
+ */
 export function contentAddressOf(what: string, value: unknown): ContentAddress {
   const cid = parsed(what, value)
   const address = tryAddress(cid)

@@ -1,5 +1,6 @@
-// Reassembles content from its tree of blocks, working from the start of the file. Every block is verified, but valid blocks
-// can still describe an enormous tree, so the depth, the total size and the number of blocks are all limited.
+// Reassembles content from its tree of blocks, working from the start of the file. Every block is
+// verified, but valid blocks can still describe an enormous tree, so the depth, the total size and
+// the number of blocks are all limited.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { MIB } from '../../protocol/core/base/units.ts'
@@ -7,22 +8,25 @@ import { blockText } from '../../protocol/dht/block-exchange/frames.ts'
 import { type ContentAddress, RAW, unreadableBlock } from './cids.ts'
 import type { Block, ReadNode } from './unixfs.ts'
 
-/** Maximum size of a download, which has to fit in a single array. Larger content fails with `too-large`. */
+/**
+ * Maximum size of a download, which has to fit in a single array. Larger content fails with
+ * `too-large`.
+ */
 export const CONTENT_BYTES_MAX = 256 * MIB
 
 /**
- * Maximum depth of a tree; deeper ones fail with `unsupported`. The trees that `put` builds need only three levels for 7 GiB, but
- * other tools build narrower and deeper ones.
+ * Maximum depth of a tree; deeper ones fail with `unsupported`. The trees that `put` builds need
+ * only three levels for 7 GiB, but other tools build narrower and deeper ones.
  */
 const TREE_DEPTH_MAX = 16
 /**
- * Maximum number of blocks in a download, including inner nodes. This is sixteen times the number of blocks that `put` would
- * create for content of the maximum size.
+ * Maximum number of blocks in a download, including inner nodes. This is sixteen times the number
+ * of blocks that `put` would create for content of the maximum size.
  */
 const CONTENT_BLOCKS_MAX = 16 * 1_024
 /**
- * Maximum number of blocks that a download requests concurrently. That is enough to keep four providers busy, and needs at most
- * 32 MiB of memory.
+ * Maximum number of blocks that a download requests concurrently. That is enough to keep four
+ * providers busy, and needs at most 32 MiB of memory.
  */
 const EXCHANGE_WANTS_MAX = 32
 
@@ -31,14 +35,19 @@ export interface DagSource {
   readonly block: (address: ContentAddress) => Promise<Uint8Array>
   readonly readNode: (bytes: Uint8Array) => ReadNode
   readonly progressed: (bytes: number, total: number) => void
-  /** Called once for each block. The bytes of a leaf block are a view into the assembled content. */
+  /**
+   * Called once for each block. The bytes of a leaf block are a view into the assembled content.
+   */
   readonly received: (block: Block) => void
 }
 
 interface Part {
   readonly address: ContentAddress
   readonly at: number
-  /** The expected length, or undefined for the root block, because the root itself declares the length of the content. */
+  /**
+   * The expected length, or undefined for the root block, because the root itself declares the
+   * length of the content.
+   */
   readonly bytes: number | undefined
   readonly depth: number
 }
@@ -63,7 +72,10 @@ class DagReader {
   readonly #source: DagSource
   /** A stack of the parts still to read, with the earliest part of the file on top. */
   readonly #parts: Part[] = []
-  /** The position of each leaf block in the content, so that repeated leaves can be copied instead of fetched again. */
+  /**
+   * The position of each leaf block in the content, so that repeated leaves can be copied instead
+   * of fetched again.
+   */
   readonly #leaves = new Map<string, Placed>()
   #blocks = 0
   #done = 0
@@ -101,7 +113,8 @@ class DagReader {
 
   async part(part: Part): Promise<void> {
     const { address, at, bytes, depth } = part
-    if (++this.#blocks > CONTENT_BLOCKS_MAX) throw tooLarge(`of more than ${CONTENT_BLOCKS_MAX} blocks`)
+    if (++this.#blocks > CONTENT_BLOCKS_MAX)
+      throw tooLarge(`of more than ${CONTENT_BLOCKS_MAX} blocks`)
     if (depth > TREE_DEPTH_MAX) throw unreadableBlock('nested too deeply')
     const placed = this.#leaves.get(blockText(address.block))
     if (address.codec === RAW && placed !== undefined && placed.bytes === bytes) {

@@ -1,5 +1,5 @@
-// Publishes and resolves names and announcements. Each new version of a record has a higher sequence number, which lets a
-// reader reject a version older than one it has already seen.
+// Publishes and resolves names and announcements. Each new version of a record has a higher
+// sequence number, which lets a reader reject a version older than one it has already seen.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -12,7 +12,10 @@ import type { Published } from './api.ts'
 import type { DhtHost, DhtQueries, FoundRecord } from './queries.ts'
 import type { SequenceStore } from './sequence-store.ts'
 
-/** Maximum number of attempts to publish a name while another device with the same identity is publishing it too. */
+/**
+ * Maximum number of attempts to publish a name while another device with the same identity is
+ * publishing it too.
+ */
 const PUBLISH_TRIES_MAX = 3
 
 export interface NewName {
@@ -36,7 +39,9 @@ export class Names {
   readonly #queries: DhtQueries
   readonly #seen: SequenceStore
 
-  /** The latest publication for each key, so that publications of the same key run one at a time. */
+  /**
+   * The latest publication for each key, so that publications of the same key run one at a time.
+   */
   readonly #turns = new Map<string, Promise<unknown>>()
 
   constructor(host: DhtHost, identity: Identity, queries: DhtQueries, seen: SequenceStore) {
@@ -85,9 +90,13 @@ export class Names {
       }
       const there = (await this.#found(key, name.kind, signal))?.record.sequence ?? sequence
       if (attempt >= PUBLISH_TRIES_MAX)
-        throw new WaypostError('not-allowed', 'another device of this identity keeps publishing this name', {
-          cause: 'stale',
-        })
+        throw new WaypostError(
+          'not-allowed',
+          'another device of this identity keeps publishing this name',
+          {
+            cause: 'stale',
+          },
+        )
       last = there > sequence ? there : sequence
     }
   }
@@ -103,18 +112,26 @@ export class Names {
     const key = await this.keyOf(kind, peer, salt)
     const found = await this.#found(key, kind, signal, isThorough)
     const hint = 'It may not have been published yet, or may have expired.'
-    if (!found) throw new WaypostError('not-found', `the peer has no such ${kind} in the DHT`, { hint })
+    if (!found)
+      throw new WaypostError('not-found', `the peer has no such ${kind} in the DHT`, { hint })
     const record = this.#seen.newest(found.record, this.#host.clock.dateMs())
-    if (record !== found.record && !equalBytes(record.bytes, found.record.bytes)) this.#host.dropped('stale')
+    if (record !== found.record && !equalBytes(record.bytes, found.record.bytes))
+      this.#host.dropped('stale')
     const seen = await this.#seen.sequence('seen', key)
     if (seen !== undefined && seen > record.sequence) {
       this.#host.dropped('stale')
-      throw new WaypostError('unverified', 'the record is older than one seen before', { cause: 'stale' })
+      throw new WaypostError('unverified', 'the record is older than one seen before', {
+        cause: 'stale',
+      })
     }
     await this.#seen.note('seen', key, record.sequence)
     const value = readSigned(record.bytes)?.value as Uint8Array
     const isFound = record === found.record
-    return { value, sequence: record.sequence, expiresAt: isFound ? found.expiresAtMs : expiryOf(record) }
+    return {
+      value,
+      sequence: record.sequence,
+      expiresAt: isFound ? found.expiresAtMs : expiryOf(record),
+    }
   }
 
   async #found(

@@ -4,8 +4,8 @@ import { OWN_EDGES_MAX } from '../../protocol/core/failover/limits.ts'
 import { edgeUrl, type FeatureHost } from '../core/index.ts'
 
 /**
- * Returns the edges at which other peers can reach this client. An edge whose URL has a path is omitted, because peers exchange only
- * origins.
+ * Returns the edges at which other peers can reach this client. An edge whose URL has a path is
+ * omitted, because peers exchange only origins.
  * @hidden
  */
 export function ownEdges({ edge, edges }: Pick<FeatureHost, 'edge' | 'edges'>): readonly string[] {

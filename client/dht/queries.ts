@@ -1,5 +1,6 @@
-// Queries the edge and the mesh in parallel, and picks the better answer. Neither source is trusted, so every answer is verified. If
-// one source's answer is invalid, we count it as a dropped message and use the other source's answer.
+// Queries the edge and the mesh in parallel, and picks the better answer. Neither source is
+// trusted, so every answer is verified. If one source's answer is invalid, we count it as a dropped
+// message and use the other source's answer.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -22,15 +23,22 @@ import {
 import type { FeatureHost } from '../core/index.ts'
 import type { Provider } from './api.ts'
 
-/** Limits on retrying after a temporary refusal: the maximum delay that the edge may request, and the maximum number of attempts. */
+/**
+ * Limits on retrying after a temporary refusal: the maximum delay that the edge may request, and
+ * the maximum number of attempts.
+ */
 const DHT_WAIT_MS_MAX = 5_000
 const DHT_TRIES_MAX = 3
 /**
- * Records above this size are written to the mesh only when the edge is unavailable. Names and announcements are always smaller
- * than this, whereas copying a 64 KiB value to twenty nodes would cost more than a megabyte.
+ * Records above this size are written to the mesh only when the edge is unavailable. Names and
+ * announcements are always smaller than this, whereas copying a 64 KiB value to twenty nodes would
+ * cost more than a megabyte.
  */
 const MESH_EAGER_WRITE_BYTES_MAX = 12 * KIB
-/** After the mesh finds a record, the lookup waits this long for the edge, which may have a newer version. */
+/**
+ * After the mesh finds a record, the lookup waits this long for the edge, which may have a newer
+ * version.
+ */
 const EDGE_GRACE_MS = 1_000
 
 /** The client never sends `closest`, which only the edge's HTTP API offers. */
@@ -38,19 +46,29 @@ export type SourceRequest = Exclude<DhtRequest, { kind: 'closest' }>
 
 export interface DhtSource {
   /**
-   * Resolves to undefined if the source does not answer. A thorough search takes longer, but finds records that malicious
-   * nodes are hiding. Rejects if the signal is aborted or the request cannot be sent.
+   * Resolves to undefined if the source does not answer. A thorough search takes longer, but finds
+   * records that malicious nodes are hiding. Rejects if the signal is aborted or the request cannot
+   * be sent.
    */
-  query(request: SourceRequest, signal: AbortSignal, isThorough?: boolean): Promise<DhtAnswer | undefined>
+  query(
+    request: SourceRequest,
+    signal: AbortSignal,
+    isThorough?: boolean,
+  ): Promise<DhtAnswer | undefined>
 }
 
 export interface FoundRecord {
   readonly record: Verified<StoredRecord>
-  /** When the source will delete the record, or when the record itself expires if that is sooner. */
+  /**
+   * When the source will delete the record, or when the record itself expires if that is sooner.
+   */
   readonly expiresAtMs: number
 }
 
-/** The outcome of verifying one source's answer. For any outcome other than `found`, the other source's answer may be used instead. */
+/**
+ * The outcome of verifying one source's answer. For any outcome other than `found`, the other
+ * source's answer may be used instead.
+ */
 type Verdict<Value> =
   | { readonly kind: 'found'; readonly value: Value }
   | { readonly kind: 'nothing' }
@@ -79,7 +97,10 @@ export class DhtQueries {
     this.#mesh = mesh
   }
 
-  /** Returns undefined if there is no such record. The mesh can lose records, so `known` replaces a miss that the edge did not confirm. */
+  /**
+   * Returns undefined if there is no such record. The mesh can lose records, so `known` replaces a
+   * miss that the edge did not confirm.
+   */
   async record(
     key: Key,
     of: 'signed' | 'value',
@@ -89,13 +110,23 @@ export class DhtQueries {
   ): Promise<FoundRecord | undefined> {
     const check: Check<FoundRecord> = async (answer) => {
       if (answer.kind !== 'record') return this.#unexpected()
-      const record = await verifyRecord(this.#host.suite, answer.bytes, key, this.#host.clock.dateMs())
+      const record = await verifyRecord(
+        this.#host.suite,
+        answer.bytes,
+        key,
+        this.#host.clock.dateMs(),
+      )
       if (typeof record === 'string') return this.#invalid(record)
-      return { kind: 'found', value: { record, expiresAtMs: Math.min(answer.expiresAtMs, endOf(record)) } }
+      return {
+        kind: 'found',
+        value: { record, expiresAtMs: Math.min(answer.expiresAtMs, endOf(record)) },
+      }
     }
     const { edge, mesh } = this.#queryBoth({ kind: 'get', key, of }, check, signal, isThorough)
     void this.#compare(edge, mesh)
-    return resultOf(await best(edge, mesh)) ?? ((await edge).kind === 'unreachable' ? known : undefined)
+    return (
+      resultOf(await best(edge, mesh)) ?? ((await edge).kind === 'unreachable' ? known : undefined)
+    )
   }
 
   /** Stores a record. Resolves to its expiry time, or to `stale` if the DHT has a newer version. */
@@ -111,8 +142,8 @@ export class DhtQueries {
   }
 
   /**
-   * Returns the providers whose signatures cover the key. Invalid entries are skipped, and cause an error only if there are no
-   * valid ones.
+   * Returns the providers whose signatures cover the key. Invalid entries are skipped, and cause an
+   * error only if there are no valid ones.
    */
   async providers(
     key: Key,
@@ -130,11 +161,17 @@ export class DhtQueries {
     return resultOf(await best(edge, mesh)) ?? []
   }
 
-  async #checkProviders(answer: DhtAnswer, key: Key, limit: number): Promise<Verdict<readonly Provider[]>> {
+  async #checkProviders(
+    answer: DhtAnswer,
+    key: Key,
+    limit: number,
+  ): Promise<Verdict<readonly Provider[]>> {
     if (answer.kind !== 'providers') return this.#unexpected()
     const nowMs = this.#host.clock.dateMs()
     const heads = await Promise.all(
-      answer.heads.slice(0, limit).map((bytes) => verifyProvidedHead(this.#host.suite, bytes, nowMs)),
+      answer.heads
+        .slice(0, limit)
+        .map((bytes) => verifyProvidedHead(this.#host.suite, bytes, nowMs)),
     )
     const found = new Map<string, Provider>()
     let failure: Verdict<never> = NOTHING
@@ -152,13 +189,21 @@ export class DhtQueries {
     return found.size > 0 ? { kind: 'found', value: [...found.values()] } : failure
   }
 
-  #queryBoth<Value>(request: SourceRequest, check: Check<Value>, signal: AbortSignal, isThorough: boolean) {
+  #queryBoth<Value>(
+    request: SourceRequest,
+    check: Check<Value>,
+    signal: AbortSignal,
+    isThorough: boolean,
+  ) {
     const edge = this.#verify(this.#queryEdge(request, signal), check)
     const mesh = this.#verify(this.#queryMesh(request, signal, edge, isThorough), check)
     return { edge, mesh }
   }
 
-  /** Writes to both sources. The edge's answer decides the outcome, unless the edge is unreachable or temporarily overloaded. */
+  /**
+   * Writes to both sources. The edge's answer decides the outcome, unless the edge is unreachable
+   * or temporarily overloaded.
+   */
   async #write(request: SourceRequest, signal: AbortSignal): Promise<Verdict<number>> {
     const check: Check<number> = (answer) =>
       answer.kind === 'stored' ? { kind: 'found', value: answer.expiresAtMs } : this.#unexpected()
@@ -167,7 +212,8 @@ export class DhtQueries {
     const writeToMesh = () => this.#verify(this.#queryMesh(request, signal, edge, false), check)
     const early = isSmall ? writeToMesh() : undefined
     const verdict = await edge
-    const isFinal = verdict.kind === 'refused' && !isTemporary((verdict.error as WaypostError).cause)
+    const isFinal =
+      verdict.kind === 'refused' && !isTemporary((verdict.error as WaypostError).cause)
     if (verdict.kind === 'found' || isFinal) return verdict
     signal.throwIfAborted()
     return better(verdict, await (early ?? writeToMesh()))
@@ -184,8 +230,8 @@ export class DhtQueries {
   }
 
   /**
-   * Queries the mesh. If the mesh finds nothing, and the edge is unreachable or refuses the request, we repeat the query as a thorough
-   * search.
+   * Queries the mesh. If the mesh finds nothing, and the edge is unreachable or refuses the
+   * request, we repeat the query as a thorough search.
    */
   async #queryMesh(
     request: SourceRequest,
@@ -196,7 +242,9 @@ export class DhtQueries {
     const answer = await this.#mesh.query(request, signal, isThorough)
     if (isThorough || answer === undefined || !isEmpty(answer)) return answer
     const { kind } = await edge
-    return kind === 'unreachable' || kind === 'refused' ? this.#mesh.query(request, signal, true) : answer
+    return kind === 'unreachable' || kind === 'refused'
+      ? this.#mesh.query(request, signal, true)
+      : answer
   }
 
   async #verify<Value>(
@@ -214,18 +262,25 @@ export class DhtQueries {
   }
 
   /**
-   * Increments the `disagreement` drop counter if the mesh has a newer record than the edge. A newer record at the edge is normal,
-   * since the mesh can lag by minutes.
+   * Increments the `disagreement` drop counter if the mesh has a newer record than the edge. A
+   * newer record at the edge is normal, since the mesh can lag by minutes.
    */
-  async #compare(edge: Promise<Verdict<FoundRecord>>, mesh: Promise<Verdict<FoundRecord>>): Promise<void> {
+  async #compare(
+    edge: Promise<Verdict<FoundRecord>>,
+    mesh: Promise<Verdict<FoundRecord>>,
+  ): Promise<void> {
     const [ours, theirs] = [await edge, await mesh]
     if (ours.kind !== 'found' || theirs.kind !== 'found') return
-    if (compareRecords(theirs.value.record, ours.value.record) > 0) this.#host.dropped('disagreement')
+    if (compareRecords(theirs.value.record, ours.value.record) > 0)
+      this.#host.dropped('disagreement')
   }
 
   #unexpected(): Verdict<never> {
     this.#host.dropped('unexpected')
-    return { kind: 'invalid', error: new WaypostError('unverified', 'the answer does not match the request') }
+    return {
+      kind: 'invalid',
+      error: new WaypostError('unverified', 'the answer does not match the request'),
+    }
   }
 
   #invalid(why: DhtRefusal): Verdict<never> {
@@ -240,7 +295,10 @@ export class DhtQueries {
 
 const UNREACHABLE: Verdict<never> = { kind: 'unreachable', error: undefined }
 
-/** Prefers the edge's answer, which may be newer. If the mesh finds something first, the edge gets one more second to answer. */
+/**
+ * Prefers the edge's answer, which may be newer. If the mesh finds something first, the edge gets
+ * one more second to answer.
+ */
 async function best<Value>(
   edge: Promise<Verdict<Value>>,
   mesh: Promise<Verdict<Value>>,
@@ -277,7 +335,10 @@ function isTemporary(reason: unknown): boolean {
   return TEMPORARY.includes(reason as DhtRefusal)
 }
 
-function refused({ reason, retryAfterMs }: Extract<DhtAnswer, { kind: 'refused' }>): Verdict<never> {
+function refused({
+  reason,
+  retryAfterMs,
+}: Extract<DhtAnswer, { kind: 'refused' }>): Verdict<never> {
   const options = {
     cause: reason,
     ...(retryAfterMs > 0 && { retryAfterMs }),
@@ -289,7 +350,10 @@ function refused({ reason, retryAfterMs }: Extract<DhtAnswer, { kind: 'refused' 
       : isTemporary(reason)
         ? 'edge-unreachable'
         : 'not-allowed'
-  return { kind: 'refused', error: new WaypostError(code, `the DHT refused the request: ${reason}`, options) }
+  return {
+    kind: 'refused',
+    error: new WaypostError(code, `the DHT refused the request: ${reason}`, options),
+  }
 }
 
 function dropOf(why: DhtRefusal): DhtDrop {

@@ -1,11 +1,11 @@
-// Renews DHT entries before they expire, for as long as the client is open. All times are in milliseconds since 1970, according
-// to the edge's clock.
+// Renews DHT entries before they expire, for as long as the client is open. All times are in
+// milliseconds since 1970, according to the edge's clock.
 
 import { type Alarm, type EdgeClock, nowMs, setAlarm } from '../core/index.ts'
 
 /**
- * Delay before a failed renewal is retried. Renewals start with a quarter of the lifetime left, which normally allows many
- * retries.
+ * Delay before a failed renewal is retried. Renewals start with a quarter of the lifetime left,
+ * which normally allows many retries.
  */
 const RETRY_MS = 60_000
 
@@ -25,7 +25,8 @@ export class Republisher {
   constructor(clock: EdgeClock, onFailure: (error: unknown) => void) {
     this.#onFailure = onFailure
     this.#clock = clock
-    // The clock is resynchronized after the device wakes from sleep, and renewals may be overdue by then.
+    // The clock is resynchronized after the device wakes from sleep, and renewals may be overdue by
+    // then.
     clock.onSet(() => this.#rearm())
   }
 
@@ -44,7 +45,9 @@ export class Republisher {
     this.#alarm?.cancel()
     const atMs = Math.min(...[...this.#all.values()].map((renewal) => renewal.atMs))
     const inMs = atMs - this.#clock.dateMs()
-    this.#alarm = Number.isFinite(inMs) ? setAlarm(nowMs() + inMs, () => void this.#ring()) : undefined
+    this.#alarm = Number.isFinite(inMs)
+      ? setAlarm(nowMs() + inMs, () => void this.#ring())
+      : undefined
   }
 
   async #ring(): Promise<void> {
@@ -64,8 +67,8 @@ export class Republisher {
 }
 
 /**
- * Returns when to renew an entry, which is just after three quarters of its lifetime have passed. The edge does not store a renewal
- * that arrives earlier than that.
+ * Returns when to renew an entry, which is just after three quarters of its lifetime have passed.
+ * The edge does not store a renewal that arrives earlier than that.
  */
 export function renewAtMs(fromMs: number, untilMs: number): number {
   return untilMs - (untilMs - fromMs) / 4 + 1_000

@@ -1,6 +1,7 @@
-// Persists the highest sequence number that this identity has seen for each name and announcement, which prevents rollback to
-// an older record. The most recent records themselves are cached in memory. Our own sequence numbers are stored separately, so
-// that reading many other names cannot evict them.
+// Persists the highest sequence number that this identity has seen for each name and announcement,
+// which prevents rollback to an older record. The most recent records themselves are cached in
+// memory. Our own sequence numbers are stored separately, so that reading many other names cannot
+// evict them.
 //
 //   a page  1 version ‖ (32 key ‖ 8 sequence) each, the last used at the end
 
@@ -15,14 +16,14 @@ import type { Storage } from '../core/index.ts'
 import { withLock } from '../core/index.ts'
 
 /**
- * Maximum number of entries in a 10 KiB storage page. When a page is full, its least recently used entry is evicted. The store has
- * sixteen pages for other peers' names, and sixteen for our own.
+ * Maximum number of entries in a 10 KiB storage page. When a page is full, its least recently used
+ * entry is evicted. The store has sixteen pages for other peers' names, and sixteen for our own.
  */
 export const SEQUENCES_PER_PAGE_MAX = 256
 
 /**
- * Maximum number of recently seen records that are cached in memory (600 KB at most). A cached record is returned if a lookup later finds
- * an older version.
+ * Maximum number of recently seen records that are cached in memory (600 KB at most). A cached
+ * record is returned if a lookup later finds an older version.
  */
 const SEEN_RECORDS_MAX = 64
 
@@ -45,7 +46,10 @@ export class SequenceStore {
     return (await this.#page(origin, key)).get(toBase64url(key))?.sequence
   }
 
-  /** Records a sequence number, and resolves once it is stored. A number lower than the known one is ignored. */
+  /**
+   * Records a sequence number, and resolves once it is stored. A number lower than the known one is
+   * ignored.
+   */
   async note(origin: SequenceOrigin, key: Uint8Array, sequence: bigint): Promise<void> {
     const page = await this.#page(origin, key)
     const name = toBase64url(key)
@@ -58,7 +62,9 @@ export class SequenceStore {
 
     if (known !== undefined && known.sequence >= sequence) return
     // An earlier save's error has already been delivered to its own caller.
-    this.#saving = this.#saving.catch(() => {}).then(() => this.#save(storageKey(origin, key), page))
+    this.#saving = this.#saving
+      .catch(() => {})
+      .then(() => this.#save(storageKey(origin, key), page))
     await this.#saving
   }
 
@@ -88,17 +94,26 @@ export class SequenceStore {
   async #read(pageKey: string): Promise<Page> {
     const bytes = await this.#storage.get(pageKey)
     const page: Page = new BoundedMap(SEQUENCES_PER_PAGE_MAX)
-    // A page that cannot be decoded is treated as empty. Storage is authenticated, so only a newer release can have written such a page.
-    for (const entry of (bytes && t.tryDecode(PAGE, bytes)) ?? []) page.set(toBase64url(entry.key), entry)
+    // A page that cannot be decoded is treated as empty. Storage is authenticated, so only a newer
+    // release can have written such a page.
+    for (const entry of (bytes && t.tryDecode(PAGE, bytes)) ?? [])
+      page.set(toBase64url(entry.key), entry)
     return page
   }
 
-  /** Merges the page with what other browser tabs have stored, keeping the higher sequence numbers, and writes it back. */
+  /**
+   * Merges the page with what other browser tabs have stored, keeping the higher sequence numbers,
+   * and writes it back.
+   */
   async #save(pageKey: string, page: Page): Promise<void> {
     await withLock(this.#storage, pageKey, async () => {
       for (const [name, stored] of await this.#read(pageKey)) {
         const known = page.get(name)
-        if (known === undefined ? page.size < SEQUENCES_PER_PAGE_MAX : known.sequence < stored.sequence)
+        if (
+          known === undefined
+            ? page.size < SEQUENCES_PER_PAGE_MAX
+            : known.sequence < stored.sequence
+        )
           page.set(name, stored)
       }
       await this.#storage.commit(new Map([[pageKey, t.encode(PAGE, [...page.values()])]]))

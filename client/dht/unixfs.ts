@@ -1,6 +1,7 @@
-// Builds and reads UnixFS files. Content larger than one block becomes a balanced tree over raw leaves, in the same layout as
-// `ipfs add --cid-version=1 --raw-leaves`, so the same bytes get the same CID everywhere. Other layouts can be read too. This
-// module is loaded on demand, because the codecs are large.
+// Builds and reads UnixFS files. Content larger than one block becomes a balanced tree over raw
+// leaves, in the same layout as `ipfs add --cid-version=1 --raw-leaves`, so the same bytes get the
+// same CID everywhere. Other layouts can be read too. This module is loaded on demand, because the
+// codecs are large.
 
 import { createLink, createNode, decode, encode } from '@ipld/dag-pb'
 import { UnixFS } from 'ipfs-unixfs'
@@ -11,20 +12,21 @@ import { type HashCode, SHA2_256 } from '../../protocol/dht/types.ts'
 import { type ContentAddress, cidOf, DAG_PB, RAW, tryAddress, unreadableBlock } from './cids.ts'
 
 /**
- * Content is split into blocks of this size. It matches the default of IPFS tools, so the same content gets the same CID. A
- * block can only be verified as a whole, so small blocks also limit the bandwidth that is wasted on a corrupt block.
+ * Content is split into blocks of this size. It matches the default of IPFS tools, so the same
+ * content gets the same CID. A block can only be verified as a whole, so small blocks also limit
+ * the bandwidth that is wasted on a corrupt block.
  */
 export const BLOCK_CHUNK_BYTES = 256 * KIB
 
 /**
- * Maximum number of links per node in the trees that this client builds, which matches the default of IPFS tools. A full node is
- * about 9 KB.
+ * Maximum number of links per node in the trees that this client builds, which matches the default
+ * of IPFS tools. A full node is about 9 KB.
  */
 export const NODE_LINKS = 174
 
 /**
- * Maximum number of links per node that this client will read, matching the widest layout in common use. Wider nodes fail with
- * `unsupported`.
+ * Maximum number of links per node that this client will read, matching the widest layout in common
+ * use. Wider nodes fail with `unsupported`.
  */
 const NODE_LINKS_MAX = 1_024
 
@@ -40,8 +42,8 @@ export interface FileTree {
 }
 
 /**
- * Splits bytes into blocks. Calls `progressed` with the number of bytes processed. The leaf blocks are views into `bytes`, not
- * copies.
+ * Splits bytes into blocks. Calls `progressed` with the number of bytes processed. The leaf blocks
+ * are views into `bytes`, not copies.
  */
 export async function buildTree(
   hash: Hash,
@@ -52,7 +54,9 @@ export async function buildTree(
 ): Promise<FileTree> {
   const blocks: Block[] = []
   const block = async (codec: number, content: Uint8Array): Promise<Branch> => {
-    const address = tryAddress(cidOf(codec, await digestOf(hash, code, content), code)) as ContentAddress
+    const address = tryAddress(
+      cidOf(codec, await digestOf(hash, code, content), code),
+    ) as ContentAddress
     blocks.push({ address, bytes: content })
     return { address, contentBytes: content.length, treeBytes: content.length }
   }
@@ -111,15 +115,18 @@ export interface ReadNode {
 export function readNode(block: Uint8Array): ReadNode {
   const { fs, links } = decoded(block)
   if (fs.type !== 'file' && fs.type !== 'raw') throw unreadableBlock(`a ${fs.type}, not a file`)
-  if (links.length > NODE_LINKS_MAX) throw unreadableBlock(`a node with too many links (${links.length})`)
+  if (links.length > NODE_LINKS_MAX)
+    throw unreadableBlock(`a node with too many links (${links.length})`)
   if (links.length !== fs.blockSizes.length)
     throw unreadableBlock('a node whose block sizes do not match its links')
   const data = fs.data ?? new Uint8Array()
   const children = links.map(({ Hash }, i) => {
     const address = tryAddress(Hash)
-    if (address === undefined) throw unreadableBlock('a node whose links use an unsupported hash function')
+    if (address === undefined)
+      throw unreadableBlock('a node whose links use an unsupported hash function')
     const bytes = Number(fs.blockSizes[i])
-    // Empty parts are never needed, and they would let a hostile tree have many blocks without exceeding the size limit.
+    // Empty parts are never needed, and they would let a hostile tree have many blocks without
+    // exceeding the size limit.
     if (!Number.isSafeInteger(bytes) || bytes <= 0)
       throw unreadableBlock('a node with a link to an empty part')
     return { address, bytes }

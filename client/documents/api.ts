@@ -6,66 +6,83 @@ import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { CallOptions, Handle, HandleEvents, On } from '../core/index.ts'
 
 /**
- * The options of `openDocument()`. `timeoutMs` (default: 30 seconds) and `signal` apply to opening the document. The call waits for the
- * edge only when this device opens the document by its URL for the first time.
+ * The options of `openDocument()`. `timeoutMs` (default: 30 seconds) and `signal` apply to opening
+ * the document. The call waits for the edge only when this device opens the document by its URL for
+ * the first time.
  */
 export interface DocumentOptions extends CallOptions {
   /**
-   * Lets everyone who knows the name and the password read and write. Without a password, the document is
-   * private until you invite others. Generate it with `crypto.randomUUID()`, because the edge can test guesses offline.
+   * Lets everyone who knows the name and the password read and write. Without a password, the
+   * document is private until you invite others. Generate it with `crypto.randomUUID()`, because
+   * the edge can test guesses offline.
    */
   readonly password?: string
   /** Your own Y.Doc. Its content is merged into the document. */
   readonly doc?: Doc
   /**
-   * Adds the initial content of a new document. It is called twice, and must produce the same content on
-   * every device.
+   * Adds the initial content of a new document. It is called twice, and must produce the same
+   * content on every device.
    */
   initial?(doc: Doc): void
   /**
-   * The version of your data model, from 0 to 65535. Once the document contains an edit that was made with a higher version, this
-   * client can no longer write to it. Default: 0.
+   * The version of your data model, from 0 to 65535. Once the document contains an edit that was
+   * made with a higher version, this client can no longer write to it. Default: 0.
    */
   readonly version?: number
   /**
-   * Pass false to keep the document out of `listDocuments`, `watchDocuments` and `useDocuments`, for example if it holds your app's settings
-   * or message history. Pass it each time that you open the document. Default: true.
+   * Pass false to keep the document out of `listDocuments`, `watchDocuments` and `useDocuments`,
+   * for example if it holds your app's settings or message history. Pass it each time that you open
+   * the document. Default: true.
    */
   readonly listed?: boolean
 }
 
 /**
- * An open document, as returned by `openDocument()`. Edit its content through `doc`. If it cannot sync or save, `error` says why, and
- * docs/reference/errors.md explains how to handle each code.
+ * An open document, as returned by `openDocument()`. Edit its content through `doc`. If it cannot
+ * sync or save, `error` says why, and docs/reference/errors.md explains how to handle each code.
  */
 export interface SharedDocument extends Handle {
-  /** Identifies the document for all members. Tokens and the `authorize` hook name documents by this id. */
+  /**
+   * Identifies the document for all members. Tokens and the `authorize` hook name documents by this
+   * id.
+   */
   readonly id: string
   /** The content, as an ordinary `Y.Doc` that works with any Yjs editor binding. */
   readonly doc: Doc
   /** The Yjs awareness instance, which editor bindings use for cursors, names and colours. */
   readonly awareness: Awareness
-  /** A URL that opens this document for existing members. It does not grant access to anyone else. */
+  /**
+   * A URL that opens this document for existing members. It does not grant access to anyone else.
+   */
   readonly url: string
-  /** This client's role, or undefined once it has left or been removed, or the document has been deleted. */
+  /**
+   * This client's role, or undefined once it has left or been removed, or the document has been
+   * deleted.
+   */
   readonly role: Role | undefined
   /** True while this client is connected and has received everything that the edge has stored. */
   readonly synced: boolean
-  /** The most durable place that all edits in `doc` have reached. `device` requires a persistent identity. */
+  /**
+   * The most durable place that all edits in `doc` have reached. `device` requires a persistent
+   * identity.
+   */
   readonly saved: 'memory' | 'device' | 'edge'
   readonly members: DocumentMembers
   /**
-   * Deletes the document for all members, at the edge and on their devices, and closes its handles with the error `deleted`. Only admins
-   * can do this, so a password-protected document cannot be deleted. The name of a deleted document cannot be used again.
+   * Deletes the document for all members, at the edge and on their devices, and closes its handles
+   * with the error `deleted`. Only admins can do this, so a password-protected document cannot be
+   * deleted. The name of a deleted document cannot be used again.
    *
-   * @throws {WaypostError} `not-allowed` unless this client is an admin whose token allows writing, or `timeout` without the edge.
+   * @throws {WaypostError} `not-allowed` unless this client is an admin whose token allows writing,
+   * or `timeout` without the edge.
    * @example
    * if (confirm('Delete these notes for everyone?')) await notes.delete()
    */
   delete(options?: CallOptions): Promise<void>
   /**
-   * Drops the edits on this device that the edge has not stored. A `Y.Doc` cannot forget an edit, so the document's handles close with the
-   * error `discarded`, in all tabs, and you open it again. It also works after the member has been removed, until you call `close()`.
+   * Drops the edits on this device that the edge has not stored. A `Y.Doc` cannot forget an edit,
+   * so the document's handles close with the error `discarded`, in all tabs, and you open it again.
+   * It also works after the member has been removed, until you call `close()`.
    *
    * @example
    * if (notes.error?.code === 'read-only') await notes.discardUnsent()
@@ -94,14 +111,17 @@ export type Role = 'read' | 'write' | 'admin'
 /** A member of a shared document. */
 export interface Member {
   readonly id: string
-  /** The member's user, according to the edge's user directory. It is undefined without logins, and until this device's first lookup has finished. */
+  /**
+   * The member's user, according to the edge's user directory. It is undefined without logins, and
+   * until this device's first lookup has finished.
+   */
   readonly userId: string | undefined
   readonly role: Role
 }
 
 /**
- * Manages who can access a document. Changes require a connection to the edge. Password-protected documents
- * have no member list.
+ * Manages who can access a document. Changes require a connection to the edge. Password-protected
+ * documents have no member list.
  */
 export interface DocumentMembers {
   /**
@@ -112,25 +132,31 @@ export interface DocumentMembers {
    */
   list(): Member[]
   /**
-   * Makes a user a member, or changes the role of a member. The document appears in the user's `listDocuments()` on all of their devices,
-   * even if they are offline now. Only admins can do this.
+   * Makes a user a member, or changes the role of a member. The document appears in the user's
+   * `listDocuments()` on all of their devices, even if they are offline now. Only admins can do
+   * this.
    *
-   * @throws {WaypostError} `user-unknown` if the user has never connected, or `mailbox-full` if too many unopened documents are waiting.
+   * @throws {WaypostError} `user-unknown` if the user has never connected, or `mailbox-full` if too
+   * many unopened documents are waiting.
    * @example
    * await notes.members.add({ userId: 'bob' }, 'write')
    */
-  add(userOrPeer: { readonly userId: string } | string, role: Role, options?: CallOptions): Promise<void>
+  add(
+    userOrPeer: { readonly userId: string } | string,
+    role: Role,
+    options?: CallOptions,
+  ): Promise<void>
   /**
-   * Creates an invite URL that one identity can use to join within seven days. Only admins can invite. The
-   * URL is a secret, so send it privately.
+   * Creates an invite URL that one identity can use to join within seven days. Only admins can
+   * invite. The URL is a secret, so send it privately.
    *
    * @example
    * const url = await notes.members.invite('write')
    */
   invite(role: Role, options?: CallOptions): Promise<string>
   /**
-   * Removes a member or cancels an unused invite URL. Only admins can remove others, but any member except the last admin can leave by
-   * passing its own id.
+   * Removes a member or cancels an unused invite URL. Only admins can remove others, but any member
+   * except the last admin can leave by passing its own id.
    *
    * @throws {WaypostError} `not-found` if there is no such member or invitation.
    * @example
@@ -140,17 +166,23 @@ export interface DocumentMembers {
 }
 
 /**
- * The listener of `watchDocuments()`. `error` says why the list may be out of date, if the edge has refused this client or the device's
- * storage has failed.
+ * The listener of `watchDocuments()`. `error` says why the list may be out of date, if the edge has
+ * refused this client or the device's storage has failed.
  */
 export type ListListener = (documents: ListedDocument[], error?: WaypostError) => void
 
-/** A document that this identity has opened on any of its devices, or that another user has shared with it. */
+/**
+ * A document that this identity has opened on any of its devices, or that another user has shared
+ * with it.
+ */
 export interface ListedDocument {
   readonly id: string
   /** The URL to pass to `openDocument`. */
   readonly url: string
-  /** The name that its creator gave it, if known. Documents of different users can have the same name, so open them by `url`. */
+  /**
+   * The name that its creator gave it, if known. Documents of different users can have the same
+   * name, so open them by `url`.
+   */
   readonly name: string | undefined
   /** The id of the user who added this identity with `members.add`. */
   readonly sharedBy: string | undefined
@@ -162,7 +194,10 @@ export interface ListedDocument {
 
 /** The options of `fields()`. */
 export interface FieldsOptions<T> {
-  /** How to resolve concurrent writes. A function receives the versions, newest first. Default: `newest`. */
+  /**
+   * How to resolve concurrent writes. A function receives the versions, newest first. Default:
+   * `newest`.
+   */
   readonly conflict?: 'newest' | 'ask' | ((versions: T[]) => T)
 }
 
@@ -171,8 +206,8 @@ export interface SharedFields<T> {
   /** Returns the value of a key, or undefined if it has none. */
   get(key: string): T | undefined
   /**
-   * Sets the value of a key. It accepts the same values as a message (JSON, `Map`, `Set`, `Date`, `bigint` and bytes), and throws for
-   * anything else.
+   * Sets the value of a key. It accepts the same values as a message (JSON, `Map`, `Set`, `Date`,
+   * `bigint` and bytes), and throws for anything else.
    */
   set(key: string, value: T): void
   /** Removes a key and its value. */
@@ -180,7 +215,8 @@ export interface SharedFields<T> {
   /** Returns all keys that have a value. */
   keys(): string[]
   /**
-   * `conflict` fires only with the option `conflict: 'ask'`. After a conflict, `get` returns the newest version until the key is set again.
+   * `conflict` fires only with the option `conflict: 'ask'`. After a conflict, `get` returns the
+   * newest version until the key is set again.
    */
   readonly on: On<{ change(key: string): void; conflict(key: string, versions: T[]): void }>
 }

@@ -1,8 +1,9 @@
 // Lists an identity's documents, and syncs the closed ones in the background.
 //
-// The list (the catalogue) is itself a private document, so it syncs to the identity's other devices. It has an item for each document
-// that the identity has opened. A document that someone else has shared is listed from its share (shares.ts) until it is first opened. It is
-// never downloaded before that, so other users cannot use up this device's storage or bandwidth.
+// The list (the catalogue) is itself a private document, so it syncs to the identity's other
+// devices. It has an item for each document that the identity has opened. A document that someone
+// else has shared is listed from its share (shares.ts) until it is first opened. It is never
+// downloaded before that, so other users cannot use up this device's storage or bandwidth.
 
 import * as Y from 'yjs'
 import { concat } from '../../protocol/core/base/bytes.ts'
@@ -29,8 +30,8 @@ const RECENT_DAYS = 7
 const FREQUENT_DOCUMENTS = 50
 
 /**
- * Groups document ids by sync priority: those opened in the last week, then the 50 opened most often in the
- * last 90 days, then the rest.
+ * Groups document ids by sync priority: those opened in the last week, then the 50 opened most
+ * often in the last 90 days, then the rest.
  */
 export function syncPhases(
   items: ReadonlyMap<string, { readonly days: readonly number[] }>,
@@ -38,10 +39,14 @@ export function syncPhases(
 ): string[][] {
   const daysWithin = (id: string, span: number) =>
     items.get(id)?.days.filter((day) => day >= nowMs / DAY_MS - span).length ?? 0
-  const ids = [...items.keys()].sort((a, b) => daysWithin(b, HISTORY_DAYS) - daysWithin(a, HISTORY_DAYS))
+  const ids = [...items.keys()].sort(
+    (a, b) => daysWithin(b, HISTORY_DAYS) - daysWithin(a, HISTORY_DAYS),
+  )
   const recent = ids.filter((id) => daysWithin(id, RECENT_DAYS) > 0)
   const older = ids.filter((id) => daysWithin(id, RECENT_DAYS) === 0)
-  const frequent = older.filter((id) => daysWithin(id, HISTORY_DAYS) > 0).slice(0, FREQUENT_DOCUMENTS)
+  const frequent = older
+    .filter((id) => daysWithin(id, HISTORY_DAYS) > 0)
+    .slice(0, FREQUENT_DOCUMENTS)
   return [recent, frequent, older.slice(frequent.length)]
 }
 
@@ -51,7 +56,9 @@ interface CatalogueItem extends CatalogueNote {
 }
 
 interface Contents {
-  /** The ids of the documents that are reported as deleted, and of which this device has no copy. */
+  /**
+   * The ids of the documents that are reported as deleted, and of which this device has no copy.
+   */
   readonly deleted: ReadonlySet<string>
   /** The documents that this identity has opened and is still a member of, by id. */
   readonly items: Map<string, CatalogueItem>
@@ -68,18 +75,31 @@ const SYNC_TIMEOUT_MS = 60_000
 
 const idOf = (name: string) => fromBase64url(name) ?? NO_BYTES
 
-/** Syncs the catalogue and lists it. If the edge is unreachable, the list comes from this device's copy of the catalogue. */
-export async function listCatalogue(documents: OpenDocuments, edgeWaitMs: number): Promise<ListedDocument[]> {
+/**
+ * Syncs the catalogue and lists it. If the edge is unreachable, the list comes from this device's
+ * copy of the catalogue.
+ */
+export async function listCatalogue(
+  documents: OpenDocuments,
+  edgeWaitMs: number,
+): Promise<ListedDocument[]> {
   return listOf(await readCatalogue(documents, edgeWaitMs))
 }
 
 /** Resolves to the name under which a document is listed, or to an empty string. */
-export async function listedName(documents: OpenDocuments, id: string, edgeWaitMs: number): Promise<string> {
+export async function listedName(
+  documents: OpenDocuments,
+  id: string,
+  edgeWaitMs: number,
+): Promise<string> {
   const item = (await readCatalogue(documents, edgeWaitMs)).items.get(id)
   return item?.name ?? item?.invitedTo ?? ''
 }
 
-/** Deletes the shares of a document. That would not unlist one that has an item in the catalogue, so this device's copy is checked first. */
+/**
+ * Deletes the shares of a document. That would not unlist one that has an item in the catalogue, so
+ * this device's copy is checked first.
+ */
 export async function dismissShare(documents: OpenDocuments, id: string): Promise<void> {
   const item = (await readCatalogue(documents, 0)).items.get(id)
   if (item !== undefined && !item.isUnlisted)
@@ -89,8 +109,15 @@ export async function dismissShare(documents: OpenDocuments, id: string): Promis
   await deleteShare(documents, id)
 }
 
-/** Keeps the catalogue connected until the signal aborts, and calls the listener whenever the list or its error has changed. */
-export async function watchCatalogue(documents: OpenDocuments, signal: AbortSignal, listener: ListListener) {
+/**
+ * Keeps the catalogue connected until the signal aborts, and calls the listener whenever the list
+ * or its error has changed.
+ */
+export async function watchCatalogue(
+  documents: OpenDocuments,
+  signal: AbortSignal,
+  listener: ListListener,
+) {
   const catalogue = await Catalogue.load(documents)
   const document = await documents.connect(catalogue.access, catalogue.replica, { signal })
   let [updates, isQueued, reported] = [Promise.resolve(), false, '']
@@ -103,7 +130,9 @@ export async function watchCatalogue(documents: OpenDocuments, signal: AbortSign
       await catalogue.mergeNotes()
       list = listOf(await catalogue.read(document))
     } catch (cause) {
-      error = new WaypostError('storage-failed', 'the list of documents could not be read', { cause })
+      error = new WaypostError('storage-failed', 'the list of documents could not be read', {
+        cause,
+      })
     }
     const before = reported
     reported = JSON.stringify([list, error?.code])
@@ -123,7 +152,9 @@ export async function watchCatalogue(documents: OpenDocuments, signal: AbortSign
   await document.close()
 }
 
-/** The shares come first, newest first, and then the other documents, most recently opened first. */
+/**
+ * The shares come first, newest first, and then the other documents, most recently opened first.
+ */
 function listOf({ items, unopened }: Contents): ListedDocument[] {
   const listed = [...items].filter(([, item]) => !item.isUnlisted)
   const opened = listed.sort(([, a], [, b]) => b.openedAtMs - a.openedAtMs)
@@ -134,20 +165,24 @@ function listOf({ items, unopened }: Contents): ListedDocument[] {
     name: item.name ?? item.invitedTo,
     sharedBy: item.sharedBy,
     bytes: item.bytes ?? 0,
-    openedAt: item.openedAtMs === undefined || item.isUnopened ? undefined : new Date(item.openedAtMs),
+    openedAt:
+      item.openedAtMs === undefined || item.isUnopened ? undefined : new Date(item.openedAtMs),
   }))
 }
 
 /**
- * Syncs the documents with unsent edits first, then the rest in the order of `syncPhases`. A lock prevents other tabs from syncing at
- * the same time. Rejects if the edge is unreachable.
+ * Syncs the documents with unsent edits first, then the rest in the order of `syncPhases`. A lock
+ * prevents other tabs from syncing at the same time. Rejects if the edge is unreachable.
  */
 export async function syncClosedDocuments(documents: OpenDocuments): Promise<void> {
   const { storage } = documents.host
   await withLock(storage, 'sync', async () => {
     const { items } = await readCatalogue(documents, SYNC_TIMEOUT_MS)
-    const unsent = new Set((await storage.list(FOLDERS.pending)).map(([key]) => key.split('/')[1] ?? ''))
-    const savesData = (globalThis.navigator as { connection?: { saveData?: boolean } })?.connection?.saveData
+    const unsent = new Set(
+      (await storage.list(FOLDERS.pending)).map(([key]) => key.split('/')[1] ?? ''),
+    )
+    const savesData = (globalThis.navigator as { connection?: { saveData?: boolean } })?.connection
+      ?.saveData
     const phases = syncPhases(items, Date.now()).slice(0, savesData ? -1 : undefined)
     const names = [...new Set([...unsent, ...phases.flat()])].filter(
       (name) => items.has(name) && !items.get(name)?.isUnopened,
@@ -156,17 +191,25 @@ export async function syncClosedDocuments(documents: OpenDocuments): Promise<voi
       const batch = names.splice(0, SYNC_DOCUMENTS_MAX).filter((name) => !documents.isOpen(name))
       const hasChanges = await findChanged(documents, batch)
       for (const [index, name] of batch.entries())
-        if (hasChanges[index] || unsent.has(name)) await syncDocument(documents, name, items.get(name))
+        if (hasChanges[index] || unsent.has(name))
+          await syncDocument(documents, name, items.get(name))
     }
   })
 }
 
-/** Syncs the catalogue, for at most `timeoutMs`, and resolves to its contents. With 0, it reads only this device's copy. */
-export async function readCatalogue(documents: OpenDocuments, timeoutMs: number): Promise<Contents> {
+/**
+ * Syncs the catalogue, for at most `timeoutMs`, and resolves to its contents. With 0, it reads only
+ * this device's copy.
+ */
+export async function readCatalogue(
+  documents: OpenDocuments,
+  timeoutMs: number,
+): Promise<Contents> {
   const catalogue = await Catalogue.load(documents)
   const { access, replica } = catalogue
   await catalogue.mergeNotes()
-  if (!documents.host.isPersistent || timeoutMs === 0) return catalogue.read().finally(() => replica.close())
+  if (!documents.host.isPersistent || timeoutMs === 0)
+    return catalogue.read().finally(() => replica.close())
   return runSync(documents, access, replica, timeoutMs, (document) => catalogue.read(document))
 }
 
@@ -185,7 +228,12 @@ class Catalogue {
     return new Catalogue(documents, access, replica, inbox)
   }
 
-  private constructor(documents: OpenDocuments, access: DocumentAccess, replica: Replica, inbox: ShareInbox) {
+  private constructor(
+    documents: OpenDocuments,
+    access: DocumentAccess,
+    replica: Replica,
+    inbox: ShareInbox,
+  ) {
     this.#documents = documents
     this.access = access
     this.replica = replica
@@ -216,22 +264,29 @@ class Catalogue {
     const { doc } = this.replica
     if (document?.synced) await inherit(this.#documents, this.replica)
     const shares = await this.inbox.read(document?.synced ?? false)
-    // Origins have their own map, so that another device's concurrent note about the same document cannot overwrite them.
+    // Origins have their own map, so that another device's concurrent note about the same document
+    // cannot overwrite them.
     const origins = doc.getMap<Omit<ReceivedShare, 'document' | 'atMs'>>('origins')
     const all = [...doc.getMap<CatalogueItem>('documents')]
-    // A copy stays listed and synced, whatever another device reports, until this device has verified the deletion and erased it.
+    // A copy stays listed and synced, whatever another device reports, until this device has
+    // verified the deletion and erased it.
     const deleted = new Set<string>()
     for (const [id, { isDeleted }] of all)
       if (isDeleted && !(await this.#documents.hasCopy(id))) deleted.add(id)
-    const items = new Map(all.filter(([id, item]) => (item.isDeleted ? !deleted.has(id) : !item.isRemoved)))
-    const ownNames = new Map(all.filter(([, item]) => isOwn(item)).map(([id, { name }]) => [id, name]))
+    const items = new Map(
+      all.filter(([id, item]) => (item.isDeleted ? !deleted.has(id) : !item.isRemoved)),
+    )
+    const ownNames = new Map(
+      all.filter(([, item]) => isOwn(item)).map(([id, { name }]) => [id, name]),
+    )
     const unopened = new Map<string, ReceivedShare>()
     for (const share of shares) {
       const { document: id, atMs, ...origin } = share
       const item = items.get(id)
       if (item === undefined && !deleted.has(id)) unopened.set(id, unopened.get(id) ?? share)
       else if (item && item.name === undefined && !origins.has(id)) origins.set(id, origin)
-      // We delete a share only when the edge has the catalogue entry that replaces it. If that fails, the next sync tries again.
+      // We delete a share only when the edge has the catalogue entry that replaces it. If that
+      // fails, the next sync tries again.
       else if (document?.synced && document.saved === 'edge' && !this.#deleted.has(id + atMs)) {
         this.#deleted.add(id + atMs)
         deleteShare(this.#documents, id).catch(host.reportFailure('deleting a share'))
@@ -262,8 +317,9 @@ class Catalogue {
 }
 
 /**
- * Asks the edge in one request which documents have changed. For a document that has never been synced in the background, we send an
- * all-zero access key. The edge does not recognise that key, and so reports the document as changed.
+ * Asks the edge in one request which documents have changed. For a document that has never been
+ * synced in the background, we send an all-zero access key. The edge does not recognise that key,
+ * and so reports the document as changed.
  */
 async function findChanged({ host, edge }: OpenDocuments, names: string[]): Promise<boolean[]> {
   if (names.length === 0) return []
@@ -273,14 +329,24 @@ async function findChanged({ host, edge }: OpenDocuments, names: string[]): Prom
     return concat([id, cursor ?? new Uint8Array(SYNC_ITEM_BYTES - id.length)])
   })
   const body = concat(await Promise.all(requests))
-  const response = await edge.fetch('v1/documents/sync', { method: 'POST', body, signal: host.signal })
+  const response = await edge.fetch('v1/documents/sync', {
+    method: 'POST',
+    body,
+    signal: host.signal,
+  })
   if (!response.ok) throw responseError(edge.url, response.status, await response.text())
   return response.json()
 }
 
-async function syncDocument(documents: OpenDocuments, name: string, item?: CatalogueItem): Promise<void> {
+async function syncDocument(
+  documents: OpenDocuments,
+  name: string,
+  item?: CatalogueItem,
+): Promise<void> {
   const { host } = documents
-  const access = await (item?.seed ? sharedAccess(host, item.seed) : urlAccess(host, { id: idOf(name) }))
+  const access = await (item?.seed
+    ? sharedAccess(host, item.seed)
+    : urlAccess(host, { id: idOf(name) }))
   const replica = await documents.load(access, { doc: new Y.Doc(), schema: item?.schema ?? 0 })
   await runSync(documents, access, replica, SYNC_TIMEOUT_MS, async () => {})
   if (replica.log.problem === 'deleted') return void (await documents.erased)
@@ -288,7 +354,10 @@ async function syncDocument(documents: OpenDocuments, name: string, item?: Catal
   await host.storage.commit(new Map([[FOLDERS.cursor + name, cursor]]))
 }
 
-/** Keeps a replica connected until it is fully synced or reports a problem. Calls `finish`, and then closes the replica. */
+/**
+ * Keeps a replica connected until it is fully synced or reports a problem. Calls `finish`, and then
+ * closes the replica.
+ */
 async function runSync<Result>(
   documents: OpenDocuments,
   access: DocumentAccess,
@@ -303,7 +372,8 @@ async function runSync<Result>(
     const isDone = () => opened.problem !== undefined || (opened.synced && opened.saved === 'edge')
     await opened.until('sync', isDone, { timeoutMs })
   } catch (error) {
-    documents.host.reportFailure('syncing in the background')(error) // The next background sync tries again.
+    // The next background sync tries again.
+    documents.host.reportFailure('syncing in the background')(error)
   }
   return finish(document).finally(() => document?.close())
 }

@@ -1,11 +1,12 @@
 // This device's copy of a document's log, plus the pending updates that are not in the log yet. The
 // identity's storage encrypts both.
 //
-// An update stays pending until it is contained in entries received from the edge, no matter which client
-// appended them. This single rule covers offline edits, key rotation, and an edge that has lost its data.
+// An update stays pending until it is contained in entries received from the edge, no matter which
+// client appended them. This single rule covers offline edits, key rotation, and an edge that has
+// lost its data.
 //
-// Tabs share the stored rows without a lock. That is safe because a tab only deletes a row after it has
-// written other rows with the same content.
+// Tabs share the stored rows without a lock. That is safe because a tab only deletes a row after it
+// has written other rows with the same content.
 
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -29,8 +30,8 @@ export interface PendingUpdate {
   readonly update: Uint8Array
   readonly coverage: Coverage
   /**
-   * When this client will append another writer's edit itself. It is 0 for this client's own edits, and for edits that this client has
-   * already adopted.
+   * When this client will append another writer's edit itself. It is 0 for this client's own edits,
+   * and for edits that this client has already adopted.
    */
   dueAtMs: number
 }
@@ -41,13 +42,16 @@ export interface DeviceLogOptions {
   readonly name: string
   /** A random id for this tab, which makes the storage keys of its pending updates unique. */
   readonly tab: string
-  /** Frees storage by deleting data that can be downloaded again. Resolves to true if it deleted anything. */
+  /**
+   * Frees storage by deleting data that can be downloaded again. Resolves to true if it deleted
+   * anything.
+   */
   freeStorage(): Promise<boolean>
 }
 
 /**
- * Every keystroke adds a pending row. Each time this number of rows has been added, the small rows are merged, so that a document still
- * opens quickly after a month offline.
+ * Every keystroke adds a pending row. Each time this number of rows has been added, the small rows
+ * are merged, so that a document still opens quickly after a month offline.
  */
 const MERGE_AT_ROWS = 256
 
@@ -58,9 +62,14 @@ export const FOLDERS = {
   confirmed: 'confirmed/',
   log: 'log/',
   pending: 'pending/',
-  /** The seed of a password-protected document, so that its URL alone can open it on this device. */
+  /**
+   * The seed of a password-protected document, so that its URL alone can open it on this device.
+   */
   seed: 'seed/',
-  /** Notes waiting to be merged into the catalogue, one for each day on which the document was opened. */
+  /**
+   * Notes waiting to be merged into the catalogue, one for each day on which the document was
+   * opened.
+   */
   opened: 'opened/',
   /** The position at which the last background sync ended. */
   cursor: 'cursor/',
@@ -70,7 +79,10 @@ export const FOLDERS = {
   deleted: 'deleted/',
 } as const
 
-/** This prefix, followed by a peer id, marks an identity whose catalogue shows that it has replaced another. */
+/**
+ * This prefix, followed by a peer id, marks an identity whose catalogue shows that it has replaced
+ * another.
+ */
 export const SUCCESSOR = 'successor/'
 
 export class DeviceLog {
@@ -110,9 +122,15 @@ export class DeviceLog {
     return this.#changes.size === 0
   }
 
-  /** The insertions and deletions that the rows contain. Computed lazily, because merely opening a document does not need it. */
+  /**
+   * The insertions and deletions that the rows contain. Computed lazily, because merely opening a
+   * document does not need it.
+   */
   get coverage(): Coverage {
-    this.#coverage ??= this.rows.reduce((all, { update }) => all.add(Coverage.of(update)), new Coverage())
+    this.#coverage ??= this.rows.reduce(
+      (all, { update }) => all.add(Coverage.of(update)),
+      new Coverage(),
+    )
     return this.#coverage
   }
 
@@ -120,7 +138,8 @@ export class DeviceLog {
   async load(): Promise<{ roster: Uint8Array[]; updates: Uint8Array[] }> {
     const { storage, name } = this.#options
     const list = (folder: string) => storage.list(`${folder}${name}/`)
-    // Read the pending rows first, because another tab may move their content to the log between our two reads.
+    // Read the pending rows first, because another tab may move their content to the log between
+    // our two reads.
     const pending = await list(FOLDERS.pending)
     const [roster, stored] = await Promise.all([list(FOLDERS.roster), list(FOLDERS.log)])
     const rows = stored.map(([, bytes]) => decodeCbor(bytes)[0] as LogRow)
@@ -157,8 +176,8 @@ export class DeviceLog {
   }
 
   /**
-   * Returns the next update to append, by merging the oldest pending updates that are due by `dueByMs`. If `difference` contains the
-   * same updates and is smaller, it is returned instead.
+   * Returns the next update to append, by merging the oldest pending updates that are due by
+   * `dueByMs`. If `difference` contains the same updates and is smaller, it is returned instead.
    */
   nextEdit(dueByMs: number, difference?: Uint8Array): Uint8Array | undefined {
     let bytes = 0
@@ -167,9 +186,13 @@ export class DeviceLog {
       bytes += update.length
       return bytes < BLOB_BYTES_MAX / 2 || bytes === update.length
     })
-    const edits = [merged(batch), difference && containsAll(difference, batch) ? difference : undefined]
+    const edits = [
+      merged(batch),
+      difference && containsAll(difference, batch) ? difference : undefined,
+    ]
     return (
-      edits.filter((edit) => edit !== undefined).sort((a, b) => a.length - b.length)[0] ?? batch[0]?.update
+      edits.filter((edit) => edit !== undefined).sort((a, b) => a.length - b.length)[0] ??
+      batch[0]?.update
     )
   }
 
@@ -184,8 +207,8 @@ export class DeviceLog {
   }
 
   /**
-   * Restarts the log from a checkpoint, or empties it. Old content that is missing from the new log becomes
-   * pending again.
+   * Restarts the log from a checkpoint, or empties it. Old content that is missing from the new log
+   * becomes pending again.
    */
   restart(checkpoint?: LogRow, keepsLaterRows = false): void {
     const isRetained = ({ seq }: LogRow) => keepsLaterRows && seq > (checkpoint?.seq ?? 0)
@@ -198,28 +221,36 @@ export class DeviceLog {
   }
 
   /**
-   * Removes the updates that would damage a Y.Doc, so that the document is intact when it is next opened. A harmful log entry is
-   * emptied, and a harmful pending update is deleted.
+   * Removes the updates that would damage a Y.Doc, so that the document is intact when it is next
+   * opened. A harmful log entry is emptied, and a harmful pending update is deleted.
    */
   dropHarmful(): void {
-    const harmful = harmfulUpdates([...this.rows, ...this.pending.values()].map(({ update }) => update))
-    for (const [key, { update }] of this.pending) if (harmful.includes(update)) this.#dropPending(key)
+    const harmful = harmfulUpdates(
+      [...this.rows, ...this.pending.values()].map(({ update }) => update),
+    )
+    for (const [key, { update }] of this.pending)
+      if (harmful.includes(update)) this.#dropPending(key)
     this.rows = this.rows.map((row) =>
       row.previous && harmful.includes(row.update) ? this.#save({ ...row, update: NO_BYTES }) : row,
     )
     this.#coverage = undefined
   }
 
-  /** Forgets the pending updates and stores no further changes. Once this resolves, the caller can safely delete stored rows. */
+  /**
+   * Forgets the pending updates and stores no further changes. Once this resolves, the caller can
+   * safely delete stored rows.
+   */
   freeze(): Promise<void> {
     this.#isFrozen = true
     this.pending.clear()
-    for (const key of this.#changes.keys()) if (key.startsWith(FOLDERS.pending)) this.#changes.delete(key)
+    for (const key of this.#changes.keys())
+      if (key.startsWith(FOLDERS.pending)) this.#changes.delete(key)
     return this.commit().then(() => this.#changes.clear())
   }
 
   /**
-   * Writes the buffered changes to storage. Never rejects: failed changes are retried with the next commit.
+   * Writes the buffered changes to storage. Never rejects: failed changes are retried with the next
+   * commit.
    */
   commit(): Promise<void> {
     this.#commits = this.#commits.then(async () => {
@@ -231,7 +262,8 @@ export class DeviceLog {
           if (!(await freeStorage())) throw error
           await storage.commit(changes)
         })
-        for (const [key, value] of changes) if (this.#changes.get(key) === value) this.#changes.delete(key)
+        for (const [key, value] of changes)
+          if (this.#changes.get(key) === value) this.#changes.delete(key)
         this.hasFailed = false
       } catch {
         this.hasFailed = true // The application sees the problem `storage-failed`.
@@ -283,7 +315,9 @@ export class DeviceLog {
 
   #mergePending(): void {
     const small = new Map(
-      [...this.pending].filter(([, { update, dueAtMs }]) => dueAtMs === 0 && update.length < LIVE_BYTES_MAX),
+      [...this.pending].filter(
+        ([, { update, dueAtMs }]) => dueAtMs === 0 && update.length < LIVE_BYTES_MAX,
+      ),
     )
     const update = small.size >= MERGE_AT_ROWS / 2 ? merged([...small.values()]) : undefined
     const coverage = update && Coverage.of(update)
@@ -299,8 +333,8 @@ function containsAll(update: Uint8Array, batch: readonly PendingUpdate[]): boole
 }
 
 /**
- * Merges pending updates. Returns undefined if the merge loses content, which a malicious writer's update can
- * cause.
+ * Merges pending updates. Returns undefined if the merge loses content, which a malicious writer's
+ * update can cause.
  */
 function merged(batch: readonly PendingUpdate[]): Uint8Array | undefined {
   const update = unlessThrown(() => mergeInHalves(batch.map((pending) => pending.update)))

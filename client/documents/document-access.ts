@@ -1,11 +1,15 @@
-// Derives a document's id and keys from its name, its password or its URL. A URL carries its secret in the
-// fragment, which browsers never send to a server.
+// Derives a document's id and keys from its name, its password or its URL. A URL carries its secret
+// in the fragment, which browsers never send to a server.
 
 import { concat, utf8 } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
-import { deriveDocumentKey, memberKeys, passwordSeed } from '../../protocol/documents/crypto/keys.ts'
+import {
+  deriveDocumentKey,
+  memberKeys,
+  passwordSeed,
+} from '../../protocol/documents/crypto/keys.ts'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
 import { type FeatureHost, type Identity, loadFailed, subtleFor } from '../core/index.ts'
 import type { DocumentAccess } from './membership.ts'
@@ -25,7 +29,9 @@ export interface DocumentUrl {
 /** In a browser, the URL points to the current page. */
 export function formatUrl({ id, seed, name = '' }: DocumentUrl): string {
   const page = globalThis.location?.href.split('#')[0] ?? ''
-  return page + MARK + toBase64url(seed ? concat([id, seed, utf8(name.slice(0, NAME_LENGTH_MAX))]) : id)
+  return (
+    page + MARK + toBase64url(seed ? concat([id, seed, utf8(name.slice(0, NAME_LENGTH_MAX))]) : id)
+  )
 }
 
 /** Returns undefined if the text is a document name rather than a URL. */
@@ -45,7 +51,8 @@ export function parseUrl(text: string): DocumentUrl | undefined {
 }
 
 /**
- * Derives a private document's id and keys from a label. Every device of the identity gets the same result, even offline.
+ * Derives a private document's id and keys from a label. Every device of the identity gets the same
+ * result, even offline.
  */
 export async function privateAccess(host: FeatureHost, label: string): Promise<DocumentAccess> {
   const salt = label === 'catalogue' ? CATALOGUE_SALT : await host.secret(label)
@@ -53,8 +60,13 @@ export async function privateAccess(host: FeatureHost, label: string): Promise<D
   return { ...(await urlAccess(host, { id })), creation: { salt, role: 'admin' } }
 }
 
-export async function urlAccess(host: FeatureHost, { id, seed }: DocumentUrl): Promise<DocumentAccess> {
-  const former = await Promise.all(host.client.former.map((identity) => memberOf(host, id, identity)))
+export async function urlAccess(
+  host: FeatureHost,
+  { id, seed }: DocumentUrl,
+): Promise<DocumentAccess> {
+  const former = await Promise.all(
+    host.client.former.map((identity) => memberOf(host, id, identity)),
+  )
   return {
     id,
     self: await memberOf(host, id),
@@ -74,13 +86,30 @@ export async function memberOf(host: FeatureHost, id: Uint8Array, identity?: Ide
   })
 }
 
-export async function sharedAccess({ suite }: FeatureHost, seed: Uint8Array): Promise<DocumentAccess> {
-  const [self, salt] = await Promise.all([memberKeys(suite, seed), deriveDocumentKey(suite, seed, 'salt')])
-  return { id: await documentId(suite.hash, self.id, salt), self, creation: { salt, role: 'write' } }
+export async function sharedAccess(
+  { suite }: FeatureHost,
+  seed: Uint8Array,
+): Promise<DocumentAccess> {
+  const [self, salt] = await Promise.all([
+    memberKeys(suite, seed),
+    deriveDocumentKey(suite, seed, 'salt'),
+  ])
+  return {
+    id: await documentId(suite.hash, self.id, salt),
+    self,
+    creation: { salt, role: 'write' },
+  }
 }
 
-/** Derives a seed from a password. The hash is slow, so the result is cached in the identity's storage. */
-export async function seedOfPassword(host: FeatureHost, name: string, password: string): Promise<Uint8Array> {
+/**
+ * Derives a seed from a password. The hash is slow, so the result is cached in the identity's
+ * storage.
+ */
+export async function seedOfPassword(
+  host: FeatureHost,
+  name: string,
+  password: string,
+): Promise<Uint8Array> {
   const { storage, suite, network } = host
   const key = `passwords/${toBase64url(await suite.hash.sha256(utf8(JSON.stringify([name, password]))))}`
   const stored = await storage.get(key)

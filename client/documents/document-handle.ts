@@ -1,8 +1,9 @@
 // Connects an open document to its handles.
 //
-// A Y.Doc cannot refuse an edit, so closing needs more care than elsewhere. When a document closes by itself, for example because the
-// user's login has ended, an editor is usually still attached to it. Its edits are therefore saved on the device until the application calls
-// `close()`. An edit after that call is lost, and is reported as an uncaught error.
+// A Y.Doc cannot refuse an edit, so closing needs more care than elsewhere. When a document closes
+// by itself, for example because the user's login has ended, an editor is usually still attached to
+// it. Its edits are therefore saved on the device until the application calls `close()`. An edit
+// after that call is lost, and is reported as an uncaught error.
 
 import type { Transaction } from 'yjs'
 import type { Handle, OpenHandle, Resource } from '../core/index.ts'
@@ -15,7 +16,10 @@ export type DocumentApi = Omit<SharedDocument, keyof Handle>
 /** The document that most recently used each Y.Doc. */
 const users = new WeakMap<object, SyncedDocument>()
 
-/** `ownsDoc` is false if the application supplied the Y.Doc. It may go on using such a Y.Doc after the document has closed. */
+/**
+ * `ownsDoc` is false if the application supplied the Y.Doc. It may go on using such a Y.Doc after
+ * the document has closed.
+ */
 export function reportTo(
   resource: Resource<DocumentEvents>,
   document: SyncedDocument,
@@ -25,11 +29,20 @@ export function reportTo(
   users.set(doc, document)
   const report = () => {
     // Such a copy can save no more edits, so there is no reason to wait for `close()`.
-    if (document.isErased || document.problem === 'discarded') return void resource.end(document.error)
+    if (document.isErased || document.problem === 'discarded')
+      return void resource.end(document.error)
     const waiting = resource.state === 'connecting' ? 'connecting' : 'reconnecting'
-    resource.setState(document.hasEnded ? 'closed' : document.synced ? 'connected' : waiting, document.error)
+    resource.setState(
+      document.hasEnded ? 'closed' : document.synced ? 'connected' : waiting,
+      document.error,
+    )
   }
-  const reportLateEdit = (_update: unknown, _origin: unknown, _doc: unknown, { local }: Transaction) => {
+  const reportLateEdit = (
+    _update: unknown,
+    _origin: unknown,
+    _doc: unknown,
+    { local }: Transaction,
+  ) => {
     if (!local) return
     doc.off('update', reportLateEdit)
     if (users.get(doc) === document) reportUncaught(resource.closedError())

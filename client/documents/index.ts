@@ -18,9 +18,21 @@ import {
   within,
 } from '../core/index.ts'
 import type { DocumentMover } from '../users/index.ts'
-import type { DocumentEvents, DocumentOptions, ListedDocument, ListListener, SharedDocument } from './api.ts'
+import type {
+  DocumentEvents,
+  DocumentOptions,
+  ListedDocument,
+  ListListener,
+  SharedDocument,
+} from './api.ts'
 import { FOLDERS, SUCCESSOR } from './device-log.ts'
-import { parseUrl, privateAccess, seedOfPassword, sharedAccess, urlAccess } from './document-access.ts'
+import {
+  parseUrl,
+  privateAccess,
+  seedOfPassword,
+  sharedAccess,
+  urlAccess,
+} from './document-access.ts'
 import { apiOf, type DocumentApi, reportTo } from './document-handle.ts'
 import { OpenDocuments } from './open-documents.ts'
 import { problemError } from './problems.ts'
@@ -40,21 +52,23 @@ export type {
 } from './api.ts'
 export { fields } from './fields.ts'
 
-/** Background sync starts after this delay, so that it does not compete with documents being opened. */
+/**
+ * Background sync starts after this delay, so that it does not compete with documents being opened.
+ */
 const FIRST_SYNC_MS = 3_000
 const SYNC_PERIOD_MS = 10 * 60_000
 /** How long `listDocuments` waits for catalogue updates from the identity's other devices. */
 const LIST_WAIT_MS = 3_000
 
 /**
- * Opens a document, and resolves with the content stored on this device. The call waits for the edge only when you open a document by
- * its URL for the first time.
+ * Opens a document, and resolves with the content stored on this device. The call waits for the
+ * edge only when you open a document by its URL for the first time.
  *
- * The document reconnects automatically. If the edge or your `token()` refuses the user, the handle closes and `error` says why.
- * Handles on the same document share one Y.Doc.
+ * The document reconnects automatically. If the edge or your `token()` refuses the user, the handle
+ * closes and `error` says why. Handles on the same document share one Y.Doc.
  *
- * @throws {WaypostError} `timeout` after `timeoutMs`, `not-allowed` if the URL does not grant access to
- * this identity, `invalid-url` if it is incomplete, or `deleted`.
+ * @throws {WaypostError} `timeout` after `timeoutMs`, `not-allowed` if the URL does not grant
+ * access to this identity, `invalid-url` if it is incomplete, or `deleted`.
  * @example
  * const notes = await openDocument(waypost, 'notes')
  * notes.doc.getText('body').insert(0, 'Works offline.')
@@ -95,7 +109,8 @@ export async function openDocument(
         userIds,
       )
       document.findName = async () =>
-        name ?? (await import('./catalogue.ts').catch(loadFailed)).listedName(documents, document.id, 0)
+        name ??
+        (await import('./catalogue.ts').catch(loadFailed)).listedName(documents, document.id, 0)
       void documents.syncWithPeers(document)
       note()
       if (host.isPersistent) {
@@ -106,7 +121,8 @@ export async function openDocument(
     },
     api: async (document, handle) => {
       const { invitation } = (await found).access
-      // The caller that opened the document first may have had no invitation to a higher role, or no initial content.
+      // The caller that opened the document first may have had no invitation to a higher role, or
+      // no initial content.
       if (invitation && document.doc !== settings.doc) document.acceptInvitation(invitation)
       if (
         settings.initial &&
@@ -135,7 +151,11 @@ async function findAccess(host: FeatureHost, nameOrUrl: string, { url, password 
     host.client.hasPredecessor() || host.storage.get(SUCCESSOR + host.self.id),
   ])
   const access = isSuccessor
-    ? await (await import('./replacement.ts').catch(loadFailed)).inheritedAccess(documents, nameOrUrl, own)
+    ? await (await import('./replacement.ts').catch(loadFailed)).inheritedAccess(
+        documents,
+        nameOrUrl,
+        own,
+      )
     : own
   const id = toBase64url(access.id)
   if ((await host.storage.get(FOLDERS.deleted + id)) && !(await documents.hasCopy(id)))
@@ -165,7 +185,10 @@ async function load(
   }
   const note = () => {
     const bytes = replica.device.rows.reduce((sum, { update }) => sum + update.length, 0)
-    if (replica.membership.slot && !['removed', 'deleted', 'refused'].includes(replica.log.problem ?? ''))
+    if (
+      replica.membership.slot &&
+      !['removed', 'deleted', 'refused'].includes(replica.log.problem ?? '')
+    )
       documents.note(access, {
         ...item,
         bytes,
@@ -179,27 +202,32 @@ async function load(
 }
 
 /**
- * Requests persistent storage. Without it, browsers may evict a site's data; Safari does so after seven days.
+ * Requests persistent storage. Without it, browsers may evict a site's data; Safari does so after
+ * seven days.
  */
 function persistAfterFirstEdit(doc: Y.Doc): void {
   doc.on('update', function onUpdate(_update, _origin, _doc, { local }) {
     if (!local) return
     doc.off('update', onUpdate)
-    globalThis.navigator?.storage?.persist?.().catch(() => {}) // The browser is free to decline anyway.
+    // The browser is free to decline anyway.
+    globalThis.navigator?.storage?.persist?.().catch(() => {})
   })
 }
 
 /**
- * Lists the user's documents. Those that others have shared and that are still unopened come first, followed by those that this identity
- * has opened on any device, most recent first.
+ * Lists the user's documents. Those that others have shared and that are still unopened come first,
+ * followed by those that this identity has opened on any device, most recent first.
  *
- * The call waits for the edge for up to three seconds (or half of `timeoutMs`, if that is less), and then returns the list that is stored
- * on this device.
+ * The call waits for the edge for up to three seconds (or half of `timeoutMs`, if that is less),
+ * and then returns the list that is stored on this device.
  *
  * @example
  * for (const { name, url } of await listDocuments(waypost)) console.log(name ?? url)
  */
-export async function listDocuments(waypost: Waypost, options: CallOptions = {}): Promise<ListedDocument[]> {
+export async function listDocuments(
+  waypost: Waypost,
+  options: CallOptions = {},
+): Promise<ListedDocument[]> {
   checkOptions('listDocuments', options, ['timeoutMs', 'signal'])
   const host = hostOf(waypost, 'documents')
   const documents = OpenDocuments.of(host)
@@ -212,16 +240,21 @@ export async function listDocuments(waypost: Waypost, options: CallOptions = {})
 }
 
 /**
- * Watches the user's list of documents, and returns a function that stops watching. The listener gets the list that is stored on this
- * device, and is called again whenever it changes, for example because another user has shared a document.
+ * Watches the user's list of documents, and returns a function that stops watching. The listener
+ * gets the list that is stored on this device, and is called again whenever it changes, for example
+ * because another user has shared a document.
  *
- * If the edge refuses this client, the listener gets the error, and you must watch again once the user has signed in.
+ * If the edge refuses this client, the listener gets the error, and you must watch again once the
+ * user has signed in.
  *
  * @example
- * const stop = watchDocuments(waypost, (documents) => console.log(documents.map(({ name }) => name)))
+ * const stop = watchDocuments(waypost, (documents) =>
+ *   console.log(documents.map(({ name }) => name)),
+ * )
  */
 export function watchDocuments(waypost: Waypost, listener: ListListener): () => void {
-  if (typeof listener !== 'function') throw new TypeError('watchDocuments: the listener must be a function')
+  if (typeof listener !== 'function')
+    throw new TypeError('watchDocuments: the listener must be a function')
   const host = hostOf(waypost, 'documents')
   const documents = OpenDocuments.of(host)
   const stopped = new AbortController()
@@ -236,11 +269,14 @@ export function watchDocuments(waypost: Waypost, listener: ListListener): () => 
 }
 
 /**
- * Removes an unopened shared document from the user's list, on all devices. The user stays a member, and can still open its URL.
+ * Removes an unopened shared document from the user's list, on all devices. The user stays a
+ * member, and can still open its URL.
  *
- * @throws {WaypostError} `not-found` if the document would stay listed, because it has been opened or has moved to a new identity.
+ * @throws {WaypostError} `not-found` if the document would stay listed, because it has been opened
+ * or has moved to a new identity.
  * @example
- * for (const { url, sharedBy } of await listDocuments(waypost)) if (sharedBy === 'spammer') await dismissDocument(waypost, url)
+ * for (const { url, sharedBy } of await listDocuments(waypost))
+ *   if (sharedBy === 'spammer') await dismissDocument(waypost, url)
  */
 export async function dismissDocument(
   waypost: Waypost,
@@ -249,15 +285,20 @@ export async function dismissDocument(
 ): Promise<void> {
   checkOptions('dismissDocument', options, ['timeoutMs', 'signal'])
   const id = parseUrl(String(url))?.id
-  if (id === undefined) throw new TypeError('dismissDocument: expected the `url` of a listed document')
+  if (id === undefined)
+    throw new TypeError('dismissDocument: expected the `url` of a listed document')
   const host = hostOf(waypost, 'documents')
   await within('dismissDocument', { ...options, closed: host.signal }, async () =>
-    (await import('./catalogue.ts').catch(loadFailed)).dismissShare(OpenDocuments.of(host), toBase64url(id)),
+    (await import('./catalogue.ts').catch(loadFailed)).dismissShare(
+      OpenDocuments.of(host),
+      toBase64url(id),
+    ),
   )
 }
 
 /**
- * Moves the user's documents to a new identity. Do not call it yourself, but pass it to `replaceIdentity`.
+ * Moves the user's documents to a new identity. Do not call it yourself, but pass it to
+ * `replaceIdentity`.
  *
  * @example
  * await replaceIdentity(waypost, { secret, documents: moveDocuments })
@@ -273,8 +314,8 @@ function syncLater(documents: OpenDocuments, delayMs = FIRST_SYNC_MS): void {
     try {
       await sync()
     } catch (error) {
-      // Stop syncing if the edge refuses this client. Open documents report the refusal to the application. The next `openDocument` or
-      // `listDocuments` restarts the sync.
+      // Stop syncing if the edge refuses this client. Open documents report the refusal to the
+      // application. The next `openDocument` or `listDocuments` restarts the sync.
       if (error instanceof WaypostError && error.code === 'not-allowed') waitMs = undefined
       else waitMs = DOCUMENT_RETRY_MS
     }
@@ -295,8 +336,12 @@ function checkArguments(nameOrUrl: string, options: DocumentOptions) {
     throw new TypeError('openDocument: expected a name or a URL, as a non-empty string')
   const url = parseUrl(nameOrUrl)
   const { password, doc = new Y.Doc(), initial, version: schema = 0, listed = true } = options
-  // Reject `password: undefined`, which would silently open a private document instead of the shared one.
-  if ('password' in options && (typeof password !== 'string' || password === '' || url !== undefined))
+  // Reject `password: undefined`, which would silently open a private document instead of the
+  // shared one.
+  if (
+    'password' in options &&
+    (typeof password !== 'string' || password === '' || url !== undefined)
+  )
     throw new TypeError(
       'openDocument: password must be a non-empty string, and cannot be combined with a URL',
     )
@@ -311,8 +356,8 @@ function checkArguments(nameOrUrl: string, options: DocumentOptions) {
 }
 
 /**
- * Builds the initial content with a Yjs client id derived from the content's hash. All devices then produce
- * the same update, so the content is not duplicated.
+ * Builds the initial content with a Yjs client id derived from the content's hash. All devices then
+ * produce the same update, so the content is not duplicated.
  */
 async function initialUpdate(hash: Hash, initial: (doc: Y.Doc) => void): Promise<Uint8Array> {
   const updateOf = (clientID: number) => {

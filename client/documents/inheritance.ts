@@ -1,5 +1,5 @@
-// Copies the catalogues of an identity's predecessors into its own. Each device does that once, because its copy of an old catalogue may
-// list documents that no other device knows.
+// Copies the catalogues of an identity's predecessors into its own. Each device does that once,
+// because its copy of an old catalogue may list documents that no other device knows.
 
 import * as Y from 'yjs'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
@@ -8,10 +8,14 @@ import { memberOf } from './document-access.ts'
 import type { CatalogueNote, OpenDocuments } from './open-documents.ts'
 import type { Replica } from './replica.ts'
 
-/** Call this only while the catalogue is synced, so that it cannot overwrite what other devices have recorded. */
+/**
+ * Call this only while the catalogue is synced, so that it cannot overwrite what other devices have
+ * recorded.
+ */
 export async function inherit(documents: OpenDocuments, { doc, device }: Replica): Promise<void> {
   const { host } = documents
-  // Without a user directory, this is how a new device learns that it must look names up in the catalogue.
+  // Without a user directory, this is how a new device learns that it must look names up in the
+  // catalogue.
   if (doc.getMap('flags').has('isInherited') && !(await host.storage.get(SUCCESSOR + host.self.id)))
     await host.storage.commit(new Map([[SUCCESSOR + host.self.id, Uint8Array.of(1)]]))
   const doneKey = `inherited/${host.self.id}`
@@ -25,10 +29,12 @@ export async function inherit(documents: OpenDocuments, { doc, device }: Replica
     )
     await old.close()
     const names = new Set([...items.values()].filter(isOwn).map(({ name }) => name))
-    for (const [key, origin] of old.doc.getMap('origins')) if (!origins.has(key)) origins.set(key, origin)
+    for (const [key, origin] of old.doc.getMap('origins'))
+      if (!origins.has(key)) origins.set(key, origin)
     for (const [key, item] of old.doc.getMap<CatalogueNote>('documents')) {
       if (items.get(key)?.name !== undefined) continue
-      // If the name already leads to another document, this one is still listed under it, but opens only by its URL.
+      // If the name already leads to another document, this one is still listed under it, but opens
+      // only by its URL.
       const { name, ...nameless } = item
       const isTaken = isOwn(item) && names.has(name)
       if (isTaken) origins.set(key, { name })

@@ -1,4 +1,5 @@
-// Verifies and decrypts the log pages that the edge sends. It also builds the signed entries and checkpoint votes that we send to the edge.
+// Verifies and decrypts the log pages that the edge sends. It also builds the signed entries and
+// checkpoint votes that we send to the edge.
 
 import { concat, equalBytes, Writer } from '../../protocol/core/base/bytes.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
@@ -28,7 +29,8 @@ import type { DocumentProblem } from './problems.ts'
 import { Coverage, mergeLog } from './updates.ts'
 
 /**
- * Thrown to end the current connection. If `problem` is undefined, the client reconnects after a short delay.
+ * Thrown to end the current connection. If `problem` is undefined, the client reconnects after a
+ * short delay.
  */
 export class SyncFailure extends Error {
   readonly problem: DocumentProblem | undefined
@@ -50,12 +52,18 @@ export class LogConnection {
     this.#send = send
   }
 
-  /** True if the edge rejected a request as stale, and the client has not yet read the log pages that arrived before that rejection. */
+  /**
+   * True if the edge rejected a request as stale, and the client has not yet read the log pages
+   * that arrived before that rejection.
+   */
   get isBehind(): boolean {
     return this.pages.read < this.pages.beforeStale
   }
 
-  /** Throws if the socket has been lost, which stops this connection's tasks from making further changes. */
+  /**
+   * Throws if the socket has been lost, which stops this connection's tasks from making further
+   * changes.
+   */
   check(): void {
     if (!this.isOpen) throw new SyncFailure()
   }
@@ -75,7 +83,11 @@ export class LogConnection {
   }
 
   /** Appends an entry to the edge's log. Its blob is only uploaded if the edge requests it. */
-  async append(entry: LogEntry, blob?: Uint8Array, unreadSeq = 0): Promise<RequestResult | undefined> {
+  async append(
+    entry: LogEntry,
+    blob?: Uint8Array,
+    unreadSeq = 0,
+  ): Promise<RequestResult | undefined> {
     const append = async () =>
       RESULTS[(await this.#request('append', unreadSeq, encodeLogEntry(entry))).number]
     const result = await append()
@@ -88,11 +100,18 @@ export class LogConnection {
     return append()
   }
 
-  /** Downloads the blob of a large edit, or the checkpoint if `seq` is 0. The caller must check the hash. */
+  /**
+   * Downloads the blob of a large edit, or the checkpoint if `seq` is 0. The caller must check the
+   * hash.
+   */
   async download(seq: number, { length }: BlobName): Promise<Uint8Array> {
     const parts: Uint8Array[] = []
     while (parts.length * CHUNK_BYTES < Math.min(length, BLOB_BYTES_MAX)) {
-      const { number, payload } = await this.#request('download', seq, new Writer().u32(parts.length).done())
+      const { number, payload } = await this.#request(
+        'download',
+        seq,
+        new Writer().u32(parts.length).done(),
+      )
       // A new checkpoint has replaced the blob.
       if (RESULTS[number] !== 'ok') throw new SyncFailure()
       parts.push(payload)
@@ -100,7 +119,11 @@ export class LogConnection {
     return concat(parts)
   }
 
-  #request(kind: DocumentFrame['kind'], number: number, payload: Uint8Array): Promise<DocumentFrame> {
+  #request(
+    kind: DocumentFrame['kind'],
+    number: number,
+    payload: Uint8Array,
+  ): Promise<DocumentFrame> {
     this.check()
     this.#response = Promise.withResolvers()
     this.#send(documentFrame(kind, number, payload))
@@ -132,15 +155,19 @@ export class LogContent {
   }
 
   /**
-   * The highest schema version in the log. Only current writers count, so a malicious writer cannot keep the document read-only after
-   * it has been removed.
+   * The highest schema version in the log. Only current writers count, so a malicious writer cannot
+   * keep the document read-only after it has been removed.
    */
   get schema(): number {
     const { slots, version } = this.#membership.roster
     let highest = 0
     for (const { sources } of this.#device.rows)
       for (const { schema, signer } of sources)
-        if (schema > highest && slots[signer]?.role !== 'read' && (slots[signer]?.until ?? 0) > version)
+        if (
+          schema > highest &&
+          slots[signer]?.role !== 'read' &&
+          (slots[signer]?.until ?? 0) > version
+        )
           highest = schema
     return highest
   }
@@ -149,17 +176,21 @@ export class LogContent {
   async read(connection: LogConnection, page: LogPage): Promise<Uint8Array[]> {
     const { signatures } = this.#membership
     const device = this.#device
-    const checkpoint = page.votes.length > 0 ? await this.#readCheckpoint(connection, page) : undefined
+    const checkpoint =
+      page.votes.length > 0 ? await this.#readCheckpoint(connection, page) : undefined
     let position: LogPosition = page.isRestart ? (checkpoint ?? LOG_START) : device.position
     if (page.after !== position.seq) throw new SyncFailure()
     const entries = await Promise.all(page.entries.map((bytes) => signatures.parse(bytes)))
-    if (!entries.every(isEdit) || !(await signatures.verify(entries))) throw new SyncFailure('unverified')
+    if (!entries.every(isEdit) || !(await signatures.verify(entries)))
+      throw new SyncFailure('unverified')
     const rows: LogRow[] = []
     for (const entry of entries) {
       const previous = position.digest
       position = await signatures.advance(position, entry)
       const update = await this.#open('edit', [entry], () =>
-        entry.kind === 'edit' ? entry.body : this.#blob(connection, position.seq, entry, this.#uploaded),
+        entry.kind === 'edit'
+          ? entry.body
+          : this.#blob(connection, position.seq, entry, this.#uploaded),
       )
       rows.push({ ...position, previous, sources: [sourceOf(entry)], update })
     }
@@ -190,7 +221,10 @@ export class LogContent {
     const blob = position && (await this.#checkpointAt(seq, this.#membership.roster.version))
     if (blob === undefined) return 'stale'
     const body = blobBody({ hash: await this.#hash.sha256(blob), length: blob.length }, position)
-    return connection.append(await this.#membership.sign('vote', body, { schema: this.schema }), blob)
+    return connection.append(
+      await this.#membership.sign('vote', body, { schema: this.schema }),
+      blob,
+    )
   }
 
   async #readCheckpoint(connection: LogConnection, page: LogPage): Promise<LogRow> {
@@ -222,7 +256,8 @@ export class LogContent {
   async #checkpointAt(seq: number, version: number): Promise<Uint8Array | undefined> {
     const { epochs, roster } = this.#membership
     const device = this.#device
-    const merge = () => mergeLog(device.rows.filter((row) => row.seq <= seq).map(({ update }) => update))
+    const merge = () =>
+      mergeLog(device.rows.filter((row) => row.seq <= seq).map(({ update }) => update))
     let state = merge()
     if (state === undefined) device.dropHarmful()
     state ??= merge()
@@ -244,8 +279,8 @@ export class LogContent {
   }
 
   /**
-   * Decrypts an entry or a checkpoint. Every member treats content that cannot be decrypted or decoded as empty, so such content cannot
-   * block the log.
+   * Decrypts an entry or a checkpoint. Every member treats content that cannot be decrypted or
+   * decoded as empty, so such content cannot block the log.
    */
   async #open(
     use: 'edit' | 'checkpoint',

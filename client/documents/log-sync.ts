@@ -1,11 +1,11 @@
 // Keeps the device's log in sync with the edge's.
 //
-// After connecting, the client reads pages until it has the whole log, and uploads any roster entries that
-// the edge lacks. From then on it appends pending updates in batches, carries out membership changes, and
-// votes for a checkpoint when the edge asks for one.
+// After connecting, the client reads pages until it has the whole log, and uploads any roster
+// entries that the edge lacks. From then on it appends pending updates in batches, carries out
+// membership changes, and votes for a checkpoint when the edge asks for one.
 //
-// Cryptography is asynchronous, so all of this runs as tasks in a single queue. A task that fails ends the
-// connection, and the next connection resumes from what the device has stored.
+// Cryptography is asynchronous, so all of this runs as tasks in a single queue. A task that fails
+// ends the connection, and the next connection resumes from what the device has stored.
 
 import { equalBytes, WireError } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -31,13 +31,17 @@ import { type DocumentProblem, problemError } from './problems.ts'
 /** The delay before the first edit after a pause is appended. */
 const APPEND_DELAY_MS = 300
 /**
- * Edits within this period are batched into one entry, because each entry needs a 3.3 kB signature and its own database row at the edge.
+ * Edits within this period are batched into one entry, because each entry needs a 3.3 kB signature
+ * and its own database row at the edge.
  */
 const APPEND_PERIOD_MS = 5_000
 
 export interface Refusal {
   readonly error: WaypostError
-  /** False if a later socket may be accepted, for instance because the document has too many sockets now. */
+  /**
+   * False if a later socket may be accepted, for instance because the document has too many sockets
+   * now.
+   */
   readonly isPermanent: boolean
 }
 
@@ -80,7 +84,10 @@ export interface LogSyncOptions extends SyncPorts {
   live(frame: DocumentFrame): void
   /** Called when the edge becomes unreachable or refuses this client. */
   lost(): void
-  /** Called when peers turn out to have sent false roster entries, and again when the edge's roster has been read. */
+  /**
+   * Called when peers turn out to have sent false roster entries, and again when the edge's roster
+   * has been read.
+   */
   conflictChanged(hasConflict: boolean): void
   changed(): void
 }
@@ -104,7 +111,10 @@ export class LogSync {
   isClosed = false
   /** Why the edge or `token()` refused the socket, while the problem is `refused`. */
   refusal: Refusal | undefined
-  /** The edge's answer to this admin's last attempt to rotate the keys. It is `not-allowed` if the token is read-only. */
+  /**
+   * The edge's answer to this admin's last attempt to rotate the keys. It is `not-allowed` if the
+   * token is read-only.
+   */
   rotationResult: RequestResult | undefined
   readonly rosterTasks = new Set<RosterTask>()
   readonly #options: LogSyncOptions
@@ -121,14 +131,18 @@ export class LogSync {
   #appendAtMs = 0
   /** True while this client authenticates with its invitation instead of its own key. */
   #isGuest = false
-  /** The edge's denials of this connection. After each one we try the key of a former identity, and finally our own again. */
+  /**
+   * The edge's denials of this connection. After each one we try the key of a former identity, and
+   * finally our own again.
+   */
   #denials: (Denial | undefined)[] = []
   #readProblem: DocumentProblem | undefined
   #writeProblem: DocumentProblem | undefined
   #isDisputed = false
   /**
-   * Set when roster entries from a peer conflict with the edge's, and cleared once the edge's roster has been read. Meanwhile we accept
-   * no entries from peers, who could otherwise repeat the conflict forever.
+   * Set when roster entries from a peer conflict with the edge's, and cleared once the edge's
+   * roster has been read. Meanwhile we accept no entries from peers, who could otherwise repeat the
+   * conflict forever.
    */
   #hasConflict = false
 
@@ -163,7 +177,12 @@ export class LogSync {
     const { accessKey } =
       (this.#isGuest && membership.invitation) ||
       (membership.former[this.#denials.length - 1] ?? membership.self)
-    return readFrame({ ...device.position, accessKey, version: membership.roster.version, base: device.base })
+    return readFrame({
+      ...device.position,
+      accessKey,
+      version: membership.roster.version,
+      base: device.base,
+    })
   }
 
   connect(): void {
@@ -203,14 +222,19 @@ export class LogSync {
    */
   sendDue(isUrgent = false): Promise<void> {
     const connection = this.#connection
-    return connection ? this.enqueue(() => this.#sendDue(connection, isUrgent), connection) : this.#tasks
+    return connection
+      ? this.enqueue(() => this.#sendDue(connection, isUrgent), connection)
+      : this.#tasks
   }
 
   /**
-   * Accepts roster entries from a peer and uploads them immediately. The edge would reject our edits if they referred to a roster
-   * version that it does not have.
+   * Accepts roster entries from a peer and uploads them immediately. The edge would reject our
+   * edits if they referred to a roster version that it does not have.
    */
-  addRoster(entries: readonly Uint8Array[], isAllowed: (entry: LogEntry) => boolean): Promise<void> {
+  addRoster(
+    entries: readonly Uint8Array[],
+    isAllowed: (entry: LogEntry) => boolean,
+  ): Promise<void> {
     const { membership } = this.#options
     return this.enqueue(async () => {
       if (this.#hasConflict) return
@@ -234,12 +258,14 @@ export class LogSync {
   close(): void {
     this.isClosed = true
     this.#disconnect()
-    for (const { reject } of this.rosterTasks) reject(new WaypostError('closed', 'this document is closed'))
+    for (const { reject } of this.rosterTasks)
+      reject(new WaypostError('closed', 'this document is closed'))
   }
 
   get #dueAtMs(): number {
     let dueAtMs = Number.POSITIVE_INFINITY
-    for (const pending of this.#options.device.pending.values()) dueAtMs = Math.min(dueAtMs, pending.dueAtMs)
+    for (const pending of this.#options.device.pending.values())
+      dueAtMs = Math.min(dueAtMs, pending.dueAtMs)
     return Math.max(dueAtMs, this.#appendAtMs)
   }
 
@@ -262,9 +288,11 @@ export class LogSync {
     if (!connection?.isOpen) return
     if (kind === 'page') connection.pages.received++
     if (kind === 'result') connection.receiveResult(frame)
-    else if (kind === 'page') void this.enqueue(() => this.#read(connection, parsePage(payload)), connection)
+    else if (kind === 'page')
+      void this.enqueue(() => this.#read(connection, parsePage(payload)), connection)
     else if (kind === 'denied') void this.enqueue(() => this.#denied(connection, frame), connection)
-    else if (kind === 'voteWanted') void this.enqueue(() => this.#vote(connection, number), connection)
+    else if (kind === 'voteWanted')
+      void this.enqueue(() => this.#vote(connection, number), connection)
     else this.#options.live(frame)
   }
 
@@ -275,9 +303,11 @@ export class LogSync {
     if (!page.isLast) this.#isCurrent = false
     if (!(await membership.add(page.roster))) throw this.#rosterFailure('unverified')
     if (page.version > roster.version) return connection.send(this.readFrame)
-    if (!equalBytes(roster.hashAt(page.version), page.rosterHash)) throw this.#rosterFailure('unverified')
+    if (!equalBytes(roster.hashAt(page.version), page.rosterHash))
+      throw this.#rosterFailure('unverified')
     membership.confirm(page.version)
-    if (roster.isDeleted) return this.#pause('deleted', { error: problemError('deleted'), isPermanent: true })
+    if (roster.isDeleted)
+      return this.#pause('deleted', { error: problemError('deleted'), isPermanent: true })
     if (this.#isGuest) return this.#join(connection, page)
     const takeOver = await membership.takeOver()
     if (takeOver !== undefined) return this.#takeOver(connection, page, takeOver)
@@ -321,7 +351,10 @@ export class LogSync {
     throw new SyncFailure(result === 'not-allowed' ? 'refused' : result && PROBLEMS[result])
   }
 
-  async #denied(connection: LogConnection, { number: version, payload }: DocumentFrame): Promise<void> {
+  async #denied(
+    connection: LogConnection,
+    { number: version, payload }: DocumentFrame,
+  ): Promise<void> {
     const { membership } = this.#options
     this.#isCurrent = false
     if (version < membership.roster.version) await this.#uploadRoster(connection, version)
@@ -329,12 +362,14 @@ export class LogSync {
       const { length } = membership.former
       const denial = DENIALS[payload[0] ?? 0]
       const isLast = this.#denials.push(denial) > length + 1 || length === 0
-      // If our own key has been replaced, the user is still a member, so the document must stay in the user's list.
+      // If our own key has been replaced, the user is still a member, so the document must stay in
+      // the user's list.
       if (isLast && denial === 'replaced') return this.#pause('refused', replacedRefusal())
       const isRemoved = this.#denials.some((each) => each !== 'unknown')
       if (isLast) throw new SyncFailure(isRemoved ? 'removed' : 'refused')
     } else {
-      // Another tab may have used the invitation already, so we alternate between the invitation's key and this client's own key.
+      // Another tab may have used the invitation already, so we alternate between the invitation's
+      // key and this client's own key.
       if (this.#isGuest) membership.invitation = undefined
       this.#isGuest = !this.#isGuest
     }
@@ -342,7 +377,8 @@ export class LogSync {
   }
 
   /**
-   * Uploads the roster entries that the edge lacks. It may lack some if the document is new, or if the edge has lost data.
+   * Uploads the roster entries that the edge lacks. It may lack some if the document is new, or if
+   * the edge has lost data.
    */
   async #uploadRoster(connection: LogConnection, version: number): Promise<void> {
     for (const entry of this.#options.membership.roster.entries.slice(version)) {
@@ -356,8 +392,8 @@ export class LogSync {
   }
 
   /**
-   * Handles a roster that conflicts with the edge's. This is only an error if the conflict remains after
-   * dropping the entries that came from peers.
+   * Handles a roster that conflicts with the edge's. This is only an error if the conflict remains
+   * after dropping the entries that came from peers.
    */
   #rosterFailure(problem: DocumentProblem): SyncFailure {
     if (!this.#options.membership.dropProvisional()) return new SyncFailure(problem)
@@ -376,7 +412,8 @@ export class LogSync {
     const { device, time, adoption, membership } = this.#options
     const isDue = device.pending.size > 0 && (isUrgent || this.#dueAtMs <= time.nowMs())
     if (isDue) adoption.adoptAndCount(isUrgent ? Number.POSITIVE_INFINITY : time.nowMs())
-    const edit = isDue && this.mayAppend ? device.nextEdit(0, this.#options.difference()) : undefined
+    const edit =
+      isDue && this.mayAppend ? device.nextEdit(0, this.#options.difference()) : undefined
     if (edit !== undefined) {
       const result = membership.mustRotate
         ? this.rotationResult
@@ -389,8 +426,8 @@ export class LogSync {
   }
 
   /**
-   * Appends the next roster change. Resolves to true if the roster or the log has changed, in which case the
-   * edge sends a page.
+   * Appends the next roster change. Resolves to true if the roster or the log has changed, in which
+   * case the edge sends a page.
    */
   async #changeRoster(connection: LogConnection): Promise<boolean> {
     const { membership, device, dateMs } = this.#options
@@ -401,12 +438,14 @@ export class LogSync {
     this.rotationResult = due?.kind === 'remove' ? dueResult : undefined
     if (isChange(dueResult)) return true
     if (due?.kind === 'join' && dueResult !== 'quota') membership.invitation = undefined
-    // A member could show us a `leave` that the edge never gets, and its removal would then seem to be done.
+    // A member could show us a `leave` that the edge never gets, and its removal would then seem to
+    // be done.
     for (const task of membership.isConfirmed ? this.rosterTasks : []) {
       const entry = await task.build().catch(task.reject)
       const result = entry ? await append(entry) : undefined
       // A member that has left loses read access, so it must apply its own entry locally.
-      if (entry && result === 'ok' && entry.kind === 'leave') await membership.add([encodeLogEntry(entry)])
+      if (entry && result === 'ok' && entry.kind === 'leave')
+        await membership.add([encodeLogEntry(entry)])
       else if (isChange(result)) return true
       else if (result !== undefined) task.reject(refusalOf(result))
       task.resolve()
@@ -416,7 +455,8 @@ export class LogSync {
   }
 
   async #vote(connection: LogConnection, seq: number): Promise<void> {
-    if (!this.#hasNewerSchema) this.#isDisputed = (await this.#content.vote(connection, seq)) === 'differs'
+    if (!this.#hasNewerSchema)
+      this.#isDisputed = (await this.#content.vote(connection, seq)) === 'differs'
   }
 
   #lost(): void {
@@ -462,9 +502,13 @@ function problemOf(error: unknown): DocumentProblem | undefined {
 }
 
 function replacedRefusal(): Refusal {
-  const error = new WaypostError('identity-replaced', 'this membership has moved to another identity', {
-    hint: 'Call `replaceIdentity` with the new secret on this device. If the user has not replaced the identity, ask an admin for help.',
-  })
+  const error = new WaypostError(
+    'identity-replaced',
+    'this membership has moved to another identity',
+    {
+      hint: 'Call `replaceIdentity` with the new secret on this device. If the user has not replaced the identity, ask an admin for help.',
+    },
+  )
   return { error, isPermanent: false }
 }
 
@@ -472,6 +516,8 @@ function refusalOf(result: RequestResult): WaypostError {
   if (result === 'quota')
     return new WaypostError(result, 'the edge cannot store the change, because a quota is used up')
   return result === 'over-quota'
-    ? new WaypostError('too-large', 'the document is full', { hint: 'Raise DOCUMENT_BYTES_MAX at the edge.' })
+    ? new WaypostError('too-large', 'the document is full', {
+        hint: 'Raise DOCUMENT_BYTES_MAX at the edge.',
+      })
     : new WaypostError('not-allowed', 'the edge refused the change')
 }

@@ -1,18 +1,28 @@
-// A hidden room for the members who are editing a document at the same time. It gives them direct links that
-// survive an edge outage, and lets each member see the others' rights.
+// A hidden room for the members who are editing a document at the same time. It gives them direct
+// links that survive an edge outage, and lets each member see the others' rights.
 //
-// A peer that leaves the room may only have lost its connection to the edge, so it still counts as a member while our link to it is up.
-// On a closed edge, a peer may also leave because its access was revoked. On such an edge, a departed peer therefore counts as a member
-// only while we are disconnected from the room ourselves, and so cannot know why the peer left.
+// A peer that leaves the room may only have lost its connection to the edge, so it still counts as
+// a member while our link to it is up. On a closed edge, a peer may also leave because its access
+// was revoked. On such an edge, a departed peer therefore counts as a member only while we are
+// disconnected from the room ourselves, and so cannot know why the peer left.
 
 import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { openHolder } from '../connections/index.ts'
-import { type Endpoint, type FeatureHost, nowMs, type SelectiveRoom, setAlarm } from '../core/index.ts'
+import {
+  type Endpoint,
+  type FeatureHost,
+  nowMs,
+  type SelectiveRoom,
+  setAlarm,
+} from '../core/index.ts'
 import type { Replica } from './replica.ts'
 
-/** Number of members that a joining peer connects to. Those members forward updates to the other members. */
+/**
+ * Number of members that a joining peer connects to. Those members forward updates to the other
+ * members.
+ */
 const LINKS_MAX = 3
 
 /** Resolves to a function that leaves the room. */
@@ -27,7 +37,8 @@ export async function joinMemberRoom(
   let isInterrupted = false
   const forgetDeparted = () => {
     for (const endpoint of departed.values()) {
-      if (links.of(endpoint)?.isReachable && (isInterrupted || endpoint.access === undefined)) continue
+      if (links.of(endpoint)?.isReachable && (isInterrupted || endpoint.access === undefined))
+        continue
       departed.delete(endpoint.connectionId)
       changed(endpoint, false)
     }
@@ -35,8 +46,10 @@ export async function joinMemberRoom(
   const hold = (endpoint: Endpoint): unknown => holder.hold(endpoint, () => room.connect(endpoint))
   const holder = await openHolder(waypost, {
     changed: (endpoint, state) => {
-      // Use a timer rather than a microtask, so that frames already on their way can revive the link first.
-      if (state === 'failed') setAlarm(nowMs(), () => members.has(endpoint.connectionId) && hold(endpoint))
+      // Use a timer rather than a microtask, so that frames already on their way can revive the
+      // link first.
+      if (state === 'failed')
+        setAlarm(nowMs(), () => members.has(endpoint.connectionId) && hold(endpoint))
     },
     leastUseful: ([oldest]) => oldest,
   })
@@ -48,11 +61,12 @@ export async function joinMemberRoom(
       await log.idle
       if (!room.has(member)) return false
       const { id, connectionId } = member
-      // Report a peer even if it is not in the roster, because a new member can arrive before its roster entry does. The roster is
-      // checked for each message anyway.
+      // Report a peer even if it is not in the roster, because a new member can arrive before its
+      // roster entry does. The roster is checked for each message anyway.
       departed.delete(connectionId)
       changed(member, true)
-      const isMember = membership.hasPassword || membership.roster.find(parsePeerId(id)) !== undefined
+      const isMember =
+        membership.hasPassword || membership.roster.find(parsePeerId(id)) !== undefined
       if (isMember) members.set(connectionId, { id, connectionId })
       return isMember
     },
@@ -68,8 +82,8 @@ export async function joinMemberRoom(
       isInterrupted = isNow
       forgetDeparted()
     },
-    // Without the room we would not learn about revoked members, so stop trusting every member. Updates still
-    // go through the log.
+    // Without the room we would not learn about revoked members, so stop trusting every member.
+    // Updates still go through the log.
     closed: () => {
       for (const endpoint of [...members.values(), ...departed.values()]) changed(endpoint, false)
     },

@@ -1,9 +1,9 @@
-// This client's membership in a document: the verified roster, the keys it can decrypt, and the roster
-// entries it signs.
+// This client's membership in a document: the verified roster, the keys it can decrypt, and the
+// roster entries it signs.
 //
-// Only the edge decides the order of roster entries. A member could sign two entries for the same version and
-// give one of them to a peer, so an entry from a peer is provisional until the edge confirms it. A removal is
-// final immediately, because only an admin can sign one.
+// Only the edge decides the order of roster entries. A member could sign two entries for the same
+// version and give one of them to a peer, so an entry from a peer is provisional until the edge
+// confirms it. A removal is final immediately, because only an admin can sign one.
 
 import { concat, equalBytes, Writer } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -32,8 +32,8 @@ import { DocumentRoster, type RosterSlot } from '../../protocol/documents/roster
 import type { DeviceLog } from './device-log.ts'
 
 /**
- * When members are removed, at most this number of their log entries stay valid. The other entries become void, and the remaining
- * writers append their content again.
+ * When members are removed, at most this number of their log entries stay valid. The other entries
+ * become void, and the remaining writers append their content again.
  */
 const RETAINED_ENTRIES_MAX = 8_192
 
@@ -42,17 +42,25 @@ export interface DocumentAccess {
   readonly id: Uint8Array
   readonly self: MemberKeys
   /**
-   * Set if this client may create the document. All users of a password share one slot, which has no admin
-   * rights.
+   * Set if this client may create the document. All users of a password share one slot, which has
+   * no admin rights.
    */
   readonly creation?: { readonly salt: Uint8Array; readonly role: DocumentRole }
   readonly invitation?: MemberKeys
-  /** The keys of identities that this one has replaced. If one of them is still a member, this client takes its place. */
+  /**
+   * The keys of identities that this one has replaced. If one of them is still a member, this
+   * client takes its place.
+   */
   readonly former?: readonly MemberKeys[]
 }
 
-/** `signature` is the identity's signature over its sealing key. Keys that come from the roster need none. */
-export type PublishedIdentity = Omit<MemberRecord, 'accessHash'> & { readonly signature?: Uint8Array }
+/**
+ * `signature` is the identity's signature over its sealing key. Keys that come from the roster need
+ * none.
+ */
+export type PublishedIdentity = Omit<MemberRecord, 'accessHash'> & {
+  readonly signature?: Uint8Array
+}
 
 export class Membership {
   readonly roster = new DocumentRoster()
@@ -118,15 +126,18 @@ export class Membership {
   }
 
   /**
-   * True if this is an admin whose former identity, which may have been stolen, still has the current keys. It must send no edit until it
-   * has rotated them, or an edge that helps the thief would only have to refuse the rotation.
+   * True if this is an admin whose former identity, which may have been stolen, still has the
+   * current keys. It must send no edit until it has rotated them, or an edge that helps the thief
+   * would only have to refuse the rotation.
    */
   get mustRotate(): boolean {
     const { roster, slot, former } = this
     if (slot?.role !== 'admin') return false
     const isFormer = ({ number, id }: RosterSlot) =>
       number === slot.replaces?.slot || former.some((keys) => equalBytes(keys.id, id))
-    return roster.slots.some((each) => each.until > (roster.epochs.at(-1)?.since ?? 0) && isFormer(each))
+    return roster.slots.some(
+      (each) => each.until > (roster.epochs.at(-1)?.since ?? 0) && isFormer(each),
+    )
   }
 
   get #lastHash(): Uint8Array {
@@ -134,8 +145,9 @@ export class Membership {
   }
 
   /**
-   * Loads the stored roster entries, which were verified when they arrived. Creates the document if there are no entries and `creation`
-   * is set. `confirmed` is the hash of the newest entry that the edge has confirmed.
+   * Loads the stored roster entries, which were verified when they arrived. Creates the document if
+   * there are no entries and `creation` is set. `confirmed` is the hash of the newest entry that
+   * the edge has confirmed.
    */
   async load(
     stored: readonly Uint8Array[],
@@ -155,10 +167,13 @@ export class Membership {
   }
 
   /**
-   * Verifies and applies roster entries. Resolves to false if an entry is forged, is not allowed, or conflicts
-   * with one that this client already has.
+   * Verifies and applies roster entries. Resolves to false if an entry is forged, is not allowed,
+   * or conflicts with one that this client already has.
    */
-  async add(entries: readonly Uint8Array[], isAllowed?: (entry: LogEntry) => boolean): Promise<boolean> {
+  async add(
+    entries: readonly Uint8Array[],
+    isAllowed?: (entry: LogEntry) => boolean,
+  ): Promise<boolean> {
     const { roster, signatures } = this
     const before = roster.version
     try {
@@ -185,8 +200,8 @@ export class Membership {
   }
 
   /**
-   * Discards the roster entries that the edge has not confirmed, and returns true if there were any. Their stored copies are
-   * overwritten when the edge's entries arrive.
+   * Discards the roster entries that the edge has not confirmed, and returns true if there were
+   * any. Their stored copies are overwritten when the edge's entries arrive.
    */
   dropProvisional(): boolean {
     return this.roster.rewind(this.#confirmed)
@@ -200,8 +215,14 @@ export class Membership {
     this.#opened = name
   }
 
-  /** Signs an entry. A tab's edits form a hash chain, so its latest signature covers all of them. */
-  async sign(kind: EntryKind, body: Uint8Array, { schema = 0, signer = this.self } = {}): Promise<LogEntry> {
+  /**
+   * Signs an entry. A tab's edits form a hash chain, so its latest signature covers all of them.
+   */
+  async sign(
+    kind: EntryKind,
+    body: Uint8Array,
+    { schema = 0, signer = this.self } = {},
+  ): Promise<LogEntry> {
     const { roster } = this
     const isEdit = kind === 'edit' || kind === 'largeEdit'
     const entry = await this.signatures.sign(signer.key, {
@@ -216,22 +237,29 @@ export class Membership {
     return entry
   }
 
-  // Each method below resolves to the entry that makes its change, or to undefined if there is nothing to
-  // change.
+  // Each method below resolves to the entry that makes its change, or to undefined if there is
+  // nothing to change.
 
-  async invite(guest: MemberKeys, role: DocumentRole, nowMs: number): Promise<LogEntry | undefined> {
+  async invite(
+    guest: MemberKeys,
+    role: DocumentRole,
+    nowMs: number,
+  ): Promise<LogEntry | undefined> {
     if (this.roster.slots.some(({ id }) => equalBytes(id, guest.id))) return undefined
     const keys = this.#adminKeys()
     this.#checkCapacity()
     const record = await memberRecord(this.#suite, guest)
     const to = new Writer().u8(ROLES.indexOf(role)).bytes(encodeMemberRecord(record))
-    to.u32(Math.floor(nowMs / 1_000)).bytes(await keys.envelopeFor({ ...record, role }, this.#lastHash))
+    to.u32(Math.floor(nowMs / 1_000)).bytes(
+      await keys.envelopeFor({ ...record, role }, this.#lastHash),
+    )
     return this.sign('invite', to.done())
   }
 
   /**
-   * Adds an identity by its published keys, or changes its role if it is already a member, under whichever keys it has moved to. The slots
-   * of the user's previous identities are only ever demoted, because a thief may hold them. Each entry changes one slot.
+   * Adds an identity by its published keys, or changes its role if it is already a member, under
+   * whichever keys it has moved to. The slots of the user's previous identities are only ever
+   * demoted, because a thief may hold them. Each entry changes one slot.
    */
   async addMember(
     identity: PublishedIdentity,
@@ -245,14 +273,17 @@ export class Membership {
     const before =
       own.find((slot) => slot.role !== role) ??
       previous.find((slot) => ROLES.indexOf(slot.role) > ROLES.indexOf(role))
-    // A demotion is complete only after the rotation, because until then the member still has the write key.
+    // A demotion is complete only after the rotation, because until then the member still has the
+    // write key.
     if (before === undefined && own.length > 0)
       return [...own, ...previous].some(({ isDemoted }) => isDemoted)
         ? this.remove(undefined, nowMs)
         : undefined
-    if (before === this.slot) throw new WaypostError('not-allowed', 'an admin cannot change their own role')
+    if (before === this.slot)
+      throw new WaypostError('not-allowed', 'an admin cannot change their own role')
     if (before === undefined) this.#checkCapacity()
-    // A new member has no access key. The hash is random, because the roster refuses one that another member already has.
+    // A new member has no access key. The hash is random, because the roster refuses one that
+    // another member already has.
     const record = before ?? { ...identity, accessHash: this.#suite.random(SIZES.hash) }
     const envelope = await keys.envelopeFor({ ...record, role }, this.#lastHash)
     const proof = before ? NO_BYTES : (identity.signature ?? NO_BYTES)
@@ -265,11 +296,19 @@ export class Membership {
   async join(): Promise<LogEntry | undefined> {
     const { invitation, roster, slot } = this
     const offered = invitation && roster.find(invitation.id)
-    if (!invitation || !offered || (slot && ROLES.indexOf(slot.role) >= ROLES.indexOf(offered.role))) return
+    if (
+      !invitation ||
+      !offered ||
+      (slot && ROLES.indexOf(slot.role) >= ROLES.indexOf(offered.role))
+    )
+      return
     return this.#takePlace('join', offered, invitation)
   }
 
-  /** Moves the membership of a former identity to this one. If both are members, the one with the lower role leaves first. */
+  /**
+   * Moves the membership of a former identity to this one. If both are members, the one with the
+   * lower role leaves first.
+   */
   async takeOver(): Promise<LogEntry | undefined> {
     const { roster, slot, self } = this
     const signer = this.former.find(({ id }) => roster.find(id))
@@ -282,16 +321,23 @@ export class Membership {
     return this.#takePlace('replace', old, signer)
   }
 
-  /** Builds the entry that replaces an invitation or a former identity with this client, which inherits its role and keys. */
+  /**
+   * Builds the entry that replaces an invitation or a former identity with this client, which
+   * inherits its role and keys.
+   */
   async #takePlace(kind: 'join' | 'replace', slot: RosterSlot, signer: MemberKeys) {
     const { roster, self, signatures } = this
     const keys = (await openEpochs(this.#suite, roster, slot, signer))[roster.epoch]
     if (keys === undefined) return undefined
     const record = await memberRecord(this.#suite, self)
     const envelope = await keys.envelopeFor({ ...record, role: slot.role }, this.#lastHash)
-    return this.sign(kind, await signatures.joinBody(self.key, kind, slot.number, record, envelope), {
-      signer,
-    })
+    return this.sign(
+      kind,
+      await signatures.joinBody(self.key, kind, slot.number, record, envelope),
+      {
+        signer,
+      },
+    )
   }
 
   async leave(): Promise<LogEntry | undefined> {
@@ -311,23 +357,28 @@ export class Membership {
   }
 
   /**
-   * Removes a member or an invitation and rotates the keys. Without an id, it removes no member, and rotates the keys only if a member
-   * has left, been demoted or replaced its key, and this client is an admin.
+   * Removes a member or an invitation and rotates the keys. Without an id, it removes no member,
+   * and rotates the keys only if a member has left, been demoted or replaced its key, and this
+   * client is an admin.
    */
   async remove(id: Uint8Array | undefined, nowMs: number): Promise<LogEntry | undefined> {
     const { roster } = this
     const target = id && roster.follow(id)[0]
-    if (id ? target === undefined : !roster.needsNewKeys || this.slot?.role !== 'admin') return undefined
+    if (id ? target === undefined : !roster.needsNewKeys || this.slot?.role !== 'admin')
+      return undefined
     const old = this.#adminKeys()
     const { active } = roster
     const members = roster.members.filter((slot) => slot !== target).map(({ number }) => number)
-    // An admin knows the keys of the invitations that it created, so removing the admin also cancels those invitations.
+    // An admin knows the keys of the invitations that it created, so removing the admin also
+    // cancels those invitations.
     const isValid = ({ invitation }: RosterSlot) =>
       !invitation ||
-      (members.includes(invitation.by) && nowMs < invitation.atSeconds * 1_000 + INVITATION_LIFETIME_MS)
+      (members.includes(invitation.by) &&
+        nowMs < invitation.atSeconds * 1_000 + INVITATION_LIFETIME_MS)
     const staying = active.filter((slot) => slot !== target && isValid(slot))
     const ended = active.filter((slot) => !staying.includes(slot))
-    // Entries that would damage a Y.Doc are left off the list of retained entries, so that devices that join later ignore them too.
+    // Entries that would damage a Y.Doc are left off the list of retained entries, so that devices
+    // that join later ignore them too.
     this.#device.dropHarmful()
     const retained = this.#device.rows
       .flatMap(({ sources, update }) => (update.length > 0 ? sources : []))
@@ -338,14 +389,18 @@ export class Membership {
     for (const { number } of ended) to.u16(number)
     to.u16(retained.length).bytes(concat(retained.map(({ hash }) => hash)))
     to.bytes(await keys.seal('previous key', old.readKey))
-    to.bytes(concat(await Promise.all(staying.map((slot) => keys.envelopeFor(slot, this.#lastHash)))))
+    to.bytes(
+      concat(await Promise.all(staying.map((slot) => keys.envelopeFor(slot, this.#lastHash)))),
+    )
     return this.sign('remove', to.done())
   }
 
   #checkCapacity(): void {
     if (this.roster.active.length < DOCUMENT_MEMBERS_MAX) return
     const problem = `a document can have at most ${DOCUMENT_MEMBERS_MAX} members and open invitations`
-    throw new WaypostError('too-large', problem, { hint: 'Remove a member or cancel an invitation first.' })
+    throw new WaypostError('too-large', problem, {
+      hint: 'Remove a member or cancel an invitation first.',
+    })
   }
 
   #adminKeys(action = 'change the members'): EpochKeys {

@@ -1,4 +1,5 @@
-// Tracks a client's open documents, and connects each replica to the client's storage, sockets and links.
+// Tracks a client's open documents, and connects each replica to the client's storage, sockets and
+// links.
 
 import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -59,7 +60,10 @@ function openLogSocket(
   return socket
 }
 
-/** Unlike a throw, this does not crash a Node process. That matters because a malicious edit can make an observer throw. */
+/**
+ * Unlike a throw, this does not crash a Node process. That matters because a malicious edit can
+ * make an observer throw.
+ */
 export function reportUncaught(error: unknown): void {
   // biome-ignore lint/suspicious/noConsole: Node has no reportError
   ;(globalThis.reportError ?? console.error)(error)
@@ -82,12 +86,18 @@ export interface CatalogueNote {
   readonly openedAtMs: number
   /** True once a device has learned that the identity is no longer a member. */
   readonly isRemoved?: boolean
-  /** True once a device has reported a deletion. That is no proof, so it only unlists the document on devices that have no copy. */
+  /**
+   * True once a device has reported a deletion. That is no proof, so it only unlists the document
+   * on devices that have no copy.
+   */
   readonly isDeleted?: boolean
   readonly sharedBy?: string
   /** True for a share that was moved to a new identity, until the user opens it. */
   readonly isUnopened?: boolean
-  /** True if the application keeps the document out of its lists. It is still synced in the background, and moved to a new identity. */
+  /**
+   * True if the application keeps the document out of its lists. It is still synced in the
+   * background, and moved to a new identity.
+   */
   readonly isUnlisted?: boolean
 }
 
@@ -122,7 +132,8 @@ export class OpenDocuments {
   }
 
   /**
-   * A document's log lives on one edge, so documents always use the first edge, even when rooms fail over.
+   * A document's log lives on one edge, so documents always use the first edge, even when rooms
+   * fail over.
    */
   get edge(): EdgeAccess {
     return this.host.edges.configured[0] as EdgeAccess
@@ -144,10 +155,13 @@ export class OpenDocuments {
   }
 
   /**
-   * Stores a note that the document was opened, which is merged into the catalogue later. This needs neither
-   * the network nor a lock.
+   * Stores a note that the document was opened, which is merged into the catalogue later. This
+   * needs neither the network nor a lock.
    */
-  note({ id }: Pick<DocumentAccess, 'id'>, { name, invitedTo, ...note }: Partial<CatalogueNote>): void {
+  note(
+    { id }: Pick<DocumentAccess, 'id'>,
+    { name, invitedTo, ...note }: Partial<CatalogueNote>,
+  ): void {
     const idText = toBase64url(id)
     const rows = new Map<string, Uint8Array>()
     const key = `${FOLDERS.opened}${idText}/${Math.floor(Date.now() / DAY_MS)}`
@@ -156,7 +170,8 @@ export class OpenDocuments {
     if (name) rows.set(`${key}/name`, encodeCbor([{ name }], 'note'))
     if (invitedTo) rows.set(`${key}/invitedTo`, encodeCbor([{ invitedTo }], 'note'))
     if (note.seed) rows.set(FOLDERS.seed + idText, note.seed)
-    // The document's own log reports `storage-failed`, and the note is written again when the document is next opened or closed.
+    // The document's own log reports `storage-failed`, and the note is written again when the
+    // document is next opened or closed.
     const notify = () => {
       for (const listener of this.noteListeners) listener()
     }
@@ -175,10 +190,15 @@ export class OpenDocuments {
     })
   }
 
-  /** Opens the channel that makes every replica of a document on this device give up its unsent edits, including those of the background sync. */
+  /**
+   * Opens the channel that makes every replica of a document on this device give up its unsent
+   * edits, including those of the background sync.
+   */
   #discardsOf(name: string): BroadcastChannel | undefined {
     const { isPersistent, network, self } = this.host
-    return isPersistent ? new BroadcastChannel(`waypost discards ${network} ${self.id} ${name}`) : undefined
+    return isPersistent
+      ? new BroadcastChannel(`waypost discards ${network} ${self.id} ${name}`)
+      : undefined
   }
 
   async hasCopy(name: string): Promise<boolean> {
@@ -188,10 +208,12 @@ export class OpenDocuments {
   }
 
   /**
-   * Erases this device's copy of a document whose deletion the replica has verified. After a failure, the background sync tries again.
+   * Erases this device's copy of a document whose deletion the replica has verified. After a
+   * failure, the background sync tries again.
    *
-   * Returns false, and erases nothing, if the copy consists only of unsent edits. They are not changes to the deleted content, but new
-   * work, typically from a new device that has opened the name. Only the application may give them up.
+   * Returns false, and erases nothing, if the copy consists only of unsent edits. They are not
+   * changes to the deleted content, but new work, typically from a new device that has opened the
+   * name. Only the application may give them up.
    */
   #erase(access: DocumentAccess, { id: name, device }: Replica, isRequested: boolean): boolean {
     const keepsUnsent = device.rows.length === 0 && !isRequested
@@ -210,12 +232,20 @@ export class OpenDocuments {
     return true
   }
 
-  async #deletionsOf(name: string, folders: string[]): Promise<Map<string, Uint8Array | undefined>> {
-    const rows = await Promise.all(folders.map((folder) => this.host.storage.list(`${folder}${name}/`)))
+  async #deletionsOf(
+    name: string,
+    folders: string[],
+  ): Promise<Map<string, Uint8Array | undefined>> {
+    const rows = await Promise.all(
+      folders.map((folder) => this.host.storage.list(`${folder}${name}/`)),
+    )
     return new Map(rows.flat().map(([key]) => [key, undefined]))
   }
 
-  /** Loads a replica from storage without connecting it. `intercept` lets the catalogue take the shares that arrive on its socket. */
+  /**
+   * Loads a replica from storage without connecting it. `intercept` lets the catalogue take the
+   * shares that arrive on its socket.
+   */
   load(
     access: DocumentAccess,
     options: ReplicaOptions,
@@ -232,15 +262,16 @@ export class OpenDocuments {
       dateMs: wallClockMs,
       random: Math.random,
       freeStorage: () => this.#freeStorage(name),
-      connect: (listener: SocketListener) => openLogSocket(this.edge, name, scope, intercept(listener)),
+      connect: (listener: SocketListener) =>
+        openLogSocket(this.edge, name, scope, intercept(listener)),
       failed: reportUncaught,
     }
     return Replica.open(ports, access, options)
   }
 
   /**
-   * Connects a replica to the edge. Waits for the edge only if the stored roster does not list this client as
-   * a member.
+   * Connects a replica to the edge. Waits for the edge only if the stored roster does not list this
+   * client as a member.
    */
   async connect(
     access: DocumentAccess,
@@ -261,7 +292,8 @@ export class OpenDocuments {
     let isGone = false
     replica.onChange = () => {
       const { problem } = replica.log
-      // A device log that is already frozen means that the application has called `discardUnsent()`.
+      // A device log that is already frozen means that the application has called
+      // `discardUnsent()`.
       if (problem === 'deleted')
         isGone ||= this.#erase(access, replica, document.isDeleting || replica.device.isFrozen)
       if (problem === 'removed' && !isGone) {
@@ -315,9 +347,11 @@ async function join(
   { invitation }: DocumentAccess,
   limits?: CallOptions,
 ): Promise<void> {
-  const isRefused = () => ['removed', 'deleted', 'refused', 'unverified'].includes(document.problem ?? '')
+  const isRefused = () =>
+    ['removed', 'deleted', 'refused', 'unverified'].includes(document.problem ?? '')
   await document.until('openDocument', () => document.synced || isRefused(), limits)
-  if (document.error && ['deleted', 'refused', 'quota'].includes(document.problem ?? '')) throw document.error
+  if (document.error && ['deleted', 'refused', 'quota'].includes(document.problem ?? ''))
+    throw document.error
   if (document.role === undefined)
     throw new WaypostError(
       'not-allowed',

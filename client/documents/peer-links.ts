@@ -1,8 +1,9 @@
 // The transport for peer-sync.ts: a BroadcastChannel to other tabs, and links to other members.
 //
-// A link only proves a peer's id. Everything else we know about the peer comes from the members' room
-// (member-room.ts). The room's name is derived from the document's key, so a peer that joins the room of a password-protected document
-// must know the password. A closed edge also reports each peer's rights in that room.
+// A link only proves a peer's id. Everything else we know about the peer comes from the members'
+// room (member-room.ts). The room's name is derived from the document's key, so a peer that joins
+// the room of a password-protected document must know the password. A closed edge also reports each
+// peer's rights in that room.
 
 import { concat, equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -18,7 +19,8 @@ export class PeerLinks {
   /** The peers that we have a link to, by connection id. */
   readonly #peers = new Map<string, SyncPeer>()
   /**
-   * Identifies the document in messages and names its room. Both current and removed members can derive it.
+   * Identifies the document in messages and names its room. Both current and removed members can
+   * derive it.
    */
   readonly #tag: Uint8Array
   #tabs: BroadcastChannel | undefined
@@ -30,7 +32,10 @@ export class PeerLinks {
   static async open(host: FeatureHost, replica: Replica): Promise<PeerLinks | undefined> {
     await replica.log.idle
     const firstKey = replica.membership.epochs[0]?.readKey
-    return firstKey && new PeerLinks(host, replica, await deriveDocumentKey(host.suite, firstKey, 'room'))
+    return (
+      firstKey &&
+      new PeerLinks(host, replica, await deriveDocumentKey(host.suite, firstKey, 'room'))
+    )
   }
 
   private constructor(host: FeatureHost, replica: Replica, tag: Uint8Array) {
@@ -55,8 +60,8 @@ export class PeerLinks {
     if (known !== undefined) this.#replica.peers.remove(known)
     this.#peers.delete(endpoint.connectionId)
     if (!isConnected) return
-    // A failed send is harmless: the log gets every edit too, and peers compare their states when they
-    // reconnect.
+    // A failed send is harmless: the log gets every edit too, and peers compare their states when
+    // they reconnect.
     const send = (message: Uint8Array) =>
       void this.#host.send(endpoint, concat([this.#tag, message])).catch(() => {})
     const peer = {
@@ -72,12 +77,16 @@ export class PeerLinks {
   #deniedTo({ id, connectionId }: Endpoint): number | undefined {
     const member = this.#members.get(connectionId)
     if (member?.id === id) return member.access?.denied ?? 0
-    // Send nothing to peers outside the members' room, because any message would let them test password guesses. On an open edge, a
-    // document without a password is protected by its roster alone.
+    // Send nothing to peers outside the members' room, because any message would let them test
+    // password guesses. On an open edge, a document without a password is protected by its roster
+    // alone.
     return this.#replica.membership.hasPassword || this.#host.links.isEdgeClosed ? undefined : 0
   }
 
-  /** Called when a peer enters the members' room, its rights change, or it stops counting as a member. */
+  /**
+   * Called when a peer enters the members' room, its rights change, or it stops counting as a
+   * member.
+   */
   #memberChanged(endpoint: Endpoint, isMember: boolean): void {
     const peer = this.#peers.get(endpoint.connectionId)
     if (isMember) this.#members.set(endpoint.connectionId, endpoint)
@@ -105,7 +114,8 @@ export class PeerLinks {
           (endpoint, isMember) => this.#memberChanged(endpoint, isMember),
         ),
       )
-      // The module failed to load. Updates still go through the edge, and the next change retries the import.
+      // The module failed to load. Updates still go through the edge, and the next change retries
+      // the import.
       .catch((error) => {
         this.#leaveRoom = undefined
         return this.#host.reportFailure("joining the members' room")(error)
@@ -114,7 +124,8 @@ export class PeerLinks {
 
   close(): void {
     this.#tabs?.close()
-    this.#tabs = undefined // A reply may still be waiting for its encryption, and a closed channel would throw.
+    // A reply may still be waiting for its encryption, and a closed channel would throw.
+    this.#tabs = undefined
     void this.#leaveRoom?.then((leave) => leave?.())
   }
 }

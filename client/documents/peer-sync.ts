@@ -1,10 +1,12 @@
-// Syncs a document without going through the edge. This identity's tabs always sync with each other in this way. Linked members do so
-// only while at least one of them is disconnected from the edge. Two peers exchange Yjs state vectors, send each other what is missing,
-// and then forward every new update.
+// Syncs a document without going through the edge. This identity's tabs always sync with each other
+// in this way. Linked members do so only while at least one of them is disconnected from the edge.
+// Two peers exchange Yjs state vectors, send each other what is missing, and then forward every new
+// update.
 //
-// The sender may be a modified client, so the receiver enforces the same rules as the edge: an update
-// requires a writer's role and the `send` right, and awareness requires the `presence` right. A roster entry
-// requires the same rights as it would at the edge. Nothing is sent to a peer whose rights are not known (peer-links.ts decides that).
+// The sender may be a modified client, so the receiver enforces the same rules as the edge: an
+// update requires a writer's role and the `send` right, and awareness requires the `presence`
+// right. A roster entry requires the same rights as it would at the edge. Nothing is sent to a peer
+// whose rights are not known (peer-links.ts decides that).
 
 import * as Y from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
@@ -18,13 +20,16 @@ import type { DocumentPresence } from './presence.ts'
 
 export interface SyncPeer {
   /**
-   * The peer's connection id. All other tabs of this identity are treated as a single peer with an empty
-   * name.
+   * The peer's connection id. All other tabs of this identity are treated as a single peer with an
+   * empty name.
    */
   readonly name: string
   /** The peer's id, as authenticated by the link. */
   readonly id: Uint8Array
-  /** Returns the rights that the peer lacks, as bits of `DENIED`, or undefined while its rights are not known. */
+  /**
+   * Returns the rights that the peer lacks, as bits of `DENIED`, or undefined while its rights are
+   * not known.
+   */
   denied(): number | undefined
   send(message: Uint8Array): void
 }
@@ -46,7 +51,10 @@ type Message =
   | { kind: 'update' | 'awareness'; epoch: number; roster: Uint8Array[]; sealed: Uint8Array }
 
 interface PeerState {
-  /** The version of the peer's roster. Undefined until the peer reports that it has the document open. */
+  /**
+   * The version of the peer's roster. Undefined until the peer reports that it has the document
+   * open.
+   */
   version?: number
   isOffline?: boolean
 }
@@ -87,7 +95,10 @@ export class PeerSync {
     this.#options.presence.remove((sender) => sender === peer.name)
   }
 
-  /** While suspended, nothing is exchanged with other identities, because our roster may list members that have been removed. */
+  /**
+   * While suspended, nothing is exchanged with other identities, because our roster may list
+   * members that have been removed.
+   */
   setSuspended(isSuspended: boolean): void {
     this.#isSuspended = isSuspended
     for (const peer of this.#peers.keys()) this.greet(peer)
@@ -100,8 +111,9 @@ export class PeerSync {
   }
 
   /**
-   * Forwards an update or an awareness state. Updates from the edge are not forwarded to other tabs, which
-   * have their own sockets. Awareness states are not sent to other tabs either, because a tab could not detect when the sender has crashed.
+   * Forwards an update or an awareness state. Updates from the edge are not forwarded to other
+   * tabs, which have their own sockets. Awareness states are not sent to other tabs either, because
+   * a tab could not detect when the sender has crashed.
    */
   async forward(
     kind: 'update' | 'awareness',
@@ -124,7 +136,9 @@ export class PeerSync {
       Object.assign(state, { version: message.version, isOffline: message.isOffline })
       if (message.kind === 'hello') this.greet(peer, 'answer')
       // Send even an empty update, because it carries the roster entries that the peer lacks.
-      const update = this.#options.mayShare() ? Y.encodeStateAsUpdate(doc, message.stateVector) : EMPTY_UPDATE
+      const update = this.#options.mayShare()
+        ? Y.encodeStateAsUpdate(doc, message.stateVector)
+        : EMPTY_UPDATE
       await this.#send(peer, 'update', update)
       if (!this.#receivers.includes(peer)) presence.remove((sender) => sender === peer.name)
       return presence.announce()
@@ -135,12 +149,14 @@ export class PeerSync {
     const content = await membership.epochs[message.epoch]?.open(use, message.sealed)
     if (content === undefined) return
     if ((peer.denied() ?? ~0) & (use === 'peer' ? DENIED.send : DENIED.presence)) return
-    if (use === 'peer' && (this.#roleOf(peer) ?? 'read') !== 'read') this.#options.apply(content, peer)
+    if (use === 'peer' && (this.#roleOf(peer) ?? 'read') !== 'read')
+      this.#options.apply(content, peer)
     if (use === 'awareness' && this.#receivers.includes(peer)) presence.receive(peer.name, content)
   }
 
   #mayBring(peer: SyncPeer, entry: LogEntry): boolean {
-    if (entry.kind === 'delete') return false // A deletion cannot be undone, so it must never be provisional.
+    // A deletion cannot be undone, so it must never be provisional.
+    if (entry.kind === 'delete') return false
     if (needsSendRight(entry)) return !((peer.denied() ?? ~0) & DENIED.send)
     const invitation = this.#options.membership.roster.signerOf(entry)?.invitation
     if (invitation === undefined || this.#roleOf(peer) === 'admin') return true
@@ -157,8 +173,9 @@ export class PeerSync {
   }
 
   /**
-   * Peers that open a document with its password are not listed in the roster. Knowing the key is their proof of membership. An invitation
-   * has no role until it is used, or its holder could link with the invitation's key, and so take part unlisted and after the expiry.
+   * Peers that open a document with its password are not listed in the roster. Knowing the key is
+   * their proof of membership. An invitation has no role until it is used, or its holder could link
+   * with the invitation's key, and so take part unlisted and after the expiry.
    */
   #roleOf({ name, id, denied }: SyncPeer) {
     if (denied() === undefined || (this.#isSuspended && name !== '')) return undefined
@@ -167,17 +184,25 @@ export class PeerSync {
     return hasPassword ? 'write' : slot?.invitation ? undefined : slot?.role
   }
 
-  /** Sends our state vector. The peer replies to a `hello` with its own, so that both sides catch up. */
+  /**
+   * Sends our state vector. The peer replies to a `hello` with its own, so that both sides catch
+   * up.
+   */
   greet(peer: SyncPeer, kind: 'hello' | 'answer' = 'hello'): void {
     const { doc, membership } = this.#options
     if (this.#roleOf(peer) === undefined) return
     const { version } = membership.roster
-    this.#post(peer, { kind, version, isOffline: this.#isOffline, stateVector: Y.encodeStateVector(doc) })
+    this.#post(peer, {
+      kind,
+      version,
+      isOffline: this.#isOffline,
+      stateVector: Y.encodeStateVector(doc),
+    })
   }
 
   /**
-   * Sends content along with the roster entries that the peer lacks, which may contain its next key or a
-   * removal.
+   * Sends content along with the roster entries that the peer lacks, which may contain its next key
+   * or a removal.
    */
   async #send(peer: SyncPeer, kind: 'update' | 'awareness', content: Uint8Array): Promise<void> {
     const { keys, roster } = this.#options.membership
@@ -185,7 +210,12 @@ export class PeerSync {
     const state = this.#peers.get(peer)
     if (keys === undefined || state === undefined || this.#roleOf(peer) === undefined) return
     const sealed = await keys.seal(kind === 'update' ? 'peer' : kind, content)
-    this.#post(peer, { kind, epoch, sealed, roster: roster.entries.slice(state.version).map(encodeLogEntry) })
+    this.#post(peer, {
+      kind,
+      epoch,
+      sealed,
+      roster: roster.entries.slice(state.version).map(encodeLogEntry),
+    })
     state.version = Math.max(state.version ?? 0, roster.version)
   }
 

@@ -1,5 +1,5 @@
-// A document's Yjs awareness. Unlike in y-protocols, states are not renewed and never time out: a state is
-// removed when its sender's socket or link closes.
+// A document's Yjs awareness. Unlike in y-protocols, states are not renewed and never time out: a
+// state is removed when its sender's socket or link closes.
 
 import {
   Awareness,
@@ -27,12 +27,16 @@ export class DocumentPresence {
     this.awareness = new Awareness(doc)
     clearInterval(this.awareness._checkInterval)
     const sendState = throttle(time, LIVE_PERIOD_MS.awareness, () => send(this.state))
-    this.awareness.on('update', ({ added, updated, removed }: AwarenessChanges, origin: unknown) => {
-      if (origin === 'local') sendState()
-      else
-        for (const client of [...added, ...updated]) this.#senders.set(client, (origin as Sender[])[0] ?? 0)
-      for (const client of removed) this.#senders.delete(client)
-    })
+    this.awareness.on(
+      'update',
+      ({ added, updated, removed }: AwarenessChanges, origin: unknown) => {
+        if (origin === 'local') sendState()
+        else
+          for (const client of [...added, ...updated])
+            this.#senders.set(client, (origin as Sender[])[0] ?? 0)
+        for (const client of removed) this.#senders.delete(client)
+      },
+    )
   }
 
   get state(): Uint8Array {
@@ -41,24 +45,31 @@ export class DocumentPresence {
 
   /** Throws a WireError if the update is malformed. Any other error is from a listener. */
   receive(sender: Sender, update: Uint8Array): void {
-    if (!unlessThrown(() => modifyAwarenessUpdate(update, () => null))) throw new WireError('bad-value')
+    if (!unlessThrown(() => modifyAwarenessUpdate(update, () => null)))
+      throw new WireError('bad-value')
     applyAwarenessUpdate(this.awareness, update, [sender])
   }
 
   /**
-   * Resends the local state with a newer clock, because a client that has removed the state would ignore a copy with the old clock value.
+   * Resends the local state with a newer clock, because a client that has removed the state would
+   * ignore a copy with the old clock value.
    */
   announce(): void {
     this.awareness.setLocalState(this.awareness.getLocalState())
   }
 
   remove(hasLeft: (sender: Sender) => boolean): void {
-    const clients = [...this.#senders].filter(([, sender]) => hasLeft(sender)).map(([client]) => client)
+    const clients = [...this.#senders]
+      .filter(([, sender]) => hasLeft(sender))
+      .map(([client]) => client)
     removeAwarenessStates(this.awareness, clients, [])
   }
 }
 
-/** Runs the first call immediately, and combines further calls within the period into a single call at the end of that period. */
+/**
+ * Runs the first call immediately, and combines further calls within the period into a single call
+ * at the end of that period.
+ */
 export function throttle(time: Time, periodMs: number, run: () => void): () => void {
   let nextAtMs = 0
   let isWaiting = false

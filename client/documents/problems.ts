@@ -1,16 +1,26 @@
-// The reasons why a document cannot sync or save, and the errors that report them to the application.
+// The reasons why a document cannot sync or save, and the errors that report them to the
+// application.
 
 import { type ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
 
 const PROBLEMS = {
-  'too-large': ['the document is full, or an edit is too large', 'Raise DOCUMENT_BYTES_MAX at the edge.'],
+  'too-large': [
+    'the document is full, or an edit is too large',
+    'Raise DOCUMENT_BYTES_MAX at the edge.',
+  ],
   quota: ['the edge cannot store the edits, because a quota is used up'],
   'version-mismatch': [
     'a newer version of the application has edited the document',
     'Reload the application.',
   ],
-  removed: ['this user is no longer a member of the document', 'Ask an admin for a new invitation.'],
-  deleted: ['an admin has deleted the document', 'Its name cannot be used again, so choose another.'],
+  removed: [
+    'this user is no longer a member of the document',
+    'Ask an admin for a new invitation.',
+  ],
+  deleted: [
+    'an admin has deleted the document',
+    'Its name cannot be used again, so choose another.',
+  ],
   discarded: [
     'this copy of the document contains discarded edits',
     'Open the document again, with a new Y.Doc if you pass your own.',
@@ -26,7 +36,10 @@ const PROBLEMS = {
   ],
   damaged: ['an edit has damaged the open copy of the document', 'Open the document again.'],
   internal: ['syncing failed because of a bug', 'Please report the error in the console.'],
-  'checkpoint-mismatch': ['members disagree about a compaction', 'Nothing is lost. A third member decides.'],
+  'checkpoint-mismatch': [
+    'members disagree about a compaction',
+    'Nothing is lost. A third member decides.',
+  ],
 } satisfies Partial<Record<ErrorCode, [message: string, hint?: string]>>
 
 /** After `refused`, the application gets the error of the edge or of `token()`. */

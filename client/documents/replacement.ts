@@ -1,7 +1,8 @@
 // Keeps a user's documents when the user's identity is replaced.
 //
-// To move a document, we open it with the new keys and with the old ones as `former`, which makes log-sync.ts append a `replace` entry. The
-// document keeps its id, which the new identity cannot derive from the name. So a replaced identity finds its names in the catalogue.
+// To move a document, we open it with the new keys and with the old ones as `former`, which makes
+// log-sync.ts append a `replace` entry. The document keeps its id, which the new identity cannot
+// derive from the name. So a replaced identity finds its names in the catalogue.
 
 import * as Y from 'yjs'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -30,7 +31,8 @@ export async function moveAll(waypost: Waypost, next: OpenIdentity) {
   const { items, deleted, unopened, sync } = await readCatalogue(documents, STEP_TIMEOUT_MS)
   // A thief may have taken the catalogue itself. We then go on with this device's copy.
   if (!sync?.synced && sync?.problem === undefined) throw notSynced()
-  // Anyone can send the user a share, so shares are moved last, when they can no longer use up the quota that the other documents need.
+  // Anyone can send the user a share, so shares are moved last, when they can no longer use up the
+  // quota that the other documents need.
   const queue = [...items]
     .filter(([, { seed }]) => seed === undefined)
     .map(([name, { schema, isUnopened = false }]) => ({ name, schema, isUnopened }))
@@ -45,12 +47,16 @@ export async function moveAll(waypost: Waypost, next: OpenIdentity) {
       if (outcome === 'unrotated') unrotated.add(item.name)
     }
   }
-  // After a failure, the other workers finish their current document, so that nothing moves once the call has rejected.
-  const workers = Array.from({ length: PARALLEL_DOCUMENTS }, () => work().finally(() => queue.splice(0)))
+  // After a failure, the other workers finish their current document, so that nothing moves once
+  // the call has rejected.
+  const workers = Array.from({ length: PARALLEL_DOCUMENTS }, () =>
+    work().finally(() => queue.splice(0)),
+  )
   await Promise.allSettled(workers)
   await Promise.all(workers)
   // The new identity is not a member of the deleted documents, so it must not inherit their names.
-  for (const name of deleted) documents.note({ id: idOf(name) }, { isRemoved: true, isDeleted: true })
+  for (const name of deleted)
+    documents.note({ id: idOf(name) }, { isRemoved: true, isDeleted: true })
   // Shares are addressed to the old identity, so they become items of the catalogue.
   for (const { document, atMs, ...origin } of unopened)
     if (!lost.has(document))
@@ -68,12 +74,15 @@ export async function moveAll(waypost: Waypost, next: OpenIdentity) {
   return { lost: urlsOf(lost), unrotated: urlsOf(unrotated), finish }
 }
 
-/** `unrotated` means that the document has moved, but still uses keys that the old identity knows. */
+/**
+ * `unrotated` means that the document has moved, but still uses keys that the old identity knows.
+ */
 type Outcome = 'moved' | 'unrotated' | 'lost'
 
 /**
- * Resolves to `lost` if the document refuses the move. Rejects if the edge is the obstacle, except for an unopened share, with which a
- * stranger could otherwise block the replacement. We do not rotate a share's keys either, because that would download its content.
+ * Resolves to `lost` if the document refuses the move. Rejects if the edge is the obstacle, except
+ * for an unopened share, with which a stranger could otherwise block the replacement. We do not
+ * rotate a share's keys either, because that would download its content.
  */
 async function move(
   documents: OpenDocuments,
@@ -82,7 +91,9 @@ async function move(
   next: OpenIdentity,
 ): Promise<Outcome> {
   const { host } = documents
-  const former = await Promise.all((next.former ?? []).map((identity) => memberOf(host, id, identity)))
+  const former = await Promise.all(
+    (next.former ?? []).map((identity) => memberOf(host, id, identity)),
+  )
   const self = await memberOf(host, id, next.identity)
   const replica = await documents.load({ id, self, former }, { doc: new Y.Doc(), schema })
   const { membership, log } = replica
@@ -90,12 +101,16 @@ async function move(
   const { promise, resolve, reject } = Promise.withResolvers<Outcome>()
   replica.onChange = () => {
     const hasMoved = membership.slot !== undefined && !former.some((keys) => roster.find(keys.id))
-    const rotates = membership.slot?.role === 'admin' && !isUnopened && log.rotationResult !== 'not-allowed'
+    const rotates =
+      membership.slot?.role === 'admin' && !isUnopened && log.rotationResult !== 'not-allowed'
     if (hasMoved && !roster.needsNewKeys) resolve('moved')
     else if (hasMoved && !rotates) resolve('unrotated')
-    else if (log.problem === 'quota') reject(new WaypostError('quota', 'a quota of the edge is used up'))
+    else if (log.problem === 'quota')
+      reject(new WaypostError('quota', 'a quota of the edge is used up'))
     else if (
-      ['removed', 'deleted', 'refused', 'unverified', 'too-large', 'internal'].includes(log.problem ?? '')
+      ['removed', 'deleted', 'refused', 'unverified', 'too-large', 'internal'].includes(
+        log.problem ?? '',
+      )
     )
       resolve('lost')
   }
@@ -111,7 +126,8 @@ async function move(
     throw error
   } finally {
     const isDeleted = log.problem === 'deleted'
-    if (isDeleted || log.problem === 'removed') documents.note({ id }, { isRemoved: true, isDeleted })
+    if (isDeleted || log.problem === 'removed')
+      documents.note({ id }, { isRemoved: true, isDeleted })
     await replica.close()
   }
 }
@@ -125,9 +141,13 @@ export async function inheritedAccess(
   const { host } = documents
   const knownKey = `names/${host.self.id}`
   const isKnown = (await host.storage.get(knownKey)) !== undefined
-  const { ownNames, sync, isInherited } = await readCatalogue(documents, isKnown ? 0 : NAMES_WAIT_MS)
+  const { ownNames, sync, isInherited } = await readCatalogue(
+    documents,
+    isKnown ? 0 : NAMES_WAIT_MS,
+  )
   if (!isKnown) {
-    // Deriving the id without the inherited names would show the user an empty document in place of the real one.
+    // Deriving the id without the inherited names would show the user an empty document in place of
+    // the real one.
     const isExpected = (await usersOf(host.waypost).enrolment())?.note !== undefined
     if (!sync?.synced || (isExpected && !isInherited)) throw notSynced(sync?.error)
     await host.storage.commit(new Map([[knownKey, Uint8Array.of(1)]]))

@@ -1,14 +1,16 @@
-// Connects a Y.Doc to the log on this device, to the edge, and to peers. It uses no platform APIs, so it also
-// runs in the simulator.
+// Connects a Y.Doc to the log on this device, to the edge, and to peers. It uses no platform APIs,
+// so it also runs in the simulator.
 //
-// A local edit takes two paths. It goes to the other connected clients at once as a live frame, which is not
-// stored. It also becomes a pending update, which log-sync.ts appends to the log a little later.
+// A local edit takes two paths. It goes to the other connected clients at once as a live frame,
+// which is not stored. It also becomes a pending update, which log-sync.ts appends to the log a
+// little later.
 //
-// A writer also records other clients' live edits as pending, because its own edits may depend on them and their author might fail to
-// append them (adoption.ts).
+// A writer also records other clients' live edits as pending, because its own edits may depend on
+// them and their author might fail to append them (adoption.ts).
 //
-// A Y.Doc can neither refuse an edit nor forget one, and later edits depend on earlier ones. So once a reader has edited a Y.Doc, or its
-// unsent edits have been discarded, it has *diverged*: it still receives edits, but nothing in it is ever stored or sent again.
+// A Y.Doc can neither refuse an edit nor forget one, and later edits depend on earlier ones. So
+// once a reader has edited a Y.Doc, or its unsent edits have been discarded, it has *diverged*: it
+// still receives edits, but nothing in it is ever stored or sent again.
 
 import * as Y from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
@@ -31,7 +33,10 @@ import { applyUpdates, Coverage, isFormatCleanup, mergeInHalves } from './update
 /** The average interval between sweep requests, across all clients of a document. */
 const DOCUMENT_SWEEP_MS = 15_000
 
-/** Divergence belongs to the Y.Doc, because an application can pass its own Y.Doc to `openDocument` a second time. */
+/**
+ * Divergence belongs to the Y.Doc, because an application can pass its own Y.Doc to `openDocument`
+ * a second time.
+ */
 const diverged = new WeakSet<Y.Doc>()
 
 export interface ReplicaPorts extends SyncPorts {
@@ -45,7 +50,9 @@ export interface ReplicaPorts extends SyncPorts {
 export interface ReplicaOptions {
   readonly doc: Y.Doc
   readonly schema: number
-  /** Returns the initial content. Called only if this device has no stored content for the document. */
+  /**
+   * Returns the initial content. Called only if this device has no stored content for the document.
+   */
   initial?(): Promise<Uint8Array>
 }
 
@@ -61,8 +68,8 @@ export class Replica {
   /** The number of other clients that are connected to this document at the edge. */
   others = 0
   /**
-   * True once a Yjs transaction has failed to finish. Such a Y.Doc stops reporting edits, so they cannot be
-   * saved, and its content is no longer sent to peers.
+   * True once a Yjs transaction has failed to finish. Such a Y.Doc stops reporting edits, so they
+   * cannot be saved, and its content is no longer sent to peers.
    */
   isDamaged = false
   onChange = () => {}
@@ -78,14 +85,24 @@ export class Replica {
   #isClosed = false
   #isDiscarded = false
 
-  /** Opens the replica with the content stored on this device. Call `log.connect()` to start syncing. */
-  static async open(ports: ReplicaPorts, access: DocumentAccess, options: ReplicaOptions): Promise<Replica> {
+  /**
+   * Opens the replica with the content stored on this device. Call `log.connect()` to start
+   * syncing.
+   */
+  static async open(
+    ports: ReplicaPorts,
+    access: DocumentAccess,
+    options: ReplicaOptions,
+  ): Promise<Replica> {
     const { suite } = ports
     if (diverged.has(options.doc)) throw problemError('discarded')
     // The '~' tells `signOut()` that pending updates of the catalogue are not the user's work.
     const tab = (access.creation?.salt === CATALOGUE_SALT ? '~' : '') + toBase64url(suite.random(9))
     const device = new DeviceLog({ ...ports, name: toBase64url(access.id), tab })
-    const [{ roster, updates }, confirmed] = await Promise.all([device.load(), device.loadConfirmedHash()])
+    const [{ roster, updates }, confirmed] = await Promise.all([
+      device.load(),
+      device.loadConfirmedHash(),
+    ])
     const membership = new Membership(suite, access, device)
     await membership.load(roster, access.creation, confirmed)
     if (updates.length === 0 && options.initial && !membership.isReader)
@@ -150,12 +167,18 @@ export class Replica {
     return diverged.has(this.doc)
   }
 
-  /** True if the application needs a new Y.Doc. A reader can go on using a diverged one until it becomes a writer. */
+  /**
+   * True if the application needs a new Y.Doc. A reader can go on using a diverged one until it
+   * becomes a writer.
+   */
   get isDiscarded(): boolean {
     return this.#isDiscarded || (this.hasDiverged && this.membership.isWriter && !this.log.isClosed)
   }
 
-  /** Gives up the unsent edits. The application is told only after `deleteStored`, because it may reopen the document at once. */
+  /**
+   * Gives up the unsent edits. The application is told only after `deleteStored`, because it may
+   * reopen the document at once.
+   */
   async discard(deleteStored?: () => Promise<void>): Promise<void> {
     diverged.add(this.doc)
     this.log.close()
@@ -175,7 +198,10 @@ export class Replica {
     })
   }
 
-  /** Tells linked peers that this client is leaving, and waits until the device has stored everything. */
+  /**
+   * Tells linked peers that this client is leaving, and waits until the device has stored
+   * everything.
+   */
   async close(): Promise<void> {
     this.doc.off('update', this.#updated)
     this.doc.off('afterTransaction', this.#detectReaderEdit)
@@ -191,8 +217,9 @@ export class Replica {
   }
 
   /**
-   * Applies the stored updates, and starts listening for edits. Yjs would encode the whole document again for an `update` listener, so we
-   * add ours afterwards, unless an observer reacts to the stored content with an edit of its own.
+   * Applies the stored updates, and starts listening for edits. Yjs would encode the whole document
+   * again for an `update` listener, so we add ours afterwards, unless an observer reacts to the
+   * stored content with an edit of its own.
    */
   #restore(updates: readonly Uint8Array[]): void {
     const { doc } = this
@@ -207,7 +234,8 @@ export class Replica {
 
   #addOwnContent(update: Uint8Array): void {
     if (!this.membership.isReader) this.device.addPending(update, 0)
-    else if (!this.device.coverage.contains(new Coverage().add(Coverage.of(update)))) diverged.add(this.doc)
+    else if (!this.device.coverage.contains(new Coverage().add(Coverage.of(update))))
+      diverged.add(this.doc)
   }
 
   /** Yjs calls this before it reports the transaction's update. */
@@ -225,8 +253,8 @@ export class Replica {
   readonly #updated = (update: Uint8Array, origin: unknown): void => {
     if (this.hasDiverged) return
     const isLocal = origin !== this
-    // Yjs cleans up formatting after remote edits. Such a cleanup is not a user's edit, so we ignore it if this client is not allowed
-    // to write.
+    // Yjs cleans up formatting after remote edits. Such a cleanup is not a user's edit, so we
+    // ignore it if this client is not allowed to write.
     if (isLocal && this.#origin !== undefined && !this.membership.isWriter) return
     const from = isLocal ? undefined : this.#origin
     if (isLocal && this.others > 0) {
@@ -266,19 +294,21 @@ export class Replica {
   }
 
   /**
-   * Applies an update that did not come from the log. Yjs repeats all earlier deletions in a peer's reply, so we only record the update
-   * as pending if it changes the document or depends on updates that have not arrived yet.
+   * Applies an update that did not come from the log. Yjs repeats all earlier deletions in a peer's
+   * reply, so we only record the update as pending if it changes the document or depends on updates
+   * that have not arrived yet.
    */
   #applyUnlogged(update: Uint8Array, origin: SyncPeer | 'edge'): void {
     const { doc } = this
     if (this.isDamaged) return
     if (Coverage.of(update) === undefined) return this.#ports.dropped('malformed')
     const nowMs = this.#ports.time.nowMs()
-    // The daily allowance does not apply to peers' edits while we are cut off from the edge, because those edits have no other way to
-    // reach us.
+    // The daily allowance does not apply to peers' edits while we are cut off from the edge,
+    // because those edits have no other way to reach us.
     const isLimited = origin === 'edge' || (origin.name !== '' && this.log.isSynced)
     if (!isLimited && !this.log.isSynced) this.#adoption.adopt(nowMs)
-    if (isLimited && !this.#adoption.canAfford(update, nowMs)) return this.#ports.dropped('over-window')
+    if (isLimited && !this.#adoption.canAfford(update, nowMs))
+      return this.#ports.dropped('over-window')
     let isNew = false
     const note = () => {
       isNew = true
@@ -304,9 +334,15 @@ export class Replica {
     this.#enqueue('out', async () => {
       const { keys, hasReaders } = this.membership
       const content = mergeInHalves(contents)
-      if (keys === undefined || content.length > LIVE_BYTES_MAX || (kind === 'edit' && !this.log.maySend))
+      if (
+        keys === undefined ||
+        content.length > LIVE_BYTES_MAX ||
+        (kind === 'edit' && !this.log.maySend)
+      )
         return
-      const sealed = await (kind === 'edit' ? keys.sealLive(content, hasReaders) : keys.seal(kind, content))
+      const sealed = await (kind === 'edit'
+        ? keys.sealLive(content, hasReaders)
+        : keys.seal(kind, content))
       this.log.send(documentFrame(kind, 0, sealed))
     })
   }
@@ -321,7 +357,8 @@ export class Replica {
       const { keys } = this.membership
       return kind === 'edit' ? keys?.openLive(payload) : keys?.open('awareness', payload)
     }
-    // If decryption fails, retry once the log is idle: the sender may be using a new key that we have not yet read from the log.
+    // If decryption fails, retry once the log is idle: the sender may be using a new key that we
+    // have not yet read from the log.
     const content = (await open()) ?? (await this.log.idle.then(open))
     if (content === undefined) this.#ports.dropped('malformed')
     else if (kind === 'edit') this.#applyUnlogged(content, 'edge')
@@ -333,8 +370,10 @@ export class Replica {
     this.others = others
     this.peers.setOffline(false)
     this.presence.announce()
-    // Send the joining client the edits that are not in the log yet, because later live edits depend on them.
-    const pending = this.device.pending.size > 0 ? this.device.nextEdit(Number.POSITIVE_INFINITY) : undefined
+    // Send the joining client the edits that are not in the log yet, because later live edits
+    // depend on them.
+    const pending =
+      this.device.pending.size > 0 ? this.device.nextEdit(Number.POSITIVE_INFINITY) : undefined
     if (pending !== undefined) this.#sendLive('edit', [pending])
     this.#sweepLater()
     this.onChange()
@@ -347,8 +386,8 @@ export class Replica {
   }
 
   /**
-   * Schedules a request for the edge to close dead sockets. A socket can die without closing, and a hibernating object looks for dead
-   * sockets only when a client requests it.
+   * Schedules a request for the edge to close dead sockets. A socket can die without closing, and a
+   * hibernating object looks for dead sockets only when a client requests it.
    */
   #sweepLater(): void {
     const { time, random } = this.#ports

@@ -1,4 +1,5 @@
-// Sends, receives and deletes shares, which tell a user that an admin has added them to a document (protocol/documents/shares.ts).
+// Sends, receives and deletes shares, which tell a user that an admin has added them to a document
+// (protocol/documents/shares.ts).
 
 import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
 import { tryDecode } from '../../protocol/core/base/basic-codecs.ts'
@@ -26,24 +27,40 @@ export interface ReceivedShare {
   readonly atMs: number
 }
 
-export async function putShare({ host, edge }: OpenDocuments, document: string, name: string, to: UserKeys) {
+export async function putShare(
+  { host, edge }: OpenDocuments,
+  document: string,
+  name: string,
+  to: UserKeys,
+) {
   const body = await seal(
     host.suite,
     to.sealingKey,
     utf8(name.slice(0, SHARE_NAME_LENGTH_MAX)),
     shareContext(document),
   )
-  if (body === undefined) throw new WaypostError('unverified', `'${to.userId}' has published an invalid key`)
+  if (body === undefined)
+    throw new WaypostError('unverified', `'${to.userId}' has published an invalid key`)
   const init = { method: 'PUT', body: body.slice(), room: DOCUMENT_SCOPE + document }
   await request(edge, `v1/documents/${document}/shares/${to.id}`, init)
 }
 
-/** Withdraws this user's share for another peer, or deletes all shares of the document that this identity has received. */
-export async function deleteShare({ host, edge }: OpenDocuments, document: string, peer = host.self.id) {
+/**
+ * Withdraws this user's share for another peer, or deletes all shares of the document that this
+ * identity has received.
+ */
+export async function deleteShare(
+  { host, edge }: OpenDocuments,
+  document: string,
+  peer = host.self.id,
+) {
   await request(edge, `v1/documents/${document}/shares/${peer}`, { method: 'DELETE' })
 }
 
-/** Collects the shares that arrive on the catalogue's socket, and stores their names so that they are listed offline too. */
+/**
+ * Collects the shares that arrive on the catalogue's socket, and stores their names so that they
+ * are listed offline too.
+ */
 export class ShareInbox {
   onChange = () => {}
   readonly #host: OpenDocuments['host']
@@ -68,7 +85,10 @@ export class ShareInbox {
     },
   })
 
-  /** Resolves to the shares, oldest first. The socket has sent all of them only if the catalogue `isSynced`. */
+  /**
+   * Resolves to the shares, oldest first. The socket has sent all of them only if the catalogue
+   * `isSynced`.
+   */
   async read(isSynced: boolean): Promise<ReceivedShare[]> {
     const { storage, suite } = this.#host
     const received = [...this.#received.values()].sort((a, b) => a.atMs - b.atMs)
@@ -82,9 +102,16 @@ export class ShareInbox {
         (each) => each.document === document && each.atMs === atMs && each.sharedBy === sharedBy,
       )
       // A share that does not decrypt is listed without a name, so that the user can dismiss it.
-      const name = known ? undefined : await open(suite, await keys(), sealed, shareContext(document))
+      const name = known
+        ? undefined
+        : await open(suite, await keys(), sealed, shareContext(document))
       shares.push(
-        known ?? { document, sharedBy, atMs, ...(name?.length && { name: new TextDecoder().decode(name) }) },
+        known ?? {
+          document,
+          sharedBy,
+          atMs,
+          ...(name?.length && { name: new TextDecoder().decode(name) }),
+        },
       )
     }
     if (shares.length !== stored.length || shares.some((share) => !stored.includes(share)))

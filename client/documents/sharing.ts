@@ -1,5 +1,5 @@
-// The parts of `document.members` that need the user directory. This file is loaded on demand, so an application without logins does not
-// download it.
+// The parts of `document.members` that need the user directory. This file is loaded on demand, so
+// an application without logins does not download it.
 
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { fetchKeys, usersOf } from '../users/index.ts'
@@ -8,7 +8,9 @@ import type { OpenDocuments } from './open-documents.ts'
 import { deleteShare, putShare } from './shares.ts'
 import type { Sharing } from './synced-document.ts'
 
-/** How long we wait for the catalogue, which has the name of a document that was opened by its URL. */
+/**
+ * How long we wait for the catalogue, which has the name of a document that was opened by its URL.
+ */
 const NAME_WAIT_MS = 3_000
 
 export function sharingOf(documents: OpenDocuments, document: string, ownName?: string): Sharing {

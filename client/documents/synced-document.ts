@@ -1,4 +1,5 @@
-// An open document. The application reaches it through handles (document-handle.ts), while the background sync uses it directly.
+// An open document. The application reaches it through handles (document-handle.ts), while the
+// background sync uses it directly.
 
 import type { Awareness } from 'y-protocols/awareness'
 import type { Doc } from 'yjs'
@@ -6,7 +7,12 @@ import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
-import { isPeerId, type PeerId, parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import {
+  isPeerId,
+  type PeerId,
+  parsePeerId,
+  peerIdText,
+} from '../../protocol/core/identity/peer-id.ts'
 import { memberKeys } from '../../protocol/documents/crypto/keys.ts'
 import { ROLES } from '../../protocol/documents/entry.ts'
 import type { RosterSlot } from '../../protocol/documents/roster.ts'
@@ -31,15 +37,24 @@ import type { Replica } from './replica.ts'
 
 /** How long `close()` waits for the edge to store the last edits. */
 const CLOSE_FLUSH_MS = 1_000
-/** How long `delete()` waits for the document's shares to be withdrawn. The rest are withdrawn in the background. */
+/**
+ * How long `delete()` waits for the document's shares to be withdrawn. The rest are withdrawn in
+ * the background.
+ */
 const WITHDRAW_WAIT_MS = 5_000
 
 /** Looks up users, and tells them about this document (sharing.ts). */
 export interface Sharing {
   userIdOf(id: PeerId): Promise<string | undefined>
   find(userId: string): Promise<UserRecord>
-  /** Calls `addMember` with the user's published keys, and then puts the document into the user's list if it resolves to true. */
-  share(user: UserRecord, addMember: (identity: PublishedIdentity) => Promise<boolean>): Promise<void>
+  /**
+   * Calls `addMember` with the user's published keys, and then puts the document into the user's
+   * list if it resolves to true.
+   */
+  share(
+    user: UserRecord,
+    addMember: (identity: PublishedIdentity) => Promise<boolean>,
+  ): Promise<void>
   withdraw(id: PeerId): Promise<void>
 }
 
@@ -55,8 +70,10 @@ export class SyncedDocument {
   readonly members: DocumentMembers = {
     list: () => this.#list(),
     invite: (role, options) => this.#invite(role, options),
-    add: (who, role, options) => this.#within('add', (limits) => this.#add(who, role, limits), options),
-    remove: (who, options) => this.#within('remove', (limits) => this.#remove(who, limits), options),
+    add: (who, role, options) =>
+      this.#within('add', (limits) => this.#add(who, role, limits), options),
+    remove: (who, options) =>
+      this.#within('remove', (limits) => this.#remove(who, limits), options),
   }
   /** Resolves to the name that invite URLs carry. */
   findName = async () => ''
@@ -70,7 +87,10 @@ export class SyncedDocument {
   #reported: Record<'status' | 'members' | 'roster', string>
   #sharing: (() => Promise<Sharing>) | undefined
   readonly #userIds = new Map<string, string>()
-  /** The members whose user id comes from this device's storage, and has not been looked up again yet. */
+  /**
+   * The members whose user id comes from this device's storage, and has not been looked up again
+   * yet.
+   */
   readonly #remembered = new Set<string>()
   #storedUserIds = '[]'
   /** Lookups run one at a time, so that a large document stays within the client's rate limit. */
@@ -158,9 +178,15 @@ export class SyncedDocument {
     if (before.status !== this.#reported.status) this.#listeners.emit('status')
   }
 
-  /** Enables the member functions that need the user directory. A document that only syncs in the background does without them. */
+  /**
+   * Enables the member functions that need the user directory. A document that only syncs in the
+   * background does without them.
+   */
   useSharing(load: () => Promise<Sharing>, storedUserIds?: Uint8Array): void {
-    for (const [id, userId] of (storedUserIds ? decodeCbor(storedUserIds) : []) as [string, string][]) {
+    for (const [id, userId] of (storedUserIds ? decodeCbor(storedUserIds) : []) as [
+      string,
+      string,
+    ][]) {
       this.#userIds.set(id, userId)
       this.#remembered.add(id)
     }
@@ -174,13 +200,16 @@ export class SyncedDocument {
     const { promise, resolve } = Promise.withResolvers<void>()
     const stop = this.on('status', () => condition() && resolve())
     if (condition()) resolve()
-    await within(what, limitsOf(what, limits, this.#host, this.#replica), () => promise).finally(stop)
+    await within(what, limitsOf(what, limits, this.#host, this.#replica), () => promise).finally(
+      stop,
+    )
   }
 
   async delete(options?: CallOptions): Promise<void> {
     const { membership } = this.#replica
     this.isDeleting = true
-    // The edge confirms a deletion as it does for every member, which ends all changes with this error.
+    // The edge confirms a deletion as it does for every member, which ends all changes with this
+    // error.
     await this.#change('delete', () => membership.delete(), options).catch((error) => {
       this.isDeleting = false
       if (error.code !== 'deleted') throw error
@@ -241,16 +270,21 @@ export class SyncedDocument {
         const isKnown = userId !== undefined && !this.#remembered.has(id)
         const directory = isKnown || this.#closing ? undefined : await this.#directory
         const found = await directory?.userIdOf(id as PeerId)
-        if (directory && this.#remembered.delete(id) && found === undefined) this.#userIds.delete(id)
+        if (directory && this.#remembered.delete(id) && found === undefined)
+          this.#userIds.delete(id)
         if (found !== undefined) this.#userIds.set(id, found)
         this.report()
       }
       const userIds = [...this.#userIds]
       if (this.#closing || JSON.stringify(userIds) === this.#storedUserIds) return
-      await this.#host.storage.commit(new Map([[FOLDERS.userIds + this.id, encodeCbor(userIds, 'members')]]))
+      await this.#host.storage.commit(
+        new Map([[FOLDERS.userIds + this.id, encodeCbor(userIds, 'members')]]),
+      )
       this.#storedUserIds = JSON.stringify(userIds)
     }
-    this.#lookups = this.#lookups.then(identify).catch(this.#host.reportFailure('looking up members'))
+    this.#lookups = this.#lookups
+      .then(identify)
+      .catch(this.#host.reportFailure('looking up members'))
   }
 
   async #find(what: string, who: Person): Promise<UserRecord | undefined> {
@@ -272,7 +306,8 @@ export class SyncedDocument {
         () => membership.addMember(identity, role, wallClockMs(), previousIds.map(parsePeerId)),
         limits,
       )
-      return membership.roster.find(identity.id) !== undefined // A member that has moved to another key needs no share.
+      // A member that has moved to another key needs no share.
+      return membership.roster.find(identity.id) !== undefined
     }
     const user = await this.#find('add', who)
     if (user !== undefined && (typeof who !== 'string' || user.id === who)) {
@@ -281,9 +316,13 @@ export class SyncedDocument {
     }
     const [member] = membership.roster.follow(parsePeerId(who as string))
     if (member !== undefined) return void (await add(member, [who as string]))
-    throw new WaypostError('user-unknown', 'add: this peer is neither a member nor a logged-in user', {
-      hint: 'Send it a URL from `members.invite()`.',
-    })
+    throw new WaypostError(
+      'user-unknown',
+      'add: this peer is neither a member nor a logged-in user',
+      {
+        hint: 'Send it a URL from `members.invite()`.',
+      },
+    )
   }
 
   async #invite(role: Role, options?: CallOptions): Promise<string> {
@@ -292,7 +331,11 @@ export class SyncedDocument {
     const seed = suite.random(32)
     const guest = await memberKeys(suite, seed)
     const name = await this.findName()
-    await this.#change('invite', () => this.#replica.membership.invite(guest, role, wallClockMs()), options)
+    await this.#change(
+      'invite',
+      () => this.#replica.membership.invite(guest, role, wallClockMs()),
+      options,
+    )
     return formatUrl({ id: this.#id, seed, name })
   }
 
@@ -302,7 +345,8 @@ export class SyncedDocument {
     const seed = typeof who === 'string' ? parseUrl(who)?.seed : undefined
     const peer = typeof who === 'string' && isPeerId(who) ? who : undefined
     const user = seed || peer ? undefined : await this.#find('remove', who)
-    // A user may still be a member under identities that it has replaced, and those may have been stolen.
+    // A user may still be a member under identities that it has replaced, and those may have been
+    // stolen.
     const peers = user ? [...user.previousIds, user.id] : peer ? [peer] : []
     if (peers.includes(self.id)) return this.#change('remove', () => membership.leave(), limits)
     const ids = seed ? [(await memberKeys(suite, seed)).id] : peers.map(parsePeerId)
@@ -322,7 +366,10 @@ export class SyncedDocument {
     if (removed) await this.#withdrawShare(removed)
   }
 
-  /** Never rejects, because a share that is left behind opens nothing, and its recipient can dismiss it. */
+  /**
+   * Never rejects, because a share that is left behind opens nothing, and its recipient can dismiss
+   * it.
+   */
   async #withdrawShare({ id, isAdded }: RosterSlot): Promise<void> {
     if (!isAdded) return
     await this.#directory
@@ -333,7 +380,9 @@ export class SyncedDocument {
   async #change(what: string, build: RosterTask['build'], options?: CallOptions): Promise<void> {
     const { log, membership } = this.#replica
     if (membership.hasPassword)
-      throw new TypeError(`${what}: a password-protected document has no members. Open it without a password`)
+      throw new TypeError(
+        `${what}: a password-protected document has no members. Open it without a password`,
+      )
     if (this.role === undefined)
       throw new WaypostError('not-allowed', `${what}: this client is not a member`, {
         hint: 'Ask an admin for a new invitation.',
@@ -342,10 +391,15 @@ export class SyncedDocument {
     const task = { ...Promise.withResolvers<void>(), build }
     log.rosterTasks.add(task)
     void log.sendDue()
-    await this.#within(what, () => task.promise, options).finally(() => log.rosterTasks.delete(task))
+    await this.#within(what, () => task.promise, options).finally(() =>
+      log.rosterTasks.delete(task),
+    )
   }
 
-  /** Runs the work under the call's limits. The work passes the limits that it is given on to its own steps. */
+  /**
+   * Runs the work under the call's limits. The work passes the limits that it is given on to its
+   * own steps.
+   */
   async #within(
     what: string,
     work: (limits: CallOptions) => Promise<void>,
@@ -357,7 +411,10 @@ export class SyncedDocument {
   }
 }
 
-/** Returns the timeout and abort signals for a call. The timeout error says why the document is not connected, if that is known. */
+/**
+ * Returns the timeout and abort signals for a call. The timeout error says why the document is not
+ * connected, if that is known.
+ */
 export function limitsOf(
   what: string,
   { timeoutMs = DEFAULT_TIMEOUT_MS, signal }: CallOptions = {},

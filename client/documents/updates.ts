@@ -5,14 +5,14 @@ import { firstIndex } from '../../protocol/core/base/binary-search.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 
 /**
- * An entry that deletes types nested deeper than this is treated as empty. Yjs deletes recursively, and
- * JavaScript engines overflow their stack at about 5,000 levels.
+ * An entry that deletes types nested deeper than this is treated as empty. Yjs deletes recursively,
+ * and JavaScript engines overflow their stack at about 5,000 levels.
  */
 const DELETED_DEPTH_MAX = 1_000
 
 /**
- * Applies updates in one transaction, skipping those that Yjs rejects. Throws if an observer throws or the
- * transaction cannot finish.
+ * Applies updates in one transaction, skipping those that Yjs rejects. Throws if an observer throws
+ * or the transaction cannot finish.
  */
 export function applyUpdates(doc: Y.Doc, updates: readonly Uint8Array[], origin?: unknown): void {
   const apply = () => {
@@ -22,10 +22,11 @@ export function applyUpdates(doc: Y.Doc, updates: readonly Uint8Array[], origin?
 }
 
 /**
- * Merges a log into the content of a checkpoint, or returns undefined if the updates would damage a Y.Doc.
+ * Merges a log into the content of a checkpoint, or returns undefined if the updates would damage a
+ * Y.Doc.
  *
- * The same updates must produce the same bytes on every platform. That requires a single transaction, because
- * Yjs versions differ in how they clean up formatting between transactions.
+ * The same updates must produce the same bytes on every platform. That requires a single
+ * transaction, because Yjs versions differ in how they clean up formatting between transactions.
  */
 export function mergeLog(updates: readonly Uint8Array[]): Uint8Array | undefined {
   const doc = new Y.Doc({ guid: '' })
@@ -42,11 +43,15 @@ export function mergeLog(updates: readonly Uint8Array[]): Uint8Array | undefined
 function isDeepDeletion(struct: Y.Item | Y.GC): boolean {
   let depth = 0
   if (struct.deleted)
-    for (let item = struct as Y.Item | null; item; item = (item.parent as Y.Map<unknown>)?._item) depth++
+    for (let item = struct as Y.Item | null; item; item = (item.parent as Y.Map<unknown>)?._item)
+      depth++
   return depth > DELETED_DEPTH_MAX
 }
 
-/** Returns true if a transaction has done nothing but delete formatting marks. Call it before Yjs collects the deleted content. */
+/**
+ * Returns true if a transaction has done nothing but delete formatting marks. Call it before Yjs
+ * collects the deleted content.
+ */
 export function isFormatCleanup(transaction: Y.Transaction): boolean {
   const { beforeState, afterState, deleteSet } = transaction
   let isCleanup = [...afterState].every(([client, clock]) => beforeState.get(client) === clock)
@@ -66,7 +71,9 @@ export function harmfulUpdates(updates: readonly Uint8Array[]): Uint8Array[] {
   return harmful
 }
 
-/** Merges recursively, because a single `Y.mergeUpdates` call is quadratic in the number of updates. */
+/**
+ * Merges recursively, because a single `Y.mergeUpdates` call is quadratic in the number of updates.
+ */
 export function mergeInHalves(updates: Uint8Array[]): Uint8Array {
   if (updates.length <= 32) return Y.mergeUpdates(updates)
   const half = updates.length >> 1
@@ -77,20 +84,25 @@ export function mergeInHalves(updates: Uint8Array[]): Uint8Array {
 type Ranges = [from: number, to: number][]
 
 /**
- * The ranges of Yjs clocks that a set of updates inserts and deletes. Used to check whether one set contains
- * another.
+ * The ranges of Yjs clocks that a set of updates inserts and deletes. Used to check whether one set
+ * contains another.
  */
 export class Coverage {
   /** Ranges by Yjs client id. A client's deletions are stored under `-id - 1`. */
   readonly #ranges = new Map<number, Ranges>()
 
-  /** Returns undefined if Yjs cannot decode the update, or if it has an empty struct, which would damage a Y.Doc. */
+  /**
+   * Returns undefined if Yjs cannot decode the update, or if it has an empty struct, which would
+   * damage a Y.Doc.
+   */
   static of(update: Uint8Array): Coverage | undefined {
     const decoded = unlessThrown(() => Y.decodeUpdate(update))
-    if (decoded === undefined || decoded.structs.some(({ length }) => length === 0)) return undefined
+    if (decoded === undefined || decoded.structs.some(({ length }) => length === 0))
+      return undefined
     const coverage = new Coverage()
     for (const struct of decoded.structs)
-      if (!(struct instanceof Y.Skip)) coverage.#add(struct.id.client, struct.id.clock, struct.length)
+      if (!(struct instanceof Y.Skip))
+        coverage.#add(struct.id.client, struct.id.clock, struct.length)
     for (const [client, ranges] of decoded.ds.clients)
       for (const { clock, len } of ranges) coverage.#add(-client - 1, clock, len)
     return coverage

@@ -1,13 +1,15 @@
-// Connects mail to the client's channels. The core passes every outgoing reliable message for a peer to this
-// router. It also passes every such message that arrives over a link, because the same message may arrive
-// through the mailbox too.
+// Connects mail to the client's channels. The core passes every outgoing reliable message for a
+// peer to this router. It also passes every such message that arrives over a link, because the same
+// message may arrive through the mailbox too.
 //
-// The router is installed by the time `connect()` resolves, while the rest of mail is still loading, so the router is also responsible
-// for enforcing `timeoutMs`. It hides the differences between the paths from the application: it finds the peer of a user, and reports
-// each receipt once and in order.
+// The router is installed by the time `connect()` resolves, while the rest of mail is still
+// loading, so the router is also responsible for enforcing `timeoutMs`. It hides the differences
+// between the paths from the application: it finds the peer of a user, and reports each receipt
+// once and in order.
 //
-// A copy for our own devices (`copyToSelf`) is a mail message to our own identity, with an id of its own. It contains the recipient and
-// the original message, and is only unpacked if our own identity has sent it.
+// A copy for our own devices (`copyToSelf`) is a mail message to our own identity, with an id of
+// its own. It contains the recipient and the original message, and is only unpacked if our own
+// identity has sent it.
 
 import { unlessMalformed } from '../../protocol/core/base/basic-codecs.ts'
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
@@ -40,7 +42,9 @@ import type { UserLookups } from './user-lookups.ts'
 
 /** A link to the peer's newest endpoint. The endpoint can change while a message waits. */
 export interface MessageLink {
-  /** Returns the connection id of the peer's newest endpoint, or undefined while there is no link. */
+  /**
+   * Returns the connection id of the peer's newest endpoint, or undefined while there is no link.
+   */
   endpoint(): string | undefined
   /** Sends the message over the link. Settles when the link has delivered it or given up. */
   send(timeoutMs: number): Promise<Via>
@@ -74,21 +78,26 @@ export interface ReceivedMessage {
 export interface MailHandler {
   /** True if the peer had no mailbox when this tab last looked. */
   lacksMailbox(peer: PeerId): boolean
-  /** Number of undelivered messages that this client took over from other tabs or from earlier runs. */
+  /**
+   * Number of undelivered messages that this client took over from other tabs or from earlier runs.
+   */
   readonly inherited: number
   readonly users: UserLookups
   /**
-   * Called for every outgoing message, even if the peer is connected, because any link may fail. Resolves when the peer, or its
-   * mailbox, has the message.
+   * Called for every outgoing message, even if the peer is connected, because any link may fail.
+   * Resolves when the peer, or its mailbox, has the message.
    */
   send(message: OutgoingMessage): Promise<Receipt>
   /**
-   * Checks a message that arrived over a link, and returns false if it is a duplicate. A new message whose id
-   * begins with an odd byte is forwarded to the identity's other tabs. `handled` settles like the result of
-   * `MessageOutlet.deliver`.
+   * Checks a message that arrived over a link, and returns false if it is a duplicate. A new
+   * message whose id begins with an odd byte is forwarded to the identity's other tabs. `handled`
+   * settles like the result of `MessageOutlet.deliver`.
    */
   isNew(message: ReceivedMessage, handled: Promise<boolean>): Promise<boolean>
-  /** Called when a link has delivered a message. Without our access key, the peer could not mail its receipts. */
+  /**
+   * Called when a link has delivered a message. Without our access key, the peer could not mail its
+   * receipts.
+   */
   sendAccessKey(to: PeerId): Promise<void>
   /** Called when a peer has left, so its link can no longer deliver messages. */
   peerLeft(peer: PeerId): void
@@ -96,7 +105,10 @@ export interface MailHandler {
 
 /** How mail reaches the application. */
 export interface MessageOutlet {
-  /** Delivers a message to the application. Resolves to true when a listener has handled it, and to false if the client refuses it. */
+  /**
+   * Delivers a message to the application. Resolves to true when a listener has handled it, and to
+   * false if the client refuses it.
+   */
   deliver(message: ReceivedMessage): Promise<boolean>
   /** Resolves to true if any tab of the identity has blocked the peer. */
   isBlocked(peer: PeerId): Promise<boolean>
@@ -109,7 +121,10 @@ type OwnCopy = readonly [to: PeerId, userId: string | undefined, original: Uint8
 
 /** What the application has been told about a message that our identity has sent. */
 interface Progress {
-  /** Undefined if the message comes from another tab or an earlier run. Its receipts then go to all channels. */
+  /**
+   * Undefined if the message comes from another tab or an earlier run. Its receipts then go to all
+   * channels.
+   */
   readonly channel?: string
   /** The call of `send()`. */
   readonly call?: Promise<unknown>
@@ -119,9 +134,15 @@ interface Progress {
   state?: MailReceipt['state']
 }
 
-/** A message's state only moves forward in this order. With several devices, one may read a message that another has refused. */
+/**
+ * A message's state only moves forward in this order. With several devices, one may read a message
+ * that another has refused.
+ */
 const RECEIPT_ORDER = [undefined, 'delivered', 'failed', 'read']
-/** How many messages' progress is remembered. Receipts for older ones go to all channels, and may be repeated. */
+/**
+ * How many messages' progress is remembered. Receipts for older ones go to all channels, and may be
+ * repeated.
+ */
 const PROGRESS_MAX = 4_096
 
 const routers = new WeakMap<FeatureHost, ChannelRouter>()
@@ -140,7 +161,10 @@ class ChannelRouter implements MessageRouter {
   readonly #host: FeatureHost
   #port!: RouterPort
   #mail: MailHandler | undefined
-  /** Keyed by recipient and message id, so that one peer's receipts cannot affect a message to another. */
+  /**
+   * Keyed by recipient and message id, so that one peer's receipts cannot affect a message to
+   * another.
+   */
   readonly #progress = new BoundedMap<string, Progress>(PROGRESS_MAX)
   /** The number of messages that are still being sent although no `send()` waits for them. */
   #overdue = 0
@@ -161,9 +185,13 @@ class ChannelRouter implements MessageRouter {
     return {
       deliver: async ({ from: id, userId, data, via }) => {
         const from = { id, userId }
-        const [handling, handled] = observeHandling({ ...UNACKNOWLEDGED, isStored: via === 'mailbox' })
+        const [handling, handled] = observeHandling({
+          ...UNACKNOWLEDGED,
+          isStored: via === 'mailbox',
+        })
         if (id === this.#host.self.id) {
-          const [to, user, original] = (unlessMalformed(() => decodeCbor(data)) ?? []) as Partial<OwnCopy>
+          const [to, user, original] = (unlessMalformed(() => decodeCbor(data)) ??
+            []) as Partial<OwnCopy>
           if (to === undefined || !(original instanceof Uint8Array)) return false
           const recipient = { id: to, userId: user ?? (await mail.users.userOf(to)) }
           this.#port.deliver({ from, to: recipient }, original, via, handling)
@@ -192,8 +220,15 @@ class ChannelRouter implements MessageRouter {
     return call
   }
 
-  /** Finds the peer of a user. If the directory fails, a room may still know one, whose key is then checked against the one that we remember. */
-  #peerOf({ to, options: { signal } }: RoutedMessage, deadlineMs: number, isFresh: boolean): Promise<PeerId> {
+  /**
+   * Finds the peer of a user. If the directory fails, a room may still know one, whose key is then
+   * checked against the one that we remember.
+   */
+  #peerOf(
+    { to, options: { signal } }: RoutedMessage,
+    deadlineMs: number,
+    isFresh: boolean,
+  ): Promise<PeerId> {
     const userId = addressOf(to).userId as string
     const limits = {
       timeoutMs: Math.max(1, Math.ceil(deadlineMs - nowMs())),
@@ -225,11 +260,15 @@ class ChannelRouter implements MessageRouter {
     const { channel, data, options } = message
     const id = toBase64url(message.id)
     const endpoint = this.#port.endpointOf(userId === undefined ? message.to : to, 'send')
-    const isForTab = endpoint !== undefined && endpoint.connectionId === addressOf(message.to).connectionId
-    // The user may have replaced the identity that we remember, which closes its mailboxes. We may learn that long after `call` has timed out.
+    const isForTab =
+      endpoint !== undefined && endpoint.connectionId === addressOf(message.to).connectionId
+    // The user may have replaced the identity that we remember, which closes its mailboxes. We may
+    // learn that long after `call` has timed out.
     const readdress = async (error: WaypostError) => {
       if (userId === undefined || error.code !== 'peer-unreachable') throw error
-      const current = await this.#peerOf(message, nowMs() + DEFAULT_TIMEOUT_MS, true).catch(() => to)
+      const current = await this.#peerOf(message, nowMs() + DEFAULT_TIMEOUT_MS, true).catch(
+        () => to,
+      )
       const { code, hint, cause } = error
       if (current === to)
         throw new WaypostError(code, error.message.replace(to, `'${userId}'`), { hint, cause })
@@ -237,7 +276,8 @@ class ChannelRouter implements MessageRouter {
       this.#progress.set(`${to} ${id}`, progress)
       return this.#send(to, this.#endpointOf(to, userId) !== undefined, message, userId)
     }
-    // The tab may belong to a device that its user has removed, so the user's remaining devices get the message instead.
+    // The tab may belong to a device that its user has removed, so the user's remaining devices get
+    // the message instead.
     const mailInstead = (error: WaypostError) =>
       error.cause === 'device-removed'
         ? this.#waitFor(this.#send(to, false, message), () => to, message, deadlineMs)
@@ -258,8 +298,8 @@ class ChannelRouter implements MessageRouter {
   }
 
   /**
-   * `timeoutMs` limits how long the caller waits, but does not cancel delivery. An outcome that comes after the timeout is reported as a
-   * receipt.
+   * `timeoutMs` limits how long the caller waits, but does not cancel delivery. An outcome that
+   * comes after the timeout is reported as a receipt.
    */
   #waitFor(
     sending: Promise<Via>,
@@ -271,11 +311,16 @@ class ChannelRouter implements MessageRouter {
     const timeout = Promise.withResolvers<never>()
     const alarm = setAlarm(deadlineMs, () => {
       const cause = this.#host.edge.problem
-      const reason = this.#mail?.lacksMailbox(recipient()) ? 'the peer has no mailbox yet' : cause?.message
+      const reason = this.#mail?.lacksMailbox(recipient())
+        ? 'the peer has no mailbox yet'
+        : cause?.message
       const why = reason ? ` (${reason})` : ''
       const problem = `neither the peer ${recipient()} nor its mailbox confirmed the message within ${timeoutMs} ms${why}`
-      const hint = 'The client keeps trying, so do not send it again. A `receipt` event reports the outcome.'
-      timeout.reject(Object.assign(new WaypostError('timeout', problem, { hint, cause }), { messageId: id }))
+      const hint =
+        'The client keeps trying, so do not send it again. A `receipt` event reports the outcome.'
+      timeout.reject(
+        Object.assign(new WaypostError('timeout', problem, { hint, cause }), { messageId: id }),
+      )
       // If the client was closed, the message is still in the outbox, so it has not failed.
       this.#continue(
         sending,
@@ -294,7 +339,11 @@ class ChannelRouter implements MessageRouter {
   #copyToSelf(to: PeerId, userId: string | undefined, message: RoutedMessage): void {
     const { self, suite, reportFailure } = this.#host
     const data = encodeCbor([to, userId, message.data] satisfies OwnCopy, 'copy')
-    const sending = this.#send(self.id, false, { ...message, id: suite.random(message.id.length), data })
+    const sending = this.#send(self.id, false, {
+      ...message,
+      id: suite.random(message.id.length),
+      data,
+    })
     // `peer-unreachable` means that we have no other device.
     this.#continue(
       sending,
@@ -302,14 +351,25 @@ class ChannelRouter implements MessageRouter {
     )
   }
 
-  receive({ from, id, data, via, handling }: LinkedMessage, deliver: (handling: Handling) => void): void {
+  receive(
+    { from, id, data, via, handling }: LinkedMessage,
+    deliver: (handling: Handling) => void,
+  ): void {
     this.#receiving = this.#receiving.then(async () => {
       await this.#host.allOpen
-      // The room has named the sender's user, but only a lookup stores it, which lets us reply while we are offline.
+      // The room has named the sender's user, but only a lookup stores it, which lets us reply
+      // while we are offline.
       if (from.userId !== undefined) void this.#mail?.users.recipientOf(from.id as PeerId)
       const [observed, handled] = observeHandling(handling)
-      const message = { from: from.id as PeerId, userId: from.userId, id: toBase64url(id), data, via }
-      if (this.#mail === undefined || (await this.#mail.isNew(message, handled))) return deliver(observed)
+      const message = {
+        from: from.id as PeerId,
+        userId: from.userId,
+        id: toBase64url(id),
+        data,
+        via,
+      }
+      if (this.#mail === undefined || (await this.#mail.isNew(message, handled)))
+        return deliver(observed)
       this.#host.dropped('duplicate')
       handling.finish()
     })
@@ -319,7 +379,10 @@ class ChannelRouter implements MessageRouter {
     this.#mail?.peerLeft(peer)
   }
 
-  /** A user's key is not enough to receive that user's messages over a link, because a removed device has it too. */
+  /**
+   * A user's key is not enough to receive that user's messages over a link, because a removed
+   * device has it too.
+   */
   #endpointOf(to: PeerId, userId: string | undefined) {
     const endpoint = this.#port.endpointOf(to)
     return userId === undefined || endpoint?.access?.userId === userId ? endpoint : undefined
@@ -338,7 +401,8 @@ class ChannelRouter implements MessageRouter {
       endpoint: () => this.#endpointOf(to, userId)?.connectionId,
       send: async (timeoutMs) => {
         const endpoint = userId === undefined ? to : this.#endpointOf(to, userId)
-        if (endpoint === undefined) throw new WaypostError('peer-unreachable', `'${userId}' has left`)
+        if (endpoint === undefined)
+          throw new WaypostError('peer-unreachable', `'${userId}' has left`)
         return this.#port.sendByLink(endpoint, data, { ...options, timeoutMs })
       },
     }
@@ -355,12 +419,16 @@ class ChannelRouter implements MessageRouter {
     })
   }
 
-  /** Receipts can be repeated, reordered or merged on their way, and each of the peer's devices sends its own. */
+  /**
+   * Receipts can be repeated, reordered or merged on their way, and each of the peer's devices
+   * sends its own.
+   */
   async #report({ to, id, state }: MailReceipt): Promise<void> {
     if (to === this.#host.self.id) return
     const progress = this.#progress.get(`${to} ${id}`) ?? {}
     this.#progress.set(`${to} ${id}`, progress)
-    // The application may take the message's id from the result of `send()`, so let the code that awaits that call run first.
+    // The application may take the message's id from the result of `send()`, so let the code that
+    // awaits that call run first.
     progress.ready ??= Promise.allSettled([progress.call])
       .then(() => sleep(0))
       .then(() => progress.userId ?? this.#mail?.users.recipientOf(to as PeerId))
@@ -368,22 +436,28 @@ class ChannelRouter implements MessageRouter {
     const before = progress.state
     if (RECEIPT_ORDER.indexOf(state) <= RECEIPT_ORDER.indexOf(before)) return
     progress.state = state
-    const states = before === undefined && state === 'read' ? (['delivered', state] as const) : [state]
+    const states =
+      before === undefined && state === 'read' ? (['delivered', state] as const) : [state]
     for (const state of states) this.#port.emitReceipt({ id, to, userId, state }, progress.channel)
   }
 }
 
-/** This is not a `timeout` even if the time has run out, because after a `timeout` the application expects a receipt. */
+/**
+ * This is not a `timeout` even if the time has run out, because after a `timeout` the application
+ * expects a receipt.
+ */
 function lookupFailed(userId: string, cause: Error | undefined): WaypostError {
   const why = cause?.message ?? 'the time ran out'
   const problem = `the message was not sent, because the user '${userId}' could not be looked up (${why})`
-  const hint = 'Send it again later. To write to a user while offline, call `findUser()` once while online.'
+  const hint =
+    'Send it again later. To write to a user while offline, call `findUser()` once while online.'
   return new WaypostError('edge-unreachable', problem, { cause, hint })
 }
 
 /**
- * Wraps a `Handling` with a promise that resolves to true when a listener has handled the message, and to
- * false if it is refused. If `finish` is called while the message is still queued for a listener, the message does not count as handled.
+ * Wraps a `Handling` with a promise that resolves to true when a listener has handled the message,
+ * and to false if it is refused. If `finish` is called while the message is still queued for a
+ * listener, the message does not count as handled.
  */
 function observeHandling(inner: Handling): readonly [Handling, Promise<boolean>] {
   const { promise, resolve } = Promise.withResolvers<boolean>()

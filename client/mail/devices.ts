@@ -1,5 +1,5 @@
-// Looks up a peer's devices at the edge. The list does not need a signature: a forged device could not read
-// anything, because all prekeys are signed by the peer.
+// Looks up a peer's devices at the edge. The list does not need a signature: a forged device could
+// not read anything, because all prekeys are signed by the peer.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -12,7 +12,10 @@ interface Lookup {
   readonly requestedAtMs: number
   /** Resolves to undefined if the edge did not answer. */
   readonly list: Promise<DeviceList | undefined>
-  /** Whether the peer has several devices, counting one that has just been removed. Falls back to the last known answer if this lookup fails. */
+  /**
+   * Whether the peer has several devices, counting one that has just been removed. Falls back to
+   * the last known answer if this lookup fails.
+   */
   readonly hasSeveral: Promise<boolean>
   /** The latest answer received so far, from this lookup or an earlier one. */
   knownAnswer: boolean | undefined
@@ -29,8 +32,8 @@ export class DeviceDirectory {
   }
 
   /**
-   * Returns the peer's devices, from a list that was requested after `sentAtMs`. Messages that are queued together share one
-   * request.
+   * Returns the peer's devices, from a list that was requested after `sentAtMs`. Messages that are
+   * queued together share one request.
    */
   async listOf(peer: PeerId, sentAtMs: number): Promise<DeviceList | undefined> {
     return (await this.#since(peer, sentAtMs)?.list) ?? this.#lookUp(peer).list
@@ -41,8 +44,8 @@ export class DeviceDirectory {
   }
 
   /**
-   * Returns the latest answer of `hasSeveral` without waiting, and refreshes it if it is stale. Undefined
-   * until the first answer arrives.
+   * Returns the latest answer of `hasSeveral` without waiting, and refreshes it if it is stale.
+   * Undefined until the first answer arrives.
    */
   isKnownToHaveSeveral(peer: PeerId): boolean | undefined {
     return (this.#since(peer, 0) ?? this.#lookUp(peer)).knownAnswer
@@ -54,12 +57,19 @@ export class DeviceDirectory {
 
   #since(peer: PeerId, sinceMs: number): Lookup | undefined {
     const known = this.#lookups.get(peer)
-    if (known === undefined || known.requestedAtMs > wallClockMs()) return undefined // The clock may have been set back.
-    return known.requestedAtMs > Math.max(sinceMs, wallClockMs() - MAIL_DEVICE_CACHE_MS) ? known : undefined
+    // The clock may have been set back.
+    if (known === undefined || known.requestedAtMs > wallClockMs()) return undefined
+    return known.requestedAtMs > Math.max(sinceMs, wallClockMs() - MAIL_DEVICE_CACHE_MS)
+      ? known
+      : undefined
   }
 
   #lookUp(peer: PeerId): Lookup {
-    const { hasSeveral: before = false, knownAnswer, isEmpty = false } = this.#lookups.get(peer) ?? {}
+    const {
+      hasSeveral: before = false,
+      knownAnswer,
+      isEmpty = false,
+    } = this.#lookups.get(peer) ?? {}
     const list = this.#fetch(peer)
     const hasSeveral = list.then(async (got) => {
       lookup.knownAnswer = got ? got.devices.length > 1 || got.isMailOnly === true : await before

@@ -1,6 +1,6 @@
-// Processes the envelopes that arrive from this client's mailbox. Each message is decrypted, stored and
-// acknowledged before the application receives it. It is deleted from storage once the application has
-// handled it, so a crash in between causes a redelivery rather than a loss.
+// Processes the envelopes that arrive from this client's mailbox. Each message is decrypted, stored
+// and acknowledged before the application receives it. It is deleted from storage once the
+// application has handled it, so a crash in between causes a redelivery rather than a loss.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { concat } from '../../protocol/core/base/bytes.ts'
@@ -13,7 +13,11 @@ import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts
 import { openEnvelope } from '../../protocol/mail/crypto/decryption.ts'
 import type { MailDrop } from '../../protocol/mail/crypto/drops.ts'
 import { withProof } from '../../protocol/mail/crypto/session-record.ts'
-import { type MailPart, type MailReceipt, tryDecodeContent } from '../../protocol/mail/envelope-content.ts'
+import {
+  type MailPart,
+  type MailReceipt,
+  tryDecodeContent,
+} from '../../protocol/mail/envelope-content.ts'
 import {
   MAIL_INBOX_BYTES_MAX,
   MAIL_MESSAGE_BYTES_MAX,
@@ -31,8 +35,8 @@ import { type Changes, IN, type InRecord, PART, packIn, partName, unpackIn } fro
 /** Maximum number of incomplete messages from all peers together. */
 const MAIL_PARTIALS_MAX = 16
 /**
- * Maximum number of messages that the application has not handled yet. Beyond it, the client stops reading, and further envelopes wait
- * in the mailbox.
+ * Maximum number of messages that the application has not handled yet. Beyond it, the client stops
+ * reading, and further envelopes wait in the mailbox.
  */
 const MAIL_INBOX_MESSAGES_MAX = 1_000
 /** Maximum number of envelopes that are decrypted and stored in one commit. */
@@ -45,8 +49,9 @@ interface IncompleteMessage {
 }
 
 /**
- * Reassembles messages that arrive in several parts. The parts are in storage, and only their indexes and
- * sizes are in memory. The number of incomplete messages is limited, both per peer and in total.
+ * Reassembles messages that arrive in several parts. The parts are in storage, and only their
+ * indexes and sizes are in memory. The number of incomplete messages is limited, both per peer and
+ * in total.
  */
 class Reassembly {
   readonly #storage: Storage
@@ -65,10 +70,14 @@ class Reassembly {
   }
 
   /**
-   * Adds a part to the commit. Returns the whole message if it is now complete. If this or an older message had to be dropped, returns
-   * the reason.
+   * Adds a part to the commit. Returns the whole message if it is now complete. If this or an older
+   * message had to be dropped, returns the reason.
    */
-  async add(from: PeerId, part: MailPart, changes: Changes): Promise<Uint8Array | DropReason | undefined> {
+  async add(
+    from: PeerId,
+    part: MailPart,
+    changes: Changes,
+  ): Promise<Uint8Array | DropReason | undefined> {
     const { index, count, bytes } = part
     const id = toBase64url(part.id)
     if (count > MAIL_PARTS_MAX) return 'too-large'
@@ -116,8 +125,8 @@ class Reassembly {
 }
 
 /**
- * How many messages the application may be handling at once, so that handlers that never settle cannot drain
- * the whole inbox.
+ * How many messages the application may be handling at once, so that handlers that never settle
+ * cannot drain the whole inbox.
  */
 const HANDLING_MAX = 64
 
@@ -127,8 +136,8 @@ export interface InboxMessage extends InRecord {
 }
 
 /**
- * Received messages that the application has not handled yet. They are delivered by priority, and in arrival
- * order within a priority.
+ * Received messages that the application has not handled yet. They are delivered by priority, and
+ * in arrival order within a priority.
  */
 export class Inbox {
   /** One queue per priority, starting with the most urgent. */
@@ -146,7 +155,10 @@ export class Inbox {
     }
   }
 
-  /** Delivers messages for as long as `isReady` returns true, and continues each time a delivery settles. */
+  /**
+   * Delivers messages for as long as `isReady` returns true, and continues each time a delivery
+   * settles.
+   */
   drain(isReady: () => boolean, deliver: (message: InboxMessage) => Promise<unknown>): void {
     while (this.#handling < Math.min(HANDLING_MAX, this.size) && isReady()) {
       const message = this.#queues.find(({ length }) => length > 0)?.shift() as InboxMessage
@@ -169,16 +181,22 @@ export interface ReaderListener {
   owesReceipts(to: PeerId): void
   dropped(reason: DropReason | MailDrop): void
   /**
-   * Reading failed partway, so the in-memory state must be discarded. The envelopes are still in the mailbox.
+   * Reading failed partway, so the in-memory state must be discarded. The envelopes are still in
+   * the mailbox.
    */
   broken(problem: unknown): void
 }
 
-/** The delay before a failed commit is retried. Nothing is deleted from the mailbox in the meantime. */
+/**
+ * The delay before a failed commit is retried. Nothing is deleted from the mailbox in the meantime.
+ */
 const RETRY_MS = 2_000
 /** Deletions of handled messages are batched for this long. */
 const DELETE_TOGETHER_MS = 20
-/** How many messages that arrived over a link are remembered, in case a mailed copy follows and needs a `read` receipt. */
+/**
+ * How many messages that arrived over a link are remembered, in case a mailed copy follows and
+ * needs a `read` receipt.
+ */
 const HANDLED_BY_LINK_MAX = 4_096
 
 interface FinishedMessage extends Pick<InboxMessage, 'from' | 'id'> {
@@ -250,9 +268,10 @@ export class EnvelopeReader {
   }
 
   /**
-   * Records that the application has handled a message before any mailed copy arrived. Its id is committed as promptly as the deletion of a
-   * mailed message, so that a copy is dropped even after a quick reload. The copy gets a `read` receipt of its own, because its sender may
-   * have restarted and be waiting for one.
+   * Records that the application has handled a message before any mailed copy arrived. Its id is
+   * committed as promptly as the deletion of a mailed message, so that a copy is dropped even after
+   * a quick reload. The copy gets a `read` receipt of its own, because its sender may have
+   * restarted and be waiting for one.
    */
   handledByLink(from: PeerId, id: Uint8Array): void {
     if (!this.#state.ids.add(from, id)) return
@@ -292,7 +311,8 @@ export class EnvelopeReader {
   }
 
   /**
-   * While the inbox is full we stop acknowledging, so the mailbox sends at most one more window of envelopes.
+   * While the inbox is full we stop acknowledging, so the mailbox sends at most one more window of
+   * envelopes.
    */
   get #hasRoom(): boolean {
     return this.#inbox.size < MAIL_INBOX_MESSAGES_MAX && this.#inbox.bytes < MAIL_INBOX_BYTES_MAX
@@ -337,9 +357,10 @@ export class EnvelopeReader {
   }
 
   /**
-   * Resolves to false if the commit failed, in which case the client's status shows the error. We commit even if nothing has changed,
-   * because a commit fails once another tab has become the leader. Without that check, a former leader could acknowledge envelopes that
-   * it failed to decrypt only because its keys are stale.
+   * Resolves to false if the commit failed, in which case the client's status shows the error. We
+   * commit even if nothing has changed, because a commit fails once another tab has become the
+   * leader. Without that check, a former leader could acknowledge envelopes that it failed to
+   * decrypt only because its keys are stale.
    */
   #commit(changes: Changes): Promise<boolean> {
     return this.#state.storage.commit(changes).then(
@@ -364,10 +385,12 @@ export class EnvelopeReader {
     const from = peerIdText(opened.from)
     const content = tryDecodeContent(opened.content)
     const address = deviceAddress(from, peerIdText(opened.sessionRecord.mailbox ?? opened.from))
-    if (!state.has(address) && !state.makeRoom(batch.changes)) return this.#listener.dropped('too-much-held')
+    if (!state.has(address) && !state.makeRoom(batch.changes))
+      return this.#listener.dropped('too-much-held')
     const peer = state.peer(address)
     const accessKey = content?.accessKey?.slice() ?? peer.accessKey
-    // Our former devices have the sealing key too, so an envelope for that key must not affect sessions, known keys or receipts.
+    // Our former devices have the sealing key too, so an envelope for that key must not affect
+    // sessions, known keys or receipts.
     const receipts = (isForDevice && content?.receipts) || []
     if (isForDevice) {
       const sessionRecord = await withProof(state.suite, opened.sessionRecord, content?.proof)
@@ -375,9 +398,10 @@ export class EnvelopeReader {
       const unconfirmed = peer.unconfirmed.filter(({ id }) => !confirmed.includes(id))
       state.setPrekeys(opened.prekeys, batch.changes)
       state.setPeer(address, { ...peer, sessionRecord, accessKey, unconfirmed }, batch.changes)
-    } else if (peer.accessKey === undefined) state.setPeer(address, { ...peer, accessKey }, batch.changes)
-    // The session is updated even for a blocked peer, so that its mail can still be decrypted after it is unblocked. A blocked peer gets no
-    // receipt.
+    } else if (peer.accessKey === undefined)
+      state.setPeer(address, { ...peer, accessKey }, batch.changes)
+    // The session is updated even for a blocked peer, so that its mail can still be decrypted after
+    // it is unblocked. A blocked peer gets no receipt.
     if (await this.#outlet.isBlocked(from)) return this.#listener.dropped('stranger')
     if (content === undefined) return this.#listener.dropped('malformed')
     for (const receipt of receipts)
@@ -392,7 +416,8 @@ export class EnvelopeReader {
 
   #add(message: Omit<InboxMessage, 'order'>, batch: Batch): void {
     this.#addReceipt(message.from, message.id, batch)
-    if (!this.#state.ids.add(message.from, message.id)) return // The message has already arrived by link or by mail.
+    // The message has already arrived by link or by mail.
+    if (!this.#state.ids.add(message.from, message.id)) return
     this.#waiting.add(keyOf(message.from, message.id))
     const order = this.#nextOrder++
     batch.changes.set(IN + order, packIn(message))
@@ -406,7 +431,8 @@ export class EnvelopeReader {
     batch: Batch,
   ): Promise<void> {
     const [id, { sentAtMs }] = [part.id.slice(), part]
-    // The message has already arrived in full. Only its last part gets a receipt, so that the sender gets just one.
+    // The message has already arrived in full. Only its last part gets a receipt, so that the
+    // sender gets just one.
     if (this.#state.ids.has(from, id))
       return part.index === part.count - 1 ? this.#addReceipt(from, id, batch) : undefined
     const data = await this.#reassembly.add(from, part, batch.changes)
@@ -432,8 +458,8 @@ export class EnvelopeReader {
   }
 
   /**
-   * Deletes handled messages, retrying if storage fails. If the client closes first, its next run delivers
-   * them again.
+   * Deletes handled messages, retrying if storage fails. If the client closes first, its next run
+   * delivers them again.
    */
   async #delete(messages: readonly FinishedMessage[]): Promise<void> {
     if (messages.length === 0) return

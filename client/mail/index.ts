@@ -16,8 +16,8 @@ declare module '../core/index.ts' {
 }
 
 /**
- * Starts mail if the identity is persistent, since peers could not reply to a temporary identity. The mailbox is
- * opened right away, because messages may be waiting in it.
+ * Starts mail if the identity is persistent, since peers could not reply to a temporary identity.
+ * The mailbox is opened right away, because messages may be waiting in it.
  */
 export async function openMail(waypost: Waypost): Promise<void> {
   const host = hostOf(waypost, 'mail')

@@ -1,5 +1,5 @@
-// Obtains what a sender needs to write to a mailbox: prekeys for a new session, and a proof for each
-// envelope.
+// Obtains what a sender needs to write to a mailbox: prekeys for a new session, and a proof for
+// each envelope.
 
 import type { Challenge } from '../../protocol/core/admission/challenge.ts'
 import { CHALLENGE_LIFETIME_MS } from '../../protocol/core/admission/limits.ts'
@@ -57,7 +57,8 @@ export class MailboxAccess {
   }
 
   /**
-   * Fetches and verifies a device's prekeys. Returns undefined if an existing session makes them unnecessary.
+   * Fetches and verifies a device's prekeys. Returns undefined if an existing session makes them
+   * unnecessary.
    */
   async fetchBundle(
     to: DeviceAddress,
@@ -70,40 +71,70 @@ export class MailboxAccess {
       if (answer.kind === 'refused') {
         if (answer.reason === 'no-such-mailbox') continue
         if (answer.reason === 'quota')
-          return new WaypostError('quota', 'the edge cannot hand out prekeys, because a quota is used up')
+          return new WaypostError(
+            'quota',
+            'the edge cannot hand out prekeys, because a quota is used up',
+          )
         return 'unreachable'
       }
       this.#challenges.set(keyOf(api, to), { challenge: answer.challenge, receivedAtMs: nowMs() })
-      if (answer.bundle === undefined) return 'later' // The mailbox is new, and its owner has not published prekeys yet.
-      const bundle = await readBundle(this.#state.suite, answer.bundle, sessionRecord.peer, wallClockMs())
-      return bundle.kind === 'bundle' ? bundle : invalidPrekeys(splitAddress(to).peer, bundle.reason)
+      // The mailbox is new, and its owner has not published prekeys yet.
+      if (answer.bundle === undefined) return 'later'
+      const bundle = await readBundle(
+        this.#state.suite,
+        answer.bundle,
+        sessionRecord.peer,
+        wallClockMs(),
+      )
+      return bundle.kind === 'bundle'
+        ? bundle
+        : invalidPrekeys(splitAddress(to).peer, bundle.reason)
     }
     return areAll ? 'no-mailbox' : 'later' // The mailbox may be at an unreachable edge.
   }
 
-  /** Requests a bundle, and repeats the request with a proof of work if the mailbox asks for one. */
+  /**
+   * Requests a bundle, and repeats the request with a proof of work if the mailbox asks for one.
+   */
   async #draw(api: MailboxApi, to: DeviceAddress): Promise<PrekeysAnswer> {
     const answer = await api.getPrekeys(to, 'bundle')
     if (answer.kind === 'refused' || !answer.proofOfWorkNeeded) return answer
     const digest = await envelopeHash(this.#state.suite.hash, PREKEY_PROOF_CONTENT)
-    // Computing the proof of work fails if the client closes or the difficulty is too high. The outbox then retries later.
-    const proofOfWork = await this.#proofOfWork(api, to, answer.challenge, digest).catch(() => undefined)
-    if (proofOfWork === undefined) return { kind: 'refused', reason: 'unreachable', retryAfterMs: 0 }
-    return api.getPrekeys(to, 'bundle', `${toBase64url(answer.challenge.bytes)}.${toBase64url(proofOfWork)}`)
+    // Computing the proof of work fails if the client closes or the difficulty is too high. The
+    // outbox then retries later.
+    const proofOfWork = await this.#proofOfWork(api, to, answer.challenge, digest).catch(
+      () => undefined,
+    )
+    if (proofOfWork === undefined)
+      return { kind: 'refused', reason: 'unreachable', retryAfterMs: 0 }
+    return api.getPrekeys(
+      to,
+      'bundle',
+      `${toBase64url(answer.challenge.bytes)}.${toBase64url(proofOfWork)}`,
+    )
   }
 
-  async #proofOfWork(api: MailboxApi, mailbox: DeviceAddress, challenge: Challenge, digest: Uint8Array) {
+  async #proofOfWork(
+    api: MailboxApi,
+    mailbox: DeviceAddress,
+    challenge: Challenge,
+    digest: Uint8Array,
+  ) {
     const { hash } = this.#state.suite
     const owner = parsePeerId(splitAddress(mailbox).peer)
-    const resource = await mailResource(hash, await audienceOf(hash, api.origin, this.#network), owner)
+    const resource = await mailResource(
+      hash,
+      await audienceOf(hash, api.origin, this.#network),
+      owner,
+    )
     return solveChallenge(challenge, await proofOfWorkBinding(hash, resource, digest), {
       signal: this.#closing.signal,
     })
   }
 
   /**
-   * Returns a proof that this client may write to the mailbox, or the number of milliseconds to wait before
-   * retrying.
+   * Returns a proof that this client may write to the mailbox, or the number of milliseconds to
+   * wait before retrying.
    */
   async prove(
     api: MailboxApi,
@@ -133,7 +164,10 @@ export class MailboxAccess {
     const answer = await api.getPrekeys(mailbox, 'challenge only')
     if (answer.kind === 'refused')
       return answer.reason === 'no-such-mailbox' ? answer.reason : answer.retryAfterMs
-    this.#challenges.set(keyOf(api, mailbox), { challenge: answer.challenge, receivedAtMs: nowMs() })
+    this.#challenges.set(keyOf(api, mailbox), {
+      challenge: answer.challenge,
+      receivedAtMs: nowMs(),
+    })
     return answer.challenge
   }
 }

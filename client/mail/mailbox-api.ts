@@ -1,5 +1,6 @@
-// Makes the HTTP requests to the mailboxes at one edge. Requests to other peers' mailboxes return network failures as values rather
-// than throwing, because callers retry a failed request instead of reporting an error.
+// Makes the HTTP requests to the mailboxes at one edge. Requests to other peers' mailboxes return
+// network failures as values rather than throwing, because callers retry a failed request instead
+// of reporting an error.
 
 import { type Challenge, readChallenge } from '../../protocol/core/admission/challenge.ts'
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
@@ -16,13 +17,21 @@ import {
   type MailRefusal,
   type PutRequest,
 } from '../../protocol/mail/frames.ts'
-import { MAIL_DEVICES_MAX, MAIL_PEERS_MAX, MAIL_UNREADABLE_MAX } from '../../protocol/mail/limits.ts'
-import { type DeviceAddress, type DeviceList, splitAddress } from '../../protocol/mail/mailbox/devices.ts'
+import {
+  MAIL_DEVICES_MAX,
+  MAIL_PEERS_MAX,
+  MAIL_UNREADABLE_MAX,
+} from '../../protocol/mail/limits.ts'
+import {
+  type DeviceAddress,
+  type DeviceList,
+  splitAddress,
+} from '../../protocol/mail/mailbox/devices.ts'
 import { type EdgeAccess, type EdgeRequest, edgeErrorOf, refusalError } from '../core/index.ts'
 
 /**
- * Maximum size of an HTTP response. The largest valid one, a prekey bundle, is 11 KiB. A larger response is
- * treated as a failed request.
+ * Maximum size of an HTTP response. The largest valid one, a prekey bundle, is 11 KiB. A larger
+ * response is treated as a failed request.
  */
 const MAIL_RESPONSE_BYTES_MAX = 64 * KIB
 
@@ -32,7 +41,11 @@ export type HashedPut = PutRequest & { readonly digest: Uint8Array }
 export type PutAnswer =
   /** The first `count` envelopes were stored. The others have no outcome yet. */
   | { readonly kind: 'stored'; readonly count: number }
-  | { readonly kind: 'refused'; readonly reason: MailRefusal | 'unreachable'; readonly retryAfterMs: number }
+  | {
+      readonly kind: 'refused'
+      readonly reason: MailRefusal | 'unreachable'
+      readonly retryAfterMs: number
+    }
 
 export type PrekeysAnswer =
   | {
@@ -57,11 +70,16 @@ export class MailboxApi {
   readonly #denied: (error: WaypostError) => void
   readonly #ownQuery: string
   readonly #closing = new AbortController()
-  /** Each peer's first device. Requests for it omit the device id, which saves the edge a lookup. */
+  /**
+   * Each peer's first device. Requests for it omit the device id, which saves the edge a lookup.
+   */
   readonly #firstDevices = new BoundedMap<PeerId, PeerId | undefined>(MAIL_PEERS_MAX)
   #requests = new AbortController()
 
-  /** `denied` is called when a closed edge or the application's `token()` refuses the user. `ownQuery` identifies this device. */
+  /**
+   * `denied` is called when a closed edge or the application's `token()` refuses the user.
+   * `ownQuery` identifies this device.
+   */
   constructor(edge: EdgeAccess, denied: (error: WaypostError) => void = () => {}, ownQuery = '') {
     this.#ownQuery = ownQuery
     this.#denied = denied
@@ -83,22 +101,32 @@ export class MailboxApi {
   }
 
   /**
-   * Puts envelopes into a mailbox. The request does not identify its sender, and has no content type so that browsers skip the CORS
-   * preflight. The response must echo each envelope's id, which shows that it came from a server that received the envelope. A refusal
-   * applies to the first envelope.
+   * Puts envelopes into a mailbox. The request does not identify its sender, and has no content
+   * type so that browsers skip the CORS preflight. The response must echo each envelope's id, which
+   * shows that it came from a server that received the envelope. A refusal applies to the first
+   * envelope.
    */
   async put(mailbox: DeviceAddress, puts: readonly HashedPut[]): Promise<PutAnswer> {
     const body = encodePutBatch(puts)
-    const answer = await this.#request(mailbox, 'messages', { method: 'POST', body, withPass: false })
+    const answer = await this.#request(mailbox, 'messages', {
+      method: 'POST',
+      body,
+      withPass: false,
+    })
     const isDone = answer !== undefined && answer.status < 300
     const stored = isDone && Array.isArray(answer.body.stored) ? answer.body.stored : []
-    const missing = puts.findIndex(({ digest }, i) => stored[i]?.id !== toBase64url(envelopeIdOf(digest)))
+    const missing = puts.findIndex(
+      ({ digest }, i) => stored[i]?.id !== toBase64url(envelopeIdOf(digest)),
+    )
     if (missing !== 0) return { kind: 'stored', count: missing < 0 ? puts.length : missing }
     const reason = isDone ? 'unreachable' : refusalOf(answer)
     return { kind: 'refused', reason, retryAfterMs: edgeErrorOf(answer?.body).retryAfterMs }
   }
 
-  /** Fetches a prekey bundle and a challenge, or the challenge alone. Fetching a bundle may use up one of the peer's one-time prekeys. */
+  /**
+   * Fetches a prekey bundle and a challenge, or the challenge alone. Fetching a bundle may use up
+   * one of the peer's one-time prekeys.
+   */
   async getPrekeys(
     mailbox: DeviceAddress,
     what: 'bundle' | 'challenge only',
@@ -126,7 +154,8 @@ export class MailboxApi {
 
   /** Returns undefined if the edge does not answer. */
   async getDevices(peer: PeerId): Promise<DeviceList | undefined> {
-    const { devices, first, unreadable, ...rest } = (await this.#request(peer, 'devices'))?.body ?? {}
+    const { devices, first, unreadable, ...rest } =
+      (await this.#request(peer, 'devices'))?.body ?? {}
     if (!Array.isArray(devices)) return undefined
     const valid = [...new Set<unknown>(devices)].filter(
       (id): id is PeerId => typeof id === 'string' && isPeerId(id),
@@ -139,9 +168,14 @@ export class MailboxApi {
     return { ...rest, devices: valid.slice(0, MAIL_DEVICES_MAX), unreadable: ids }
   }
 
-  /** Lets the senders of these envelopes find out that we could not decrypt them. If this fails, their next envelope is reported. */
+  /**
+   * Lets the senders of these envelopes find out that we could not decrypt them. If this fails,
+   * their next envelope is reported.
+   */
   reportUnreadable(owner: DeviceAddress, ids: readonly Uint8Array[]): void {
-    void this.#request(owner, `messages/${ids.map(toBase64url).join()}?unreadable=1`, { method: 'DELETE' })
+    void this.#request(owner, `messages/${ids.map(toBase64url).join()}?unreadable=1`, {
+      method: 'DELETE',
+    })
   }
 
   /** Publishes this client's prekeys, and rejects if that fails. */
@@ -157,16 +191,25 @@ export class MailboxApi {
     return this.#update(owner, 'access', { headers, body })
   }
 
-  async #update(owner: DeviceAddress, path: 'prekeys' | 'access', init: EdgeRequest): Promise<void> {
+  async #update(
+    owner: DeviceAddress,
+    path: 'prekeys' | 'access',
+    init: EdgeRequest,
+  ): Promise<void> {
     const answer = await this.#request(owner, path, { ...init, method: 'PUT' })
     const failure = `could not publish the ${path === 'access' ? 'access keys' : path}: ${this.origin}`
     if (answer === undefined) throw new Error(`${failure} did not answer`)
     const reason = edgeErrorOf(answer.body).message ?? 'no reason given'
-    if (answer.status >= 300) throw new Error(`${failure} answered with status ${answer.status}: ${reason}`)
+    if (answer.status >= 300)
+      throw new Error(`${failure} answered with status ${answer.status}: ${reason}`)
   }
 
   /** Returns undefined if the edge does not send a valid response. */
-  async #request(mailbox: DeviceAddress, path: string, init: EdgeRequest = {}): Promise<Answer | undefined> {
+  async #request(
+    mailbox: DeviceAddress,
+    path: string,
+    init: EdgeRequest = {},
+  ): Promise<Answer | undefined> {
     const signal = AbortSignal.any([this.#closing.signal, this.#requests.signal])
     const { peer, device } = splitAddress(mailbox)
     const isFirst = device === peer || device === this.#firstDevices.get(peer)
@@ -174,7 +217,10 @@ export class MailboxApi {
     const which = isOwn ? this.#ownQuery : isFirst ? '' : `device=${device}`
     const query = which && `${path.includes('?') ? '&' : '?'}${which}`
     try {
-      const response = await this.#edge.fetch(`v1/mailboxes/${peer}/${path}${query}`, { ...init, signal })
+      const response = await this.#edge.fetch(`v1/mailboxes/${peer}/${path}${query}`, {
+        ...init,
+        signal,
+      })
       const bytes = await readStream(response.body, MAIL_RESPONSE_BYTES_MAX)
       if (bytes === undefined) return undefined
       const text = new TextDecoder().decode(bytes)

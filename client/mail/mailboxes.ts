@@ -1,5 +1,6 @@
-// Manages this client's mailboxes. The client has a mailbox at each edge that the application configured, and keeps all of them open.
-// An envelope is usually stored at only one edge. If two edges store it, the client reads it once and deletes both copies.
+// Manages this client's mailboxes. The client has a mailbox at each edge that the application
+// configured, and keeps all of them open. An envelope is usually stored at only one edge. If two
+// edges store it, the client reads it once and deletes both copies.
 
 import { backoffMs } from '../../protocol/core/base/backoff.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
@@ -26,8 +27,8 @@ import { PUBLISHED } from './storage.ts'
 const MAIL_DEVICE_REFRESH_MS = 24 * 3_600_000
 
 /**
- * `open` means that other peers can leave messages, which arrive immediately. `superseded` means that the
- * identity has too many devices, and a new device has evicted this one.
+ * `open` means that other peers can leave messages, which arrive immediately. `superseded` means
+ * that the identity has too many devices, and a new device has evicted this one.
  */
 export type MailboxState = 'connecting' | 'open' | 'superseded' | 'failed'
 
@@ -45,7 +46,9 @@ export interface MailboxesListener {
 export interface MailServers {
   /** In order of preference. */
   readonly apis: readonly MailboxApi[]
-  /** False if some edge is unreachable, so a peer's mailbox may be at an edge that is not listed. */
+  /**
+   * False if some edge is unreachable, so a peer's mailbox may be at an edge that is not listed.
+   */
   readonly areAll: boolean
 }
 
@@ -66,7 +69,10 @@ interface Mailbox {
   problem?: unknown
   nextPublication?: Alarm
   isConnected: boolean
-  /** True when the mailbox is connected and its prekeys are published, so other peers can write to it. */
+  /**
+   * True when the mailbox is connected and its prekeys are published, so other peers can write to
+   * it.
+   */
   isOpen: boolean
   ended: 'superseded' | 'failed' | undefined
 }
@@ -113,12 +119,16 @@ export class Mailboxes {
   /** Aborts requests to the other edges, so that they are retried at the current one. */
   edgeMoved(): void {
     if (this.#isClosed) return
-    for (const mailbox of this.#mailboxes.values()) if (mailbox !== this.#current) mailbox.api.abort()
+    for (const mailbox of this.#mailboxes.values())
+      if (mailbox !== this.#current) mailbox.api.abort()
     this.#addMissing()
     for (const { connection } of this.#mailboxes.values()) connection?.socket.networkChanged()
   }
 
-  /** Acknowledges envelopes that are now stored on this device, so that the mailboxes delete them, and reports the unreadable ones. */
+  /**
+   * Acknowledges envelopes that are now stored on this device, so that the mailboxes delete them,
+   * and reports the unreadable ones.
+   */
   delete(ids: readonly Uint8Array[], unreadable: readonly Uint8Array[]): void {
     for (const { connection, api } of this.#mailboxes.values()) {
       if (unreadable.length > 0) api.reportUnreadable(this.#mailState.address, unreadable)
@@ -138,15 +148,18 @@ export class Mailboxes {
   }
 
   /**
-   * Runs at the start and then daily. It erases expired keys, and sets the access key again at each open mailbox, which keeps this
-   * device in the edge's device list. A failure is only counted, because the edge lists a device for a month.
+   * Runs at the start and then daily. It erases expired keys, and sets the access key again at each
+   * open mailbox, which keeps this device in the edge's device list. A failure is only counted,
+   * because the edge lists a device for a month.
    */
   #refresh(): void {
     const { address, accessKey } = this.#mailState
     this.#mailState.eraseExpiredKeys().catch(this.#host.reportFailure('erasing expired keys'))
     for (const { api, isOpen } of this.#mailboxes.values())
       if (isOpen)
-        api.setAccessKey(address, accessKey).catch(this.#host.reportFailure('refreshing the access key'))
+        api
+          .setAccessKey(address, accessKey)
+          .catch(this.#host.reportFailure('refreshing the access key'))
   }
 
   get #current(): Mailbox {
@@ -155,8 +168,8 @@ export class Mailboxes {
   }
 
   /**
-   * Opens a mailbox at every edge that is configured or in use. A mailbox at a discovered edge stays open after the client has left
-   * that edge.
+   * Opens a mailbox at every edge that is configured or in use. A mailbox at a discovered edge
+   * stays open after the client has left that edge.
    */
   #addMissing(): void {
     const { working, configured } = this.#host.edges
@@ -170,7 +183,8 @@ export class Mailboxes {
     const denied = (error: WaypostError) =>
       edge === this.#host.edges.working[0] && this.#listener.denied(error)
     const api = new MailboxApi(edge, denied, this.#ownQuery)
-    const published = edge === configured[0] ? undefined : PUBLISHED + toBase64url(utf8(edge.url.href))
+    const published =
+      edge === configured[0] ? undefined : PUBLISHED + toBase64url(utf8(edge.url.href))
     const mailbox: Mailbox = {
       edge,
       api,
@@ -194,7 +208,9 @@ export class Mailboxes {
       lost: () => markLost(mailbox, undefined, socket.cause),
       ended: (error, reason) => {
         this.#listener.ended(
-          reason === 'device-removed' ? identityError(reason, 'this device has been removed') : error,
+          reason === 'device-removed'
+            ? identityError(reason, 'this device has been removed')
+            : error,
         )
         const problem = socket.cause ?? `the connection to the mailbox ended: ${reason}`
         markLost(mailbox, reason === 'superseded' ? 'superseded' : 'failed', problem)
@@ -217,8 +233,8 @@ export class Mailboxes {
   }
 
   /**
-   * Publishes prekeys, retrying with backoff. A mailbox does not count as open until its prekeys are published, because new senders
-   * need them to write to it.
+   * Publishes prekeys, retrying with backoff. A mailbox does not count as open until its prekeys
+   * are published, because new senders need them to write to it.
    */
   async #publish(mailbox: Mailbox, prekeysLeft: number, retries = 0): Promise<void> {
     mailbox.isConnected = true

@@ -1,22 +1,24 @@
-// Tracks each outgoing message until a link or a mailbox has it, and keeps messages in order across the two
-// paths.
+// Tracks each outgoing message until a link or a mailbox has it, and keeps messages in order across
+// the two paths.
 //
-// A message to a connected peer is sent over the link, while the outbox holds back a copy. That copy is
-// released to the mailbox if the peer leaves or the link stalls, and the peer drops whichever copy arrives
-// second. Only the leading tab has an outbox, so a follower hands its messages to the leader, and hands them over again whenever a new
-// leader is elected.
+// A message to a connected peer is sent over the link, while the outbox holds back a copy. That
+// copy is released to the mailbox if the peer leaves or the link stalls, and the peer drops
+// whichever copy arrives second. Only the leading tab has an outbox, so a follower hands its
+// messages to the leader, and hands them over again whenever a new leader is elected.
 //
-// Each path preserves order on its own, but a link is faster than a mailbox. So while the peer has an unread
-// message that only the mailbox carries, later messages of that priority stay off the link. They are sent over the link if the `read`
-// receipt arrives in time. If it does not, they also go through the mailbox. Unread messages are listed in storage, so this rule also
-// covers mail that was sent before a reload.
+// Each path preserves order on its own, but a link is faster than a mailbox. So while the peer has
+// an unread message that only the mailbox carries, later messages of that priority stay off the
+// link. They are sent over the link if the `read` receipt arrives in time. If it does not, they
+// also go through the mailbox. Unread messages are listed in storage, so this rule also covers mail
+// that was sent before a reload.
 //
-// A sender that is faster than the mailbox always has unread mail, so waiting for all of it to be read would
-// keep that sender off the link for good. Instead, each `read` receipt lets the link take over the backlog:
-// it carries all unread messages again, in order, provided that we still have every one of them.
+// A sender that is faster than the mailbox always has unread mail, so waiting for all of it to be
+// read would keep that sender off the link for good. Instead, each `read` receipt lets the link
+// take over the backlog: it carries all unread messages again, in order, provided that we still
+// have every one of them.
 //
-// A peer with several devices gets everything by mail. A link reaches only one device, and the other devices would receive their copies
-// late, with no way to order them relative to other mail.
+// A peer with several devices gets everything by mail. A link reaches only one device, and the
+// other devices would receive their copies late, with no way to order them relative to other mail.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { type ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
@@ -48,14 +50,16 @@ import { COPY_SUFFIX, partsOf, unreadMessages } from './outbox-message.ts'
 import type { MailedMessage, MailTabs } from './tabs.ts'
 
 /**
- * Maximum number and total size of messages in the outbox. Beyond either, sending fails with `queue-full`.
+ * Maximum number and total size of messages in the outbox. Beyond either, sending fails with
+ * `queue-full`.
  */
 const MAIL_OUTBOX_MESSAGES_MAX = 1_000
 const MAIL_OUTBOX_BYTES_MAX = 32 * MIB
 
 /**
- * How many messages a flow keeps for the link after the mailbox of a connected peer has stored them. They cover the time that a receipt
- * takes to arrive, which can be five seconds at the default rate limit for contacts. Together they may be as large as a full outbox.
+ * How many messages a flow keeps for the link after the mailbox of a connected peer has stored
+ * them. They cover the time that a receipt takes to arrive, which can be five seconds at the
+ * default rate limit for contacts. Together they may be as large as a full outbox.
  */
 const MAILED_KEPT_MAX = 512
 
@@ -64,7 +68,10 @@ interface LinkCopy {
   readonly message: MailedMessage
   readonly link: MessageLink
   readonly signal: AbortSignal | undefined
-  /** When the message's `ttlMs` ends, according to `leaseClockMs`, because mail also expires while the device sleeps. */
+  /**
+   * When the message's `ttlMs` ends, according to `leaseClockMs`, because mail also expires while
+   * the device sleeps.
+   */
   readonly expiresAtMs: number
 }
 
@@ -75,8 +82,8 @@ interface Flow {
   /** Messages whose copy the outbox holds back, in the order in which they were sent. */
   readonly held: Set<string>
   /**
-   * Messages that were released to the mailbox and are not known to be read, in order. One without a copy can only arrive by mail, and also
-   * stands for the earlier ones.
+   * Messages that were released to the mailbox and are not known to be read, in order. One without
+   * a copy can only arrive by mail, and also stands for the earlier ones.
    */
   unread: Map<string, LinkCopy | undefined>
   /** Messages that a link is trying to deliver. */
@@ -86,7 +93,9 @@ interface Flow {
   /** Messages that are waiting to be sent over the link, in order. */
   waiting: Map<string, LinkCopy>
   stall: Alarm | undefined
-  /** Messages stay off the link until we know the peer's devices and which earlier mail is unread. */
+  /**
+   * Messages stay off the link until we know the peer's devices and which earlier mail is unread.
+   */
   state: 'new' | 'preparing' | 'ready'
 }
 
@@ -102,7 +111,10 @@ interface Sending {
 }
 
 const FAILURES: Readonly<Record<OutboxFailure, readonly [ErrorCode, string, { hint: string }?]>> = {
-  timeout: ['timeout', 'the message expired (`ttlMs`) before the peer or its mailbox could be reached'],
+  timeout: [
+    'timeout',
+    'the message expired (`ttlMs`) before the peer or its mailbox could be reached',
+  ],
   'no-mailbox': ['peer-unreachable', 'the peer is in no room with this client, and has no mailbox'],
   full: [
     'mailbox-full',
@@ -118,9 +130,14 @@ export class MessageSender {
   readonly #tabs: MailTabs
   readonly #storage: Storage
   readonly #devices: DeviceDirectory
-  /** The keys of the flows that are known to have no unread mail from earlier runs of this client. */
+  /**
+   * The keys of the flows that are known to have no unread mail from earlier runs of this client.
+   */
   readonly #prepared = new Set<string>()
-  /** Messages that peers recently read or refused. Storage may list them as unread for a moment longer. */
+  /**
+   * Messages that peers recently read or refused. Storage may list them as unread for a moment
+   * longer.
+   */
   readonly #read = new Set<string>()
   readonly #sending = new Map<string, Sending>()
   readonly #flows = new Map<string, Flow>()
@@ -137,13 +154,16 @@ export class MessageSender {
 
   /** The number of messages in the outbox that came from other tabs or from earlier runs. */
   get inherited(): number {
-    return this.#outbox?.messageIds.filter((id) => this.#sending.get(id)?.flow === undefined).length ?? 0
+    return (
+      this.#outbox?.messageIds.filter((id) => this.#sending.get(id)?.flow === undefined).length ?? 0
+    )
   }
 
   /** Resolves when a link or a mailbox has the message. */
   async send({ isConnected, link, signal, ...message }: OutgoingMessage): Promise<Receipt> {
     const id = toBase64url(message.id)
-    if (signal?.aborted) throw new WaypostError('aborted', 'send was aborted', { cause: signal.reason })
+    if (signal?.aborted)
+      throw new WaypostError('aborted', 'send was aborted', { cause: signal.reason })
     if (this.#isClosed) throw new WaypostError('closed', 'this Waypost is closed')
     if (message.data.length > MAIL_MESSAGE_BYTES_MAX) {
       if (isConnected) return { id, via: await link.send(message.ttlMs ?? MAIL_TTL_MS) }
@@ -159,7 +179,12 @@ export class MessageSender {
     try {
       return await new Promise((resolve, reject) => {
         const flow = this.#flowOf(message)
-        const copy = { message, link, signal, expiresAtMs: leaseClockMs() + (message.ttlMs ?? MAIL_TTL_MS) }
+        const copy = {
+          message,
+          link,
+          signal,
+          expiresAtMs: leaseClockMs() + (message.ttlMs ?? MAIL_TTL_MS),
+        }
         this.#sending.set(id, { message, flow, copy, resolve, reject })
         flow.held.add(id)
         if (!isConnected) return this.peerLeft(message.to)
@@ -200,23 +225,27 @@ export class MessageSender {
   }
 
   /**
-   * Mails a copy of a message that a link delivered before we knew that the peer has more devices. The copy is skipped if the outbox is
-   * already half full.
+   * Mails a copy of a message that a link delivered before we knew that the peer has more devices.
+   * The copy is skipped if the outbox is already half full.
    */
   copyToDevices(message: MailedMessage): void {
     const outbox = this.#outbox
     if (outbox === undefined) return this.#tabs.post({ kind: 'copy', message })
-    if (outbox.size >= MAIL_OUTBOX_MESSAGES_MAX / 2 || outbox.bytes >= MAIL_OUTBOX_BYTES_MAX / 2) return
+    if (outbox.size >= MAIL_OUTBOX_MESSAGES_MAX / 2 || outbox.bytes >= MAIL_OUTBOX_BYTES_MAX / 2)
+      return
     this.#add(outbox, toBase64url(message.id) + COPY_SUFFIX, message, false)
   }
 
-  /** Stops relying on the link to this peer, and mails the messages that the link has not delivered. */
+  /**
+   * Stops relying on the link to this peer, and mails the messages that the link has not delivered.
+   */
   peerLeft(peer: PeerId): void {
     for (const flow of [...this.#flows.values()]) {
       if (flow.to !== peer) continue
       const abandoned = [...flow.onLink]
       flow.onLink.clear()
-      for (const id of flow.unread.keys()) if (!this.#sending.has(id)) flow.unread.set(id, undefined)
+      for (const id of flow.unread.keys())
+        if (!this.#sending.has(id)) flow.unread.set(id, undefined)
       this.#release(flow)
       for (const id of abandoned) {
         const error = this.#sending.get(id)?.mailError
@@ -225,7 +254,10 @@ export class MessageSender {
     }
   }
 
-  /** Handles a receipt. Once the peer has read or refused a message, later messages may use the link again. */
+  /**
+   * Handles a receipt. Once the peer has read or refused a message, later messages may use the link
+   * again.
+   */
   onReceipt({ to, id, state }: MailReceipt): void {
     if (state === 'delivered') return
     if (this.#read.size >= MAIL_PEERS_MAX) this.#read.clear()
@@ -240,8 +272,9 @@ export class MessageSender {
   }
 
   /**
-   * Called whenever the leader changes. `outbox` is set only if this tab is the new leader. `problem` says why
-   * this tab could not open the outbox. Messages that have not been mailed yet are handed to the new outbox, whichever tab has it.
+   * Called whenever the leader changes. `outbox` is set only if this tab is the new leader.
+   * `problem` says why this tab could not open the outbox. Messages that have not been mailed yet
+   * are handed to the new outbox, whichever tab has it.
    */
   setOutbox(outbox: Outbox | undefined, problem?: unknown): void {
     this.#outbox = outbox
@@ -261,7 +294,8 @@ export class MessageSender {
       const kept = [...flow.unread.values()].slice(0, [...flow.unread.keys()].indexOf(id))
       const keptBytes = kept.reduce((sum, each) => sum + (each?.message.data.length ?? 0), 0)
       if (!isUsable(copy) || kept.length >= MAILED_KEPT_MAX || keptBytes >= MAIL_OUTBOX_BYTES_MAX) {
-        forgetBefore(flow, id) // This message's receipt will imply that the earlier ones have been read too.
+        // This message's receipt will imply that the earlier ones have been read too.
+        forgetBefore(flow, id)
         flow.unread.set(id, undefined)
       }
     }
@@ -272,7 +306,8 @@ export class MessageSender {
   fail(id: string, to: PeerId, why: OutboxFailure, cause: unknown): boolean {
     const isOurs = this.#sending.get(id)?.flow !== undefined
     const [code, message, advice] = FAILURES[why]
-    // An unread message, even one from an earlier run, keeps newer messages off the link. Now that it has failed, they can proceed.
+    // An unread message, even one from an earlier run, keeps newer messages off the link. Now that
+    // it has failed, they can proceed.
     for (const flow of [...this.#flows.values()])
       if (!isOurs && flow.to === to && flow.unread.delete(id)) this.#advance(flow)
     const options = { ...advice, ...(cause !== undefined && { cause }) }
@@ -284,7 +319,10 @@ export class MessageSender {
   }
 
   /** Handles the leader's report on the outcome of one of this tab's messages. */
-  settledByTab(id: string, outcome: Receipt | Pick<WaypostError, 'code' | 'message' | 'hint'>): void {
+  settledByTab(
+    id: string,
+    outcome: Receipt | Pick<WaypostError, 'code' | 'message' | 'hint'>,
+  ): void {
     if (!this.#sending.has(id)) return
     if ('via' in outcome) return this.mailed(id)
     const { code, message, hint } = outcome
@@ -302,7 +340,7 @@ export class MessageSender {
     this.#flows.clear()
   }
 
-  // ---- the link ------------------------------------------------------------------------------------------------
+  // ---- the link ---------------------------------------------------------------------------------
 
   #flowOf({ to, priority }: MailedMessage): Flow {
     const key = `${priority} ${to}`
@@ -324,11 +362,14 @@ export class MessageSender {
   async #prepare(flow: Flow, message: MailedMessage): Promise<void> {
     flow.state = 'preparing'
     await withDeadline(this.#devices.hasSeveral(flow.to), MAIL_DEVICES_WAIT_MS, () => {})
-    // Ignore storage failures: nothing can be mailed then either, and the status reports the problem.
+    // Ignore storage failures: nothing can be mailed then either, and the status reports the
+    // problem.
     const stored = await unreadMessages(this.#storage, message).catch(() => [])
     const earlier = stored.filter(
       ({ id, expiresAtMs }) =>
-        !this.#sending.has(id) && !this.#read.has(`${flow.to} ${id}`) && expiresAtMs > wallClockMs(),
+        !this.#sending.has(id) &&
+        !this.#read.has(`${flow.to} ${id}`) &&
+        expiresAtMs > wallClockMs(),
     )
     const unknown = earlier.filter(({ id }) => !flow.unread.has(id))
     flow.unread = new Map([...unknown.map(({ id }) => [id, undefined] as const), ...flow.unread])
@@ -343,25 +384,31 @@ export class MessageSender {
   }
 
   /**
-   * Sends waiting messages over the link, unless they could overtake mailed messages. It also sets an alarm that mails the remaining
-   * messages if the link stalls.
+   * Sends waiting messages over the link, unless they could overtake mailed messages. It also sets
+   * an alarm that mails the remaining messages if the link stalls.
    */
   #advance(flow: Flow): void {
     if (this.#flows.get(flow.key) !== flow) return
     const [next] = flow.waiting.values()
-    // If the peer has reloaded or crashed, its new link would overtake whatever is stuck on the old one.
+    // If the peer has reloaded or crashed, its new link would overtake whatever is stuck on the old
+    // one.
     if (next !== undefined && flow.onLink.size > 0 && next.link.endpoint() !== flow.tab)
       return this.peerLeft(flow.to)
     if (next !== undefined && this.#needsMail(flow)) return this.#release(flow)
     const isForLink = (id: string) => flow.onLink.has(id) || flow.waiting.has(id)
     if (next !== undefined && flow.state === 'ready' && [...flow.unread.keys()].every(isForLink))
       for (const [id, copy] of flow.waiting) void this.#sendByLink(flow, id, copy)
-    if (flow.held.size > 0) flow.stall ??= setAlarm(nowMs() + MAIL_LINK_STALL_MS, () => this.#release(flow))
+    if (flow.held.size > 0)
+      flow.stall ??= setAlarm(nowMs() + MAIL_LINK_STALL_MS, () => this.#release(flow))
     else cancelStall(flow)
     if (flow.held.size + flow.unread.size + flow.onLink.size === 0) this.#flows.delete(flow.key)
   }
 
-  async #sendByLink(flow: Flow, id: string, { message, link, expiresAtMs }: LinkCopy): Promise<void> {
+  async #sendByLink(
+    flow: Flow,
+    id: string,
+    { message, link, expiresAtMs }: LinkCopy,
+  ): Promise<void> {
     flow.waiting.delete(id)
     const leftMs = Math.floor(expiresAtMs - leaseClockMs())
     if (leftMs <= 0) {
@@ -379,7 +426,9 @@ export class MessageSender {
       cancelStall(flow)
       if (!isMailed && this.#sending.has(id)) {
         this.#cancel(id)
-        void this.#devices.hasSeveral(flow.to).then((isNeeded) => isNeeded && this.copyToDevices(message))
+        void this.#devices
+          .hasSeveral(flow.to)
+          .then((isNeeded) => isNeeded && this.copyToDevices(message))
       }
       this.#take(id)?.resolve({ id, via })
     } catch (problem) {
@@ -389,8 +438,8 @@ export class MessageSender {
         return
       }
       flow.onLink.delete(id)
-      // If the client was closed, the message stays in the outbox and is sent when the identity is used
-      // again.
+      // If the client was closed, the message stays in the outbox and is sent when the identity is
+      // used again.
       if (error.code !== 'closed') this.#cancel(id)
       this.#fail(id, error)
     }
@@ -410,7 +459,7 @@ export class MessageSender {
     this.#advance(flow)
   }
 
-  // ---- the outbox ----------------------------------------------------------------------------------------------
+  // ---- the outbox -------------------------------------------------------------------------------
 
   #store(id: string): void {
     const sending = this.#sending.get(id)
@@ -426,7 +475,10 @@ export class MessageSender {
   #add(outbox: Outbox, id: string, message: MailedMessage, isHeld: boolean): void {
     if (outbox.has(id)) return // An earlier leader stored it.
     const { to, priority, data, ttlMs = MAIL_TTL_MS, keepForNextLogin = false } = message
-    if (outbox.size >= MAIL_OUTBOX_MESSAGES_MAX || outbox.bytes + data.length > MAIL_OUTBOX_BYTES_MAX) {
+    if (
+      outbox.size >= MAIL_OUTBOX_MESSAGES_MAX ||
+      outbox.bytes + data.length > MAIL_OUTBOX_BYTES_MAX
+    ) {
       if (isHeld) return // There may be room by the time it is released.
       const problem = `the outbox is full (${MAIL_OUTBOX_MESSAGES_MAX} messages, or ${MAIL_OUTBOX_BYTES_MAX} bytes)`
       return this.#mailFailed(id, new WaypostError('queue-full', problem))
@@ -438,12 +490,13 @@ export class MessageSender {
 
   #cancel(id: string): void {
     if (this.#outbox !== undefined) this.#outbox.dispatch({ kind: 'cancel', id })
-    else if (this.#sending.get(id)?.flow?.held.has(id) === false) this.#tabs.post({ kind: 'cancel', id })
+    else if (this.#sending.get(id)?.flow?.held.has(id) === false)
+      this.#tabs.post({ kind: 'cancel', id })
   }
 
   /**
-   * Fails a message, unless a link is still trying to deliver it. For example, a slow peer without a persistent identity has no
-   * mailbox, but may still receive the message over its link.
+   * Fails a message, unless a link is still trying to deliver it. For example, a slow peer without
+   * a persistent identity has no mailbox, but may still receive the message over its link.
    */
   #mailFailed(id: string, error: WaypostError): void {
     const sending = this.#sending.get(id)
@@ -472,8 +525,8 @@ export class MessageSender {
 }
 
 /**
- * Queues the unread messages for the link, if it can carry them all. Only a receipt starts this, because it shows that the peer uses mail,
- * and therefore drops the messages that it gets twice.
+ * Queues the unread messages for the link, if it can carry them all. Only a receipt starts this,
+ * because it shows that the peer uses mail, and therefore drops the messages that it gets twice.
  */
 function takeOverBacklog(flow: Flow): void {
   const backlog = new Map<string, LinkCopy>()
@@ -486,7 +539,11 @@ function takeOverBacklog(flow: Flow): void {
 }
 
 function isUsable(copy: LinkCopy | undefined): copy is LinkCopy {
-  return copy?.link.endpoint() !== undefined && !copy.signal?.aborted && copy.expiresAtMs > leaseClockMs()
+  return (
+    copy?.link.endpoint() !== undefined &&
+    !copy.signal?.aborted &&
+    copy.expiresAtMs > leaseClockMs()
+  )
 }
 
 function forgetBefore({ unread }: Flow, id: string): void {

@@ -1,8 +1,10 @@
 // Encrypts and decrypts mail for a user who has no device (`keepForNextLogin`).
 //
-// Such a message is an ordinary first message, in which the user's long-term sealing key takes the place of the signed prekey. It waits in
-// the user's first mailbox, which the next device takes over. Every past and future device can derive that key, so both sides discard the
-// session at once, and no other mail ever depends on it. Only the edge says that a user has no device, which is why the sender must opt in.
+// Such a message is an ordinary first message, in which the user's long-term sealing key takes the
+// place of the signed prekey. It waits in the user's first mailbox, which the next device takes
+// over. Every past and future device can derive that key, so both sides discard the session at
+// once, and no other mail ever depends on it. Only the edge says that a user has no device, which
+// is why the sender must opt in.
 
 import { type PeerId, parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { openEnvelope } from '../../protocol/mail/crypto/decryption.ts'
@@ -13,13 +15,28 @@ import { fetchKeys, sealingSeedOf } from '../users/index.ts'
 
 /** Resolves to a bundle with the peer's verified sealing key. */
 export async function sealingBundle(host: FeatureHost, id: PeerId): Promise<Bundle> {
-  const { sealingKey: signedPrekey } = await fetchKeys(host, host.edge, { id, userId: id, previousIds: [] })
-  return { kind: 'bundle', owner: parsePeerId(id), signedPrekey, endHour: Infinity, oneTime: undefined }
+  const { sealingKey: signedPrekey } = await fetchKeys(host, host.edge, {
+    id,
+    userId: id,
+    previousIds: [],
+  })
+  return {
+    kind: 'bundle',
+    owner: parsePeerId(id),
+    signedPrekey,
+    endHour: Infinity,
+    oneTime: undefined,
+  }
 }
 
-/** Decrypts an envelope with our sealing key. The caller must not store the returned session record or prekeys. */
+/**
+ * Decrypts an envelope with our sealing key. The caller must not store the returned session record
+ * or prekeys.
+ */
 export async function openWithSealingKey(host: FeatureHost, envelope: Uint8Array) {
-  const signed = [{ seed: await sealingSeedOf(host), madeHour: 0, endHour: Infinity, eraseHour: Infinity }]
+  const signed = [
+    { seed: await sealingSeedOf(host), madeHour: 0, endHour: Infinity, eraseHour: Infinity },
+  ]
   const me = { id: host.self.bytes, prekeys: { ...NO_PREKEYS, signed }, sessionRecords: [] }
   return openEnvelope(host.suite, me, envelope, wallClockMs())
 }

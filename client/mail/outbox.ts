@@ -1,6 +1,7 @@
-// The host of the outbox machine (protocol/mail/outbox.ts). It stores messages, encrypts each one just before sending it, and puts it
-// into the mailbox of each of the peer's devices. Every step is committed to storage before it has any effect outside this device, so a
-// restart resumes where the last run stopped.
+// The host of the outbox machine (protocol/mail/outbox.ts). It stores messages, encrypts each one
+// just before sending it, and puts it into the mailbox of each of the peer's devices. Every step is
+// committed to storage before it has any effect outside this device, so a restart resumes where the
+// last run stopped.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -22,14 +23,25 @@ import {
   MAIL_RECEIPTS_MAX,
   MAIL_UNREADABLE_MAX,
 } from '../../protocol/mail/limits.ts'
-import { type DeviceAddress, type DeviceList, deviceAddress } from '../../protocol/mail/mailbox/devices.ts'
+import {
+  type DeviceAddress,
+  type DeviceList,
+  deviceAddress,
+} from '../../protocol/mail/mailbox/devices.ts'
 import {
   type OutboxEffect,
   type OutboxFailure,
   type OutboxInput,
   OutboxMachine,
 } from '../../protocol/mail/outbox.ts'
-import { type FeatureHost, MachineRunner, nowMs, setAlarm, type Time, wallClockMs } from '../core/index.ts'
+import {
+  type FeatureHost,
+  MachineRunner,
+  nowMs,
+  setAlarm,
+  type Time,
+  wallClockMs,
+} from '../core/index.ts'
 import type { DeviceDirectory } from './devices.ts'
 import { MailboxAccess } from './mailbox-access.ts'
 import type { HashedPut, MailboxApi } from './mailbox-api.ts'
@@ -70,8 +82,9 @@ export interface OutboxListener {
 type Recipients = Map<DeviceAddress, Bundle | undefined> | Bundle
 
 /**
- * A new identity creates its mailbox after `connect()` has resolved, and until then it looks like a peer that will never have one. We
- * therefore keep looking for this long after `send()`, before the message fails with `peer-unreachable`.
+ * A new identity creates its mailbox after `connect()` has resolved, and until then it looks like a
+ * peer that will never have one. We therefore keep looking for this long after `send()`, before the
+ * message fails with `peer-unreachable`.
  */
 const NEW_MAILBOX_WAIT_MS = 5_000
 const NEW_MAILBOX_POLL_MS = 1_000
@@ -80,8 +93,9 @@ const NEW_MAILBOX_POLL_MS = 1_000
 const FINAL_REFUSALS: readonly string[] = ['no-such-mailbox', 'over-quota', 'blocked']
 
 /**
- * A clock that includes the time the device spent asleep, because mail must expire during sleep too. It
- * follows the wall clock forwards but never backwards, so setting the date back does not delay retries.
+ * A clock that includes the time the device spent asleep, because mail must expire during sleep
+ * too. It follows the wall clock forwards but never backwards, so setting the date back does not
+ * delay retries.
  */
 function forwardClock(): Time {
   let offsetMs = wallClockMs() - nowMs()
@@ -89,7 +103,10 @@ function forwardClock(): Time {
     offsetMs = Math.max(offsetMs, wallClockMs() - nowMs())
     return nowMs() + offsetMs
   }
-  return { nowMs: read, setAlarm: (atMs, ring) => setAlarm(nowMs() + Math.max(0, atMs - read()), ring) }
+  return {
+    nowMs: read,
+    setAlarm: (atMs, ring) => setAlarm(nowMs() + Math.max(0, atMs - read()), ring),
+  }
 }
 
 type StoredMessages = readonly (readonly [id: string, message: OutboxMessage])[]
@@ -106,9 +123,15 @@ export class Outbox {
   readonly #messages = new Map<string, OutboxMessage>()
   readonly #access: MailboxAccess
   readonly #problems = new Map<string, unknown>()
-  /** Mailboxes whose last put failed. They get one envelope at a time, so that we do not upload a whole batch for each refusal. */
+  /**
+   * Mailboxes whose last put failed. They get one envelope at a time, so that we do not upload a
+   * whole batch for each refusal.
+   */
   readonly #refusing = new BoundedMap<DeviceAddress, true>(MAIL_PEERS_MAX)
-  /** The number of the next message. It starts at the current time, so that it is higher than the numbers used by earlier runs. */
+  /**
+   * The number of the next message. It starts at the current time, so that it is higher than the
+   * numbers used by earlier runs.
+   */
   #nextOrder = Math.floor(wallClockMs())
   #bytes = 0
 
@@ -154,7 +177,10 @@ export class Outbox {
     }
   }
 
-  /** Ids of the application's messages in the outbox. This excludes receipts, and copies of messages that a link has already delivered. */
+  /**
+   * Ids of the application's messages in the outbox. This excludes receipts, and copies of messages
+   * that a link has already delivered.
+   */
   get messageIds(): readonly string[] {
     const messages = [...this.#messages].filter(
       ([id, { record }]) => record.isMessage && !id.endsWith(COPY_SUFFIX),
@@ -174,7 +200,10 @@ export class Outbox {
     return this.#machine.has(id)
   }
 
-  /** Returns true if an envelope with only receipts is still waiting to be sent to this peer, or to any peer if none is given. */
+  /**
+   * Returns true if an envelope with only receipts is still waiting to be sent to this peer, or to
+   * any peer if none is given.
+   */
   hasReceiptsFor(to?: PeerId): boolean {
     for (const { record } of this.#messages.values())
       if (!record.isMessage && (to === undefined || record.to === to)) return true
@@ -182,8 +211,8 @@ export class Outbox {
   }
 
   /**
-   * Adds a message, or an envelope with only receipts if there are no parts. With `isOnLink`, the message is
-   * stored but not mailed until it is released.
+   * Adds a message, or an envelope with only receipts if there are no parts. With `isOnLink`, the
+   * message is stored but not mailed until it is released.
    */
   add(
     id: string,
@@ -192,17 +221,29 @@ export class Outbox {
     isOnLink: boolean,
   ): void {
     const isMessage = parts.length > 0
-    const unsealed = { isMessage, parts: parts.length, stored: undefined, addresses: [], receipts: [] }
-    this.#add(id, { record: { ...record, ...unsealed, order: this.#nextOrder++ }, parts }, { held: isOnLink })
+    const unsealed = {
+      isMessage,
+      parts: parts.length,
+      stored: undefined,
+      addresses: [],
+      receipts: [],
+    }
+    this.#add(
+      id,
+      { record: { ...record, ...unsealed, order: this.#nextOrder++ }, parts },
+      { held: isOnLink },
+    )
   }
 
-  dispatch(input: Extract<OutboxInput, { kind: 'release' | 'cancel' | 'networkChanged' | 'ending' }>): void {
+  dispatch(
+    input: Extract<OutboxInput, { kind: 'release' | 'cancel' | 'networkChanged' | 'ending' }>,
+  ): void {
     this.#runner.dispatch(input)
   }
 
   /**
-   * Records that the peer has read or refused a message. If the commit fails, the only effect is that the
-   * next run's first message goes by mail.
+   * Records that the peer has read or refused a message. If the commit fails, the only effect is
+   * that the next run's first message goes by mail.
    */
   async wasRead(to: string, id: string): Promise<void> {
     const { storage } = this.#state
@@ -276,12 +317,14 @@ export class Outbox {
   }
 
   /**
-   * Deletes a message from storage. If that fails, the next run uploads the envelope again, and the mailbox recognises it as a duplicate.
+   * Deletes a message from storage. If that fails, the next run uploads the envelope again, and the
+   * mailbox recognises it as a duplicate.
    */
   async #erase(id: string, message: OutboxMessage): Promise<void> {
     await this.#state
       .exclusively(async () => {
-        const { record } = message // Read the record only now, because encryption may have just replaced it.
+        // Read the record only now, because encryption may have just replaced it.
+        const { record } = message
         const { to } = record
         const changes: Changes = new Map([[OUT + id, undefined]])
         for (let i = 0; i < Math.max(1, record.parts); i++) changes.set(outName(id, i), undefined)
@@ -290,11 +333,13 @@ export class Outbox {
         // This message's receipt will imply that the earlier ones have been read too.
         else if (record.isMessage)
           for (const earlier of await unreadMessages(this.#state.storage, record))
-            if (earlier.order < record.order) changes.set(unreadName(record.to, earlier.id), undefined)
+            if (earlier.order < record.order)
+              changes.set(unreadName(record.to, earlier.id), undefined)
         const unsent = record.stored === 0 ? record.receipts : []
         this.#state.restoreReceipts(to, unsent, changes)
         await this.#state.storage.commit(changes)
-        // If the mailbox has refused an envelope with only receipts, those receipts wait for a link or for the next message.
+        // If the mailbox has refused an envelope with only receipts, those receipts wait for a link
+        // or for the next message.
         if (unsent.length > 0 && (record.isMessage || this.#listener.isConnected(to)))
           this.#listener.owesReceipts(to)
       })
@@ -306,7 +351,7 @@ export class Outbox {
     this.#runner.dispatch({ kind: 'unsealed', id, why: 'broken' })
   }
 
-  // ---- encrypting ----------------------------------------------------------------------------------------------
+  // ---- encrypting -------------------------------------------------------------------------------
 
   async #encrypt(id: string): Promise<void> {
     const record = this.#messages.get(id)?.record
@@ -329,10 +374,12 @@ export class Outbox {
   }
 
   /**
-   * Returns the devices to encrypt for, with prekeys for those that need a new session. Devices without valid
-   * prekeys are skipped.
+   * Returns the devices to encrypt for, with prekeys for those that need a new session. Devices
+   * without valid prekeys are skipped.
    */
-  async #recipientsOf(record: OutRecord): Promise<Recipients | 'no-mailbox' | 'later' | WaypostError> {
+  async #recipientsOf(
+    record: OutRecord,
+  ): Promise<Recipients | 'no-mailbox' | 'later' | WaypostError> {
     const { to, isMessage } = record
     const list = await (isMessage ? this.#awaitDevices(record) : this.#devices.listOf(to, 0))
     if (isMessage && list?.devices.length === 0 && list.removal) return this.#nextLoginOf(record)
@@ -345,7 +392,8 @@ export class Outbox {
       if (list !== undefined) await this.#reviewSessions(address, record, list)
       const bundle = await this.#access.fetchBundle(address)
       if (bundle === 'unreachable') return 'later'
-      if (typeof bundle !== 'string' && !(bundle instanceof WaypostError)) recipients.set(address, bundle)
+      if (typeof bundle !== 'string' && !(bundle instanceof WaypostError))
+        recipients.set(address, bundle)
       else if (why !== 'later') why = bundle
     }
     return recipients.size > 0 ? recipients : why
@@ -368,12 +416,19 @@ export class Outbox {
     return list
   }
 
-  /** Returns the sealing key of a user whose devices are all gone, if the application has allowed its use for this message. */
+  /**
+   * Returns the sealing key of a user whose devices are all gone, if the application has allowed
+   * its use for this message.
+   */
   async #nextLoginOf({ to, keepForNextLogin }: OutRecord) {
     if (!keepForNextLogin)
-      return new WaypostError('peer-unreachable', `all devices of ${to} have signed out or been removed`, {
-        hint: 'The message was not sent. To let it wait at the edge, send it with `keepForNextLogin: true`.',
-      })
+      return new WaypostError(
+        'peer-unreachable',
+        `all devices of ${to} have signed out or been removed`,
+        {
+          hint: 'The message was not sent. To let it wait at the edge, send it with `keepForNextLogin: true`.',
+        },
+      )
     return sealingBundle(this.#host, to).catch((error: WaypostError) => {
       if (error.code === 'user-unknown') return 'no-mailbox' as const
       if (['unverified', 'not-allowed', 'quota'].includes(error.code)) return error
@@ -383,13 +438,16 @@ export class Outbox {
   }
 
   /**
-   * Applies what the device list says to our sessions with one device. After a removal, a session that the peer began may be a thief's. If
-   * the device could not decrypt one of our envelopes, that message has failed, and we start again from the device's prekeys.
+   * Applies what the device list says to our sessions with one device. After a removal, a session
+   * that the peer began may be a thief's. If the device could not decrypt one of our envelopes,
+   * that message has failed, and we start again from the device's prekeys.
    */
   #reviewSessions(address: DeviceAddress, record: OutRecord, list: DeviceList): Promise<void> {
     return this.#state.update((changes) => {
       const peer = this.#state.peer(address)
-      const lost = peer.unconfirmed.filter(({ envelopeId }) => list.unreadable?.includes(envelopeId))
+      const lost = peer.unconfirmed.filter(({ envelopeId }) =>
+        list.unreadable?.includes(envelopeId),
+      )
       if (lost.length === 0 && (peer.sessionRecord.isStrict || !list.removal)) return
       const strict = { ...peer.sessionRecord, isStrict: true }
       const sessionRecord = lost.length > 0 ? abandonSessions(strict, wallClockMs()) : strict
@@ -401,10 +459,14 @@ export class Outbox {
   }
 
   /**
-   * Encrypts a message, and stores its envelopes and the updated sessions in one commit. Returns the number
-   * of envelopes, or undefined if the message was cancelled.
+   * Encrypts a message, and stores its envelopes and the updated sessions in one commit. Returns
+   * the number of envelopes, or undefined if the message was cancelled.
    */
-  async #encryptExclusively(id: string, to: PeerId, recipients: Recipients): Promise<number | undefined> {
+  async #encryptExclusively(
+    id: string,
+    to: PeerId,
+    recipients: Recipients,
+  ): Promise<number | undefined> {
     const state = this.#state
     const message = this.#messages.get(id)
     if (message === undefined) return undefined
@@ -416,8 +478,9 @@ export class Outbox {
     const sessions: { address: DeviceAddress; before: PeerState; after: PeerState }[] = []
     for (const [address, bundle] of bundles) {
       const before = state.peer(address)
-      // A peer to whom we only ever send receipts does not get our access key, and so still needs a proof of work. Others get it every
-      // time, because someone who posed as this device may have given them a wrong one.
+      // A peer to whom we only ever send receipts does not get our access key, and so still needs a
+      // proof of work. Others get it every time, because someone who posed as this device may have
+      // given them a wrong one.
       const hasOurKey = before.hasOurKey || message.record.isMessage
       const accessKey = hasOurKey ? state.accessKey : undefined
       let { sessionRecord, unconfirmed } = before
@@ -435,7 +498,11 @@ export class Outbox {
         unconfirmed = [...unconfirmed, sent].slice(-MAIL_UNREADABLE_MAX)
       }
       if (isForDevices)
-        sessions.push({ address, before, after: { ...before, sessionRecord, hasOurKey, unconfirmed } })
+        sessions.push({
+          address,
+          before,
+          after: { ...before, sessionRecord, hasOurKey, unconfirmed },
+        })
     }
     const encrypted: OutboxMessage = {
       record: {
@@ -460,7 +527,8 @@ export class Outbox {
       throw problem
     }
     if (!this.#messages.has(id)) {
-      message.record = encrypted.record // The message was cancelled, and its deletion must cover all envelopes.
+      // The message was cancelled, and its deletion must cover all envelopes.
+      message.record = encrypted.record
       return envelopes.length
     }
     this.#bytes += bytesOf(encrypted) - bytesOf(message)
@@ -468,15 +536,16 @@ export class Outbox {
     return envelopes.length
   }
 
-  // ---- putting -------------------------------------------------------------------------------------------------
+  // ---- putting ----------------------------------------------------------------------------------
 
   async #put(id: string, index: number, followers: readonly string[]): Promise<void> {
     const message = this.#messages.get(id)
     if (message?.parts[index] === undefined) return
     const { record } = message
-    // Prefer a link for receipts, even if they are already encrypted, because the peer may hold back its next messages until the
-    // receipts arrive.
-    const prefersLink = () => !record.isMessage && index === 0 && this.#listener.isConnected(record.to)
+    // Prefer a link for receipts, even if they are already encrypted, because the peer may hold
+    // back its next messages until the receipts arrive.
+    const prefersLink = () =>
+      !record.isMessage && index === 0 && this.#listener.isConnected(record.to)
     if (prefersLink()) return this.#runner.dispatch({ kind: 'cancel', id })
     const mailbox = mailboxOf(message, index)
     if (mailbox === '') return this.#stored(id, message, index)
@@ -502,7 +571,8 @@ export class Outbox {
         const answer = await api.put(mailbox, puts)
         if (answer.kind === 'stored') {
           this.#refusing.delete(mailbox)
-          for (const put of puts.slice(0, answer.count)) await this.#stored(put.id, put.message, index)
+          for (const put of puts.slice(0, answer.count))
+            await this.#stored(put.id, put.message, index)
           return
         }
         this.#refusing.set(mailbox, true)
@@ -521,18 +591,23 @@ export class Outbox {
   }
 
   /**
-   * Returns the puts for one request: the envelope at `index` of as many leading messages as are for this mailbox and fit. If a proof
-   * cannot be made, it returns the result of `MailboxAccess.prove` instead.
+   * Returns the puts for one request: the envelope at `index` of as many leading messages as are
+   * for this mailbox and fit. If a proof cannot be made, it returns the result of
+   * `MailboxAccess.prove` instead.
    */
   async #batchFor(api: MailboxApi, mailbox: DeviceAddress, ids: readonly string[], index: number) {
     const { accessKey } = this.#state.peer(mailbox)
     const puts: (HashedPut & { readonly id: string; readonly message: OutboxMessage })[] = []
     let bytes = 0
-    // Without an access key each envelope needs a slow proof of work, and the first one should not wait for the others.
-    for (const id of accessKey === undefined || this.#refusing.has(mailbox) ? ids.slice(0, 1) : ids) {
+    // Without an access key each envelope needs a slow proof of work, and the first one should not
+    // wait for the others.
+    for (const id of accessKey === undefined || this.#refusing.has(mailbox)
+      ? ids.slice(0, 1)
+      : ids) {
       const message = this.#messages.get(id)
       const envelope = message?.parts[index]
-      if (message === undefined || envelope === undefined || mailboxOf(message, index) !== mailbox) break
+      if (message === undefined || envelope === undefined || mailboxOf(message, index) !== mailbox)
+        break
       bytes += envelope.length
       // This leaves at least 4 KiB for the other fields.
       if (puts.length > 0 && bytes >= MAIL_ENVELOPE_BYTES_MAX) break
@@ -549,8 +624,8 @@ export class Outbox {
 
   async #stored(id: string, message: OutboxMessage, index: number): Promise<void> {
     message.record = { ...message.record, stored: index + 1 }
-    // Save the progress, so that the next run does not repeat these puts. A failure is harmless, because the
-    // mailbox recognises duplicates.
+    // Save the progress, so that the next run does not repeat these puts. A failure is harmless,
+    // because the mailbox recognises duplicates.
     if (index + 1 < message.parts.length && this.#messages.has(id))
       await this.#state.storage
         .commit(new Map([[OUT + id, packOut(message.record)]]))

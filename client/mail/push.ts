@@ -1,4 +1,5 @@
-// `waypost/push`: asks the edge to wake this device by Web Push when mail arrives while none of the application's pages is open.
+// `waypost/push`: asks the edge to wake this device by Web Push when mail arrives while none of the
+// application's pages is open.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -19,18 +20,23 @@ const OPENING_TRIES = 30
 const OPENING_WAIT_MS = 500
 
 /**
- * Subscribes this device to Web Push. Your service worker then receives a `push` event without data when mail
- * arrives while no page is open.
+ * Subscribes this device to Web Push. Your service worker then receives a `push` event without data
+ * when mail arrives while no page is open.
  *
- * Call it on every start, once the user has allowed notifications. The client needs a persistent `identity`.
+ * Call it on every start, once the user has allowed notifications. The client needs a persistent
+ * `identity`.
  *
  * @throws {WaypostError} `not-allowed` if permission is missing or the edge has push disabled, or
  * `unsupported` if the browser cannot subscribe.
  * @example
  * const registration = await navigator.serviceWorker.register('/sw.js')
- * if ((await Notification.requestPermission()) === 'granted') await enablePush(waypost, registration)
+ * if ((await Notification.requestPermission()) === 'granted')
+ *   await enablePush(waypost, registration)
  */
-export async function enablePush(waypost: Waypost, registration: ServiceWorkerRegistration): Promise<void> {
+export async function enablePush(
+  waypost: Waypost,
+  registration: ServiceWorkerRegistration,
+): Promise<void> {
   const { edges, path } = await mailboxOf(waypost, 'enablePush')
   const manager = registration?.pushManager
   if (manager === undefined)
@@ -52,7 +58,10 @@ export async function enablePush(waypost: Waypost, registration: ServiceWorkerRe
   await activated(registration)
   const old = await manager.getSubscription()
   // Browsers refuse to subscribe with a new key while a subscription with another key exists.
-  if (old && toBase64url(new Uint8Array(old.options.applicationServerKey ?? new ArrayBuffer(0))) !== key)
+  if (
+    old &&
+    toBase64url(new Uint8Array(old.options.applicationServerKey ?? new ArrayBuffer(0))) !== key
+  )
     await old.unsubscribe()
   const { endpoint } = await manager
     .subscribe({ userVisibleOnly: true, applicationServerKey: key })
@@ -84,9 +93,14 @@ export async function disablePush(waypost: Waypost): Promise<void> {
 }
 
 /**
- * Waits for a newly registered service worker to activate, because a push subscription requires an active service worker.
+ * Waits for a newly registered service worker to activate, because a push subscription requires an
+ * active service worker.
  */
-async function activated({ active, installing, waiting }: ServiceWorkerRegistration): Promise<void> {
+async function activated({
+  active,
+  installing,
+  waiting,
+}: ServiceWorkerRegistration): Promise<void> {
   const worker = active ? undefined : (installing ?? waiting)
   while (worker && !['activating', 'activated', 'redundant'].includes(worker.state))
     await new Promise((resolve) => worker.addEventListener('statechange', resolve, { once: true }))

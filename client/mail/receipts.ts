@@ -1,5 +1,6 @@
-// Sends receipts for received messages. They go over a link immediately if there is one. Without a link, they are included in the next
-// message to that peer, or mailed on their own after two seconds.
+// Sends receipts for received messages. They go over a link immediately if there is one. Without a
+// link, they are included in the next message to that peer, or mailed on their own after two
+// seconds.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { encodeContent } from '../../protocol/mail/envelope-content.ts'
@@ -7,7 +8,10 @@ import { MAIL_RECEIPT_DELAY_MS, MAIL_RECEIPTS_MAX } from '../../protocol/mail/li
 import type { MailState } from './state.ts'
 
 export interface ReceiptSender {
-  /** Resolves when the peer has received the content. Returns undefined if there is no link to the peer. */
+  /**
+   * Resolves when the peer has received the content. Returns undefined if there is no link to the
+   * peer.
+   */
   sendByLink(to: PeerId, content: Uint8Array): Promise<unknown> | undefined
   /** Puts an envelope that contains only receipts into the peer's mailbox. */
   sendByMail(to: PeerId): void
@@ -40,7 +44,8 @@ export class Receipts {
   }
 
   sendSoon(to: PeerId): void {
-    this.sendNow(to, false) // The peer may be holding back its next message until it gets the receipt.
+    // The peer may be holding back its next message until it gets the receipt.
+    this.sendNow(to, false)
     this.#sendLater(to)
   }
 
@@ -54,25 +59,29 @@ export class Receipts {
   }
 
   /**
-   * Sends receipts over the link. Without a link, they are mailed if `byMail` is set and the peer has given
-   * us an access key.
+   * Sends receipts over the link. Without a link, they are mailed if `byMail` is set and the peer
+   * has given us an access key.
    */
   sendNow(to: PeerId, byMail: boolean): void {
     const receipts = this.#state.receiptsFor(to).slice(0, MAIL_RECEIPTS_MAX)
     if (receipts.length === 0 || this.#sending.has(to) || this.#isClosed) return
     const sent = this.#sender.sendByLink(to, encodeContent({ receipts }))
     if (sent === undefined) {
-      // A peer that never gave us an access key has no open mailbox, or does not want to receive mail.
+      // A peer that never gave us an access key has no open mailbox, or does not want to receive
+      // mail.
       if (byMail && this.#state.devicesWithAccessKey(to).length > 0) this.#sender.sendByMail(to)
       return
     }
     this.#sending.add(to)
     void sent
-      .then(() => this.#state.update((changes) => this.#state.removeReceipts(to, receipts, changes)))
+      .then(() =>
+        this.#state.update((changes) => this.#state.removeReceipts(to, receipts, changes)),
+      )
       .finally(() => this.#sending.delete(to))
       .then(
         () => this.sendRest(to),
-        () => this.#sendLater(to), // The link or the storage failed. The next attempt may use the mailbox.
+        // The link or the storage failed. The next attempt may use the mailbox.
+        () => this.#sendLater(to),
       )
   }
 

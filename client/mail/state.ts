@@ -1,6 +1,6 @@
-// The persistent state of mail: each peer's sessions and access keys, this client's own keys, and the ids of
-// received messages. Setters update memory and add the same change to a commit. Updates are serialized, so
-// that a session's state never forks.
+// The persistent state of mail: each peer's sessions and access keys, this client's own keys, and
+// the ids of received messages. Setters update memory and add the same change to a commit. Updates
+// are serialized, so that a session's state never forks.
 
 import { concat, equalBytes } from '../../protocol/core/base/bytes.ts'
 import * as t from '../../protocol/core/base/codec.ts'
@@ -8,7 +8,12 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { Identity } from '../../protocol/core/identity/keys.ts'
 import { type PeerId, parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { forgetOldPrekeys, NO_PREKEYS, PREKEYS, type Prekeys } from '../../protocol/mail/crypto/prekeys.ts'
+import {
+  forgetOldPrekeys,
+  NO_PREKEYS,
+  PREKEYS,
+  type Prekeys,
+} from '../../protocol/mail/crypto/prekeys.ts'
 import {
   forgetOldKeys,
   newSessionRecord,
@@ -16,7 +21,11 @@ import {
 } from '../../protocol/mail/crypto/session-record.ts'
 import { type MailReceipt, MESSAGE_ID_BYTES } from '../../protocol/mail/envelope-content.ts'
 import { ACCESS_KEY_BYTES, MAIL_DEVICES_MAX, MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
-import { type DeviceAddress, deviceAddress, splitAddress } from '../../protocol/mail/mailbox/devices.ts'
+import {
+  type DeviceAddress,
+  deviceAddress,
+  splitAddress,
+} from '../../protocol/mail/mailbox/devices.ts'
 import { type Storage, wallClockMs } from '../core/index.ts'
 import {
   ACCESS_KEY,
@@ -33,28 +42,32 @@ import {
 } from './storage.ts'
 
 /**
- * Maximum number of unsent receipts per peer, which is enough for about a day of conversation. Beyond it, the oldest is dropped.
+ * Maximum number of unsent receipts per peer, which is enough for about a day of conversation.
+ * Beyond it, the oldest is dropped.
  */
 const MAIL_UNSENT_RECEIPTS_MAX = 256
 /**
- * How many message ids the client remembers, to drop duplicates that arrive by link or by mail. This is enough for a month of heavy
- * use, and takes 1 MB of storage.
+ * How many message ids the client remembers, to drop duplicates that arrive by link or by mail.
+ * This is enough for a month of heavy use, and takes 1 MB of storage.
  */
 const MAIL_IDS_REMEMBERED = 32_768
 
 /**
- * Number of leading bytes of the sender's PeerId that are stored. An attacker cannot feasibly generate an id with the same 96-bit
- * prefix.
+ * Number of leading bytes of the sender's PeerId that are stored. An attacker cannot feasibly
+ * generate an id with the same 96-bit prefix.
  */
 const SENDER_BYTES = 12
 const BLOCK = t.list(t.bytes(SENDER_BYTES + MESSAGE_ID_BYTES))
-/** Number of ids per storage block. Each commit rewrites the newest block, which is at most 7 KiB. */
+/**
+ * Number of ids per storage block. Each commit rewrites the newest block, which is at most 7 KiB.
+ */
 const BLOCK_ENTRIES = 256
 const BLOCKS_MAX = MAIL_IDS_REMEMBERED / BLOCK_ENTRIES
 
 /**
- * The ids of received messages, persisted so that a message sent both over a link and by mail is delivered
- * once, even across restarts. Ids are scoped to their sender, so one peer cannot suppress another's messages.
+ * The ids of received messages, persisted so that a message sent both over a link and by mail is
+ * delivered once, even across restarts. Ids are scoped to their sender, so one peer cannot suppress
+ * another's messages.
  */
 class MessageIds {
   readonly #known = new Set<string>()
@@ -92,9 +105,12 @@ class MessageIds {
     return this.#known.has(toBase64url(entryOf(from, id)))
   }
 
-  /** Adds the unsaved ids to a commit, and deletes the oldest blocks of ids if there are too many. */
+  /**
+   * Adds the unsaved ids to a commit, and deletes the oldest blocks of ids if there are too many.
+   */
   save(changes: Changes): void {
-    for (const number of this.#unsaved) changes.set(IDS + number, concat(this.#blocks.get(number) ?? []))
+    for (const number of this.#unsaved)
+      changes.set(IDS + number, concat(this.#blocks.get(number) ?? []))
     this.#unsaved.clear()
     for (const [number, entries] of this.#blocks) {
       if (number > this.#newest - BLOCKS_MAX) continue
@@ -107,7 +123,8 @@ class MessageIds {
   /** Call this when a commit has failed, so that the next commit includes the same ids again. */
   unsaved(changes: Changes): void {
     for (const [name, value] of changes)
-      if (name.startsWith(IDS) && value !== undefined) this.#unsaved.add(Number(name.slice(IDS.length)))
+      if (name.startsWith(IDS) && value !== undefined)
+        this.#unsaved.add(Number(name.slice(IDS.length)))
   }
 }
 
@@ -128,7 +145,9 @@ export class MailState {
   #prekeys: Prekeys = NO_PREKEYS
   #queue: Promise<unknown> = Promise.resolve()
 
-  private constructor(opened: Pick<MailState, 'suite' | 'me' | 'storage' | 'ids' | 'device' | 'accessKey'>) {
+  private constructor(
+    opened: Pick<MailState, 'suite' | 'me' | 'storage' | 'ids' | 'device' | 'accessKey'>,
+  ) {
     this.suite = opened.suite
     this.me = opened.me
     this.storage = opened.storage
@@ -137,7 +156,12 @@ export class MailState {
     this.accessKey = opened.accessKey
   }
 
-  static async open(suite: Suite, me: Identity, storage: Storage, device: Uint8Array): Promise<MailState> {
+  static async open(
+    suite: Suite,
+    me: Identity,
+    storage: Storage,
+    device: Uint8Array,
+  ): Promise<MailState> {
     const storedKey = await storage.get(ACCESS_KEY)
     const accessKey = storedKey ?? suite.random(ACCESS_KEY_BYTES)
     if (storedKey === undefined) await storage.commit(new Map([[ACCESS_KEY, accessKey]]))
@@ -161,8 +185,8 @@ export class MailState {
   }
 
   /**
-   * Runs the work after all earlier work has finished. Every read-modify-write of the state must go through
-   * here.
+   * Runs the work after all earlier work has finished. Every read-modify-write of the state must go
+   * through here.
    */
   exclusively<Result>(work: () => Promise<Result>): Promise<Result> {
     const done = this.#queue.then(work)
@@ -180,8 +204,8 @@ export class MailState {
   }
 
   /**
-   * Erases the prekeys and message keys that have expired, so that someone who steals this device cannot decrypt old envelopes with
-   * them.
+   * Erases the prekeys and message keys that have expired, so that someone who steals this device
+   * cannot decrypt old envelopes with them.
    */
   eraseExpiredKeys(): Promise<void> {
     return this.update((changes) => {
@@ -189,13 +213,14 @@ export class MailState {
       for (const [address, peer] of this.#peers) {
         const erased = { ...peer, sessionRecord: forgetOldKeys(peer.sessionRecord, wallClockMs()) }
         if (erased.sessionRecord === peer.sessionRecord) continue
-        this.#peers.set(address, erased) // Unlike `setPeer`, this does not mark the peer as recently used.
+        // Unlike `setPeer`, this does not mark the peer as recently used.
+        this.#peers.set(address, erased)
         changes.set(PEER + address, packPeer(erased))
       }
     })
   }
 
-  // ---- peers ---------------------------------------------------------------------------------------------------
+  // ---- peers ------------------------------------------------------------------------------------
 
   peer(id: DeviceAddress): PeerState {
     const { peer, device } = splitAddress(id)
@@ -214,8 +239,8 @@ export class MailState {
   }
 
   /**
-   * Returns the peer's most recently used devices that have given us an access key. Receipts are sent to
-   * these.
+   * Returns the peer's most recently used devices that have given us an access key. Receipts are
+   * sent to these.
    */
   devicesWithAccessKey(peer: PeerId): readonly DeviceAddress[] {
     const devices = [...this.#peers].filter(
@@ -234,16 +259,18 @@ export class MailState {
   }
 
   /**
-   * Makes room for another peer, if necessary by evicting one that we have never written to. Returns false if the table is full and no
-   * peer can be evicted.
+   * Makes room for another peer, if necessary by evicting one that we have never written to.
+   * Returns false if the table is full and no peer can be evicted.
    */
   makeRoom(changes: Changes): boolean {
     if (this.#peers.size < MAIL_PEERS_MAX) return true
     const unanswered = [...this.#peers].filter(([, { hasOurKey }]) => !hasOurKey)
-    // An entry without a session holds only an access key from a link. Such entries cost a stranger nothing to create, so they are
-    // evicted first.
+    // An entry without a session holds only an access key from a link. Such entries cost a stranger
+    // nothing to create, so they are evicted first.
     const [id] =
-      unanswered.find(([, { sessionRecord }]) => sessionRecord.sessions.length === 0) ?? unanswered[0] ?? []
+      unanswered.find(([, { sessionRecord }]) => sessionRecord.sessions.length === 0) ??
+      unanswered[0] ??
+      []
     if (id === undefined) return false
     this.#peers.delete(id)
     changes.set(PEER + id, undefined)
@@ -261,12 +288,14 @@ export class MailState {
   forgetAccessKey(id: DeviceAddress): Promise<void> {
     return this.update((changes) => {
       const peer = this.#peers.get(id)
-      if (peer?.accessKey !== undefined) this.setPeer(id, { ...peer, accessKey: undefined }, changes)
+      if (peer?.accessKey !== undefined)
+        this.setPeer(id, { ...peer, accessKey: undefined }, changes)
     })
   }
 
   /**
-   * Stores an access key that arrived over a link. Its sender has done no proof of work, so no other peer is evicted to make room for it.
+   * Stores an access key that arrived over a link. Its sender has done no proof of work, so no
+   * other peer is evicted to make room for it.
    */
   saveAccessKey(id: DeviceAddress, accessKey: Uint8Array): Promise<void> {
     return this.update((changes) => {
@@ -275,7 +304,7 @@ export class MailState {
     })
   }
 
-  // ---- this client's keys --------------------------------------------------------------------------------------
+  // ---- this client's keys -----------------------------------------------------------------------
 
   get address(): DeviceAddress {
     return deviceAddress(peerIdText(this.me.id), peerIdText(this.device))
@@ -291,7 +320,7 @@ export class MailState {
     changes.set(OWN_PREKEYS, t.encode(PREKEYS, prekeys))
   }
 
-  // ---- receipts that are still to be sent ------------------------------------------------------------------------
+  // ---- receipts that are still to be sent -------------------------------------------------------
 
   receiptsFor(id: PeerId): readonly MailReceipt[] {
     return this.#receipts.get(id) ?? []
@@ -302,8 +331,9 @@ export class MailState {
   }
 
   /**
-   * Queues a receipt, unless it is for a copy from one of our own devices. `read` and `failed` replace an unsent receipt for the same message.
-   * Messages over links cost a stranger nothing, so the receipts of the oldest peer are dropped if there are too many peers.
+   * Queues a receipt, unless it is for a copy from one of our own devices. `read` and `failed`
+   * replace an unsent receipt for the same message. Messages over links cost a stranger nothing, so
+   * the receipts of the oldest peer are dropped if there are too many peers.
    */
   addReceipt(id: PeerId, receipt: MailReceipt, changes: Changes): void {
     const others = this.receiptsFor(id).filter((one) => !equalBytes(one.id, receipt.id))

@@ -11,7 +11,8 @@
 //   published/<edge>           the hour of the signed prekey that an edge was last given
 //   prekeys, accessKey         this client's own keys
 //
-// Storage is authenticated, so a record that cannot be parsed must come from another version, and is ignored.
+// Storage is authenticated, so a record that cannot be parsed must come from another version, and
+// is ignored.
 
 import * as t from '../../protocol/core/base/codec.ts'
 import { peerIdCodec } from '../../protocol/core/identity/peer-id-codec.ts'
@@ -72,11 +73,14 @@ const OUT_RECORD = t.record({
   isMessage: t.flag,
   keepForNextLogin: t.flag,
   parts: t.u16,
-  /** How many of the envelopes have been stored by mailboxes. It is undefined until the parts are encrypted. */
+  /**
+   * How many of the envelopes have been stored by mailboxes. It is undefined until the parts are
+   * encrypted.
+   */
   stored: t.sized(t.optional(t.u16), t.u8),
   /**
-   * The devices that the message is encrypted for, each with an equal, consecutive share of the envelopes. An
-   * empty address means that the device's mailbox refused the message.
+   * The devices that the message is encrypted for, each with an equal, consecutive share of the
+   * envelopes. An empty address means that the device's mailbox refused the message.
    */
   addresses: t.list(t.sized(t.text), { count: t.u8 }),
   /** The receipts included in the envelopes, which are requeued if the message is never sent. */
@@ -100,8 +104,13 @@ const PEER_RECORD = t.record({
   accessKey: optionalKey,
   /** True once we have sent the peer the access key to our own mailbox. */
   hasOurKey: t.flag,
-  /** The latest envelopes that no receipt has confirmed, each with the outbox id of its message, or '' if it has only receipts. */
-  unconfirmed: t.list(t.record({ envelopeId: t.sized(t.text), id: t.sized(t.text) }), { count: t.u8 }),
+  /**
+   * The latest envelopes that no receipt has confirmed, each with the outbox id of its message, or
+   * '' if it has only receipts.
+   */
+  unconfirmed: t.list(t.record({ envelopeId: t.sized(t.text), id: t.sized(t.text) }), {
+    count: t.u8,
+  }),
   sessionRecord: SESSION_RECORD,
 })
 export type PeerState = t.Infer<typeof PEER_RECORD>

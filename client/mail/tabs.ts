@@ -1,28 +1,44 @@
-// Connects the tabs of one identity and elects a leader among them. The leader owns the mailbox connection, the
-// outbox and the encryption keys. It sends messages on behalf of the other tabs, and forwards received messages to them. In Node, the
-// "tabs" are the clients within one process; other processes have to wait until they are elected.
+// Connects the tabs of one identity and elects a leader among them. The leader owns the mailbox
+// connection, the outbox and the encryption keys. It sends messages on behalf of the other tabs,
+// and forwards received messages to them. In Node, the "tabs" are the clients within one process;
+// other processes have to wait until they are elected.
 //
-// The leader is whoever holds a lock. A lock alone is not enough in a browser, where a tab can be suspended
-// at any moment and resume much later with stale keys in memory. So there are three mechanisms:
+// The leader is whoever holds a lock. A lock alone is not enough in a browser, where a tab can be
+// suspended at any moment and resume much later with stale keys in memory. So there are three
+// mechanisms:
 //
-// 1. A tab that is about to be frozen or cached releases the lock, and requests it again when it resumes.
-// 2. A tab can also stop without any event, so followers ping the leader and steal the lock if it stays
-//    silent.
-// 3. Two tabs may still briefly both believe that they lead, so safety comes from fencing. A new leader writes a fencing token to
-//    storage before reading anything, after which the database rejects the commits of earlier leaders. Mail always commits before
-//    it sends or acknowledges an envelope, so a former leader can do no harm.
+// 1. A tab that is about to be frozen or cached releases the lock, and requests it again when it
+//    resumes.
+// 2. A tab can also stop without any event, so followers ping the leader and steal the lock if it
+//    stays silent.
+// 3. Two tabs may still briefly both believe that they lead, so safety comes from fencing. A new
+//    leader writes a fencing token to storage before reading anything, after which the database
+//    rejects the commits of earlier leaders. Mail always commits before it sends or acknowledges an
+//    envelope, so a former leader can do no harm.
 
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { type Alarm, type MailReceipt, nowMs, type Receipt, type Storage, setAlarm } from '../core/index.ts'
+import {
+  type Alarm,
+  type MailReceipt,
+  nowMs,
+  type Receipt,
+  type Storage,
+  setAlarm,
+} from '../core/index.ts'
 import type { OutgoingMessage, ReceivedMessage } from './channel-router.ts'
 
 export type MailedMessage = Omit<OutgoingMessage, 'isConnected' | 'link' | 'signal'>
 
 export type TabMessage =
-  /** A follower sends `ping` to check that there is a leader, and the leader replies with `pong`. */
+  /**
+   * A follower sends `ping` to check that there is a leader, and the leader replies with `pong`.
+   */
   | { readonly kind: 'ping' | 'pong' }
-  /** A follower that is signing out asks the leader to send all receipts now, and the leader reports when it has. */
+  /**
+   * A follower that is signing out asks the leader to send all receipts now, and the leader reports
+   * when it has.
+   */
   | { readonly kind: 'flushReceipts' | 'receiptsFlushed' }
   /** This tab is the new leader. The other tabs then resend their pending messages to it. */
   | { readonly kind: 'elected' }
@@ -52,8 +68,9 @@ export interface MailTabs {
 }
 
 /**
- * Opens the channel to this identity's other tabs. Messages are tagged with the device id, because one Node process may open the same
- * identity from two directories, which count as separate devices.
+ * Opens the channel to this identity's other tabs. Messages are tagged with the device id, because
+ * one Node process may open the same identity from two directories, which count as separate
+ * devices.
  */
 export function connectTabs(
   name: string,
@@ -61,12 +78,14 @@ export function connectTabs(
   receive: (message: TabMessage) => void,
 ): MailTabs {
   const channel = new BroadcastChannel(`waypost mail ${name}`)
-  // A channel does not receive its own messages, so `drain` posts a marker from a second channel. The marker arrives after everything
-  // that the other tabs have already posted.
+  // A channel does not receive its own messages, so `drain` posts a marker from a second channel.
+  // The marker arrives after everything that the other tabs have already posted.
   const echo = new BroadcastChannel(channel.name)
   const echoId = Math.random()
   const draining: (() => void)[] = []
-  channel.onmessage = async ({ data: [from, message] }: MessageEvent<[string | number, TabMessage]>) => {
+  channel.onmessage = async ({
+    data: [from, message],
+  }: MessageEvent<[string | number, TabMessage]>) => {
     if (from === (await device) && !isClosed) receive(message)
     else if (from === echoId) draining.shift()?.()
   }
@@ -94,7 +113,10 @@ export function connectTabs(
 }
 
 export interface ElectionListener {
-  /** This tab is the leader until `term` aborts. It must only write through `storage`, which is fenced. */
+  /**
+   * This tab is the leader until `term` aborts. It must only write through `storage`, which is
+   * fenced.
+   */
   elected(storage: Storage, term: AbortSignal): void
   /** Pings the leader. Call `leaderAnswered` when it replies. */
   ping(): void
@@ -105,8 +127,8 @@ export interface ElectionListener {
 const LOCK = 'tab'
 const PING_INTERVAL_MS = 2_000
 /**
- * Number of unanswered pings after which the leader is presumed dead. We count pings rather than time, so that a follower that was itself
- * suspended does not depose a healthy leader.
+ * Number of unanswered pings after which the leader is presumed dead. We count pings rather than
+ * time, so that a follower that was itself suspended does not depose a healthy leader.
  */
 const UNANSWERED_PINGS_MAX = 3
 const RETRY_MS = 5_000
@@ -173,7 +195,8 @@ export class Election {
   #ping(): void {
     if (this.#unansweredPings++ === UNANSWERED_PINGS_MAX) return void this.#campaign(true)
     this.#listener.ping()
-    // In Node, the leader may be another process, which receives no pings and whose lock cannot be stolen.
+    // In Node, the leader may be another process, which receives no pings and whose lock cannot be
+    // stolen.
     if (typeof indexedDB !== 'undefined')
       this.#alarm = setAlarm(nowMs() + PING_INTERVAL_MS, () => this.#ping())
   }
@@ -184,7 +207,8 @@ export class Election {
     const resume = () => void (this.#term.signal.aborted && this.#campaign())
     document.addEventListener('freeze', () => this.#resign(), until)
     document.addEventListener('resume', resume, until)
-    // A page that is being unloaded rather than cached keeps the lock, so that its final commits succeed.
+    // A page that is being unloaded rather than cached keeps the lock, so that its final commits
+    // succeed.
     globalThis.addEventListener?.('pagehide', ({ persisted }) => persisted && this.#resign(), until)
     globalThis.addEventListener?.('pageshow', resume, until)
   }

@@ -1,5 +1,6 @@
-// Translates between users and peer ids for mail. Concurrent calls for the same user or peer share one promise, so the messages that wait
-// for a lookup continue in their original order, and never wait for the lookup of somebody else.
+// Translates between users and peer ids for mail. Concurrent calls for the same user or peer share
+// one promise, so the messages that wait for a lookup continue in their original order, and never
+// wait for the lookup of somebody else.
 
 import { backoffMs } from '../../protocol/core/base/backoff.ts'
 import { sleep, withDeadline } from '../../protocol/core/base/promises.ts'
@@ -8,8 +9,9 @@ import type { FeatureHost } from '../core/index.ts'
 import type { Users } from '../users/index.ts'
 
 /**
- * If the edge is reachable but its directory fails this many times, which takes about a minute, the message is delivered without a user.
- * Holding it for longer would let a broken directory stop all mail.
+ * If the edge is reachable but its directory fails this many times, which takes about a minute, the
+ * message is delivered without a user. Holding it for longer would let a broken directory stop all
+ * mail.
  */
 const LOOKUP_ATTEMPTS_MAX = 12
 const RETRY_MS = 500
@@ -34,28 +36,48 @@ export class UserLookups {
     return this.#users.userId
   }
 
-  /** Rejects if the user is unknown, or if this device has never seen the user and cannot reach the directory. */
+  /**
+   * Rejects if the user is unknown, or if this device has never seen the user and cannot reach the
+   * directory.
+   */
   peerOf(userId: string, isFresh: boolean): Promise<PeerId> {
-    return shared(this.#peers, userId, async () => (await this.#users.find(userId, { isFresh })).id as PeerId)
+    return shared(
+      this.#peers,
+      userId,
+      async () => (await this.#users.find(userId, { isFresh })).id as PeerId,
+    )
   }
 
-  /** Like `userOf`, but makes only one short attempt, because a receipt must be reported even while we are offline. */
+  /**
+   * Like `userOf`, but makes only one short attempt, because a receipt must be reported even while
+   * we are offline.
+   */
   recipientOf(peer: PeerId): Promise<string | undefined> {
-    const lookup = this.#users.userIdOf(peer).catch(this.#host.reportFailure("looking up a peer's user"))
+    const lookup = this.#users
+      .userIdOf(peer)
+      .catch(this.#host.reportFailure("looking up a peer's user"))
     return withDeadline(lookup, RECEIPT_WAIT_MS, () => undefined)
   }
 
-  /** Resolves to the user that the directory lists for the peer. Never rejects, and stays pending while the edge is unreachable or refuses us. */
+  /**
+   * Resolves to the user that the directory lists for the peer. Never rejects, and stays pending
+   * while the edge is unreachable or refuses us.
+   */
   userOf(peer: PeerId): Promise<string | undefined> {
     const { signal, reportFailure } = this.#host
     return shared(this.#userIds, peer, async () => {
-      for (let attempts = 0, failures = 0; failures < LOOKUP_ATTEMPTS_MAX && !signal.aborted; attempts++) {
+      for (
+        let attempts = 0, failures = 0;
+        failures < LOOKUP_ATTEMPTS_MAX && !signal.aborted;
+        attempts++
+      ) {
         try {
           return await this.#users.userIdOf(peer)
         } catch (error) {
           reportFailure("looking up a peer's user")(error)
           if (!this.#isOffline()) failures++
-          await sleep(backoffMs(attempts, RETRY_MS, RETRY_MAX_MS), signal).catch(() => {}) // The client has closed.
+          // The client has closed.
+          await sleep(backoffMs(attempts, RETRY_MS, RETRY_MAX_MS), signal).catch(() => {})
         }
       }
       return undefined
@@ -63,7 +85,11 @@ export class UserLookups {
   }
 }
 
-function shared<Key, Value>(pending: Map<Key, Promise<Value>>, key: Key, load: () => Promise<Value>) {
+function shared<Key, Value>(
+  pending: Map<Key, Promise<Value>>,
+  key: Key,
+  load: () => Promise<Value>,
+) {
   const promise = pending.get(key) ?? load().finally(() => pending.delete(key))
   pending.set(key, promise)
   return promise

@@ -1,8 +1,9 @@
-// Audio and video between two endpoints. A call uses its own RTCPeerConnection, which the endpoints negotiate over their link. That link is
-// encrypted and authenticated, so no third party can intercept the call.
+// Audio and video between two endpoints. A call uses its own RTCPeerConnection, which the endpoints
+// negotiate over their link. That link is encrypted and authenticated, so no third party can
+// intercept the call.
 //
-// Both sides may change their streams at any time. If two offers collide, the polite side rolls back its own (W3C WebRTC, "perfect
-// negotiation").
+// Both sides may change their streams at any time. If two offers collide, the polite side rolls
+// back its own (W3C WebRTC, "perfect negotiation").
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -16,18 +17,23 @@ import {
   withLowHostPriority,
 } from '../core/index.ts'
 
-/** The total video bitrate for all receivers of a stream. Most internet connections can upload at twice this rate. */
+/**
+ * The total video bitrate for all receivers of a stream. Most internet connections can upload at
+ * twice this rate.
+ */
 const VIDEO_BITS_PER_SECOND = 3_000_000
 /** Video is unusable below this rate. */
 const VIDEO_BITS_MIN = 150_000
 /**
- * Timeout for connecting, after which a call counts as blocked. This is needed because a browser without ICE candidates never reports a
- * failure.
+ * Timeout for connecting, after which a call counts as blocked. This is needed because a browser
+ * without ICE candidates never reports a failure.
  */
 const CONNECT_MS_MAX = 10_000
 
-const NEEDS_TURN = 'No direct path to the peer, and calls do not use the relay. Set up a TURN server.'
-const TURN_FAILS = 'No path to the peer, not even through TURN. Check the network and the TURN server.'
+const NEEDS_TURN =
+  'No direct path to the peer, and calls do not use the relay. Set up a TURN server.'
+const TURN_FAILS =
+  'No path to the peer, not even through TURN. Check the network and the TURN server.'
 
 export interface CallStatus {
   readonly peer: string
@@ -48,8 +54,14 @@ export interface SharedStream {
 interface Signal {
   readonly description?: RTCSessionDescriptionInit
   readonly candidate?: RTCIceCandidateInit
-  /** Accompanies a description, and lists the sender's streams. The metadata is CBOR in base64url. */
-  readonly streams?: readonly { readonly id: string; readonly room: string; readonly metadata: string }[]
+  /**
+   * Accompanies a description, and lists the sender's streams. The metadata is CBOR in base64url.
+   */
+  readonly streams?: readonly {
+    readonly id: string
+    readonly room: string
+    readonly metadata: string
+  }[]
 }
 
 interface RemoteStream {
@@ -65,7 +77,11 @@ export class Call {
   readonly #senders = new Map<MediaStream, Set<RTCRtpSender>>()
   readonly #remote = new Map<string, RemoteStream>()
   /** What the endpoint has said about its streams. */
-  #theirStreams: readonly { readonly id: string; readonly room: string; readonly metadata: unknown }[] = []
+  #theirStreams: readonly {
+    readonly id: string
+    readonly room: string
+    readonly metadata: unknown
+  }[] = []
   #ourStreams: NonNullable<Signal['streams']> = []
   /** The names of all rooms in which either side has ever shared a stream. */
   readonly #allRooms = new Set<string>()
@@ -94,7 +110,8 @@ export class Call {
     const pc = new RTCPeerConnection(configuration)
     this.#pc = pc
     pc.onnegotiationneeded = () => void this.#offer(pc)
-    pc.onicecandidate = ({ candidate }) => candidate && this.#signal({ candidate: candidate.toJSON() })
+    pc.onicecandidate = ({ candidate }) =>
+      candidate && this.#signal({ candidate: candidate.toJSON() })
     pc.onconnectionstatechange = () => {
       if (pc.connectionState === 'connected') this.#connectingSinceMs = undefined
       else this.#connectingSinceMs ??= performance.now()
@@ -107,8 +124,8 @@ export class Call {
   }
 
   /**
-   * In Chromium 156, a connection sometimes stays `new` forever after its first offer was rolled back (2026-12-25). We therefore replace
-   * the connection instead of rolling back.
+   * In Chromium 156, a connection sometimes stays `new` forever after its first offer was rolled
+   * back (2026-12-25). We therefore replace the connection instead of rolling back.
    */
   #replace(old: RTCPeerConnection): RTCPeerConnection {
     const pc = this.#create(old.getConfiguration())
@@ -148,7 +165,10 @@ export class Call {
     )
   }
 
-  /** Sets the streams to send, with their current tracks. `receivers` is the total number of endpoints that we send to. */
+  /**
+   * Sets the streams to send, with their current tracks. `receivers` is the total number of
+   * endpoints that we send to.
+   */
   send(streams: ReadonlyMap<MediaStream, SharedStream>, receivers: number): void {
     this.#ourStreams = [...streams].map(([{ id }, { room, metadata }]) => ({
       id,
@@ -191,14 +211,20 @@ export class Call {
 
   #signal(signal: Signal): void {
     const bytes = utf8(withLowHostPriority(JSON.stringify(signal)))
-    this.#host.send(this.#endpoint, bytes).catch(() => {}) // `linkReturned` repeats a pending offer.
+    // `linkReturned` repeats a pending offer.
+    this.#host.send(this.#endpoint, bytes).catch(() => {})
   }
 
   receive(bytes: Uint8Array): void {
     this.#do(
       async (pc) => {
-        const { description, candidate, streams = [] } = JSON.parse(new TextDecoder().decode(bytes)) as Signal
-        if (candidate !== undefined) return pc.addIceCandidate(candidate).catch(() => {}) // The candidate may belong to an offer that we ignored.
+        const {
+          description,
+          candidate,
+          streams = [],
+        } = JSON.parse(new TextDecoder().decode(bytes)) as Signal
+        // The candidate may belong to an offer that we ignored.
+        if (candidate !== undefined) return pc.addIceCandidate(candidate).catch(() => {})
         if (description === undefined) return
         const isOffer = description.type === 'offer'
         const isCrossing = isOffer && (this.#isOffering || pc.signalingState !== 'stable')
@@ -242,13 +268,20 @@ export class Call {
       remote.isAnnounced = true
       const { stream, ended } = remote
       room.emitFrom(this.#endpoint, (listeners, from) =>
-        listeners.emit('media', stream, { from, ended: ended.promise, metadata: details?.metadata }),
+        listeners.emit('media', stream, {
+          from,
+          ended: ended.promise,
+          metadata: details?.metadata,
+        }),
       )
     }
   }
 
   #isMember(room: RoomAccess | undefined): boolean {
-    return room?.members.some(({ connectionId }) => connectionId === this.#endpoint.connectionId) === true
+    return (
+      room?.members.some(({ connectionId }) => connectionId === this.#endpoint.connectionId) ===
+      true
+    )
   }
 
   /** Restarts ICE to find a new path, unless the call is still connected. */
@@ -260,7 +293,10 @@ export class Call {
     })
   }
 
-  /** Repeats a pending offer after the link has recovered, because the offer or its answer may have been lost. */
+  /**
+   * Repeats a pending offer after the link has recovered, because the offer or its answer may have
+   * been lost.
+   */
   linkReturned(): void {
     if (this.#pc?.signalingState === 'have-local-offer') this.#describe(this.#pc)
   }
@@ -293,12 +329,16 @@ function addTracks(pc: RTCPeerConnection, stream: MediaStream, senders: Set<RTCR
   for (const track of stream.getTracks()) {
     if (isSent(track, senders)) continue
     // `addTrack` throws if we already send the track as part of another stream.
-    if (isSent(track, pc.getSenders())) senders.add(pc.addTransceiver(track, { streams: [stream] }).sender)
+    if (isSent(track, pc.getSenders()))
+      senders.add(pc.addTransceiver(track, { streams: [stream] }).sender)
     else senders.add(pc.addTrack(track, stream))
   }
 }
 
-/** Stops sending whatever is not in `tracks`. A new track of the same kind takes over the sender, which needs no negotiation. */
+/**
+ * Stops sending whatever is not in `tracks`. A new track of the same kind takes over the sender,
+ * which needs no negotiation.
+ */
 async function replaceOrRemoveTracks(
   pc: RTCPeerConnection,
   tracks: readonly MediaStreamTrack[],
@@ -306,8 +346,11 @@ async function replaceOrRemoveTracks(
 ): Promise<void> {
   for (const sender of senders) {
     if (tracks.some((track) => track === sender.track)) continue
-    const next = tracks.find((track) => track.kind === sender.track?.kind && !isSent(track, senders))
-    if (next !== undefined) await sender.replaceTrack(next).catch(() => {}) // If the browser refuses, the track gets a new sender.
+    const next = tracks.find(
+      (track) => track.kind === sender.track?.kind && !isSent(track, senders),
+    )
+    // If the browser refuses, the track gets a new sender.
+    if (next !== undefined) await sender.replaceTrack(next).catch(() => {})
     if (sender.track === next) continue
     pc.removeTrack(sender)
     senders.delete(sender)
@@ -315,8 +358,8 @@ async function replaceOrRemoveTracks(
 }
 
 /**
- * Lowers the resolution and bitrate as the number of receivers grows, because we send a copy to each receiver. The browser adapts both
- * settings further to each connection.
+ * Lowers the resolution and bitrate as the number of receivers grows, because we send a copy to
+ * each receiver. The browser adapts both settings further to each connection.
  */
 async function scaleVideo(sender: RTCRtpSender, receivers: number): Promise<void> {
   if (sender.track?.kind !== 'video') return
@@ -325,5 +368,7 @@ async function scaleVideo(sender: RTCRtpSender, receivers: number): Promise<void
   if (encoding === undefined) return // Firefox has no encodings before the first offer.
   encoding.maxBitrate = Math.max(VIDEO_BITS_MIN, VIDEO_BITS_PER_SECOND / receivers)
   encoding.scaleResolutionDownBy = Math.sqrt(Math.max(1, receivers))
-  await sender.setParameters(parameters).catch(() => {}) // This fails during a negotiation. The parameters are set again when the streams or receivers next change.
+  // This fails during a negotiation. The parameters are set again when the streams or receivers
+  // next change.
+  await sender.setParameters(parameters).catch(() => {})
 }

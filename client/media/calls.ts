@@ -1,4 +1,5 @@
-// Decides which endpoints receive which media streams. There is one call for each pair of endpoints that share a stream.
+// Decides which endpoints receive which media streams. There is one call for each pair of endpoints
+// that share a stream.
 
 import { lacks } from '../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
@@ -12,10 +13,16 @@ import {
 } from '../core/index.ts'
 import { Call, type SharedStream } from './call.ts'
 
-/** A peer may see us join a room before we have its list of members. Its signals wait this long for that list, up to this total size. */
+/**
+ * A peer may see us join a room before we have its list of members. Its signals wait this long for
+ * that list, up to this total size.
+ */
 const EARLY_MS_MAX = 30_000
 const EARLY_BYTES_MAX = 256_000
-/** How often we look for changed tracks. A `MediaStream` fires no event when a script adds or removes one. */
+/**
+ * How often we look for changed tracks. A `MediaStream` fires no event when a script adds or
+ * removes one.
+ */
 const TRACK_CHECK_MS = 100
 
 export class Calls {
@@ -24,7 +31,11 @@ export class Calls {
   /** The active calls, keyed by connection id. */
   readonly #calls = new Map<string, Call>()
   /** The signals of endpoints that may not call us yet, oldest first. */
-  readonly #early: { readonly from: Endpoint; readonly bytes: Uint8Array; readonly atMs: number }[] = []
+  readonly #early: {
+    readonly from: Endpoint
+    readonly bytes: Uint8Array
+    readonly atMs: number
+  }[] = []
   readonly #stopWatching: () => void
 
   constructor(host: FeatureHost) {
@@ -66,18 +77,23 @@ export class Calls {
     while (this.#early[0] !== undefined && !isRecent(this.#early[0])) this.#early.shift()
     // Small signals count as 1 kB, which bounds their number too.
     const own = this.#early.filter((signal) => signal.from.id === from.id)
-    const size = own.reduce((sum, signal) => sum + Math.max(1_000, signal.bytes.length), bytes.length)
+    const size = own.reduce(
+      (sum, signal) => sum + Math.max(1_000, signal.bytes.length),
+      bytes.length,
+    )
     if (size > EARLY_BYTES_MAX) this.#host.dropped('not-allowed')
     else this.#early.push({ from, bytes, atMs: performance.now() })
   }
 
   /**
-   * An answer reveals our addresses, so only a member with the right `send` can start a call. The peer id must match too, because a link
-   * proves only that id. A stranger can claim a member's connection id before the member arrives, and leave signals for its call.
+   * An answer reveals our addresses, so only a member with the right `send` can start a call. The
+   * peer id must match too, because a link proves only that id. A stranger can claim a member's
+   * connection id before the member arrives, and leave signals for its call.
    */
   #mayCall({ id, connectionId }: Endpoint): boolean {
     return this.#memberships(connectionId).some(
-      (member) => member.id === id && (this.#calls.has(connectionId) || !lacks(member, DENIED.send)),
+      (member) =>
+        member.id === id && (this.#calls.has(connectionId) || !lacks(member, DENIED.send)),
     )
   }
 
@@ -88,7 +104,10 @@ export class Calls {
     )
   }
 
-  /** Sends each member the streams that are meant for it, and ends the calls with members who have left. */
+  /**
+   * Sends each member the streams that are meant for it, and ends the calls with members who have
+   * left.
+   */
   membersChanged(): void {
     const streams = new Map<
       string,
@@ -103,10 +122,12 @@ export class Calls {
         known.shares.set(stream, shared)
       }
     }
-    for (const { endpoint, shares } of streams.values()) this.#call(endpoint).send(shares, streams.size)
+    for (const { endpoint, shares } of streams.values())
+      this.#call(endpoint).send(shares, streams.size)
     for (const [connectionId, call] of this.#calls) {
       if (!streams.has(connectionId)) call.send(new Map(), streams.size)
-      if (call.hasLeft || this.#memberships(connectionId).length === 0) this.#end(connectionId, call)
+      if (call.hasLeft || this.#memberships(connectionId).length === 0)
+        this.#end(connectionId, call)
       else call.announce()
     }
     for (const signal of this.#early.splice(0).filter(isRecent))

@@ -12,7 +12,10 @@ declare module '../core/index.ts' {
   }
 }
 
-/** Does nothing on platforms without WebRTC. The rest of the code loads with the first stream that we or a peer share. */
+/**
+ * Does nothing on platforms without WebRTC. The rest of the code loads with the first stream that
+ * we or a peer share.
+ */
 export function openMedia(waypost: Waypost): void {
   if (typeof RTCPeerConnection !== 'function') return
   const host = hostOf(waypost, 'media')

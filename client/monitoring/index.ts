@@ -1,6 +1,7 @@
-// Sends the edge periodic reports, which provide the data for the dashboard and the health API. In each room, the client reports its
-// links to that room's members. In each period, one of these reports also carries the client's message counts, offline time, errors and
-// trace spans. The edge sets the period.
+// Sends the edge periodic reports, which provide the data for the dashboard and the health API. In
+// each room, the client reports its links to that room's members. In each period, one of these
+// reports also carries the client's message counts, offline time, errors and trace spans. The edge
+// sets the period.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { type PeerId, parsePeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -15,12 +16,24 @@ import {
   TRAFFIC_COUNTS,
 } from '../../protocol/monitoring/client-report.ts'
 import { REPORT_LINKS_MAX, REPORT_SILENT_PERIODS } from '../../protocol/monitoring/limits.ts'
-import { type Endpoint, type FeatureHost, hostOf, type RoomLink, type Waypost } from '../core/index.ts'
+import {
+  type Endpoint,
+  type FeatureHost,
+  hostOf,
+  type RoomLink,
+  type Waypost,
+} from '../core/index.ts'
 import { MessageTraces } from './message-traces.ts'
 
-/** Reports are jittered by up to this fraction of the period, so that clients that joined together do not report together. */
+/**
+ * Reports are jittered by up to this fraction of the period, so that clients that joined together
+ * do not report together.
+ */
 const REPORT_SPREAD = 0.25
-/** A link's time on a path is counted only if it lasted at least this long, because every link briefly uses the relay at first. */
+/**
+ * A link's time on a path is counted only if it lasted at least this long, because every link
+ * briefly uses the relay at first.
+ */
 const PATH_SECONDS_MIN = 5
 
 /** Error counts for all clients on this page, accumulated since the last report by any of them. */
@@ -29,7 +42,10 @@ let errors: Record<string, number> = {}
 /** Counts a client's offline time, its errors, and how long its links stay on each path. */
 class ClientCounters {
   readonly #host: FeatureHost
-  readonly #paths = new Map<string, { readonly path: 'direct' | 'relay'; readonly sinceMs: number }>()
+  readonly #paths = new Map<
+    string,
+    { readonly path: 'direct' | 'relay'; readonly sinceMs: number }
+  >()
   #counts: ClientCounts = {}
   #sinceMs = performance.now()
   #offlineSinceMs: number | undefined
@@ -59,9 +75,13 @@ class ClientCounters {
     return counts
   }
 
-  /** Offline time is counted only if a connection to the edge failed while the device believed that it had a network. */
+  /**
+   * Offline time is counted only if a connection to the edge failed while the device believed that
+   * it had a network.
+   */
   #onlineChanged(isOnline: boolean, hadFailed: boolean): void {
-    if (!isOnline && globalThis.navigator?.onLine !== false) this.#offlineSinceMs = performance.now()
+    if (!isOnline && globalThis.navigator?.onLine !== false)
+      this.#offlineSinceMs = performance.now()
     if (!isOnline || this.#offlineSinceMs === undefined) return
     if (hadFailed) this.#add('offlineMs', performance.now() - this.#offlineSinceMs)
     this.#offlineSinceMs = undefined
@@ -69,7 +89,11 @@ class ClientCounters {
 
   #linkChanged(endpoint: Endpoint): void {
     const link = this.#host.links.of(endpoint)
-    const path = link?.isReachable ? (link.receivedAtMs === undefined ? 'relay' : 'direct') : undefined
+    const path = link?.isReachable
+      ? link.receivedAtMs === undefined
+        ? 'relay'
+        : 'direct'
+      : undefined
     const before = this.#paths.get(endpoint.connectionId)
     if (before?.path === path) return
     if (path === undefined) this.#paths.delete(endpoint.connectionId)
@@ -86,12 +110,15 @@ class ClientCounters {
 }
 
 /**
- * Reporting starts when the first peer connects. If none does, it starts after this delay, so that rooms with a single member are
- * reported too. Reporting does not start immediately, because fetching the reporting period from the edge would delay the client's
- * first message.
+ * Reporting starts when the first peer connects. If none does, it starts after this delay, so that
+ * rooms with a single member are reported too. Reporting does not start immediately, because
+ * fetching the reporting period from the edge would delay the client's first message.
  */
 const ALONE_MS = 5_000
-/** The first report comes within this time, even if the period is longer, so that short sessions are reported too. */
+/**
+ * The first report comes within this time, even if the period is longer, so that short sessions are
+ * reported too.
+ */
 const FIRST_REPORT_MS_MAX = 60_000
 
 export function openReports(waypost: Waypost): void {
@@ -116,7 +143,8 @@ export function openReports(waypost: Waypost): void {
   // The first period is random, so that clients that started together do not report together.
   let isStarted = false
   const start = () => {
-    if (!isStarted) void schedule(REPORT_SPREAD + (1 - REPORT_SPREAD) * Math.random(), FIRST_REPORT_MS_MAX)
+    if (!isStarted)
+      void schedule(REPORT_SPREAD + (1 - REPORT_SPREAD) * Math.random(), FIRST_REPORT_MS_MAX)
     isStarted = true
   }
   wait(ALONE_MS, start)
@@ -137,7 +165,10 @@ class Reports {
     host.extend({ traceMessage: this.traces.trace })
   }
 
-  /** Sends one report to each room. Only the first report includes the message counts and the client's own counters. */
+  /**
+   * Sends one report to each room. Only the first report includes the message counts and the
+   * client's own counters.
+   */
   send(): void {
     const { links, suite } = this.#host
     // The groups of topic meshes come last, so that the application's rooms report all their links.
@@ -145,11 +176,15 @@ class Reports {
     const rooms = [...links.rooms].sort((a, b) => (keyOf(a.name) < keyOf(b.name) ? -1 : 1))
     if (rooms.length === 0) return
     const { delivered, failed } = links.activity
-    let messages = { delivered: delivered - this.#reported.delivered, failed: failed - this.#reported.failed }
+    let messages = {
+      delivered: delivered - this.#reported.delivered,
+      failed: failed - this.#reported.failed,
+    }
     this.#reported = { delivered, failed }
     const isSilentPeriod = this.#period++ % REPORT_SILENT_PERIODS !== 0
     const native = Object.values(suite.status).every((backend) => backend === 'native')
-    // Both ends of a link report it in the same room, which is their first shared room in this order.
+    // Both ends of a link report it in the same room, which is their first shared room in this
+    // order.
     const known = new Set<PeerId>()
     let isFirst = true
     for (const room of rooms) {

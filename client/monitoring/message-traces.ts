@@ -1,8 +1,9 @@
 // Traces a sample of the messages in rooms, if the edge has a trace collector.
 //
-// Messages carry no trace context. Their ids are random and travel encrypted, so the sender and all receivers can decide from the id alone
-// whether a message is sampled, and use that id as the trace id. The spans wait for the client's next report, and cost no extra request.
-// Messages outside rooms are never traced, because matching spans would tell the edge who sent a piece of mail.
+// Messages carry no trace context. Their ids are random and travel encrypted, so the sender and all
+// receivers can decide from the id alone whether a message is sampled, and use that id as the trace
+// id. The spans wait for the client's next report, and cost no extra request. Messages outside
+// rooms are never traced, because matching spans would tell the edge who sent a piece of mail.
 
 import type { ReportedSpan } from '../../protocol/monitoring/client-report.ts'
 import { REPORT_SPANS_MAX } from '../../protocol/monitoring/limits.ts'
@@ -21,10 +22,17 @@ export class MessageTraces {
     if (this.sample === 0 || rankOf(id) >= this.sample || channel.startsWith('waypost/')) return
     const atMs = nowMs()
     const add = (via?: Via) => {
-      const flags = { isSender: typeof outcome !== 'string', failed: !via, direct: via === 'direct' }
+      const flags = {
+        isSender: typeof outcome !== 'string',
+        failed: !via,
+        direct: via === 'direct',
+      }
       this.#spans.push({ id: id.slice(), ...flags, atMs, durationMs: nowMs() - atMs })
-      // Both ends keep the spans with the lowest ranks, so they tend to keep the same messages when there are too many.
-      this.#spans = this.#spans.sort((a, b) => rankOf(a.id) - rankOf(b.id)).slice(0, REPORT_SPANS_MAX)
+      // Both ends keep the spans with the lowest ranks, so they tend to keep the same messages when
+      // there are too many.
+      this.#spans = this.#spans
+        .sort((a, b) => rankOf(a.id) - rankOf(b.id))
+        .slice(0, REPORT_SPANS_MAX)
     }
     if (typeof outcome === 'string') add(outcome)
     else outcome.then(add, () => add())

@@ -1,5 +1,5 @@
-// Creates the direct paths of a Node client, and holds what they share: the TCP listener, our addresses and the WebRTC
-// library.
+// Creates the direct paths of a Node client, and holds what they share: the TCP listener, our
+// addresses and the WebRTC library.
 
 import { type Address, abilitiesIn, addressText } from '../../protocol/node/addresses.ts'
 import { ADDRESSES_MAX } from '../../protocol/node/limits.ts'
@@ -13,7 +13,10 @@ import { PortMapping } from './port-mapping.ts'
 import { loadRtcLibrary, type RtcLibrary } from './rtc-connection.ts'
 import { TcpListener } from './tcp-listener.ts'
 
-/** Maximum number of direct connections to the application's peers. Further peers are reached through the relay. */
+/**
+ * Maximum number of direct connections to the application's peers. Further peers are reached
+ * through the relay.
+ */
 const NODE_CONNECTIONS_MAX = 256
 
 export class NodeConnector implements Connector {
@@ -60,15 +63,22 @@ export class NodeConnector implements Connector {
   }
 
   /**
-   * The addresses to advertise. The public address is reachable only if the port is mapped, forwarded manually, or behind a cloud
-   * provider's one-to-one NAT.
+   * The addresses to advertise. The public address is reachable only if the port is mapped,
+   * forwarded manually, or behind a cloud provider's one-to-one NAT.
    */
   get addresses(): readonly Address[] {
-    const [port, host, mapping] = [this.listener?.port, this.publicHost.known, this.#mapping?.status]
+    const [port, host, mapping] = [
+      this.listener?.port,
+      this.publicHost.known,
+      this.#mapping?.status,
+    ]
     if (port === undefined) return []
     const publicPort = mapping?.state === 'mapped' ? mapping.publicPort : port
     const own = interfaceHosts().filter((each) => each !== host)
-    const all = [...(host ? [{ host, port: publicPort }] : []), ...own.map((each) => ({ host: each, port }))]
+    const all = [
+      ...(host ? [{ host, port: publicPort }] : []),
+      ...own.map((each) => ({ host: each, port })),
+    ]
     return all.slice(0, ADDRESSES_MAX)
   }
 

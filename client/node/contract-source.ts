@@ -1,10 +1,12 @@
-// A source of peers that are registered on an Ethereum-compatible blockchain. It reads them through any JSON-RPC node.
+// A source of peers that are registered on an Ethereum-compatible blockchain. It reads them through
+// any JSON-RPC node.
 
 import type { PeerSource } from './api.ts'
 
 /**
- * Returns a source for `findPeers()` that calls a contract's view function. The function takes no arguments and returns one string of
- * addresses, separated by white space. `selector` is the function's four-byte selector in hexadecimal.
+ * Returns a source for `findPeers()` that calls a contract's view function. The function takes no
+ * arguments and returns one string of addresses, separated by white space. `selector` is the
+ * function's four-byte selector in hexadecimal.
  *
  * @example
  * const source = contractSource('https://rpc.example', process.env.CONTRACT, process.env.SELECTOR)
@@ -19,7 +21,10 @@ export function contractSource(rpcUrl: string, contract: string, selector: strin
     async find({ signal }) {
       const response = await fetch(rpcUrl, { method: 'POST', headers, body, signal })
       if (!response.ok) throw new Error(`the JSON-RPC node answered with status ${response.status}`)
-      const { result, error } = (await response.json()) as { result?: string; error?: { message: string } }
+      const { result, error } = (await response.json()) as {
+        result?: string
+        error?: { message: string }
+      }
       if (error) throw new Error(`the call to ${contract} failed: ${error.message}`)
       // The Ethereum ABI encodes a string as a 32-byte offset, a 32-byte length, and then the text.
       const bytes = Buffer.from(result?.slice(2) ?? '', 'hex')

@@ -1,11 +1,17 @@
-// Implements `findPeers`. A finder polls its sources for addresses, dials them, and also joins a room at the edge. Once a link
-// works, both peers prove that they know the group's name, and only then is the peer revealed to the application.
+// Implements `findPeers`. A finder polls its sources for addresses, dials them, and also joins a
+// room at the edge. Once a link works, both peers prove that they know the group's name, and only
+// then is the peer revealed to the application.
 
 import { createHash, createHmac, timingSafeEqual } from 'node:crypto'
 import dns from 'node:dns/promises'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { type Address, addressText, parseAddress } from '../../protocol/node/addresses.ts'
-import { REDIAL_MS, SOURCE_ADDRESSES_MAX, SOURCE_PERIOD_MS, VERIFY_MS } from '../../protocol/node/limits.ts'
+import {
+  REDIAL_MS,
+  SOURCE_ADDRESSES_MAX,
+  SOURCE_PERIOD_MS,
+  VERIFY_MS,
+} from '../../protocol/node/limits.ts'
 import {
   checkOptions,
   type Endpoint,
@@ -29,7 +35,10 @@ import { KEY_BYTES } from './tcp-listener.ts'
 
 /** Our DHT entries last an hour, and are renewed after half an hour. */
 const DHT_TTL_MS = 3_600_000
-/** Maximum number of addresses per peer in the DHT, so that a single peer cannot fill the whole list. */
+/**
+ * Maximum number of addresses per peer in the DHT, so that a single peer cannot fill the whole
+ * list.
+ */
 const DHT_ADDRESSES_MAX = 3
 
 function dnsSource(domain: string): PeerSource {
@@ -39,9 +48,12 @@ function dnsSource(domain: string): PeerSource {
       dns.resolveSrv(`_waypost._tcp.${domain}`),
     ])
     if (texts.status === 'rejected' && services.status === 'rejected')
-      throw new Error(`no TXT record at _waypost.${domain}, and no SRV record at _waypost._tcp.${domain}`, {
-        cause: texts.reason,
-      })
+      throw new Error(
+        `no TXT record at _waypost.${domain}, and no SRV record at _waypost._tcp.${domain}`,
+        {
+          cause: texts.reason,
+        },
+      )
     return [
       ...itemsOf(texts).flatMap((parts) => /^waypost=(.*)/.exec(parts.join(''))?.[1] ?? []),
       ...itemsOf(services).map(({ name, port }) => `${name}:${port}`),
@@ -50,7 +62,10 @@ function dnsSource(domain: string): PeerSource {
   return { name: 'dns', find }
 }
 
-/** Finds peers through the DHT, where each peer registers under the group's tag and publishes its addresses in a signed record. */
+/**
+ * Finds peers through the DHT, where each peer registers under the group's tag and publishes its
+ * addresses in a signed record.
+ */
 function dhtSource(waypost: Waypost, connector: NodeConnector, tag: string): PeerSource {
   const dht = dhtOf(waypost)
   const name = `waypost/node/${tag}`
@@ -83,7 +98,8 @@ function itemsOf<Item>(result: PromiseSettledResult<Item[]>): Item[] {
   return result.status === 'fulfilled' ? result.value : []
 }
 
-// ---- the key derived from a group's name (sources see only a tag derived from it, while peers prove that they hold the key)
+// ---- the key derived from a group's name (sources see only a tag derived from it, while peers
+// prove that they hold the key)
 
 export class GroupKey {
   readonly tag: Buffer
@@ -101,8 +117,8 @@ export class GroupKey {
   }
 
   /**
-   * A proof is bound to the connection ids of both its sender and its receiver, so neither the receiver nor a third party can
-   * reuse it.
+   * A proof is bound to the connection ids of both its sender and its receiver, so neither the
+   * receiver nor a third party can reuse it.
    */
   proof(from: Endpoint, to: Endpoint): Buffer {
     return this.#mac(`proof ${from.id} ${from.connectionId} ${to.id} ${to.connectionId}`)
@@ -118,7 +134,8 @@ export class GroupKey {
   }
 }
 
-// ---- dialling the addresses that sources report, until a peer is found at each (duplicates are dialled only once)
+// ---- dialling the addresses that sources report, until a peer is found at each (duplicates are
+// dialled only once)
 
 interface DiallerOwner {
   dial(address: Address, source: string): Promise<Endpoint>
@@ -151,12 +168,19 @@ class Dialler {
       const address = parseAddress(text)
       if (address === undefined) {
         this.#owner.problem(
-          new TypeError(`${JSON.stringify(text)} is not a valid address; use host:port or id@host:port`),
+          new TypeError(
+            `${JSON.stringify(text)} is not a valid address; use host:port or id@host:port`,
+          ),
           source,
         )
         continue
       }
-      const target = this.#targets.get(text) ?? { address, sources: new Set(), tries: 0, dueAtMs: 0 }
+      const target = this.#targets.get(text) ?? {
+        address,
+        sources: new Set(),
+        tries: 0,
+        dueAtMs: 0,
+      }
       this.#targets.set(text, target)
       named.add(target)
     }
@@ -195,11 +219,17 @@ const SOURCE_TIMEOUT_MS = 20_000
 /** Maximum number of peers per finder. Further peers are ignored. */
 const FOUND_PEERS_MAX = 256
 
-/** An endpoint that may belong to the group. We send it our proof of membership as soon as its link works. */
+/**
+ * An endpoint that may belong to the group. We send it our proof of membership as soon as its link
+ * works.
+ */
 interface Candidate {
   readonly endpoint: Endpoint
   readonly source: string
-  /** When to give up on the candidate. Candidates found through the edge's room do not expire while they are in that room. */
+  /**
+   * When to give up on the candidate. Candidates found through the edge's room do not expire while
+   * they are in that room.
+   */
   readonly untilMs: number
   isProofSent: boolean
 }
@@ -290,7 +320,7 @@ export class Finder {
     return open
   })
 
-  // ---- sources -------------------------------------------------------------------------------------------------------
+  // ---- sources ----------------------------------------------------------------------------------
 
   #poll(): void {
     if (this.#options.edge !== false) this.#room ??= this.#joinRoom()
@@ -302,7 +332,8 @@ export class Finder {
     const signal = AbortSignal.any([this.#closing.signal, AbortSignal.timeout(SOURCE_TIMEOUT_MS)])
     try {
       const addresses = await Promise.resolve().then(() => source.find({ signal }))
-      if (!Array.isArray(addresses)) throw new TypeError('find() must resolve to a list of addresses')
+      if (!Array.isArray(addresses))
+        throw new TypeError('find() must resolve to a list of addresses')
       if (!this.#closing.signal.aborted) this.#dialler.answered(source.name, addresses)
     } catch (error) {
       this.#problem(error, source.name)
@@ -325,7 +356,8 @@ export class Finder {
       memberLeft: ({ connectionId }) => void this.#candidates.delete(connectionId),
       closed: (reason) => {
         this.#room = undefined
-        for (const [key, { source }] of this.#candidates) if (source === 'edge') this.#candidates.delete(key)
+        for (const [key, { source }] of this.#candidates)
+          if (source === 'edge') this.#candidates.delete(key)
         this.#problem(new Error(`the room at the edge has closed: ${reason}`), 'edge')
       },
     })
@@ -333,20 +365,24 @@ export class Finder {
   }
 
   #retry(): void {
-    for (const [key, { untilMs }] of this.#candidates) if (untilMs <= nowMs()) this.#candidates.delete(key)
+    for (const [key, { untilMs }] of this.#candidates)
+      if (untilMs <= nowMs()) this.#candidates.delete(key)
     this.#dialler.dialDue()
   }
 
   #problem(error: unknown, source: string): void {
     if (this.#closing.signal.aborted) return
-    this.#listeners.emit('problem', error instanceof Error ? error : new Error(String(error)), { source })
+    this.#listeners.emit('problem', error instanceof Error ? error : new Error(String(error)), {
+      source,
+    })
   }
 
-  // ---- proofs --------------------------------------------------------------------------------------------------------
+  // ---- proofs -----------------------------------------------------------------------------------
 
   #accepts(id: string): boolean {
     const { self, isBlocked } = this.#host
-    if (id === self.id || isBlocked(id as Endpoint['id']) || this.#found.size >= FOUND_PEERS_MAX) return false
+    if (id === self.id || isBlocked(id as Endpoint['id']) || this.#found.size >= FOUND_PEERS_MAX)
+      return false
     try {
       return this.#options.accept === undefined || this.#options.accept(id) === true
     } catch (error) {
@@ -387,7 +423,11 @@ export class Finder {
   }
 
   #sendProof(to: Endpoint, kind: number): void {
-    const message = Buffer.concat([this.#key.tag, Uint8Array.of(kind), this.#key.proof(this.#host.self, to)])
+    const message = Buffer.concat([
+      this.#key.tag,
+      Uint8Array.of(kind),
+      this.#key.proof(this.#host.self, to),
+    ])
     this.#host.send(to, message).catch(() => {}) // The link has ended.
   }
 
@@ -399,7 +439,11 @@ export class Finder {
     if (message[KEY_BYTES] === REQUEST) this.#sendProof(from, REPLY)
     if (this.#isFound(from) || !this.#host.links.of(from)?.isReachable) return
     const { id, connectionId } = from
-    const peer = { id, connectionId, source: this.#candidates.get(connectionId)?.source ?? 'incoming' }
+    const peer = {
+      id,
+      connectionId,
+      source: this.#candidates.get(connectionId)?.source ?? 'incoming',
+    }
     this.#found.set(connectionId, peer)
     this.#introductions.verified(peer)
     this.#host.links.reveal(peer)
@@ -425,7 +469,9 @@ function checkFindPeers(
   options: FindPeersOptions,
 ): void {
   if (typeof name !== 'string' || name === '')
-    throw new TypeError("findPeers: the second argument must be the name of the group, such as 'printers'")
+    throw new TypeError(
+      "findPeers: the second argument must be the name of the group, such as 'printers'",
+    )
   checkOptions('findPeers', options, ['mdns', 'edge', 'dht', 'dns', 'list', 'sources', 'accept'])
   const { mdns, dht, dns, list, sources, accept } = options
   for (const flag of ['mdns', 'edge', 'dht'] as const)

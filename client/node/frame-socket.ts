@@ -1,4 +1,5 @@
-// A TCP socket that carries frames. It closes itself if the peer sends an invalid frame or falls too far behind in reading.
+// A TCP socket that carries frames. It closes itself if the peer sends an invalid frame or falls
+// too far behind in reading.
 
 import type { Socket } from 'node:net'
 import { WireError } from '../../protocol/core/base/bytes.ts'
@@ -7,8 +8,8 @@ import { FrameReader, frameHeader, type TcpFrameKind } from '../../protocol/node
 import { DATAGRAM_QUEUE_BYTES_MAX, UNSENT_BYTES_MAX } from '../../protocol/node/limits.ts'
 
 /**
- * Maximum size of a TCP frame. The second, smaller limit applies until the peer has identified itself. The socket is closed if a frame
- * exceeds the limit.
+ * Maximum size of a TCP frame. The second, smaller limit applies until the peer has identified
+ * itself. The socket is closed if a frame exceeds the limit.
  */
 const TCP_FRAME_BYTES_MAX = 128 * KIB
 const FIRST_FRAME_BYTES_MAX = 64

@@ -1,5 +1,5 @@
-// Makes a Node process a full peer, with direct TCP and WebRTC links, port mapping, and ways to find peers other than the
-// edge.
+// Makes a Node process a full peer, with direct TCP and WebRTC links, port mapping, and ways to
+// find peers other than the edge.
 
 import { isIPv4 } from 'node:net'
 import { parseAddress } from '../../protocol/node/addresses.ts'
@@ -32,19 +32,24 @@ const OWN_OPTIONS = ['directory', 'port', 'portMapping', 'portPrediction', 'tcp'
 const connectors = new WeakMap<Waypost, NodeConnector>()
 
 /**
- * Connects to an edge, like `connect()` in a browser. Links to other Node peers use TCP where possible, and links to browsers
- * use WebRTC.
+ * Connects to an edge, like `connect()` in a browser. Links to other Node peers use TCP where
+ * possible, and links to browsers use WebRTC.
  *
  * @example
  * import { connect } from 'waypost/node'
  *
  * const waypost = await connect('https://edge.example.com', { identity: 'printer', port: 4000 })
  */
-export async function connect(edge: string | readonly string[], options: NodeOptions = {}): Promise<Waypost> {
+export async function connect(
+  edge: string | readonly string[],
+  options: NodeOptions = {},
+): Promise<Waypost> {
   checkConnect(edge, options)
   const { directory, identity, port, portMapping, portPrediction, tcp, webrtc, ...shared } = options
   const choice = typeof identity === 'string' ? { name: identity } : identity
-  const persistent = choice && { identity: { ...choice, ...(directory !== undefined && { directory }) } }
+  const persistent = choice && {
+    identity: { ...choice, ...(directory !== undefined && { directory }) },
+  }
   const waypost = await connectClient(edge, { ...shared, ...persistent } as ConnectOptions)
   try {
     connectors.set(waypost, await NodeConnector.open(hostOf(waypost, 'node'), options))
@@ -56,19 +61,24 @@ export async function connect(edge: string | readonly string[], options: NodeOpt
 }
 
 /**
- * Finds Node peers that use the same group name and connects to them. `waypost.channel()` can then reach them even without the
- * edge.
+ * Finds Node peers that use the same group name and connects to them. `waypost.channel()` can then
+ * reach them even without the edge.
  *
  * @example
  * const finder = findPeers(waypost, 'printers', { list: ['10.0.0.7:4000'] })
  * finder.on('join', (peer) => console.log(`found ${peer.id} through ${peer.source}`))
  */
-export function findPeers(waypost: Waypost, name: string, options: FindPeersOptions = {}): PeerFinder {
+export function findPeers(
+  waypost: Waypost,
+  name: string,
+  options: FindPeersOptions = {},
+): PeerFinder {
   return new Finder(waypost, connectorOf(waypost, 'findPeers'), name, options).api
 }
 
 /**
- * Returns the client's port, addresses and direct connections. This is a typed view of `waypost.status().report.node`.
+ * Returns the client's port, addresses and direct connections. This is a typed view of
+ * `waypost.status().report.node`.
  *
  * @example
  * const { port, connections } = nodeStatus(waypost)
@@ -87,20 +97,26 @@ function connectorOf(waypost: Waypost, caller: string): NodeConnector {
 
 function checkConnect(edge: string | readonly string[], options: NodeOptions): void {
   if ([edge].flat().some((each) => String(each).startsWith('/')))
-    throw new TypeError('connect: in Node, the edge must be an absolute URL, such as http://localhost:8787')
+    throw new TypeError(
+      'connect: in Node, the edge must be an absolute URL, such as http://localhost:8787',
+    )
   checkOptions('connect', options, [...CONNECT_OPTIONS, ...OWN_OPTIONS])
   const { port = 0, portMapping = false, tcp = true, relayOnly } = options
   for (const name of ['portPrediction', 'tcp', 'webrtc'] as const)
     if (typeof (options[name] ?? true) !== 'boolean')
       throw new TypeError(`connect: ${name} must be a boolean`)
   if (!Number.isInteger(port) || port < 0 || port > 65_535)
-    throw new RangeError(`connect: port must be a whole number from 0 to 65535, not ${JSON.stringify(port)}`)
+    throw new RangeError(
+      `connect: port must be a whole number from 0 to 65535, not ${JSON.stringify(port)}`,
+    )
   if (typeof portMapping !== 'boolean' && !isGateway(portMapping?.gateway))
     throw new TypeError(
       "connect: portMapping must be a boolean or an object such as { gateway: '192.168.1.1' }",
     )
   if ((port !== 0 || portMapping !== false) && (!tcp || relayOnly))
-    throw new TypeError('connect: port and portMapping need TCP; leave out `tcp: false` and `relayOnly`')
+    throw new TypeError(
+      'connect: port and portMapping need TCP; leave out `tcp: false` and `relayOnly`',
+    )
 }
 
 const isGateway = (text: string) => isIPv4(parseAddress(text)?.host ?? String(text))

@@ -1,5 +1,6 @@
-// Establishes links without the edge. Two peers exchange their ids over a TCP socket, which then carries their signaling and
-// relayed traffic in place of a room. The ids are only claims until the link's handshake has verified them.
+// Establishes links without the edge. Two peers exchange their ids over a TCP socket, which then
+// carries their signaling and relayed traffic in place of a room. The ids are only claims until the
+// link's handshake has verified them.
 
 import { connect } from 'node:net'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
@@ -13,7 +14,10 @@ import type { NodeConnector } from './connector.ts'
 import { FrameSocket } from './frame-socket.ts'
 import { KEY_BYTES } from './tcp-listener.ts'
 
-/** Maximum number of sockets from peers that are not verified yet. Beyond this, the oldest is closed. */
+/**
+ * Maximum number of sockets from peers that are not verified yet. Beyond this, the oldest is
+ * closed.
+ */
 const UNVERIFIED_MAX = 256
 
 export interface IntroductionsOwner {
@@ -55,7 +59,10 @@ export class Introductions {
     )
   }
 
-  /** Dials an address, and resolves to the endpoint that answers there. The endpoint's id has not been verified yet. */
+  /**
+   * Dials an address, and resolves to the endpoint that answers there. The endpoint's id has not
+   * been verified yet.
+   */
   dial(address: Address, source: string): Promise<Endpoint> {
     const { promise, resolve, reject } = Promise.withResolvers<Endpoint>()
     const socket = new FrameSocket(connect({ host: address.host, port: address.port }))
@@ -119,7 +126,8 @@ export class Introductions {
     }, VERIFY_MS)
     this.#sockets.add(socket)
     const [oldest] = this.#unverified.add(socket)
-    if (oldest && this.#unverified.size > UNVERIFIED_MAX && this.#unverified.delete(oldest)) oldest.close()
+    if (oldest && this.#unverified.size > UNVERIFIED_MAX && this.#unverified.delete(oldest))
+      oldest.close()
     socket.socket.once('close', () => {
       clearTimeout(timer)
       this.#sockets.delete(socket)
@@ -131,13 +139,17 @@ export class Introductions {
   #attach(socket: FrameSocket, endpoint: Endpoint, source: string, address?: Address): void {
     const { host, dialled } = this.#connector
     const { connectionId } = endpoint
-    // If both peers dial at the same time, both keep the socket that was dialled by the peer with the lower connection id.
+    // If both peers dial at the same time, both keep the socket that was dialled by the peer with
+    // the lower connection id.
     const other = this.#linkSockets.get(connectionId)
     const isOurs = address !== undefined
     const isLower = host.self.connectionId < connectionId
-    if (isOurs === isLower && other?.isOurs === !isOurs && !this.#owner.isFound(endpoint)) other.end()
-    // Signaling messages reveal our addresses and can make us dial other hosts, so they are blocked until the handshake is complete.
-    const passes = (kind: string) => kind === 'relay' || host.links.of(endpoint)?.isReachable === true
+    if (isOurs === isLower && other?.isOurs === !isOurs && !this.#owner.isFound(endpoint))
+      other.end()
+    // Signaling messages reveal our addresses and can make us dial other hosts, so they are blocked
+    // until the handshake is complete.
+    const passes = (kind: string) =>
+      kind === 'relay' || host.links.of(endpoint)?.isReachable === true
     const circuit = host.links.openCircuit(
       endpoint,
       (kind, bytes) => passes(kind) && socket.send(kind, bytes),

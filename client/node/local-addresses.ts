@@ -5,7 +5,10 @@ import { networkInterfaces } from 'node:os'
 import type { Address } from '../../protocol/node/addresses.ts'
 import { type FeatureHost, nowMs } from '../core/index.ts'
 
-/** How long our public address is cached, and how long a connection attempt waits for the edge to report it. */
+/**
+ * How long our public address is cached, and how long a connection attempt waits for the edge to
+ * report it.
+ */
 const ADDRESS_VALID_MS = 60_000
 const ADDRESS_AWAITED_MS = 2_000
 
@@ -36,26 +39,38 @@ function familyOf(host: string): 'ipv4' | 'ipv6' {
 /** Returns this machine's addresses, IPv4 first, or the loopback address if it has no network. */
 export function interfaceHosts(): readonly string[] {
   const all = Object.values(networkInterfaces()).flatMap((addresses) => addresses ?? [])
-  const hosts = all.filter(({ internal, scopeid }) => !internal && !scopeid).map(({ address }) => address)
+  const hosts = all
+    .filter(({ internal, scopeid }) => !internal && !scopeid)
+    .map(({ address }) => address)
   return hosts.length === 0 ? [LOOPBACK] : hosts.sort((one, other) => isIP(one) - isIP(other))
 }
 
 /** Returns true if the IPv4 address is in the subnet of an interface. */
 export function isOnLink(host: string): boolean {
   const subnets = new BlockList()
-  for (const { address, cidr, family } of Object.values(networkInterfaces()).flatMap((all) => all ?? []))
+  for (const { address, cidr, family } of Object.values(networkInterfaces()).flatMap(
+    (all) => all ?? [],
+  ))
     if (family === 'IPv4' && cidr) subnets.addSubnet(address, Number(cidr.split('/')[1]))
   return subnets.check(host)
 }
 
-/** Returns true for ports that a peer must not make us dial. Browsers refuse the same ports for ICE. */
+/**
+ * Returns true for ports that a peer must not make us dial. Browsers refuse the same ports for ICE.
+ */
 export const isSystemPort = (port: number) =>
   !((port >= 1_024 && port <= 65_535) || port === 80 || port === 443)
 
-/** Returns true if a peer may make us dial this address. Host names are refused, so that a peer cannot trigger DNS requests. */
+/**
+ * Returns true if a peer may make us dial this address. Host names are refused, so that a peer
+ * cannot trigger DNS requests.
+ */
 export function mayDial({ host, port }: Address): boolean {
   if (isIP(host) === 0 || isSystemPort(port)) return false
-  return !FORBIDDEN.check(host, familyOf(host)) || (host === LOOPBACK && interfaceHosts().includes(LOOPBACK))
+  return (
+    !FORBIDDEN.check(host, familyOf(host)) ||
+    (host === LOOPBACK && interfaceHosts().includes(LOOPBACK))
+  )
 }
 
 /** This client's public IP address, as seen by the edge. */

@@ -1,5 +1,5 @@
-// Advertises this peer on the local network as a DNS-SD service (RFC 6763), and finds peers with the same tag. The peer's id
-// is not advertised.
+// Advertises this peer on the local network as a DNS-SD service (RFC 6763), and finds peers with
+// the same tag. The peer's id is not advertised.
 
 import { randomBytes } from 'node:crypto'
 import { isIPv4 } from 'node:net'
@@ -15,7 +15,10 @@ const TTL_MS = 4 * SOURCE_PERIOD_MS
 const ANSWER_SPACING_MS = 1_000
 /** New addresses are reported together, so that a flood of answers causes few dials. */
 const REPORT_DELAY_MS = 250
-/** Maximum number of ports that we remember per host, so that a single host cannot fill the address table. */
+/**
+ * Maximum number of ports that we remember per host, so that a single host cannot fill the address
+ * table.
+ */
 const PORTS_PER_HOST_MAX = 16
 
 export class Mdns implements PeerSource {
@@ -39,22 +42,29 @@ export class Mdns implements PeerSource {
     this.#changed = changed
   }
 
-  /** Sends a query, and resolves to the addresses known so far. Responses to the query are reported as they arrive. */
+  /**
+   * Sends a query, and resolves to the addresses known so far. Responses to the query are reported
+   * as they arrive.
+   */
   async find({ signal }: { readonly signal: AbortSignal }): Promise<readonly string[]> {
     const library = await import('multicast-dns').catch((cause) => {
-      throw new Error('run `npm install multicast-dns` to find peers on the local network', { cause })
+      throw new Error('run `npm install multicast-dns` to find peers on the local network', {
+        cause,
+      })
     })
     signal.throwIfAborted()
     const hosts = interfaceHosts().filter((host) => isIPv4(host))
     for (const host of this.#sockets.keys()) if (!hosts.includes(host)) this.#remove(host)
     for (const host of hosts)
-      if (!this.#sockets.has(host)) this.#add(host, library.default({ interface: host, bind: '0.0.0.0' }))
+      if (!this.#sockets.has(host))
+        this.#add(host, library.default({ interface: host, bind: '0.0.0.0' }))
     for (const socket of this.#sockets.values()) socket.query(SERVICE, 'PTR')
     this.#answerSoon()
     const error = this.#error
     this.#error = undefined
     if (error !== undefined) throw error
-    for (const [address, untilMs] of this.#expiries) if (untilMs <= nowMs()) this.#expiries.delete(address)
+    for (const [address, untilMs] of this.#expiries)
+      if (untilMs <= nowMs()) this.#expiries.delete(address)
     return [...this.#expiries.keys()]
   }
 
@@ -86,7 +96,11 @@ export class Mdns implements PeerSource {
     const answer = () => {
       this.#answering = undefined
       this.#answeredAtMs = nowMs()
-      const [name, target, ttl] = [`${this.#label}.${SERVICE}`, `${this.#label}.local`, TTL_MS / 1_000]
+      const [name, target, ttl] = [
+        `${this.#label}.${SERVICE}`,
+        `${this.#label}.local`,
+        TTL_MS / 1_000,
+      ]
       for (const [host, socket] of this.#sockets)
         socket.respond([
           { type: 'PTR', name: SERVICE, ttl, data: name },
@@ -95,16 +109,21 @@ export class Mdns implements PeerSource {
           { type: 'A', name: target, ttl, data: host },
         ])
     }
-    this.#answering ??= setTimeout(answer, Math.max(0, this.#answeredAtMs + ANSWER_SPACING_MS - nowMs()))
+    this.#answering ??= setTimeout(
+      answer,
+      Math.max(0, this.#answeredAtMs + ANSWER_SPACING_MS - nowMs()),
+    )
   }
 
   /**
-   * Records the peer that a response advertises. The peer's IP address is the packet's source address, which must be on the local
-   * network (RFC 6762, section 11).
+   * Records the peer that a response advertises. The peer's IP address is the packet's source
+   * address, which must be on the local network (RFC 6762, section 11).
    */
   #read({ answers = [], additionals = [] }: ResponsePacket, host: string): void {
     const records = [...answers, ...additionals]
-    const text = records.find((each) => each.type === 'TXT' && String(each.data) === `tag=${this.#tag}`)
+    const text = records.find(
+      (each) => each.type === 'TXT' && String(each.data) === `tag=${this.#tag}`,
+    )
     const service = records.find((each) => each.type === 'SRV' && each.name === text?.name)
     if (service?.type !== 'SRV' || service.name.startsWith(this.#label)) return
     if (!isOnLink(host) || isSystemPort(service.data.port)) return
@@ -113,7 +132,8 @@ export class Mdns implements PeerSource {
     if (isNew) {
       const ofHost = [...this.#expiries.keys()].filter((each) => each.startsWith(`${host}:`))
       const [oldest] = ofHost.length >= PORTS_PER_HOST_MAX ? ofHost : this.#expiries.keys()
-      const isFull = ofHost.length >= PORTS_PER_HOST_MAX || this.#expiries.size >= SOURCE_ADDRESSES_MAX
+      const isFull =
+        ofHost.length >= PORTS_PER_HOST_MAX || this.#expiries.size >= SOURCE_ADDRESSES_MAX
       if (isFull && oldest !== undefined) this.#expiries.delete(oldest)
     }
     this.#expiries.set(address, nowMs() + TTL_MS)

@@ -1,11 +1,15 @@
-// Observes a Node peer's NAT, both to report its type and to predict its ports. protocol/node/port-prediction.ts explains the prediction.
+// Observes a Node peer's NAT, both to report its type and to predict its ports.
+// protocol/node/port-prediction.ts explains the prediction.
 
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { NatType } from '../../protocol/core/webrtc/paths/nat.ts'
 import { portStepOf, predictedCandidates } from '../../protocol/node/port-prediction.ts'
 import { type NatObservation, observeNat } from '../core/index.ts'
 
-/** ICE waits at most this long for a prediction, which leaves time to repeat a lost STUN request once. */
+/**
+ * ICE waits at most this long for a prediction, which leaves time to repeat a lost STUN request
+ * once.
+ */
 const PREDICTION_AWAITED_MS = 1_000
 
 export class NatProbe {
@@ -21,13 +25,19 @@ export class NatProbe {
   }
 
   /**
-   * Resolves to ICE candidates for the NAT's next ports, or to none if they cannot be predicted. Every flow in the network moves the NAT's
-   * position, so each prediction needs a new observation. That round trip is saved once the NAT is known not to be symmetric.
+   * Resolves to ICE candidates for the NAT's next ports, or to none if they cannot be predicted.
+   * Every flow in the network moves the NAT's position, so each prediction needs a new observation.
+   * That round trip is saved once the NAT is known not to be symmetric.
    */
   async predict(stunUrls: readonly string[], isOfferer: boolean): Promise<string[]> {
-    const mayBeRegular = !this.#detected || this.#detected.nat === 'symmetric' || this.portStep !== undefined
+    const mayBeRegular =
+      !this.#detected || this.#detected.nat === 'symmetric' || this.portStep !== undefined
     if (stunUrls.length === 0 || !mayBeRegular) return []
-    const observed = await withDeadline(observeNat(stunUrls), PREDICTION_AWAITED_MS, () => undefined)
+    const observed = await withDeadline(
+      observeNat(stunUrls),
+      PREDICTION_AWAITED_MS,
+      () => undefined,
+    )
     return predictedCandidates(observed?.mapped ?? [], isOfferer)
   }
 }

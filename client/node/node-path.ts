@@ -1,6 +1,6 @@
-// A direct path from a Node peer. A single offer and answer describe all transports. TCP gets a head start, and the first
-// transport to open is used. If the two ends happen to open different transports at the same moment, both close and
-// negotiation starts over.
+// A direct path from a Node peer. A single offer and answer describe all transports. TCP gets a
+// head start, and the first transport to open is used. If the two ends happen to open different
+// transports at the same moment, both close and negotiation starts over.
 
 import type { ChannelName } from '../../protocol/core/link/machine.ts'
 import type { Binding } from '../../protocol/core/session/handshake/channel-binding.ts'
@@ -10,8 +10,17 @@ import type { NegotiationInput } from '../../protocol/core/webrtc/negotiation/ma
 import { stunUrls } from '../../protocol/core/webrtc/paths/nat.ts'
 import type { Address } from '../../protocol/node/addresses.ts'
 import { abilitiesIn, tcpDescriptionIn, tcpLine } from '../../protocol/node/addresses.ts'
-import { type Abilities, type Transport, transportsBetween } from '../../protocol/node/transports.ts'
-import { bothEnds, type DirectPath, type DirectPathListener, type IceServers } from '../core/index.ts'
+import {
+  type Abilities,
+  type Transport,
+  transportsBetween,
+} from '../../protocol/node/transports.ts'
+import {
+  bothEnds,
+  type DirectPath,
+  type DirectPathListener,
+  type IceServers,
+} from '../core/index.ts'
 import type { NodeOptions } from './api.ts'
 import type { FrameSocket } from './frame-socket.ts'
 import type { PublicHost } from './local-addresses.ts'
@@ -21,8 +30,8 @@ import { TcpAttempt } from './tcp-attempt.ts'
 import type { TcpListener } from './tcp-listener.ts'
 
 /**
- * How long TCP is tried alone before WebRTC starts too. This leaves time for one retransmitted SYN, which the kernel sends after
- * a second.
+ * How long TCP is tried alone before WebRTC starts too. This leaves time for one retransmitted SYN,
+ * which the kernel sends after a second.
  */
 const TCP_BEFORE_WEBRTC_MS = 1_500
 /** Timeout for TCP when there is no other transport to fall back on. */
@@ -70,15 +79,18 @@ export class NodePath implements DirectPath {
   }
 
   /**
-   * None of these transports supports an ICE restart, so restarts are ignored. If the connection stays silent, the negotiation machine
-   * replaces it with a new one.
+   * None of these transports supports an ICE restart, so restarts are ignored. If the connection
+   * stays silent, the negotiation machine replaces it with a new one.
    */
   makeOffer(round: number, restart: boolean): void {
     if (restart) return
     this.#start(true, this.#owner.abilities, () => this.#describe('offer', round))
   }
 
-  /** A second offer is a browser's ICE restart. We abandon the path, so that it is replaced by a new connection. */
+  /**
+   * A second offer is a browser's ICE restart. We abandon the path, so that it is replaced by a new
+   * connection.
+   */
   acceptOffer(round: number, sdp: string): void {
     if (this.#isStarted) return this.giveUp()
     this.#peerSdp = sdp
@@ -103,7 +115,10 @@ export class NodePath implements DirectPath {
         else this.giveUp()
       }
       if (!order.includes('tcp')) return fallBack()
-      this.#fallback = setTimeout(() => this.#do(fallBack), hasWebRtc ? TCP_BEFORE_WEBRTC_MS : TCP_ALONE_MS)
+      this.#fallback = setTimeout(
+        () => this.#do(fallBack),
+        hasWebRtc ? TCP_BEFORE_WEBRTC_MS : TCP_ALONE_MS,
+      )
       this.#startTcp()
     })
   }
@@ -121,7 +136,8 @@ export class NodePath implements DirectPath {
 
   binding(role: Role): Binding {
     const [ours, theirs] = this.#ends()
-    if (ours === undefined || theirs === undefined) throw new TypeError('binding: the connection is not open')
+    if (ours === undefined || theirs === undefined)
+      throw new TypeError('binding: the connection is not open')
     return { kind: 'dtls', ...bothEnds(role, ours, theirs) }
   }
 
@@ -147,7 +163,9 @@ export class NodePath implements DirectPath {
     const [hasTcp, hasWebRtc] = [order.includes('tcp'), order.includes('webrtc')]
     this.#isStarted = true
     this.#isOfferer = isOfferer
-    this.#do(() => Promise.all([hasTcp && publicHost.refresh(), hasWebRtc && this.#servers.ready('link')]))
+    this.#do(() =>
+      Promise.all([hasTcp && publicHost.refresh(), hasWebRtc && this.#servers.ready('link')]),
+    )
     this.#do(() => {
       if (hasWebRtc && rtcLibrary) this.#rtc = this.#makeRtc(rtcLibrary)
       if (hasTcp && listener)
@@ -168,14 +186,19 @@ export class NodePath implements DirectPath {
   }
 
   /**
-   * Announces the ports that our NAT will probably assign next. This happens as late as possible, just before our connectivity checks open
-   * those ports. The offerer's checks start when it applies the answer, and the answerer's when the first candidates arrive.
+   * Announces the ports that our NAT will probably assign next. This happens as late as possible,
+   * just before our connectivity checks open those ports. The offerer's checks start when it
+   * applies the answer, and the answerer's when the first candidates arrive.
    */
   async #predictPorts(): Promise<void> {
     const { natProbe, options } = this.#owner
-    if (this.#hasPredicted || !this.#rtc || this.transport || options.portPrediction === false) return
+    if (this.#hasPredicted || !this.#rtc || this.transport || options.portPrediction === false)
+      return
     this.#hasPredicted = true
-    for (const candidate of await natProbe.predict(stunUrls(this.#servers.forLinks()), this.#isOfferer))
+    for (const candidate of await natProbe.predict(
+      stunUrls(this.#servers.forLinks()),
+      this.#isOfferer,
+    ))
       this.#input({ kind: 'candidate', connection: this.#id, candidate })
   }
 
@@ -217,7 +240,10 @@ export class NodePath implements DirectPath {
     this.#input({ kind: 'channelsOpen', connection: this.#id })
   }
 
-  /** Returns the values that identify both ends for channel binding: the DTLS fingerprints for WebRTC, or the tokens for TCP. */
+  /**
+   * Returns the values that identify both ends for channel binding: the DTLS fingerprints for
+   * WebRTC, or the tokens for TCP.
+   */
   #ends(): (Uint8Array | undefined)[] {
     if (this.transport === 'webrtc') return [this.#ownSdp, this.#peerSdp].map(fingerprintOf)
     return [this.#tcp?.own, this.#tcp?.peer].map((end) => end && Buffer.from(end.token, 'hex'))

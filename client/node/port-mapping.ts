@@ -1,5 +1,5 @@
-// Asks the router to forward a TCP port, renews the lease, and removes the mapping when the client closes. Tries PCP, NAT-PMP and UPnP,
-// in this order.
+// Asks the router to forward a TCP port, renews the lease, and removes the mapping when the client
+// closes. Tries PCP, NAT-PMP and UPnP, in this order.
 
 /// <reference path="./nat-api.d.ts" />
 
@@ -24,13 +24,17 @@ import {
 import { type Alarm, leaseClockMs, setLeaseAlarm } from '../core/index.ts'
 import type { MappingStatus } from './api.ts'
 
-// ---- individual requests to the router, each of which rejects with the reason if no mapping is granted
+// ---- individual requests to the router, each of which rejects with the reason if no mapping is
+// granted
 
 /** How long each successive attempt waits for the router to answer. */
 const GATEWAY_WAITS_MS = [250, 500, 1_000] as const
 const UPNP_TIMEOUT_MS = 5_000
 
-/** Finds the default gateway. Node has no API for the routing table, so this reads /proc on Linux and runs `netstat` elsewhere. */
+/**
+ * Finds the default gateway. Node has no API for the routing table, so this reads /proc on Linux
+ * and runs `netstat` elsewhere.
+ */
 async function defaultGateway(): Promise<string> {
   const table =
     process.platform === 'linux'
@@ -79,15 +83,24 @@ async function requestFromGateway(
   }
 }
 
-/** Requests a mapping over UPnP. The library is large, so applications have to install it themselves. */
+/**
+ * Requests a mapping over UPnP. The library is large, so applications have to install it
+ * themselves.
+ */
 async function requestByUpnp(port: number, seconds: number): Promise<Lease> {
   const library = await import('@silentbot1/nat-api/lib/upnp/index.js').catch(() => {
     throw new Error('run `npm install @silentbot1/nat-api` to use it')
   })
-  // Use the low-level client, because the library's main class hides failure reasons and removes all its mappings when it is
-  // destroyed.
+  // Use the low-level client, because the library's main class hides failure reasons and removes
+  // all its mappings when it is destroyed.
   const client = new library.default()
-  const mapping = { public: port, private: port, protocol: 'TCP', description: 'Waypost', ttl: seconds }
+  const mapping = {
+    public: port,
+    private: port,
+    protocol: 'TCP',
+    description: 'Waypost',
+    ttl: seconds,
+  }
 
   try {
     await withDeadline(
@@ -100,7 +113,10 @@ async function requestByUpnp(port: number, seconds: number): Promise<Lease> {
   }
 }
 
-/** Delay before we retry once all mapping protocols have failed. It is also the minimum time between renewals. */
+/**
+ * Delay before we retry once all mapping protocols have failed. It is also the minimum time between
+ * renewals.
+ */
 const MAPPING_RETRY_MS = 60_000
 
 type Mapped = Extract<MappingStatus, { state: 'mapped' }>
@@ -126,13 +142,16 @@ export class PortMapping {
     return this.#status
   }
 
-  /** Removes the mapping. It first waits for any request in progress, which might still create one. */
+  /**
+   * Removes the mapping. It first waits for any request in progress, which might still create one.
+   */
   async close(): Promise<void> {
     this.#isClosed = true
     this.#alarm?.cancel()
     await this.#pending
     // If the router does not answer, it removes the mapping when the lease ends.
-    if (this.#status.state === 'mapped') await this.#request(this.#status.protocol, 0).catch(() => {})
+    if (this.#status.state === 'mapped')
+      await this.#request(this.#status.protocol, 0).catch(() => {})
     this.#status = { state: 'failed', reason: 'the client is closed' }
   }
 
@@ -153,11 +172,21 @@ export class PortMapping {
     this.#renewIn(MAPPING_RETRY_MS)
   }
 
-  #granted(protocol: Mapped['protocol'], { publicPort, seconds }: Lease, last: Mapped | undefined): void {
+  #granted(
+    protocol: Mapped['protocol'],
+    { publicPort, seconds }: Lease,
+    last: Mapped | undefined,
+  ): void {
     if (publicPort === 0 || seconds === 0) throw new Error('the router granted an empty mapping')
     const leaseMs = Math.min(seconds, LEASE_SECONDS) * 1_000
     const renewals = last === undefined ? 0 : last.renewals + 1
-    this.#status = { state: 'mapped', protocol, publicPort, expiresAt: Date.now() + leaseMs, renewals }
+    this.#status = {
+      state: 'mapped',
+      protocol,
+      publicPort,
+      expiresAt: Date.now() + leaseMs,
+      renewals,
+    }
     this.#renewIn(Math.max(MAPPING_RETRY_MS, leaseMs / 2))
   }
 

@@ -1,5 +1,6 @@
-// A WebRTC connection with the three data channels of a link, built on node-datachannel. This uses the library's native API,
-// because its browser polyfill (as of 0.33.4) cannot change ICE servers and makes an offer as soon as a channel exists.
+// A WebRTC connection with the three data channels of a link, built on node-datachannel. This uses
+// the library's native API, because its browser polyfill (as of 0.33.4) cannot change ICE servers
+// and makes an offer as soon as a channel exists.
 
 import { SocketAddress } from 'node:net'
 import type { DataChannel, IceServer as NativeServer, PeerConnection } from 'node-datachannel'
@@ -13,8 +14,9 @@ import { mayDial } from './local-addresses.ts'
 /** Maximum number of ICE candidates accepted from a peer in one attempt. The rest are ignored. */
 const CANDIDATES_MAX = 32
 /**
- * Maximum number of those candidates at one IP address, which we cannot verify to be the peer's. It leaves room for the predicted ports and
- * a few ordinary ones, so that a peer cannot use predictions to aim more checks at someone else.
+ * Maximum number of those candidates at one IP address, which we cannot verify to be the peer's. It
+ * leaves room for the predicted ports and a few ordinary ones, so that a peer cannot use
+ * predictions to aim more checks at someone else.
  */
 const CANDIDATES_PER_HOST_MAX = PREDICTED_PORTS + 4
 
@@ -39,8 +41,8 @@ export class RtcConnection {
   readonly #listener: RtcListener
   readonly #channels = new Map<ChannelName, DataChannel>()
   /**
-   * Candidates in both directions are held until the remote description is set. If the offerer sent its candidates earlier, DTLS
-   * could start before the offerer knows the peer's fingerprint.
+   * Candidates in both directions are held until the remote description is set. If the offerer sent
+   * its candidates earlier, DTLS could start before the offerer knows the peer's fingerprint.
    */
   #ownCandidates: string[] = []
   /** The peer's candidates, each with its IP address. */
@@ -61,7 +63,8 @@ export class RtcConnection {
     this.#pc.onStateChange((state) => {
       if (state !== 'new' && state !== 'connecting' && state !== 'connected') this.#fail()
     })
-    // Reject unexpected channels, because the library would buffer their unread messages without limit.
+    // Reject unexpected channels, because the library would buffer their unread messages without
+    // limit.
     this.#pc.onDataChannel((channel) => {
       channel.close()
       this.#fail()
@@ -83,8 +86,12 @@ export class RtcConnection {
   /** Starts ICE. Throws if the description is invalid. */
   accept(as: 'offer' | 'answer', sdp: string): void {
     if (sdp.match(/^m=\w*/gm)?.join() !== 'm=application')
-      throw new TypeError('the SDP must contain exactly one data channel section, and no audio or video')
-    this.addCandidates([...sdp.matchAll(/^a=(candidate:.*)/gm)].map(([, candidate = '']) => candidate))
+      throw new TypeError(
+        'the SDP must contain exactly one data channel section, and no audio or video',
+      )
+    this.addCandidates(
+      [...sdp.matchAll(/^a=(candidate:.*)/gm)].map(([, candidate = '']) => candidate),
+    )
     this.#pc.setRemoteDescription(sdp.replace(CANDIDATE_LINES, ''), as)
     this.#mid = /^a=mid:(.*)/m.exec(sdp)?.[1] ?? '0'
     for (const candidate of this.#peerCandidates.keys()) this.#addCandidate(candidate)
@@ -92,13 +99,15 @@ export class RtcConnection {
   }
 
   /**
-   * Adds the peer's usable candidates. Candidates with mDNS names are skipped, since the browser's connectivity checks reveal its
-   * address anyway.
+   * Adds the peer's usable candidates. Candidates with mDNS names are skipped, since the browser's
+   * connectivity checks reveal its address anyway.
    */
   addCandidates(candidates: readonly string[]): void {
     for (const candidate of candidates) {
-      const [, host = '', port] = /^candidate:\S+ \d+ udp \d+ (\S+) (\d{1,5}) typ /i.exec(candidate) ?? []
-      const isUseless = !mayDial({ host, port: Number(port) }) || this.#peerCandidates.has(candidate)
+      const [, host = '', port] =
+        /^candidate:\S+ \d+ udp \d+ (\S+) (\d{1,5}) typ /i.exec(candidate) ?? []
+      const isUseless =
+        !mayDial({ host, port: Number(port) }) || this.#peerCandidates.has(candidate)
       if (isUseless || this.#peerCandidates.size === CANDIDATES_MAX) continue
       const address = canonicalHost(host)
       const atAddress = [...this.#peerCandidates.values()].filter((each) => each === address)
@@ -114,7 +123,8 @@ export class RtcConnection {
     try {
       const unsentBytes = channel.bufferedAmount()
       if (unsentBytes > UNSENT_BYTES_MAX) this.#fail()
-      else if (name !== 'gossip' || unsentBytes <= DATAGRAM_QUEUE_BYTES_MAX) channel.sendMessageBinary(bytes)
+      else if (name !== 'gossip' || unsentBytes <= DATAGRAM_QUEUE_BYTES_MAX)
+        channel.sendMessageBinary(bytes)
     } catch {
       // The channel has closed. The link will retransmit anything that was not acknowledged.
     }
@@ -136,12 +146,19 @@ export class RtcConnection {
     channel.onMessage((message) => {
       this.#checkOpen() // A message can arrive before another channel's `open` event.
       if (this.#state === 'open' && Buffer.isBuffer(message))
-        this.#listener.received(name, new Uint8Array(message.buffer, message.byteOffset, message.length))
+        this.#listener.received(
+          name,
+          new Uint8Array(message.buffer, message.byteOffset, message.length),
+        )
     })
   }
 
   #checkOpen(): void {
-    if (this.#state !== 'connecting' || ![...this.#channels.values()].every((each) => each.isOpen())) return
+    if (
+      this.#state !== 'connecting' ||
+      ![...this.#channels.values()].every((each) => each.isOpen())
+    )
+      return
     this.#state = 'open'
     this.#listener.opened()
   }
@@ -169,7 +186,10 @@ export class RtcConnection {
 
 /** An IP address has many spellings in IPv6 notation, which must all count as one address. */
 function canonicalHost(host: string): string {
-  const { address } = new SocketAddress({ address: host, family: host.includes(':') ? 'ipv6' : 'ipv4' })
+  const { address } = new SocketAddress({
+    address: host,
+    family: host.includes(':') ? 'ipv6' : 'ipv4',
+  })
   return address.replace(/^::ffff:(?=\d+\.)/, '')
 }
 

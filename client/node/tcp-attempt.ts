@@ -1,5 +1,6 @@
-// One attempt to connect two Node peers over TCP. Each peer dials all of the other's addresses and also tries a simultaneous
-// open. The offerer picks the first socket on which it receives the answerer's hello. See protocol/node/README.md.
+// One attempt to connect two Node peers over TCP. Each peer dials all of the other's addresses and
+// also tries a simultaneous open. The offerer picks the first socket on which it receives the
+// answerer's hello. See protocol/node/README.md.
 
 import { createHash, randomBytes, randomInt } from 'node:crypto'
 import { connect, isIP } from 'node:net'
@@ -27,7 +28,10 @@ export interface TcpAttemptOptions {
 
 /** This range lies below the ephemeral ports that operating systems assign to outgoing sockets. */
 const PUNCH_PORTS = [10_000, 32_768] as const
-/** Maximum number of sockets per attempt. It leaves room for the sockets that either peer dials, including the simultaneous open. */
+/**
+ * Maximum number of sockets per attempt. It leaves room for the sockets that either peer dials,
+ * including the simultaneous open.
+ */
 const SOCKETS_MAX = 2 * (ADDRESSES_MAX + 2)
 
 export class TcpAttempt {
@@ -71,15 +75,17 @@ export class TcpAttempt {
   }
 
   /**
-   * Tries a simultaneous open, relying on most NATs to preserve the source port. Node cannot also listen on that port, but a
-   * simultaneous open needs no listener.
+   * Tries a simultaneous open, relying on most NATs to preserve the source port. Node cannot also
+   * listen on that port, but a simultaneous open needs no listener.
    */
   #punch(peer: TcpDescription, tries: number): void {
     const [from, to] = [this.own.punch, peer.punch]
-    if (!from || !to || from.host === to.host || isIP(from.host) !== isIP(to.host) || !mayDial(to)) return
+    if (!from || !to || from.host === to.host || isIP(from.host) !== isIP(to.host) || !mayDial(to))
+      return
     const socket = new FrameSocket(connect({ host: to.host, port: to.port, localPort: from.port }))
     this.#watch(socket, 'tcp-punched', () => {
-      if (tries > 1) this.#punchTimer = setTimeout(() => this.#punch(peer, tries - 1), PUNCH_SPACING_MS)
+      if (tries > 1)
+        this.#punchTimer = setTimeout(() => this.#punch(peer, tries - 1), PUNCH_SPACING_MS)
     })
     socket.send('hello', keyOf(peer))
   }
@@ -101,7 +107,10 @@ export class TcpAttempt {
     this.#choose()
   }
 
-  /** Picks a socket once we have both a hello and the peer's answer, which can arrive in either order. */
+  /**
+   * Picks a socket once we have both a hello and the peer's answer, which can arrive in either
+   * order.
+   */
   #choose(): boolean {
     const [socket] = this.#greeted
     if (socket === undefined || this.peer === undefined) return false
@@ -119,7 +128,10 @@ export class TcpAttempt {
   }
 }
 
-/** The token is hashed, so that a peer cannot make us send bytes of its choice to an address of its choice. */
+/**
+ * The token is hashed, so that a peer cannot make us send bytes of its choice to an address of its
+ * choice.
+ */
 function keyOf({ token }: TcpDescription): Uint8Array {
   return createHash('sha256').update(token).digest().subarray(0, KEY_BYTES)
 }

@@ -1,5 +1,5 @@
-// A client's listening TCP port. The first frame on each socket says what the connection is for. A socket whose first frame is
-// not expected is closed without any reply.
+// A client's listening TCP port. The first frame on each socket says what the connection is for. A
+// socket whose first frame is not expected is closed without any reply.
 
 import { once } from 'node:events'
 import { type AddressInfo, createServer, type Socket } from 'node:net'
@@ -34,15 +34,18 @@ export class TcpListener {
     } catch (cause) {
       const { code } = cause as NodeJS.ErrnoException
       const problem = `cannot listen on port ${port}: ${code === 'EADDRINUSE' ? 'it is in use' : code}`
-      throw new WaypostError('not-allowed', problem, { cause, hint: 'Choose another port, or leave it out.' })
+      throw new WaypostError('not-allowed', problem, {
+        cause,
+        hint: 'Choose another port, or leave it out.',
+      })
     }
     this.#server.on('error', () => this.#dropped('overloaded')) // No file descriptor is free.
     this.port = (this.#server.address() as AddressInfo).port
   }
 
   /**
-   * Routes to the handler every socket whose first frame has this kind and starts with the key. Returns a function that
-   * unregisters the handler.
+   * Routes to the handler every socket whose first frame has this kind and starts with the key.
+   * Returns a function that unregisters the handler.
    */
   expect(kind: TcpFrameKind, key: Uint8Array, handler: Handler): () => void {
     const name = nameOf(kind, key)
@@ -74,7 +77,10 @@ export class TcpListener {
     if (this.#silent.size > SILENT_SOCKETS_MAX) this.#evict()
   }
 
-  /** Closes the oldest socket of the address with the most sockets, so that a flood from one address hurts only that address. */
+  /**
+   * Closes the oldest socket of the address with the most sockets, so that a flood from one address
+   * hurts only that address.
+   */
   #evict(): void {
     const groups = [...Map.groupBy(this.#silent, ([, address]) => address).values()]
     const [[oldest] = []] = groups.reduce((largest, group) =>
@@ -85,4 +91,5 @@ export class TcpListener {
   }
 }
 
-const nameOf = (kind: TcpFrameKind, key: Uint8Array) => `${kind} ${key.subarray(0, KEY_BYTES).join()}`
+const nameOf = (kind: TcpFrameKind, key: Uint8Array) =>
+  `${kind} ${key.subarray(0, KEY_BYTES).join()}`

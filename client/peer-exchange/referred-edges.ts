@@ -1,4 +1,5 @@
-// Stores the edges that peers have recommended, and offers them to the client's failover as a last resort.
+// Stores the edges that peers have recommended, and offers them to the client's failover as a last
+// resort.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { rendezvousOrder } from '../../protocol/core/base/rendezvous-hash.ts'
@@ -12,7 +13,10 @@ import { edgeUrl, type FeatureHost, wallClockMs } from '../core/index.ts'
 
 const STORAGE_KEY = 'referred edges'
 
-/** Normalizes the URL of a recommended edge. Returns undefined if it is invalid, or if it uses HTTP while the current edge uses HTTPS. */
+/**
+ * Normalizes the URL of a recommended edge. Returns undefined if it is invalid, or if it uses HTTP
+ * while the current edge uses HTTPS.
+ */
 export function referredUrl({ edge }: FeatureHost, text: unknown): string | undefined {
   return edgeUrl(text, edge.url.protocol === 'https:')
 }
@@ -26,17 +30,23 @@ export async function readReferredEdges(
     .get(STORAGE_KEY)
     .then((bytes) => bytes && JSON.parse(new TextDecoder().decode(bytes)))
     .catch(host.reportFailure('reading recommended edges'))
-  return (Array.isArray(stored) ? stored : []).slice(0, REFERRED_EDGES_STORED_MAX).flatMap((entry) => {
-    const { url: text, referrers, referredAtMs } = (entry ?? {}) as Record<string, unknown>
-    const url = referredUrl(host, text)
-    const hasReferrers = Array.isArray(referrers) && referrers.every((each) => typeof each === 'string')
-    if (url === undefined || !hasReferrers || typeof referredAtMs !== 'number') return []
-    if (dateMs - referredAtMs >= REFERRED_EDGE_RETENTION_MS) return []
-    return [{ url, referrers: referrers.slice(0, EDGE_REFERRERS_MAX), referredAtMs }]
-  })
+  return (Array.isArray(stored) ? stored : [])
+    .slice(0, REFERRED_EDGES_STORED_MAX)
+    .flatMap((entry) => {
+      const { url: text, referrers, referredAtMs } = (entry ?? {}) as Record<string, unknown>
+      const url = referredUrl(host, text)
+      const hasReferrers =
+        Array.isArray(referrers) && referrers.every((each) => typeof each === 'string')
+      if (url === undefined || !hasReferrers || typeof referredAtMs !== 'number') return []
+      if (dateMs - referredAtMs >= REFERRED_EDGE_RETENTION_MS) return []
+      return [{ url, referrers: referrers.slice(0, EDGE_REFERRERS_MAX), referredAtMs }]
+    })
 }
 
-/** Offers the edges to failover and stores them, unless this client must not use the edges of third parties. */
+/**
+ * Offers the edges to failover and stores them, unless this client must not use the edges of third
+ * parties.
+ */
 export function saveReferredEdges(host: FeatureHost, edges: readonly ReferredEdge[]): void {
   if (!host.edges.recommend(rankReferredEdges(edges, host.network))) return
   host.storage
@@ -45,10 +55,13 @@ export function saveReferredEdges(host: FeatureHost, edges: readonly ReferredEdg
 }
 
 /**
- * Ranks edges that several peers recommended above those that only one peer recommended. Otherwise an attacker could invent a URL that
- * sorts first.
+ * Ranks edges that several peers recommended above those that only one peer recommended. Otherwise
+ * an attacker could invent a URL that sorts first.
  */
-export function rankReferredEdges(edges: readonly ReferredEdge[], network: string): readonly string[] {
+export function rankReferredEdges(
+  edges: readonly ReferredEdge[],
+  network: string,
+): readonly string[] {
   const ranked = (hasSeveral: boolean) =>
     rendezvousOrder(
       edges.filter(({ referrers }) => referrers.length > 1 === hasSeveral).map(({ url }) => url),

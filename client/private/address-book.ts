@@ -6,7 +6,11 @@ import { DAY_MS } from '../../protocol/core/base/units.ts'
 import { type KemKeyPair, SIZES } from '../../protocol/core/crypto/suite.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { MAIL_PREKEY_ROTATION_MS, MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
-import { encodeAddress, type PrivateAddress, tryDecodeAddress } from '../../protocol/private/address.ts'
+import {
+  encodeAddress,
+  type PrivateAddress,
+  tryDecodeAddress,
+} from '../../protocol/private/address.ts'
 import { privateMailboxId } from '../../protocol/private/crypto/mailbox-id.ts'
 import { MAILBOX_SALT_BYTES } from '../../protocol/private/frames.ts'
 import { ADDRESS_DAYS } from '../../protocol/private/limits.ts'
@@ -22,7 +26,10 @@ interface OwnState {
 }
 
 const [OWN, CONTACT] = ['own', 'contact/']
-/** A prekey is retained until every address that contains it has expired, and so has all mail sent to those addresses. */
+/**
+ * A prekey is retained until every address that contains it has expired, and so has all mail sent
+ * to those addresses.
+ */
 const PREKEY_RETENTION_MS = MAIL_PREKEY_ROTATION_MS + ADDRESS_DAYS * DAY_MS + MAIL_TTL_MS
 /** Maximum number of stored contacts. Beyond that, the least recently used one is evicted. */
 const CONTACTS_MAX = 1_000
@@ -32,7 +39,9 @@ export class AddressBook {
   address: PrivateAddress | undefined
   prekeys: readonly KemKeyPair[] = []
   own: OwnState
-  readonly contacts = new BoundedMap<PeerId, PrivateAddress>(CONTACTS_MAX, (_, id) => this.forget(id))
+  readonly contacts = new BoundedMap<PeerId, PrivateAddress>(CONTACTS_MAX, (_, id) =>
+    this.forget(id),
+  )
   readonly #host: FeatureHost
   #updating: Promise<unknown> = Promise.resolve()
 
@@ -51,7 +60,10 @@ export class AddressBook {
       ranking: [],
       endSeconds: 0,
     }
-    const book = new AddressBook(host, stored === undefined ? fresh : (decodeCbor(stored)[0] as OwnState))
+    const book = new AddressBook(
+      host,
+      stored === undefined ? fresh : (decodeCbor(stored)[0] as OwnState),
+    )
     for (const [, bytes] of await storage.list(CONTACT)) {
       const contact = tryDecodeAddress(bytes)
       if (contact !== undefined) book.contacts.set(contact.id, contact)
@@ -61,8 +73,8 @@ export class AddressBook {
   }
 
   /**
-   * Issues a new address if the delivery hop has changed, if `renew` is set, or if the current address is a day old. The secrets
-   * are stored before the address is used.
+   * Issues a new address if the delivery hop has changed, if `renew` is set, or if the current
+   * address is a day old. The secrets are stored before the address is used.
    */
   update(
     nowMs: number,
@@ -70,12 +82,18 @@ export class AddressBook {
   ): Promise<void> {
     const updated = this.#updating.then(async () => {
       const { storage, suite, self } = this.#host
-      const { delivery = this.address?.delivery, ranking = this.own.ranking, renew = false } = changes
+      const {
+        delivery = this.address?.delivery,
+        ranking = this.own.ranking,
+        renew = false,
+      } = changes
       const endSeconds = Math.floor((nowMs + ADDRESS_DAYS * DAY_MS) / 1_000)
       const isOld = this.prekeys.length === 0 || endSeconds - this.own.endSeconds > DAY_MS / 1_000
       const isNew = isOld || renew || delivery !== this.address?.delivery
       if (!isNew && ranking === this.own.ranking) return
-      const prekeys = this.own.prekeys.filter(({ madeAtMs }) => nowMs - madeAtMs < PREKEY_RETENTION_MS)
+      const prekeys = this.own.prekeys.filter(
+        ({ madeAtMs }) => nowMs - madeAtMs < PREKEY_RETENTION_MS,
+      )
       if (isOld && nowMs - (prekeys[0]?.madeAtMs ?? 0) > MAIL_PREKEY_ROTATION_MS)
         prekeys.unshift({ seed: suite.random(SIZES.kemSeed), madeAtMs: nowMs })
       const own = {
@@ -87,7 +105,8 @@ export class AddressBook {
       }
       await storage.commit(new Map([[OWN, encodeCbor([own], 'state')]]))
       this.own = own
-      if (isOld) this.prekeys = await Promise.all(prekeys.map(({ seed }) => suite.kem.keyPair(seed)))
+      if (isOld)
+        this.prekeys = await Promise.all(prekeys.map(({ seed }) => suite.kem.keyPair(seed)))
       if (!isNew || delivery === undefined) return
       const mailbox = await privateMailboxId(suite.hash, self.bytes, own.salt)
       const prekey = (this.prekeys[0] as KemKeyPair).publicKey
@@ -105,13 +124,14 @@ export class AddressBook {
   }
 
   /**
-   * Records a contact's address. Call this only with an address that its owner has signed or sent over an
-   * authenticated link.
+   * Records a contact's address. Call this only with an address that its owner has signed or sent
+   * over an authenticated link.
    */
   remember(address: PrivateAddress): void {
     const known = this.contacts.get(address.id)
     const newest = this.newest(address)
-    // Store a copy, because the address refers to the bytes of the whole envelope in which it arrived.
+    // Store a copy, because the address refers to the bytes of the whole envelope in which it
+    // arrived.
     const bytes = encodeAddress(newest)
     this.contacts.set(address.id, tryDecodeAddress(bytes) as PrivateAddress)
     if (newest !== known) this.#store(address.id, bytes)
@@ -125,7 +145,9 @@ export class AddressBook {
   /** Returns the newest known address of the same mailbox, which may be the given one. */
   newest(address: PrivateAddress): PrivateAddress {
     const known = address.id === this.address?.id ? this.address : this.contacts.get(address.id)
-    return known?.mailbox === address.mailbox && known.endSeconds >= address.endSeconds ? known : address
+    return known?.mailbox === address.mailbox && known.endSeconds >= address.endSeconds
+      ? known
+      : address
   }
 
   #store(id: PeerId, bytes: Uint8Array | undefined): void {

@@ -1,5 +1,5 @@
-// The channels of private routes. They reuse the client's ordinary channels, but send over private routes
-// instead of links, and support neither streams nor files.
+// The channels of private routes. They reuse the client's ordinary channels, but send over private
+// routes instead of links, and support neither streams nor files.
 
 import { unlessMalformed } from '../../protocol/core/base/basic-codecs.ts'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -49,7 +49,8 @@ export class PrivateChannels {
     this.#user = user
     this.#channels = new Channels({
       room: '',
-      cancelsSilently: true, // A cancellation would take the place of a message, and routes carry only a few.
+      // A cancellation would take the place of a message, and routes carry only a few.
+      cancelsSilently: true,
       send: (bytes, options, id) => this.#send(bytes, options, id),
       endpointOf: (to) => recipientOf(this.#addressOf(to), false),
       checkRight: () => {},
@@ -59,7 +60,11 @@ export class PrivateChannels {
     context.closed.addEventListener('abort', () => this.#channels.close(context.closed.reason))
   }
 
-  open(name: string, options: ChannelOptions<unknown> | undefined, handle: OpenHandle): PrivateChannel {
+  open(
+    name: string,
+    options: ChannelOptions<unknown> | undefined,
+    handle: OpenHandle,
+  ): PrivateChannel {
     const ordinary = this.#channels.open(name, options, handle)
     const { send, request, on } = ordinary
     const checked = (what: string, sendOptions: PrivateSendOptions) => {
@@ -94,7 +99,8 @@ export class PrivateChannels {
     if (values === undefined) return void this.#context.host.dropped('malformed')
     const sender = { endpoint: recipientOf(from, true), from: { id: from.id }, room: '' }
     const message = { ...sender, values, via, size: data.length, position: undefined }
-    // A private route cannot report the outcome to the sender, so it only needs to know when the message is done with.
+    // A private route cannot report the outcome to the sender, so it only needs to know when the
+    // message is done with.
     return new Promise<void>((finish) => {
       const handling = { isStored: via === 'mailbox', accept() {}, refuse: () => finish(), finish }
       this.#channels.receive({ ...message, handling })
@@ -102,8 +108,8 @@ export class PrivateChannels {
   }
 
   /**
-   * This method is deliberately not async. An oversized reply must throw synchronously, because that is what makes the peer's
-   * request fail.
+   * This method is deliberately not async. An oversized reply must throw synchronously, because
+   * that is what makes the peer's request fail.
    */
   #send(
     data: Uint8Array,
@@ -138,7 +144,9 @@ export class PrivateChannels {
         hint: 'Ask the peer for its address.',
       })
     if (parsed === undefined)
-      throw new RangeError('`to` is not an address from `routes.address()`; check that it is complete')
+      throw new RangeError(
+        '`to` is not an address from `routes.address()`; check that it is complete',
+      )
     const address = this.#context.book.newest(parsed)
     if (address.endSeconds * 1_000 < this.#context.directory.time.nowMs())
       throw new WaypostError('not-found', `the address of ${address.id} has expired`, {

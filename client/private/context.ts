@@ -15,5 +15,8 @@ export interface RoutesContext {
   readonly book: AddressBook
 }
 
-/** Routes, delays and the order of cells must not be predictable, so `Math.random` is not enough. */
-export const secureRandom: Random = () => (crypto.getRandomValues(new Uint32Array(1))[0] as number) / 2 ** 32
+/**
+ * Routes, delays and the order of cells must not be predictable, so `Math.random` is not enough.
+ */
+export const secureRandom: Random = () =>
+  (crypto.getRandomValues(new Uint32Array(1))[0] as number) / 2 ** 32

@@ -1,5 +1,5 @@
-// This client's copy of the hop directory, and its estimate of the edge's clock. The client polls the whole
-// list at a fixed rate, so its requests reveal nothing about what it sends or receives.
+// This client's copy of the hop directory, and its estimate of the edge's clock. The client polls
+// the whole list at a fixed rate, so its requests reveal nothing about what it sends or receives.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
@@ -9,7 +9,14 @@ import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { type HopKey, readHopRecord } from '../../protocol/private/crypto/hop-record.ts'
 import { type HopList, hopsIn, LAYERS, type ListedHop } from '../../protocol/private/directory.ts'
 import { LAYER_HOPS_MAX, POLL_TICKS, WARM_UP_TICKS } from '../../protocol/private/limits.ts'
-import { type FeatureHost, nowMs, refusalError, setAlarm, type Time, watchClock } from '../core/index.ts'
+import {
+  type FeatureHost,
+  nowMs,
+  refusalError,
+  setAlarm,
+  type Time,
+  watchClock,
+} from '../core/index.ts'
 
 export interface KeyedHop extends ListedHop {
   readonly keys: readonly HopKey[]
@@ -54,7 +61,9 @@ export class Directory {
     this.#closed = closed
   }
 
-  /** Loads the directory, retrying until the edge either returns the list or refuses the request. */
+  /**
+   * Loads the directory, retrying until the edge either returns the list or refuses the request.
+   */
   static async open(host: FeatureHost, closed: AbortSignal): Promise<Directory> {
     const directory = new Directory(host, closed)
     while (directory.tickMs === 0)
@@ -67,8 +76,8 @@ export class Directory {
         return sleep(OPEN_RETRY_MS)
       })
     directory.every(POLL_TICKS, () => directory.#read(), POLL_TICKS)
-    // Read the edge's time again, because the monotonic clock may have stopped while the device slept. If this read fails, the next
-    // poll corrects the clock.
+    // Read the edge's time again, because the monotonic clock may have stopped while the device
+    // slept. If this read fails, the next poll corrects the clock.
     const stopWatching = watchClock(
       () => void directory.#read().catch(host.reportFailure('reading the directory')),
     )
@@ -86,12 +95,15 @@ export class Directory {
     return nowMs() - this.#answeredAtMs < (POLL_TICKS + 2) * this.tickMs
   }
 
-  /** Runs `work` periodically until the routes close. A failure is reported, and does not stop later runs. */
+  /**
+   * Runs `work` periodically until the routes close. A failure is reported, and does not stop later
+   * runs.
+   */
   every(ticks: number, work: () => Promise<unknown> | undefined, afterTicks = 0): void {
     let isBusy = false
     const run = async () => {
-      // Schedule from the planned time, because accumulated drift would make the client skip a version of the
-      // list.
+      // Schedule from the planned time, because accumulated drift would make the client skip a
+      // version of the list.
       const nextMs = alarm.atMs + ticks * this.tickMs
       alarm = setAlarm(nextMs > nowMs() ? nextMs : nowMs() + ticks * this.tickMs, run)
       if (isBusy) return
@@ -127,11 +139,18 @@ export class Directory {
     const requestedAtMs = nowMs()
     const list = await requestEdge<HopList>(this.#host, `hops?since=${this.#sinceMs}`, this.#closed)
     // Neither the tick length nor the key lifetime may change after the first response.
-    const isUnchanged = this.tickMs === 0 || (list.tickMs === this.tickMs && list.keyTicks === this.keyTicks)
-    if (!(isUnchanged && list.tickMs >= 100 && list.keyTicks >= 1 && Number.isSafeInteger(list.atMs)))
+    const isUnchanged =
+      this.tickMs === 0 || (list.tickMs === this.tickMs && list.keyTicks === this.keyTicks)
+    if (
+      !(isUnchanged && list.tickMs >= 100 && list.keyTicks >= 1 && Number.isSafeInteger(list.atMs))
+    )
       throw new RangeError('the edge returned an invalid list of hops')
-    // The edge read its clock at some point between our request and its response, so those two times give bounds for the clock offset.
-    this.#aheadMs = Math.min(Math.max(this.#aheadMs, list.atMs - nowMs()), list.atMs - requestedAtMs)
+    // The edge read its clock at some point between our request and its response, so those two
+    // times give bounds for the clock offset.
+    this.#aheadMs = Math.min(
+      Math.max(this.#aheadMs, list.atMs - nowMs()),
+      list.atMs - requestedAtMs,
+    )
     this.#answeredAtMs = nowMs()
     this.#sinceMs = list.frozenAtMs
     const listed = LAYERS.flatMap((layer) => hopsIn(list.hops, layer).slice(0, LAYER_HOPS_MAX))
@@ -140,10 +159,13 @@ export class Directory {
     )
     this.hops = await Promise.all(once.map((hop) => this.#withKeys(hop)))
     const parts = this.hops.flatMap(({ id, layer, asn, country, keys }) => [
-      utf8(JSON.stringify([id, layer, asn, country, list.keyTicks, keys.map(({ period }) => period)])),
+      utf8(
+        JSON.stringify([id, layer, asn, country, list.keyTicks, keys.map(({ period }) => period)]),
+      ),
       ...keys.map(({ key }) => key),
     ])
-    const fromTick = Math.floor(list.frozenAtMs / list.tickMs / POLL_TICKS) * POLL_TICKS + WARM_UP_TICKS
+    const fromTick =
+      Math.floor(list.frozenAtMs / list.tickMs / POLL_TICKS) * POLL_TICKS + WARM_UP_TICKS
     const view = { fromTick, hops: this.hops, digest: await this.#host.suite.hash.sha256(...parts) }
     this.#views = [...this.#views.slice(-3), view]
     this.tickMs = list.tickMs
@@ -152,9 +174,12 @@ export class Directory {
   }
 
   async #withKeys({ records, ...hop }: ListedHop): Promise<KeyedHop> {
-    const known = this.hops.find(({ id, recordsAtMs }) => id === hop.id && recordsAtMs === hop.recordsAtMs)
+    const known = this.hops.find(
+      ({ id, recordsAtMs }) => id === hop.id && recordsAtMs === hop.recordsAtMs,
+    )
     if (records.length === 0) {
-      // The edge omitted records that we do not have, probably because we have switched edges. We request all records next time.
+      // The edge omitted records that we do not have, probably because we have switched edges. We
+      // request all records next time.
       if (known === undefined) this.#sinceMs = 0
       return { ...hop, records, recordsAtMs: known?.recordsAtMs ?? -1, keys: known?.keys ?? [] }
     }
@@ -166,8 +191,9 @@ export class Directory {
 }
 
 /**
- * Calls a route under /v1/private, with POST if there is a body. These are background requests, so they stop once the edge has
- * refused this client, and resume when `openPrivateRoutes` is called again.
+ * Calls a route under /v1/private, with POST if there is a body. These are background requests, so
+ * they stop once the edge has refused this client, and resume when `openPrivateRoutes` is called
+ * again.
  */
 export async function requestEdge<Answer>(
   host: FeatureHost,
@@ -184,5 +210,8 @@ export async function requestEdge<Answer>(
   const answer = await response.json()
   if (response.ok) return answer
   const code = ERROR_CODES[response.status] ?? 'edge-unreachable'
-  throw refusalError(code, `private routes: the edge answered ${response.status}: ${answer?.error?.message}`)
+  throw refusalError(
+    code,
+    `private routes: the edge answered ${response.status}: ${answer?.error?.message}`,
+  )
 }

@@ -1,5 +1,6 @@
-// Manages the links between users and hops. Each hop has a hidden room, which is joined by its users and by
-// the hops of the previous layer. Links are direct where possible, and fall back on the room's relay.
+// Manages the links between users and hops. Each hop has a hidden room, which is joined by its
+// users and by the hops of the previous layer. Links are direct where possible, and fall back on
+// the room's relay.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { JOIN_WITHIN_MS } from '../../protocol/core/room/client/limits.ts'
@@ -8,7 +9,10 @@ import type { Endpoint, FeatureHost, SelectiveRoom } from '../core/index.ts'
 
 interface HopRoom {
   readonly room: SelectiveRoom
-  /** The hop's endpoint. We remember it because a direct link to the hop keeps working when the room's socket is lost. */
+  /**
+   * The hop's endpoint. We remember it because a direct link to the hop keeps working when the
+   * room's socket is lost.
+   */
   endpoint?: Endpoint
   isInterrupted: boolean
 }
@@ -28,8 +32,8 @@ export class HopLinks {
   }
 
   /**
-   * Sets the hops that this client needs to reach in one of its roles. Each call also repairs any broken
-   * links to them.
+   * Sets the hops that this client needs to reach in one of its roles. Each call also repairs any
+   * broken links to them.
    */
   want(role: 'user' | 'hop', hops: readonly PeerId[]): void {
     if (this.#closed.aborted) return
@@ -50,7 +54,8 @@ export class HopLinks {
   /** A frame that cannot be sent immediately is dropped, because it would miss its tick anyway. */
   send(to: PeerId, frame: RouteFrame): void {
     if (this.#closed.aborted) return
-    const endpoint = this.#rooms.get(to)?.endpoint ?? this.#rooms.get(this.#host.self.id)?.room.endpointOf(to)
+    const endpoint =
+      this.#rooms.get(to)?.endpoint ?? this.#rooms.get(this.#host.self.id)?.room.endpointOf(to)
     this.#host.send(endpoint ?? to, encodeRouteFrame(frame), { priority: 'high' }).catch(() => {})
   }
 
@@ -84,7 +89,8 @@ export class HopLinks {
         joined.isInterrupted = isInterrupted
       },
       memberLeft: ({ connectionId }) => {
-        if (connectionId === joined.endpoint?.connectionId && !joined.isInterrupted) this.onGone(hop)
+        if (connectionId === joined.endpoint?.connectionId && !joined.isInterrupted)
+          this.onGone(hop)
       },
       closed: () => void this.#rooms.delete(hop),
     })

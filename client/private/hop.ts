@@ -1,5 +1,5 @@
-// Hosts the hop machine (protocol/private/hop), and maintains the hop's keys, directory entry and links. Only
-// clients that act as hops load this module.
+// Hosts the hop machine (protocol/private/hop), and maintains the hop's keys, directory entry and
+// links. Only clients that act as hops load this module.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { type KemKeyPair, SIZES } from '../../protocol/core/crypto/suite.ts'
@@ -32,7 +32,8 @@ export class RunningHop {
     directory.every(POLL_TICKS, () => this.#renew())
     directory.every(
       1,
-      () => void links.want('hop', this.layer === undefined ? [] : [host.self.id, ...this.#nextHops()]),
+      () =>
+        void links.want('hop', this.layer === undefined ? [] : [host.self.id, ...this.#nextHops()]),
     )
     closed.addEventListener('abort', () => {
       this.#run(undefined)
@@ -44,7 +45,11 @@ export class RunningHop {
     if (frame.kind === 'cell') this.#runner?.dispatch({ kind: 'cell', from, cell: frame })
     else if (frame.kind === 'end') this.#runner?.dispatch({ ...frame, from })
     else if (frame.kind === 'hello') {
-      const mailbox = await privateMailboxId(this.#context.host.suite.hash, parsePeerId(from), frame.salt)
+      const mailbox = await privateMailboxId(
+        this.#context.host.suite.hash,
+        parsePeerId(from),
+        frame.salt,
+      )
       this.#runner?.dispatch({ kind: 'hello', from, mailbox })
     }
   }
@@ -52,14 +57,18 @@ export class RunningHop {
   async #renew(): Promise<void> {
     const { host, closed } = this.#context
     const records = await this.#rotateKeys()
-    const application = { layer: this.#wanted ?? this.layer, users: this.#machine?.users ?? 0, records }
+    const application = {
+      layer: this.#wanted ?? this.layer,
+      users: this.#machine?.users ?? 0,
+      records,
+    }
     const { layer } = await requestEdge<{ layer?: Layer }>(host, 'hops', closed, application)
     if (layer !== this.layer && !closed.aborted) this.#run(LAYERS.find((each) => each === layer))
   }
 
   /**
-   * Returns the key records to publish. The next period's key is published ahead of time, by default ten minutes before that
-   * period begins.
+   * Returns the key records to publish. The next period's key is published ahead of time, by
+   * default ten minutes before that period begins.
    */
   async #rotateKeys(): Promise<string[]> {
     const { host, directory } = this.#context
@@ -68,7 +77,10 @@ export class RunningHop {
     for (const period of this.#keys.keys())
       if (period < periodOf(tick - OLD_KEY_TICKS)) this.#keys.delete(period)
     const records: string[] = []
-    for (const period of new Set([periodOf(tick), periodOf(tick + Math.max(keyTicks / 6, 4 * POLL_TICKS))])) {
+    for (const period of new Set([
+      periodOf(tick),
+      periodOf(tick + Math.max(keyTicks / 6, 4 * POLL_TICKS)),
+    ])) {
       let key = this.#keys.get(period)
       if (key === undefined) {
         const pair = await host.suite.kem.keyPair(host.suite.random(SIZES.kemSeed))
@@ -117,11 +129,13 @@ export class RunningHop {
       case 'open': {
         const { tick } = effect.cell
         const key = this.#keys.get(Math.floor(tick / directory.keyTicks))
-        const content = key && this.layer && (await openBox(host.suite, key.pair, this.layer, effect.cell))
+        const content =
+          key && this.layer && (await openBox(host.suite, key.pair, this.layer, effect.cell))
         return this.#runner?.dispatch({ kind: 'opened', tick, content })
       }
       case 'put':
-        // A failure can be ignored, because the sender tries another hop if the directory does not confirm that the envelope was stored.
+        // A failure can be ignored, because the sender tries another hop if the directory does not
+        // confirm that the envelope was stored.
         return void requestEdge(host, `mailboxes/${effect.mailbox}`, closed, effect.put).catch(
           host.reportFailure('storing an envelope'),
         )

@@ -1,5 +1,5 @@
-// Receives messages from the delivery hop and from the mailbox, and delivers each to the application once. The
-// mailbox retains an envelope until the application has handled its message.
+// Receives messages from the delivery hop and from the mailbox, and delivers each to the
+// application once. The mailbox retains an envelope until the application has handled its message.
 
 import { Reader, Writer } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -27,7 +27,10 @@ interface MailboxPage {
 }
 
 const SEEN = 'seen/'
-/** Maximum number of message ids that are remembered. Once an id is evicted, a hop that saved the envelope could replay it. */
+/**
+ * Maximum number of message ids that are remembered. Once an id is evicted, a hop that saved the
+ * envelope could replay it.
+ */
 const SEEN_MAX = 4_096
 /** No mailbox stores an envelope for this long, so an older envelope must be a replay. */
 const AGE_MAX_MS = MAIL_TTL_MS + DAY_MS
@@ -51,7 +54,9 @@ export class Inbox {
   }
 
   static async restore({ storage }: FeatureHost): Promise<SeenMessages> {
-    const entries = (await storage.list(SEEN)).map(([key, bytes]) => [key, new Reader(bytes).u64()] as const)
+    const entries = (await storage.list(SEEN)).map(
+      ([key, bytes]) => [key, new Reader(bytes).u64()] as const,
+    )
     return new Map(entries.sort((a, b) => a[1] - b[1]))
   }
 
@@ -62,7 +67,10 @@ export class Inbox {
     return body
   }
 
-  /** Resolves once the application has handled the message, and we have stored its id to prevent a second delivery. */
+  /**
+   * Resolves once the application has handled the message, and we have stored its id to prevent a
+   * second delivery.
+   */
   async receive(body: EnvelopeBody, via: Via): Promise<unknown> {
     const { host, directory, closed } = this.#context
     closed.throwIfAborted()
@@ -73,8 +81,8 @@ export class Inbox {
     if (body.kind === 'receipt') return this.#listener.receipt(body)
     const key = `${SEEN}${body.from.id}.${toBase64url(body.id)}`
     const seenAtMs = this.#seen.get(key)
-    // Do not send a receipt for a replayed envelope, because the hop that replayed it could watch where the
-    // receipts go.
+    // Do not send a receipt for a replayed envelope, because the hop that replayed it could watch
+    // where the receipts go.
     if (seenAtMs !== undefined && seenAtMs >= body.sentAtMs) host.dropped('replayed')
     else {
       this.#seen.set(key, body.sentAtMs)
@@ -86,7 +94,9 @@ export class Inbox {
 
   async #deliver(key: string, body: EnvelopeBody, via: Via): Promise<void> {
     await this.#listener.message(body, via)
-    const changes = new Map<string, Uint8Array | undefined>([[key, new Writer().u64(body.sentAtMs).done()]])
+    const changes = new Map<string, Uint8Array | undefined>([
+      [key, new Writer().u64(body.sentAtMs).done()],
+    ])
     const [oldest = ''] = this.#seen.keys()
     if (this.#seen.size > SEEN_MAX && this.#seen.delete(oldest)) changes.set(oldest, undefined)
     await this.#context.host.storage.commit(changes)
@@ -94,7 +104,8 @@ export class Inbox {
   }
 
   /**
-   * Updates the mailbox's access key if it has changed, deletes handled envelopes, and fetches the next page.
+   * Updates the mailbox's access key if it has changed, deletes handled envelopes, and fetches the
+   * next page.
    */
   async syncMailbox(): Promise<void> {
     const { host, closed } = this.#context
@@ -110,7 +121,8 @@ export class Inbox {
       const body = await this.open(fromBase64url(envelope) ?? new Uint8Array())
       Promise.resolve(body && this.receive(body, 'mailbox')).then(
         () => this.#handled.push(id),
-        host.reportFailure('receiving an envelope'), // The envelope stays in the mailbox, so the next session reads it again.
+        // The envelope stays in the mailbox, so the next session reads it again.
+        host.reportFailure('receiving an envelope'),
       )
     }
   }

@@ -1,12 +1,16 @@
-// `waypost/private`: sends messages through three other peers, so that observers cannot tell who writes to
-// whom.
+// `waypost/private`: sends messages through three other peers, so that observers cannot tell who
+// writes to whom.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../protocol/core/base/names.ts'
 import { checkPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { encodeAddress, type PrivateAddress, tryDecodeAddress } from '../../protocol/private/address.ts'
+import {
+  encodeAddress,
+  type PrivateAddress,
+  tryDecodeAddress,
+} from '../../protocol/private/address.ts'
 import { censusOf, LAYERS } from '../../protocol/private/directory.ts'
 import {
   type Cell,
@@ -39,14 +43,14 @@ import { Inbox, type SeenMessages } from './inbox.ts'
 import { RunningUser } from './user.ts'
 
 /**
- * How many recent correspondents are notified of a new address immediately. Other correspondents learn the address from the next
- * receipt that we send them.
+ * How many recent correspondents are notified of a new address immediately. Other correspondents
+ * learn the address from the next receipt that we send them.
  */
 const NOTIFIED_MAX = 8
 
 /**
- * Assembles the parts of private routes, and routes each incoming frame to the right part. It also keeps this
- * user's address up to date, and sends it to the peers that need it.
+ * Assembles the parts of private routes, and routes each incoming frame to the right part. It also
+ * keeps this user's address up to date, and sends it to the peers that need it.
  */
 class Routes {
   readonly channels: PrivateChannels
@@ -117,10 +121,17 @@ class Routes {
     if (frame === undefined) return this.#context.host.dropped('malformed')
     if (frame.kind === 'address') return this.#onAddress(from, frame.address)
     if (frame.kind === 'status') return this.#user.runner.dispatch({ ...frame, from })
-    // Our delivery hop may itself be a user that has chosen us as its entry hop. We can tell its two kinds of cell apart, because a
-    // cell that it sends as a user has a `next` hop, and a cell that it delivers to us has none.
-    if (frame.kind === 'cell' && frame.next === undefined && from === this.#user.machine.hopAt('delivery'))
-      return void this.#delivered(from, frame).catch(this.#context.host.reportFailure('receiving a cell'))
+    // Our delivery hop may itself be a user that has chosen us as its entry hop. We can tell its
+    // two kinds of cell apart, because a cell that it sends as a user has a `next` hop, and a cell
+    // that it delivers to us has none.
+    if (
+      frame.kind === 'cell' &&
+      frame.next === undefined &&
+      from === this.#user.machine.hopAt('delivery')
+    )
+      return void this.#delivered(from, frame).catch(
+        this.#context.host.reportFailure('receiving a cell'),
+      )
     void this.#hop?.receive(from, frame)
   }
 
@@ -130,7 +141,11 @@ class Routes {
     if (isCover(envelope)) return runner.dispatch({ kind: 'cell', from, content: 'cover' })
     const body = await this.#inbox.open(envelope)
     if (body?.kind === 'loop' && equalBytes(body.id, loopId))
-      return runner.dispatch({ kind: 'cell', from, content: body.sentAtMs / this.#context.directory.tickMs })
+      return runner.dispatch({
+        kind: 'cell',
+        from,
+        content: body.sentAtMs / this.#context.directory.tickMs,
+      })
     runner.dispatch({ kind: 'cell', from, content: 'envelope' })
     if (body !== undefined) await this.#inbox.receive(body, 'relay')
   }
@@ -147,15 +162,19 @@ class Routes {
     if (!this.#sharesAddress) return []
     const { links, isBlocked } = this.#context.host
     const all = links.rooms.flatMap((room) => (isReservedName(room.name) ? [] : room.links))
-    return all.filter(({ peer, via }) => via !== undefined && !isBlocked(peer)).map(({ peer }) => peer)
+    return all
+      .filter(({ peer, via }) => via !== undefined && !isBlocked(peer))
+      .map(({ peer }) => peer)
   }
 
   #onAddress(from: PeerId, bytes: Uint8Array): void {
     const { host, book } = this.#context
     const address = tryDecodeAddress(bytes)
-    if (address?.id !== from || !this.#roomMembers().includes(from)) return host.dropped('unexpected')
-    // Resend our address, because the peer may have opened its routes after we first sent it. We do not resend it if we already
-    // had the peer's address, because the peer is then only replying to ours.
+    if (address?.id !== from || !this.#roomMembers().includes(from))
+      return host.dropped('unexpected')
+    // Resend our address, because the peer may have opened its routes after we first sent it. We do
+    // not resend it if we already had the peer's address, because the peer is then only replying to
+    // ours.
     const known = book.contacts.get(from)
     if (known?.endSeconds !== address.endSeconds) this.#sharedWith.delete(from)
     book.remember(address)
@@ -184,7 +203,8 @@ class Routes {
     }
     const members = new Set(this.#roomMembers())
     for (const peer of members)
-      if (!this.#sharedWith.has(peer)) links.send(peer, { kind: 'address', address: encodeAddress(address) })
+      if (!this.#sharedWith.has(peer))
+        links.send(peer, { kind: 'address', address: encodeAddress(address) })
     this.#sharedWith = members
   }
 }
@@ -200,8 +220,8 @@ export type {
 const OPEN_TIMEOUT_MS = 20_000
 
 /**
- * Opens private routes. From then on, the client sends and receives one cell per tick until the routes are
- * closed. Only one tab per identity can have them open at a time.
+ * Opens private routes. From then on, the client sends and receives one cell per tick until the
+ * routes are closed. Only one tab per identity can have them open at a time.
  *
  * @example
  * const routes = await openPrivateRoutes(waypost)
@@ -212,7 +232,13 @@ export async function openPrivateRoutes(
   waypost: Waypost,
   options: PrivateRoutesOptions = {},
 ): Promise<PrivateRoutes> {
-  checkOptions('openPrivateRoutes', options, ['hop', 'trustedHops', 'shareAddress', 'timeoutMs', 'signal'])
+  checkOptions('openPrivateRoutes', options, [
+    'hop',
+    'trustedHops',
+    'shareAddress',
+    'timeoutMs',
+    'signal',
+  ])
   const { hop = isServer(), trustedHops = [], timeoutMs = OPEN_TIMEOUT_MS, signal } = options
   if (typeof hop !== 'boolean') checkChoice('openPrivateRoutes: hop', hop, LAYERS)
   if (!Array.isArray(trustedHops))
@@ -227,12 +253,17 @@ export async function openPrivateRoutes(
       new WaypostError('timeout', 'this identity already has private routes open in another tab', {
         hint: 'Close them there first.',
       })
-    const unlock = await host.storage.lock('tab', { onLost: () => void resource.end(lockLostError()) })
+    const unlock = await host.storage.lock('tab', {
+      onLost: () => void resource.end(lockLostError()),
+    })
     if (closed.aborted) unlock()
     closed.throwIfAborted()
     resource.onEnd = unlock
     resource.timeoutError = () =>
-      new WaypostError('edge-unreachable', 'openPrivateRoutes: the edge did not return a list of hops')
+      new WaypostError(
+        'edge-unreachable',
+        'openPrivateRoutes: the edge did not return a list of hops',
+      )
     const [directory, book, seen] = await Promise.all([
       Directory.open(host, closed),
       AddressBook.open(host),
@@ -241,7 +272,8 @@ export async function openPrivateRoutes(
     const hopCode = hop === false ? undefined : await import('./hop.ts')
     closed.throwIfAborted()
     const context = { host, closed, directory, book, links: new HopLinks(host, closed) }
-    const running = hopCode && new hopCode.RunningHop(context, typeof hop === 'string' ? hop : undefined)
+    const running =
+      hopCode && new hopCode.RunningHop(context, typeof hop === 'string' ? hop : undefined)
     resource.setState('connected')
     return new Routes(context, seen, running, options)
   }
@@ -257,7 +289,8 @@ export async function openPrivateRoutes(
     },
     create,
     api: ({ channels, address, status }, handle) => {
-      const channel = ((name, options) => channels.open(name, options, handle)) as PrivateRoutes['channel']
+      const channel = ((name, options) =>
+        channels.open(name, options, handle)) as PrivateRoutes['channel']
       return handle.guard({ channel, address, status }, { address: 0 })
     },
   })

@@ -1,11 +1,16 @@
-// Hosts the sender machine (protocol/private/sender). It encrypts the user's cells, and tracks each message
-// until the recipient or a mailbox has it.
+// Hosts the sender machine (protocol/private/sender). It encrypts the user's cells, and tracks each
+// message until the recipient or a mailbox has it.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { type PeerId, parsePeerId } from '../../protocol/core/identity/peer-id.ts'
-import { accessMac, dayOf, envelopeHash, envelopeIdOf } from '../../protocol/mail/crypto/put-proof.ts'
+import {
+  accessMac,
+  dayOf,
+  envelopeHash,
+  envelopeIdOf,
+} from '../../protocol/mail/crypto/put-proof.ts'
 import { encodePutRequest } from '../../protocol/mail/frames.ts'
 import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
 import type { PrivateAddress } from '../../protocol/private/address.ts'
@@ -18,7 +23,12 @@ import {
 import { storedId } from '../../protocol/private/crypto/mailbox-id.ts'
 import { censusOf, HOPS_MIN } from '../../protocol/private/directory.ts'
 import { MAILBOX_SALT_BYTES } from '../../protocol/private/frames.ts'
-import { PRIVATE_OUTBOX_MAX, RETRY_TICKS, SEND_TICKS, USERS_MIN } from '../../protocol/private/limits.ts'
+import {
+  PRIVATE_OUTBOX_MAX,
+  RETRY_TICKS,
+  SEND_TICKS,
+  USERS_MIN,
+} from '../../protocol/private/limits.ts'
 import {
   type CellOrder,
   ENDS,
@@ -42,7 +52,10 @@ interface Item extends Outgoing {
 export class RunningUser {
   readonly machine: SenderMachine<Item>
   readonly runner: MachineRunner<SenderInput<Item>, SenderEffect<Item>>
-  /** A secret that marks the loop cells that we send to ourselves, so that nobody else can forge one. */
+  /**
+   * A secret that marks the loop cells that we send to ourselves, so that nobody else can forge
+   * one.
+   */
   readonly loopId: Uint8Array
   readonly #context: RoutesContext
   readonly #trusted: readonly PeerId[]
@@ -74,7 +87,10 @@ export class RunningUser {
     this.runner.dispatch({ kind: 'wake' })
   }
 
-  async send(message: Pick<Item, 'kind' | 'id' | 'to' | 'data'>, limits: CallOptions): Promise<Via> {
+  async send(
+    message: Pick<Item, 'kind' | 'id' | 'to' | 'data'>,
+    limits: CallOptions,
+  ): Promise<Via> {
     const { directory, closed } = this.#context
     const { timeoutMs = SEND_TICKS * directory.tickMs, signal } = limits
     if (this.#messages.size >= PRIVATE_OUTBOX_MAX)
@@ -83,7 +99,10 @@ export class RunningUser {
         `send: ${PRIVATE_OUTBOX_MAX} private messages are already waiting to be delivered`,
       )
     const { promise, resolve } = Promise.withResolvers<Via>()
-    const item = this.#add({ ...message, resolve, deadlineMs: Number.POSITIVE_INFINITY }, this.#messages)
+    const item = this.#add(
+      { ...message, resolve, deadlineMs: Number.POSITIVE_INFINITY },
+      this.#messages,
+    )
     try {
       const late = () => this.timeoutError('send')
       return await within('send', { timeoutMs, signal, closed, late }, () => promise)
@@ -94,8 +113,8 @@ export class RunningUser {
   }
 
   /**
-   * Every envelope carries our current address, so a receipt without a message id serves to announce a new
-   * address.
+   * Every envelope carries our current address, so a receipt without a message id serves to
+   * announce a new address.
    */
   sendReceipt(to: PrivateAddress, id: Uint8Array = new Uint8Array(BODY_ID_BYTES)): void {
     const { host, directory } = this.#context
@@ -114,7 +133,10 @@ export class RunningUser {
     const { directory } = this.#context
     const { hops, users, isEnough } = censusOf(directory.usable())
     if (!directory.isFresh)
-      return new WaypostError('edge-unreachable', `${what}: the edge is not returning the list of hops`)
+      return new WaypostError(
+        'edge-unreachable',
+        `${what}: the edge is not returning the list of hops`,
+      )
     if (!isEnough)
       return new WaypostError(
         'too-few-peers',
@@ -122,17 +144,29 @@ export class RunningUser {
         { hint: 'Set `hop: true` on computers that stay online.' },
       )
     if (this.#trusted.length > 0 && this.machine.hopAt('entry') === undefined)
-      return new WaypostError('too-few-peers', `${what}: none of \`trustedHops\` is currently an entry hop`, {
-        hint: "Start one of them with `hop: 'entry'`.",
-      })
+      return new WaypostError(
+        'too-few-peers',
+        `${what}: none of \`trustedHops\` is currently an entry hop`,
+        {
+          hint: "Start one of them with `hop: 'entry'`.",
+        },
+      )
     const hint = 'Try again with a longer `timeoutMs`, or ask the peer for a new address.'
-    return new WaypostError('timeout', `${what}: no response arrived in time; the message may still arrive`, {
-      hint,
-    })
+    return new WaypostError(
+      'timeout',
+      `${what}: no response arrived in time; the message may still arrive`,
+      {
+        hint,
+      },
+    )
   }
 
   #add(parts: Omit<Item, 'mailed' | 'delivery'>, list: Set<Item>): Item {
-    const item = { ...parts, mailed: [], delivery: () => this.#context.book.newest(parts.to).delivery }
+    const item = {
+      ...parts,
+      mailed: [],
+      delivery: () => this.#context.book.newest(parts.to).delivery,
+    }
     list.add(item)
     this.runner.dispatch({ kind: 'add', item })
     return item
@@ -157,10 +191,16 @@ export class RunningUser {
   async #sendCell(order: CellOrder<Item>): Promise<void> {
     const { host, directory, links } = this.#context
     const { tick, delivery, middle } = order
-    const [middleKey, deliveryKey] = [directory.keyOf(middle, tick), directory.keyOf(delivery, tick)]
+    const [middleKey, deliveryKey] = [
+      directory.keyOf(middle, tick),
+      directory.keyOf(delivery, tick),
+    ]
     if (middleKey === undefined || deliveryKey === undefined) return
-    // Send a cover cell instead if the address has an invalid prekey, because an observer would notice a skipped tick.
-    const payload = (await this.#payloadOf(order).catch(host.reportFailure('sealing a message'))) ?? {
+    // Send a cover cell instead if the address has an invalid prekey, because an observer would
+    // notice a skipped tick.
+    const payload = (await this.#payloadOf(order).catch(
+      host.reportFailure('sealing a message'),
+    )) ?? {
       kind: 'cover',
     }
     const box = await sealBoxes(host.suite, { tick, middleKey, delivery, deliveryKey }, payload)
@@ -179,10 +219,17 @@ export class RunningUser {
     const to = item === undefined ? from : this.#context.book.newest(item.to)
     const kind = item === undefined ? 'loop' : item.kind === 'receipt' ? 'receipt' : 'message'
     const sentAtMs = tick * this.#context.directory.tickMs
-    const body = { kind, id: item?.id ?? this.loopId, sentAtMs, from, data: item?.data ?? NO_BYTES } as const
+    const body = {
+      kind,
+      id: item?.id ?? this.loopId,
+      sentAtMs,
+      from,
+      data: item?.data ?? NO_BYTES,
+    } as const
     const envelope = await sealPrivateEnvelope(suite, self.key, to, body)
     if (envelope === undefined) return undefined
-    if (load === 'loop' || load.way === 'user') return { kind: 'user', mailbox: to.mailbox, envelope }
+    if (load === 'loop' || load.way === 'user')
+      return { kind: 'user', mailbox: to.mailbox, envelope }
     const [digest, day] = [await envelopeHash(suite.hash, envelope), dayOf(sentAtMs)]
     const mac = await accessMac(suite.hash, to.accessKey, parsePeerId(to.mailbox), day, digest)
     load.item.mailed.push(await storedId(suite.hash, to.mailbox, envelopeIdOf(digest)))

@@ -1,4 +1,5 @@
-// React hooks for the core: the client, rooms, presence and channels. client/react.ts adds the hooks of the optional features.
+// React hooks for the core: the client, rooms, presence and channels. client/react.ts adds the
+// hooks of the optional features.
 
 import { useCallback, useEffect, useRef } from 'react'
 import type {
@@ -22,7 +23,10 @@ export { type Follow, type Kind, useHandle, useList } from './use-handle.ts'
 export { type FileTransfer, useTransfers } from './use-transfers.ts'
 export { useSelected } from './values.ts'
 
-/** Measurements, such as round-trip times and the number of unsent messages, change without an event. We read them at this interval. */
+/**
+ * Measurements, such as round-trip times and the number of unsent messages, change without an
+ * event. We read them at this interval.
+ */
 const MEASURE_MS = 1_000
 const NOBODY: never[] = []
 const NOTHING = {}
@@ -34,8 +38,8 @@ const ROOMS: Kind<Waypost, string, JoinOptions<Fields>, Room, unknown> = {
 }
 
 /**
- * Joins a room while the component is mounted. The room is undefined until it is joined, and after it has closed. Changing `name` or
- * `password` joins again.
+ * Joins a room while the component is mounted. The room is undefined until it is joined, and after
+ * it has closed. Changing `name` or `password` joins again.
  *
  * @example
  * const [room, { state, error }] = useRoom(waypost, 'lobby', { presence: { name: 'Ada' } })
@@ -50,7 +54,8 @@ export function useRoom<Presence extends object = Fields>(
 }
 
 /**
- * Returns the client's status, or the part of it that `select` returns. `error` is set if `connect()` has failed.
+ * Returns the client's status, or the part of it that `select` returns. `error` is set if
+ * `connect()` has failed.
  *
  * @example
  * const [isOnline] = useStatus(waypost, (status) => status.online)
@@ -69,7 +74,8 @@ export function useStatus<Selected = Omit<Status, 'report'>>(
 }
 
 /**
- * Returns your own presence, and a function that merges changes into it. Changes made while joining are sent once the room is joined.
+ * Returns your own presence, and a function that merges changes into it. Changes made while joining
+ * are sent once the room is joined.
  *
  * @example
  * const [presence, updatePresence] = usePresence(room)
@@ -96,8 +102,8 @@ export function usePresence<Presence extends object>(
 const PEER_EVENTS = ['join', 'leave', 'update', 'state'] as const
 
 /**
- * Returns everyone else in the room. With `select`, returns the selected value for each peer, and the component re-renders only when one of
- * these values changes.
+ * Returns everyone else in the room. With `select`, returns the selected value for each peer, and
+ * the component re-renders only when one of these values changes.
  *
  * @example
  * const names = usePeers(room, (peer) => peer.presence.name)
@@ -116,7 +122,8 @@ export function usePeers<Presence extends object, Selected = Peer<Presence>>(
 }
 
 /**
- * Returns a channel of a room, or one of the client's own channels, which carry mail. Use `useListener` to receive its messages.
+ * Returns a channel of a room, or one of the client's own channels, which carry mail. Use
+ * `useListener` to receive its messages.
  *
  * @example
  * const [mail] = useChannel<string>(waypost, 'mail')
@@ -132,7 +139,10 @@ export function useChannel<Message = unknown, Reply = unknown, Presence extends 
   owner: Room<Presence> | undefined,
   name: string | null | undefined,
   options?: ChannelOptions<Message>,
-): [RoomChannel<Message, Reply, Peer<Presence>> | undefined, { readonly error: HookError | undefined }]
+): [
+  RoomChannel<Message, Reply, Peer<Presence>> | undefined,
+  { readonly error: HookError | undefined },
+]
 
 export function useChannel(
   pending: Pending<{ channel(name: string, options?: object): unknown }>,
@@ -141,19 +151,24 @@ export function useChannel(
 ) {
   const [owner, error] = useResolved(pending)
   try {
-    return [name === undefined || name === null ? undefined : owner?.channel(name, options), { error }]
+    return [
+      name === undefined || name === null ? undefined : owner?.channel(name, options),
+      { error },
+    ]
   } catch (error) {
     return [undefined, { error }]
   }
 }
 
 /**
- * Listens to an event of a client, a room, a channel or any other handle while the component is mounted. The listener may be a new
- * function in each render.
+ * Listens to an event of a client, a room, a channel or any other handle while the component is
+ * mounted. The listener may be a new function in each render.
  *
  * @example
  * const [lines, setLines] = useState<string[]>([])
- * useListener(room?.channel<string>('chat'), 'message', (text) => setLines((lines) => [...lines, text]))
+ * useListener(room?.channel<string>('chat'), 'message', (text) =>
+ *   setLines((lines) => [...lines, text]),
+ * )
  */
 export function useListener<Events, Name extends keyof Events>(
   source: Pending<{ readonly on: On<Events> }>,
@@ -169,8 +184,8 @@ export function useListener<Events, Name extends keyof Events>(
 }
 
 /**
- * Returns a value that is read from a handle, and reads it again at each `event`. The component re-renders only if the value's content has
- * changed.
+ * Returns a value that is read from a handle, and reads it again at each `event`. The component
+ * re-renders only if the value's content has changed.
  *
  * @example
  * const owner = useValue(agreement, 'decision', (agreement) => agreement.get('owner')?.value)
@@ -181,5 +196,10 @@ export function useValue<Events, Source, Value>(
   select: (source: Source) => Value,
 ): Value | undefined {
   const [emitter] = useResolved(source)
-  return useSelected(emitter, (emitter, changed) => [emitter.on(event, changed as never)], select, event)
+  return useSelected(
+    emitter,
+    (emitter, changed) => [emitter.on(event, changed as never)],
+    select,
+    event,
+  )
 }

@@ -1,13 +1,17 @@
 // Keeps a handle, such as a room or a document, open while a component is mounted.
 //
-// Each component opens its own handle, and the client shares the state behind handles of the same name. Opening happens in an effect, so it
-// never happens on a server. A temporary failure is retried for as long as the component is mounted, and every failure becomes state.
+// Each component opens its own handle, and the client shares the state behind handles of the same
+// name. Opening happens in an effect, so it never happens on a server. A temporary failure is
+// retried for as long as the component is mounted, and every failure becomes state.
 
 import { useCallback, useEffect, useMemo, useState } from 'react'
 import { backoffMs } from '../../protocol/core/base/backoff.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
-import { RECONNECT_BASE_MS, RECONNECT_MAX_MS } from '../../protocol/core/reconnecting-socket/limits.ts'
+import {
+  RECONNECT_BASE_MS,
+  RECONNECT_MAX_MS,
+} from '../../protocol/core/reconnecting-socket/limits.ts'
 import type { CallOptions, Handle } from '../core/index.ts'
 import type { HandleStatus, HookError, ListStatus, Pending } from './types.ts'
 import { useResolved, useSelected, type Watch } from './values.ts'
@@ -26,7 +30,10 @@ export interface Kind<Parent, Name, Options, Opened, Details> {
 
 /** The options that decide what is opened. Changing one of them opens a new handle. */
 const IDENTIFYING = ['password', 'id', 'version', 'identity', 'network', 'relayOnly']
-/** The options that are called long after opening. They always call the function from the latest render. */
+/**
+ * The options that are called long after opening. They always call the function from the latest
+ * render.
+ */
 const CALLBACKS = ['token', 'traceparent', 'approve']
 /** The error codes that are worth retrying. So is any error that has a `retryAfterMs`. */
 const TEMPORARY = ['edge-unreachable', 'timeout', 'rate-limited', 'quota']
@@ -54,7 +61,8 @@ export function useHandle<
   ])
   // biome-ignore lint/correctness/useExhaustiveDependencies: `key` stands for the name and the options that matter
   const request = useMemo(() => ({ parent, name, options }), [parent, key])
-  // Callbacks are updated per request, so that a client that is still closing never gets the next user's token.
+  // Callbacks are updated per request, so that a client that is still closing never gets the next
+  // user's token.
   useEffect(() => {
     request.options = options
   })
@@ -68,11 +76,14 @@ export function useHandle<
     const { parent, name } = request
     if (parent === undefined || name === undefined || name === null) return
     const unmounted = new AbortController()
-    const show = (fields: object) => unmounted.signal.aborted || setResult({ of: request, ...fields })
+    const show = (fields: object) =>
+      unmounted.signal.aborted || setResult({ of: request, ...fields })
     const signal = AbortSignal.any([unmounted.signal, request.options?.signal ?? unmounted.signal])
-    // Even a parent that is ready is awaited. StrictMode unmounts a new component at once, and that first mount should open nothing.
+    // Even a parent that is ready is awaited. StrictMode unmounts a new component at once, and that
+    // first mount should open nothing.
     const opening = Promise.resolve(parent).then((parent) => {
-      const open = () => kind.open(parent, name, { ...withLatestCallbacks(request), signal } as Options)
+      const open = () =>
+        kind.open(parent, name, { ...withLatestCallbacks(request), signal } as Options)
       return keepTrying(
         () => openAfterClosing(open),
         signal,
@@ -85,7 +96,9 @@ export function useHandle<
     )
     return () => {
       unmounted.abort()
-      setResult(undefined) // React can run this effect again for the same request, which must not show the closed handle.
+      // React can run this effect again for the same request, which must not show the closed
+      // handle.
+      setResult(undefined)
       closeSoon(opening)
     }
   }, [kind, request])
@@ -115,7 +128,10 @@ function withLatestCallbacks(request: { readonly options: object | undefined }):
 /** The handles of unmounted components that have not finished closing. */
 const closing = new Set<Promise<unknown>>()
 
-/** Closes in a timer. If the next page of the app uses the same room, it opens its handle first, and peers see no leave and join. */
+/**
+ * Closes in a timer. If the next page of the app uses the same room, it opens its handle first, and
+ * peers see no leave and join.
+ */
 function closeSoon(opening: Promise<Pick<Handle, 'close'>>): void {
   const close = async (opened: Pick<Handle, 'close'>) => {
     const closed = sleep(0).then(() => opened.close())
@@ -125,7 +141,10 @@ function closeSoon(opening: Promise<Pick<Handle, 'close'>>): void {
   void opening.then(close, () => {}) // If it never opened, the component was given that error.
 }
 
-/** A handle that is about to close can be in the way, for example with a room's former password. We then wait for it, and open again. */
+/**
+ * A handle that is about to close can be in the way, for example with a room's former password. We
+ * then wait for it, and open again.
+ */
 async function openAfterClosing<Opened>(open: () => Promise<Opened>): Promise<Opened> {
   try {
     return await open()
@@ -136,7 +155,10 @@ async function openAfterClosing<Opened>(open: () => Promise<Opened>): Promise<Op
   }
 }
 
-/** Repeats `attempt` with backoff until it succeeds, fails permanently or is aborted. `onFailure` gets each temporary failure. */
+/**
+ * Repeats `attempt` with backoff until it succeeds, fails permanently or is aborted. `onFailure`
+ * gets each temporary failure.
+ */
 async function keepTrying<Value>(
   attempt: () => Promise<Value>,
   signal: AbortSignal,
@@ -182,11 +204,14 @@ export function useList<Parent, Item>(
     const unmounted = new AbortController()
     const { signal } = unmounted
     const show = (fields: object) =>
-      signal.aborted || setResult((last) => ({ ...(last?.of === parent && last), of: parent, ...fields }))
+      signal.aborted ||
+      setResult((last) => ({ ...(last?.of === parent && last), of: parent, ...fields }))
     const fail = (error: HookError) => show({ error })
-    keepTrying(() => follow(parent, (list) => show({ list, error: undefined }), signal), signal, fail).catch(
+    keepTrying(
+      () => follow(parent, (list) => show({ list, error: undefined }), signal),
+      signal,
       fail,
-    )
+    ).catch(fail)
     return () => unmounted.abort()
   }, [parent, follow, attempt])
   const { list, error = parentError } = result !== undefined && result.of === parent ? result : {}

@@ -1,4 +1,5 @@
-// Turns the file offers, progress reports and results of a channel into a list that a component can render.
+// Turns the file offers, progress reports and results of a channel into a list that a component can
+// render.
 
 import { useEffect, useState } from 'react'
 import type { Contact, FileOptions, FileResult, IncomingFile, To } from '../index.ts'
@@ -15,7 +16,10 @@ export interface FileTransfer {
   readonly from?: Contact
   /** The recipient of a file that you send. Undefined if it goes to the whole room. */
   readonly to?: To | undefined
-  /** `offered` lasts until the recipient accepts. An outage only pauses a transfer, which stays `active`. */
+  /**
+   * `offered` lasts until the recipient accepts. An outage only pauses a transfer, which stays
+   * `active`.
+   */
   readonly state: 'offered' | 'active' | 'done' | 'failed'
   /** From 0 to 1, in steps of one percent. */
   readonly progress: number
@@ -35,15 +39,19 @@ interface FileChannel {
   /** The channel's `sendFile` method. */
   sendFile(file: Blob, options: never): Promise<unknown>
   /** The channel's `on` method. */
-  on(event: 'file', listener: (file: IncomingFile, info: { readonly from: Contact }) => void): () => void
+  on(
+    event: 'file',
+    listener: (file: IncomingFile, info: { readonly from: Contact }) => void,
+  ): () => void
 }
 
 type Options = Omit<FileOptions, 'signal' | 'onProgress'> & { readonly to?: To | undefined }
 type Run = (options: { signal: AbortSignal; onProgress(fraction: number): void }) => Promise<object>
 
 /**
- * Lists a channel's file transfers in both directions, and returns a function that sends a file. Failures appear in the list. Unmounting
- * stops the transfers, so call this hook in a component that stays on the page.
+ * Lists a channel's file transfers in both directions, and returns a function that sends a file.
+ * Failures appear in the list. Unmounting stops the transfers, so call this hook in a component
+ * that stays on the page.
  *
  * @example
  * const [transfers, sendFile] = useTransfers(room?.channel('files'))
@@ -56,7 +64,10 @@ export function useTransfers(
 ): [readonly FileTransfer[], (file: File, options?: Options) => void] {
   const [transfers, setTransfers] = useState<readonly FileTransfer[]>([])
   const [list] = useState(() => new TransferList(setTransfers))
-  useEffect(() => channel?.on('file', (offer, { from }) => list.receive(offer, from)), [channel, list])
+  useEffect(
+    () => channel?.on('file', (offer, { from }) => list.receive(offer, from)),
+    [channel, list],
+  )
   useEffect(() => () => list.clear(), [list])
   return [transfers, (file, options = {}) => list.send(channel, file, options)]
 }
@@ -73,8 +84,11 @@ class TransferList {
   receive(offer: IncomingFile, from: Contact): void {
     const { id, name, size, metadata } = offer
     const run: Run = async (options) => ({ file: await offer.accept(options) })
-    const row = this.#add({ key: `${from.id} ${id}`, name, size, metadata, from }, run, () => offer.decline())
-    // The user accepted this file before the page was reloaded, so we continue without asking again.
+    const row = this.#add({ key: `${from.id} ${id}`, name, size, metadata, from }, run, () =>
+      offer.decline(),
+    )
+    // The user accepted this file before the page was reloaded, so we continue without asking
+    // again.
     if (offer.receivedBytes > 0) row.start()
   }
 
@@ -84,14 +98,20 @@ class TransferList {
       return { results: await channel.sendFile(file, { ...options, ...more } as never) }
     }
     const { name, size } = file
-    this.#add({ key: `${this.#sent++}`, name, size, metadata: options.metadata, to: options.to }, run).start()
+    this.#add(
+      { key: `${this.#sent++}`, name, size, metadata: options.metadata, to: options.to },
+      run,
+    ).start()
   }
 
   clear(): void {
     for (const row of this.#rows.values()) row.remove()
   }
 
-  /** Adds a row. It replaces an earlier offer of the same file, whose later updates are then ignored. */
+  /**
+   * Adds a row. It replaces an earlier offer of the same file, whose later updates are then
+   * ignored.
+   */
   #add(
     facts: Pick<FileTransfer, 'key' | 'name' | 'size' | 'metadata' | 'from' | 'to'>,
     run: Run,
@@ -107,7 +127,8 @@ class TransferList {
       this.#rows.get(row.key) === row && put({ ...row, ...changes })
     const onProgress = (fraction: number) => {
       const progress = Math.floor(fraction * 100) / 100
-      if (progress !== row.progress || row.state === 'offered') update({ state: 'active', progress })
+      if (progress !== row.progress || row.state === 'offered')
+        update({ state: 'active', progress })
     }
     const start = () => {
       if (isRunning) return

@@ -1,5 +1,6 @@
-// Reads changing values into React. Waypost's objects are mutable, so components never compare them. Each hook selects plain data from its
-// source instead, and keeps the previous result for as long as the new one has the same content.
+// Reads changing values into React. Waypost's objects are mutable, so components never compare
+// them. Each hook selects plain data from its source instead, and keeps the previous result for as
+// long as the new one has the same content.
 
 import { useEffect, useMemo, useRef, useState, useSyncExternalStore } from 'react'
 import type { HookError, Pending } from './types.ts'
@@ -7,8 +8,13 @@ import type { HookError, Pending } from './types.ts'
 /** Calls `changed` whenever the source may have changed. Returns the functions that unsubscribe. */
 export type Watch<Source> = (source: Source, changed: () => void) => readonly (() => void)[]
 
-/** Returns the value of a promise, or its error. A promise is only awaited in an effect, which never runs on a server. */
-export function useResolved<Value>(pending: Pending<Value>): [Value | undefined, HookError | undefined] {
+/**
+ * Returns the value of a promise, or its error. A promise is only awaited in an effect, which never
+ * runs on a server.
+ */
+export function useResolved<Value>(
+  pending: Pending<Value>,
+): [Value | undefined, HookError | undefined] {
   const [result, setResult] = useState<{ of: unknown; value?: Value; error?: HookError }>()
   useEffect(() => {
     if (!isPromise(pending)) return
@@ -28,7 +34,10 @@ export function useResolved<Value>(pending: Pending<Value>): [Value | undefined,
 const isPromise = <Value>(value: Pending<Value>): value is Promise<Value> =>
   typeof (value as Partial<Promise<Value>> | undefined)?.then === 'function'
 
-/** Returns `select(source)`, and re-renders when its content changes. `watch` is called again only when the source or `key` changes. */
+/**
+ * Returns `select(source)`, and re-renders when its content changes. `watch` is called again only
+ * when the source or `key` changes.
+ */
 export function useSelected<Source, Value>(
   source: Source | undefined,
   watch: Watch<Source>,
@@ -50,7 +59,8 @@ export function useSelected<Source, Value>(
     }
     return { subscribe, version: 0, value: undefined as Value | undefined }
   }, [source, key])
-  // Select once per render and once per change. React would loop forever if a selector's result never compared equal to itself.
+  // Select once per render and once per change. React would loop forever if a selector's result
+  // never compared equal to itself.
   let selectedAt = -1
   const snapshot = () => {
     if (source === undefined || selectedAt === store.version) return store.value
@@ -75,7 +85,8 @@ function isEqual(one: unknown, other: unknown): boolean {
 }
 
 const isData = (value: unknown): value is Record<string, unknown> =>
-  Array.isArray(value) || (value instanceof Object && Object.getPrototypeOf(value) === Object.prototype)
+  Array.isArray(value) ||
+  (value instanceof Object && Object.getPrototypeOf(value) === Object.prototype)
 
 /** Returns a ref to the value of the latest committed render. */
 export function useLatest<Value>(value: Value): { readonly current: Value } {

@@ -12,13 +12,14 @@ import type {
 } from '../core/index.ts'
 
 /**
- * The options of `openTopic()`. `timeoutMs` and `signal` apply to opening the topic. Messages that fail the `schema` are neither delivered
- * nor forwarded.
+ * The options of `openTopic()`. `timeoutMs` and `signal` apply to opening the topic. Messages that
+ * fail the `schema` are neither delivered nor forwarded.
  */
 export interface TopicOptions<Message> extends ChannelOptions<Message>, CallOptions {
   /**
-   * Encrypts the messages. The same name with a different password is a different topic. Without a password,
-   * the edge and every subscriber can read the messages. Generate it with `crypto.randomUUID()`, because the edge can test guesses offline.
+   * Encrypts the messages. The same name with a different password is a different topic. Without a
+   * password, the edge and every subscriber can read the messages. Generate it with
+   * `crypto.randomUUID()`, because the edge can test guesses offline.
    */
   readonly password?: string
   /**
@@ -29,19 +30,23 @@ export interface TopicOptions<Message> extends ChannelOptions<Message>, CallOpti
 }
 
 /**
- * A subscription to a topic, as returned by `openTopic()`. While its state is `reconnecting`, messages still travel over direct links
- * between subscribers.
+ * A subscription to a topic, as returned by `openTopic()`. While its state is `reconnecting`,
+ * messages still travel over direct links between subscribers.
  */
 export interface Topic<Message = unknown> extends Handle {
   readonly name: string
-  /** The number of subscribers, including this client. In topics with more than ten subscribers, it is an estimate. */
+  /**
+   * The number of subscribers, including this client. In topics with more than ten subscribers, it
+   * is an estimate.
+   */
   readonly size: number
   /**
-   * Publishes a message to all other subscribers, and resolves once the relay has accepted it. If the relay is unreachable, the
-   * message is delivered over direct links immediately, but the call keeps waiting for the relay.
+   * Publishes a message to all other subscribers, and resolves once the relay has accepted it. If
+   * the relay is unreachable, the message is delivered over direct links immediately, but the call
+   * keeps waiting for the relay.
    *
-   * @throws {WaypostError} `not-allowed`, `rate-limited`, `too-large`, `aborted` or `closed`. After 30 s it
-   * rejects with `timeout`, which means that the outcome is unknown.
+   * @throws {WaypostError} `not-allowed`, `rate-limited`, `too-large`, `aborted` or `closed`. After
+   * 30 s it rejects with `timeout`, which means that the outcome is unknown.
    * @example
    * await news.send('The doors open at eight.')
    */
@@ -52,8 +57,9 @@ export interface Topic<Message = unknown> extends Handle {
 /** The options of `topic.send()`. */
 export interface TopicSendOptions extends SendOptions {
   /**
-   * After the relay has accepted the message, also waits until this many different peers have confirmed that they have it. Only direct
-   * neighbours can confirm, and a subscriber has about six of them, or three on a phone. Default: 0. Maximum: 12.
+   * After the relay has accepted the message, also waits until this many different peers have
+   * confirmed that they have it. Only direct neighbours can confirm, and a subscriber has about six
+   * of them, or three on a phone. Default: 0. Maximum: 12.
    *
    * @example
    * await news.send('The vote is open.', { confirmations: 3, timeoutMs: 5_000 })
@@ -63,10 +69,14 @@ export interface TopicSendOptions extends SendOptions {
 
 /** The events of a topic. */
 export interface TopicEvents<Message> extends HandleEvents {
-  /** A message arrived. Each message is delivered once, but one that was recovered from a neighbour may arrive out of order. */
+  /**
+   * A message arrived. Each message is delivered once, but one that was recovered from a neighbour
+   * may arrive out of order.
+   */
   message(message: Message, info: TopicMessageInfo): void
   /**
-   * This subscriber may have missed messages, for example during a long outage. Reload whatever state you derive from them.
+   * This subscriber may have missed messages, for example during a long outage. Reload whatever
+   * state you derive from them.
    *
    * @example
    * news.on('missed', async () => show(await (await fetch('/api/news')).json()))

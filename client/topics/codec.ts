@@ -1,6 +1,6 @@
-// Turns the application's values into signed messages, and verifies the messages of other publishers. A
-// message body is CBOR, which is compressed if that saves space, and then encrypted if the topic has a
-// password.
+// Turns the application's values into signed messages, and verifies the messages of other
+// publishers. A message body is CBOR, which is compressed if that saves space, and then encrypted
+// if the topic has a password.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -8,7 +8,11 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { Ed25519 } from '../../protocol/core/crypto/ed25519.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import type { TopicCipher } from '../../protocol/topics/crypto/password.ts'
-import { type SigningSession, TopicSignatures, userOf } from '../../protocol/topics/crypto/signatures.ts'
+import {
+  type SigningSession,
+  TopicSignatures,
+  userOf,
+} from '../../protocol/topics/crypto/signatures.ts'
 import type { Verdict } from '../../protocol/topics/gossip/types.ts'
 import {
   BODY_BYTES_MAX,
@@ -39,8 +43,8 @@ export class TopicCodec {
   readonly #schema: Schema<unknown> | undefined
   readonly #signatures: TopicSignatures
   /**
-   * The public keys of the closed edges that have admitted us. On an open edge the list is empty, and any
-   * peer may publish.
+   * The public keys of the closed edges that have admitted us. On an open edge the list is empty,
+   * and any peer may publish.
    */
   readonly #edgeKeys: Uint8Array[] = []
   readonly #users = new WeakMap<PublisherKey, Omit<Contact, 'id'>>()
@@ -72,8 +76,8 @@ export class TopicCodec {
   }
 
   /**
-   * Compresses, encrypts and signs a message. Calls must not overlap. `nowMs` is on the edge's clock. Rejects with `too-large` if
-   * the body does not fit.
+   * Compresses, encrypts and signs a message. Calls must not overlap. `nowMs` is on the edge's
+   * clock. Rejects with `too-large` if the body does not fit.
    */
   async sign(
     plain: Uint8Array,
@@ -114,13 +118,17 @@ export class TopicCodec {
     const { header, body } = partsOf(message)
     const opened = await this.#cipher.open(header, body)
     if (opened === undefined) return { verdict: 'invalid' }
-    // Decode from a copy, because the application may modify byte arrays in the value while we still forward
-    // the original.
-    const plain = message.isCompressed ? await decompress(opened, INFLATED_BYTES_MAX) : opened.slice()
+    // Decode from a copy, because the application may modify byte arrays in the value while we
+    // still forward the original.
+    const plain = message.isCompressed
+      ? await decompress(opened, INFLATED_BYTES_MAX)
+      : opened.slice()
     const [value] = decodeCbor(plain)
     const result = (await this.#schema?.['~standard'].validate(value)) ?? { value }
     const checked = result as { readonly value?: unknown; readonly issues?: unknown }
-    return checked.issues === undefined ? { verdict: 'valid', value: checked.value } : { verdict: 'invalid' }
+    return checked.issues === undefined
+      ? { verdict: 'valid', value: checked.value }
+      : { verdict: 'invalid' }
   }
 
   contactOf(publisherKey: PublisherKey): Contact {
@@ -128,16 +136,24 @@ export class TopicCodec {
   }
 
   async #keyAt(nowMs: number): Promise<SigningSession> {
-    // If our clock was ahead and the relay has corrected it, we need a new key, because the timestamps of messages signed with
-    // one key must never decrease.
+    // If our clock was ahead and the relay has corrected it, we need a new key, because the
+    // timestamps of messages signed with one key must never decrease.
     const wasAhead = this.#lastTimeMs > nowMs + RELAYED_AHEAD_MAX_MS
-    if (this.#key !== undefined && !wasAhead && nowMs < this.#key.publisherKey.expiresAtMs - RENEWAL_MS)
+    if (
+      this.#key !== undefined &&
+      !wasAhead &&
+      nowMs < this.#key.publisherKey.expiresAtMs - RENEWAL_MS
+    )
       return this.#key
     const { self, suite } = this.#host
     // WebKitGTK refuses a seed that begins with a zero byte (2026-12, https://webkit.org/b/307095).
     const seed = suite.random(SIZES.signatureSeed)
     seed[0] ||= 1
-    this.#key = await this.#signatures.makePublisherKey(self, seed, nowMs + PUBLISHER_KEY_LIFETIME_MS)
+    this.#key = await this.#signatures.makePublisherKey(
+      self,
+      seed,
+      nowMs + PUBLISHER_KEY_LIFETIME_MS,
+    )
     this.#lastTimeMs = 0
     return this.#key
   }

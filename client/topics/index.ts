@@ -19,12 +19,14 @@ export type { GossipSettings } from '../../protocol/topics/gossip/limits.ts'
 export type { Topic, TopicEvents, TopicMessageInfo, TopicOptions, TopicSendOptions } from './api.ts'
 
 /**
- * Subscribes to a topic. Resolves once the relay has accepted the subscription; from then on, the client reconnects by itself.
+ * Subscribes to a topic. Resolves once the relay has accepted the subscription; from then on, the
+ * client reconnects by itself.
  *
  * Each call returns a separate handle. The subscription ends when all handles are closed.
  *
- * @throws {WaypostError} `edge-unreachable` if the relay has not answered within `timeoutMs` (default: 30 s), and `not-allowed` if
- * the token does not cover this topic. On a page that is served over plain HTTP, a `password` is `unsupported`.
+ * @throws {WaypostError} `edge-unreachable` if the relay has not answered within `timeoutMs`
+ * (default: 30 s), and `not-allowed` if the token does not cover this topic. On a page that is
+ * served over plain HTTP, a `password` is `unsupported`.
  * @example
  * const news = await openTopic<string>(waypost, 'news')
  * news.on('message', (text) => console.log(text))
@@ -48,7 +50,11 @@ export async function openTopic<Message = unknown>(
     key: cipher.then(({ tag }) => `${tag}/${name}`),
     events: ['message', 'missed', 'size'],
     limits: options,
-    settings: { schema, compress, gossip: gossip && JSON.stringify({ ...GOSSIP_DEFAULTS, ...gossip }) },
+    settings: {
+      schema,
+      compress,
+      gossip: gossip && JSON.stringify({ ...GOSSIP_DEFAULTS, ...gossip }),
+    },
     create: async (resource) => {
       const [found, ed25519] = await Promise.all([cipher, openEd25519()])
       resource.closed.throwIfAborted()
@@ -59,7 +65,14 @@ export async function openTopic<Message = unknown>(
 }
 
 function checkArguments(name: string, options: TopicOptions<unknown>): void {
-  checkOptions('openTopic', options, ['schema', 'compress', 'password', 'gossip', 'timeoutMs', 'signal'])
+  checkOptions('openTopic', options, [
+    'schema',
+    'compress',
+    'password',
+    'gossip',
+    'timeoutMs',
+    'signal',
+  ])
   if (typeof name !== 'string') throw new TypeError('openTopic: the name must be a string')
   if (!isRoomName(name) || isReservedName(name))
     throw new RangeError(
@@ -69,7 +82,9 @@ function checkArguments(name: string, options: TopicOptions<unknown>): void {
   if (typeof compress !== 'boolean') throw new TypeError('openTopic: compress must be a boolean')
   // Reject a password that is accidentally undefined, because the topic would otherwise be public.
   if ('password' in options && (typeof password !== 'string' || password === ''))
-    throw new TypeError('openTopic: password must be a non-empty string; omit it for a public topic')
+    throw new TypeError(
+      'openTopic: password must be a non-empty string; omit it for a public topic',
+    )
   if (schema !== undefined && typeof schema?.['~standard']?.validate !== 'function')
     throw new TypeError(
       'openTopic: schema must be a Standard Schema, such as one from Zod, Valibot or ArkType',

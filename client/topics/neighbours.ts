@@ -1,9 +1,10 @@
-// Manages a topic's direct links. The relay assigns each subscriber to groups, and the `connections` feature
-// picks neighbours from those groups. That feature is loaded after the relay's welcome, so it does not delay
-// the first message.
+// Manages a topic's direct links. The relay assigns each subscriber to groups, and the
+// `connections` feature picks neighbours from those groups. That feature is loaded after the
+// relay's welcome, so it does not delay the first message.
 //
-// Any linked peer that knows the overlay's name can become a neighbour and read the topic. On a closed edge,
-// the name therefore includes the key from the relay's welcome, which only admitted subscribers receive.
+// Any linked peer that knows the overlay's name can become a neighbour and read the topic. On a
+// closed edge, the name therefore includes the key from the relay's welcome, which only admitted
+// subscribers receive.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
@@ -32,8 +33,8 @@ export class Neighbours {
   readonly #endpoints = new Map<string, Endpoint>()
   #overlay: Overlay | undefined
   /**
-   * The key from the relay's welcome, which is empty on an open edge. When the edge's secret is rotated, this key changes and we
-   * join a new overlay.
+   * The key from the relay's welcome, which is empty on an open edge. When the edge's secret is
+   * rotated, this key changes and we join a new overlay.
    */
   #edgeKey = ''
   #joinedKey = ''
@@ -62,9 +63,11 @@ export class Neighbours {
     if (frame.kind === 'size') {
       this.#size = frame.size
       this.#overlay?.setSize(frame.size)
-      if (this.#groups !== undefined && needsOtherGroups(frame.size, this.#groups.count)) this.#regroupLater()
+      if (this.#groups !== undefined && needsOtherGroups(frame.size, this.#groups.count))
+        this.#regroupLater()
     } else if (frame.kind === 'groups') {
-      // A relay that has just restarted undercounts its subscribers, so we keep our current groups for now.
+      // A relay that has just restarted undercounts its subscribers, so we keep our current groups
+      // for now.
       if (!this.#wantsGroups) return this.#regroupLater()
       this.#wantsGroups = false
       this.#groups = { ...frame, count: groupCount(this.#size) }
@@ -92,7 +95,10 @@ export class Neighbours {
     if (endpoint !== undefined) this.#overlay?.report(endpoint, conduct)
   }
 
-  /** Joins the assigned groups, unless we are the only subscriber. This method runs again whenever the relay reports a new size. */
+  /**
+   * Joins the assigned groups, unless we are the only subscriber. This method runs again whenever
+   * the relay reports a new size.
+   */
   async #enterGroups(haveChanged: boolean): Promise<void> {
     if (this.#overlay !== undefined && this.#joinedKey !== this.#edgeKey) {
       this.#overlay.leave()
@@ -100,12 +106,17 @@ export class Neighbours {
       for (const endpoint of this.#endpoints.values()) this.#use(endpoint, false)
     }
     if (this.#overlay === undefined) {
-      if (this.#isJoining || this.#groups === undefined || this.#size < 2 || this.#ports.closed.aborted)
+      if (
+        this.#isJoining ||
+        this.#groups === undefined ||
+        this.#size < 2 ||
+        this.#ports.closed.aborted
+      )
         return
       this.#isJoining = true
       this.#overlay = await this.#join().catch(() => {
-        // The overlay code failed to load. We try again when the next `groups` frame arrives, and rely on the relay alone until
-        // then.
+        // The overlay code failed to load. We try again when the next `groups` frame arrives, and
+        // rely on the relay alone until then.
         this.#ports.dropped('links-unavailable')
         this.#regroupLater()
         return undefined
@@ -126,8 +137,8 @@ export class Neighbours {
     this.#joinedKey = this.#edgeKey
     return joinOverlay(waypost, name + (this.#edgeKey && `/${this.#edgeKey}`), {
       neighbour: (endpoint, isNeighbour) => this.#use(endpoint, isNeighbour),
-      // Stop using an unresponsive neighbour, so that nothing queues up for it. If it recovers, both sides
-      // catch up.
+      // Stop using an unresponsive neighbour, so that nothing queues up for it. If it recovers,
+      // both sides catch up.
       suspected: (endpoint) => this.#use(endpoint, false),
       recovered: (endpoint) => this.#use(endpoint, true),
       message: ({ connectionId: from }, bytes) => {

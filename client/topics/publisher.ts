@@ -1,5 +1,5 @@
-// Implements `Topic.send`: validates the arguments, signs messages in order, and waits for the relay to
-// confirm each one.
+// Implements `Topic.send`: validates the arguments, signs messages in order, and waits for the
+// relay to confirm each one.
 
 import { DEGREE_MAX } from '../../protocol/connections/limits.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -35,8 +35,8 @@ export class Publisher {
   readonly #confirmations = new Map<string, Answer>()
   readonly #pending = new Set<Promise<void>>()
   /**
-   * The id of our last confirmed reliable message, followed by the ids of later reliable messages that are still pending. The next
-   * message names the last id in this list as its predecessor.
+   * The id of our last confirmed reliable message, followed by the ids of later reliable messages
+   * that are still pending. The next message names the last id in this list as its predecessor.
    */
   #chain: string[] = []
   #signed: Promise<unknown> = Promise.resolve()
@@ -100,7 +100,8 @@ export class Publisher {
     if (answer.count === answer.needed) {
       this.#confirmations.delete(id)
       answer.resolve()
-    } else if (effect.kind === 'sent') this.#ports.dispatch({ kind: 'collect', id, needed: answer.needed })
+    } else if (effect.kind === 'sent')
+      this.#ports.dispatch({ kind: 'collect', id, needed: answer.needed })
   }
 
   /** Resolves once every message sent so far has been confirmed or has failed. */
@@ -108,7 +109,10 @@ export class Publisher {
     return Promise.allSettled(this.#pending)
   }
 
-  /** Stops naming a failed message as the predecessor of the next one, because subscribers would otherwise wait for it. */
+  /**
+   * Stops naming a failed message as the predecessor of the next one, because subscribers would
+   * otherwise wait for it.
+   */
   #unchain(id: string): void {
     this.#chain = this.#chain.filter((other) => other !== id)
   }
@@ -127,13 +131,22 @@ export class Publisher {
   }
 }
 
-function refusalError({ reason, retryAfterMs }: Extract<GossipEffect, { kind: 'refused' }>, topic: string) {
+function refusalError(
+  { reason, retryAfterMs }: Extract<GossipEffect, { kind: 'refused' }>,
+  topic: string,
+) {
   if (reason === 'rate-limited')
-    return new WaypostError(reason, `send: the topic '${topic}' is at its rate limit`, { retryAfterMs })
-  if (reason === 'not-allowed')
-    return new WaypostError(reason, `send: this user has read-only access to the topic '${topic}'`, {
-      hint: "The user's access must include the right 'send', and must not list the topic in `readOnly`.",
+    return new WaypostError(reason, `send: the topic '${topic}' is at its rate limit`, {
+      retryAfterMs,
     })
+  if (reason === 'not-allowed')
+    return new WaypostError(
+      reason,
+      `send: this user has read-only access to the topic '${topic}'`,
+      {
+        hint: "The user's access must include the right 'send', and must not list the topic in `readOnly`.",
+      },
+    )
   return new WaypostError(
     'timeout',
     `send: the relay refused the message as stale; this device was asleep, or its clock disagrees with the edge's`,
@@ -146,7 +159,9 @@ function timedOut(timeoutMs: number, { needed, count }: Answer): WaypostError {
     return new WaypostError(
       'timeout',
       `send: the relay accepted the message, but only ${count} of ${needed} peers confirmed it within ${timeoutMs} ms`,
-      { hint: 'Do not send it again. Only subscribers with a direct link to this client can confirm.' },
+      {
+        hint: 'Do not send it again. Only subscribers with a direct link to this client can confirm.',
+      },
     )
   return new WaypostError(
     'timeout',

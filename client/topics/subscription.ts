@@ -1,4 +1,5 @@
-// An open topic. It hosts the gossip machine, and connects it to the relay, the neighbours and the application.
+// An open topic. It hosts the gossip machine, and connects it to the relay, the neighbours and the
+// application.
 
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { Ed25519 } from '../../protocol/core/crypto/ed25519.ts'
@@ -7,7 +8,12 @@ import type { TopicCipher } from '../../protocol/topics/crypto/password.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import { GOSSIP_DEFAULTS } from '../../protocol/topics/gossip/limits.ts'
 import { Gossip } from '../../protocol/topics/gossip/machine.ts'
-import { type Check, type GossipEffect, type GossipInput, RELAY } from '../../protocol/topics/gossip/types.ts'
+import {
+  type Check,
+  type GossipEffect,
+  type GossipInput,
+  RELAY,
+} from '../../protocol/topics/gossip/types.ts'
 import { TOPIC_PING_MS, TOPIC_SWEEPERS } from '../../protocol/topics/limits.ts'
 import { timeOf } from '../../protocol/topics/message.ts'
 import {
@@ -27,19 +33,26 @@ import { type Checked, TopicCodec } from './codec.ts'
 import { Neighbours } from './neighbours.ts'
 import { Publisher } from './publisher.ts'
 
-interface RelayListener extends Pick<FeatureSocketOptions, 'withPing' | 'answered' | 'lost' | 'ended'> {
+interface RelayListener
+  extends Pick<FeatureSocketOptions, 'withPing' | 'answered' | 'lost' | 'ended'> {
   received(frames: readonly TopicFrame[]): void
 }
 
 /**
- * If the wall clock and the monotonic clock drift apart by more than this, the device has probably been
- * asleep.
+ * If the wall clock and the monotonic clock drift apart by more than this, the device has probably
+ * been asleep.
  */
 const SLEEP_MIN_MS = 5_000
-/** How long a publisher waits for the edge's time after a sleep, before it falls back on its own estimate. */
+/**
+ * How long a publisher waits for the edge's time after a sleep, before it falls back on its own
+ * estimate.
+ */
 const TIME_WAIT_MS = 10_000
 
-/** The socket to a topic's relay. It encodes and decodes frames, and reconnects after the device has slept. */
+/**
+ * The socket to a topic's relay. It encodes and decodes frames, and reconnects after the device has
+ * slept.
+ */
 export class RelaySocket {
   readonly socket: FeatureSocket
   readonly #listener: RelayListener
@@ -63,9 +76,9 @@ export class RelaySocket {
   }
 
   /**
-   * Resolves once it is safe to timestamp a message. The monotonic clock may stop while the device sleeps,
-   * and the relay would then refuse our messages as stale. After a sleep we therefore reconnect, because the
-   * welcome carries the edge's time. Calls must not overlap.
+   * Resolves once it is safe to timestamp a message. The monotonic clock may stop while the device
+   * sleeps, and the relay would then refuse our messages as stale. After a sleep we therefore
+   * reconnect, because the welcome carries the edge's time. Calls must not overlap.
    */
   async checkTime(): Promise<void> {
     const skewMs = wallClockMs() - nowMs()
@@ -83,10 +96,11 @@ export class RelaySocket {
   }
 
   receive(bytes: Uint8Array): void {
-    // A relay sends a refusal only just before it closes the socket. If the client has never written to the
-    // socket, workerd 1.20261208.1 reports that close ten seconds late. Most subscribers never write, so we
-    // treat the refusal itself as the close.
-    if (this.socket.isAccepted && bytes[0] === FRAME.refusal) return this.socket.refused(bytes[1] ?? 0)
+    // A relay sends a refusal only just before it closes the socket. If the client has never
+    // written to the socket, workerd 1.20261208.1 reports that close ten seconds late. Most
+    // subscribers never write, so we treat the refusal itself as the close.
+    if (this.socket.isAccepted && bytes[0] === FRAME.refusal)
+      return this.socket.refused(bytes[1] ?? 0)
     const frames = decodeFrames(bytes, 'relay')
     if (frames?.[0]?.kind === 'welcome') this.#welcomed(frames[0])
     if (frames) this.#listener.received(frames)
@@ -100,8 +114,8 @@ export class RelaySocket {
 }
 
 /**
- * Maximum number of messages that are buffered until the first listener is added. Beyond that, the oldest is dropped and the topic emits
- * `missed`.
+ * Maximum number of messages that are buffered until the first listener is added. Beyond that, the
+ * oldest is dropped and the topic emits `missed`.
  */
 const WAITING_MAX = 100
 
@@ -125,8 +139,8 @@ class Inbox {
       this.#waiting.shift()
       this.#hasMissed = true
     }
-    // Do nothing until there is a message listener. Otherwise, once the buffer is full, every further message would emit `missed`
-    // again.
+    // Do nothing until there is a message listener. Otherwise, once the buffer is full, every
+    // further message would emit `missed` again.
     if (this.#handle.listeners.has('message')) this.#deliverWaiting()
   }
 
@@ -219,7 +233,8 @@ export class Subscription {
     const stopWatching = host.edges.on('moved', () => this.#runner.dispatch({ kind: 'moved' }))
     resource.timeoutError = () => this.#relay.socket.errorOf('unreachable')
     resource.onEnd = async (error) => {
-      if (error === undefined) await withDeadline(this.#publisher.flush(), FLUSH_TIMEOUT_MS, () => {})
+      if (error === undefined)
+        await withDeadline(this.#publisher.flush(), FLUSH_TIMEOUT_MS, () => {})
       closing.abort(resource.closed.reason)
       stopWatching()
       this.#runner.stop()
@@ -235,7 +250,8 @@ export class Subscription {
       get size() {
         return subscription.#size
       },
-      send: (message: unknown, options?: TopicSendOptions) => this.#publisher.send(message, options),
+      send: (message: unknown, options?: TopicSendOptions) =>
+        this.#publisher.send(message, options),
     }
     return handle.guard(api, { send: 1 })
   }
@@ -244,7 +260,10 @@ export class Subscription {
     for (const handle of [...this.#resource.handles]) act(this.#inboxOf(handle))
   }
 
-  /** Returns a sweep request if it is our turn. A lone subscriber sends none, because there is nobody to remove. */
+  /**
+   * Returns a sweep request if it is our turn. A lone subscriber sends none, because there is
+   * nobody to remove.
+   */
   #sweep(): Uint8Array | undefined {
     const isOurTurn = this.#size > 1 && Math.random() * this.#size < TOPIC_SWEEPERS
     return isOurTurn ? encodeFrames([{ kind: 'sweep' }]) : undefined
@@ -305,7 +324,8 @@ export class Subscription {
       else if (!this.#gossip.hasSeen(message.id))
         checked = await this.#codec.checkMessage(publisherKey, message)
     } catch {
-      // The body does not decode, or the schema threw. The machine counts that as a dropped message.
+      // The body does not decode, or the schema threw. The machine counts that as a dropped
+      // message.
       checked = { verdict: 'invalid' }
     }
     this.#runner.dispatch({ kind: 'checked', check, ...checked })

@@ -1,5 +1,5 @@
-// `waypost/users`: looks up users in the directory of a closed edge, lists and removes the devices of this client's identity, and vouches
-// for newcomers.
+// `waypost/users`: looks up users in the directory of a closed edge, lists and removes the devices
+// of this client's identity, and vouches for newcomers.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { identityError } from '../../protocol/core/base/identity-errors.ts'
@@ -19,7 +19,10 @@ export interface User {
   readonly userId: string
   /** The id of the user's identity, which is the same on all of their devices. */
   readonly id: PeerId
-  /** Eight groups of five digits. If this user sees the same number for you, neither identity has been swapped by the edge. */
+  /**
+   * Eight groups of five digits. If this user sees the same number for you, neither identity has
+   * been swapped by the edge.
+   */
   readonly safetyNumber: string
 }
 
@@ -32,15 +35,19 @@ export interface Device {
   readonly loginId?: string
   readonly isCurrent: boolean
   readonly enrolledAt: Date
-  /** When the device last connected, to within an hour. For a device that stays connected, it is updated once a day. */
+  /**
+   * When the device last connected, to within an hour. For a device that stays connected, it is
+   * updated once a day.
+   */
   readonly seenAt: Date
 }
 
 /**
- * Looks up a user who has connected with a persistent identity. The answer may be a minute old. While the edge is unreachable, it is the
- * last answer that this device has seen.
+ * Looks up a user who has connected with a persistent identity. The answer may be a minute old.
+ * While the edge is unreachable, it is the last answer that this device has seen.
  *
- * @throws {WaypostError} `user-unknown` if the user has never connected, or if the edge is open and so has no users.
+ * @throws {WaypostError} `user-unknown` if the user has never connected, or if the edge is open and
+ * so has no users.
  * @example
  * const { safetyNumber } = await findUser(waypost, 'bob')
  */
@@ -50,10 +57,12 @@ export async function findUser(waypost: Waypost, userId: string): Promise<User> 
 }
 
 /**
- * Lists the devices that use this client's identity. The tabs of one browser profile count as one device.
+ * Lists the devices that use this client's identity. The tabs of one browser profile count as one
+ * device.
  *
  * @example
- * for (const { name, seenAt } of await listDevices(waypost)) console.log(`${name}, last seen ${seenAt}`)
+ * for (const { name, seenAt } of await listDevices(waypost))
+ *   console.log(`${name}, last seen ${seenAt}`)
  */
 export async function listDevices(waypost: Waypost): Promise<Device[]> {
   type Listed = Pick<Device, 'id' | 'name' | 'loginId'> & { enrolledAtMs: number; seenAtMs: number }
@@ -71,14 +80,18 @@ export async function listDevices(waypost: Waypost): Promise<Device[]> {
 }
 
 /**
- * Removes a device. Its stored mail is deleted, it gets no more, and its client closes with `device-removed`. A closed edge also stops
- * accepting the tokens that the user had so far; the user's other devices get new ones by themselves.
+ * Removes a device. Its stored mail is deleted, it gets no more, and its client closes with
+ * `device-removed`. A closed edge also stops accepting the tokens that the user had so far; the
+ * user's other devices get new ones by themselves.
  *
- * The device still knows the identity's key, so end its login on your server first. Otherwise it can get a new token and enrol again.
+ * The device still knows the identity's key, so end its login on your server first. Otherwise it
+ * can get a new token and enrol again.
  *
- * @throws {WaypostError} `not-found` if there is no such device, or `edge-unreachable` if any of the client's edges could not be told.
+ * @throws {WaypostError} `not-found` if there is no such device, or `edge-unreachable` if any of
+ * the client's edges could not be told.
  * @example
- * for (const { id, isCurrent } of await listDevices(waypost)) if (!isCurrent) await removeDevice(waypost, id)
+ * for (const { id, isCurrent } of await listDevices(waypost))
+ *   if (!isCurrent) await removeDevice(waypost, id)
  */
 export async function removeDevice(waypost: Waypost, deviceId: string): Promise<void> {
   persistentHost(waypost, 'removeDevice')
@@ -94,21 +107,25 @@ export async function removeDevice(waypost: Waypost, deviceId: string): Promise<
 }
 
 /**
- * Resolves to a voucher, with which the peer with this id can get a pass without proof of work during the next ten minutes. Only an
- * established identity can vouch, and only if the edge has set `VOUCHERS_PER_DAY`.
+ * Resolves to a voucher, with which the peer with this id can get a pass without proof of work
+ * during the next ten minutes. Only an established identity can vouch, and only if the edge has set
+ * `VOUCHERS_PER_DAY`.
  *
- * @throws {WaypostError} `not-allowed` if vouching is off or this identity is too new, or `quota` if today's vouchers are used up.
+ * @throws {WaypostError} `not-allowed` if vouching is off or this identity is too new, or `quota`
+ * if today's vouchers are used up.
  * @example
  * const voucher = await vouchFor(waypost, peerId)
  */
 export async function vouchFor(waypost: Waypost, peer: string): Promise<string> {
   parsePeerId(peer) // Throws if the id is malformed.
   const { edge } = persistentHost(waypost, 'vouchFor')
-  return (await request<{ voucher: string }>(edge, `v1/vouchers/${peer}`, { method: 'POST' })).voucher
+  return (await request<{ voucher: string }>(edge, `v1/vouchers/${peer}`, { method: 'POST' }))
+    .voucher
 }
 
 /**
- * Gets this client's pass with a voucher from `vouchFor()`. Call it before the first `join()`. A closed edge still requires a token.
+ * Gets this client's pass with a voucher from `vouchFor()`. Call it before the first `join()`. A
+ * closed edge still requires a token.
  *
  * @throws {WaypostError} `not-allowed` if the voucher has expired or was issued for another peer.
  * @example
@@ -120,7 +137,8 @@ export async function redeemVoucher(waypost: Waypost, voucher: string): Promise<
 
 function persistentHost(waypost: Waypost, caller: string) {
   const host = hostOf(waypost, 'users')
-  if (!host.isPersistent) throw new TypeError(`${caller}: only a client with an \`identity\` has devices`)
+  if (!host.isPersistent)
+    throw new TypeError(`${caller}: only a client with an \`identity\` has devices`)
   host.signal.throwIfAborted()
   return host
 }

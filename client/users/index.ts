@@ -1,12 +1,19 @@
 // The users feature as other features see it. api.ts has the functions for applications.
 
-import { type FeatureHost, hostOf, type OpenIdentity, oncePer, type Waypost } from '../core/index.ts'
+import {
+  type FeatureHost,
+  hostOf,
+  type OpenIdentity,
+  oncePer,
+  type Waypost,
+} from '../core/index.ts'
 import { Users } from './users.ts'
 
 export type { Users }
 
 /**
- * Moves the documents to the next identity. `finish` is called with a client of that identity, once the directory has accepted it.
+ * Moves the documents to the next identity. `finish` is called with a client of that identity, once
+ * the directory has accepted it.
  * @hidden
  */
 export type DocumentMover = (
@@ -20,7 +27,10 @@ export type DocumentMover = (
 
 const usersOfHost = oncePer((host: FeatureHost) => new Users(host))
 
-/** Returns the client's view of the user directory. It also exists for ephemeral identities and on open edges, where it finds nobody. */
+/**
+ * Returns the client's view of the user directory. It also exists for ephemeral identities and on
+ * open edges, where it finds nobody.
+ */
 export function usersOf(waypost: Waypost): Users {
   return usersOfHost(hostOf(waypost, 'users'))
 }

@@ -1,5 +1,5 @@
-// Derives an identity's secret from a passkey, with WebAuthn's PRF extension. The passkey does not authenticate anyone here, so there is no
-// server challenge, and its signature is ignored.
+// Derives an identity's secret from a passkey, with WebAuthn's PRF extension. The passkey does not
+// authenticate anyone here, so there is no server challenge, and its signature is ignored.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { identityError } from '../../protocol/core/base/identity-errors.ts'
@@ -7,9 +7,15 @@ import { checkOptions } from '../core/index.ts'
 
 /** The options of `passkeySecret()`. */
 export interface PasskeyOptions {
-  /** Creates a new passkey with this account name, instead of asking for an existing one. Do this once per user, not once per device. */
+  /**
+   * Creates a new passkey with this account name, instead of asking for an existing one. Do this
+   * once per user, not once per device.
+   */
   readonly create?: { readonly userName: string } | undefined
-  /** The domain that the passkey belongs to. The default is the page's. Set it to share the passkey between subdomains. */
+  /**
+   * The domain that the passkey belongs to. The default is the page's. Set it to share the passkey
+   * between subdomains.
+   */
   readonly rpId?: string
   readonly signal?: AbortSignal
 }
@@ -18,21 +24,26 @@ export interface PasskeyOptions {
 const ALGORITHMS = [-7, -8, -257]
 
 /**
- * Asks the user for a passkey, and resolves to a secret for `identity.secret` that only this passkey can produce. Some browsers show the
- * prompt only after a click.
+ * Asks the user for a passkey, and resolves to a secret for `identity.secret` that only this
+ * passkey can produce. Some browsers show the prompt only after a click.
  *
- * @throws {WaypostError} `unsupported` if the browser or the passkey lacks the PRF extension, or `aborted` if the user cancels.
+ * @throws {WaypostError} `unsupported` if the browser or the passkey lacks the PRF extension, or
+ * `aborted` if the user cancels.
  * @example
  * const secret = () => passkeySecret({ create: user.isNew ? { userName: user.email } : undefined })
  * const waypost = await connect('/edge', { token, identity: { name: user.id, secret } })
  */
 export async function passkeySecret(options: PasskeyOptions = {}): Promise<Uint8Array> {
   checkOptions('passkeySecret', options, ['create', 'rpId', 'signal'])
-  if (typeof PublicKeyCredential === 'undefined') throw unsupported('passkeys are not available here')
+  if (typeof PublicKeyCredential === 'undefined')
+    throw unsupported('passkeys are not available here')
   const { create, rpId = location.hostname, signal = new AbortController().signal } = options
   const challenge = crypto.getRandomValues(new Uint8Array(32))
-  const extensions = { prf: { eval: { first: new TextEncoder().encode('waypost/1 identity secret') } } }
-  // A security key gives different results with and without user verification, so we always require it.
+  const extensions = {
+    prf: { eval: { first: new TextEncoder().encode('waypost/1 identity secret') } },
+  }
+  // A security key gives different results with and without user verification, so we always require
+  // it.
   const userVerification = 'required'
   let allowCredentials: PublicKeyCredentialDescriptor[] = []
   if (create !== undefined) {
@@ -40,7 +51,8 @@ export async function passkeySecret(options: PasskeyOptions = {}): Promise<Uint8
       challenge,
       extensions,
       rp: { id: rpId, name: rpId },
-      // The user handle is random, because a new passkey would overwrite one with the same handle, and with it the only copy of a secret.
+      // The user handle is random, because a new passkey would overwrite one with the same handle,
+      // and with it the only copy of a secret.
       user: { id: challenge, name: create.userName, displayName: create.userName },
       pubKeyCredParams: ALGORITHMS.map((alg) => ({ type: 'public-key', alg })),
       authenticatorSelection: { residentKey: 'required', userVerification },
@@ -61,8 +73,12 @@ async function outputOf(request: Promise<Credential | null>) {
   const credential = (await request.catch((cause: Error) => {
     // For privacy, browsers do not say whether the user cancelled or has no passkey.
     if (cause.name === 'NotAllowedError' || cause.name === 'AbortError')
-      throw new WaypostError('aborted', 'the passkey prompt was cancelled, or found no passkey', { cause })
-    throw identityError('secret-failed', `the passkey could not be used: ${cause.message}`, { cause })
+      throw new WaypostError('aborted', 'the passkey prompt was cancelled, or found no passkey', {
+        cause,
+      })
+    throw identityError('secret-failed', `the passkey could not be used: ${cause.message}`, {
+      cause,
+    })
   })) as PublicKeyCredential
   const { prf } = credential.getClientExtensionResults()
   const first = prf?.results?.first as ArrayBuffer | undefined

@@ -1,4 +1,5 @@
-// Sends requests to the routes of the users feature, and converts their failures into errors for the application.
+// Sends requests to the routes of the users feature, and converts their failures into errors for
+// the application.
 
 import { type ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
 import { IDENTITY_HINTS } from '../../protocol/core/base/identity-errors.ts'
@@ -20,16 +21,24 @@ const REFUSALS: Readonly<Record<string, readonly [code: ErrorCode, hint?: string
     'not-allowed',
     "Return a new token from each call of `token()`, and check your server's clock.",
   ],
-  'mailbox-full': ['mailbox-full', 'Try again after the user has opened or dismissed some of them.'],
+  'mailbox-full': [
+    'mailbox-full',
+    'Try again after the user has opened or dismissed some of them.',
+  ],
   quota: ['quota'],
 }
 
 /** Resolves to the body of the response. The `cause` of a refusal is the edge's own error code. */
-export async function request<Body>(edge: EdgeAccess, path: string, init: EdgeRequest = {}): Promise<Body> {
+export async function request<Body>(
+  edge: EdgeAccess,
+  path: string,
+  init: EdgeRequest = {},
+): Promise<Body> {
   try {
     const response = await edge.fetch(path, { ...init, withPass: true })
     if (response.ok) return (await response.json()) as Body
-    const { code: cause = '', message = `status ${response.status}` } = await readEdgeError(response)
+    const { code: cause = '', message = `status ${response.status}` } =
+      await readEdgeError(response)
     const [code, hint] = REFUSALS[cause] ?? []
     if (code === undefined && [403, 429].includes(response.status))
       throw responseError(edge.url, response.status, await response.text())

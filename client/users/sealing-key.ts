@@ -1,6 +1,7 @@
-// Each enrolled identity publishes a signed sealing key in the user directory, so that others can encrypt for it while it is offline. Unlike
-// a prekey, this key is the same on all devices and never expires, so it gives no forward secrecy. Shared documents use it, and so does
-// mail that is kept for a user's next login.
+// Each enrolled identity publishes a signed sealing key in the user directory, so that others can
+// encrypt for it while it is offline. Unlike a prekey, this key is the same on all devices and
+// never expires, so it gives no forward secrecy. Shared documents use it, and so does mail that is
+// kept for a user's next login.
 
 import * as t from '../../protocol/core/base/codec.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -9,7 +10,11 @@ import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { isKeyOf } from '../../protocol/core/identity/keys.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
-import { PUBLISHED_KEYS, SEALING_KEY_CONTEXT, type UserRecord } from '../../protocol/users/directory.ts'
+import {
+  PUBLISHED_KEYS,
+  SEALING_KEY_CONTEXT,
+  type UserRecord,
+} from '../../protocol/users/directory.ts'
 import { type EdgeAccess, type FeatureHost, hostOf, type Identity } from '../core/index.ts'
 import { request } from './requests.ts'
 
@@ -40,12 +45,21 @@ export async function fetchKeys(
 ): Promise<UserKeys> {
   const answer = await request<{ keys?: string }>(edge, `v1/users?keysOf=${user.id}`)
   if (answer.keys === undefined)
-    throw identityError('user-unknown', `the user '${user.userId}' has never connected to ${edge.url.origin}`)
+    throw identityError(
+      'user-unknown',
+      `the user '${user.userId}' has never connected to ${edge.url.origin}`,
+    )
   const keys = t.tryDecode(PUBLISHED_KEYS, fromBase64url(answer.keys) ?? NO_BYTES)
-  const isOwn = keys !== undefined && (await isKeyOf(suite.hash, parsePeerId(user.id), keys.signingKey))
+  const isOwn =
+    keys !== undefined && (await isKeyOf(suite.hash, parsePeerId(user.id), keys.signingKey))
   if (
     isOwn &&
-    (await suite.signatures.verify(keys.signingKey, SEALING_KEY_CONTEXT, keys.sealingKey, keys.signature))
+    (await suite.signatures.verify(
+      keys.signingKey,
+      SEALING_KEY_CONTEXT,
+      keys.sealingKey,
+      keys.signature,
+    ))
   )
     return { ...user, ...keys }
   throw new WaypostError(

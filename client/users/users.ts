@@ -1,9 +1,11 @@
 // Enrols this client in the user directory of each of its edges, and looks up other users.
 //
-// The first `connect()` on a device waits for the enrolment, so that a device with the wrong identity fails before the application shows
-// empty documents. Later ones resolve from storage, and the enrolment is confirmed in the background once the client is online.
+// The first `connect()` on a device waits for the enrolment, so that a device with the wrong
+// identity fails before the application shows empty documents. Later ones resolve from storage, and
+// the enrolment is confirmed in the background once the client is online.
 //
-// Lookups are cached for a minute, and stored. The stored record is used while the edge is unreachable, and reveals when a key changes.
+// Lookups are cached for a minute, and stored. The stored record is used while the edge is
+// unreachable, and reveals when a key changes.
 
 import { backoffMs } from '../../protocol/core/base/backoff.ts'
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
@@ -14,11 +16,20 @@ import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { PEER_ID_BYTES, type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import type { EnrolRequest, UserEntry, UserRecord } from '../../protocol/users/directory.ts'
-import { checkOptions, type EdgeAccess, type FeatureHost, leaseClockMs, withLock } from '../core/index.ts'
+import {
+  checkOptions,
+  type EdgeAccess,
+  type FeatureHost,
+  leaseClockMs,
+  withLock,
+} from '../core/index.ts'
 import { request } from './requests.ts'
 import { publishedKeys } from './sealing-key.ts'
 
-/** How long the first `connect()` waits for the edge. After that it resolves, and a refusal closes the client instead. */
+/**
+ * How long the first `connect()` waits for the edge. After that it resolves, and a refusal closes
+ * the client instead.
+ */
 const ENROL_WAIT_MS = 10_000
 const RETRY_MS = 1_000
 const RETRY_MAX_MS = 60_000
@@ -38,7 +49,10 @@ const FATAL: readonly ErrorCode[] = [
   'too-many-devices',
 ]
 
-/** The edge's answer to an enrolment. `user` is absent on an open edge, or if the token names no user. */
+/**
+ * The edge's answer to an enrolment. `user` is absent on an open edge, or if the token names no
+ * user.
+ */
 interface Enrolment {
   readonly user?: Omit<UserEntry, 'tokensFromMs'>
 }
@@ -61,7 +75,10 @@ export class Users {
   readonly #enrolments = new Map<EdgeAccess, Promise<void>>()
   readonly #retries = new Map<EdgeAccess, ReturnType<typeof setTimeout>>()
   readonly #lookups = new BoundedMap<string, Lookup>(CACHED_MAX)
-  /** The records that this tab knows, including all that were stored when it started. Another tab may have stored newer ones, but this tab must emit `keychange` as well. */
+  /**
+   * The records that this tab knows, including all that were stored when it started. Another tab
+   * may have stored newer ones, but this tab must emit `keychange` as well.
+   */
   readonly #seen = new Map<string | undefined, UserRecord>()
   #isRemovingSelf = false
 
@@ -74,7 +91,9 @@ export class Users {
       hasPredecessor: () => Boolean(this.#user?.previousIds.length),
       hasOtherKey: (userId, id) =>
         id !==
-        (userId !== undefined && userId === this.userId ? host.self.id : (this.#seen.get(userId)?.id ?? id)),
+        (userId !== undefined && userId === this.userId
+          ? host.self.id
+          : (this.#seen.get(userId)?.id ?? id)),
       leave: async () => this.#user && this.removeDevice(await this.deviceId()),
     })
     host.signal.addEventListener('abort', () => this.#retries.forEach(clearTimeout))
@@ -96,7 +115,10 @@ export class Users {
     return user && { ...user, note: user.note === undefined ? undefined : fromBase64url(user.note) }
   }
 
-  /** Resolves to the id of this device, which is the hash of its key. All tabs of the identity share it. */
+  /**
+   * Resolves to the id of this device, which is the hash of its key. All tabs of the identity share
+   * it.
+   */
   async deviceId(): Promise<PeerId> {
     return peerIdText(await this.#host.suite.hash.sha256(await this.#deviceKey()))
   }
@@ -118,7 +140,10 @@ export class Users {
     })
   }
 
-  /** Removes a device at all edges, and resolves to whether any of them had listed it. This client stays open, even if it is that device. */
+  /**
+   * Removes a device at all edges, and resolves to whether any of them had listed it. This client
+   * stays open, even if it is that device.
+   */
   async removeDevice(id: string): Promise<boolean> {
     const isSelf = id === (await this.deviceId())
     this.#isRemovingSelf ||= isSelf
@@ -134,23 +159,33 @@ export class Users {
     return answers.some(({ wasListed }) => wasListed)
   }
 
-  /** Closes the client if this error means that the edge will no longer admit its identity or device. */
+  /**
+   * Closes the client if this error means that the edge will no longer admit its identity or
+   * device.
+   */
   closeIfFatal(error: unknown): void {
     if (isFatal(error) && !this.#isRemovingSelf) void this.close(error)
   }
 
-  /** Closes the client. A removal is stored, so that the device does not open the user's data again while it is offline. */
+  /**
+   * Closes the client. A removal is stored, so that the device does not open the user's data again
+   * while it is offline.
+   */
   close(error: WaypostError): Promise<void> {
     if (error.code === 'device-removed')
       this.#write({ removed: true }).catch(this.#host.reportFailure('storing the removal'))
     return this.#host.client.close(error)
   }
 
-  /** Resolves to a user's current identity. With `isFresh`, the answer comes from the edge, and never from the cache or the storage. */
+  /**
+   * Resolves to a user's current identity. With `isFresh`, the answer comes from the edge, and
+   * never from the cache or the storage.
+   */
   async find(userId: string, { isFresh = false } = {}): Promise<UserRecord> {
     if (typeof userId !== 'string') throw new TypeError('userId must be a string')
     const record = await this.#lookUp(['userId', userId], isFresh)
-    if (record === undefined) throw identityError('user-unknown', `the user '${userId}' has never connected`)
+    if (record === undefined)
+      throw identityError('user-unknown', `the user '${userId}' has never connected`)
     return record
   }
 
@@ -165,11 +200,12 @@ export class Users {
 
   /** Resolves to the most recently seen device of a user's identity, according to the edge. */
   async lastDeviceOf(peer: string): Promise<string | undefined> {
-    return (await request<{ deviceId?: string }>(this.#host.edge, `v1/users?peer=${peer}&withDevice=1`))
-      .deviceId
+    return (
+      await request<{ deviceId?: string }>(this.#host.edge, `v1/users?peer=${peer}&withDevice=1`)
+    ).deviceId
   }
 
-  // ---- enrolment -------------------------------------------------------------------------------------------------
+  // ---- enrolment --------------------------------------------------------------------------------
 
   async #start(): Promise<void> {
     const { client, edges } = this.#host
@@ -183,20 +219,25 @@ export class Users {
     for (const [, bytes] of seen) this.#see(JSON.parse(new TextDecoder().decode(bytes)))
     this.#adopt(stored?.user)
     edges.on('online', (isOnline) => {
-      if (isOnline) for (const edge of edges.configured) if (!this.#enrolments.has(edge)) this.#confirm(edge)
+      if (isOnline)
+        for (const edge of edges.configured) if (!this.#enrolments.has(edge)) this.#confirm(edge)
     })
     if (client.replace === undefined && (stored !== undefined || !client.hasToken)) return
     const attempts = edges.configured.map((edge) => this.#enrol(edge))
     // One edge is enough, so that an application can start while another one is down.
     const first = Promise.any(attempts.map((attempt) => attempt.catch(returnIfFinal)))
     const ignore = () => undefined
-    // A replacement must not seem to have succeeded when it has not. Any other failure is retried once the client is online.
+    // A replacement must not seem to have succeeded when it has not. Any other failure is retried
+    // once the client is online.
     const refusal = await (client.replace
       ? first.catch(() => attempts[0])
       : withDeadline(first.catch(ignore), ENROL_WAIT_MS, ignore))
     if (refusal) throw refusal
     if (client.replace && this.#user === undefined)
-      throw new WaypostError('not-allowed', '`replace` needs a closed edge, and a token with a `userId`')
+      throw new WaypostError(
+        'not-allowed',
+        '`replace` needs a closed edge, and a token with a `userId`',
+      )
     for (const edge of edges.configured) if (this.#enrolments.has(edge)) this.#confirm(edge)
   }
 
@@ -209,7 +250,10 @@ export class Users {
       clearTimeout(this.#retries.get(edge))
       this.#retries.set(
         edge,
-        setTimeout(() => this.#confirm(edge, failures + 1), backoffMs(failures, RETRY_MS, RETRY_MAX_MS)),
+        setTimeout(
+          () => this.#confirm(edge, failures + 1),
+          backoffMs(failures, RETRY_MS, RETRY_MAX_MS),
+        ),
       )
     })
   }
@@ -223,7 +267,10 @@ export class Users {
     return attempt
   }
 
-  /** An edge that has missed a replacement reports a conflict. It accepts the identity once another edge has told us whom it replaced. */
+  /**
+   * An edge that has missed a replacement reports a conflict. It accepts the identity once another
+   * edge has told us whom it replaced.
+   */
   async #catchUp(edge: EdgeAccess, error: WaypostError): Promise<void> {
     const others = this.#host.edges.configured.filter((each) => each !== edge)
     if (error.cause !== 'identity-conflict' || others.length === 0) throw error
@@ -254,9 +301,12 @@ export class Users {
     this.#host.client.checkUsers()
   }
 
-  // ---- lookups ---------------------------------------------------------------------------------------------------
+  // ---- lookups ----------------------------------------------------------------------------------
 
-  /** A room may show a known user with another id, which is either a new identity or an ephemeral one. Only the directory can tell. */
+  /**
+   * A room may show a known user with another id, which is either a new identity or an ephemeral
+   * one. Only the directory can tell.
+   */
   async #checkKey(userId: string, id: PeerId): Promise<void> {
     const known = await this.#known(['userId', userId])
     if (known !== undefined && known.id !== id) await this.#lookUp(['userId', userId], true)
@@ -270,7 +320,8 @@ export class Users {
     if (!isFresh) this.#lookups.set(keyOf(query), lookup)
     lookup.record.then(
       (record) => {
-        if (record === undefined) lookup.untilMs = query[0] === 'peer' ? leaseClockMs() + NOT_FOUND_MS : 0
+        if (record === undefined)
+          lookup.untilMs = query[0] === 'peer' ? leaseClockMs() + NOT_FOUND_MS : 0
       },
       () => {
         lookup.untilMs = 0
@@ -304,7 +355,8 @@ export class Users {
         `v1/users?${new URLSearchParams({ [by]: value })}`,
       ).catch((error) => void failures.push(error))
       // A record under another name would give the user a new key without a `keychange` event.
-      if (answer?.user !== undefined && (by === 'peer' || answer.user.userId === value)) return answer.user
+      if (answer?.user !== undefined && (by === 'peer' || answer.user.userId === value))
+        return answer.user
     }
     if (failures.length > 0) throw failures[0]
     return undefined
@@ -313,7 +365,8 @@ export class Users {
   async #known(query: Query): Promise<UserRecord | undefined> {
     const userId = query[0] === 'userId' ? query[1] : await this.#read<string>(keyOf(query))
     if (userId === undefined) return undefined
-    const stored = this.#seen.get(userId) ?? (await this.#read<UserRecord>(keyOf(['userId', userId])))
+    const stored =
+      this.#seen.get(userId) ?? (await this.#read<UserRecord>(keyOf(['userId', userId])))
     if (stored !== undefined && !this.#seen.has(userId)) this.#see(stored)
     return this.#seen.get(userId)
   }
@@ -329,7 +382,8 @@ export class Users {
     const key = keyOf(['userId', userId])
     await this.#known(['userId', userId])
     const known = this.#seen.get(userId)
-    // An edge that has missed a replacement must not lead us back to an identity that may have been stolen.
+    // An edge that has missed a replacement must not lead us back to an identity that may have been
+    // stolen.
     if (known?.id === id || known?.previousIds.includes(id)) return known
     this.#see(record)
     if (known !== undefined) {
@@ -348,7 +402,9 @@ export class Users {
   }
 
   #write(values: Readonly<Record<string, unknown>>): Promise<void> {
-    const entries = Object.entries(values).map(([key, value]) => [key, utf8(JSON.stringify(value))] as const)
+    const entries = Object.entries(values).map(
+      ([key, value]) => [key, utf8(JSON.stringify(value))] as const,
+    )
     return this.#host.storage.commit(new Map(entries))
   }
 }

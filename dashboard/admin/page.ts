@@ -1,4 +1,5 @@
-// The Administration page: the token form, a network's blacklist, and the audit log of the whole deployment.
+// The Administration page: the token form, a network's blacklist, and the audit log of the whole
+// deployment.
 
 import type { AuditEntry } from '../../protocol/core/edge/audit.ts'
 import { announce, button, make, onSubmit, panel, setText, VERBATIM } from '../dom.ts'
@@ -42,9 +43,19 @@ class TokenForm {
     const submit = make('button', { type: 'submit', class: 'primary' }, 'Sign in')
     const label = make('label', { for: 'admin-token' }, 'Admin token')
     onSubmit(this.#form, () => this.#signIn()).append(
-      make('div', { class: 'field' }, label, make('span', { class: 'joined-input' }, this.#input, submit)),
+      make(
+        'div',
+        { class: 'field' },
+        label,
+        make('span', { class: 'joined-input' }, this.#input, submit),
+      ),
       HAS_OWN_ORIGIN
-        ? make('label', { class: 'check' }, this.#remember, 'Stay signed in until this tab is closed')
+        ? make(
+            'label',
+            { class: 'check' },
+            this.#remember,
+            'Stay signed in until this tab is closed',
+          )
         : make('p', { class: 'empty' }, SHARED_ORIGIN),
     )
     const note = make('p', { class: 'empty', id: 'token-note' }, NOTE)
@@ -126,7 +137,11 @@ const CELL_CHARS_MAX = 800
 export function open(container: HTMLElement): Page {
   const networkForm = new NetworkForm('admin')
   const tokenForm = new TokenForm()
-  const hint = make('p', { class: 'empty' }, 'Sign in to manage the blacklist and read the audit log.')
+  const hint = make(
+    'p',
+    { class: 'empty' },
+    'Sign in to manage the blacklist and read the audit log.',
+  )
   const audit = auditPanel()
   const blacklist = new BlacklistPanel({
     changed: load,
@@ -139,7 +154,12 @@ export function open(container: HTMLElement): Page {
     audit.element,
     make('p', {}, button('Refresh', load)),
   )
-  const head = make('div', { class: 'page-head' }, make('h2', {}, 'Administration'), networkForm.element)
+  const head = make(
+    'div',
+    { class: 'page-head' },
+    make('h2', {}, 'Administration'),
+    networkForm.element,
+  )
   container.append(head, tokenForm.element, hint, panels)
   adminToken.onChange(load)
   let network: string | undefined
@@ -188,7 +208,8 @@ function auditPanel() {
     'audit-rows',
   )
   const show = (result: Result<{ entries: AuditEntry[] }>) => {
-    if ('failure' in result) return setText(status, `Could not load the audit log. ${result.failure.message}`)
+    if ('failure' in result)
+      return setText(status, `Could not load the audit log. ${result.failure.message}`)
     const { entries } = result.value
     const isCut = entries.length > AUDIT_ROWS_MAX
     setText(
@@ -203,5 +224,8 @@ function auditPanel() {
 function auditRow({ atMs, action, details, address, status }: AuditEntry) {
   const parameters = Object.entries(details).map(([name, value]) => `${name}: ${value}`)
   const cells = [action, `${status ?? ''}`, address ?? '', parameters.join(', ')]
-  return [dateTime(atMs), ...cells.map((text) => make('bdi', {}, sanitize(text, CELL_CHARS_MAX) || UNKNOWN))]
+  return [
+    dateTime(atMs),
+    ...cells.map((text) => make('bdi', {}, sanitize(text, CELL_CHARS_MAX) || UNKNOWN)),
+  ]
 }

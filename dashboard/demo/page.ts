@@ -1,5 +1,6 @@
-// The Try it page: a small chat that shows how each peer is connected. It uses only the public API, as any application would. The markup is
-// in index.html. Any client of the edge can join the same room, so names and messages from peers are treated as untrusted.
+// The Try it page: a small chat that shows how each peer is connected. It uses only the public API,
+// as any application would. The markup is in index.html. Any client of the edge can join the same
+// room, so names and messages from peers are treated as untrusted.
 
 import { connect, type HandleState, type Peer, type Room, type Status } from '../../client/index.ts'
 import { announce, find, make, onSubmit, setChildren, setPill, setText, type Tone } from '../dom.ts'
@@ -10,7 +11,10 @@ import { sanitize } from '../untrusted-text.ts'
 
 /** The edge that serves this page. It may be mounted below a path. */
 const EDGE = new URL('.', location.href).href.replace(/\/$/, '')
-/** Keeps test rooms apart from the application's rooms. A separate network would not do, because most edges allow only the default one. */
+/**
+ * Keeps test rooms apart from the application's rooms. A separate network would not do, because
+ * most edges allow only the default one.
+ */
 const ROOM_PREFIX = 'waypost-dashboard/'
 /** The peer list is polled, because round-trip times change without an event. */
 const REFRESH_MS = 1_000
@@ -24,7 +28,11 @@ const STATES: Readonly<Record<HandleState, readonly [Tone, string, string]>> = {
     'Joined',
     'Tabs and devices in this room connect directly, with end-to-end encryption.',
   ],
-  reconnecting: ['relay', 'Reconnecting…', 'The edge is unreachable. Direct connections stay open.'],
+  reconnecting: [
+    'relay',
+    'Reconnecting…',
+    'The edge is unreachable. Direct connections stay open.',
+  ],
   closed: ['bad', 'Disconnected', 'The room was closed.'],
 }
 
@@ -41,7 +49,8 @@ const NOT_DIRECT: Readonly<Record<string, string>> = {
 const element = (id: string) => find(document, `#${id}`, HTMLElement)
 const input = (id: string) => find(document, `#${id}`, HTMLInputElement)
 const form = (id: string) => find(document, `#${id}`, HTMLFormElement)
-const nameOf = ({ presence: { name } }: Peer) => (typeof name === 'string' && sanitize(name, 32)) || 'Unnamed'
+const nameOf = ({ presence: { name } }: Peer) =>
+  (typeof name === 'string' && sanitize(name, 32)) || 'Unnamed'
 
 let roomName = ''
 let room: Room | undefined
@@ -146,7 +155,8 @@ function showState(tone: Tone, label: string, detail: string): void {
 function showPeers(peers: readonly Peer[], links: Status['links']): void {
   const rows = peers.slice(0, PEERS_SHOWN_MAX).map((peer) => {
     const { via, connectionId } = peer
-    const { notDirect, roundTripMs = null } = links.find((link) => link.connectionId === connectionId) ?? {}
+    const { notDirect, roundTripMs = null } =
+      links.find((link) => link.connectionId === connectionId) ?? {}
     return make(
       'li',
       { class: 'person' },
@@ -170,7 +180,9 @@ function showPeers(peers: readonly Peer[], links: Status['links']): void {
 function describePath(via: Peer['via'], notDirect: string | undefined): string {
   if (via === 'direct') return 'Connected directly'
   if (notDirect !== undefined) return `Not direct: ${NOT_DIRECT[notDirect] ?? notDirect}`
-  return via === undefined ? 'Currently unreachable' : 'Relayed by the edge until a direct connection opens'
+  return via === undefined
+    ? 'Currently unreachable'
+    : 'Relayed by the edge until a direct connection opens'
 }
 
 /** Adds a message to the chat, and returns the element that shows its delivery state. */
@@ -184,7 +196,12 @@ function addMessage(name: string, text: string, state: string): HTMLElement {
     make('time', {}, clock(Date.now())),
   )
   addLine(
-    make('li', { class: 'message' }, who, make('p', { class: 'text', dir: 'auto' }, sanitize(text, 1_000))),
+    make(
+      'li',
+      { class: 'message' },
+      who,
+      make('p', { class: 'text', dir: 'auto' }, sanitize(text, 1_000)),
+    ),
   )
   return receipt
 }

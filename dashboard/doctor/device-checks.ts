@@ -5,7 +5,9 @@ import { check, type Finding } from './finding.ts'
 
 export function cryptoFinding(status: Suite['status']): Finding {
   const { ok, warn } = check('crypto', 'Post-quantum cryptography')
-  const missing = Object.entries(status).flatMap(([name, backend]) => (backend === 'native' ? [] : name))
+  const missing = Object.entries(status).flatMap(([name, backend]) =>
+    backend === 'native' ? [] : name,
+  )
   if (missing.length === 0) return ok('Supported natively.')
   return warn(
     `Works, using JavaScript implementations of ${missing.join(', ')}. Connecting takes a few tens of milliseconds longer.`,

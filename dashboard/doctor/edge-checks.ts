@@ -1,4 +1,5 @@
-// The doctor's checks of the edge: whether it responds, whether our clocks agree, whether WebSockets work, and whether it grants access.
+// The doctor's checks of the edge: whether it responds, whether our clocks agree, whether
+// WebSockets work, and whether it grants access.
 
 import type { Edge } from '../../client/core/edge/edge.ts'
 import type { Identity } from '../../client/core/identity/identity.ts'
@@ -22,8 +23,8 @@ import { check, type Finding } from './finding.ts'
 
 const SOCKET_MS = 8_000
 /**
- * The doctor warns about a small clock error, which only affects displayed times. A large error counts as a failure, because the DHT would
- * refuse our records.
+ * The doctor warns about a small clock error, which only affects displayed times. A large error
+ * counts as a failure, because the DHT would refuse our records.
  */
 const CLOCK_WARN_MS = 60_000
 const CLOCK_BAD_MS = 600_000
@@ -43,7 +44,8 @@ export interface EdgeInfo extends Bootstrap {
   readonly aheadMs: number | undefined
 }
 
-const decodeChallenge = (challenge: string) => readChallenge(fromBase64url(challenge) ?? new Uint8Array())
+const decodeChallenge = (challenge: string) =>
+  readChallenge(fromBase64url(challenge) ?? new Uint8Array())
 
 export async function fetchEdgeInfo(network: string): Promise<Result<EdgeInfo>> {
   const startedAtMs = performance.now()
@@ -60,7 +62,10 @@ export function edgeFinding(result: Result<EdgeInfo>): Finding {
   if ('value' in result) return ok(`Responded in ${latency(result.value.roundTripMs)}.`)
   const { code, message } = result.failure
   if (code !== 'no-answer')
-    return bad(message, 'The problem is not in this browser. If it persists, tell the operator of the edge.')
+    return bad(
+      message,
+      'The problem is not in this browser. If it persists, tell the operator of the edge.',
+    )
   return bad(
     navigator.onLine ? message : `${message} The browser is offline.`,
     'Check whether other sites load, and try again.',
@@ -69,7 +74,8 @@ export function edgeFinding(result: Result<EdgeInfo>): Finding {
 
 export function clockFinding(aheadMs: number | undefined): Finding {
   const { ok, warn, bad } = check('clock', 'Clock')
-  if (aheadMs === undefined) return warn('Cannot be checked, because the edge did not send its time.')
+  if (aheadMs === undefined)
+    return warn('Cannot be checked, because the edge did not send its time.')
   const skewMs = Math.abs(aheadMs)
   if (skewMs < CLOCK_WARN_MS) return ok('In sync with the edge.')
   const skew = `This device is ${duration(skewMs)} ${aheadMs > 0 ? 'ahead of' : 'behind'} the edge.`
@@ -86,14 +92,25 @@ interface SocketTimes {
 }
 
 /**
- * Opens a socket to a room that only we use. An edge that requires tokens will refuse the socket, but even that refusal shows
- * that WebSockets work.
+ * Opens a socket to a room that only we use. An edge that requires tokens will refuse the socket,
+ * but even that refusal shows that WebSockets work.
  */
-export async function socketFinding(network: string, identity: Identity, pass = ''): Promise<Finding> {
+export async function socketFinding(
+  network: string,
+  identity: Identity,
+  pass = '',
+): Promise<Finding> {
   const path = `v1/rooms/doctor-${identity.id}?network=${encodeURIComponent(network)}`
   const empty = new Uint8Array()
   const { bytes: peer, sessionSecret: session } = identity
-  const join = { kind: 'join', version: WIRE_VERSION, peer, session, hello: empty, metadata: empty } as const
+  const join = {
+    kind: 'join',
+    version: WIRE_VERSION,
+    peer,
+    session,
+    hello: empty,
+    metadata: empty,
+  } as const
   const subprotocols = pass === '' ? [SUBPROTOCOL] : joinSubprotocols(join, pass)
   const { ok, warn, bad } = check('socket', 'WebSocket')
   const times = await pingThrough(path, subprotocols)
@@ -114,8 +131,8 @@ export async function socketFinding(network: string, identity: Identity, pass = 
 }
 
 /**
- * Tests the HTTP fallback. The test passes if the first event arrives while the tunnel is still open. That does not happen behind a proxy
- * that buffers responses.
+ * Tests the HTTP fallback. The test passes if the first event arrives while the tunnel is still
+ * open. That does not happen behind a proxy that buffers responses.
  */
 async function hasTunnel(path: string, subprotocols: string[]): Promise<boolean> {
   const body = JSON.stringify({ path, subprotocols })
@@ -190,13 +207,16 @@ export async function passFinding(
     return { finding: ms < PROOF_OF_WORK_WARN_MS ? ok(what) : warn(what, advice), pass }
   } catch (error) {
     const what = `Could not get a pass, so this browser cannot join rooms: ${(error as Error).message}.`
-    return { finding: bad(what, 'Try again. If the problem persists, tell the operator of the edge.') }
+    return {
+      finding: bad(what, 'Try again. If the problem persists, tell the operator of the edge.'),
+    }
   }
 }
 
 /**
- * Checks whether a closed edge lets this browser in, with a request that needs the same right as joining a room. Resolves to the finding,
- * and to the credentials if the edge accepted them. An `authorize` hook may accept a cookie, so we also try without a token.
+ * Checks whether a closed edge lets this browser in, with a request that needs the same right as
+ * joining a room. Resolves to the finding, and to the credentials if the edge accepted them. An
+ * `authorize` hook may accept a cookie, so we also try without a token.
  */
 export async function tokenFinding(
   network: string,
@@ -210,7 +230,14 @@ export async function tokenFinding(
   if ('value' in result || result.failure.code.startsWith('turn-'))
     return { finding: ok('The edge is closed, and lets this user in.'), credentials }
   if (token !== '' || result.failure.code !== 'not-allowed')
-    return { finding: bad(result.failure.message, 'Get a new token from your application, and try again.') }
+    return {
+      finding: bad(result.failure.message, 'Get a new token from your application, and try again.'),
+    }
   const advice = 'To check a user’s access and TURN as well, enter a token above.'
-  return { finding: warn('Not checked. The edge is closed, so it lets in only users with a token.', advice) }
+  return {
+    finding: warn(
+      'Not checked. The edge is closed, so it lets in only users with a token.',
+      advice,
+    ),
+  }
 }

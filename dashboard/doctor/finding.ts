@@ -1,4 +1,5 @@
-// The results of the doctor's checks, and their text form for bug reports. A report contains no secrets and no complete IP addresses.
+// The results of the doctor's checks, and their text form for bug reports. A report contains no
+// secrets and no complete IP addresses.
 
 export type State = 'ok' | 'warn' | 'bad'
 
@@ -52,7 +53,10 @@ export interface About {
   readonly at: Date
 }
 
-export function reportOf({ edge, version, browser, at }: About, findings: readonly Finding[]): string {
+export function reportOf(
+  { edge, version, browser, at }: About,
+  findings: readonly Finding[],
+): string {
   const lines = findings.flatMap(({ title, state, what, advice }) => [
     `[${state}] ${title}: ${what}`,
     ...(advice === undefined ? [] : [`      ${advice}`]),

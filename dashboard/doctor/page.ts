@@ -1,4 +1,5 @@
-// The Doctor page, which explains why this browser can or cannot connect. It runs its checks when it opens, and again on request.
+// The Doctor page, which explains why this browser can or cannot connect. It runs its checks when
+// it opens, and again on request.
 
 import { openParts } from '../../client/core/client-parts.ts'
 import { gather } from '../../client/core/webrtc/local-network.ts'
@@ -130,7 +131,12 @@ async function runChecks(): Promise<void> {
   setBusy(true)
   list.replaceChildren()
   setText(verdict, 'Running checks…')
-  const about = { edge: location.host, version: 'unknown', browser: navigator.userAgent, at: new Date() }
+  const about = {
+    edge: location.host,
+    version: 'unknown',
+    browser: navigator.userAgent,
+    at: new Date(),
+  }
   const findings: Finding[] = []
   for await (const finding of checks(about)) {
     findings.push(finding)

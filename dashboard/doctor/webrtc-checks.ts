@@ -6,7 +6,8 @@ import { requestJson } from '../edge/request.ts'
 import { latency } from '../format.ts'
 import { check, type Finding, shortAddress } from './finding.ts'
 
-const RELAYED = 'Messages that cannot be sent directly go through the edge’s relay, and are still encrypted.'
+const RELAYED =
+  'Messages that cannot be sent directly go through the edge’s relay, and are still encrypted.'
 
 export const UDP_UNKNOWN = check('udp', 'UDP, NAT and TURN').warn(
   'Cannot be checked without the edge’s list of STUN and TURN servers.',
@@ -97,9 +98,15 @@ export async function turnFinding(
 
 const LOOPBACK_MS = 10_000
 
-/** Connects this page to itself through TURN, and resolves to the time until a message is echoed, or to undefined on failure. */
+/**
+ * Connects this page to itself through TURN, and resolves to the time until a message is echoed, or
+ * to undefined on failure.
+ */
 async function loopback(servers: readonly IceServer[]): Promise<number | undefined> {
-  const config: RTCConfiguration = { iceServers: servers as RTCIceServer[], iceTransportPolicy: 'relay' }
+  const config: RTCConfiguration = {
+    iceServers: servers as RTCIceServer[],
+    iceTransportPolicy: 'relay',
+  }
   const startedAtMs = performance.now()
   const ends: RTCPeerConnection[] = []
   try {
@@ -129,7 +136,10 @@ async function loopback(servers: readonly IceServer[]): Promise<number | undefin
   }
 }
 
-/** Forwards ICE candidates from one connection to the other. They are queued until the receiver has a remote description. */
+/**
+ * Forwards ICE candidates from one connection to the other. They are queued until the receiver has
+ * a remote description.
+ */
 function forwardCandidates(from: RTCPeerConnection, to: RTCPeerConnection): void {
   const early: RTCIceCandidate[] = []
   const add = (candidate: RTCIceCandidate) => void to.addIceCandidate(candidate).catch(() => {})

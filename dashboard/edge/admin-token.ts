@@ -6,8 +6,8 @@ import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 const STORAGE_KEY = 'waypost-admin-token'
 
 /**
- * When it is served under a path such as /edge/, the dashboard shares its origin with a site, and every script of that site can read
- * sessionStorage.
+ * When it is served under a path such as /edge/, the dashboard shares its origin with a site, and
+ * every script of that site can read sessionStorage.
  */
 export const HAS_OWN_ORIGIN = new URL('.', location.href).pathname === '/'
 
@@ -23,11 +23,15 @@ export const adminToken = {
     return stored() !== undefined
   },
 
-  /** Sets or clears the token for all later requests. With `remember`, it survives a reload of this tab. */
+  /**
+   * Sets or clears the token for all later requests. With `remember`, it survives a reload of this
+   * tab.
+   */
   set(token: string | undefined, remember = false): void {
     current = token
     try {
-      if (token !== undefined && remember && HAS_OWN_ORIGIN) sessionStorage.setItem(STORAGE_KEY, token)
+      if (token !== undefined && remember && HAS_OWN_ORIGIN)
+        sessionStorage.setItem(STORAGE_KEY, token)
       else sessionStorage.removeItem(STORAGE_KEY)
     } catch {
       // The browser blocks storage, so the token stays in memory only.

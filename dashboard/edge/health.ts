@@ -2,7 +2,10 @@
 
 import { quotaProblemOfResponse } from '../../protocol/core/edge/budget/quota.ts'
 
-/** `degraded` means that the edge responds but cannot reach all of its objects. `quota` means that a budget or plan limit is exhausted. */
+/**
+ * `degraded` means that the edge responds but cannot reach all of its objects. `quota` means that a
+ * budget or plan limit is exhausted.
+ */
 export type Health =
   | { readonly kind: 'up'; readonly roundTripMs: number }
   | { readonly kind: 'quota'; readonly reason: string }
@@ -47,7 +50,10 @@ async function poll(): Promise<void> {
 async function readHealth(): Promise<Health> {
   const startedAtMs = performance.now()
   try {
-    const response = await fetch('health', { cache: 'no-store', signal: AbortSignal.timeout(TIMEOUT_MS) })
+    const response = await fetch('health', {
+      cache: 'no-store',
+      signal: AbortSignal.timeout(TIMEOUT_MS),
+    })
     const body = await response.text()
     const limit = quotaProblemOfResponse(response.status, body)
     if (limit !== undefined) return { kind: 'quota', reason: limit }

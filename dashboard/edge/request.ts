@@ -1,5 +1,5 @@
-// JSON requests to the edge that serves this dashboard. The dashboard and the edge are deployed together, so responses are not validated at
-// runtime.
+// JSON requests to the edge that serves this dashboard. The dashboard and the edge are deployed
+// together, so responses are not validated at runtime.
 
 import { duration } from '../format.ts'
 import { sanitize } from '../untrusted-text.ts'
@@ -28,7 +28,10 @@ interface RequestOptions {
 }
 
 /** Never rejects: network errors and refusals are returned as a `Failure`. */
-export async function requestJson<T>(path: string, options: RequestOptions = {}): Promise<Result<T>> {
+export async function requestJson<T>(
+  path: string,
+  options: RequestOptions = {},
+): Promise<Result<T>> {
   const { method = 'GET', network, body, signal, token = adminToken.value } = options
   const url = new URL(path, location.href)
   if (network !== undefined) url.searchParams.set('network', network)

@@ -1,4 +1,5 @@
-// The Topology panel: the graph, its legend, the peer list and the peer details. They all share one selected peer.
+// The Topology panel: the graph, its legend, the peer list and the peer details. They all share one
+// selected peer.
 
 import { button, make, panel, setText } from '../dom.ts'
 import type { Result } from '../edge/request.ts'
@@ -10,8 +11,10 @@ import { describePaths, PeerDetails } from './peer-details.ts'
 import { PeerList } from './peer-list.ts'
 import type { Topology } from './responses.ts'
 
-const NO_PEERS = 'There are no peers in this network. Open the Try it page in another tab to add one.'
-const RESTRICTED = 'Viewing peers and links requires the admin token. Enter it on the Administration page.'
+const NO_PEERS =
+  'There are no peers in this network. Open the Try it page in another tab to add one.'
+const RESTRICTED =
+  'Viewing peers and links requires the admin token. Enter it on the Administration page.'
 
 const HELP =
   'Drag to pan (with two fingers on a touch screen), and scroll or pinch to zoom. Keyboard: arrows pan, + and − zoom, and 0 fits the graph.'
@@ -60,12 +63,16 @@ export class GraphPanel {
     if ('failure' in result)
       return setText(this.#problem, `Could not load the topology. ${result.failure.message}`)
     const { peers, rooms, links, truncated, restricted, userIdsHidden } = result.value
-    setText(this.#problem, truncated ? 'The network is too large to show completely. This is a sample.' : '')
+    setText(
+      this.#problem,
+      truncated ? 'The network is too large to show completely. This is a sample.' : '',
+    )
     setText(this.#empty, restricted ? RESTRICTED : NO_PEERS)
     this.#empty.hidden = peers.length > 0
     const summary = `${plural(peers.length, 'peer')} in ${plural(rooms.length, 'room')}, ${plural(links.length, 'link')}`
     setText(this.#summary, restricted ? '' : `${summary}: ${describePaths(links)}.`)
-    if (userIdsHidden) this.#summary.append(' ', make('a', { href: '#admin' }, 'Sign in to see user IDs'))
+    if (userIdsHidden)
+      this.#summary.append(' ', make('a', { href: '#admin' }, 'Sign in to see user IDs'))
     this.#showLegend(result.value)
     for (const part of [this.#view, this.#list, this.#details]) part.show(result.value)
   }

@@ -1,7 +1,9 @@
-// The Network page: a network's status, topology and history. It polls while it is visible, and sends no requests while it is hidden.
+// The Network page: a network's status, topology and history. It polls while it is visible, and
+// sends no requests while it is hidden.
 //
-// Every request wakes a Durable Object, so only the health is polled often: every 30 s by default. The topology is reloaded when the health
-// shows a change, and all data is reloaded on every fourth poll. That adds up to at most 330 requests an hour.
+// Every request wakes a Durable Object, so only the health is polled often: every 30 s by default.
+// The topology is reloaded when the health shows a change, and all data is reloaded on every fourth
+// poll. That adds up to at most 330 requests an hour.
 
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
@@ -14,9 +16,16 @@ import { bytes, clock, count, duration, latency, plural, rounded, UNKNOWN } from
 import { NetworkForm } from '../network-form.ts'
 import type { Page } from '../router.ts'
 import { GraphPanel } from './graph-panel.ts'
-import type { HealthStatus, HistoryPoint, NetworkHealth, QueueStats, Topology } from './responses.ts'
+import type {
+  HealthStatus,
+  HistoryPoint,
+  NetworkHealth,
+  QueueStats,
+  Topology,
+} from './responses.ts'
 
-// ---- the Status panel, which shows a network's health, the reasons for that status, and its key metrics
+// ---- the Status panel, which shows a network's health, the reasons for that status, and its key
+// metrics
 
 const LABELS: Readonly<Record<HealthStatus, readonly [Tone, string]>> = {
   healthy: ['good', 'Healthy'],
@@ -26,7 +35,11 @@ const LABELS: Readonly<Record<HealthStatus, readonly [Tone, string]>> = {
 }
 
 class StatusPanel {
-  readonly #pill = make('p', { class: 'pill', id: 'network-pill', 'data-tone': 'quiet' }, 'Loading…')
+  readonly #pill = make(
+    'p',
+    { class: 'pill', id: 'network-pill', 'data-tone': 'quiet' },
+    'Loading…',
+  )
   readonly #freshness = make('p', { class: 'freshness', id: 'network-freshness' })
   readonly #reasons = make('ul', { class: 'reasons' })
   readonly #tiles = make('dl', { class: 'tiles' })
@@ -43,7 +56,8 @@ class StatusPanel {
 
   show(health: NetworkHealth, everyMs: number): void {
     const { status, reasons } = health
-    if (this.#last !== undefined && this.#last.status !== status) announce(`The network is now ${status}`)
+    if (this.#last !== undefined && this.#last.status !== status)
+      announce(`The network is now ${status}`)
     this.#last = { status, atMs: Date.now() }
     this.element.dataset.freshness = 'fresh'
     setPill(this.#pill, ...LABELS[status])
@@ -72,7 +86,15 @@ class StatusPanel {
   }
 }
 
-function tilesOf({ peers, peerStatus, rooms, meshes, links, traffic, dht }: NetworkHealth): HTMLElement[] {
+function tilesOf({
+  peers,
+  peerStatus,
+  rooms,
+  meshes,
+  links,
+  traffic,
+  dht,
+}: NetworkHealth): HTMLElement[] {
   const tile = (name: string, value: string, detail: string) =>
     make(
       'div',
@@ -97,7 +119,11 @@ function tilesOf({ peers, peerStatus, rooms, meshes, links, traffic, dht }: Netw
       count(traffic.messages),
       `${bytes(traffic.bytes)} in ${duration(traffic.windowMs)}`,
     ),
-    tile('Delivered', delivered, `${count(traffic.refused)} refused, ${count(traffic.dropped)} dropped`),
+    tile(
+      'Delivered',
+      delivered,
+      `${count(traffic.refused)} refused, ${count(traffic.dropped)} dropped`,
+    ),
     tile(
       'DHT records',
       count(dht.records),
@@ -109,7 +135,10 @@ function tilesOf({ peers, peerStatus, rooms, meshes, links, traffic, dht }: Netw
 // ---- bar charts of the messages queued in mailboxes, and of the most frequent refusals
 
 /** Draws bars that are scaled to the largest value. `key` selects a bar's colour. */
-function showBars(list: HTMLElement, bars: readonly { key: string; name: string; value: number }[]): void {
+function showBars(
+  list: HTMLElement,
+  bars: readonly { key: string; name: string; value: number }[],
+): void {
   const max = Math.max(1, ...bars.map(({ value }) => value))
   const rows = bars.map(({ key, name, value }) => {
     const fill = make('span', { class: 'fill', 'data-key': key })
@@ -137,7 +166,9 @@ class QueuePanel {
     if ('failure' in result) return setText(this.#note, result.failure.message)
     const { mailboxes, priorities, total } = result.value
     const where = `in ${count(mailboxes)} ${mailboxes === 1 ? 'mailbox' : 'mailboxes'}`
-    const oldest = total.oldestAgeMsMax ? ` None is older than ${duration(total.oldestAgeMsMax)}.` : ''
+    const oldest = total.oldestAgeMsMax
+      ? ` None is older than ${duration(total.oldestAgeMsMax)}.`
+      : ''
     setText(
       this.#note,
       total.depth === 0
@@ -227,13 +258,19 @@ const CHARTS: readonly ChartSpec<HistoryPoint>[] = [
   ),
   lineChart(REFUSED, count, ({ refused }) => refused, 'bad'),
   lineChart('Median latency', latency, ({ medianRttMs }) => medianRttMs),
-  { ...lineChart('Direct links', (value) => `${Math.round(value)} %`, directPercent, 'good'), max: 100 },
+  {
+    ...lineChart('Direct links', (value) => `${Math.round(value)} %`, directPercent, 'good'),
+    max: 100,
+  },
 ]
 
 export function open(container: HTMLElement): Page {
   const form = new NetworkForm('network')
   const content = make('div', { class: 'network-panels' })
-  container.append(make('div', { class: 'page-head' }, make('h2', {}, 'Network'), form.element), content)
+  container.append(
+    make('div', { class: 'page-head' }, make('h2', {}, 'Network'), form.element),
+    content,
+  )
   let view: NetworkView | undefined
   let polling = new AbortController()
   const restart = () => {
@@ -269,7 +306,9 @@ class NetworkView {
   readonly graph: GraphPanel
   readonly #status = new StatusPanel()
   readonly #charts = new ChartPanel('network-history', CHARTS)
-  readonly #features = Object.values<new () => FeaturePanel>(featurePanels).map((Panel) => new Panel())
+  readonly #features = Object.values<new () => FeaturePanel>(featurePanels).map(
+    (Panel) => new Panel(),
+  )
   readonly #queues = new QueuePanel()
   readonly #refusals = new RefusalsPanel()
 
@@ -279,9 +318,14 @@ class NetworkView {
   }
 
   get elements(): HTMLElement[] {
-    return [this.#status, this.graph, this.#charts, ...this.#features, this.#queues, this.#refusals].map(
-      ({ element }) => element,
-    )
+    return [
+      this.#status,
+      this.graph,
+      this.#charts,
+      ...this.#features,
+      this.#queues,
+      this.#refusals,
+    ].map(({ element }) => element)
   }
 
   /** Polls until the signal is aborted. */
@@ -289,7 +333,9 @@ class NetworkView {
     const request = <T>(route: string) =>
       requestJson<T>(`network/${route}`, { network: this.network, signal })
     let everyMs = INITIAL_POLL_MS
-    /** A summary of the network's totals. When it changes, the topology has probably changed too. */
+    /**
+     * A summary of the network's totals. When it changes, the topology has probably changed too.
+     */
     let fingerprint: string | undefined
     for (let round = 0; !signal.aborted; round++) {
       const health = await request<NetworkHealth>('health')
@@ -298,7 +344,14 @@ class NetworkView {
       if ('value' in health) {
         const { refreshMs, peers, peerStatus, rooms, links } = health.value
         everyMs = Math.max(POLL_MS_MIN, 2 * refreshMs)
-        fingerprint = [peers, peerStatus.degraded, rooms, links.direct, links.relay, links.oneSided].join()
+        fingerprint = [
+          peers,
+          peerStatus.degraded,
+          rooms,
+          links.direct,
+          links.relay,
+          links.oneSided,
+        ].join()
         this.#showHealth(health.value, everyMs)
       } else this.#status.showFailure(health.failure)
       const isFullRefresh = round % FULL_REFRESH_POLLS === 0
@@ -307,7 +360,9 @@ class NetworkView {
           (result) => signal.aborted || this.graph.show(result),
         )
       if (isFullRefresh) {
-        void request<QueueStats>('queue/stats').then((result) => signal.aborted || this.#queues.show(result))
+        void request<QueueStats>('queue/stats').then(
+          (result) => signal.aborted || this.#queues.show(result),
+        )
         for (const feature of this.#features) void feature.refresh(this.network, signal)
       }
       await sleep(everyMs)
@@ -321,7 +376,8 @@ class NetworkView {
         ? 'No history yet. It is recorded while the network has peers.'
         : 'One point per minute. The last point is incomplete.'
     this.#status.show(health, everyMs)
-    // The current minute has only a part of its traffic, so these charts are headed by the same totals as the Status panel shows.
+    // The current minute has only a part of its traffic, so these charts are headed by the same
+    // totals as the Status panel shows.
     const period = `in the last ${duration(traffic.windowMs)}`
     this.#charts.show(history, history.slice(-TABLE_ROWS), note, {
       [MESSAGES]: `${count(traffic.messages)} ${period}`,

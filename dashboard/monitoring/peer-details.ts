@@ -1,4 +1,5 @@
-// Shows the details of the selected peer, and lets an administrator add it to the blacklist or remove it.
+// Shows the details of the selected peer, and lets an administrator add it to the blacklist or
+// remove it.
 
 import { USER_BYTES_MAX } from '../../protocol/core/access/access.ts'
 import { banPeer, durationSelect, unbanPeer } from '../admin/blacklist/requests.ts'
@@ -65,13 +66,17 @@ export class PeerDetails {
     const index = topology?.peers.findIndex(({ id }) => id === this.#id) ?? -1
     const peer = topology?.peers[index]
     setText(this.#title, this.#id === undefined ? 'No peer selected' : `Peer ${shortId(this.#id)}`)
-    setText(this.#note, this.#id === undefined ? HINT : peer === undefined ? 'This peer has left.' : '')
+    setText(
+      this.#note,
+      this.#id === undefined ? HINT : peer === undefined ? 'This peer has left.' : '',
+    )
     this.#facts.hidden = peer === undefined
     this.#links.hidden = peer === undefined
     if (topology === undefined || peer === undefined) return
     const links = topology.links.filter(({ a, b }) => a === index || b === index)
     const rooms = peer.rooms.flatMap((room) => topology.rooms[room] ?? [])
-    const fact = (term: string, value: string) => make('div', {}, make('dt', {}, term), make('dd', {}, value))
+    const fact = (term: string, value: string) =>
+      make('div', {}, make('dt', {}, term), make('dd', {}, value))
     const { delivered, received, sentBytes, receivedBytes } = peer.traffic ?? {}
     const traffic = (messages = 0, size = 0) => `${plural(messages, 'message')}, ${bytes(size)}`
     setChildren(this.#facts, [
@@ -83,16 +88,23 @@ export class PeerDetails {
       fact('Region', regionName(peer.region)),
       fact(
         'Rooms',
-        rooms.map(({ name, members }) => `${roomLabel(name, ROOM_CHARS_MAX)} (${count(members)})`).join(', '),
+        rooms
+          .map(({ name, members }) => `${roomLabel(name, ROOM_CHARS_MAX)} (${count(members)})`)
+          .join(', '),
       ),
       fact('Links', describePaths(links)),
       fact('Online for', duration(topology.atMs - peer.sinceMs)),
     ])
-    const fastestFirst = links.toSorted((one, other) => (one.rttMs ?? Infinity) - (other.rttMs ?? Infinity))
+    const fastestFirst = links.toSorted(
+      (one, other) => (one.rttMs ?? Infinity) - (other.rttMs ?? Infinity),
+    )
     const lines = fastestFirst
       .slice(0, LINKS_SHOWN_MAX)
-      .map((link) => describeLink(peerLabel(topology.peers[link.a === index ? link.b : link.a]), link))
-    if (links.length > LINKS_SHOWN_MAX) lines.push(`and ${count(links.length - LINKS_SHOWN_MAX)} more`)
+      .map((link) =>
+        describeLink(peerLabel(topology.peers[link.a === index ? link.b : link.a]), link),
+      )
+    if (links.length > LINKS_SHOWN_MAX)
+      lines.push(`and ${count(links.length - LINKS_SHOWN_MAX)} more`)
     setChildren(
       this.#links,
       lines.map((line) => make('li', {}, line)),
@@ -101,13 +113,20 @@ export class PeerDetails {
 
   async #load(id: string): Promise<void> {
     const network = this.#network
-    const result = await requestJson<PeerInfo>(`network/peer/${encodeURIComponent(id)}`, { network })
+    const result = await requestJson<PeerInfo>(`network/peer/${encodeURIComponent(id)}`, {
+      network,
+    })
     if (id !== this.#id) return
-    setText(this.#status, 'failure' in result ? result.failure.message : describeListing(result.value))
+    setText(
+      this.#status,
+      'failure' in result ? result.failure.message : describeListing(result.value),
+    )
     // A peer that has just left is unknown to the edge, but can still be banned.
     this.#controls.hidden =
-      adminToken.value === undefined || ('failure' in result && result.failure.code !== 'no-such-peer')
-    if (!this.#controls.hidden) this.#showControls(id, 'value' in result && result.value.blacklisted !== null)
+      adminToken.value === undefined ||
+      ('failure' in result && result.failure.code !== 'no-such-peer')
+    if (!this.#controls.hidden)
+      this.#showControls(id, 'value' in result && result.value.blacklisted !== null)
   }
 
   #showControls(id: string, isBanned: boolean): void {
@@ -116,14 +135,17 @@ export class PeerDetails {
     const finish = (result: Result<unknown>) => {
       if ('failure' in result) return setText(problem, result.failure.message)
       announce(
-        isBanned ? `Removed ${shortId(id)} from the blacklist` : `Added ${shortId(id)} to the blacklist`,
+        isBanned
+          ? `Removed ${shortId(id)} from the blacklist`
+          : `Added ${shortId(id)} to the blacklist`,
       )
       void this.#load(id)
     }
     const change = () =>
-      (isBanned ? unbanPeer(this.#network, id) : banPeer(this.#network, id, Number(select.value))).then(
-        finish,
-      )
+      (isBanned
+        ? unbanPeer(this.#network, id)
+        : banPeer(this.#network, id, Number(select.value))
+      ).then(finish)
     this.#controls.replaceChildren(
       ...(isBanned ? [] : [make('label', { for: select.id, class: 'unseen' }, 'Duration'), select]),
       confirmButton(isBanned ? 'Remove from blacklist' : 'Add to blacklist', shortId(id), change),
@@ -142,7 +164,10 @@ function describeLink(peer: string, link: TopologyLink): string {
   return parts.map((part) => part.replaceAll(' ', '\u00a0')).join(' · ')
 }
 
-/** Like the Status panel, this counts a link as direct or relayed only once both ends have reported it. */
+/**
+ * Like the Status panel, this counts a link as direct or relayed only once both ends have reported
+ * it.
+ */
 export function describePaths(links: readonly TopologyLink[]): string {
   const {
     direct = [],
@@ -156,6 +181,7 @@ export function describePaths(links: readonly TopologyLink[]): string {
 function describeListing({ seenAtMs, blacklisted }: PeerInfo): string {
   const seen = seenAtMs === null ? '' : `Last seen at ${clock(seenAtMs)}. `
   if (blacklisted === null) return `${seen}Not banned.`
-  const until = blacklisted.untilMs === null ? 'permanently' : `until ${dateTime(blacklisted.untilMs)}`
+  const until =
+    blacklisted.untilMs === null ? 'permanently' : `until ${dateTime(blacklisted.untilMs)}`
   return `${seen}Banned ${until} (${blacklisted.reason}).`
 }

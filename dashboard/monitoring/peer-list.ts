@@ -1,4 +1,5 @@
-// A searchable list of the graph's peers, which also makes them accessible by keyboard and screen reader.
+// A searchable list of the graph's peers, which also makes them accessible by keyboard and screen
+// reader.
 
 import { button, make, setChildren, setText, VERBATIM } from '../dom.ts'
 import { count, plural } from '../format.ts'
@@ -25,7 +26,9 @@ export class PeerList {
     'aria-label': 'Peers',
   })
   readonly #note = make('p', { class: 'empty', role: 'status' })
-  readonly #more = button('Show more', () => this.#render(this.#shownMax + PAGE_SIZE), { hidden: '' })
+  readonly #more = button('Show more', () => this.#render(this.#shownMax + PAGE_SIZE), {
+    hidden: '',
+  })
   readonly element = make(
     'div',
     { class: 'peer-finder' },

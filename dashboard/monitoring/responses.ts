@@ -1,4 +1,5 @@
-// The response types of the /network/ routes. The edge serves this dashboard itself, so the two are always on the same version.
+// The response types of the /network/ routes. The edge serves this dashboard itself, so the two are
+// always on the same version.
 
 import type { NetworkHealth as Health } from '../../protocol/monitoring/health.ts'
 import type { Topology as Graph } from '../../protocol/monitoring/topology.ts'
@@ -8,7 +9,10 @@ export type { HealthStatus, HistoryPoint, QueueStats } from '../../protocol/moni
 export type { DeploymentView } from '../../protocol/monitoring/view.ts'
 
 export type NetworkHealth = Health & { readonly refreshMs: number }
-/** The flags are set if the edge withheld the peers, or their user ids, because the request had no admin token. */
+/**
+ * The flags are set if the edge withheld the peers, or their user ids, because the request had no
+ * admin token.
+ */
 export type Topology = Graph & {
   readonly atMs: number
   readonly restricted?: true

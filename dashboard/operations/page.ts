@@ -1,4 +1,5 @@
-// The Operations page: alerts, goals and metrics for the whole deployment, over an hour, a day, a month or a year.
+// The Operations page: alerts, goals and metrics for the whole deployment, over an hour, a day, a
+// month or a year.
 
 import { make, setText } from '../dom.ts'
 import { requestJson } from '../edge/request.ts'
@@ -8,7 +9,10 @@ import { addressOf, type Page } from '../router.ts'
 import { panels } from './panels.ts'
 
 const RANGES = ['hour', 'day', 'month', 'year']
-/** Refreshing more often is pointless, because each point covers at least a minute and each request wakes the metrics service. */
+/**
+ * Refreshing more often is pointless, because each point covers at least a minute and each request
+ * wakes the metrics service.
+ */
 const REFRESH_MS = 60_000
 
 export function open(container: HTMLElement): Page {
@@ -19,7 +23,11 @@ export function open(container: HTMLElement): Page {
   const problem = make('p', { class: 'problem', id: 'operations-problem', role: 'alert' })
   const all = panels()
   const content = make('div', { class: 'page', hidden: '' }, ...all.map(({ element }) => element))
-  const ranges = make('div', { class: 'ranges', role: 'group', 'aria-label': 'Time range' }, ...links)
+  const ranges = make(
+    'div',
+    { class: 'ranges', role: 'group', 'aria-label': 'Time range' },
+    ...links,
+  )
   container.append(
     make('div', { class: 'page-head' }, make('h2', {}, 'Operations'), state, ranges),
     problem,
@@ -43,7 +51,8 @@ export function open(container: HTMLElement): Page {
     }
     state.dataset.range = range
     const reload = () => {
-      if (document.hidden) document.addEventListener('visibilitychange', reload, { once: true, signal })
+      if (document.hidden)
+        document.addEventListener('visibilitychange', reload, { once: true, signal })
       else if (!signal.aborted) void load(range, signal)
     }
     if (!isLocked) setTimeout(reload, REFRESH_MS)

@@ -1,4 +1,5 @@
-// The panels of the Operations page, in the order that you would use to investigate an incident: alerts, goals, causes, history, regions.
+// The panels of the Operations page, in the order that you would use to investigate an incident:
+// alerts, goals, causes, history, regions.
 
 import { HOUR_MS } from '../../protocol/core/base/units.ts'
 import { ChartPanel, lineChart } from '../chart.ts'
@@ -32,7 +33,12 @@ const section = (id: string, title: string, ...content: Node[]) =>
 const withCode = (text: string) =>
   text.split('`').map((part, at) => (at % 2 === 0 ? part : make('code', {}, part)))
 
-function item(title: string, tone: string, state: string, ...lines: readonly string[]): HTMLElement {
+function item(
+  title: string,
+  tone: string,
+  state: string,
+  ...lines: readonly string[]
+): HTMLElement {
   const texts = lines
     .filter((line) => line !== '')
     .map((line, at) => make('p', at === 0 ? {} : { class: 'detail' }, ...withCode(line)))
@@ -61,7 +67,10 @@ function alertPanel(): Panel {
   return { element: section('alerts', 'Alerts', note, list), show }
 }
 
-function alertItem({ name, text, sinceMs, endedAtMs, isSent }: Alert, hasWebhook: boolean): HTMLElement {
+function alertItem(
+  { name, text, sinceMs, endedAtMs, isSent }: Alert,
+  hasWebhook: boolean,
+): HTMLElement {
   const time =
     endedAtMs === null
       ? `Since ${dateTime(sinceMs)}.`
@@ -138,7 +147,8 @@ function chartPanel(): Panel {
   const show: Show = ({ points, stepMs }) => {
     const step = stepMs < HOUR_MS ? 'minute' : stepMs === HOUR_MS ? 'hour' : 'day (UTC)'
     const active = points.filter(({ requests, clients }) => requests + clients > 0)
-    // The last point has only a part of its counts, so these charts are headed by their totals, which the tables add up to.
+    // The last point has only a part of its counts, so these charts are headed by their totals,
+    // which the tables add up to.
     const total = (kind: 'requests' | 'refused' | 'joins') =>
       `${count(points.reduce((sum, point) => sum + point[kind], 0))} in total`
     charts.show(points, active, `One point per ${step}. The last point is incomplete.`, {
@@ -152,7 +162,14 @@ function chartPanel(): Panel {
 }
 
 function regionPanel(): Panel {
-  const columns = ['Region', 'Requests', 'Error rate', 'Edge latency (p95)', 'Availability', 'Message loss']
+  const columns = [
+    'Region',
+    'Requests',
+    'Error rate',
+    'Edge latency (p95)',
+    'Availability',
+    'Message loss',
+  ]
   const table = new Table('Metrics by region', columns)
   const show: Show = ({ regions }) =>
     table.show(
@@ -188,7 +205,11 @@ function linkPanel(): Panel {
     )
   }
   return {
-    element: section('links', 'Links', make('div', { class: 'causes' }, between.element, byPath.element)),
+    element: section(
+      'links',
+      'Links',
+      make('div', { class: 'causes' }, between.element, byPath.element),
+    ),
     show,
   }
 }

@@ -1,4 +1,5 @@
-// Shows how many hops and users a network's private routes have. Showing anything more could weaken the users' anonymity.
+// Shows how many hops and users a network's private routes have. Showing anything more could weaken
+// the users' anonymity.
 
 import { make, panel, setText } from '../dom.ts'
 import { requestJson } from '../edge/request.ts'
@@ -14,11 +15,17 @@ export class PrivatePanel {
   async refresh(network: string, signal: AbortSignal): Promise<void> {
     if (this.element.hidden) return
 
-    const result = await requestJson<{ hops: number; users: number }>('network/private', { network, signal })
+    const result = await requestJson<{ hops: number; users: number }>('network/private', {
+      network,
+      signal,
+    })
     if (signal.aborted) return
     // Most edges do not enable private routes. In that case, hide the panel and stop polling.
     this.element.hidden = 'failure' in result && result.failure.code === 'disabled'
     if ('failure' in result) return setText(this.#status, result.failure.message)
-    setText(this.#status, `${plural(result.value.hops, 'hop')} and ${plural(result.value.users, 'user')}.`)
+    setText(
+      this.#status,
+      `${plural(result.value.hops, 'hop')} and ${plural(result.value.users, 'user')}.`,
+    )
   }
 }

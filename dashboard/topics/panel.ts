@@ -35,17 +35,25 @@ export class TopicsPanel {
     this.#table.element.hidden = 'failure' in result || result.value.total === 0
     if ('failure' in result) return setText(this.#status, result.failure.message)
     const { atMs, topics, total } = result.value
-    const order = total > SHOWN_MAX ? `The largest ${SHOWN_MAX} of ${count(total)}.` : 'Largest first.'
+    const order =
+      total > SHOWN_MAX ? `The largest ${SHOWN_MAX} of ${count(total)}.` : 'Largest first.'
     setText(
       this.#status,
-      total === 0 ? 'No topic has subscribers.' : `${order} Rates count only messages relayed by the edge.`,
+      total === 0
+        ? 'No topic has subscribers.'
+        : `${order} Rates count only messages relayed by the edge.`,
     )
     this.#table.show(topics.slice(0, SHOWN_MAX).map((topic) => row(topic, atMs)))
   }
 }
 
 function row(topic: TopicSummary, nowMs: number) {
-  const name = make('bdi', {}, sanitize(topic.name, NAME_CHARS_MAX), topic.hasPassword ? ' (password)' : '')
+  const name = make(
+    'bdi',
+    {},
+    sanitize(topic.name, NAME_CHARS_MAX),
+    topic.hasPassword ? ' (password)' : '',
+  )
   return [
     name,
     count(topic.size),

@@ -1,4 +1,5 @@
-// Configures VitePress. scripts/docs.ts writes the pages and the sidebar into the `pages` folder before it starts VitePress.
+// Configures VitePress. scripts/docs.ts writes the pages and the sidebar into the `pages` folder
+// before it starts VitePress.
 
 import { cpSync } from 'node:fs'
 import { join } from 'node:path'
@@ -9,20 +10,28 @@ import { slugOf } from './slug.ts'
 const { repositoryUrl, sidebar } = site
 const base = `${(process.env.DOCS_BASE ?? '').replace(/\/$/, '')}/`
 
-/** The first sections of the sidebar start out open. VitePress also opens the one with the current page. */
+/**
+ * The first sections of the sidebar start out open. VitePress also opens the one with the current
+ * page.
+ */
 const OPEN_SECTIONS = 3
 
 const isReference = ({ text }: { text: string }) => text === 'Reference'
 
-/** Other code blocks, such as the frames in WIRE.md, are shown as plain text, because the highlighter would warn about each of them. */
-const HIGHLIGHTED = /^(?:[jt]sx?|javascript|typescript|vue|svelte|html|css|json|toml|yaml|ini|sh|sql|diff)$/
+/**
+ * Other code blocks, such as the frames in WIRE.md, are shown as plain text, because the
+ * highlighter would warn about each of them.
+ */
+const HIGHLIGHTED =
+  /^(?:[jt]sx?|javascript|typescript|vue|svelte|html|css|json|toml|yaml|ini|sh|sql|diff)$/
 
 function configureMarkdown(markdown: MarkdownRenderer): void {
   const { rules } = markdown.renderer
   const { fence } = rules
   rules.fence = (tokens, index, ...rest) => {
     const token = tokens[index]
-    if (token.info === 'mermaid') return `<MermaidDiagram source="${encodeURIComponent(token.content)}" />`
+    if (token.info === 'mermaid')
+      return `<MermaidDiagram source="${encodeURIComponent(token.content)}" />`
     if (!HIGHLIGHTED.test(token.info)) token.info = 'txt'
     return fence?.(tokens, index, ...rest) ?? ''
   }
@@ -66,7 +75,11 @@ export default defineConfig({
   themeConfig: {
     logo: { src: '/icon.svg', alt: '' },
     nav: [
-      { text: 'Guide', link: sidebar[0].items[0].link, activeMatch: '^/(tutorial|concepts|guides)' },
+      {
+        text: 'Guide',
+        link: sidebar[0].items[0].link,
+        activeMatch: '^/(tutorial|concepts|guides)',
+      },
       { text: 'Reference', link: '/reference/waypost', activeMatch: '^/reference/' },
       { text: 'Examples', link: '/examples/', activeMatch: '^/examples/' },
       { text: 'Changelog', link: '/project/changelog' },

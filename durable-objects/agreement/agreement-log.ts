@@ -1,4 +1,5 @@
-// The Durable Object of one agreement. It manages the sockets on behalf of stored-log.ts, and forwards bans to the room.
+// The Durable Object of one agreement. It manages the sockets on behalf of stored-log.ts, and
+// forwards bans to the room.
 
 import { NEW_AGREEMENT_COST } from '../../protocol/agreement/cost.ts'
 import { EDGE_FRAME, isSync } from '../../protocol/agreement/crypto/wire.ts'
@@ -27,15 +28,21 @@ import { type RawValuesOf, readSettings } from '../../protocol/core/edge/setting
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
-import { BUSY, LeasedSockets, SocketObject, type SocketSettings, type Upgrade } from '../core/sockets.ts'
+import {
+  BUSY,
+  LeasedSockets,
+  SocketObject,
+  type SocketSettings,
+  type Upgrade,
+} from '../core/sockets.ts'
 import { deleteEverything, markStored } from '../core/storage-events.ts'
 import { Outbox } from './outbox.ts'
 import { type BanChanges, userIdOf } from './room-bans.ts'
 import { type Peers, StoredLog } from './stored-log.ts'
 
 /**
- * The rate limit on the bytes that a client sends or requests on one socket. A socket that exceeds it is closed, and its client
- * reconnects.
+ * The rate limit on the bytes that a client sends or requests on one socket. A socket that exceeds
+ * it is closed, and its client reconnects.
  */
 const AGREEMENT_RATE = { perSecond: 2 * MIB, burst: 16 * MIB }
 /** Each frame is charged this many extra bytes for the CPU time of verifying it. */
@@ -53,7 +60,10 @@ interface Attachment extends Omit<Caller, 'pass'> {
   readonly userId: string | undefined
 }
 
-/** Storage prefixes. `DECIDED` holds all decided keys, and `UNSENT` holds the bans that have not been forwarded to the room yet. */
+/**
+ * Storage prefixes. `DECIDED` holds all decided keys, and `UNSENT` holds the bans that have not
+ * been forwarded to the room yet.
+ */
 const DECIDED = 'entry/'
 const UNSENT = 'unsent/'
 const RETRY_MS = 2_000
@@ -78,7 +88,10 @@ export class AgreementLog extends SocketObject<LogSettings> {
     send: (socket, frame) => this.sockets.send(socket, frame),
     overflowed: (socket) => this.sockets.close(socket, 'slow-reader'),
   })
-  /** Broadcasts are held until the current task ends, so that the room starts enforcing a ban before the members learn of that ban. */
+  /**
+   * Broadcasts are held until the current task ends, so that the room starts enforcing a ban before
+   * the members learn of that ban.
+   */
   readonly #broadcasts: [frame: Uint8Array, to: Peers | undefined][] = []
   readonly #budget = new Budget(this.env, Date.now)
   #log: StoredLog | undefined
@@ -98,7 +111,8 @@ export class AgreementLog extends SocketObject<LogSettings> {
       if (this.#isBanned(attachment)) return { code: 'not-allowed', retryAfterMs: 0 }
       this.#closeSurplusSockets(caller.peer)
       if (!this.sockets.admits(upgrade.caller)) return BUSY
-      if (this.sockets.all.size >= AGREEMENT_SOCKETS_MAX && !log.ledger?.epoch.has(caller.peer)) return BUSY
+      if (this.sockets.all.size >= AGREEMENT_SOCKETS_MAX && !log.ledger?.epoch.has(caller.peer))
+        return BUSY
       this.sockets.add(upgrade, attachment)
       this.#welcome(upgrade.socket, log, pass)
       if (this.#isOfNetwork) this.#alarm.noLaterThan(Date.now() + this.#reviewEveryMs)
@@ -106,15 +120,24 @@ export class AgreementLog extends SocketObject<LogSettings> {
     })
   }
 
-  override webSocketMessage(socket: WebSocket, message: ArrayBuffer | string): Promise<void> | undefined {
+  override webSocketMessage(
+    socket: WebSocket,
+    message: ArrayBuffer | string,
+  ): Promise<void> | undefined {
     this.sockets.closeExpired()
     if (typeof message === 'string') return void this.sockets.close(socket, 'malformed')
-    if (message.byteLength > AGREEMENT_FRAME_BYTES_MAX) return void this.sockets.close(socket, 'too-large')
-    if (!this.sockets.spendOrClose(socket, AGREEMENT_RATE, AGREEMENT_FRAME_COST + message.byteLength)) return
-    return this.#enqueue((log) => this.#receive(log, socket, new Uint8Array(message))).catch((error) => {
-      if (quotaProblemOf(error) === undefined) throw error
-      this.sockets.close(socket, 'quota')
-    })
+    if (message.byteLength > AGREEMENT_FRAME_BYTES_MAX)
+      return void this.sockets.close(socket, 'too-large')
+    if (
+      !this.sockets.spendOrClose(socket, AGREEMENT_RATE, AGREEMENT_FRAME_COST + message.byteLength)
+    )
+      return
+    return this.#enqueue((log) => this.#receive(log, socket, new Uint8Array(message))).catch(
+      (error) => {
+        if (quotaProblemOf(error) === undefined) throw error
+        this.sockets.close(socket, 'quota')
+      },
+    )
   }
 
   /** Called by the Worker when an administrator erases the agreement. */
@@ -135,7 +158,10 @@ export class AgreementLog extends SocketObject<LogSettings> {
     if (this.#isOfNetwork && this.sockets.all.size > 0) await this.#reviewMembers()
   }
 
-  /** Runs tasks one at a time. Without this queue, other events could interleave while a signature is being checked. */
+  /**
+   * Runs tasks one at a time. Without this queue, other events could interleave while a signature
+   * is being checked.
+   */
   #enqueue<Result>(task: (log: StoredLog) => Promise<Result>): Promise<Result> {
     const done = this.#queue.then(async () => {
       const result = await task(this.#log ?? (await this.#open()))
@@ -160,7 +186,8 @@ export class AgreementLog extends SocketObject<LogSettings> {
       decided: (vertex) => this.#decided(vertex),
     })
     if (this.#isOfNetwork && this.#log.ledger === undefined) await this.#log.foundNetwork()
-    // Rooms are not backed up, so we resend all bans to the room in case the edge has been restored from a backup.
+    // Rooms are not backed up, so we resend all bans to the room in case the edge has been restored
+    // from a backup.
     await this.#notifyRoom(this.#bansUnder(DECIDED)).catch(() => {})
     return this.#log
   }
@@ -175,12 +202,14 @@ export class AgreementLog extends SocketObject<LogSettings> {
       for (const each of this.sockets.all.keys()) this.#welcome(each, log, '')
       return
     }
-    // A read-only user can still be listed as a member, in which case its client votes. Ignore the vote, but
-    // keep the socket.
+    // A read-only user can still be listed as a member, in which case its client votes. Ignore the
+    // vote, but keep the socket.
     if (!isSync(bytes) && !this.#maySend(socket)) return
     // After a restart all peers sync at once, and the responses would not all fit in memory.
     if (isSync(bytes) && this.#outbox.isBusy(socket))
-      return this.#outbox.retry(socket, () => this.#enqueue((again) => this.#receive(again, socket, bytes)))
+      return this.#outbox.retry(socket, () =>
+        this.#enqueue((again) => this.#receive(again, socket, bytes)),
+      )
     const number = log.ledger.number
     const reply = await log.receive(peer, bytes, payer)
     if (reply === undefined) return this.sockets.close(socket, 'malformed')
@@ -213,7 +242,8 @@ export class AgreementLog extends SocketObject<LogSettings> {
   }
 
   async #notifyRoom(changes: BanChanges): Promise<void> {
-    // The name of a password-protected agreement includes the password's tag. Rooms do not enforce the bans of such agreements.
+    // The name of a password-protected agreement includes the password's tag. Rooms do not enforce
+    // the bans of such agreements.
     if (changes.length > 0 && !this.#name.includes('\n'))
       await this.env.ROOMS.getByName(this.#name).callFeature('agreement', changes)
   }
@@ -235,7 +265,8 @@ export class AgreementLog extends SocketObject<LogSettings> {
           ...each,
           connectedForMs: Date.now() - (this.sockets.tagsOf(socket).openedAtMs ?? 0),
         }))
-      const members = log.ledger === undefined || log.ledger.number === 1 ? [] : log.ledger.epoch.members
+      const members =
+        log.ledger === undefined || log.ledger.number === 1 ? [] : log.ledger.epoch.members
       const next = nextMembers(members, connected, this.#settings.AGREEMENT_MEMBER_AGE_MS)
       if (next !== undefined) await log.proposeMembers(next, connected)
     })
@@ -251,7 +282,8 @@ export class AgreementLog extends SocketObject<LogSettings> {
 
   #closeSurplusSockets(peer: string): void {
     const own = [...this.sockets.all].filter(([, each]) => each.peer === peer)
-    for (const [socket] of own.slice(0, 1 - PEER_SOCKETS_MAX)) this.sockets.close(socket, 'edge-busy')
+    for (const [socket] of own.slice(0, 1 - PEER_SOCKETS_MAX))
+      this.sockets.close(socket, 'edge-busy')
     this.sockets.sweep()
   }
 
@@ -261,7 +293,9 @@ export class AgreementLog extends SocketObject<LogSettings> {
   }
 
   #broadcast(frame: Uint8Array, to: Peers | undefined): void {
-    const sockets = [...this.sockets.all].flatMap(([socket, { peer }]) => (!to || to.has(peer) ? socket : []))
+    const sockets = [...this.sockets.all].flatMap(([socket, { peer }]) =>
+      !to || to.has(peer) ? socket : [],
+    )
     this.#outbox.add(frame, sockets)
   }
 }

@@ -1,5 +1,6 @@
-// Paces the frames that an agreement's log sends. The platform copies a frame for each socket, and 400 copies of a large certificate would
-// not fit in memory. A large frame is therefore held back while too many earlier large frames are still unread.
+// Paces the frames that an agreement's log sends. The platform copies a frame for each socket, and
+// 400 copies of a large certificate would not fit in memory. A large frame is therefore held back
+// while too many earlier large frames are still unread.
 
 import { KIB, MIB } from '../../protocol/core/base/units.ts'
 
@@ -7,20 +8,26 @@ const OUTBOX = {
   /** Frames up to this size never wait for other sockets. */
   smallFrameBytes: 32 * KIB,
   /**
-   * Limits on the unread bytes of large frames, in total and per IP address. A large frame waits while the total or its recipient's address
-   * is at the limit.
+   * Limits on the unread bytes of large frames, in total and per IP address. A large frame waits
+   * while the total or its recipient's address is at the limit.
    */
   unreadMax: 24 * MIB,
   addressUnreadMax: 12 * MIB,
   /** A frame that stays unread for this long no longer delays frames for other sockets. */
   waitMaxMs: 4_000,
   checkEveryMs: 20,
-  /** Maximum number of bytes queued per socket. A socket that exceeds it is closed with `slow-reader`. */
+  /**
+   * Maximum number of bytes queued per socket. A socket that exceeds it is closed with
+   * `slow-reader`.
+   */
   queueBytesMax: 8 * MIB,
 } as const
 
 interface OutboxOwner {
-  /** Returns the IP address or peer that the socket belongs to, or undefined if the socket is closed. */
+  /**
+   * Returns the IP address or peer that the socket belongs to, or undefined if the socket is
+   * closed.
+   */
   sourceOf(socket: WebSocket): string | undefined
   send(socket: WebSocket, frame: Uint8Array): void
   /** Called when too many bytes are queued for the socket. */
@@ -69,7 +76,9 @@ export class Outbox {
     return this.#queues.has(socket) || this.#isFull(this.#owner.sourceOf(socket) ?? '')
   }
 
-  /** Runs the task once the socket is no longer busy, replacing any earlier task for that socket. */
+  /**
+   * Runs the task once the socket is no longer busy, replacing any earlier task for that socket.
+   */
   retry(socket: WebSocket, task: () => unknown): void {
     this.#retries.set(socket, task)
     this.#checkLater()
@@ -88,7 +97,12 @@ export class Outbox {
         const [frame] = queue.frames
         if (frame.length > OUTBOX.smallFrameBytes) {
           if (this.#isFull(source)) break
-          this.#count({ socket, source, bytes: frame.length, untilMs: Date.now() + OUTBOX.waitMaxMs })
+          this.#count({
+            socket,
+            source,
+            bytes: frame.length,
+            untilMs: Date.now() + OUTBOX.waitMaxMs,
+          })
         }
         queue.frames.shift()
         queue.bytes -= frame.length
@@ -106,7 +120,10 @@ export class Outbox {
   }
 
   #isFull(source: string): boolean {
-    return this.#total >= OUTBOX.unreadMax || (this.#ofSource.get(source) ?? 0) >= OUTBOX.addressUnreadMax
+    return (
+      this.#total >= OUTBOX.unreadMax ||
+      (this.#ofSource.get(source) ?? 0) >= OUTBOX.addressUnreadMax
+    )
   }
 
   #checkLater(): void {

@@ -1,6 +1,6 @@
-// Enforces an agreement's bans in its room. The log has already verified the certificate of each ban. The room stores the bans, so that a
-// join needs no call to another object. The edge cannot tell who knows a room's password, so it enforces bans only in rooms without
-// passwords.
+// Enforces an agreement's bans in its room. The log has already verified the certificate of each
+// ban. The room stores the bans, so that a join needs no call to another object. The edge cannot
+// tell who knows a room's password, so it enforces bans only in rooms without passwords.
 
 import { type RoomLists, settingOfRoom } from '../../protocol/agreement/settings.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
@@ -8,13 +8,17 @@ import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { PASSWORD_MARK } from '../../protocol/core/wire/frame-registry.ts'
 import type { ObservedRoom, Refusal, RoomObserver } from '../core/feature.ts'
 
-/** Pairs of a key, such as `ban/carol`, and a flag that is true to impose the ban or false to lift it. */
+/**
+ * Pairs of a key, such as `ban/carol`, and a flag that is true to impose the ban or false to lift
+ * it.
+ */
 export type BanChanges = readonly (readonly [key: string, isBanned: boolean])[]
 
 const BANNED: Refusal = { code: 'not-allowed', retryAfterMs: 0 }
 const NO_PASSWORDS: Refusal = {
   ...BANNED,
-  detail: 'this room cannot have a password; add it to the setting AGREEMENT_PASSWORD_ROOMS of the edge',
+  detail:
+    'this room cannot have a password; add it to the setting AGREEMENT_PASSWORD_ROOMS of the edge',
 }
 
 export function userIdOf(lease: Lease | undefined): string | undefined {
@@ -22,15 +26,17 @@ export function userIdOf(lease: Lease | undefined): string | undefined {
 }
 
 /**
- * Returns the room's ban enforcement, or undefined if the edge does not enforce bans in this room. A room without ban enforcement never
- * touches storage.
+ * Returns the room's ban enforcement, or undefined if the edge does not enforce bans in this room.
+ * A room without ban enforcement never touches storage.
  */
 export function enforceBans(room: ObservedRoom): RoomObserver | undefined {
   const name = (room.ctx.id.name ?? '').slice(room.network.length + 1)
   if (settingOfRoom(room.env as RoomLists, name) !== 'AGREEMENT_ROOMS') return undefined
   const { kv } = room.ctx.storage
   const isBanned = (peer: Uint8Array, lease: Lease | undefined) =>
-    [peerIdText(peer), userIdOf(lease)].some((each) => each !== undefined && kv.get(`ban/${each}`) === true)
+    [peerIdText(peer), userIdOf(lease)].some(
+      (each) => each !== undefined && kv.get(`ban/${each}`) === true,
+    )
   return {
     observe() {},
     admit({ peer, metadata }, lease) {

@@ -1,6 +1,6 @@
-// Hosts the log machine of one agreement on the object's storage, and signs with the edge's key. The platform
-// holds back outgoing messages until earlier writes are on disk, so any decision that a client receives has
-// been stored.
+// Hosts the log machine of one agreement on the object's storage, and signs with the edge's key.
+// The platform holds back outgoing messages until earlier writes are on disk, so any decision that
+// a client receives has been stored.
 
 import { costOfFounding, costOfMessage } from '../../protocol/agreement/cost.ts'
 import {
@@ -11,7 +11,12 @@ import {
   signersOf,
   signVertex,
 } from '../../protocol/agreement/crypto/signatures.ts'
-import { decodeMessage, encodeBatch, encodeMessage, sortPeers } from '../../protocol/agreement/crypto/wire.ts'
+import {
+  decodeMessage,
+  encodeBatch,
+  encodeMessage,
+  sortPeers,
+} from '../../protocol/agreement/crypto/wire.ts'
 import { type Entries, type Entry, Epoch, Ledger } from '../../protocol/agreement/ledger.ts'
 import { CHECKPOINT_PAGE } from '../../protocol/agreement/limits.ts'
 import {
@@ -51,7 +56,8 @@ interface Head {
 }
 
 /**
- * Points to the newest decision for a key in a network's agreement. `signed` caches the edge's checkpoint certificate for that decision.
+ * Points to the newest decision for a key in a network's agreement. `signed` caches the edge's
+ * checkpoint certificate for that decision.
  */
 interface Newest {
   readonly number: number
@@ -66,7 +72,10 @@ export class StoredLog {
   readonly #owner: LogOwner
   readonly #key: SigningKey
   #machine: LogMachine | undefined
-  /** The stored lock, encoded as a frame. The same frame is sent to every member that requests the lock. */
+  /**
+   * The stored lock, encoded as a frame. The same frame is sent to every member that requests the
+   * lock.
+   */
   #lockFrame: Uint8Array | undefined
 
   static exists(kv: SyncKvStorage): boolean {
@@ -95,26 +104,40 @@ export class StoredLog {
   }
 
   /**
-   * Founds the agreement with the first founding vertex that any peer sends. Resolves to false unless the bytes are a valid
-   * founding vertex signed by that peer.
+   * Founds the agreement with the first founding vertex that any peer sends. Resolves to false
+   * unless the bytes are a valid founding vertex signed by that peer.
    */
   async found(peer: string, bytes: Uint8Array, payer?: Payer): Promise<boolean> {
     const message = await decodeMessage(suite.hash, bytes).catch(() => undefined)
     if (message?.kind !== 'proposal') return false
     const { vertex } = message
-    if (vertex.key !== 'founding' || vertex.proposer !== peer || (vertex.value as string[])[0] !== this.edge)
+    if (
+      vertex.key !== 'founding' ||
+      vertex.proposer !== peer ||
+      (vertex.value as string[])[0] !== this.edge
+    )
       return false
-    if (!(await isSignedFor(suite, await roomHash(suite.hash, this.#owner.name), vertex))) return false
+    if (!(await isSignedFor(suite, await roomHash(suite.hash, this.#owner.name), vertex)))
+      return false
     await this.#owner.budget.pay(payer, costOfFounding(bytes.length))
     this.#owner.kv.put('founding', vertex)
     await this.#load()
     return true
   }
 
-  /** Founds a network's agreement. The edge is the only member until the edge itself proposes the first member list. */
+  /**
+   * Founds a network's agreement. The edge is the only member until the edge itself proposes the
+   * first member list.
+   */
   async foundNetwork(): Promise<void> {
     const agreement = await roomHash(suite.hash, this.#owner.name)
-    const draft = { agreement, timeMs: Date.now(), seen: 0, key: 'founding', value: [this.edge, this.edge] }
+    const draft = {
+      agreement,
+      timeMs: Date.now(),
+      seen: 0,
+      key: 'founding',
+      value: [this.edge, this.edge],
+    }
     this.#owner.kv.put('founding', await signVertex(suite.hash, this.#key, draft))
     await this.#load()
   }
@@ -125,10 +148,19 @@ export class StoredLog {
   ): Promise<void> {
     const { founding, number, open } = this.ledger as Ledger
     const value = sortPeers(members)
-    if ([...open.values()].some((each) => each.key === 'members' && `${each.value}` === `${value}`)) return
+    if ([...open.values()].some((each) => each.key === 'members' && `${each.value}` === `${value}`))
+      return
     const connections = new Map(connected.map(({ peer, connectionId }) => [peer, connectionId]))
-    const devices = value.map((peer) => (this.ledger?.deviceOf(peer) ?? connections.get(peer)) as string)
-    const draft = { agreement: founding.id, timeMs: Date.now(), seen: number - 1, key: 'members', value }
+    const devices = value.map(
+      (peer) => (this.ledger?.deviceOf(peer) ?? connections.get(peer)) as string,
+    )
+    const draft = {
+      agreement: founding.id,
+      timeMs: Date.now(),
+      seen: number - 1,
+      key: 'members',
+      value,
+    }
     const vertex = await signVertex(suite.hash, this.#key, { ...draft, devices })
     await this.#dispatch(
       this.edge,
@@ -137,8 +169,8 @@ export class StoredLog {
   }
 
   /**
-   * Certifies a decision with the edge's signature alone. Such a certificate is valid only in a network's agreement, where the
-   * edge is the sole founding member.
+   * Certifies a decision with the edge's signature alone. Such a certificate is valid only in a
+   * network's agreement, where the edge is the sole founding member.
    */
   async #certify(number: number, vertex: Vertex): Promise<Certificate> {
     const ballot = { phase: 'commit', number, round: 0, vertex: vertex.id } as const
@@ -147,8 +179,8 @@ export class StoredLog {
   }
 
   /**
-   * Resolves to one page of the checkpoint. If there are more pages, the trailing `head` message prompts the peer to request the
-   * next one.
+   * Resolves to one page of the checkpoint. If there are more pages, the trailing `head` message
+   * prompts the peer to request the next one.
    */
   async #checkpointFrom(first: number, isSigner: boolean): Promise<readonly Uint8Array[]> {
     const { kv } = this.#owner
@@ -171,8 +203,8 @@ export class StoredLog {
   }
 
   /**
-   * Handles a peer's frame, and resolves to the reply, which may be empty. Resolves to undefined if the frame
-   * is malformed or forged. Calls must not overlap.
+   * Handles a peer's frame, and resolves to the reply, which may be empty. Resolves to undefined if
+   * the frame is malformed or forged. Calls must not overlap.
    */
   async receive(from: string, bytes: Uint8Array, payer?: Payer): Promise<Uint8Array | undefined> {
     const message = await checkMessage(suite, this.ledger as Ledger, bytes)
@@ -215,7 +247,8 @@ export class StoredLog {
       messages.push(decision)
       bytes += decision.length
     }
-    const rest = number === ledger.number ? current.filter((each) => isSigner || !isForSigners(each)) : []
+    const rest =
+      number === ledger.number ? current.filter((each) => isSigner || !isForSigners(each)) : []
     return [...messages, ...rest.map(encodeMessage), this.#headMessage()]
   }
 
@@ -245,11 +278,12 @@ export class StoredLog {
       new Epoch(kv.get<Vertex>('epoch') ?? founding),
     )
     const open = [...kv.list<Vertex>({ prefix: 'open/' })].map(([, vertex]) => vertex)
-    for (const vertex of open.sort((a, b) => a.timeMs - b.timeMs)) ledger.open.set(vertex.id, vertex)
+    for (const vertex of open.sort((a, b) => a.timeMs - b.timeMs))
+      ledger.open.set(vertex.id, vertex)
     const offered = kv.get<OfferRecord>('offer')
     this.#machine = new LogMachine(ledger, offered)
-    // The object may have hibernated with its sockets open. A `head` message makes members resend their
-    // approvals and votes.
+    // The object may have hibernated with its sockets open. A `head` message makes members resend
+    // their approvals and votes.
     if (open.length > 0) this.#owner.send(encodeBatch([this.#headMessage()]))
     if (offered?.ballot.number === ledger.number)
       await this.#dispatch(this.edge, await this.#sign(offered.ballot))
@@ -258,9 +292,13 @@ export class StoredLog {
   async #dispatch(from: string, message: Message): Promise<readonly LogEffect[]> {
     if (this.#isFull) return []
     const signers = await this.#signers()
-    const effects = (this.#machine as LogMachine).receive({ kind: 'message', from, message }, Date.now())
+    const effects = (this.#machine as LogMachine).receive(
+      { kind: 'message', from, message },
+      Date.now(),
+    )
     for (const effect of effects) {
-      // A vote is always the last effect, so this `await` never splits one input's writes across transactions.
+      // A vote is always the last effect, so this `await` never splits one input's writes across
+      // transactions.
       if (effect.kind === 'vote') await this.#dispatch(this.edge, await this.#sign(effect.ballot))
       else if (effect.kind !== 'sendLock') this.#perform(effect, signers)
     }

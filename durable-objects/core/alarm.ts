@@ -1,12 +1,13 @@
-// Manages a Durable Object's alarm. Setting an alarm writes a billed row, so we set it only when no earlier alarm is pending. Objects must
-// tolerate an alarm that fires early.
+// Manages a Durable Object's alarm. Setting an alarm writes a billed row, so we set it only when no
+// earlier alarm is pending. Objects must tolerate an alarm that fires early.
 
 export class Alarm {
   readonly #storage: DurableObjectStorage
   #atMs = Number.POSITIVE_INFINITY
 
   /**
-   * Set `pending` to true if the object may have set an alarm before it hibernated. All events then wait until that alarm has been read.
+   * Set `pending` to true if the object may have set an alarm before it hibernated. All events then
+   * wait until that alarm has been read.
    */
   constructor(ctx: DurableObjectState, pending: boolean) {
     this.#storage = ctx.storage
@@ -19,7 +20,8 @@ export class Alarm {
   noLaterThan(atMs: number | undefined): void {
     if (atMs === undefined || atMs >= this.#atMs) return
     this.#atMs = atMs
-    // There is no need to await this call, because the alarm is committed atomically with the event's other writes.
+    // There is no need to await this call, because the alarm is committed atomically with the
+    // event's other writes.
     void this.#storage.setAlarm(atMs)
   }
 

@@ -1,13 +1,18 @@
-// Manages the sockets of third-party clients, such as PeerJS and y-websocket, in one object. These clients know nothing of Waypost's
-// frames, pings or leases, so they have their own limits (protocol/core/edge/compat/limits.ts) and their access expires at a fixed time.
-// There is no timer: an expired or silent socket is closed the next time the object uses it.
+// Manages the sockets of third-party clients, such as PeerJS and y-websocket, in one object. These
+// clients know nothing of Waypost's frames, pings or leases, so they have their own limits
+// (protocol/core/edge/compat/limits.ts) and their access expires at a fixed time. There is no
+// timer: an expired or silent socket is closed the next time the object uses it.
 
 import type { SocketCaller } from '../../protocol/core/access/socket-caller.ts'
 import { type JsonFields, parseJsonFields } from '../../protocol/core/base/json.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
 import { COPIES_RATE, FLOOD, type SocketLimits } from '../../protocol/core/edge/compat/limits.ts'
 import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
-import { CLOSE_CODE_BASE, REFUSAL, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
+import {
+  CLOSE_CODE_BASE,
+  REFUSAL,
+  type RefusalCode,
+} from '../../protocol/core/wire/frame-registry.ts'
 import { type Closure, type SocketSettings, Sockets, type Upgrade } from './sockets.ts'
 import { answerClose } from './websocket.ts'
 
@@ -16,18 +21,23 @@ export interface CompatState<Saved> {
   activeAtMs: number
 }
 
-/** Increment this whenever `CompatState`, or the value that any object saves in it, changes shape. */
+/**
+ * Increment this whenever `CompatState`, or the value that any object saves in it, changes shape.
+ */
 export const COMPAT_VERSION = 2
 /**
- * Saving an attachment is slow, so the time of a socket's last frame is updated only when the saved time is older than this fraction of the
- * idle timeout.
+ * Saving an attachment is slow, so the time of a socket's last frame is updated only when the saved
+ * time is older than this fraction of the idle timeout.
  */
 const ACTIVITY_PRECISION = 0.2
 const decoder = new TextDecoder()
 
 export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
   readonly #limits: SocketLimits
-  /** Rate limits on incoming frames and on their fan-out. Each has one bucket per IP address, or per socket if the address is unknown. */
+  /**
+   * Rate limits on incoming frames and on their fan-out. Each has one bucket per IP address, or per
+   * socket if the address is unknown.
+   */
   readonly #floods: BucketTable
   readonly #copies: BucketTable
   readonly #ownSources = new WeakMap<WebSocket, string>()
@@ -54,7 +64,9 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
     return super.admits(caller) && this.all.size < this.#limits.socketsMax
   }
 
-  /** Returns a response with status 503 if the object or the client's address has too many sockets. */
+  /**
+   * Returns a response with status 503 if the object or the client's address has too many sockets.
+   */
   accept(upgrade: Upgrade, onOpen?: (socket: WebSocket) => void): Response | undefined {
     if (!this.admits(upgrade.caller)) {
       for (const socket of this.all.keys()) this.isAlive(socket)
@@ -87,11 +99,20 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
     }
     if (limits.dropsExcess) {
       if (length > FLOOD.frameLengthMax) return super.exceeded(socket, 'too-large')
-      const flood = this.#floods.take(this.#sourceOf(socket), FLOOD.rate, nowMs, 1, 1 + length / KIB)
+      const flood = this.#floods.take(
+        this.#sourceOf(socket),
+        FLOOD.rate,
+        nowMs,
+        1,
+        1 + length / KIB,
+      )
       if (!flood.ok) return super.exceeded(socket, 'flooding')
     }
     if (length > limits.frameLengthMax) return this.exceeded(socket, 'too-large')
-    if (!this.spend(socket, limits.bytes, length, nowMs) || !this.spend(socket, limits.frames, 1, nowMs))
+    if (
+      !this.spend(socket, limits.bytes, length, nowMs) ||
+      !this.spend(socket, limits.frames, 1, nowMs)
+    )
       return this.exceeded(socket, 'rate-limited')
     this.noteActive(socket)
     return true
@@ -106,7 +127,10 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
     return fields
   }
 
-  /** Charges the fan-out of a frame to its sender's address. Returns false if the frame must be dropped. */
+  /**
+   * Charges the fan-out of a frame to its sender's address. Returns false if the frame must be
+   * dropped.
+   */
   mayCopy(from: WebSocket, copies: number, length: number): boolean {
     const cost = copies * Math.ceil(length / (4 * KIB))
     return this.#copies.take(this.#sourceOf(from), COPIES_RATE, Date.now(), 1, cost).ok
@@ -124,7 +148,8 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
   }
 
   /**
-   * Only malformed frames count as offences, because an attacker can trick an honest client into sending too fast or reading too slowly.
+   * Only malformed frames count as offences, because an attacker can trick an honest client into
+   * sending too fast or reading too slowly.
    */
   override close(socket: WebSocket, code: RefusalCode): void {
     if (code === 'malformed') this.noteDropped(socket, code)

@@ -1,5 +1,6 @@
-// Tracks a room's members and their sockets. Each socket's attachment stores the member's record and a text note that the monitoring
-// feature uses for its metrics, so that both survive hibernation.
+// Tracks a room's members and their sockets. Each socket's attachment stores the member's record
+// and a text note that the monitoring feature uses for its metrics, so that both survive
+// hibernation.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
@@ -20,8 +21,8 @@ export interface Connection {
   readonly member: Member
   socket: WebSocket
   /**
-   * Bytes that the member has not yet acknowledged. Hibernation resets the count, but by then the member has either read those bytes or
-   * disconnected.
+   * Bytes that the member has not yet acknowledged. Hibernation resets the count, but by then the
+   * member has either read those bytes or disconnected.
    */
   unreadBytes: number
   /** Frames waiting to be sent as one message (see frame-batcher.ts). */
@@ -30,7 +31,10 @@ export interface Connection {
   turn: number
   /** True if the member's record has changed since it was last saved to the attachment. */
   stale: boolean
-  /** The buffer of the last saved attachment, kept for reuse. It stays undefined until the attachment first changes. */
+  /**
+   * The buffer of the last saved attachment, kept for reuse. It stays undefined until the
+   * attachment first changes.
+   */
   record: Uint8Array | undefined
 }
 
@@ -159,7 +163,15 @@ export class Connections implements Members {
   }
 
   #connect(member: Member, socket: WebSocket): Connection {
-    const connection = { member, socket, unreadBytes: 0, queue: [], turn: 0, stale: false, record: undefined }
+    const connection = {
+      member,
+      socket,
+      unreadBytes: 0,
+      queue: [],
+      turn: 0,
+      stale: false,
+      record: undefined,
+    }
     this.#bySlot.set(slotOf(member.address), connection)
     this.#lastSockets.set(member, socket)
     return connection

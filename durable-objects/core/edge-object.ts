@@ -1,11 +1,16 @@
-// The base class of all the edge's Durable Objects. It connects an object to the enabled features and handles tracing. When it accepts a
-// traced socket, the object exports the span itself. For a traced RPC call, it returns its timing to the Worker instead.
+// The base class of all the edge's Durable Objects. It connects an object to the enabled features
+// and handles tracing. When it accepts a traced socket, the object exports the span itself. For a
+// traced RPC call, it returns its timing to the Worker instead.
 
 import { DurableObject } from 'cloudflare:workers'
 import { parseJsonFields } from '../../protocol/core/base/json.ts'
 import { VERSION } from '../../protocol/core/base/version.ts'
 import { exportRequest, type Span } from '../../protocol/core/edge/trace/otlp.ts'
-import { newSpanId, parseTraceparent, TRACE_HEADER } from '../../protocol/core/edge/trace/trace-context.ts'
+import {
+  newSpanId,
+  parseTraceparent,
+  TRACE_HEADER,
+} from '../../protocol/core/edge/trace/trace-context.ts'
 import type { ObjectFeature, ObjectPart } from './feature.ts'
 import { postJson } from './post-json.ts'
 
@@ -16,10 +21,16 @@ export interface TraceSettings {
   readonly TRACE_HEADERS?: string
 }
 
-/** This timeout is shorter than the Worker's, because a waiting object is billed and cannot hibernate. */
+/**
+ * This timeout is shorter than the Worker's, because a waiting object is billed and cannot
+ * hibernate.
+ */
 const EXPORT_TIMEOUT_MS = 2_000
 
-/** Handles a request, and exports a span if the request is traced. `of` is the name of the object's class. */
+/**
+ * Handles a request, and exports a span if the request is traced. `of` is the name of the object's
+ * class.
+ */
 export function tracedFetch(
   ctx: DurableObjectState,
   settings: TraceSettings,
@@ -50,17 +61,32 @@ export function tracedFetch(
   return answered instanceof Promise ? answered.then(traced) : traced(answered)
 }
 
-/** Sends spans to the collector, if there is one. `name` is the service under which the collector lists them. */
-export async function exportSpans(settings: TraceSettings, name: string, spans: Span[]): Promise<void> {
+/**
+ * Sends spans to the collector, if there is one. `name` is the service under which the collector
+ * lists them.
+ */
+export async function exportSpans(
+  settings: TraceSettings,
+  name: string,
+  spans: Span[],
+): Promise<void> {
   const { TRACE_COLLECTOR: collector, TRACE_HEADERS: headers = '' } = settings
   const service = { 'service.name': name, 'service.version': VERSION }
   // Tracing is best effort, so a lost span is ignored.
   if (collector)
-    await postJson(collector, exportRequest(service, spans), EXPORT_TIMEOUT_MS, parseJsonFields(headers))
+    await postJson(
+      collector,
+      exportRequest(service, spans),
+      EXPORT_TIMEOUT_MS,
+      parseJsonFields(headers),
+    )
 }
 
 export class EdgeObject<Settings> extends DurableObject<Settings> {
-  /** The enabled features. They are added at startup by workers/index.ts, or by the entry points of `waypost/edge`. */
+  /**
+   * The enabled features. They are added at startup by workers/index.ts, or by the entry points of
+   * `waypost/edge`.
+   */
   static readonly features: ObjectFeature[] = []
   /** Each feature's part of this object, keyed by feature name. */
   readonly #parts = new Map<string, ObjectPart>()
@@ -78,7 +104,10 @@ export class EdgeObject<Settings> extends DurableObject<Settings> {
     return this.#parts.get(feature)?.request?.(query)
   }
 
-  /** Calls a method and measures how long it takes. The Worker calls `timed` only for traced requests. */
+  /**
+   * Calls a method and measures how long it takes. The Worker calls `timed` only for traced
+   * requests.
+   */
   async timed(method: string, args: readonly unknown[]): Promise<Timed> {
     const beganAtMs = Date.now()
     const called = (this as unknown as Record<string, Method | undefined>)[method]

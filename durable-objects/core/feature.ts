@@ -1,4 +1,5 @@
-// The interface between Durable Objects and features. `durable-objects/features.ts` lists the features.
+// The interface between Durable Objects and features. `durable-objects/features.ts` lists the
+// features.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import type { DropReason } from '../../protocol/core/base/drops.ts'
@@ -13,14 +14,20 @@ export interface ObjectFeature {
   readonly name: string
   /** Receives the `edge()` option named after this feature. */
   configure?(option: unknown): void
-  /** Services that run in instances of `ServiceObject`, by name. A service that sets an alarm has an `alarm()` method. */
+  /**
+   * Services that run in instances of `ServiceObject`, by name. A service that sets an alarm has an
+   * `alarm()` method.
+   */
   readonly services?: Readonly<
     Record<string, new (ctx: DurableObjectState, env: never, name: string) => object>
   >
   admit?(object: ConnectedObject): PeerAdmission
   /** Returns undefined if the feature has nothing to do in this room. */
   observeRoom?(room: ObservedRoom): RoomObserver | undefined
-  /** Called when an object of any class starts. Returns the feature's part of that object, if it has one. */
+  /**
+   * Called when an object of any class starts. Returns the feature's part of that object, if it has
+   * one.
+   */
   attach?(ctx: DurableObjectState, env: unknown, objectClass: object): ObjectPart | undefined
 }
 
@@ -40,12 +47,18 @@ export interface Refusal {
   readonly code: RefusalCode
   /** Time that the client should wait before it retries, or 0 if it should not retry. */
   readonly retryAfterMs: number
-  /** The error message that the client reports if its join is refused. It can have at most 110 ASCII characters. */
+  /**
+   * The error message that the client reports if its join is refused. It can have at most 110 ASCII
+   * characters.
+   */
   readonly detail?: string
 }
 
 export interface PeerAdmission {
-  /** Returns undefined if the peer may connect. The result is a promise only if the check requires a call to another object. */
+  /**
+   * Returns undefined if the peer may connect. The result is a promise only if the check requires a
+   * call to another object.
+   */
   admit(peer: Uint8Array): Refusal | undefined | Promise<Refusal | undefined>
   /** Called when a connected peer sends something to other peers. */
   peerActive(peer: Uint8Array): void
@@ -56,15 +69,16 @@ export interface PeerAdmission {
 export interface ObservedRoom extends ConnectedObject {
   readonly memberCount: number
   /**
-   * True if the room closed its sockets on waking because the edge's settings had changed. No `remove` effect is emitted for those sockets.
+   * True if the room closed its sockets on waking because the edge's settings had changed. No
+   * `remove` effect is emitted for those sockets.
    */
   hasClosedStale(): boolean
   members(): Iterable<Member>
   /** Returns the member's region, or an empty string if it is unknown. */
   regionOf(member: Member): Region | ''
   /**
-   * Returns the member's note, even just after the member has left. Each member has one note, which survives hibernation and holds the
-   * room's metrics.
+   * Returns the member's note, even just after the member has left. Each member has one note, which
+   * survives hibernation and holds the room's metrics.
    */
   noteOf(member: Member): string | undefined
   /** Returns the budget to charge for the member's writes, even just after the member has left. */
@@ -77,7 +91,10 @@ export interface ObservedRoom extends ConnectedObject {
 export interface RoomObserver {
   /** Called after each event in the room, with the effects that it produced. */
   observe(effects: readonly RoomEffect[], nowMs: number): void
-  /** Called when a member sends a message to this feature. Returns a reason if the message is dropped. */
+  /**
+   * Called when a member sends a message to this feature. Returns a reason if the message is
+   * dropped.
+   */
   receive?(from: Member, bytes: Uint8Array, nowMs: number): DropReason | undefined
   /** Returns undefined if the peer may join this room. */
   admit?(join: JoinFrame, lease: Lease | undefined): Refusal | undefined

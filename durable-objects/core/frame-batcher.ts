@@ -1,9 +1,11 @@
-// Combines the frames for a member into one WebSocket message, because sending a message costs about the same whatever its length.
+// Combines the frames for a member into one WebSocket message, because sending a message costs
+// about the same whatever its length.
 //
-// Frames from the same event are always batched. In a busy room, frames from several events are batched too: we flush from a 0 ms timer,
-// which fires after all queued events. In a quiet room that timer costs as much as a message and saves nothing. The batcher therefore
-// starts using the timer when events arrive close together, and continues for as long as the timer saves enough messages to be worth its
-// cost.
+// Frames from the same event are always batched. In a busy room, frames from several events are
+// batched too: we flush from a 0 ms timer, which fires after all queued events. In a quiet room
+// that timer costs as much as a message and saves nothing. The batcher therefore starts using the
+// timer when events arrive close together, and continues for as long as the timer saves enough
+// messages to be worth its cost.
 
 import { UNREAD_BYTES_CEILING, UNREAD_BYTES_MAX } from '../../protocol/core/room/server/limits.ts'
 import { BATCH_FRAMES_MAX, messagesOf } from '../../protocol/core/wire/batch.ts'
@@ -11,8 +13,8 @@ import type { Connection, Connections } from './connections.ts'
 import { sendTo } from './websocket.ts'
 
 /**
- * Events that arrive within this interval of each other suggest that more events are queued. A room with only a few events per second
- * therefore never delays a frame.
+ * Events that arrive within this interval of each other suggest that more events are queued. A room
+ * with only a few events per second therefore never delays a frame.
  */
 const NEAR_MS = 2
 /** The room counts as quiet after this long without an event. */
@@ -20,11 +22,14 @@ const QUIET_AFTER_MS = 10
 /** Minimum number of messages that a timer must save to be worth its cost. */
 const SAVED_MIN = 2
 /**
- * When a timer saves too few messages, we wait for twice as many closely spaced events before trying the next timer. This is the maximum
- * number of events to wait for.
+ * When a timer saves too few messages, we wait for twice as many closely spaced events before
+ * trying the next timer. This is the maximum number of events to wait for.
  */
 const NEAR_EVENTS_MAX = 64
-/** Maximum delay of a frame, even if more events are queued. Under full load, the timer fires after about half this time. */
+/**
+ * Maximum delay of a frame, even if more events are queued. Under full load, the timer fires after
+ * about half this time.
+ */
 const WAIT_MS_MAX = 100
 
 export class FrameBatcher {
@@ -77,7 +82,10 @@ export class FrameBatcher {
     if (connection.unreadBytes > UNREAD_BYTES_CEILING) this.#overflowing(connection)
   }
 
-  /** Sends a frame to every member but `except`. Returns how many members were skipped because they had too many unread bytes. */
+  /**
+   * Sends a frame to every member but `except`. Returns how many members were skipped because they
+   * had too many unread bytes.
+   */
   sendAll(except: Connection | undefined, frame: Uint8Array, lossy: boolean): number {
     let skipped = 0
     for (const connection of this.#connections.every().values()) {
@@ -88,13 +96,19 @@ export class FrameBatcher {
     return skipped
   }
 
-  /** Marks the member's record to be saved at the next flush, so that several changes cost one write. */
+  /**
+   * Marks the member's record to be saved at the next flush, so that several changes cost one
+   * write.
+   */
   save(connection: Connection): void {
     this.#wait(connection)
     connection.stale = true
   }
 
-  /** Flushes the queued frames, or schedules a flush if the room is busy. Call this at the end of each event. */
+  /**
+   * Flushes the queued frames, or schedules a flush if the room is busy. Call this at the end of
+   * each event.
+   */
   end(): void {
     if (this.#waiting.length === 0) return
     if (!this.#gathering || this.#turnMs - this.#waitingSinceMs > WAIT_MS_MAX) {

@@ -1,8 +1,10 @@
-// Sends the state of an object to the metrics service whenever it changes, and coalesces changes that come in quick succession.
+// Sends the state of an object to the metrics service whenever it changes, and coalesces changes
+// that come in quick succession.
 //
-// A timer keeps an object awake, and one second of awake time costs about as much as one report. If only a few changes come in a row, each
-// is therefore sent immediately. Reports are delayed only if an object changes more than once a second, and the delay grows with the number
-// of changes in its last report.
+// A timer keeps an object awake, and one second of awake time costs about as much as one report. If
+// only a few changes come in a row, each is therefore sent immediately. Reports are delayed only if
+// an object changes more than once a second, and the delay grows with the number of changes in its
+// last report.
 
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import {
@@ -19,11 +21,19 @@ export interface MetricsEnv extends ServiceEnv, ReportSettings {}
 
 /** The delay that each reported change adds before the next report. */
 const DELAY_PER_CHANGE_MS = 1_000
-/** An allowance that is subtracted from the accumulated delay, so that three consecutive reports need no timer. */
+/**
+ * An allowance that is subtracted from the accumulated delay, so that three consecutive reports
+ * need no timer.
+ */
 const DELAY_FREE_MS = 2_000
-/** A change reaches the service within this time, or within the reporting period if that is shorter. */
+/**
+ * A change reaches the service within this time, or within the reporting period if that is shorter.
+ */
 const DELAY_MAX_MS = 30_000
-/** Delays between retries of a failed report. If the last retry fails too, the report is sent with the next change. */
+/**
+ * Delays between retries of a failed report. If the last retry fails too, the report is sent with
+ * the next change.
+ */
 const RETRY_MS = [1_000, 5_000]
 
 export class MetricsReporter {
@@ -46,8 +56,9 @@ export class MetricsReporter {
   }
 
   /**
-   * Schedules a report. `payer` identifies who caused the change. It is undefined if the report was already paid for as part of a write. A
-   * large source passes a `weight` above 1, so that it reports less often.
+   * Schedules a report. `payer` identifies who caused the change. It is undefined if the report was
+   * already paid for as part of a write. A large source passes a `weight` above 1, so that it
+   * reports less often.
    */
   changed(payer: Payer, weight = 1): void {
     this.#payer = payer
@@ -55,7 +66,10 @@ export class MetricsReporter {
     if (this.everyMs > 0 && !this.#isSending) void this.#sendChanges()
   }
 
-  /** Removes this source from the metrics service permanently. Rejects if the service does not confirm the removal. */
+  /**
+   * Removes this source from the metrics service permanently. Rejects if the service does not
+   * confirm the removal.
+   */
   async remove(): Promise<void> {
     if (this.everyMs > 0) await this.#send({ gauges: undefined })
   }
@@ -69,13 +83,14 @@ export class MetricsReporter {
       await (waitMs > 0 ? scheduler.wait(Math.min(waitMs, this.everyMs)) : undefined)
       const delayMs = Math.min(this.#changes * DELAY_PER_CHANGE_MS, DELAY_MAX_MS)
       const nowMs = Date.now()
-      this.#delayedUntilMs = Math.min(Math.max(this.#delayedUntilMs, nowMs), nowMs + DELAY_FREE_MS) + delayMs
+      this.#delayedUntilMs =
+        Math.min(Math.max(this.#delayedUntilMs, nowMs), nowMs + DELAY_FREE_MS) + delayMs
       this.#changes = 0
       try {
         await this.#send(this.#read(), this.#payer)
       } catch {
-        // No caller waits for a report, so the error cannot be returned to anyone. A failing metrics service is visible in /health and in
-        // the routes that read from it.
+        // No caller waits for a report, so the error cannot be returned to anyone. A failing
+        // metrics service is visible in /health and in the routes that read from it.
         const retryMs = RETRY_MS[failures++]
         if (retryMs === undefined) break
         this.#changes++

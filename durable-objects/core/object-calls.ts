@@ -1,5 +1,6 @@
-// Helpers for calls between Durable Objects. Cloudflare documents that a stub stays broken after a failure, and that a call must not be
-// repeated if its error has `overloaded` set (developers.cloudflare.com/durable-objects/best-practices/error-handling, 2026-12).
+// Helpers for calls between Durable Objects. Cloudflare documents that a stub stays broken after a
+// failure, and that a call must not be repeated if its error has `overloaded` set
+// (developers.cloudflare.com/durable-objects/best-practices/error-handling, 2026-12).
 
 import { networkOfRoom, roomObjectName } from '../../protocol/core/base/names.ts'
 
@@ -17,20 +18,29 @@ export class Shards<Shard> {
     const { name = '' } = ctx.id
     const network = networkOfRoom(name)
     this.index = Number(name.slice(network.length + 1))
-    this.#others = new OrderedCalls((number) => namespace.getByName(roomObjectName(network, `${number}`)))
+    this.#others = new OrderedCalls((number) =>
+      namespace.getByName(roomObjectName(network, `${number}`)),
+    )
     this.#self = self
   }
 
   /**
-   * Calls another shard of the same network by its index. A call to this shard itself runs synchronously.
+   * Calls another shard of the same network by its index. A call to this shard itself runs
+   * synchronously.
    */
-  call<Result>(number: number, use: (shard: Shard) => Promise<Result> | Result): Promise<Result> | Result {
+  call<Result>(
+    number: number,
+    use: (shard: Shard) => Promise<Result> | Result,
+  ): Promise<Result> | Result {
     if (number === this.index) return use(this.#self)
     return this.#others.call(number, use)
   }
 }
 
-/** Retries a failed call once, because the called object may just have restarted. `call` must create a new stub and be idempotent. */
+/**
+ * Retries a failed call once, because the called object may just have restarted. `call` must create
+ * a new stub and be idempotent.
+ */
 export function retryOnce<Result>(call: () => Promise<Result>): Promise<Result> {
   return call().catch((error) => {
     if (error?.overloaded === true) throw error
@@ -38,7 +48,10 @@ export function retryOnce<Result>(call: () => Promise<Result>): Promise<Result> 
   })
 }
 
-/** Keeps one stub for each object, because calls stay in order only on the same stub. A stub is replaced after a failure. */
+/**
+ * Keeps one stub for each object, because calls stay in order only on the same stub. A stub is
+ * replaced after a failure.
+ */
 export class OrderedCalls<Key, Stub> {
   readonly #stubs = new Map<Key, Stub>()
   readonly #stubOf: (key: Key) => Stub

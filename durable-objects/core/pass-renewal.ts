@@ -7,7 +7,10 @@ import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'
 import { suite } from './native-suite.ts'
 
-/** Returns the response to a `passWanted` frame: a new pass, or a refusal if the edge's secret is invalid or unavailable. */
+/**
+ * Returns the response to a `passWanted` frame: a new pass, or a refusal if the edge's secret is
+ * invalid or unavailable.
+ */
 export async function renewedPassFrame(
   secrets: PassSecrets,
   network: string,

@@ -1,6 +1,9 @@
 // Sends JSON to a service that the operator has configured, such as a trace collector or a webhook.
 
-/** Resolves to whether the service accepted the body in time. Redirects are not followed, because that would leak the headers. */
+/**
+ * Resolves to whether the service accepted the body in time. Redirects are not followed, because
+ * that would leak the headers.
+ */
 export async function postJson(
   url: string,
   body: object,

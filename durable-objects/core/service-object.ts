@@ -1,5 +1,6 @@
-// The one Durable Object class behind all services. Features list their services in `ObjectFeature.services`, and
-// protocol/core/edge/service-object.ts explains how callers reach them.
+// The one Durable Object class behind all services. Features list their services in
+// `ObjectFeature.services`, and protocol/core/edge/service-object.ts explains how callers reach
+// them.
 
 import type { BudgetService, BudgetStatus } from '../../protocol/core/edge/budget/budget.ts'
 import { BUDGET_SCALE } from '../../protocol/core/edge/budget/limits.ts'
@@ -18,8 +19,9 @@ import { GeneratedSecret } from './generated-secret.ts'
 
 const KEY = 'ledger'
 /**
- * A status check performs a write if the last write is older than this interval, because that is the only way to find out whether
- * Cloudflare still accepts writes. Under `waypost serve`, writes are free and a disk can fill up at any time, so every check writes.
+ * A status check performs a write if the last write is older than this interval, because that is
+ * the only way to find out whether Cloudflare still accepts writes. Under `waypost serve`, writes
+ * are free and a disk can fill up at any time, so every check writes.
  */
 const WRITE_CHECK_MS = 10 * 60_000
 
@@ -29,8 +31,9 @@ interface Stored {
 }
 
 /**
- * The `budget` service, which hosts the deployment's ledger (protocol/core/edge/budget/machine.ts). The platform delays each response until
- * earlier writes are durable, so no approved charge is lost in a restart.
+ * The `budget` service, which hosts the deployment's ledger (protocol/core/edge/budget/machine.ts).
+ * The platform delays each response until earlier writes are durable, so no approved charge is lost
+ * in a restart.
  */
 class StoredBudget implements BudgetService {
   readonly #kv: SyncKvStorage
@@ -103,14 +106,16 @@ export class ServiceObject extends EdgeObject<unknown> {
   /** Called by the health route. */
   probe(): void {}
 
-  /** Starts the service on its first call, so that health probes and backups do not have to load it. */
+  /**
+   * Starts the service on its first call, so that health probes and backups do not have to load it.
+   */
   #started(): Methods {
     if (this.#service !== undefined) return this.#service
     const { service, name } = parseServiceObjectName(this.ctx.id.name ?? '')
-    const Service = [CORE, ...EdgeObject.features].find(({ services }) => services?.[service])?.services?.[
-      service
-    ]
-    if (Service === undefined) throw new TypeError(`no enabled feature has the service '${service}'`)
+    const Service = [CORE, ...EdgeObject.features].find(({ services }) => services?.[service])
+      ?.services?.[service]
+    if (Service === undefined)
+      throw new TypeError(`no enabled feature has the service '${service}'`)
     this.#service = new Service(this.ctx, this.env as never, name) as Methods
     return this.#service
   }

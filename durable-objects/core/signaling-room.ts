@@ -1,5 +1,6 @@
-// The Durable Object behind a signaling room. It feeds socket events to the room's state machine (protocol/core/room/server/machine.ts) and
-// performs the resulting effects. All state lives in the sockets' attachments, so the room writes nothing to storage.
+// The Durable Object behind a signaling room. It feeds socket events to the room's state machine
+// (protocol/core/room/server/machine.ts) and performs the resulting effects. All state lives in the
+// sockets' attachments, so the room writes nothing to storage.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import type { PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
@@ -8,8 +9,16 @@ import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { networkOfRoom, roomObjectName } from '../../protocol/core/base/names.ts'
 import { memoized } from '../../protocol/core/edge/settings/setting-types.ts'
 import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
-import { ROOM_SETTINGS, type RoomSettings, roomConfig } from '../../protocol/core/room/server/config.ts'
-import { type RoomEffect, type RoomInput, RoomMachine } from '../../protocol/core/room/server/machine.ts'
+import {
+  ROOM_SETTINGS,
+  type RoomSettings,
+  roomConfig,
+} from '../../protocol/core/room/server/config.ts'
+import {
+  type RoomEffect,
+  type RoomInput,
+  RoomMachine,
+} from '../../protocol/core/room/server/machine.ts'
 import type { Member } from '../../protocol/core/room/server/member.ts'
 import { JOIN_HEADER, NEW_PASS_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { tryDecodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
@@ -98,7 +107,10 @@ export class SignalingRoom extends SocketObject<Settings> {
     this.#observe([{ kind: 'refuseJoin', code }], Date.now())
   }
 
-  /** Passes data from a feature's code in the Worker or in another object to that feature's observer in this room. */
+  /**
+   * Passes data from a feature's code in the Worker or in another object to that feature's observer
+   * in this room.
+   */
   callFeature(feature: string, data: unknown): void {
     this.#observers.get(feature)?.call?.(data)
   }
@@ -112,8 +124,8 @@ export class SignalingRoom extends SocketObject<Settings> {
   }
 
   /**
-   * Sends a new member's rights to the existing members, and sends the existing members' rights to the new member. This must happen before
-   * the join is announced and the roster is sent.
+   * Sends a new member's rights to the existing members, and sends the existing members' rights to
+   * the new member. This must happen before the join is announced and the roster is sent.
    */
   #announceAccess(joiner: Connection, lease: Lease): void {
     this.#batcher.sendAll(joiner, accessFrame(joiner.member, lease), false)
@@ -132,9 +144,13 @@ export class SignalingRoom extends SocketObject<Settings> {
     this.#receive({ kind: 'message', from: connection.member, bytes: new Uint8Array(message) })
   }
 
-  #leave({ member }: Connection, { refusal, retryAfterMs = 0, code, wasClean = false }: Closure): void {
+  #leave(
+    { member }: Connection,
+    { refusal, retryAfterMs = 0, code, wasClean = false }: Closure,
+  ): void {
     if (refusal !== undefined) this.#receive({ kind: 'close', member, code: refusal, retryAfterMs })
-    else this.#receive({ kind: 'disconnect', member, clean: wasClean && code !== CLOSE_RECONNECTING })
+    else
+      this.#receive({ kind: 'disconnect', member, clean: wasClean && code !== CLOSE_RECONNECTING })
   }
 
   /** Called by the health route to check that objects of this class are working. */
@@ -153,8 +169,8 @@ export class SignalingRoom extends SocketObject<Settings> {
   }
 
   /**
-   * Reports a member's activity and dropped frames to features such as the blacklist. Activity means that the message caused a frame to be
-   * sent or dropped.
+   * Reports a member's activity and dropped frames to features such as the blacklist. Activity
+   * means that the message caused a frame to be sent or dropped.
    */
   #reportToAdmissions({ peer }: Member, effects: readonly RoomEffect[]): void {
     let isActive = false
@@ -180,7 +196,8 @@ export class SignalingRoom extends SocketObject<Settings> {
   #toFeature(from: Member, message: Uint8Array, nowMs: number): void {
     const { feature = '', bytes = message } = tryDecodeFeatureMessage(message) ?? {}
     const observer = this.#observers.get(feature)
-    const reason = observer?.receive === undefined ? 'unexpected' : observer.receive(from, bytes, nowMs)
+    const reason =
+      observer?.receive === undefined ? 'unexpected' : observer.receive(from, bytes, nowMs)
     if (reason === undefined) return
     this.#drop(reason, 1, nowMs)
     this.sockets.admissions.dropped(from.peer, reason)
@@ -189,7 +206,11 @@ export class SignalingRoom extends SocketObject<Settings> {
   /** Renews a member's pass. The member may leave while the pass is being signed. */
   async #renewPass(member: Member): Promise<void> {
     if (!this.sockets.areCurrent) return
-    const answer = await renewedPassFrame(this.env, networkOfRoom(this.ctx.id.name ?? ''), member.peer)
+    const answer = await renewedPassFrame(
+      this.env,
+      networkOfRoom(this.ctx.id.name ?? ''),
+      member.peer,
+    )
     const connection = this.#connections.connectionOf(member)
     if (connection?.member !== member) return
     this.#batcher.begin(Date.now())

@@ -1,23 +1,40 @@
-// The hibernating WebSockets of one Durable Object. Every object that clients connect to keeps its sockets here (decision 42).
+// The hibernating WebSockets of one Durable Object. Every object that clients connect to keeps its
+// sockets here (decision 42).
 //
-// A socket has two kinds of data, and both survive hibernation. Its *tags* never change: they identify the client that the Worker admitted,
-// and let us find one socket among thousands. Its *attachment* holds the object's state for that socket. A socket without an attachment
-// counts as removed. A hostile client can ignore our close frame and keep sending, so frames from a removed socket are discarded.
+// A socket has two kinds of data, and both survive hibernation. Its *tags* never change: they
+// identify the client that the Worker admitted, and let us find one socket among thousands. Its
+// *attachment* holds the object's state for that socket. A socket without an attachment counts as
+// removed. A hostile client can ignore our close frame and keep sending, so frames from a removed
+// socket are discarded.
 //
-// Sockets are restored one at a time, when they are first needed, so waking a large room for one frame stays cheap.
+// Sockets are restored one at a time, when they are first needed, so waking a large room for one
+// frame stays cheap.
 //
-// Invariant: all open sockets of an object were admitted under the same settings, and have the same attachment version. So after waking it
-// is enough to check the first socket that is restored. If that socket is stale, all sockets are closed before the object sees any of them.
-// The object and its clients recover from this as they would from a crash.
+// Invariant: all open sockets of an object were admitted under the same settings, and have the same
+// attachment version. So after waking it is enough to check the first socket that is restored. If
+// that socket is stale, all sockets are closed before the object sees any of them. The object and
+// its clients recover from this as they would from a crash.
 
-import { LEASE_HEADER, type Lease, parseLease, renewalMarginMs } from '../../protocol/core/access/lease.ts'
+import {
+  LEASE_HEADER,
+  type Lease,
+  parseLease,
+  renewalMarginMs,
+} from '../../protocol/core/access/lease.ts'
 import { type SocketCaller, socketCallerOf } from '../../protocol/core/access/socket-caller.ts'
 import { admissionFingerprint } from '../../protocol/core/admission/fingerprint.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { networkOfRoom } from '../../protocol/core/base/names.ts'
 import { FULL, type Rate, take } from '../../protocol/core/base/token-bucket.ts'
-import { connectionsMax, type ProtectionSettings } from '../../protocol/core/edge/rate-limit/limits.ts'
-import { RENEW_LEASE, type RefusalCode, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
+import {
+  connectionsMax,
+  type ProtectionSettings,
+} from '../../protocol/core/edge/rate-limit/limits.ts'
+import {
+  RENEW_LEASE,
+  type RefusalCode,
+  SUBPROTOCOL,
+} from '../../protocol/core/wire/frame-registry.ts'
 import { EdgeObject, type TraceSettings, tracedFetch } from './edge-object.ts'
 import type { ConnectedObject, PeerAdmission, Refusal } from './feature.ts'
 import { UnreadBytes } from './unread-bytes.ts'
@@ -50,7 +67,10 @@ export class Admissions implements PeerAdmission {
 export interface SocketSettings extends ProtectionSettings, TraceSettings {}
 
 export interface SocketOptions<State> {
-  /** The version of the attachment format. Increment it when the format changes, so that sockets from before the deployment are closed. */
+  /**
+   * The version of the attachment format. Increment it when the format changes, so that sockets
+   * from before the deployment are closed.
+   */
   readonly version: number
   /** Maximum number of unread bytes across all sockets. Enforced by `send`. */
   readonly unreadMax?: number
@@ -58,13 +78,19 @@ export interface SocketOptions<State> {
   readonly silenceMs?: number
   /** Rebuilds a socket's state from its attachment. By default, the attachment is the state. */
   restore?(attachment: unknown, socket: WebSocket): State | undefined
-  /** Called before a socket is removed, while frames can still be sent to it. It may call `remove` itself. */
+  /**
+   * Called before a socket is removed, while frames can still be sent to it. It may call `remove`
+   * itself.
+   */
   beforeClose?(state: State, closure: Closure): void
   /** Called after a socket has been removed. */
   onClose?(socket: WebSocket, state: State, closure: Closure): void
 }
 
-/** Describes how a socket was closed. It has a `refusal` if the object closed the socket, and a `code` if the client or the network did. */
+/**
+ * Describes how a socket was closed. It has a `refusal` if the object closed the socket, and a
+ * `code` if the client or the network did.
+ */
 export interface Closure {
   readonly refusal?: RefusalCode
   readonly retryAfterMs?: number
@@ -83,8 +109,8 @@ interface Details {
   readonly tags: Tags
   readonly peer: Uint8Array | undefined
   /**
-   * The socket's token buckets, which are not persisted. They start full after hibernation, but an object hibernates only after ten idle
-   * seconds.
+   * The socket's token buckets, which are not persisted. They start full after hibernation, but an
+   * object hibernates only after ten idle seconds.
    */
   readonly paidUntilMs: Map<Rate, number>
 }
@@ -96,7 +122,9 @@ export const ABNORMAL_CLOSURE = 1006
 const NUMERIC_TAGS = ['version', 'openedAtMs', 'untilMs', 'payer']
 const SWEEP_EVERY_MS = 1_000
 
-/** An upgrade request that the Worker has admitted, and that the object has yet to accept or refuse. */
+/**
+ * An upgrade request that the Worker has admitted, and that the object has yet to accept or refuse.
+ */
 export class Upgrade {
   readonly socket: WebSocket
   readonly headers: Headers
@@ -118,13 +146,19 @@ export class Upgrade {
     return this.headers.get('Sec-WebSocket-Protocol') === SUBPROTOCOL
   }
 
-  /** Returns the upgrade response. Compression cannot be declined in this response, so a flag in wrangler.toml disables it. */
+  /**
+   * Returns the upgrade response. Compression cannot be declined in this response, so a flag in
+   * wrangler.toml disables it.
+   */
   response(): Response {
     const headers = this.isWaypost ? { 'Sec-WebSocket-Protocol': SUBPROTOCOL } : {}
     return new Response(null, { status: 101, webSocket: this.#client, headers })
   }
 
-  /** Accepts the socket only to close it, because browsers cannot read the body of a refused upgrade. */
+  /**
+   * Accepts the socket only to close it, because browsers cannot read the body of a refused
+   * upgrade.
+   */
   refuse({ code, retryAfterMs, detail }: Refusal): void {
     this.socket.accept()
     closeWith(this.socket, code, retryAfterMs, detail)
@@ -140,11 +174,14 @@ export class Sockets<State> {
   readonly #details = new WeakMap<WebSocket, Details>()
   readonly #unread: UnreadBytes
   /**
-   * Identifies the settings under which the open sockets were admitted. It is initially derived from this object's settings, and is
-   * replaced by the Worker's fingerprint if the two differ.
+   * Identifies the settings under which the open sockets were admitted. It is initially derived
+   * from this object's settings, and is replaced by the Worker's fingerprint if the two differ.
    */
   #fingerprint: string
-  /** True if stale sockets were closed when the object woke. The close callbacks are not called for those sockets. */
+  /**
+   * True if stale sockets were closed when the object woke. The close callbacks are not called for
+   * those sockets.
+   */
   hasClosedStale = false
   #isChecked = false
   #isRestored = false
@@ -184,8 +221,8 @@ export class Sockets<State> {
   }
 
   /**
-   * False if the sockets were admitted by a Worker whose settings differ from this object's. In that case, the clients' passes must not be
-   * renewed.
+   * False if the sockets were admitted by a Worker whose settings differ from this object's. In
+   * that case, the clients' passes must not be renewed.
    */
   get areCurrent(): boolean {
     return this.#fingerprint === admissionFingerprint(this.env)
@@ -201,10 +238,12 @@ export class Sockets<State> {
   }
 
   /**
-   * Call this before `add`, in the same task. It returns false if the caller's address has too many sockets or unread bytes.
+   * Call this before `add`, in the same task. It returns false if the caller's address has too many
+   * sockets or unread bytes.
    *
-   * During a deployment the Worker and an object can have different settings, and neither knows which are newer. Clients that were admitted
-   * under different settings must not communicate, so the new client's settings take precedence and the other sockets are closed.
+   * During a deployment the Worker and an object can have different settings, and neither knows
+   * which are newer. Clients that were admitted under different settings must not communicate, so
+   * the new client's settings take precedence and the other sockets are closed.
    */
   admits(caller: SocketCaller): boolean {
     const { fingerprint = this.#fingerprint, address, peer } = caller
@@ -221,9 +260,20 @@ export class Sockets<State> {
   }
 
   /** Accepts a socket. The platform allows ten tags, and `tags` may use three of them. */
-  add({ socket, caller }: Upgrade, state: State, tags: Tags = {}, attachment: unknown = state): void {
+  add(
+    { socket, caller }: Upgrade,
+    state: State,
+    tags: Tags = {},
+    attachment: unknown = state,
+  ): void {
     const { version } = this.#options
-    const all = { ...caller, fingerprint: this.#fingerprint, version, openedAtMs: Date.now(), ...tags }
+    const all = {
+      ...caller,
+      fingerprint: this.#fingerprint,
+      version,
+      openedAtMs: Date.now(),
+      ...tags,
+    }
     const defined = Object.entries(all).filter(([, value]) => value !== undefined)
     this.ctx.acceptWebSocket(
       socket,
@@ -238,7 +288,10 @@ export class Sockets<State> {
     if (this.#open.has(socket)) this.attach(socket, attachment)
   }
 
-  /** Takes tokens from the socket's bucket for this rate limit. Returns false if the bucket has too few tokens. */
+  /**
+   * Takes tokens from the socket's bucket for this rate limit. Returns false if the bucket has too
+   * few tokens.
+   */
   spend(socket: WebSocket, rate: Rate, cost: number, nowMs = Date.now()): boolean {
     const { paidUntilMs } = this.#detailsOf(socket)
     const paid = take(paidUntilMs.get(rate) ?? FULL, rate, cost, nowMs)
@@ -247,8 +300,8 @@ export class Sockets<State> {
   }
 
   /**
-   * Like `spend`, but closes the socket if it exceeds the rate limit. This method also checks whether the socket's peer has been banned.
-   * Returns false if the socket is closed.
+   * Like `spend`, but closes the socket if it exceeds the rate limit. This method also checks
+   * whether the socket's peer has been banned. Returns false if the socket is closed.
    */
   spendOrClose(socket: WebSocket, rate: Rate, cost: number): boolean {
     if (this.of(socket) === undefined) return false
@@ -257,7 +310,10 @@ export class Sockets<State> {
     return true
   }
 
-  /** Call this when a client sends something. If its peer has been banned, the socket is closed soon afterwards. */
+  /**
+   * Call this when a client sends something. If its peer has been banned, the socket is closed soon
+   * afterwards.
+   */
   noteActive(socket: WebSocket): void {
     const { peer } = this.#detailsOf(socket)
     if (peer !== undefined) this.admissions.peerActive(peer)
@@ -278,27 +334,37 @@ export class Sockets<State> {
     if (!this.#open.has(socket)) return false
     const { address, peer } = this.tagsOf(socket)
     return (
-      this.#unread.add(socket, address ?? peer, length, Date.now()) || this.exceeded(socket, 'slow-reader')
+      this.#unread.add(socket, address ?? peer, length, Date.now()) ||
+      this.exceeded(socket, 'slow-reader')
     )
   }
 
   /**
-   * Returns true if the client has neither pinged nor been active for `silenceMs`. `activeAtMs` is the time of the client's last activity
-   * other than a ping.
+   * Returns true if the client has neither pinged nor been active for `silenceMs`. `activeAtMs` is
+   * the time of the client's last activity other than a ping.
    */
-  isSilent(socket: WebSocket, nowMs: number, activeAtMs = this.tagsOf(socket).openedAtMs ?? 0): boolean {
+  isSilent(
+    socket: WebSocket,
+    nowMs: number,
+    activeAtMs = this.tagsOf(socket).openedAtMs ?? 0,
+  ): boolean {
     const sinceMs = nowMs - (this.#options.silenceMs ?? Infinity)
     return (
-      activeAtMs < sinceMs && (this.ctx.getWebSocketAutoResponseTimestamp(socket)?.getTime() ?? 0) < sinceMs
+      activeAtMs < sinceMs &&
+      (this.ctx.getWebSocketAutoResponseTimestamp(socket)?.getTime() ?? 0) < sinceMs
     )
   }
 
-  /** Closes the sockets that have stopped pinging. Objects call this when they are awake anyway, so the sweep needs no timer. */
+  /**
+   * Closes the sockets that have stopped pinging. Objects call this when they are awake anyway, so
+   * the sweep needs no timer.
+   */
   sweep(everyMs = SWEEP_EVERY_MS): void {
     const nowMs = Date.now()
     if (nowMs - this.#sweptAtMs < everyMs) return
     this.#sweptAtMs = nowMs
-    for (const socket of this.all.keys()) if (this.isSilent(socket, nowMs)) this.close(socket, 'vanished')
+    for (const socket of this.all.keys())
+      if (this.isSilent(socket, nowMs)) this.close(socket, 'vanished')
   }
 
   /** Closes a socket, sends the reason to the client, and notifies the object. */
@@ -308,7 +374,8 @@ export class Sockets<State> {
   }
 
   closePeer(peer: Uint8Array, { code, retryAfterMs }: Refusal): void {
-    for (const socket of this.find('peer', toBase64url(peer))) this.close(socket, code, retryAfterMs)
+    for (const socket of this.find('peer', toBase64url(peer)))
+      this.close(socket, code, retryAfterMs)
   }
 
   /** Closes a socket that was accepted before the blacklist was checked, if its peer is banned. */
@@ -318,7 +385,9 @@ export class Sockets<State> {
     if (peer !== undefined && refusal !== undefined) this.closePeer(peer, refusal)
   }
 
-  /** Removes a socket without notifying the object. If `code` is given, the socket is also closed. */
+  /**
+   * Removes a socket without notifying the object. If `code` is given, the socket is also closed.
+   */
   remove(socket: WebSocket, code?: RefusalCode, retryAfterMs?: number): void {
     if (!this.#open.delete(socket)) return
     this.detach(socket)
@@ -327,7 +396,8 @@ export class Sockets<State> {
 
   /** Call this when the client has closed the socket, or the connection has broken. */
   closed(socket: WebSocket, code: number, reason: string, wasClean = false): void {
-    // If this event woke the object, workerd 1.20261208.1 leaves the socket out of `getWebSockets`, so we restore the socket here.
+    // If this event woke the object, workerd 1.20261208.1 leaves the socket out of `getWebSockets`,
+    // so we restore the socket here.
     const state = this.of(socket)
     if (state !== undefined) this.#end(socket, state, { code, wasClean })
     answerClose(socket, code, reason)
@@ -339,7 +409,10 @@ export class Sockets<State> {
     this.#open.set(socket, state)
   }
 
-  /** Returns the sockets that the platform knows of, including removed ones whose clients have not yet answered the close frame. */
+  /**
+   * Returns the sockets that the platform knows of, including removed ones whose clients have not
+   * yet answered the close frame.
+   */
   protected held(name?: string, value?: string | number): WebSocket[] {
     return this.ctx.getWebSockets(name && `${name}:${value}`)
   }
@@ -397,10 +470,11 @@ export class Sockets<State> {
 
   #closeIfStale(socket: WebSocket): boolean {
     const { fingerprint, version } = this.tagsOf(socket)
-    // An application can route sockets directly to its own class, bypassing the edge. Those sockets have no fingerprint, so they cannot be
-    // used to detect whether the other sockets are stale.
+    // An application can route sockets directly to its own class, bypassing the edge. Those sockets
+    // have no fingerprint, so they cannot be used to detect whether the other sockets are stale.
     if (fingerprint === undefined && version === this.#options.version) return false
-    // Keep checking after stale sockets have been found, because the platform does not list sockets that have a pending close event.
+    // Keep checking after stale sockets have been found, because the platform does not list sockets
+    // that have a pending close event.
     this.#isChecked = fingerprint === this.#fingerprint && version === this.#options.version
     if (this.#isChecked) return false
     for (const each of new Set([socket, ...this.held()])) {
@@ -416,7 +490,11 @@ export class Sockets<State> {
     let details = this.#details.get(socket)
     if (details === undefined) {
       const tags = this.readTags(socket)
-      details = { tags, peer: tags.peer ? fromBase64url(tags.peer) : undefined, paidUntilMs: new Map() }
+      details = {
+        tags,
+        peer: tags.peer ? fromBase64url(tags.peer) : undefined,
+        paidUntilMs: new Map(),
+      }
       this.#details.set(socket, details)
     }
     return details
@@ -428,14 +506,19 @@ interface HeldLease extends Lease {
 }
 
 /**
- * The sockets of Waypost's own clients. These clients send Waypost's pings, and on a closed edge they also renew their leases.
+ * The sockets of Waypost's own clients. These clients send Waypost's pings, and on a closed edge
+ * they also renew their leases.
  *
- * Leases need no alarms and no storage writes. They are stored with the attachments. A socket whose lease has ended is closed at the
- * object's next event, before the client can send or receive anything.
+ * Leases need no alarms and no storage writes. They are stored with the attachments. A socket whose
+ * lease has ended is closed at the object's next event, before the client can send or receive
+ * anything.
  */
 export class LeasedSockets<State> extends Sockets<State> {
   readonly #leases = new WeakMap<WebSocket, HeldLease>()
-  /** A lower bound for the next lease expiry. It is 0 after waking, when the expiry times are not yet known. */
+  /**
+   * A lower bound for the next lease expiry. It is 0 after waking, when the expiry times are not
+   * yet known.
+   */
   #nextEndMs = 0
 
   constructor(ctx: DurableObjectState, env: SocketSettings, options: SocketOptions<State>) {
@@ -461,8 +544,8 @@ export class LeasedSockets<State> extends Sockets<State> {
   }
 
   /**
-   * Renews a lease, unless the renewal comes too early or from a different peer. Returns the socket's state if its user or its rights have
-   * changed.
+   * Renews a lease, unless the renewal comes too early or from a different peer. Returns the
+   * socket's state if its user or its rights have changed.
    */
   renew(id: string, lease: Lease): State | undefined {
     this.closeExpired()
@@ -482,14 +565,15 @@ export class LeasedSockets<State> extends Sockets<State> {
   }
 
   /**
-   * Call this first in every event that reads from a socket or writes to one. It closes the sockets whose leases have ended, and returns
-   * immediately if there are none.
+   * Call this first in every event that reads from a socket or writes to one. It closes the sockets
+   * whose leases have ended, and returns immediately if there are none.
    */
   closeExpired(): void {
     const nowMs = Date.now()
     if (nowMs < this.#nextEndMs) return
     this.#nextEndMs = Infinity
-    // Either all sockets have leases or none has, so a large room on an open edge needs to restore only one socket here.
+    // Either all sockets have leases or none has, so a large room on an open edge needs to restore
+    // only one socket here.
     const first = this.held().find((socket) => this.of(socket) !== undefined)
     if (first === undefined || !this.#leases.has(first)) return
     for (const socket of this.all.keys()) {
@@ -524,11 +608,17 @@ export class LeasedSockets<State> extends Sockets<State> {
   }
 }
 
-/** The base class of objects that clients connect to. Only the Worker calls `fetch`, after it has admitted the client. */
+/**
+ * The base class of objects that clients connect to. Only the Worker calls `fetch`, after it has
+ * admitted the client.
+ */
 export abstract class SocketObject<Settings extends SocketSettings> extends EdgeObject<Settings> {
   protected abstract readonly sockets: Pick<Sockets<unknown>, 'closed' | 'admissions'> &
     Partial<Pick<LeasedSockets<unknown>, 'closeExpired' | 'renew'>>
-  /** The name used in the object's trace spans. The name of the class itself does not survive minification. */
+  /**
+   * The name used in the object's trace spans. The name of the class itself does not survive
+   * minification.
+   */
   protected abstract readonly className: string
 
   /** Accepts the new socket, or returns a refusal. Subclasses can also return a custom response. */
@@ -543,7 +633,8 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
       this.sockets.closeExpired?.()
       const upgrade = new Upgrade(request)
       const peer = upgrade.caller.peer && fromBase64url(upgrade.caller.peer)
-      // Clients of other libraries cannot read a refusal frame. Their sockets are accepted first, and then closed if the client is banned.
+      // Clients of other libraries cannot read a refusal frame. Their sockets are accepted first,
+      // and then closed if the client is banned.
       const ban = peer && upgrade.isWaypost ? this.sockets.admissions.admit(peer) : undefined
       return andThen(ban, (refusal) =>
         andThen(refusal ?? this.accept(upgrade), (answer) => {
@@ -558,7 +649,12 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
     })
   }
 
-  override webSocketClose(socket: WebSocket, code: number, reason: string, wasClean: boolean): void {
+  override webSocketClose(
+    socket: WebSocket,
+    code: number,
+    reason: string,
+    wasClean: boolean,
+  ): void {
     this.sockets.closeExpired?.()
     this.sockets.closed(socket, code, reason, wasClean)
   }

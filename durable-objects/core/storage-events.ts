@@ -1,5 +1,6 @@
-// Notifies a feature, such as backups, when an object has begun to store data or has deleted all of it. `Tables.write()` does this
-// automatically. An object that keeps persistent data in key-value storage calls `markStored`.
+// Notifies a feature, such as backups, when an object has begun to store data or has deleted all of
+// it. `Tables.write()` does this automatically. An object that keeps persistent data in key-value
+// storage calls `markStored`.
 
 export interface StorageListener {
   stored(): void
@@ -12,7 +13,9 @@ export function listenToStorage(storage: DurableObjectStorage, listener: Storage
   listeners.set(storage, listener)
 }
 
-/** Call this on every write. Once the object is registered for backups, further calls do nothing. */
+/**
+ * Call this on every write. Once the object is registered for backups, further calls do nothing.
+ */
 export function markStored(storage: DurableObjectStorage): void {
   listeners.get(storage)?.stored()
 }

@@ -1,9 +1,11 @@
-// Durable Objects and services store their data in drizzle tables, which are created on the first write.
+// Durable Objects and services store their data in drizzle tables, which are created on the first
+// write.
 //
-// Declare the tables in a `schema.ts` and run `npm run migrations`, which writes the `migrations/` folder beside it. One object can hold
-// several schemas. Cloudflare bills the rows that `CREATE TABLE` writes, and retains an object forever once it has stored anything, so an
-// object that is only read must not create its tables. We do not use Drizzle's own migrator, because it is asynchronous and would let other
-// events run between two statements.
+// Declare the tables in a `schema.ts` and run `npm run migrations`, which writes the `migrations/`
+// folder beside it. One object can hold several schemas. Cloudflare bills the rows that
+// `CREATE TABLE` writes, and retains an object forever once it has stored anything, so an object
+// that is only read must not create its tables. We do not use Drizzle's own migrator, because it is
+// asynchronous and would let other events run between two statements.
 
 import { getTableColumns, type Placeholder, sql } from 'drizzle-orm'
 import { drizzle } from 'drizzle-orm/durable-sqlite'
@@ -27,8 +29,8 @@ export const bytes = customType<{ data: Uint8Array; driverData: ArrayBuffer }>({
 })
 
 /**
- * The tables of one schema in one object. This class does not cache whether the tables exist, so it stays correct after `deleteAll()` or a
- * rolled back transaction.
+ * The tables of one schema in one object. This class does not cache whether the tables exist, so it
+ * stays correct after `deleteAll()` or a rolled back transaction.
  *
  * @example
  * const tables = new Tables(ctx.storage, migrations)
@@ -39,8 +41,8 @@ export class Tables {
   readonly #storage: DurableObjectStorage
   readonly #steps: readonly string[]
   /**
-   * The key-value entry that holds the number of applied migrations. It costs one written row, whereas a table of migrations would cost
-   * three.
+   * The key-value entry that holds the number of applied migrations. It costs one written row,
+   * whereas a table of migrations would cost three.
    */
   readonly #versionKey: string
   #database: Database | undefined
@@ -51,13 +53,18 @@ export class Tables {
     this.#versionKey = `schema:${name}`
   }
 
-  /** Returns the database, or undefined if nothing was ever written. It does not create the tables. */
+  /**
+   * Returns the database, or undefined if nothing was ever written. It does not create the tables.
+   */
   read(): Database | undefined {
     const applied = this.#storage.kv.get<number>(this.#versionKey)
     return applied === undefined ? undefined : this.#migrate(applied)
   }
 
-  /** Returns the database, after creating the tables if necessary. This call also registers the object for backups. */
+  /**
+   * Returns the database, after creating the tables if necessary. This call also registers the
+   * object for backups.
+   */
   write(): Database {
     markStored(this.#storage)
     return this.read() ?? this.#migrate(0)
@@ -78,9 +85,9 @@ export class Tables {
 }
 
 /**
- * Tables whose frequent statements are prepared once per object, because preparing a statement takes four times as long as running it. Rare
- * statements can run directly on `db`. Use this class's `transaction` and `deleteAll` methods, so that it can track whether the tables
- * exist.
+ * Tables whose frequent statements are prepared once per object, because preparing a statement
+ * takes four times as long as running it. Rare statements can run directly on `db`. Use this
+ * class's `transaction` and `deleteAll` methods, so that it can track whether the tables exist.
  */
 export class PreparedTables<Statements> {
   readonly #storage: DurableObjectStorage
@@ -88,14 +95,21 @@ export class PreparedTables<Statements> {
   readonly #prepare: (db: Database) => Statements
   #statements: (Statements & { readonly db: Database }) | undefined
 
-  constructor(storage: DurableObjectStorage, migrations: Migrations, prepare: (db: Database) => Statements) {
+  constructor(
+    storage: DurableObjectStorage,
+    migrations: Migrations,
+    prepare: (db: Database) => Statements,
+  ) {
     this.#storage = storage
     this.#tables = new Tables(storage, migrations)
     this.#prepare = prepare
     if (this.#tables.read() !== undefined) this.write()
   }
 
-  /** Returns the statements, or undefined if nothing was ever written. It does not create the tables. */
+  /**
+   * Returns the statements, or undefined if nothing was ever written. It does not create the
+   * tables.
+   */
   read() {
     return this.#statements
   }
@@ -126,17 +140,27 @@ export class PreparedTables<Statements> {
   }
 }
 
-/** Returns a placeholder for each of these columns. Each placeholder has the same name as its column. */
-export function placeholders<Name extends string>(...names: readonly Name[]): Record<Name, Placeholder> {
+/**
+ * Returns a placeholder for each of these columns. Each placeholder has the same name as its
+ * column.
+ */
+export function placeholders<Name extends string>(
+  ...names: readonly Name[]
+): Record<Name, Placeholder> {
   return Object.fromEntries(names.map((name) => [name, sql.placeholder(name)])) as never
 }
 
-/** Prepares a statement that inserts a row, or overwrites all columns except the key if the row exists. */
+/**
+ * Prepares a statement that inserts a row, or overwrites all columns except the key if the row
+ * exists.
+ */
 export function upsert(db: Database, table: SQLiteTable, ...key: SQLiteColumn[]) {
   const columns = getTableColumns(table)
   const snake = (name: string) => name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`)
   const updated = Object.entries(columns).filter(([, column]) => !key.includes(column))
-  const set = Object.fromEntries(updated.map(([key, { name }]) => [key, sql.raw(`excluded.${snake(name)}`)]))
+  const set = Object.fromEntries(
+    updated.map(([key, { name }]) => [key, sql.raw(`excluded.${snake(name)}`)]),
+  )
   const values = placeholders(...Object.keys(columns))
   return db.insert(table).values(values).onConflictDoUpdate({ target: key, set }).prepare()
 }

@@ -1,5 +1,5 @@
-// Forwards a tunnel client's POST requests to the isolate that holds the tunnel, since each request may reach a different isolate. The
-// object stores nothing and hibernates between requests.
+// Forwards a tunnel client's POST requests to the isolate that holds the tunnel, since each request
+// may reach a different isolate. The object stores nothing and hibernates between requests.
 
 import { EdgeObject } from './edge-object.ts'
 import { answerClose, sendTo } from './websocket.ts'

@@ -1,24 +1,37 @@
-// Limits the memory taken by data that clients have not read, per socket, per address and per object. Closing a socket does not free its
-// buffer (workerd 1.20261208.1), so closed sockets count too. See decision 24.
+// Limits the memory taken by data that clients have not read, per socket, per address and per
+// object. Closing a socket does not free its buffer (workerd 1.20261208.1), so closed sockets count
+// too. See decision 24.
 
 import { KIB, MIB } from '../../protocol/core/base/units.ts'
 
-/** A socket counts as a slow reader when its unread bytes exceed this limit, not counting its largest frame. */
+/**
+ * A socket counts as a slow reader when its unread bytes exceed this limit, not counting its
+ * largest frame.
+ */
 const UNREAD_MAX = MIB
-/** While an object's total unread bytes exceed this threshold, each socket is limited to `UNREAD_MAX_CROWDED`. */
+/**
+ * While an object's total unread bytes exceed this threshold, each socket is limited to
+ * `UNREAD_MAX_CROWDED`.
+ */
 const UNREAD_CROWDED_AT = 8 * MIB
 const UNREAD_MAX_CROWDED = 32 * KIB
-/** How long an object may stay above `objectUnreadMax` before it restarts. A restart is the only way to free the buffers. */
+/**
+ * How long an object may stay above `objectUnreadMax` before it restarts. A restart is the only way
+ * to free the buffers.
+ */
 const UNREAD_RESTART_MS = 5_000
-/** An address that holds this share of `objectUnreadMax` gets no more frames or sockets, so that it cannot force a restart by itself. */
+/**
+ * An address that holds this share of `objectUnreadMax` gets no more frames or sockets, so that it
+ * cannot force a restart by itself.
+ */
 const UNREAD_ADDRESS_SHARE = 0.25
 /** Number of sent bytes after which an object recounts the unread bytes of all its sockets. */
 const UNREAD_COUNT_EVERY = 2 * MIB
 
 interface Backlog {
   /**
-   * The reference is weak because `bufferedAmount` never drops after a connection breaks, so only garbage collection shows that the buffer
-   * has been freed.
+   * The reference is weak because `bufferedAmount` never drops after a connection breaks, so only
+   * garbage collection shows that the buffer has been freed.
    */
   readonly socket: WeakRef<WebSocket>
   readonly address: AddressBacklogs
@@ -27,13 +40,19 @@ interface Backlog {
 
 interface AddressBacklogs {
   readonly name: string | undefined
-  /** The sockets that may have unread bytes, because a frame was sent to them after their buffer was last seen empty. */
+  /**
+   * The sockets that may have unread bytes, because a frame was sent to them after their buffer was
+   * last seen empty.
+   */
   readonly backlogs: Set<Backlog>
   /** An upper bound: the unread bytes at the last recount, plus everything sent since. */
   upperBound: number
 }
 
-/** Added to each frame's size, so that small frames also trigger recounts. A recount stops tracking the sockets whose buffers are empty. */
+/**
+ * Added to each frame's size, so that small frames also trigger recounts. A recount stops tracking
+ * the sockets whose buffers are empty.
+ */
 const FRAME_OVERHEAD = 256
 
 export class UnreadBytes {
@@ -53,7 +72,10 @@ export class UnreadBytes {
     this.#addressMax = objectMax * UNREAD_ADDRESS_SHARE
   }
 
-  /** Counts a frame that is about to be sent. Returns false if the frame must not be sent because too many bytes are already unread. */
+  /**
+   * Counts a frame that is about to be sent. Returns false if the frame must not be sent because
+   * too many bytes are already unread.
+   */
   add(socket: WebSocket, address: string | undefined, length: number, nowMs: number): boolean {
     const mayHaveDrained = this.#fullSinceMs !== undefined && nowMs !== this.#countedAtMs
     if (this.#sentSinceCount > UNREAD_COUNT_EVERY || mayHaveDrained) this.#count(nowMs)
@@ -91,14 +113,16 @@ export class UnreadBytes {
     this.#countedAtMs = nowMs
     this.#socketMax = sum > UNREAD_CROWDED_AT ? UNREAD_MAX_CROWDED : UNREAD_MAX
     this.#fullSinceMs = sum > this.#objectMax ? (this.#fullSinceMs ?? nowMs) : undefined
-    if (nowMs - (this.#fullSinceMs ?? nowMs) > UNREAD_RESTART_MS) this.#ctx.abort('too many unread bytes')
+    if (nowMs - (this.#fullSinceMs ?? nowMs) > UNREAD_RESTART_MS)
+      this.#ctx.abort('too many unread bytes')
   }
 
   #countOf(address: AddressBacklogs): number {
     address.upperBound = 0
     for (const backlog of address.backlogs) {
       const socket = backlog.socket.deref()
-      if (socket !== undefined && socket.bufferedAmount > 0) address.upperBound += socket.bufferedAmount
+      if (socket !== undefined && socket.bufferedAmount > 0)
+        address.upperBound += socket.bufferedAmount
       else {
         address.backlogs.delete(backlog)
         if (socket !== undefined) this.#backlogOf.delete(socket)

@@ -1,4 +1,5 @@
-// Helpers for single WebSockets: answering pings without waking the object, sending, and closing as browsers expect.
+// Helpers for single WebSockets: answering pings without waking the object, sending, and closing as
+// browsers expect.
 
 import {
   CLOSE_CODE_BASE,
@@ -14,16 +15,24 @@ import { encode } from '../../protocol/core/wire/frames.ts'
 let pingAndPong: WebSocketRequestResponsePair | undefined
 
 /**
- * The platform answers pings itself, even while the object hibernates, and records their times. The platform allows only one automatic
- * request and response pair per object.
+ * The platform answers pings itself, even while the object hibernates, and records their times. The
+ * platform allows only one automatic request and response pair per object.
  */
 export function answerKeepAlives(ctx: DurableObjectState): void {
   pingAndPong ??= new WebSocketRequestResponsePair(KEEP_ALIVE_PING, KEEP_ALIVE_PONG)
   ctx.setWebSocketAutoResponse(pingAndPong)
 }
 
-/** Sends a refusal frame for the client to parse, then closes the socket with a code and reason that show up in developer tools. */
-export function closeWith(socket: WebSocket, code: RefusalCode, retryAfterMs = 0, detail?: string): void {
+/**
+ * Sends a refusal frame for the client to parse, then closes the socket with a code and reason that
+ * show up in developer tools.
+ */
+export function closeWith(
+  socket: WebSocket,
+  code: RefusalCode,
+  retryAfterMs = 0,
+  detail?: string,
+): void {
   sendTo(socket, encode({ kind: 'refusal', code, refusedType: 0, retryAfterMs }))
   try {
     socket.close(CLOSE_CODE_BASE + REFUSAL[code], closeReason(code, detail))
@@ -33,9 +42,9 @@ export function closeWith(socket: WebSocket, code: RefusalCode, retryAfterMs = 0
 }
 
 /**
- * Completes a close handshake that the client started. workerd (1.20261023.1 to 1.20261117.1) does not complete the handshake
- * automatically, and a browser's `close()` hangs until the server responds. If the client used a close code that a server may not send, we
- * reply with code 1000.
+ * Completes a close handshake that the client started. workerd (1.20261023.1 to 1.20261117.1) does
+ * not complete the handshake automatically, and a browser's `close()` hangs until the server
+ * responds. If the client used a close code that a server may not send, we reply with code 1000.
  */
 export function answerClose(socket: WebSocket, code: number, reason: string): void {
   const sendable = code === 1000 || (code >= 3000 && code <= 4999)
@@ -46,7 +55,9 @@ export function answerClose(socket: WebSocket, code: number, reason: string): vo
   }
 }
 
-/** Sends a message. Returns false if the socket is closing, in which case a close event will follow. */
+/**
+ * Sends a message. Returns false if the socket is closing, in which case a close event will follow.
+ */
 export function sendTo(socket: WebSocket, message: Uint8Array | string): boolean {
   try {
     socket.send(message)

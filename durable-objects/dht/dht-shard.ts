@@ -1,15 +1,25 @@
-// The Durable Object that hosts a DHT shard. It provides storage and an alarm for the shard machine (protocol/dht/shard/machine.ts), and
-// forwards the machine's calls to the parent shard. Cloudflare holds back responses until preceding writes are durable, so this class never
-// has to await a write.
+// The Durable Object that hosts a DHT shard. It provides storage and an alarm for the shard machine
+// (protocol/dht/shard/machine.ts), and forwards the machine's calls to the parent shard. Cloudflare
+// holds back responses until preceding writes are durable, so this class never has to await a
+// write.
 
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
 import { readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { type ShardAddress, shardAddressOf, shardObjectName } from '../../protocol/dht/key-space.ts'
-import { SHARD_SETTINGS, type ShardConfig, type ShardSettings } from '../../protocol/dht/shard/config.ts'
+import {
+  SHARD_SETTINGS,
+  type ShardConfig,
+  type ShardSettings,
+} from '../../protocol/dht/shard/config.ts'
 import { ShardMachine } from '../../protocol/dht/shard/machine.ts'
 import { ShardMonitor } from '../../protocol/dht/shard/monitor.ts'
-import type { ParentAnswer, ShardEffect, ShardInput, ShardLookup } from '../../protocol/dht/shard/types.ts'
+import type {
+  ParentAnswer,
+  ShardEffect,
+  ShardInput,
+  ShardLookup,
+} from '../../protocol/dht/shard/types.ts'
 import type { ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'
 import { Alarm } from '../core/alarm.ts'
 import { EdgeObject } from '../core/edge-object.ts'
@@ -18,7 +28,10 @@ import { retryOnce } from '../core/object-calls.ts'
 import { Admissions } from '../core/sockets.ts'
 import { SqliteShardStore } from './sqlite-store.ts'
 
-/** Maximum number of pages swept per alarm. A longer sweep continues in another alarm, which costs one row write. */
+/**
+ * Maximum number of pages swept per alarm. A longer sweep continues in another alarm, which costs
+ * one row write.
+ */
 const SHARD_SWEEP_PAGES = 100
 
 /** The RPC methods that a shard calls on its parent. */
@@ -45,7 +58,10 @@ export class DhtShard extends EdgeObject<Settings> {
   #monitor: ShardMonitor | undefined
   #requests = 0
   #storeFailures = 0
-  /** Set if a Cloudflare quota blocked a write in the current call, so that the Worker can report the real cause. */
+  /**
+   * Set if a Cloudflare quota blocked a write in the current call, so that the Worker can report
+   * the real cause.
+   */
   #quotaError: unknown
 
   constructor(ctx: DurableObjectState, env: Settings) {
@@ -76,9 +92,14 @@ export class DhtShard extends EdgeObject<Settings> {
     })
   }
 
-  /** Called by a child shard to read records from before the split. Resolves to undefined if the child should retry later. */
+  /**
+   * Called by a child shard to read records from before the split. Resolves to undefined if the
+   * child should retry later.
+   */
   lookUp(lookups: readonly ShardLookup[]): Promise<ParentAnswer | undefined> {
-    return new Promise((resolve) => this.#receive({ kind: 'childLookups', child: resolve, lookups }))
+    return new Promise((resolve) =>
+      this.#receive({ kind: 'childLookups', child: resolve, lookups }),
+    )
   }
 
   /** Called by a child shard to report that it or its descendants have split. */
@@ -96,14 +117,18 @@ export class DhtShard extends EdgeObject<Settings> {
     }
   }
 
-  /** Returns statistics for the health check and for tests. It writes nothing, so probing does not create a shard. */
+  /**
+   * Returns statistics for the health check and for tests. It writes nothing, so probing does not
+   * create a shard.
+   */
   probe() {
     const counts = { requests: this.#requests, storeFailures: this.#storeFailures }
     return this.#address === undefined ? counts : { ...this.#machine.stats(Date.now()), ...counts }
   }
 
   get #machine(): ShardMachine<Answer, ChildAnswer> {
-    if (this.#address === undefined) throw new TypeError('the name of this object is not a shard name')
+    if (this.#address === undefined)
+      throw new TypeError('the name of this object is not a shard name')
     if (this.#loaded === undefined) {
       this.#loaded = new ShardMachine(this.#address.prefix, this.#store, this.#config, Math.random)
       this.#monitor = new ShardMonitor(this.#reporter.everyMs, this.#loaded, Date.now())
@@ -112,8 +137,8 @@ export class DhtShard extends EdgeObject<Settings> {
   }
 
   /**
-   * Passes an input to the machine. `payer` is charged for the resulting metrics report. A sweep has no payer, because its report was paid
-   * for when the records were stored.
+   * Passes an input to the machine. `payer` is charged for the resulting metrics report. A sweep
+   * has no payer, because its report was paid for when the records were stored.
    */
   #receive(input: ShardInput<Answer, ChildAnswer>, payer?: Payer): void {
     const machine = this.#machine
@@ -126,7 +151,8 @@ export class DhtShard extends EdgeObject<Settings> {
     this.#monitor?.answered(requests, answers)
     for (const [at, answer] of answers.entries()) {
       const writer = answer.kind === 'refused' ? writerOf(requests[at]) : undefined
-      if (writer !== undefined && answer.kind === 'refused') this.#admissions.dropped(writer, answer.reason)
+      if (writer !== undefined && answer.kind === 'refused')
+        this.#admissions.dropped(writer, answer.reason)
     }
   }
 
@@ -147,7 +173,11 @@ export class DhtShard extends EdgeObject<Settings> {
     }
   }
 
-  async #queryParent(token: number, parent: string, lookups: readonly ShardLookup[]): Promise<void> {
+  async #queryParent(
+    token: number,
+    parent: string,
+    lookups: readonly ShardLookup[],
+  ): Promise<void> {
     const answer = await retryOnce(async () => await this.#relative(parent).lookUp(lookups)).catch(
       () => undefined,
     )
@@ -171,8 +201,8 @@ export class DhtShard extends EdgeObject<Settings> {
 }
 
 /**
- * Returns the authenticated peer that sent a write. The record's signer may be a different peer, who must not be blamed for a refused
- * write.
+ * Returns the authenticated peer that sent a write. The record's signer may be a different peer,
+ * who must not be blamed for a refused write.
  */
 function writerOf(request: ShardRequest | undefined): Uint8Array | undefined {
   if (request?.kind === 'put') return request.owner

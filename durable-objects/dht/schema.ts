@@ -1,10 +1,12 @@
-// The tables of a DHT shard. `npm run migrations` generates the SQL in migrations/ from this file, and a test checks that they
-// match.
+// The tables of a DHT shard. `npm run migrations` generates the SQL in migrations/ from this file,
+// and a test checks that they match.
 //
-// Cloudflare charges per row written, so the tables have neither secondary indexes nor row ids, either of which would double the writes per
-// record. The drawbacks are a larger file (8.8 KB instead of 5.5 KB for a 5.3 KB row) and slower inserts (107 µs instead of 36 µs, measured
-// with 60,000 rows in Node's SQLite). Avoiding the extra writes is still much cheaper: for a million announcements, the extra writes would
-// cost a dollar, while the extra storage during their two-hour lifetime costs a fifth of a cent.
+// Cloudflare charges per row written, so the tables have neither secondary indexes nor row ids,
+// either of which would double the writes per record. The drawbacks are a larger file (8.8 KB
+// instead of 5.5 KB for a 5.3 KB row) and slower inserts (107 µs instead of 36 µs, measured with
+// 60,000 rows in Node's SQLite). Avoiding the extra writes is still much cheaper: for a million
+// announcements, the extra writes would cost a dollar, while the extra storage during their
+// two-hour lifetime costs a fifth of a cent.
 
 import { integer, primaryKey, sqliteTable, text } from 'drizzle-orm/sqlite-core'
 import { bytes } from '../core/tables.ts'
@@ -21,7 +23,9 @@ export const records = sqliteTable(
     digest: bytes().notNull(),
     expiresAtMs: integer().notNull(),
     endsAtMs: integer().notNull(),
-    /** This column comes last, so that scanning for expired rows does not read its overflow pages. */
+    /**
+     * This column comes last, so that scanning for expired rows does not read its overflow pages.
+     */
     bytes: bytes().notNull(),
   },
   (table) => [primaryKey({ columns: [table.slot, table.key] })],

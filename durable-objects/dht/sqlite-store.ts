@@ -56,7 +56,11 @@ export class SqliteShardStore implements ShardStore {
     return row && { ...row, slot, sequence: t.decode(bigU64, row.sequence) }
   }
 
-  live(key: Key, of: LookupKind, nowMs: number): Pick<RecordRow, 'bytes' | 'expiresAtMs'> | undefined {
+  live(
+    key: Key,
+    of: LookupKind,
+    nowMs: number,
+  ): Pick<RecordRow, 'bytes' | 'expiresAtMs'> | undefined {
     return this.#tables
       .read()
       ?.lookups[of].all({ key })
@@ -65,9 +69,11 @@ export class SqliteShardStore implements ShardStore {
 
   putRecord(row: RecordRow): void {
     const { slot, sequence, ...rest } = row
-    this.#tables
-      .write()
-      .putRecord.run({ ...rest, slot: SLOTS.indexOf(slot), sequence: t.encode(bigU64, sequence, 8) })
+    this.#tables.write().putRecord.run({
+      ...rest,
+      slot: SLOTS.indexOf(slot),
+      sequence: t.encode(bigU64, sequence, 8),
+    })
   }
 
   announced(from: Key, to: Key, direction: 'up' | 'down', limit: number, nowMs: number): Key[] {
@@ -154,9 +160,11 @@ export class SqliteShardStore implements ShardStore {
       ? { table: 'providers', after: undefined }
       : undefined
     const statements = this.#tables.read()?.sweep[table]
-    if (statements === undefined) return { gone: [], left: 0, earliestEndMs: NEVER, next: nextTable }
+    if (statements === undefined)
+      return { gone: [], left: 0, earliestEndMs: NEVER, next: nextTable }
 
-    // Both tables have a primary key of two columns: (slot, key) for records, and (key, peer) for providers.
+    // Both tables have a primary key of two columns: (slot, key) for records, and (key, peer) for
+    // providers.
     const { slot, key = NO_BYTES, peer = NO_BYTES } = after ?? {}
     const from = isRecords
       ? { first: slot ? SLOTS.indexOf(slot) : -1, second: key }

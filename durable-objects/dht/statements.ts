@@ -16,7 +16,11 @@ export function prepareStatements(db: Database) {
   return {
     ...recordStatements(db),
     ...providerStatements(db),
-    usage: db.select({ records: usages.records, bytes: usages.bytes }).from(usages).where(isOwner).prepare(),
+    usage: db
+      .select({ records: usages.records, bytes: usages.bytes })
+      .from(usages)
+      .where(isOwner)
+      .prepare(),
     setUsage: upsert(db, usages, usages.owner),
     removeUsage: db.delete(usages).where(isOwner).prepare(),
     state: db.select().from(states).prepare(),
@@ -52,8 +56,8 @@ function recordStatements(db: Database) {
       .orderBy(direction === 'up' ? asc(key) : desc(key))
       .limit(placeholder('limit'))
       .prepare()
-  // The slot numbers are written into the SQL as constants. The caller filters out expired rows, because SQLite would re-plan the
-  // statement for every bound timestamp.
+  // The slot numbers are written into the SQL as constants. The caller filters out expired rows,
+  // because SQLite would re-plan the statement for every bound timestamp.
   const lookup = (of: LookupKind) => {
     const slots = sql.raw(SLOTS_OF[of].map((each) => SLOTS.indexOf(each)).join(', '))
     return db
@@ -77,7 +81,10 @@ function recordStatements(db: Database) {
 }
 
 function providerStatements(db: Database) {
-  const isSingleRow = and(eq(providers.key, placeholder('key')), eq(providers.peer, placeholder('peer')))
+  const isSingleRow = and(
+    eq(providers.key, placeholder('key')),
+    eq(providers.peer, placeholder('peer')),
+  )
   const isHead = eq(heads.id, placeholder('id'))
   return {
     provider: db.select().from(providers).where(isSingleRow).prepare(),
@@ -104,8 +111,8 @@ function providerStatements(db: Database) {
 }
 
 /**
- * Prepares the statements that sweep one page of a table. They find the page's last row, count the rows that stay, and list and delete the
- * expired rows.
+ * Prepares the statements that sweep one page of a table. They find the page's last row, count the
+ * rows that stay, and list and delete the expired rows.
  */
 function sweepStatements(
   db: Database,

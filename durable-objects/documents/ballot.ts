@@ -1,7 +1,8 @@
 // Runs the vote on a document's next checkpoint.
 //
-// The edge cannot decrypt the log, so members must compact it. To keep one member from replacing the content, the edge asks connected
-// members one at a time to compute the checkpoint and sign its hash. Two matching votes confirm the checkpoint.
+// The edge cannot decrypt the log, so members must compact it. To keep one member from replacing
+// the content, the edge asks connected members one at a time to compute the checkpoint and sign its
+// hash. Two matching votes confirm the checkpoint.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
@@ -11,8 +12,8 @@ import type { RosterSlot } from '../../protocol/documents/roster.ts'
 import { entryFrom, type LogStore, type Rows, type StoredEntry, storedForm } from './log-store.ts'
 
 /**
- * A round of voting that gets no votes is restarted after this time. The round's checkpoint may have been too large to accept, and a later
- * checkpoint may be smaller.
+ * A round of voting that gets no votes is restarted after this time. The round's checkpoint may
+ * have been too large to accept, and a later checkpoint may be smaller.
  */
 const EMPTY_ROUND_MS = 10 * 60_000
 /** An admin may confirm its own checkpoint if no other member has done so within this time. */
@@ -31,7 +32,9 @@ interface Round {
 
 export interface Voter {
   readonly address: number
-  /** The last round in which this socket was asked to vote. A socket votes at most once per round. */
+  /**
+   * The last round in which this socket was asked to vote. A socket votes at most once per round.
+   */
   requestedRound?: string
   hasVoted?: boolean
 }
@@ -43,8 +46,8 @@ export class Ballot {
   readonly #log: LogStore
   #stored: Round | undefined
   /**
-   * The voter we are waiting for. This is not persisted, so after hibernation the next member is asked
-   * immediately.
+   * The voter we are waiting for. This is not persisted, so after hibernation the next member is
+   * asked immediately.
    */
   #awaited: { readonly address: number; readonly untilMs: number } | undefined
 
@@ -58,12 +61,20 @@ export class Ballot {
     return this.#round?.seq
   }
 
-  /** Starts a round of voting on a checkpoint that covers the whole log so far, unless a round is already open. */
+  /**
+   * Starts a round of voting on a checkpoint that covers the whole log so far, unless a round is
+   * already open.
+   */
   open(nowMs: number): void {
     const round = this.#round
     if (round && (round.votes.length > 0 || nowMs < round.openedAtMs + EMPTY_ROUND_MS)) return
     this.#awaited = undefined
-    this.#save({ seq: this.#log.head.seq, version: this.#log.roster.version, openedAtMs: nowMs, votes: [] })
+    this.#save({
+      seq: this.#log.head.seq,
+      version: this.#log.roster.version,
+      openedAtMs: nowMs,
+      votes: [],
+    })
   }
 
   close(): void {
@@ -77,7 +88,9 @@ export class Ballot {
 
   mayRequestVote(voter: Voter, slot: RosterSlot, nowMs: number): boolean {
     if (this.#wasRequested(voter)) return false
-    return this.#maySelfConfirm(slot, nowMs) || !this.#votes.some(({ signer }) => signer === slot.number)
+    return (
+      this.#maySelfConfirm(slot, nowMs) || !this.#votes.some(({ signer }) => signer === slot.number)
+    )
   }
 
   noteRequested(voter: Voter, nowMs: number): void {
@@ -102,7 +115,8 @@ export class Ballot {
   confirmedBy(vote: LogEntry, slot: RosterSlot, nowMs: number): LogEntry | undefined {
     const maySelfConfirm = this.#maySelfConfirm(slot, nowMs)
     return this.#votes.find(
-      (other) => this.#log.roster.confirms(other, vote) && (maySelfConfirm || other.signer !== vote.signer),
+      (other) =>
+        this.#log.roster.confirms(other, vote) && (maySelfConfirm || other.signer !== vote.signer),
     )
   }
 
@@ -111,7 +125,10 @@ export class Ballot {
     const votes = this.#votes
     voter.hasVoted = true
     this.left(voter)
-    this.#save({ ...(this.#round as Round), votes: [...votes, vote].slice(-VOTES_MAX).map(storedForm) })
+    this.#save({
+      ...(this.#round as Round),
+      votes: [...votes, vote].slice(-VOTES_MAX).map(storedForm),
+    })
     return votes.every(({ body }) => equalBytes(body, vote.body))
   }
 

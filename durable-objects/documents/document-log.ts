@@ -1,8 +1,9 @@
-// The Durable Object of one shared document. It provides sockets and storage to log-server.ts. If the document is a user's catalogue, the
-// object also stores the shares that are waiting for that user (protocol/documents/shares.ts).
+// The Durable Object of one shared document. It provides sockets and storage to log-server.ts. If
+// the document is a user's catalogue, the object also stores the shares that are waiting for that
+// user (protocol/documents/shares.ts).
 //
-// Cloudflare's output gate holds back messages until earlier writes are durable, so any entry that a client
-// receives has been stored.
+// Cloudflare's output gate holds back messages until earlier writes are durable, so any entry that
+// a client receives has been stored.
 
 import { encode } from '../../protocol/core/base/basic-codecs.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
@@ -28,34 +29,41 @@ import { mayAddShare, SHARE, type Share, shareKey } from '../../protocol/documen
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
 import { suite } from '../core/native-suite.ts'
-import { BUSY, LeasedSockets, SocketObject, type SocketSettings, type Upgrade } from '../core/sockets.ts'
+import {
+  BUSY,
+  LeasedSockets,
+  SocketObject,
+  type SocketSettings,
+  type Upgrade,
+} from '../core/sockets.ts'
 import { deleteEverything, markStored } from '../core/storage-events.ts'
 import { type LogClient, LogServer, NEW_DOCUMENT_COST, type SocketRecord } from './log-server.ts'
 
 /**
- * Maximum size of a frame. It is large enough for the largest possible roster entry that removes a member. A larger frame closes the socket
- * with `too-large`.
+ * Maximum size of a frame. It is large enough for the largest possible roster entry that removes a
+ * member. A larger frame closes the socket with `too-large`.
  */
 const DOCUMENT_FRAME_BYTES_MAX = 640 * KIB
 /**
- * Maximum number of sockets per document, which limits the fan-out of live frames. At the limit, an unauthenticated socket is closed with
- * `edge-busy` to make room. If there is none, the member with the most sockets loses one.
+ * Maximum number of sockets per document, which limits the fan-out of live frames. At the limit, an
+ * unauthenticated socket is closed with `edge-busy` to make room. If there is none, the member with
+ * the most sockets loses one.
  */
 const DOCUMENT_SOCKETS_MAX = 1_000
 /**
- * The object restarts if its sockets have this many unread bytes in total. An individual slow socket is
- * closed much earlier.
+ * The object restarts if its sockets have this many unread bytes in total. An individual slow
+ * socket is closed much earlier.
  */
 const DOCUMENT_UNREAD_MAX = 32 * MIB
 /**
- * The rate limit of one socket, in tokens. A socket that exceeds it is closed with `rate-limited`, and its
- * client reconnects.
+ * The rate limit of one socket, in tokens. A socket that exceeds it is closed with `rate-limited`,
+ * and its client reconnects.
  */
 const DOCUMENT_RATE: Rate = { perSecond: 200, burst: 2_000 }
 const DOCUMENT_COST = { request: 4, append: 20, live: 1, perByte: 1 / (32 * KIB) } as const
 /**
- * When a client requests a sweep, sockets that have not pinged for this long are closed. The remaining clients then remove the awareness
- * states of the closed sockets.
+ * When a client requests a sweep, sockets that have not pinged for this long are closed. The
+ * remaining clients then remove the awareness states of the closed sockets.
  */
 const DOCUMENT_SILENCE_MS = 30_000
 
@@ -80,8 +88,8 @@ export class DocumentLog extends SocketObject<LogSettings> {
   readonly #budget = new Budget(this.env, Date.now)
   #server = this.#load()
   /**
-   * True if the last caller had no lease, which means the edge is open. Only an open edge deletes idle
-   * documents.
+   * True if the last caller had no lease, which means the edge is open. Only an open edge deletes
+   * idle documents.
    */
   #isOpenEdge: boolean | undefined
 
@@ -97,8 +105,8 @@ export class DocumentLog extends SocketObject<LogSettings> {
   }
 
   /**
-   * Handles POST /v1/documents/sync. Resolves to false if a `read` with this payload would return nothing
-   * new.
+   * Handles POST /v1/documents/sync. Resolves to false if a `read` with this payload would return
+   * nothing new.
    */
   async hasChanges(
     payload: Uint8Array,
@@ -112,15 +120,22 @@ export class DocumentLog extends SocketObject<LogSettings> {
     const { log } = this.#server
     this.#isOpenEdge = isOpenEdge
     if (slot.invitation === undefined) this.#noteUse(payer)
-    return request.version !== log.roster.version || request.seq !== log.head.seq || !log.has(request)
+    return (
+      request.version !== log.roster.version || request.seq !== log.head.seq || !log.has(request)
+    )
   }
 
   mayShare(admin: Uint8Array, member: Uint8Array): boolean {
     const { roster } = this.#server.log
-    return !roster.isDeleted && roster.find(admin)?.role === 'admin' && roster.find(member) !== undefined
+    return (
+      !roster.isDeleted && roster.find(admin)?.role === 'admin' && roster.find(member) !== undefined
+    )
   }
 
-  /** Resolves to false if the sender has no room left in this inbox. Rejects if the sender's budget is used up. */
+  /**
+   * Resolves to false if the sender has no room left in this inbox. Rejects if the sender's budget
+   * is used up.
+   */
   async putShare(share: Share, payer: Payer): Promise<boolean> {
     const { storage } = this.ctx
     const hasRoom = () => {
@@ -178,7 +193,10 @@ export class DocumentLog extends SocketObject<LogSettings> {
     return undefined
   }
 
-  override webSocketMessage(socket: WebSocket, message: ArrayBuffer | string): Promise<void> | undefined {
+  override webSocketMessage(
+    socket: WebSocket,
+    message: ArrayBuffer | string,
+  ): Promise<void> | undefined {
     return this.#receive(socket, typeof message === 'string' ? NO_BYTES : new Uint8Array(message))
   }
 
@@ -188,7 +206,8 @@ export class DocumentLog extends SocketObject<LogSettings> {
     if (this.#idleMs === 0 || [...this.sockets.all.values()].some(({ record }) => record.isPresent))
       this.#postponeExpiry()
     const expiresAtMs = this.ctx.storage.kv.get<number>(EXPIRY)
-    if (expiresAtMs === undefined || Date.now() < expiresAtMs) return this.#alarm.noLaterThan(expiresAtMs)
+    if (expiresAtMs === undefined || Date.now() < expiresAtMs)
+      return this.#alarm.noLaterThan(expiresAtMs)
     await this.ctx.blockConcurrencyWhile(async () => {
       for (const socket of this.sockets.all.keys()) this.sockets.close(socket, 'edge-busy')
       await deleteEverything(this.ctx.storage)
@@ -220,25 +239,32 @@ export class DocumentLog extends SocketObject<LogSettings> {
   }
 
   /**
-   * Postpones the deletion of this document. The write is charged to the storage budget, so that one address cannot keep any number of
-   * documents alive for free. Storing the first expiry time is included in the cost of creating the document.
+   * Postpones the deletion of this document. The write is charged to the storage budget, so that
+   * one address cannot keep any number of documents alive for free. Storing the first expiry time
+   * is included in the cost of creating the document.
    */
   #noteUse(payer: Payer): void {
     const storedAtMs = this.ctx.storage.kv.get<number>(EXPIRY) ?? Number.POSITIVE_INFINITY
-    if (payer === undefined || storedAtMs >= Date.now() + this.#idleMs) return this.#postponeExpiry()
-    const paid = this.#budget.tryToPay(payer, { rows: 1, bytes: 0, retentionDays: RETENTION_DAYS_MAX })
+    if (payer === undefined || storedAtMs >= Date.now() + this.#idleMs)
+      return this.#postponeExpiry()
+    const paid = this.#budget.tryToPay(payer, {
+      rows: 1,
+      bytes: 0,
+      retentionDays: RETENTION_DAYS_MAX,
+    })
     this.ctx.waitUntil(paid.then((isPaid) => isPaid && this.#postponeExpiry()))
   }
 
   /**
-   * The expiry time includes a margin of 1%. With the default settings, it is therefore rewritten about every two days rather than for
-   * every log entry.
+   * The expiry time includes a margin of 1%. With the default settings, it is therefore rewritten
+   * about every two days rather than for every log entry.
    */
   #postponeExpiry(): void {
     const { kv } = this.ctx.storage
     const idleMs = this.#idleMs
     const storedAtMs = kv.get<number>(EXPIRY) ?? 0
-    if (idleMs === 0 || this.#isOpenEdge === false) return void (storedAtMs > 0 && kv.delete(EXPIRY))
+    if (idleMs === 0 || this.#isOpenEdge === false)
+      return void (storedAtMs > 0 && kv.delete(EXPIRY))
     if (storedAtMs >= Date.now() + idleMs) return
     const expiresAtMs = Date.now() + Math.ceil(idleMs * 1.01)
     kv.put(EXPIRY, expiresAtMs)
@@ -254,7 +280,10 @@ export class DocumentLog extends SocketObject<LogSettings> {
     if (frame === undefined) return void this.sockets.close(socket, 'malformed')
     const isLive = frame.kind === 'edit' || frame.kind === 'awareness'
     const cost = DOCUMENT_COST[isLive ? 'live' : frame.kind === 'append' ? 'append' : 'request']
-    if (!this.sockets.spendOrClose(socket, DOCUMENT_RATE, cost + bytes.length * DOCUMENT_COST.perByte)) return
+    if (
+      !this.sockets.spendOrClose(socket, DOCUMENT_RATE, cost + bytes.length * DOCUMENT_COST.perByte)
+    )
+      return
     if (frame.kind === 'sweep') return void this.sockets.sweep()
     // After a failed write, memory may no longer match storage, so restart the object.
     return this.#server.receive(client, frame)?.catch((error) => this.ctx.abort(String(error)))
@@ -278,14 +307,14 @@ export class DocumentLog extends SocketObject<LogSettings> {
   }
 
   /**
-   * Makes room for a new socket by closing one that is unauthenticated or belongs to the member with the most sockets. This keeps one
-   * member from locking out the admin.
+   * Makes room for a new socket by closing one that is unauthenticated or belongs to the member
+   * with the most sockets. This keeps one member from locking out the admin.
    */
   #evict(): void {
     const bySlot = Map.groupBy(this.sockets.all, ([, { record }]) => record.slot)
     const [largest] = [...bySlot.values()].sort((a, b) => b.length - a.length)
-    // A document that is shared by password has only one member in its roster. That member's sockets are not evicted, since they would only
-    // replace each other.
+    // A document that is shared by password has only one member in its roster. That member's
+    // sockets are not evicted, since they would only replace each other.
     const [socket] =
       (bySlot.get(undefined) ?? (this.#server.log.roster.version > 1 ? largest : []))?.at(-1) ?? []
     if (socket !== undefined) this.sockets.close(socket, 'edge-busy')

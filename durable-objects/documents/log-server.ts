@@ -1,8 +1,8 @@
 // The edge's side of one document. It uses no platform APIs, so it also runs in the simulator.
 //
-// The server cannot decrypt anything. It serves the log in pages, checks each new entry's signature and its author's role, relays live
-// frames between members, and asks members for a checkpoint when the log grows long. protocol/documents/README.md specifies the frames and
-// the rules.
+// The server cannot decrypt anything. It serves the log in pages, checks each new entry's signature
+// and its author's role, relays live frames between members, and asks members for a checkpoint when
+// the log grows long. protocol/documents/README.md specifies the frames and the rules.
 
 import { equalBytes, Reader, WireError } from '../../protocol/core/base/bytes.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
@@ -44,8 +44,8 @@ import { Ballot, type Voter } from './ballot.ts'
 import { LogStore, type Rows, sizeOfEntry } from './log-store.ts'
 
 /**
- * The extra cost of creating a document: its tables, its expiry and alarm, and its entry in the backup
- * catalog.
+ * The extra cost of creating a document: its tables, its expiry and alarm, and its entry in the
+ * backup catalog.
  */
 export const NEW_DOCUMENT_COST = { rows: 14, bytes: 24_576 } as const
 
@@ -57,7 +57,9 @@ export interface SocketRecord extends Voter {
   slot?: number | undefined
   /** True while the socket has read the whole log. New entries are pushed to such sockets. */
   isCurrent?: boolean
-  /** True once the socket has caught up for the first time. Live frames are relayed to such sockets. */
+  /**
+   * True once the socket has caught up for the first time. Live frames are relayed to such sockets.
+   */
   isPresent?: boolean
 }
 
@@ -90,14 +92,19 @@ export interface LogServerOptions {
   welcome?(client: LogClient): void
 }
 
-/** Encryption overhead allowed for in a live frame: the nonce, the tag, the MAC and the signature. */
+/**
+ * Encryption overhead allowed for in a live frame: the nonce, the tag, the MAC and the signature.
+ */
 const SEAL_BYTES = 128
 /**
- * Maximum number of uploaded parts held in memory, which is enough for two blobs of the maximum size. Above this limit, the upload that has
- * been idle longest is dropped.
+ * Maximum number of uploaded parts held in memory, which is enough for two blobs of the maximum
+ * size. Above this limit, the upload that has been idle longest is dropped.
  */
 const UPLOAD_PARTS_MAX = (2 * BLOB_BYTES_MAX) / CHUNK_BYTES
-/** Uploads in progress. The map is global because all documents in an isolate share its memory limit. */
+/**
+ * Uploads in progress. The map is global because all documents in an isolate share its memory
+ * limit.
+ */
 const uploads = new Map<LogClient, Uint8Array[]>()
 
 export class LogServer {
@@ -118,7 +125,9 @@ export class LogServer {
     this.#ballot = new Ballot(options.rows, this.log)
   }
 
-  /** Relays live frames immediately. Requests are queued, because verifying them is asynchronous. */
+  /**
+   * Relays live frames immediately. Requests are queued, because verifying them is asynchronous.
+   */
   receive(client: LogClient, frame: DocumentFrame): Promise<void> | undefined {
     if (frame.kind === 'edit' || frame.kind === 'awareness') return void this.#relay(client, frame)
     const done = this.#requests.then(async () => {
@@ -141,7 +150,10 @@ export class LogServer {
     this.#endPresence(client)
   }
 
-  /** Finds the member or invitation that an access key belongs to, or the slot that an admin has added for the caller's peer id. */
+  /**
+   * Finds the member or invitation that an access key belongs to, or the slot that an admin has
+   * added for the caller's peer id.
+   */
   async slotOf(accessKey: Uint8Array, peer: Uint8Array = NO_BYTES): Promise<RosterSlot | Denial> {
     const hash = await this.#options.suite.hash.sha256(accessKey)
     const { slots, version } = this.log.roster
@@ -149,7 +161,8 @@ export class LogServer {
       (slot) => equalBytes(slot.accessHash, hash) || (slot.isAdded && equalBytes(slot.id, peer)),
     )
     return (
-      own.findLast((slot) => slot.until > version && !this.#hasExpired(slot)) ?? this.#denialOf(own.at(-1))
+      own.findLast((slot) => slot.until > version && !this.#hasExpired(slot)) ??
+      this.#denialOf(own.at(-1))
     )
   }
 
@@ -179,8 +192,10 @@ export class LogServer {
 
   #relay(client: LogClient, { kind, payload }: DocumentFrame): void {
     if (payload.length > LIVE_BYTES_MAX + SEAL_BYTES) return client.close('too-large')
-    // A live edit requires write access, because the members who receive the edit may append it to the log.
-    const isAllowed = kind === 'edit' ? this.#mayWrite(client) : !(client.denied() & DENIED.presence)
+    // A live edit requires write access, because the members who receive the edit may append it to
+    // the log.
+    const isAllowed =
+      kind === 'edit' ? this.#mayWrite(client) : !(client.denied() & DENIED.presence)
     if (isAllowed && client.record.isPresent)
       this.#broadcast(documentFrame(kind, client.record.address, payload), client)
   }
@@ -207,7 +222,8 @@ export class LogServer {
   }
 
   /**
-   * Builds the next page, starting with the roster. The holder of an invitation can read only the roster, and must join to see the content.
+   * Builds the next page, starting with the roster. The holder of an invitation can read only the
+   * roster, and must join to see the content.
    */
   #page(request: ReadRequest, slot: RosterSlot): LogPage {
     const { log } = this
@@ -230,8 +246,20 @@ export class LogServer {
 
   #pageWith(fields: Partial<LogPage>): LogPage {
     const { roster, head } = this.log
-    const empty = { isLast: false, isRestart: false, roster: [], votes: [], entries: [], after: head.seq }
-    return { ...empty, version: roster.version, rosterHash: roster.hashAt(roster.version), ...fields }
+    const empty = {
+      isLast: false,
+      isRestart: false,
+      roster: [],
+      votes: [],
+      entries: [],
+      after: head.seq,
+    }
+    return {
+      ...empty,
+      version: roster.version,
+      rosterHash: roster.hashAt(roster.version),
+      ...fields,
+    }
   }
 
   async #append(client: LogClient, bytes: Uint8Array, unreadSeq: number): Promise<RequestResult> {
@@ -242,7 +270,8 @@ export class LogServer {
     if (entry.version !== this.log.roster.version) return 'stale'
     if (!isEdit(entry) && entry.kind !== 'vote')
       return this.#changeRoster(client, entry, signatures, unreadSeq)
-    if (entry.signer !== client.record.slot || !(await signatures.verify([entry]))) return 'not-allowed'
+    if (entry.signer !== client.record.slot || !(await signatures.verify([entry])))
+      return 'not-allowed'
     if (entry.kind === 'vote') return this.#vote(client, entry, parts)
     if (!this.#mayWrite(client) || entry.body.length > CHUNK_BYTES) return 'not-allowed'
     const { log } = this
@@ -264,8 +293,8 @@ export class LogServer {
   }
 
   /**
-   * Appends a roster entry. Any socket may upload a validly signed entry, because an edge that has lost its data does not know who the
-   * members are.
+   * Appends a roster entry. Any socket may upload a validly signed entry, because an edge that has
+   * lost its data does not know who the members are.
    */
   async #changeRoster(
     client: LogClient,
@@ -277,20 +306,28 @@ export class LogServer {
     const { kind } = entry
     const member = this.#memberOf(client)
     const change = await signatures.verifyChange(entry)
-    // Admins are exempt from the expiry check, because after a restore from backup they may have to upload a join whose invitation has
-    // since expired.
-    const isLate = kind === 'join' && member?.role !== 'admin' && this.#hasExpired(log.roster.signerOf(entry))
+    // Admins are exempt from the expiry check, because after a restore from backup they may have to
+    // upload a join whose invitation has since expired.
+    const isLate =
+      kind === 'join' && member?.role !== 'admin' && this.#hasExpired(log.roster.signerOf(entry))
     if (change === undefined || isLate) return 'not-allowed'
     if (needsSendRight(entry) && client.denied() & DENIED.send) return 'not-allowed'
     const { bytesMax, nowMs } = this.#options
-    // A removal lists the entries that stay valid, so its author must know the checkpoint and the whole log.
-    if (kind === 'remove' && unreadSeq > 0 && (unreadSeq <= log.head.seq || !client.record.isCurrent)) {
+    // A removal lists the entries that stay valid, so its author must know the checkpoint and the
+    // whole log.
+    if (
+      kind === 'remove' &&
+      unreadSeq > 0 &&
+      (unreadSeq <= log.head.seq || !client.record.isCurrent)
+    ) {
       this.#pausedUntilMs = nowMs() + REMOVAL_PAUSE_MS
       return 'stale'
     }
-    // Only `create`, `invite` and `add` entries are refused when the log is full, so a writer cannot block its own removal by filling the log.
+    // Only `create`, `invite` and `add` entries are refused when the log is full, so a writer
+    // cannot block its own removal by filling the log.
     const isOptional = kind === 'create' || kind === 'invite' || kind === 'add'
-    if ((isOptional ? log.bytes : log.rosterBytes / 2) + sizeOfEntry(entry) > bytesMax) return 'over-quota'
+    if ((isOptional ? log.bytes : log.rosterBytes / 2) + sizeOfEntry(entry) > bytesMax)
+      return 'over-quota'
     // A deletion that frees storage must work even when the budget is used up.
     const freedBytes = kind === 'delete' ? log.bytes - log.rosterBytes - sizeOfEntry(entry) : 0
     if (freedBytes > 0) client.release?.(freedBytes)
@@ -314,13 +351,25 @@ export class LogServer {
     return 'ok'
   }
 
-  async #vote(client: LogClient, vote: LogEntry, parts: readonly Uint8Array[]): Promise<RequestResult> {
+  async #vote(
+    client: LogClient,
+    vote: LogEntry,
+    parts: readonly Uint8Array[],
+  ): Promise<RequestResult> {
     const position = positionOf(vote)
     // Requiring the digest proves that the voter has actually read the log.
-    if (!this.#ballot.mayVote(client.record) || position.seq !== this.#ballot.seq || !this.log.has(position))
+    if (
+      !this.#ballot.mayVote(client.record) ||
+      position.seq !== this.#ballot.seq ||
+      !this.log.has(position)
+    )
       return 'stale'
     if (blobOf(vote).length > Math.min(BLOB_BYTES_MAX, this.#options.bytesMax)) return 'over-quota'
-    const first = this.#ballot.confirmedBy(vote, this.#memberOf(client) as RosterSlot, this.#options.nowMs())
+    const first = this.#ballot.confirmedBy(
+      vote,
+      this.#memberOf(client) as RosterSlot,
+      this.#options.nowMs(),
+    )
     if (first === undefined) {
       await client.pay?.(costOf(vote, []))
       const isAgreed = this.#ballot.add(client.record, vote)
@@ -345,7 +394,8 @@ export class LogServer {
     const { seq } = this.#ballot
     if (seq === undefined || this.#ballot.isWaiting(nowMs)) return
     const candidates = [...this.clients].filter((client) => {
-      const slot = client.record.isCurrent && !(client.denied() & DENIED.send) && this.#memberOf(client)
+      const slot =
+        client.record.isCurrent && !(client.denied() & DENIED.send) && this.#memberOf(client)
       return slot && this.#ballot.mayRequestVote(client.record, slot, nowMs)
     })
     const chosen = candidates[Math.floor(this.#options.random() * candidates.length)]
@@ -376,7 +426,9 @@ export class LogServer {
     const isWhole =
       length <= BLOB_BYTES_MAX &&
       parts.length === Math.ceil(length / CHUNK_BYTES) &&
-      parts.every((part, index) => part.length === Math.min(CHUNK_BYTES, length - index * CHUNK_BYTES))
+      parts.every(
+        (part, index) => part.length === Math.min(CHUNK_BYTES, length - index * CHUNK_BYTES),
+      )
     return isWhole && equalBytes(await this.#options.suite.hash.sha256(...parts), hash)
   }
 
@@ -395,7 +447,9 @@ export class LogServer {
     this.#endPresence(client)
     Object.assign(client.record, { slot: undefined, isCurrent: false })
     client.save()
-    client.send(documentFrame('denied', this.log.roster.version, Uint8Array.of(DENIALS.indexOf(denial))))
+    client.send(
+      documentFrame('denied', this.log.roster.version, Uint8Array.of(DENIALS.indexOf(denial))),
+    )
   }
 
   #endPresence({ record }: LogClient): void {
@@ -405,7 +459,8 @@ export class LogServer {
   }
 
   #broadcast(frame: Uint8Array, sender?: LogClient): void {
-    for (const client of this.clients) if (client.record.isPresent && client !== sender) client.send(frame)
+    for (const client of this.clients)
+      if (client.record.isPresent && client !== sender) client.send(frame)
   }
 
   #memberOf({ record }: LogClient): RosterSlot | undefined {
@@ -427,9 +482,15 @@ export class LogServer {
   }
 }
 
-/** The entry and each part of its blob take one row apiece. Each row costs two writes: one to insert the row and one to delete it later. */
+/**
+ * The entry and each part of its blob take one row apiece. Each row costs two writes: one to insert
+ * the row and one to delete it later.
+ */
 function costOf(entry: LogEntry, parts: readonly Uint8Array[], extra: Amount = NOTHING): Amount {
-  const bytes = [entry.content, entry.signature, ...parts].reduce((sum, { length }) => sum + length, 0)
+  const bytes = [entry.content, entry.signature, ...parts].reduce(
+    (sum, { length }) => sum + length,
+    0,
+  )
   return { rows: 2 * (1 + parts.length) + extra.rows, bytes: bytes + extra.bytes }
 }
 

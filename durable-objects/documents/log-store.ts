@@ -28,7 +28,10 @@ export interface StoredEntry {
 }
 
 interface Head extends LogPosition {
-  /** The total size of all log entries up to this position, including those that a checkpoint has replaced. */
+  /**
+   * The total size of all log entries up to this position, including those that a checkpoint has
+   * replaced.
+   */
   readonly total: number
 }
 
@@ -43,14 +46,19 @@ export const storedForm = (entry: LogEntry): StoredEntry => ({
   bytes: encodeLogEntry(entry).slice(),
   hash: entry.hash,
 })
-export const entryFrom = ({ bytes, hash }: StoredEntry): LogEntry => ({ ...parseLogEntry(bytes), hash })
+export const entryFrom = ({ bytes, hash }: StoredEntry): LogEntry => ({
+  ...parseLogEntry(bytes),
+  hash,
+})
 
 const entryKey = (seq: number) => `entry/${String(seq).padStart(10, '0')}`
 
 /** Returns how many bytes an entry counts towards the quota. */
 export function sizeOfEntry(entry: LogEntry): number {
   return (
-    entry.content.length + entry.signature.length + (entry.kind === 'largeEdit' ? blobOf(entry).length : 0)
+    entry.content.length +
+    entry.signature.length +
+    (entry.kind === 'largeEdit' ? blobOf(entry).length : 0)
   )
 }
 
@@ -66,7 +74,11 @@ export class LogStore {
     this.checkpoint = rows.get('checkpoint') ?? { ...LOG_START, total: 0, votes: [], length: 0 }
     const [last] = rows.list<Head>({ prefix: 'entry/', reverse: true, limit: 1 })
     this.head = last?.[1] ?? this.checkpoint
-    for (let row = this.#rosterRow(0); row !== undefined; row = this.#rosterRow(this.roster.version)) {
+    for (
+      let row = this.#rosterRow(0);
+      row !== undefined;
+      row = this.#rosterRow(this.roster.version)
+    ) {
       const entry = entryFrom(row)
       this.#apply(entry, this.roster.check(entry) ?? {})
     }
@@ -103,7 +115,10 @@ export class LogStore {
     return found !== undefined && equalBytes(found.digest, digest)
   }
 
-  /** Returns one page of entries. An entry's signature is omitted if the same signer's signature on a later entry also covers it. */
+  /**
+   * Returns one page of entries. An entry's signature is omitted if the same signer's signature on
+   * a later entry also covers it.
+   */
   entriesAfter(seq: number): Uint8Array[] {
     const entries: LogEntry[] = []
     const uncovered = new Map<string, number>()
@@ -111,7 +126,8 @@ export class LogStore {
       const entry = entryFrom(this.#rows.get(entryKey(seq + entries.length + 1)) as StoredEntry)
       const index = uncovered.get(`${entry.signer} ${entry.previous}`)
       const covered = entries[index ?? -1]
-      if (index !== undefined && covered !== undefined) entries[index] = { ...covered, signature: NO_BYTES }
+      if (index !== undefined && covered !== undefined)
+        entries[index] = { ...covered, signature: NO_BYTES }
       bytes += entry.content.length + entry.signature.length - (covered?.signature.length ?? 0)
       uncovered.set(`${entry.signer} ${entry.hash}`, entries.push(entry) - 1)
     }
@@ -136,7 +152,13 @@ export class LogStore {
     this.#deleteBlob(0)
     this.#putBlob(0, parts)
     const length = parts.reduce((sum, part) => sum + part.length, 0)
-    this.checkpoint = { seq, digest, total, length, votes: votes.map((vote) => storedForm(vote).bytes) }
+    this.checkpoint = {
+      seq,
+      digest,
+      total,
+      length,
+      votes: votes.map((vote) => storedForm(vote).bytes),
+    }
     this.#rows.put('checkpoint', this.checkpoint)
   }
 

@@ -1,5 +1,5 @@
-// Tracks when a mailbox's owner was last seen. This file stores the owner's device list, and detects abandoned mailboxes so
-// that their storage and metrics can be deleted.
+// Tracks when a mailbox's owner was last seen. This file stores the owner's device list, and
+// detects abandoned mailboxes so that their storage and metrics can be deleted.
 
 import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { ownerCost } from '../../protocol/mail/cost.ts'
@@ -16,7 +16,10 @@ import { MAILBOX_ABANDONED_MS } from '../../protocol/mail/mailbox/limits.ts'
 import type { Alarm } from '../core/alarm.ts'
 import type { MetricsReporter } from '../core/metrics-reporter.ts'
 
-/** The time of the owner's last connection is stored only to this precision, because each update costs a row write. */
+/**
+ * The time of the owner's last connection is stored only to this precision, because each update
+ * costs a row write.
+ */
 const EXPIRY_PRECISION_MS = 7 * 24 * 3_600_000
 
 const DEVICES_KEY = 'devices'
@@ -30,14 +33,23 @@ export function storedDevices({ kv }: DurableObjectStorage): readonly ListedDevi
 const REMOVALS_KEY = 'removals'
 const REMOVED_MAX = 64
 
-export const storedRemovals = ({ kv }: DurableObjectStorage) => kv.get<Removals>(REMOVALS_KEY) ?? NO_REMOVALS
+export const storedRemovals = ({ kv }: DurableObjectStorage) =>
+  kv.get<Removals>(REMOVALS_KEY) ?? NO_REMOVALS
 
 export function storedSlot(storage: DurableObjectStorage, id: string, device: NewDevice) {
   return slotFor(storedDevices(storage), id, device, Date.now(), storedRemovals(storage))
 }
 
-/** Adds a device or updates its last-seen time. `hasEvicted` is true if the device took over another device's slot. */
-export function storeDevice(storage: DurableObjectStorage, id: string, device: NewDevice, nowMs: number) {
+/**
+ * Adds a device or updates its last-seen time. `hasEvicted` is true if the device took over another
+ * device's slot.
+ */
+export function storeDevice(
+  storage: DurableObjectStorage,
+  id: string,
+  device: NewDevice,
+  nowMs: number,
+) {
   const slot = storedSlot(storage, id, device)
   if (typeof slot === 'string') return slot
   const devices = [...storedDevices(storage)]
@@ -49,10 +61,16 @@ export function storeDevice(storage: DurableObjectStorage, id: string, device: N
 }
 
 /** Returns the slot that the device had, or -1 if it is not listed. */
-export function storeRemoval(storage: DurableObjectStorage, id: string, issuedAtMs: number, isSelf: boolean) {
+export function storeRemoval(
+  storage: DurableObjectStorage,
+  id: string,
+  issuedAtMs: number,
+  isSelf: boolean,
+) {
   const devices = storedDevices(storage)
   const slot = devices.findIndex((device) => device.id === id)
-  // A device that has signed itself out may still be hostile, so removing it again counts as a removal.
+  // A device that has signed itself out may still be hostile, so removing it again counts as a
+  // removal.
   if (slot < 0) return slot
   const removed = { ...(devices[slot] as ListedDevice), isRemoved: true, seenAtMs: Date.now() }
   storage.kv.put(DEVICES_KEY, devices.with(slot, removed))
@@ -77,7 +95,12 @@ export class MailboxExpiry {
   readonly #mailboxes: MailboxNamespace
   readonly #reporter: MetricsReporter
 
-  constructor(ctx: DurableObjectState, alarm: Alarm, mailboxes: MailboxNamespace, reporter: MetricsReporter) {
+  constructor(
+    ctx: DurableObjectState,
+    alarm: Alarm,
+    mailboxes: MailboxNamespace,
+    reporter: MetricsReporter,
+  ) {
     this.#ctx = ctx
     this.#alarm = alarm
     this.#mailboxes = mailboxes
@@ -85,14 +108,17 @@ export class MailboxExpiry {
   }
 
   /**
-   * Records that the owner has connected. This postpones the deletion of the mailbox. The write is charged to the storage budget, so that
-   * one address cannot keep any number of mailboxes alive for free. Storing the first expiry time is included in the cost of creating the
-   * mailbox.
+   * Records that the owner has connected. This postpones the deletion of the mailbox. The write is
+   * charged to the storage budget, so that one address cannot keep any number of mailboxes alive
+   * for free. Storing the first expiry time is included in the cost of creating the mailbox.
    */
   noteOwnerSeen(budget: Budget, payer: Payer): void {
     const storedMs = this.#ctx.storage.kv.get<number>(EXPIRY_KEY) ?? Number.POSITIVE_INFINITY
-    if (payer === undefined || storedMs >= Date.now() + MAILBOX_ABANDONED_MS) return void this.#postpone()
-    this.#ctx.waitUntil(budget.tryToPay(payer, ownerCost(1)).then((isPaid) => isPaid && this.#postpone()))
+    if (payer === undefined || storedMs >= Date.now() + MAILBOX_ABANDONED_MS)
+      return void this.#postpone()
+    this.#ctx.waitUntil(
+      budget.tryToPay(payer, ownerCost(1)).then((isPaid) => isPaid && this.#postpone()),
+    )
   }
 
   /** Returns the time at which the mailbox will count as abandoned. */
@@ -107,27 +133,38 @@ export class MailboxExpiry {
   }
 
   /**
-   * Calls `erase` if the mailbox is abandoned. If the mailbox is still needed, this sets the next alarm. Call this only when the mailbox is
-   * empty.
+   * Calls `erase` if the mailbox is abandoned. If the mailbox is still needed, this sets the next
+   * alarm. Call this only when the mailbox is empty.
    */
   async check(isInUse: boolean, erase: () => Promise<void>): Promise<void> {
-    const atMs = (isInUse ? undefined : this.#ctx.storage.kv.get<number>(EXPIRY_KEY)) ?? this.#postpone()
+    const atMs =
+      (isInUse ? undefined : this.#ctx.storage.kv.get<number>(EXPIRY_KEY)) ?? this.#postpone()
     if (atMs > Date.now()) return this.#alarm.noLaterThan(atMs)
     // Block other requests, so that no put is confirmed between this decision and the deletion.
     await this.#ctx.blockConcurrencyWhile(async () => {
-      const isReleased = async () => !(await this.#isNeeded()) && this.#reporter.remove().then(() => true)
+      const isReleased = async () =>
+        !(await this.#isNeeded()) && this.#reporter.remove().then(() => true)
       if (await isReleased().catch(() => false)) await erase()
       else this.#alarm.noLaterThan(Date.now() + EXPIRY_PRECISION_MS)
     })
   }
 
-  /** Returns true if this mailbox holds the device list and another device's mailbox still exists. */
+  /**
+   * Returns true if this mailbox holds the device list and another device's mailbox still exists.
+   */
   async #isNeeded(): Promise<boolean> {
     const mailbox = parseMailboxName(this.#ctx.id.name)
-    if (mailbox === undefined || this.#ctx.id.name !== mailboxObjectName(mailbox.network, mailbox.id))
+    if (
+      mailbox === undefined ||
+      this.#ctx.id.name !== mailboxObjectName(mailbox.network, mailbox.id)
+    )
       return false
     for (let slot = 1; slot < storedDevices(this.#ctx.storage).length; slot++)
-      if (await this.#mailboxes.getByName(mailboxObjectName(mailbox.network, mailbox.id, slot)).opened())
+      if (
+        await this.#mailboxes
+          .getByName(mailboxObjectName(mailbox.network, mailbox.id, slot))
+          .opened()
+      )
         return true
     return false
   }

@@ -10,8 +10,8 @@ import type { AccessRules, Put } from '../../protocol/mail/mailbox/types.ts'
 import { subtle } from '../core/native-suite.ts'
 
 /**
- * The key cache is large enough for the owner's access keys and four challenge keys: today's and yesterday's, for the current and the
- * previous secret.
+ * The key cache is large enough for the owner's access keys and four challenge keys: today's and
+ * yesterday's, for the current and the previous secret.
  */
 const CACHED_KEYS_MAX = MAILBOX_ACCESS_KEYS_MAX + 4
 
@@ -27,10 +27,11 @@ export class ProofVerifier {
   }
 
   /**
-   * Verifies a batch in order, and returns the puts that have passed. It stops at a request that could not be decoded, at the first
-   * refusal, and after the first proof of work.
+   * Verifies a batch in order, and returns the puts that have passed. It stops at a request that
+   * could not be decoded, at the first refusal, and after the first proof of work.
    *
-   * @param address The keyed hash of the sender's network address, or undefined if the edge does not apply limits per address.
+   * @param address The keyed hash of the sender's network address, or undefined if the edge does
+   * not apply limits per address.
    */
   async verify(
     requests: readonly (PutRequest | undefined)[],

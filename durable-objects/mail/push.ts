@@ -1,4 +1,5 @@
-// Web Push for a mailbox: wakes the owner's device when mail arrives while that device is offline. The push has no content.
+// Web Push for a mailbox: wakes the owner's device when mail arrives while that device is offline.
+// The push has no content.
 
 import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { type VapidSubtle, vapidKey } from '../../protocol/mail/crypto/vapid.ts'
@@ -6,7 +7,9 @@ import { isPushService, PUSH_SETTINGS, type Subscription } from '../../protocol/
 
 /** An offline device gets at most one push per interval, however much mail arrives. */
 const PUSH_EVERY_MS = 600_000
-/** If the push service does not accept a push, the next push may be sent after this shorter delay. */
+/**
+ * If the push service does not accept a push, the next push may be sent after this shorter delay.
+ */
 const PUSH_RETRY_MS = 30_000
 const PUSH_TIMEOUT_MS = 5_000
 /** How long the push service stores a push for a device that is switched off. */
@@ -20,7 +23,9 @@ interface Stored extends Subscription {
 }
 
 const KEY = 'push'
-/** Stored in place of a deleted subscription, so that unsubscribing does not reset the quiet period. */
+/**
+ * Stored in place of a deleted subscription, so that unsubscribing does not reset the quiet period.
+ */
 const NONE: Subscription = { endpoint: '', contact: '' }
 /** The statuses with which a push service reports that a subscription has ended. */
 const GONE = [404, 410]
@@ -35,8 +40,8 @@ export class Pusher {
   }
 
   /**
-   * Replaces or deletes the subscription, without resetting the quiet period that follows each push. The Worker has already checked
-   * the caller and the endpoint.
+   * Replaces or deletes the subscription, without resetting the quiet period that follows each
+   * push. The Worker has already checked the caller and the endpoint.
    */
   subscribe(subscription: Subscription | null): void {
     if (!this.#settings.PUSH_SECRET) return
@@ -48,8 +53,8 @@ export class Pusher {
   }
 
   /**
-   * Maximum number of row writes that one push causes: one each for starting the quiet period, shortening it after a failure, and
-   * ending it.
+   * Maximum number of row writes that one push causes: one each for starting the quiet period,
+   * shortening it after a failure, and ending it.
    */
   get rowsPerPush(): number {
     return this.#stored === undefined ? 0 : 3
@@ -86,13 +91,17 @@ export class Pusher {
 
   async #push(subscription: Subscription): Promise<void> {
     const status = await this.#send(subscription).catch(() => undefined)
-    if (this.#stored?.endpoint !== subscription.endpoint || (status !== undefined && status < 300)) return
+    if (this.#stored?.endpoint !== subscription.endpoint || (status !== undefined && status < 300))
+      return
     if (GONE.includes(status ?? 0)) this.#ctx.storage.kv.delete(KEY)
     else this.#store(subscription, Date.now() + PUSH_RETRY_MS)
   }
 
   async #send({ endpoint, contact }: Subscription): Promise<number | undefined> {
-    const { PUSH_SECRET: secret, PUSH_SERVICES: services } = readSettings(PUSH_SETTINGS, this.#settings)
+    const { PUSH_SECRET: secret, PUSH_SERVICES: services } = readSettings(
+      PUSH_SETTINGS,
+      this.#settings,
+    )
     const { origin } = new URL(endpoint)
     if (secret === undefined || !isPushService(services, origin)) return undefined
     const key = await vapidKey(crypto.subtle as unknown as VapidSubtle, secret)

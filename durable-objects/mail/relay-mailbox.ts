@@ -1,11 +1,12 @@
 // The Durable Object of one mailbox.
 //
-// The mailbox machine (protocol/mail/mailbox/machine.ts) decides what to store, deliver and delete. This class provides the machine's
-// storage, the owner's socket and the alarm. Before it calls the machine, it does the asynchronous work of verifying proofs and charging
-// storage budgets. Senders reach the mailbox through RPC calls from the Worker.
+// The mailbox machine (protocol/mail/mailbox/machine.ts) decides what to store, deliver and delete.
+// This class provides the machine's storage, the owner's socket and the alarm. Before it calls the
+// machine, it does the asynchronous work of verifying proofs and charging storage budgets. Senders
+// reach the mailbox through RPC calls from the Worker.
 //
-// Cloudflare's output gate holds back responses until earlier writes are durable, so a confirmed put is on
-// disk.
+// Cloudflare's output gate holds back responses until earlier writes are durable, so a confirmed
+// put is on disk.
 
 import type { PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'
@@ -42,7 +43,11 @@ import {
 import { MAIL_UNREADABLE_MAX } from '../../protocol/mail/limits.ts'
 import { type MailboxSettings, mailboxConfig } from '../../protocol/mail/mailbox/config.ts'
 import { SEQ_LIMIT } from '../../protocol/mail/mailbox/cursor.ts'
-import { type MailboxAddress, type NewDevice, parseMailboxName } from '../../protocol/mail/mailbox/devices.ts'
+import {
+  type MailboxAddress,
+  type NewDevice,
+  parseMailboxName,
+} from '../../protocol/mail/mailbox/devices.ts'
 import { MAILBOX_FRAME_BYTES_MAX, MAILBOX_PREKEYS_LOW } from '../../protocol/mail/mailbox/limits.ts'
 import { MailboxMachine } from '../../protocol/mail/mailbox/machine.ts'
 import { PrekeyDispenser } from '../../protocol/mail/mailbox/prekey-dispenser.ts'
@@ -103,21 +108,28 @@ interface OwnerState {
 }
 
 /**
- * The rate limit for the owner's frames, which is the same as in a room. It does not apply to acknowledgements that delete an envelope. A
- * socket that exceeds the limit is closed with `flooding`.
+ * The rate limit for the owner's frames, which is the same as in a room. It does not apply to
+ * acknowledgements that delete an envelope. A socket that exceeds the limit is closed with
+ * `flooding`.
  */
 const OWNER_RATE: Rate = { perSecond: TOKENS_PER_SECOND, burst: TOKENS_BURST }
 /**
- * Maximum number of batches being verified at once. Their envelopes can take 64 MiB, half of an isolate's
- * memory. Further batches are refused as `rate-limited`.
+ * Maximum number of batches being verified at once. Their envelopes can take 64 MiB, half of an
+ * isolate's memory. Further batches are refused as `rate-limited`.
  */
 const VERIFYING_MAX = 256
 const BUSY_RETRY_MS = 250
-/** The storage key for the number of prekey bytes that have already been charged to the owner's budget. */
+/**
+ * The storage key for the number of prekey bytes that have already been charged to the owner's
+ * budget.
+ */
 const PAID_PREKEYS_KEY = 'paidPrekeyBytes'
 /** The storage key that marks the mailbox of a replaced identity. */
 const REPLACED_KEY = 'isReplaced'
-/** The storage key, in an identity's first mailbox, for the ids of envelopes that its devices could not decrypt. */
+/**
+ * The storage key, in an identity's first mailbox, for the ids of envelopes that its devices could
+ * not decrypt.
+ */
 const UNREADABLE_KEY = 'unreadable'
 
 export class RelayMailbox extends SocketObject<MailboxEnv> {
@@ -162,7 +174,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     this.#proofs = new ProofVerifier(env, this.#mailbox?.id ?? new Uint8Array(SIZES.hash))
   }
 
-  // ---- the owner's socket -----------------------------------------------------------------------------------
+  // ---- the owner's socket -----------------------------------------------------------------------
 
   protected async accept(upgrade: Upgrade): Promise<Refusal | undefined> {
     const hello = helloOf(upgrade.headers.get(HELLO_HEADER) ?? '')
@@ -198,7 +210,8 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     const bytes = typeof message === 'string' ? new Uint8Array() : new Uint8Array(message)
     const isTooLarge = bytes.length > MAILBOX_FRAME_BYTES_MAX
     const frame = isTooLarge ? undefined : tryDecodeMail(bytes)
-    // Acknowledgements that delete an envelope are not rate limited, because the limits on senders already bound the number of envelopes.
+    // Acknowledgements that delete an envelope are not rate limited, because the limits on senders
+    // already bound the number of envelopes.
     if (frame?.kind === 'ack' && this.deleteEnvelopes(frame.ids)) return
     const wantsPass = bytes.length === 1 && bytes[0] === FRAME.passWanted
     if (!this.sockets.spend(socket, OWNER_RATE, wantsPass ? TOKEN_COST.pass : TOKEN_COST.message)) {
@@ -227,20 +240,32 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   // ---- RPC methods, called by the Worker and by other mailboxes ------------------------------
 
   /**
-   * Stores a batch of envelopes in order. Each one is verified, limited and charged exactly as if it had arrived alone.
+   * Stores a batch of envelopes in order. Each one is verified, limited and charged exactly as if
+   * it had arrived alone.
    *
-   * The batch ends at the first envelope that is not stored, so that later ones cannot overtake it. It also ends after an envelope from a
-   * stranger, so that one request cannot make the mailbox verify many proofs of work. The sender then sends the rest again, so
-   * only a refusal or an error of the first envelope has to be reported.
+   * The batch ends at the first envelope that is not stored, so that later ones cannot overtake it.
+   * It also ends after an envelope from a stranger, so that one request cannot make the mailbox
+   * verify many proofs of work. The sender then sends the rest again, so only a refusal or an error
+   * of the first envelope has to be reported.
    */
-  async put(audience: Uint8Array, batch: Uint8Array, address?: string, payer?: Payer): Promise<PutResult> {
+  async put(
+    audience: Uint8Array,
+    batch: Uint8Array,
+    address?: string,
+    payer?: Payer,
+  ): Promise<PutResult> {
     const requests = (trySplitPutBatch(batch) ?? []).map(tryDecodePutRequest)
     if (requests[0] === undefined) return refused('malformed')
     if (!this.opened()) return refused('no-such-mailbox')
     if (this.#verifying >= VERIFYING_MAX) return refused('rate-limited', BUSY_RETRY_MS)
     this.#verifying++
     try {
-      const { puts, refusal } = await this.#proofs.verify(requests, audience, address, this.#owner.access())
+      const { puts, refusal } = await this.#proofs.verify(
+        requests,
+        audience,
+        address,
+        this.#owner.access(),
+      )
       if (refusal !== undefined) {
         this.#machine.countRefusal(refusal)
         this.#reporter.changed(payer)
@@ -269,7 +294,10 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     return deleted
   }
 
-  /** Stores prekeys whose signature the Worker has verified. Publishing the same keys again has no effect. */
+  /**
+   * Stores prekeys whose signature the Worker has verified. Publishing the same keys again has no
+   * effect.
+   */
   async publish(publication: Uint8Array, payer?: Payer): Promise<number> {
     await this.#open(payer)
     const split = splitPublication(publication)
@@ -284,13 +312,17 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     return this.#owner.oneTimeLeft
   }
 
-  /** To senders, the mailbox of a replaced identity no longer exists. That makes them look the user up again. */
+  /**
+   * To senders, the mailbox of a replaced identity no longer exists. That makes them look the user
+   * up again.
+   */
   opened(): boolean {
     return this.#owner.opened && this.ctx.storage.kv.get(REPLACED_KEY) === undefined
   }
 
   /**
-   * An owner whose socket has gone silent counts as offline. When a phone freezes a page, its socket stays open but stops pinging.
+   * An owner whose socket has gone silent counts as offline. When a phone freezes a page, its
+   * socket stays open but stops pinging.
    */
   isOwnerOffline(): boolean {
     const [socket] = this.sockets.all.keys()
@@ -307,8 +339,8 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   /**
-   * Stores the access rules. Nothing is charged if the rules are unchanged, so that owners can still connect and read mail when their
-   * budget is used up.
+   * Stores the access rules. Nothing is charged if the rules are unchanged, so that owners can
+   * still connect and read mail when their budget is used up.
    */
   async setAccess(rules: AccessRules, payer?: Payer): Promise<void> {
     await this.#open(payer)
@@ -341,7 +373,8 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     const devices = storedDevices(this.ctx.storage)
     if (devices[slot]?.id !== id) await this.#budget.pay(payer, NEW_DEVICE_COST)
     else {
-      // A known device must always be able to read its mail, so if its budget is used up we just skip updating its last-seen time.
+      // A known device must always be able to read its mail, so if its budget is used up we just
+      // skip updating its last-seen time.
       const isNewLogin = devices[slot]?.loginId !== device.loginId
       const isDue = isNewLogin || Date.now() - (devices[slot]?.seenAtMs ?? 0) >= SEEN_PRECISION_MS
       const isPaid = isDue && (await this.#budget.tryToPay(payer, ownerCost(1)))
@@ -354,7 +387,10 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     return storeRemoval(this.ctx.storage, id, issuedAtMs, isSelf)
   }
 
-  /** Called when this mailbox's device has been removed. Closes its socket, and deletes everything that was stored for it. */
+  /**
+   * Called when this mailbox's device has been removed. Closes its socket, and deletes everything
+   * that was stored for it.
+   */
   vacate(reason: 'device-removed' | 'identity-replaced'): void {
     for (const socket of this.sockets.all.keys()) this.sockets.close(socket, reason)
     if (!this.#owner.opened) return
@@ -377,12 +413,18 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
   /** Called by the health route and by tests. Writes nothing. */
   probe() {
-    return { opened: this.#owner.opened, sockets: this.sockets.all.size, storeFailures: this.#storeFailures }
+    return {
+      opened: this.#owner.opened,
+      sockets: this.sockets.all.size,
+      storeFailures: this.#storeFailures,
+    }
   }
 
   // ---- internal ------------------------------------------------------------------------------
 
-  /** Created lazily, because many calls do not need the machine and loading its index is expensive. */
+  /**
+   * Created lazily, because many calls do not need the machine and loading its index is expensive.
+   */
   get #machine(): MailboxMachine {
     if (this.#loadedMachine !== undefined) return this.#loadedMachine
     const store = new SqliteEnvelopeStore(this.#tables)
@@ -394,7 +436,8 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   /** Nothing is awaited between the writes, so the platform commits them together. */
   async #payAndStore(puts: readonly Put[], payer: Payer): Promise<PutResult> {
     const pushRows = this.isOwnerOffline() ? this.#pusher.rowsPerPush : 0
-    const costOf = (put: Put) => envelopeCost(put.envelope.length, put.ttlMs, wakesOwner(put) ? pushRows : 0)
+    const costOf = (put: Put) =>
+      envelopeCost(put.envelope.length, put.ttlMs, wakesOwner(put) ? pushRows : 0)
     const paid = puts.slice(0, await this.#budget.payInOrder(payer, puts.map(costOf)))
     this.sockets.closeExpired()
     this.#storeError = undefined
@@ -402,8 +445,10 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     let refusal: Refused | undefined
     let needsPush = false
     for (const put of paid) {
-      const outcome: PutOutcome = refusal ?? (this.#receive({ kind: 'put', put }).outcome as PutOutcome)
-      if (outcome.ok) stored.push({ id: put.id, known: outcome.known, expiresAtMs: outcome.expiresAtMs })
+      const outcome: PutOutcome =
+        refusal ?? (this.#receive({ kind: 'put', put }).outcome as PutOutcome)
+      if (outcome.ok)
+        stored.push({ id: put.id, known: outcome.known, expiresAtMs: outcome.expiresAtMs })
       else refusal = outcome
       if (outcome.ok && !outcome.known) needsPush ||= wakesOwner(put)
       else this.#budget.refund(payer, costOf(put))
@@ -415,7 +460,10 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     return refusal
   }
 
-  /** After hibernation, an old socket's close event can arrive when the owner has already reconnected. */
+  /**
+   * After hibernation, an old socket's close event can arrive when the owner has already
+   * reconnected.
+   */
   #ownerLeft(payer: Payer): void {
     if (this.sockets.all.size > 0) return
     this.#expiry.noteOwnerSeen(this.#budget, payer)
@@ -454,13 +502,17 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     }
     this.#sendToOwner(frames)
     this.#alarm.noLaterThan(this.#machine.wakeAtMs)
-    // A connected owner will acknowledge the envelope shortly, so we wait and then report both changes to the metrics service at once.
+    // A connected owner will acknowledge the envelope shortly, so we wait and then report both
+    // changes to the metrics service at once.
     const awaitsAck = (input.kind === 'put' || input.kind === 'hello') && this.sockets.all.size > 0
     if (!awaitsAck) this.#reportChanges()
     return result
   }
 
-  /** Reports stored and deleted envelopes to the metrics service. The cost of these reports is included in the cost of each envelope. */
+  /**
+   * Reports stored and deleted envelopes to the metrics service. The cost of these reports is
+   * included in the cost of each envelope.
+   */
   #reportChanges(): void {
     const { changes } = this.#machine
     if (changes !== this.#reportedChanges) this.#reporter.changed(undefined)
@@ -470,7 +522,8 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   /** Creates the mailbox if it does not exist. Only the creation is charged to the payer. */
   async #open(payer: Payer): Promise<void> {
     if (!this.#owner.opened) {
-      // A new owner's first requests arrive concurrently, and share a single charge for creating the mailbox.
+      // A new owner's first requests arrive concurrently, and share a single charge for creating
+      // the mailbox.
       this.#payingToOpen ??= this.#budget.pay(payer, NEW_MAILBOX_COST)
       await this.#payingToOpen.finally(() => {
         this.#payingToOpen = undefined

@@ -1,21 +1,24 @@
-// The tables of a mailbox. `npm run migrations` generates the SQL in migrations/ from this file, and a test
-// checks that they match.
+// The tables of a mailbox. `npm run migrations` generates the SQL in migrations/ from this file,
+// and a test checks that they match.
 //
-// Cloudflare bills for rows written, so there are no secondary indexes and the mailbox's counters have no row
-// of their own. The primary key is SQLite's rowid. `WITHOUT ROWID` writes the same number of rows, but its
-// inner nodes hold whole rows: inserting 4,000 envelopes of 4 KiB took 1.6 to 2 times as long (three rounds,
-// workerd 1.20261023.1).
+// Cloudflare bills for rows written, so there are no secondary indexes and the mailbox's counters
+// have no row of their own. The primary key is SQLite's rowid. `WITHOUT ROWID` writes the same
+// number of rows, but its inner nodes hold whole rows: inserting 4,000 envelopes of 4 KiB took 1.6
+// to 2 times as long (three rounds, workerd 1.20261023.1).
 
 import { integer, sqliteTable, text } from 'drizzle-orm/sqlite-core'
 import { bytes } from '../core/tables.ts'
 
 /**
- * One row per envelope. Deleting a row would be billed as a write, so we empty the row instead, and store the updated counters in that row
- * with the same write. New envelopes reuse empty rows first.
+ * One row per envelope. Deleting a row would be billed as a write, so we empty the row instead, and
+ * store the updated counters in that row with the same write. New envelopes reuse empty rows first.
  */
 export const envelopes = sqliteTable('envelopes', {
   rowId: integer().primaryKey(),
-  /** The revision of `counts`, or 0 if the row holds no counters. The row with the highest revision has the current counters. */
+  /**
+   * The revision of `counts`, or 0 if the row holds no counters. The row with the highest revision
+   * has the current counters.
+   */
   revision: integer().notNull(),
   /** The mailbox's counters, as JSON. */
   counts: text().notNull(),
@@ -36,8 +39,8 @@ export const owners = sqliteTable('owners', {
 })
 
 /**
- * The two most recent prekey publications. All one-time prekeys of a publication share its row, so publishing
- * writes one row.
+ * The two most recent prekey publications. All one-time prekeys of a publication share its row, so
+ * publishing writes one row.
  */
 export const publications = sqliteTable('publications', {
   number: integer().primaryKey(),
@@ -45,7 +48,8 @@ export const publications = sqliteTable('publications', {
   left: integer().notNull(),
   head: bytes().notNull(),
   /**
-   * The remaining one-time prekeys in the order they are handed out, each preceded by its length in two bytes.
+   * The remaining one-time prekeys in the order they are handed out, each preceded by its length in
+   * two bytes.
    */
   oneTime: bytes().notNull(),
 })

@@ -1,5 +1,5 @@
-// A mailbox's storage in SQLite. The tables are only created when the owner opens the mailbox, so requests to a mailbox that does not
-// exist store nothing.
+// A mailbox's storage in SQLite. The tables are only created when the owner opens the mailbox, so
+// requests to a mailbox that does not exist store nothing.
 
 import { desc, eq, gt, lt, sql } from 'drizzle-orm'
 import * as t from '../../protocol/core/base/codec.ts'
@@ -21,7 +21,10 @@ import { envelopes, owners, publications } from './schema.ts'
 function prepareStatements(db: Database) {
   const { rowId, id, head, envelope } = envelopes
   const atRow = eq(rowId, sql.placeholder('rowId'))
-  const counts = { revision: sql`${sql.placeholder('revision')}`, counts: sql`${sql.placeholder('counts')}` }
+  const counts = {
+    revision: sql`${sql.placeholder('revision')}`,
+    counts: sql`${sql.placeholder('counts')}`,
+  }
   return {
     /** Writes an envelope into a new or empty row, preserving any counters stored there. */
     put: db
@@ -53,7 +56,10 @@ export const mailboxTables = (storage: DurableObjectStorage) =>
   new PreparedTables(storage, migrations, prepareStatements)
 export type MailboxTables = ReturnType<typeof mailboxTables>
 
-/** Remembers which row holds each envelope. This in-memory index is updated only after a write has succeeded. */
+/**
+ * Remembers which row holds each envelope. This in-memory index is updated only after a write has
+ * succeeded.
+ */
 export class SqliteEnvelopeStore implements EnvelopeStore {
   readonly #tables: MailboxTables
   /** Row ids, by the `seq` of their envelope. */
@@ -102,7 +108,8 @@ export class SqliteEnvelopeStore implements EnvelopeStore {
       empty.run({ ...countsRow, counts: JSON.stringify(counts) })
       for (const rowId of deleted) remove.run({ rowId })
     }
-    // A single statement needs no transaction, and the transaction's savepoint would double the statement's cost.
+    // A single statement needs no transaction, and the transaction's savepoint would double the
+    // statement's cost.
     if (deleted.length === 0) write()
     else this.#tables.transaction(write)
     this.#countsRow = countsRow
@@ -193,7 +200,10 @@ export class SqliteOwnerStore implements OwnerStore {
       .get()
     if (db === undefined || row === undefined) return undefined
     const [oneTime, ...rest] = t.decode(ONE_TIME_PREKEYS, row.oneTime)
-    const remaining = { left: rest.length, oneTime: t.encode(ONE_TIME_PREKEYS, rest, row.oneTime.length) }
+    const remaining = {
+      left: rest.length,
+      oneTime: t.encode(ONE_TIME_PREKEYS, rest, row.oneTime.length),
+    }
     db.update(publications).set(remaining).where(eq(publications.number, row.number)).run()
     this.#kv.put(DRAWS_KEY, [...this.draws(), draw])
     return { head: row.head, oneTime: (oneTime as Uint8Array).slice() }
@@ -218,7 +228,8 @@ export class SqliteOwnerStore implements OwnerStore {
     const db = this.#tables.read()?.db
     if (db === undefined) return undefined // The mailbox was never opened, or has been deleted.
     const row = this.#rules ? undefined : db.select().from(owners).get()
-    if (row !== undefined) this.#rules = { keys: t.decode(ACCESS_KEYS, row.keys), strangers: row.strangers }
+    if (row !== undefined)
+      this.#rules = { keys: t.decode(ACCESS_KEYS, row.keys), strangers: row.strangers }
     return this.#rules
   }
 }

@@ -1,4 +1,5 @@
-// Checks the recent metrics against their thresholds, stores the alerts in the backlog's row, and sends them to the webhook ALERT_URL.
+// Checks the recent metrics against their thresholds, stores the alerts in the backlog's row, and
+// sends them to the webhook ALERT_URL.
 
 import { type Rate, take } from '../../protocol/core/base/token-bucket.ts'
 import { HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
@@ -18,8 +19,8 @@ const ALERT_HOLD_MS = 2 * MINUTE_MS
 const WEBHOOK_TIMEOUT_MS = 5_000
 
 /**
- * Limits how often the alarm fires, because each alarm writes two rows and anyone can trigger alerts. When this rate is exceeded,
- * notifications are delayed by up to ten minutes.
+ * Limits how often the alarm fires, because each alarm writes two rows and anyone can trigger
+ * alerts. When this rate is exceeded, notifications are delayed by up to ten minutes.
  */
 const ALARM_RATE: Rate = { perSecond: 1 / 600, burst: 60 }
 
@@ -30,7 +31,12 @@ export class Alerting {
   readonly #alerts: Alerts
   readonly #alarm: Alarm
 
-  constructor(ctx: DurableObjectState, backlog: Backlog, history: HistoryTable, webhook: string | undefined) {
+  constructor(
+    ctx: DurableObjectState,
+    backlog: Backlog,
+    history: HistoryTable,
+    webhook: string | undefined,
+  ) {
     this.#backlog = backlog
     this.#history = history
     this.#webhook = webhook || undefined
@@ -50,8 +56,8 @@ export class Alerting {
       ...this.#history.totals(MINUTE_MS, nowMs - ms + 1, nowMs + 1).values(),
     ]
     const recent = lastMinutes(ALERT_WINDOW_MS)
-    // Only the availability alert needs a whole hour of history. Reading a whole hour for every report would use a fifth of the Free plan's
-    // row read quota.
+    // Only the availability alert needs a whole hour of history. Reading a whole hour for every
+    // report would use a fifth of the Free plan's row read quota.
     const isActive = this.#alerts.all.some(
       ({ name, untilMs }) => name === 'availability' && untilMs > nowMs - HOUR_MS,
     )
@@ -64,21 +70,27 @@ export class Alerting {
   }
 
   view(nowMs: number) {
-    const alerts = this.#alerts.all.toReversed().map(({ name, text, sinceMs, untilMs, notifiedAtMs }) => {
-      const endedAtMs = untilMs <= nowMs ? untilMs : null
-      return { name, text, sinceMs, endedAtMs, isSent: notifiedAtMs !== undefined }
-    })
+    const alerts = this.#alerts.all
+      .toReversed()
+      .map(({ name, text, sinceMs, untilMs, notifiedAtMs }) => {
+        const endedAtMs = untilMs <= nowMs ? untilMs : null
+        return { name, text, sinceMs, endedAtMs, isSent: notifiedAtMs !== undefined }
+      })
     return { hasWebhook: this.#webhook !== undefined, alerts }
   }
 
   async sendDue(): Promise<void> {
     this.#alarm.fired()
     const { state } = this.#backlog
-    state.alarmsPaidUntilMs = Math.max(state.alarmsPaidUntilMs, Date.now()) + 1_000 / ALARM_RATE.perSecond
-    // Check the thresholds again, so that an alert does not end merely because no report has arrived.
+    state.alarmsPaidUntilMs =
+      Math.max(state.alarmsPaidUntilMs, Date.now()) + 1_000 / ALARM_RATE.perSecond
+    // Check the thresholds again, so that an alert does not end merely because no report has
+    // arrived.
     this.check(Date.now())
     const due = this.#alerts.takeDue(Date.now())
-    await Promise.all(due.map(async ({ notice, accepted }) => (await this.#send(notice)) && accepted()))
+    await Promise.all(
+      due.map(async ({ notice, accepted }) => (await this.#send(notice)) && accepted()),
+    )
     this.#backlog.save()
     this.#setAlarm()
   }

@@ -1,19 +1,31 @@
-// Stores the reported outcomes of direct connection attempts (protocol/monitoring/attempts.ts), with one row for each pair of providers and
-// NAT types.
+// Stores the reported outcomes of direct connection attempts (protocol/monitoring/attempts.ts),
+// with one row for each pair of providers and NAT types.
 
 import { desc, eq, gt, notInArray } from 'drizzle-orm'
-import { type Attempt, pairOf, rarelyWorkingUntilMs, withVote } from '../../protocol/monitoring/attempts.ts'
+import {
+  type Attempt,
+  pairOf,
+  rarelyWorkingUntilMs,
+  withVote,
+} from '../../protocol/monitoring/attempts.ts'
 import type { Tables } from '../core/tables.ts'
 import { attempts } from './schema.ts'
 
 /**
- * Maximum number of pairs in the table. Above this limit, the least recently reported pairs are dropped, and peers that match them try
- * direct connections again.
+ * Maximum number of pairs in the table. Above this limit, the least recently reported pairs are
+ * dropped, and peers that match them try direct connections again.
  */
 const ATTEMPT_PAIRS_MAX = 2_000
 
-/** Stores the reported attempts, and returns all pairs for which direct connections are currently expected to fail. */
-export function recordAttempts(tables: Tables, reported: readonly Attempt[], nowMs: number): string[] {
+/**
+ * Stores the reported attempts, and returns all pairs for which direct connections are currently
+ * expected to fail.
+ */
+export function recordAttempts(
+  tables: Tables,
+  reported: readonly Attempt[],
+  nowMs: number,
+): string[] {
   const db = tables.write()
   for (const [pair, ofPair] of Map.groupBy(reported, pairOf)) {
     let votes = db.select().from(attempts).where(eq(attempts.pair, pair)).get()?.votes ?? []
@@ -38,7 +50,10 @@ export function recordAttempts(tables: Tables, reported: readonly Attempt[], now
 /** Keeps only the most recently reported pairs. This scans the table, so it runs once an hour. */
 export function pruneAttempts(tables: Tables): void {
   const db = tables.write()
-  const newest = db.select({ pair: attempts.pair }).from(attempts).orderBy(desc(attempts.reportedAtMs))
+  const newest = db
+    .select({ pair: attempts.pair })
+    .from(attempts)
+    .orderBy(desc(attempts.reportedAtMs))
   db.delete(attempts)
     .where(notInArray(attempts.pair, newest.limit(ATTEMPT_PAIRS_MAX)))
     .run()

@@ -1,13 +1,15 @@
 // Bounds the rows that the metrics service writes, however many reports anonymous clients trigger
 // (docs/decisions/0044-one-metrics-system.md).
 //
-// Each report names its payer, which is the client address that caused the report. The report goes straight into the tables if that payer
-// has some daily allowance left. Other reports wait in the backlog, which is a single row that is written at most once a minute. The peer
-// count stays accurate, because reads include the reports in the backlog, and a timer keeps the object awake until the backlog is saved.
-// Alerts are stored in the same row, because anonymous clients can trigger them too.
+// Each report names its payer, which is the client address that caused the report. The report goes
+// straight into the tables if that payer has some daily allowance left. Other reports wait in the
+// backlog, which is a single row that is written at most once a minute. The peer count stays
+// accurate, because reads include the reports in the backlog, and a timer keeps the object awake
+// until the backlog is saved. Alerts are stored in the same row, because anonymous clients can
+// trigger them too.
 //
-// Counting each payer's rows exactly would take a second row for every report. Instead, one row in sixteen is chosen at random and
-// counted sixteen times.
+// Counting each payer's rows exactly would take a second row for every report. Instead, one row in
+// sixteen is chosen at random and counted sixteen times.
 
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { METRICS_ALLOWANCE_ROWS, NOBODY } from '../../protocol/core/edge/budget/limits.ts'
@@ -19,11 +21,14 @@ import type { sources } from './schema.ts'
 const KEY = 'backlog'
 const SAMPLED_ROWS = 16
 /**
- * Interval at which the backlog is saved. The interval cannot be longer, because Cloudflare may evict an object after 70 s without a
- * request, even if a timer is pending.
+ * Interval at which the backlog is saved. The interval cannot be longer, because Cloudflare may
+ * evict an object after 70 s without a request, even if a timer is pending.
  */
 const SAVE_EVERY_MS = 60_000
-/** A row holds 2 MB, and a character can take two bytes. If the JSON exceeds this length, the oldest sources are dropped. */
+/**
+ * A row holds 2 MB, and a character can take two bytes. If the JSON exceeds this length, the oldest
+ * sources are dropped.
+ */
 const SOURCES_LENGTH_MAX = 900_000
 
 export type SourceRow = typeof sources.$inferSelect
@@ -36,8 +41,8 @@ export class Backlog {
     /** Deferred reports, oldest first. Each one supersedes its source's row in the table. */
     sources: new Map<string, SourceRow>(),
     /**
-     * Counts that are not in the history yet, by network. `countsTakenAtMs` is when overdue counts were last written without charging a
-     * payer.
+     * Counts that are not in the history yet, by network. `countsTakenAtMs` is when overdue counts
+     * were last written without charging a payer.
      */
     counts: new Map<string, Metrics>(),
     countsTakenAtMs: 0,
@@ -56,7 +61,9 @@ export class Backlog {
     Object.assign(this.state, kv.get(KEY))
   }
 
-  /** Charges these rows to the payer's allowance. Returns false if the allowance is already used up. */
+  /**
+   * Charges these rows to the payer's allowance. Returns false if the allowance is already used up.
+   */
   allows(payer: Payer, rows: number, nowMs: number): boolean {
     if (payer === undefined) return true
     const { state } = this
@@ -70,7 +77,10 @@ export class Backlog {
     return true
   }
 
-  /** Saves the state within a minute. This is rate-limited, so it is safe to call for untrusted requests. */
+  /**
+   * Saves the state within a minute. This is rate-limited, so it is safe to call for untrusted
+   * requests.
+   */
   saveSoon(): void {
     if (this.#isScheduled || this.saveIfDue()) return
     this.#isScheduled = true
@@ -80,7 +90,10 @@ export class Backlog {
     }, this.state.nextSaveAtMs - Date.now())
   }
 
-  /** Saves the state if the rate limit allows, and returns whether it was saved. Use this for changes that are safe to lose. */
+  /**
+   * Saves the state if the rate limit allows, and returns whether it was saved. Use this for
+   * changes that are safe to lose.
+   */
   saveIfDue(): boolean {
     if (Date.now() < this.state.nextSaveAtMs) return false
     this.state.nextSaveAtMs = Date.now() + SAVE_EVERY_MS
@@ -88,7 +101,9 @@ export class Backlog {
     return true
   }
 
-  /** Saves the state immediately. The caller is responsible for limiting how often this is called. */
+  /**
+   * Saves the state immediately. The caller is responsible for limiting how often this is called.
+   */
   save(): void {
     let length = 0
     for (const [key, row] of [...this.state.sources].reverse()) {

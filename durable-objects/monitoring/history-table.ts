@@ -1,5 +1,6 @@
-// Stores counts over time. A report writes only the row for the current minute. The first report of a new hour rolls the finished minutes
-// up into rows for their hour and their day, and deletes old rows. So the history needs no alarm, and an idle deployment costs nothing.
+// Stores counts over time. A report writes only the row for the current minute. The first report of
+// a new hour rolls the finished minutes up into rows for their hour and their day, and deletes old
+// rows. So the history needs no alarm, and an idle deployment costs nothing.
 
 import { and, eq, gte, lt, max } from 'drizzle-orm'
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
@@ -16,14 +17,20 @@ export class HistoryTable {
   readonly #tables: Tables
   #select: ReturnType<typeof selectRow> | undefined
   #upsert: ReturnType<typeof upsert> | undefined
-  /** The start of the latest hour in which `rollUp` has run. No more minutes can finish until the next hour. */
+  /**
+   * The start of the latest hour in which `rollUp` has run. No more minutes can finish until the
+   * next hour.
+   */
   #checkedHourMs = 0
 
   constructor(tables: Tables) {
     this.#tables = tables
   }
 
-  /** Adds counts to a row. `sample` receives the gauges that the row has so far, and returns those to store. */
+  /**
+   * Adds counts to a row. `sample` receives the gauges that the row has so far, and returns those
+   * to store.
+   */
   add(
     { stepMs, network }: Pick<Row, 'stepMs' | 'network'>,
     nowMs: number,
@@ -34,21 +41,29 @@ export class HistoryTable {
     const db = this.#tables.write()
     this.#select ??= selectRow(db)
     const before = this.#select.get({ stepMs, atMs, network })
-    const set = { counts: addMetrics(before?.counts ?? {}, counts), gauges: sample(before?.gauges ?? null) }
+    const set = {
+      counts: addMetrics(before?.counts ?? {}, counts),
+      gauges: sample(before?.gauges ?? null),
+    }
     this.#upsert ??= upsert(db, history, history.stepMs, history.atMs, history.network)
     this.#upsert.run({ stepMs, atMs, network, ...set })
   }
 
-  /** Rolls up the minutes of finished hours and deletes expired rows. Returns false if there was nothing to roll up. */
+  /**
+   * Rolls up the minutes of finished hours and deletes expired rows. Returns false if there was
+   * nothing to roll up.
+   */
   rollUp(nowMs: number): boolean {
     const currentHourMs = startOf(nowMs, HOUR_MS)
     if (this.#checkedHourMs === currentHourMs) return false
     const finished = this.rows(MINUTE_MS, this.#rolledUpUntilMs(), currentHourMs)
     if (finished.length === 0) {
-      this.#checkedHourMs = currentHourMs // The hour is marked only now, so that a failed roll-up is retried.
+      // The hour is marked only now, so that a failed roll-up is retried.
+      this.#checkedHourMs = currentHourMs
       return false
     }
-    // An hour's row marks its minutes as rolled up, so it must not be stored unless the rest succeeds too.
+    // An hour's row marks its minutes as rolled up, so it must not be stored unless the rest
+    // succeeds too.
     this.#tables.write().transaction(() => {
       for (const [hourMs, counts] of grouped(finished, HOUR_MS))
         for (const stepMs of [HOUR_MS, DAY_MS]) this.add({ stepMs, network: '' }, hourMs, counts)
@@ -60,29 +75,46 @@ export class HistoryTable {
     return true
   }
 
-  /** Returns the counts of the whole deployment, keyed by the start time of each step. Steps without reports are omitted. */
+  /**
+   * Returns the counts of the whole deployment, keyed by the start time of each step. Steps without
+   * reports are omitted.
+   */
   totals(stepMs: StepMs, fromMs: number, untilMs: number): Map<number, Metrics> {
     const unfinished =
-      stepMs === MINUTE_MS ? [] : this.rows(MINUTE_MS, Math.max(fromMs, this.#rolledUpUntilMs()), untilMs)
+      stepMs === MINUTE_MS
+        ? []
+        : this.rows(MINUTE_MS, Math.max(fromMs, this.#rolledUpUntilMs()), untilMs)
     return grouped([...this.rows(stepMs, fromMs, untilMs), ...unfinished], stepMs)
   }
 
   /** Returns the rows of one network, or of all networks, oldest first. */
   rows(stepMs: StepMs, fromMs: number, untilMs: number, network?: string): Row[] {
-    const isInRange = and(eq(history.stepMs, stepMs), gte(history.atMs, fromMs), lt(history.atMs, untilMs))
+    const isInRange = and(
+      eq(history.stepMs, stepMs),
+      gte(history.atMs, fromMs),
+      lt(history.atMs, untilMs),
+    )
     const where = and(isInRange, network === undefined ? undefined : eq(history.network, network))
-    return this.#tables.read()?.select().from(history).where(where).orderBy(history.atMs).all() ?? []
+    return (
+      this.#tables.read()?.select().from(history).where(where).orderBy(history.atMs).all() ?? []
+    )
   }
 
   #rolledUpUntilMs(): number {
     const query = this.#tables.read()?.select({ atMs: max(history.atMs) })
-    return (query?.from(history).where(eq(history.stepMs, HOUR_MS)).get()?.atMs ?? -HOUR_MS) + HOUR_MS
+    return (
+      (query?.from(history).where(eq(history.stepMs, HOUR_MS)).get()?.atMs ?? -HOUR_MS) + HOUR_MS
+    )
   }
 }
 
 function selectRow(db: Database) {
   const { stepMs, atMs, network } = placeholders('stepMs', 'atMs', 'network')
-  const isRow = and(eq(history.stepMs, stepMs), eq(history.atMs, atMs), eq(history.network, network))
+  const isRow = and(
+    eq(history.stepMs, stepMs),
+    eq(history.atMs, atMs),
+    eq(history.network, network),
+  )
   return db.select().from(history).where(isRow).prepare()
 }
 

@@ -1,4 +1,5 @@
-// The Durable Object side of monitoring: the service that stores metrics, and the reporting from rooms.
+// The Durable Object side of monitoring: the service that stores metrics, and the reporting from
+// rooms.
 
 import { METRICS_SERVICE } from '../../protocol/core/edge/metrics.ts'
 import type { ObjectFeature } from '../core/feature.ts'

@@ -1,7 +1,9 @@
-// The metrics service. There is one for the whole deployment: rooms, mailboxes, shards, topics and isolates report to it, and the routes
-// below /network/ read from it. No report is lost to hibernation. Either the report is stored before it is confirmed, or a timer keeps the
-// object awake until the report is stored (backlog.ts). The service never calls another object. protocol/monitoring/README.md describes the
-// costs, and the scale at which one object is no longer enough.
+// The metrics service. There is one for the whole deployment: rooms, mailboxes, shards, topics and
+// isolates report to it, and the routes below /network/ read from it. No report is lost to
+// hibernation. Either the report is stored before it is confirmed, or a timer keeps the object
+// awake until the report is stored (backlog.ts). The service never calls another object.
+// protocol/monitoring/README.md describes the costs, and the scale at which one object is no longer
+// enough.
 
 import { HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
@@ -20,7 +22,12 @@ import type { Attempt } from '../../protocol/monitoring/attempts.ts'
 import { healthOf, queueStatsOf } from '../../protocol/monitoring/health.ts'
 import { RANGES, type RangeName } from '../../protocol/monitoring/limits.ts'
 import type { MetricsApi } from '../../protocol/monitoring/service.ts'
-import { distinctPeers, findPeer, type ReportedRoom, topologyOf } from '../../protocol/monitoring/topology.ts'
+import {
+  distinctPeers,
+  findPeer,
+  type ReportedRoom,
+  topologyOf,
+} from '../../protocol/monitoring/topology.ts'
 import { rangeView } from '../../protocol/monitoring/view.ts'
 import { Tables } from '../core/tables.ts'
 import { Alerting } from './alerting.ts'
@@ -34,18 +41,25 @@ import { SourceTable, sumCacheMs } from './source-table.ts'
 const ALERT_CHECK_MS = 5_000
 
 /**
- * A network's gauges in the history are normally recomputed whenever one of its rooms sends counts. In a network with at least this many
- * rooms, the gauges are computed only once a minute.
+ * A network's gauges in the history are normally recomputed whenever one of its rooms sends counts.
+ * In a network with at least this many rooms, the gauges are computed only once a minute.
  */
 const MANY_ROOMS = 50
-/** The rows charged for a batch of counts or an attempt: one to insert it, and one to delete it later. */
+/**
+ * The rows charged for a batch of counts or an attempt: one to insert it, and one to delete it
+ * later.
+ */
 const ROWS_PER_ENTRY = 2
 /**
- * Counts in the backlog are normally written when the network's next report arrives from a payer who has allowance left. After this delay,
- * a report from any payer causes the waiting counts to be written.
+ * Counts in the backlog are normally written when the network's next report arrives from a payer
+ * who has allowance left. After this delay, a report from any payer causes the waiting counts to be
+ * written.
  */
 const COUNTS_WAIT_MS = 10 * MINUTE_MS
-/** Maximum number of networks with separate counts in the backlog. Counts from further networks only go into the deployment's totals. */
+/**
+ * Maximum number of networks with separate counts in the backlog. Counts from further networks only
+ * go into the deployment's totals.
+ */
 const WAITING_NETWORKS_MAX = 8
 
 interface Settings extends ReportSettings {
@@ -76,14 +90,17 @@ export class MetricsService implements SourceService, MetricsApi {
     const isAllowed = this.#backlog.allows(payer, 1 + (state.counts ? ROWS_PER_ENTRY : 0), nowMs)
     if (isAllowed) this.#sources.put(source, state, nowMs)
     else this.#sources.defer(source, state, nowMs)
-    if (state.counts !== undefined) this.#takeCounts(source.network, state.counts, isAllowed, source.kind)
+    if (state.counts !== undefined)
+      this.#takeCounts(source.network, state.counts, isAllowed, source.kind)
     else if (!isAllowed) this.#backlog.saveSoon()
   }
 
   reportIsolate(counts: Metrics, attempts: readonly Attempt[], payer?: Payer): string[] {
     const nowMs = Date.now()
     this.#takeCounts('', counts, this.#backlog.allows(payer, ROWS_PER_ENTRY, nowMs))
-    const allowed = attempts.filter((attempt) => this.#backlog.allows(attempt.payer, ROWS_PER_ENTRY, nowMs))
+    const allowed = attempts.filter((attempt) =>
+      this.#backlog.allows(attempt.payer, ROWS_PER_ENTRY, nowMs),
+    )
     return recordAttempts(this.#tables, allowed, nowMs)
   }
 
@@ -152,7 +169,8 @@ export class MetricsService implements SourceService, MetricsApi {
   #takeCounts(network: string, counts: Metrics, isAllowed: boolean, kind?: SourceKind): void {
     const { state } = this.#backlog
     const waiting = state.counts
-    const key = isAllowed || waiting.has(network) || waiting.size < WAITING_NETWORKS_MAX ? network : ''
+    const key =
+      isAllowed || waiting.has(network) || waiting.size < WAITING_NETWORKS_MAX ? network : ''
     const hasBacklogChanged = !isAllowed || waiting.has(key)
     waiting.set(key, addMetrics(waiting.get(key) ?? {}, counts))
     const isOverdue = hasBacklogChanged && Date.now() - state.countsTakenAtMs >= COUNTS_WAIT_MS
@@ -168,13 +186,16 @@ export class MetricsService implements SourceService, MetricsApi {
   #addCounts(network: string, counts: Metrics, isOfRoom: boolean): void {
     const nowMs = Date.now()
     const sample = (gauges: Metrics | null) =>
-      !isOfRoom || (gauges?.sources ?? 0) >= MANY_ROOMS ? gauges : this.#sources.sum('room', network, nowMs)
+      !isOfRoom || (gauges?.sources ?? 0) >= MANY_ROOMS
+        ? gauges
+        : this.#sources.sum('room', network, nowMs)
     if (this.#history.rollUp(nowMs)) {
       this.#sources.deleteExpired(nowMs)
       pruneAttempts(this.#tables)
     }
     this.#history.add({ stepMs: MINUTE_MS, network }, nowMs, counts, sample)
-    // A report that contains errors always triggers a check of the alert thresholds, because the next report may be hours away.
+    // A report that contains errors always triggers a check of the alert thresholds, because the
+    // next report may be hours away.
     const hasErrors = Object.keys(counts).some((name) => name.startsWith('errors '))
     if (!hasErrors && nowMs - this.#checkedAtMs < ALERT_CHECK_MS) return
     this.#checkedAtMs = nowMs

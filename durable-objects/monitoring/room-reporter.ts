@@ -1,8 +1,10 @@
-// Hosts the room monitor (protocol/monitoring/room-monitor.ts) in a room, and keeps its state while the room hibernates.
+// Hosts the room monitor (protocol/monitoring/room-monitor.ts) in a room, and keeps its state while
+// the room hibernates.
 //
-// The state lives in the attachments of the members' sockets, which cost no rows. Each attachment has a JSON note with that
-// member's last report, and the first member's note also holds the state of the room. Other members' notes may still hold older
-// copies of the room's state, so each copy has a version.
+// The state lives in the attachments of the members' sockets, which cost no rows. Each attachment
+// has a JSON note with that member's last report, and the first member's note also holds the state
+// of the room. Other members' notes may still hold older copies of the room's state, so each copy
+// has a version.
 
 import type { Access } from '../../protocol/core/access/access.ts'
 import type { DropReason } from '../../protocol/core/base/drops.ts'
@@ -14,23 +16,34 @@ import type { RoomEffect } from '../../protocol/core/room/server/machine.ts'
 import type { Member } from '../../protocol/core/room/server/member.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import { type ReportedSpan, tryDecodeReport } from '../../protocol/monitoring/client-report.ts'
-import { type MemberState, RoomMonitor, type RoomState } from '../../protocol/monitoring/room-monitor.ts'
+import {
+  type MemberState,
+  RoomMonitor,
+  type RoomState,
+} from '../../protocol/monitoring/room-monitor.ts'
 import { exportSpans, type TraceSettings } from '../core/edge-object.ts'
 import type { ObservedRoom, RoomObserver } from '../core/feature.ts'
 import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
 
 /** Drop reasons that count as failed deliveries. All other reasons count as refusals. */
-const UNDELIVERED: ReadonlySet<DropReason> = new Set<DropReason>(['no-such-member', 'slow-receiver'])
+const UNDELIVERED: ReadonlySet<DropReason> = new Set<DropReason>([
+  'no-such-member',
+  'slow-receiver',
+])
 /** Frames that the room relays from one member to others. */
-const RELAYED: ReadonlySet<number | undefined> = new Set([FRAME.relay, FRAME.signal, FRAME.broadcast])
+const RELAYED: ReadonlySet<number | undefined> = new Set([
+  FRAME.relay,
+  FRAME.signal,
+  FRAME.broadcast,
+])
 /**
- * Minimum interval at which a busy room saves its counts. The interval is short, because a pending timer keeps the room awake and
- * billed.
+ * Minimum interval at which a busy room saves its counts. The interval is short, because a pending
+ * timer keeps the room awake and billed.
  */
 const SAVE_EVERY_MS = 10
 /**
- * In the rate limit on reports, a change has a weight of one plus the member count divided by this number. Large rooms therefore send their
- * long reports less often.
+ * In the rate limit on reports, a change has a weight of one plus the member count divided by this
+ * number. Large rooms therefore send their long reports less often.
  */
 const MEMBERS_PER_WEIGHT = 50
 
@@ -50,7 +63,11 @@ export class RoomReporter implements RoomObserver {
 
   constructor(room: ObservedRoom) {
     const { ctx, env, network } = room
-    const source = { kind: 'room', network, name: (ctx.id.name ?? '').slice(network.length + 1) } as const
+    const source = {
+      kind: 'room',
+      network,
+      name: (ctx.id.name ?? '').slice(network.length + 1),
+    } as const
     this.#room = room
     this.#reporter = new MetricsReporter(env as MetricsEnv, source, () => this.#report())
     this.#monitor = new RoomMonitor(this.#reporter.everyMs, source.name.startsWith(GROUP_PREFIX))
@@ -89,7 +106,8 @@ export class RoomReporter implements RoomObserver {
       hasCounted = this.#count(effect) || hasCounted
       if (effect.kind === 'accept' || effect.kind === 'remove') changed = effect.member
       if (effect.kind === 'remove') {
-        // If this member's close event woke the room, the constructor did not see the member, so restore it now.
+        // If this member's close event woke the room, the constructor did not see the member, so
+        // restore it now.
         this.#restore(effect.member)
         this.#monitor.removed(effect.member, ['lost', 'vanished'].includes(effect.reason), nowMs)
       }
@@ -100,7 +118,10 @@ export class RoomReporter implements RoomObserver {
     const [due] = this.#monitor.takeDue(memberCount, nowMs) ? this.#room.members() : []
     const cause = changed ?? due
     if (cause !== undefined)
-      this.#reporter.changed(this.#room.payerOf(cause), 1 + Math.floor(memberCount / MEMBERS_PER_WEIGHT))
+      this.#reporter.changed(
+        this.#room.payerOf(cause),
+        1 + Math.floor(memberCount / MEMBERS_PER_WEIGHT),
+      )
     if (hasCounted || changed !== undefined) this.#saveSoon(nowMs)
   }
 
@@ -142,14 +163,20 @@ export class RoomReporter implements RoomObserver {
   #save(member?: Member): void {
     const [first] = this.#room.members()
     const write = (to: Member, more?: Note) =>
-      this.#room.saveNote(to, JSON.stringify({ own: this.#monitor.members.get(to.address), ...more }))
+      this.#room.saveNote(
+        to,
+        JSON.stringify({ own: this.#monitor.members.get(to.address), ...more }),
+      )
     if (member !== undefined && member !== first) write(member)
     if (first !== undefined) write(first, { room: this.#monitor.state, version: ++this.#version })
     this.#savedAtMs = Date.now()
   }
 }
 
-/** The sender's span takes its id from the message's id, so that the receivers can name it as their parent. Spans name no peer. */
+/**
+ * The sender's span takes its id from the message's id, so that the receivers can name it as their
+ * parent. Spans name no peer.
+ */
 function spanOf(span: ReportedSpan, region: string, nowMs: number): Span {
   const { id, isSender, failed, agoMs } = span
   const senderSpanId = toHex(id.subarray(0, 8))

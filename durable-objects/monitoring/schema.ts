@@ -1,5 +1,5 @@
-// The tables of the metrics service. Each report writes one row of `sources`, of `history`, or of both, so neither table has a secondary
-// index, which would add row writes.
+// The tables of the metrics service. Each report writes one row of `sources`, of `history`, or of
+// both, so neither table has a secondary index, which would add row writes.
 
 import { sql } from 'drizzle-orm'
 import { index, integer, primaryKey, sqliteTable, text } from 'drizzle-orm/sqlite-core'
@@ -25,8 +25,8 @@ export const sources = sqliteTable(
 )
 
 /**
- * Counts by minute, hour and day. Each minute has one row per network. The network name is empty in hourly rows, in daily rows, and in the
- * rows that hold counts reported by isolates.
+ * Counts by minute, hour and day. Each minute has one row per network. The network name is empty in
+ * hourly rows, in daily rows, and in the rows that hold counts reported by isolates.
  */
 export const history = sqliteTable(
   'history',
@@ -42,8 +42,8 @@ export const history = sqliteTable(
 )
 
 /**
- * Direct connection attempts, by pair of providers and NAT types. The partial index lets isolates read the pairs that are expected to fail
- * without scanning the table.
+ * Direct connection attempts, by pair of providers and NAT types. The partial index lets isolates
+ * read the pairs that are expected to fail without scanning the table.
  */
 export const attempts = sqliteTable(
   'attempts',
@@ -54,6 +54,8 @@ export const attempts = sqliteTable(
     votes: text({ mode: 'json' }).$type<readonly Vote[]>().notNull(),
   },
   (table) => [
-    index('rarely_working').on(table.rarelyWorkingUntilMs).where(sql`rarely_working_until_ms IS NOT NULL`),
+    index('rarely_working')
+      .on(table.rarelyWorkingUntilMs)
+      .where(sql`rarely_working_until_ms IS NOT NULL`),
   ],
 )

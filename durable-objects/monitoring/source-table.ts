@@ -1,5 +1,6 @@
-// Stores the last report of each room, mailbox, shard and topic, and adds up their gauges. A report that exceeds its payer's allowance is
-// held in the backlog (backlog.ts), where it takes precedence over the source's row.
+// Stores the last report of each room, mailbox, shard and topic, and adds up their gauges. A report
+// that exceeds its payer's allowance is held in the backlog (backlog.ts), where it takes precedence
+// over the source's row.
 
 import { and, eq, gt, inArray, lte } from 'drizzle-orm'
 import { HOUR_MS } from '../../protocol/core/base/units.ts'
@@ -17,13 +18,17 @@ import { sources } from './schema.ts'
 /** Rows are read in pages of this size, so that a large network is never in memory all at once. */
 const PAGE_ROWS = 100
 /**
- * The sum of the gauges is cached when there are more than PAGE_ROWS mailboxes or shards. The cache lifetime is this duration multiplied by
- * the number of sources, up to an hour. With up to 18,000 sources, summing therefore costs at most five row reads per second, however often
- * the sum is requested.
+ * The sum of the gauges is cached when there are more than PAGE_ROWS mailboxes or shards. The cache
+ * lifetime is this duration multiplied by the number of sources, up to an hour. With up to 18,000
+ * sources, summing therefore costs at most five row reads per second, however often the sum is
+ * requested.
  */
 const SUM_CACHE_PER_SOURCE_MS = 200
 
-/** Cached sums are stored in the backlog as entries of kind `sum`, named after the kind of source that they add up. */
+/**
+ * Cached sums are stored in the backlog as entries of kind `sum`, named after the kind of source
+ * that they add up.
+ */
 type Kind = SourceKind | 'sum'
 type RowId = Omit<SourceId, 'kind'> & { readonly kind: Kind }
 
@@ -43,7 +48,8 @@ export class SourceTable {
 
   put(id: RowId, state: SourceState, nowMs: number): void {
     if (this.#backlog.state.sources.delete(keyOf(id))) this.#backlog.saveSoon()
-    if (state.gauges === undefined) return void this.#tables.read()?.delete(sources).where(isSource(id)).run()
+    if (state.gauges === undefined)
+      return void this.#tables.read()?.delete(sources).where(isSource(id)).run()
     const db = this.#tables.write()
     this.#upsert ??= upsert(db, sources, sources.kind, sources.network, sources.name)
     this.#upsert.run(rowOf(id, state, nowMs))
@@ -53,7 +59,8 @@ export class SourceTable {
   defer(id: RowId, state: SourceState, nowMs: number): void {
     const deferred = this.#backlog.state.sources
     deferred.delete(keyOf(id))
-    const hasRow = () => this.#tables.read()?.select().from(sources).where(isSource(id)).get() !== undefined
+    const hasRow = () =>
+      this.#tables.read()?.select().from(sources).where(isSource(id)).get() !== undefined
     if (state.gauges !== undefined || hasRow()) deferred.set(keyOf(id), rowOf(id, state, nowMs))
   }
 
@@ -73,20 +80,34 @@ export class SourceTable {
   networks(kind: SourceKind): Set<string> {
     const query = this.#tables.read()?.selectDistinct({ network: sources.network }).from(sources)
     const stored = query?.where(eq(sources.kind, kind)).all() ?? []
-    return new Set([...stored, ...this.#backlog.state.sources.values()].map(({ network }) => network))
+    return new Set(
+      [...stored, ...this.#backlog.state.sources.values()].map(({ network }) => network),
+    )
   }
 
-  /** Adds up the gauges of all sources of a kind, and returns the number of those sources as `sources`. */
+  /**
+   * Adds up the gauges of all sources of a kind, and returns the number of those sources as
+   * `sources`.
+   */
   sum(kind: SourceKind, network: string, nowMs: number): Metrics {
-    const query = this.#tables.read()?.select({ name: sources.name, gauges: sources.gauges }).from(sources)
+    const query = this.#tables
+      .read()
+      ?.select({ name: sources.name, gauges: sources.gauges })
+      .from(sources)
     const stored = query?.where(isLive(kind, network, nowMs)).all() ?? []
     const rows = [...this.#current(stored, kind, network), ...this.#deferred(kind, network, nowMs)]
-    return rows.reduce<Metrics>((sum, { gauges }) => addMetrics(sum, gauges), { sources: rows.length })
+    return rows.reduce<Metrics>((sum, { gauges }) => addMetrics(sum, gauges), {
+      sources: rows.length,
+    })
   }
 
-  /** Like `sum`, for kinds of source that persist while nobody is online. The result is cached for up to `sumCacheMs`. */
+  /**
+   * Like `sum`, for kinds of source that persist while nobody is online. The result is cached for
+   * up to `sumCacheMs`.
+   */
   cachedSum(kind: SourceKind, network: string, nowMs: number): Metrics {
-    for (const { name, gauges } of this.#deferred('sum', network, nowMs)) if (name === kind) return gauges
+    for (const { name, gauges } of this.#deferred('sum', network, nowMs))
+      if (name === kind) return gauges
     const gauges = this.sum(kind, network, nowMs)
     const lifetimeMs = sumCacheMs(gauges)
     if (lifetimeMs === 0) return gauges
@@ -95,7 +116,10 @@ export class SourceTable {
     return gauges
   }
 
-  /** Deletes the rows of expired rooms and topics. Mailboxes and shards never expire, so their rows are not scanned. */
+  /**
+   * Deletes the rows of expired rooms and topics. Mailboxes and shards never expire, so their rows
+   * are not scanned.
+   */
   deleteExpired(nowMs: number): void {
     const isExpired = and(inArray(sources.kind, ['room', 'topic']), lte(sources.expiresAtMs, nowMs))
     this.#tables.write().delete(sources).where(isExpired).run()
@@ -103,12 +127,16 @@ export class SourceTable {
 
   /** Leaves out the rows that the backlog has replaced. */
   #current<Row extends { name: string }>(rows: readonly Row[], kind: Kind, network: string): Row[] {
-    return rows.filter(({ name }) => !this.#backlog.state.sources.has(keyOf({ kind, network, name })))
+    return rows.filter(
+      ({ name }) => !this.#backlog.state.sources.has(keyOf({ kind, network, name })),
+    )
   }
 
   #deferred(kind: Kind, network: string, nowMs: number): SourceRow[] {
     const all = [...this.#backlog.state.sources.values()]
-    return all.filter((row) => row.kind === kind && row.network === network && row.expiresAtMs > nowMs)
+    return all.filter(
+      (row) => row.kind === kind && row.network === network && row.expiresAtMs > nowMs,
+    )
   }
 }
 
@@ -123,7 +151,17 @@ function isSource({ kind, network, name }: RowId) {
 const keyOf = ({ kind, network, name }: RowId) => `${kind}/${network}/${name}`
 
 /** A removed source is represented by a row that has already expired. */
-function rowOf(id: RowId, { gauges, detail = null, lifetimeMs }: SourceState, nowMs: number): SourceRow {
+function rowOf(
+  id: RowId,
+  { gauges, detail = null, lifetimeMs }: SourceState,
+  nowMs: number,
+): SourceRow {
   const expiresAtMs = lifetimeMs === undefined ? Number.MAX_SAFE_INTEGER : nowMs + lifetimeMs
-  return { ...id, reportedAtMs: nowMs, expiresAtMs: gauges ? expiresAtMs : 0, gauges: gauges ?? {}, detail }
+  return {
+    ...id,
+    reportedAtMs: nowMs,
+    expiresAtMs: gauges ? expiresAtMs : 0,
+    gauges: gauges ?? {},
+    detail,
+  }
 }

@@ -45,23 +45,28 @@ export class HopDirectory implements HopDirectoryService {
   /** Returns the list of hops, without the records and envelope ids from before `sinceMs`. */
   list(sinceMs: number): HopList {
     const rows = this.#current()
-    // Everyone gets the same list during one polling period (a round). If the list could change during a round, a hop could identify users
-    // by serving each of them a different key.
-    const roundOf = (atMs: number) => Math.floor(atMs / (POLL_TICKS * this.#settings.PRIVATE_TICK_MS))
+    // Everyone gets the same list during one polling period (a round). If the list could change
+    // during a round, a hop could identify users by serving each of them a different key.
+    const roundOf = (atMs: number) =>
+      Math.floor(atMs / (POLL_TICKS * this.#settings.PRIVATE_TICK_MS))
     if (roundOf(Date.now()) !== roundOf(this.#frozen.atMs)) this.#freeze(rows)
     return {
       atMs: Date.now(),
       frozenAtMs: this.#frozen.atMs,
       tickMs: this.#settings.PRIVATE_TICK_MS,
       keyTicks: this.#settings.PRIVATE_KEY_TICKS,
-      hops: this.#frozen.hops.map((hop) => (hop.recordsAtMs >= sinceMs ? hop : { ...hop, records: [] })),
-      stored: rows.flatMap(({ stored }) => stored.filter(({ atMs }) => atMs >= sinceMs).map(({ id }) => id)),
+      hops: this.#frozen.hops.map((hop) =>
+        hop.recordsAtMs >= sinceMs ? hop : { ...hop, records: [] },
+      ),
+      stored: rows.flatMap(({ stored }) =>
+        stored.filter(({ atMs }) => atMs >= sinceMs).map(({ id }) => id),
+      ),
     }
   }
 
   /**
-   * Registers a hop or renews its entry, and returns its layer. Returns undefined if no layer has a free slot
-   * for it.
+   * Registers a hop or renews its entry, and returns its layer. Returns undefined if no layer has a
+   * free slot for it.
    */
   renew(
     peer: Pick<Hop, 'id' | 'asn' | 'country'>,
@@ -87,7 +92,10 @@ export class HopDirectory implements HopDirectoryService {
     return layer
   }
 
-  /** Publishes that an envelope has been stored. The sender learns of it by polling the same hop list as everyone else. */
+  /**
+   * Publishes that an envelope has been stored. The sender learns of it by polling the same hop
+   * list as everyone else.
+   */
   stored(hop: PeerId, id: string): void {
     const row = this.#rows.get(hop)
     if (row?.hop.layer !== 'delivery') return
@@ -98,18 +106,29 @@ export class HopDirectory implements HopDirectoryService {
   }
 
   /**
-   * Freezes the list for this round. The list is stored because the object may be evicted between requests. An empty list is not
-   * stored, so reading the directory of a network without hops causes no writes.
+   * Freezes the list for this round. The list is stored because the object may be evicted between
+   * requests. An empty list is not stored, so reading the directory of a network without hops
+   * causes no writes.
    */
   #freeze(rows: readonly Row[]): void {
     const set = { one: 1, atMs: Date.now(), hops: rows.map(({ hop }) => hop) }
     if (rows.length > 0)
-      this.#tables.write().insert(rounds).values(set).onConflictDoUpdate({ target: rounds.one, set }).run()
+      this.#tables
+        .write()
+        .insert(rounds)
+        .values(set)
+        .onConflictDoUpdate({ target: rounds.one, set })
+        .run()
     this.#frozen = set
   }
 
   #save(row: Row): void {
-    this.#tables.write().insert(hops).values(row).onConflictDoUpdate({ target: hops.id, set: row }).run()
+    this.#tables
+      .write()
+      .insert(hops)
+      .values(row)
+      .onConflictDoUpdate({ target: hops.id, set: row })
+      .run()
     this.#rows.set(row.id, row)
   }
 

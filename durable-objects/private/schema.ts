@@ -8,7 +8,9 @@ export const hops = sqliteTable('hops', {
   renewedAtMs: integer().notNull(),
   hop: text({ mode: 'json' }).$type<ListedHop>().notNull(),
   /** Envelopes that the hop has recently stored in mailboxes. */
-  stored: text({ mode: 'json' }).$type<readonly { readonly id: string; readonly atMs: number }[]>().notNull(),
+  stored: text({ mode: 'json' })
+    .$type<readonly { readonly id: string; readonly atMs: number }[]>()
+    .notNull(),
 })
 
 /** A single row with the hop list that is served to everyone during the current round. */

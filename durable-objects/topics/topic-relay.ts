@@ -1,5 +1,6 @@
-// The Durable Object behind one node of a topic's relay tree. It hosts the relay machine (protocol/topics/relay/machine.ts), and provides
-// that machine with sockets, calls to other relay objects, and signature verification.
+// The Durable Object behind one node of a topic's relay tree. It hosts the relay machine
+// (protocol/topics/relay/machine.ts), and provides that machine with sockets, calls to other relay
+// objects, and signature verification.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { secretBytes } from '../../protocol/core/admission/keys.ts'
@@ -27,7 +28,11 @@ import {
   TOPIC_PING_MS,
 } from '../../protocol/topics/limits.ts'
 import type { PublisherKey } from '../../protocol/topics/message.ts'
-import { CRASH_CHECK_MS, RELAY_CALL_TIMEOUT_MS, TOPIC_SETTINGS } from '../../protocol/topics/relay/limits.ts'
+import {
+  CRASH_CHECK_MS,
+  RELAY_CALL_TIMEOUT_MS,
+  TOPIC_SETTINGS,
+} from '../../protocol/topics/relay/limits.ts'
 import {
   type NewSubscriber,
   Relay,
@@ -52,15 +57,24 @@ import {
 } from '../core/sockets.ts'
 import { sendTo } from '../core/websocket.ts'
 
-/** A subscriber is considered gone after three missed pings, and is removed at the object's next event. */
+/**
+ * A subscriber is considered gone after three missed pings, and is removed at the object's next
+ * event.
+ */
 const TOPIC_SILENCE_MS = 3 * TOPIC_PING_MS + 5_000
 /** A busy object looks for such subscribers at most this often. */
 const SWEEP_INTERVAL_MS = 5_000
 
-/** Minimum length of the window for measuring the message rate. It equals the time for which an idle object stays in memory. */
+/**
+ * Minimum length of the window for measuring the message rate. It equals the time for which an idle
+ * object stays in memory.
+ */
 const WINDOW_MIN_MS = 10_000
 
-/** Reports a topic to the metrics service. Only the root object reports, and only while it is awake to handle another event. */
+/**
+ * Reports a topic to the metrics service. Only the root object reports, and only while it is awake
+ * to handle another event.
+ */
 class TopicReporter {
   readonly #reporter: MetricsReporter
   readonly #topic: TopicAddress
@@ -70,25 +84,39 @@ class TopicReporter {
 
   constructor(env: MetricsEnv, topic: TopicAddress) {
     this.#topic = topic
-    const source = { kind: 'topic', network: topic.network, name: `${topic.tag}/${topic.name}` } as const
+    const source = {
+      kind: 'topic',
+      network: topic.network,
+      name: `${topic.tag}/${topic.name}`,
+    } as const
     this.#reporter = new MetricsReporter(env, source, () => {
       const size = this.#last?.size
-      return { gauges: size ? { size } : undefined, detail: this.#last, lifetimeMs: TOPIC_LISTED_MS }
+      return {
+        gauges: size ? { size } : undefined,
+        detail: this.#last,
+        lifetimeMs: TOPIC_LISTED_MS,
+      }
     })
   }
 
   /**
-   * Sends a report after the object wakes, and then once per reporting interval. A report is also sent when the number of relay objects
-   * changes, or when the number of subscribers changes by over 10%.
+   * Sends a report after the object wakes, and then once per reporting interval. A report is also
+   * sent when the number of relay objects changes, or when the number of subscribers changes by
+   * over 10%.
    */
   observe({ tree, messages }: Relay<WebSocket>, payer: Payer, nowMs: number): void {
     const { size, objects, regions } = tree
     const { everyMs } = this.#reporter
     const last = this.#last
-    if (last?.objects === objects && !hasDrifted(size, last.size) && nowMs - last.reportedAtMs < everyMs)
+    if (
+      last?.objects === objects &&
+      !hasDrifted(size, last.size) &&
+      nowMs - last.reportedAtMs < everyMs
+    )
       return
     const [passedMs, windowMinMs] = [nowMs - this.#window.atMs, Math.min(WINDOW_MIN_MS, everyMs)]
-    const messagesPerSecond = ((messages - this.#window.messages) * 1_000) / Math.max(passedMs, windowMinMs)
+    const messagesPerSecond =
+      ((messages - this.#window.messages) * 1_000) / Math.max(passedMs, windowMinMs)
     if (passedMs >= windowMinMs) this.#window = { atMs: nowMs, messages }
     const { name, tag } = this.#topic
     this.#last = {
@@ -104,7 +132,11 @@ class TopicReporter {
   }
 }
 
-interface Settings extends RawValuesOf<typeof TOPIC_SETTINGS>, PassSecrets, SocketSettings, MetricsEnv {
+interface Settings
+  extends RawValuesOf<typeof TOPIC_SETTINGS>,
+    PassSecrets,
+    SocketSettings,
+    MetricsEnv {
   readonly TOPIC_RELAYS: DurableObjectNamespace
 }
 
@@ -116,7 +148,10 @@ type Verify = Extract<RelayEffect<WebSocket>, { kind: 'verify' }>
 
 const TREE_KEY = 'tree'
 
-/** Sweeps do not count as activity. Otherwise an idle topic would keep calling the blacklist and the metrics service. */
+/**
+ * Sweeps do not count as activity. Otherwise an idle topic would keep calling the blacklist and the
+ * metrics service.
+ */
 const isSweep = (frame: TopicFrame) => frame.kind === 'sweep'
 
 export class TopicRelay extends SocketObject<Settings> {
@@ -131,7 +166,10 @@ export class TopicRelay extends SocketObject<Settings> {
   readonly #relays = new OrderedCalls((node: string) => {
     const locationHint = regionOfNode(node)
     const name = relayObjectName(this.#topic, node)
-    return this.env.TOPIC_RELAYS.getByName(name, locationHint && { locationHint }) as unknown as RelayStub
+    return this.env.TOPIC_RELAYS.getByName(
+      name,
+      locationHint && { locationHint },
+    ) as unknown as RelayStub
   })
   readonly #calls = new Set<Promise<unknown>>()
   readonly #loadKeys = lazy(async () => {
@@ -149,8 +187,8 @@ export class TopicRelay extends SocketObject<Settings> {
     this.sockets = new LeasedSockets(ctx, env, {
       version: 1,
       silenceMs: TOPIC_SILENCE_MS,
-      // If a close event woke the object, the machine has never seen that socket. We pass the socket's attachment to the machine, because
-      // it may hold the replay log and publisher keys.
+      // If a close event woke the object, the machine has never seen that socket. We pass the
+      // socket's attachment to the machine, because it may hold the replay log and publisher keys.
       onClose: (socket, attachment) => this.#dispatch({ kind: 'leave', socket, attachment }),
     })
     const stored = ctx.storage.kv.get<StoredTree>(TREE_KEY)
@@ -197,7 +235,10 @@ export class TopicRelay extends SocketObject<Settings> {
     // The lease id starts with the node name, so that the Worker can route renewals to this object.
     this.sockets.add(upgrade, subscriber, { leaseId: `${this.#machine.tree.node}:${connectionId}` })
     const edgeKey = lease === undefined ? new Uint8Array() : keys.edgeKey.publicKey
-    sendTo(socket, encodeFrames([{ kind: 'welcome', nowMs, node: this.#machine.tree.node, edgeKey, pass }]))
+    sendTo(
+      socket,
+      encodeFrames([{ kind: 'welcome', nowMs, node: this.#machine.tree.node, edgeKey, pass }]),
+    )
     this.#dispatch({ kind: 'join', socket, subscriber, outside: joining.redirect?.outside })
     return undefined
   }
@@ -208,8 +249,8 @@ export class TopicRelay extends SocketObject<Settings> {
     this.#sweep()
     const earlier = new Set(this.#calls)
     this.#dispatch({ kind: 'call', call })
-    // An object without subscribers cannot detect its own crash. It therefore responds only after forwarding the messages, so
-    // that a crash makes the caller's call fail.
+    // An object without subscribers cannot detect its own crash. It therefore responds only after
+    // forwarding the messages, so that a crash makes the caller's call fail.
     if (this.#machine.subscribers.size === 0)
       await Promise.all([...this.#calls].filter((each) => !earlier.has(each)))
     return this.#machine.replyTo(call, Date.now())
@@ -246,7 +287,10 @@ export class TopicRelay extends SocketObject<Settings> {
     }
   }
 
-  async #verify({ socket, publisherKey, message }: Verify, lease: Lease | undefined): Promise<void> {
+  async #verify(
+    { socket, publisherKey, message }: Verify,
+    lease: Lease | undefined,
+  ): Promise<void> {
     const signatures = this.#signatures
     const isGenuine = await (message === undefined
       ? signatures.isPublisherKey(publisherKey)
@@ -256,12 +300,13 @@ export class TopicRelay extends SocketObject<Settings> {
       message === undefined && lease !== undefined
         ? await this.#endorsed(socket, publisherKey, lease)
         : publisherKey
-    if (allowed !== undefined) this.#dispatch({ kind: 'verified', socket, publisherKey: allowed, message })
+    if (allowed !== undefined)
+      this.#dispatch({ kind: 'verified', socket, publisherKey: allowed, message })
   }
 
   /**
-   * A closed edge endorses the socket's own publisher key. It accepts another peer's key only if that key is
-   * already endorsed.
+   * A closed edge endorses the socket's own publisher key. It accepts another peer's key only if
+   * that key is already endorsed.
    */
   async #endorsed(
     socket: WebSocket,
@@ -270,8 +315,11 @@ export class TopicRelay extends SocketObject<Settings> {
   ): Promise<PublisherKey | undefined> {
     const { edgeKey } = await this.#keysFor(socket)
     if (publisherKey.peer !== lease.peer)
-      return (await this.#signatures.isEndorsed(publisherKey, edgeKey.publicKey)) ? publisherKey : undefined
-    // Refuse keys whose expiry is too far in the future, because they would let the user publish long after losing access.
+      return (await this.#signatures.isEndorsed(publisherKey, edgeKey.publicKey))
+        ? publisherKey
+        : undefined
+    // Refuse keys whose expiry is too far in the future, because they would let the user publish
+    // long after losing access.
     if (publisherKey.expiresAtMs > Date.now() + PUBLISHER_KEY_LIFETIME_MS + RELAYED_AHEAD_MAX_MS)
       return undefined
     return this.#signatures.endorse(publisherKey, edgeKey, lease.user)
@@ -287,7 +335,10 @@ export class TopicRelay extends SocketObject<Settings> {
     }
   }
 
-  /** Runs the machine and performs its effects, except for a `verify` effect, which is returned to the caller. */
+  /**
+   * Runs the machine and performs its effects, except for a `verify` effect, which is returned to
+   * the caller.
+   */
   #dispatch(input: RelayInput<WebSocket>): Verify | undefined {
     const nowMs = Date.now()
     let verify: Verify | undefined
@@ -295,7 +346,8 @@ export class TopicRelay extends SocketObject<Settings> {
       if (effect.kind === 'verify') verify = effect
       else this.#perform(effect)
     const payer = 'socket' in input ? this.sockets.tagsOf(input.socket).payer : NOBODY
-    if (input.kind !== 'frame' || !isSweep(input.frame)) this.#reporter?.observe(this.#machine, payer, nowMs)
+    if (input.kind !== 'frame' || !isSweep(input.frame))
+      this.#reporter?.observe(this.#machine, payer, nowMs)
     this.#setTimer(nowMs)
     if (this.#machine.needsAlarm) this.#alarm.noLaterThan(nowMs + CRASH_CHECK_MS)
     return verify
@@ -309,7 +361,8 @@ export class TopicRelay extends SocketObject<Settings> {
       this.#timer = undefined
       this.#dispatch({ kind: 'wake' })
     }
-    this.#timer = atMs === undefined ? undefined : { atMs, id: setTimeout(wake, Math.ceil(atMs - nowMs)) }
+    this.#timer =
+      atMs === undefined ? undefined : { atMs, id: setTimeout(wake, Math.ceil(atMs - nowMs)) }
   }
 
   #perform(effect: Exclude<RelayEffect<WebSocket>, Verify>): void {
@@ -341,8 +394,8 @@ export class TopicRelay extends SocketObject<Settings> {
   }
 
   /**
-   * Makes the call, and retries it once. If both attempts fail, the machine makes sure that the subscribers served through the called
-   * object are notified of the lost messages.
+   * Makes the call, and retries it once. If both attempts fail, the machine makes sure that the
+   * subscribers served through the called object are notified of the lost messages.
    */
   async #call(node: string, call: RelayCall): Promise<void> {
     const relay = (stub: RelayStub) => withDeadline(stub.relay(call), RELAY_CALL_TIMEOUT_MS)

@@ -32,7 +32,8 @@ class DirectoryShard implements DirectoryService {
   }
 
   claim(id: PeerId, userId: string, keys?: string) {
-    if (keys !== undefined && this.claimant(id) === undefined) put(this.#storage, `keys/${id}`, keys)
+    if (keys !== undefined && this.claimant(id) === undefined)
+      put(this.#storage, `keys/${id}`, keys)
     return this.claimant(id) ?? put(this.#storage, `peer/${id}`, userId)
   }
 

@@ -82,7 +82,10 @@ function Messages({ messages }: { messages: Message[] }) {
       </ul>
       <div className="empty">
         <h2>Say hello</h2>
-        <p>Open this page in a second tab. Messages are end-to-end encrypted, and no server stores them.</p>
+        <p>
+          Open this page in a second tab. Messages are end-to-end encrypted, and no server stores
+          them.
+        </p>
       </div>
     </div>
   )

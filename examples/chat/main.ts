@@ -1,6 +1,16 @@
 // A chat with typing indicators and reactions. Everyone who opens this page is in the same room.
 import { connect } from 'waypost'
-import { $, avatar, copyLink, el, fail, guestName, lookOf, showPeople, showStatus } from '../shared/ui.ts'
+import {
+  $,
+  avatar,
+  copyLink,
+  el,
+  fail,
+  guestName,
+  lookOf,
+  showPeople,
+  showStatus,
+} from '../shared/ui.ts'
 
 const REACTIONS = ['❤️', '😂', '🎉', '👍']
 const nameInput = $<HTMLInputElement>('#name')
@@ -11,7 +21,9 @@ $('#deploy-hint').hidden = import.meta.env.PROD
 
 // Join a room. After a lost connection, the client rejoins by itself.
 const waypost = await connect('/edge').catch(fail)
-const room = await waypost.join('lobby', { presence: { name: nameInput.value, isTyping: false } }).catch(fail)
+const room = await waypost
+  .join('lobby', { presence: { name: nameInput.value, isTyping: false } })
+  .catch(fail)
 room.on('state', showStatus)
 showStatus(room.state)
 $<HTMLFieldSetElement>('fieldset').disabled = false

@@ -1,5 +1,6 @@
-// Live cursors, with which people vote by pointing. Pixels would mean something else on every screen, so a position is a fraction of the
-// square board, which looks the same at any size. app.css turns it back into pixels and smooths the movement.
+// Live cursors, with which people vote by pointing. Pixels would mean something else on every
+// screen, so a position is a fraction of the square board, which looks the same at any size.
+// app.css turns it back into pixels and smooths the movement.
 import { type CSSProperties, type PointerEvent, StrictMode, useRef } from 'react'
 import { createRoot } from 'react-dom/client'
 import { connect } from 'waypost'
@@ -28,18 +29,22 @@ function Cursors() {
   const peers = usePeers(room)
   const everyone = [{ name, ...me }, ...peers.map((peer) => peer.presence)]
   const votesAt = (x: number, y: number) =>
-    everyone.filter(({ cursor }) => cursor && Math.abs(cursor.x - x) < 0.25 && Math.abs(cursor.y - y) < 0.25)
-      .length
+    everyone.filter(
+      ({ cursor }) => cursor && Math.abs(cursor.x - x) < 0.25 && Math.abs(cursor.y - y) < 0.25,
+    ).length
 
   // The client throttles presence, so it is fine to update it on every event.
   const board = useRef<HTMLDivElement>(null)
   function move({ clientX, clientY }: PointerEvent) {
     const box = board.current?.getBoundingClientRect()
     if (box)
-      updatePresence({ cursor: { x: (clientX - box.x) / box.width, y: (clientY - box.y) / box.height } })
+      updatePresence({
+        cursor: { x: (clientX - box.x) / box.width, y: (clientY - box.y) / box.height },
+      })
   }
   // A finger leaves after every tap, so its cursor stays where it was.
-  const leave = ({ pointerType }: PointerEvent) => pointerType === 'mouse' && updatePresence({ cursor: null })
+  const leave = ({ pointerType }: PointerEvent) =>
+    pointerType === 'mouse' && updatePresence({ cursor: null })
 
   return (
     <>
@@ -76,7 +81,11 @@ function Cursors() {
 function Cursor({ name, cursor }: Partial<Presence>) {
   if (!cursor) return null
   const look = lookOf(name)
-  const style = { '--x': Number(cursor.x), '--y': Number(cursor.y), color: look.color } as CSSProperties
+  const style = {
+    '--x': Number(cursor.x),
+    '--y': Number(cursor.y),
+    color: look.color,
+  } as CSSProperties
   return (
     <div className="cursor" style={style} aria-hidden>
       <span style={{ background: look.color }}>{look.name}</span>

@@ -1,17 +1,28 @@
-// A shared rich-text editor. It keeps working offline, and the edge stores the text without being able to read it.
+// A shared rich-text editor. It keeps working offline, and the edge stores the text without being
+// able to read it.
 import { Editor } from '@tiptap/core'
 import Collaboration from '@tiptap/extension-collaboration'
 import Caret from '@tiptap/extension-collaboration-caret'
 import StarterKit from '@tiptap/starter-kit'
 import { connect } from 'waypost'
 import { openDocument } from 'waypost/documents'
-import { $, copyLink, fail, guestName, lookOf, secretInUrl, showPeople, showStatus } from '../shared/ui.ts'
+import {
+  $,
+  copyLink,
+  fail,
+  guestName,
+  lookOf,
+  secretInUrl,
+  showPeople,
+  showStatus,
+} from '../shared/ui.ts'
 
 const SAVED = { memory: 'Saving…', device: 'Saved on this device', edge: 'Saved' }
 const password = secretInUrl() // Browsers never send the part after the # to a server.
 $('#invite').onclick = copyLink
 
-// Everyone who uses this browser shares this identity. With logins, pass `{ name: user.id, secret }` instead.
+// Everyone who uses this browser shares this identity. With logins, pass
+// `{ name: user.id, secret }` instead.
 const waypost = await connect('/edge', { identity: 'guest' }).catch(fail)
 const notes = await openDocument(waypost, 'notes', { password }).catch(fail)
 

@@ -13,7 +13,8 @@ import {
   showStatus,
 } from '../shared/ui.ts'
 
-// The edge sees the room's name, but never the whole password. Passwords need HTTPS, which `npx waypost dev --host` lacks.
+// The edge sees the room's name, but never the whole password. Passwords need HTTPS, which
+// `npx waypost dev --host` lacks.
 const secret = secretInUrl()
 const roomName = `drop-${secret.slice(0, 16)}`
 const password = isSecureContext ? secret : undefined
@@ -46,9 +47,12 @@ files.on('file', (offer, { from }) => {
   const card = showFile(offer)
   showTransfer(card, 'from', from, async (options) => {
     const file = await offer.accept(options)
-    // The sender chooses the file's type. As HTML, the file could run scripts on our origin if the user opened it in a tab.
+    // The sender chooses the file's type. As HTML, the file could run scripts on our origin if the
+    // user opened it in a tab.
     const href = URL.createObjectURL(file.slice(0, file.size, 'application/octet-stream'))
-    $('.row', card).append(Object.assign(el('a', 'button primary', 'Save'), { href, download: file.name }))
+    $('.row', card).append(
+      Object.assign(el('a', 'button primary', 'Save'), { href, download: file.name }),
+    )
   })
 })
 
@@ -60,7 +64,10 @@ function showFile({ name, size }: { name: string; size: number }) {
   return card
 }
 
-/** Runs a transfer, and shows its progress and its outcome. It pauses during an outage, and fails after a minute without progress. */
+/**
+ * Runs a transfer, and shows its progress and its outcome. It pauses during an outage, and fails
+ * after a minute without progress.
+ */
 function showTransfer(
   card: Element,
   direction: 'to' | 'from',

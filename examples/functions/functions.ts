@@ -1,5 +1,5 @@
-// Server functions beside a static site, written with hono. A request is served from a matching file if there is one, and otherwise by
-// this app. wrangler.toml declares the bindings.
+// Server functions beside a static site, written with hono. A request is served from a matching
+// file if there is one, and otherwise by this app. wrangler.toml declares the bindings.
 import { type Context, Hono } from 'hono'
 import { bodyLimit } from 'hono/body-limit'
 import { html } from 'hono/html'
@@ -28,10 +28,13 @@ app.use(bodyLimit({ maxSize: 1_000_000 }))
 app.post('/auth/login', async (c) => {
   const { success } = await c.env.LOGINS.limit({ key: addressOf(c) })
   if (!success) return c.text('Too many logins. Try again in a minute.', 429)
-  return c.text(await sign({ sub: 'ada', exp: Math.floor(Date.now() / 1000) + 3600 }, c.env.JWT_SECRET))
+  return c.text(
+    await sign({ sub: 'ada', exp: Math.floor(Date.now() / 1000) + 3600 }, c.env.JWT_SECRET),
+  )
 })
 
-// A route that needs a valid token. Before you deploy, run `npx wrangler secret put JWT_SECRET --name my-app`.
+// A route that needs a valid token. Before you deploy, run
+// `npx wrangler secret put JWT_SECRET --name my-app`.
 app.use('/api/me', (c, next) => jwt({ secret: c.env.JWT_SECRET, alg: 'HS256' })(c, next))
 app.get('/api/me', (c) => c.json({ user: c.get('jwtPayload').sub }))
 
@@ -53,7 +56,9 @@ app.get('/origin/*', timeout(30_000), async (c) => {
   const page = await proxy(c.env.ORIGIN + c.req.path.slice('/origin'.length))
   // The ETag is that of the unchanged page. With it, browsers would keep an old change.
   page.headers.delete('ETag')
-  return new HTMLRewriter().on('h1', { element: (h1) => void h1.append(', by the edge') }).transform(page)
+  return new HTMLRewriter()
+    .on('h1', { element: (h1) => void h1.append(', by the edge') })
+    .transform(page)
 })
 
 export default app

@@ -1,4 +1,5 @@
-// A page that uses the edge and its own server functions (functions.ts). Once it is deployed, it also starts without a network.
+// A page that uses the edge and its own server functions (functions.ts). Once it is deployed, it
+// also starts without a network.
 import { connect } from 'waypost'
 import { $, el, fail, guestName, showError, showPeople, showStatus } from '../shared/ui.ts'
 
@@ -13,13 +14,19 @@ async function call(path: string, init: RequestInit) {
 
 async function logIn() {
   const token = await (await call('/auth/login', { method: 'POST' })).text()
-  const { user } = await (await call('/api/me', { headers: { Authorization: `Bearer ${token}` } })).json()
+  const { user } = await (
+    await call('/api/me', { headers: { Authorization: `Bearer ${token}` } })
+  ).json()
   $('#user').textContent = `You are ${user}.`
 }
 
 async function resize(body: File) {
-  const src = URL.createObjectURL(await (await call('/api/thumbnail', { method: 'POST', body })).blob())
-  $('#thumbnail').replaceChildren(Object.assign(el('img', ''), { src, alt: `Thumbnail of ${body.name}` }))
+  const src = URL.createObjectURL(
+    await (await call('/api/thumbnail', { method: 'POST', body })).blob(),
+  )
+  $('#thumbnail').replaceChildren(
+    Object.assign(el('img', ''), { src, alt: `Thumbnail of ${body.name}` }),
+  )
 }
 
 const image = $<HTMLInputElement>('#image')

@@ -1,7 +1,18 @@
-// An auction with two connections: bids go to the PartyKit server in worker.ts, and the chat goes from peer to peer.
+// An auction with two connections: bids go to the PartyKit server in worker.ts, and the chat goes
+// from peer to peer.
 import { PartySocket } from 'partysocket'
 import { connect } from 'waypost'
-import { $, avatar, el, fail, guestName, lookOf, showError, showPeople, showStatus } from '../shared/ui.ts'
+import {
+  $,
+  avatar,
+  el,
+  fail,
+  guestName,
+  lookOf,
+  showError,
+  showPeople,
+  showStatus,
+} from '../shared/ui.ts'
 import type { Standing } from './bid.ts'
 
 const name = guestName()

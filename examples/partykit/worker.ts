@@ -1,6 +1,7 @@
-// A PartyKit server and the Waypost edge in one Worker. The server decides who leads the auction, because bidders cannot be trusted with
-// that. Their chat goes through Waypost, so this Worker cannot read it.
-// `npx waypost init` writes wrangler.json, which binds `Auction` and the objects of the edge.
+// A PartyKit server and the Waypost edge in one Worker. The server decides who leads the auction,
+// because bidders cannot be trusted with that. Their chat goes through Waypost, so this Worker
+// cannot read it. `npx waypost init` writes wrangler.json, which binds `Auction` and the objects of
+// the edge.
 import { type Connection, Server, type WSMessage } from 'partyserver'
 import { edge } from 'waypost/edge'
 import { type Bid, parseBid } from './bid.ts'
@@ -30,5 +31,6 @@ export class Auction extends Server {
   }
 }
 
-// The edge serves itself at /edge, and the auction at /parties/auction/:room with the same origin checks, rate limits and blacklist.
+// The edge serves itself at /edge, and the auction at /parties/auction/:room with the same origin
+// checks, rate limits and blacklist.
 export default edge({ path: '/edge', parties: { Auction } })

@@ -2,7 +2,15 @@
 import type { HandleStatus } from 'waypost/react'
 import { copyLink, lookOf, STATUS } from './ui.ts'
 
-export function Header({ title, names, status }: { title: string; names: unknown[]; status: HandleStatus }) {
+export function Header({
+  title,
+  names,
+  status,
+}: {
+  title: string
+  names: unknown[]
+  status: HandleStatus
+}) {
   return (
     <>
       <header className="bar">
@@ -36,7 +44,13 @@ export function Header({ title, names, status }: { title: string; names: unknown
 export function Avatar(props: { name: unknown }) {
   const { name, color, face } = lookOf(props.name)
   return (
-    <span className="avatar" role="img" aria-label={name} title={name} style={{ backgroundColor: color }}>
+    <span
+      className="avatar"
+      role="img"
+      aria-label={name}
+      title={name}
+      style={{ backgroundColor: color }}
+    >
       {face}
     </span>
   )

@@ -1,14 +1,21 @@
-// Small helpers for the page: guest names, avatars, the connection status and the invite button. None of them touches the network.
+// Small helpers for the page: guest names, avatars, the connection status and the invite button.
+// None of them touches the network.
 import type { HandleState } from 'waypost'
 
 /** Returns the element that matches a selector, and throws if there is none. */
-export function $<Type extends Element = HTMLElement>(selector: string, parent: ParentNode = document): Type {
+export function $<Type extends Element = HTMLElement>(
+  selector: string,
+  parent: ParentNode = document,
+): Type {
   const element = parent.querySelector<Type>(selector)
   if (element === null) throw new Error(`The page has no ${selector}.`)
   return element
 }
 
-/** Creates an element. Strings become text and never HTML, so it is safe to pass what a peer has sent. */
+/**
+ * Creates an element. Strings become text and never HTML, so it is safe to pass what a peer has
+ * sent.
+ */
 export function el<Tag extends keyof HTMLElementTagNameMap>(
   tag: Tag,
   className: string,
@@ -19,8 +26,27 @@ export function el<Tag extends keyof HTMLElementTagNameMap>(
   return element
 }
 
-const MOODS = ['Brave', 'Calm', 'Clever', 'Curious', 'Happy', 'Jolly', 'Lucky', 'Quick', 'Sunny', 'Witty']
-const ANIMALS = { Fox: '🦊', Frog: '🐸', Koala: '🐨', Lion: '🦁', Owl: '🦉', Panda: '🐼', Whale: '🐳' }
+const MOODS = [
+  'Brave',
+  'Calm',
+  'Clever',
+  'Curious',
+  'Happy',
+  'Jolly',
+  'Lucky',
+  'Quick',
+  'Sunny',
+  'Witty',
+]
+const ANIMALS = {
+  Fox: '🦊',
+  Frog: '🐸',
+  Koala: '🐨',
+  Lion: '🦁',
+  Owl: '🦉',
+  Panda: '🐼',
+  Whale: '🐳',
+}
 const COLORS = ['#1971c2', '#c2255c', '#6741d9', '#0b7285', '#c2410c', '#087f5b', '#9c36b5']
 
 /** Returns a name such as "Curious Fox", which this tab keeps across reloads. */
@@ -30,7 +56,10 @@ export function guestName(): string {
   return sessionStorage.guest
 }
 
-/** Derives a color and a face from a name, so that all peers agree on them. A peer can send anything as its name. */
+/**
+ * Derives a color and a face from a name, so that all peers agree on them. A peer can send anything
+ * as its name.
+ */
 export function lookOf(given: unknown) {
   const name = typeof given === 'string' && given.trim() ? given.trim().slice(0, 30) : 'Guest'
   const animal = Object.keys(ANIMALS).findIndex((word) => name.endsWith(` ${word}`))
@@ -41,13 +70,20 @@ export function lookOf(given: unknown) {
 
 export function avatar(given: unknown): HTMLElement {
   const { name, color, face } = lookOf(given)
-  const element = Object.assign(el('span', 'avatar', face), { title: name, role: 'img', ariaLabel: name })
+  const element = Object.assign(el('span', 'avatar', face), {
+    title: name,
+    role: 'img',
+    ariaLabel: name,
+  })
   element.style.backgroundColor = color
   return element
 }
 
 export function showPeople(names: unknown[]): void {
-  $('#people').replaceChildren(...names.slice(0, 4).map(avatar), el('small', '', `${names.length} here`))
+  $('#people').replaceChildren(
+    ...names.slice(0, 4).map(avatar),
+    el('small', '', `${names.length} here`),
+  )
 }
 
 export const STATUS: Record<HandleState, string> = {
@@ -65,7 +101,9 @@ export function showStatus(state: HandleState, error?: Error): void {
 /** Shows an error above the page. Without one, it clears the previous error. */
 export function showError(error?: Error): void {
   const reload = Object.assign(el('button', '', 'Reload'), { onclick: () => location.reload() })
-  $('#error').replaceChildren(...(error ? [el('span', 'grow sentence', error.message), reload] : []))
+  $('#error').replaceChildren(
+    ...(error ? [el('span', 'grow sentence', error.message), reload] : []),
+  )
 }
 
 /** Shows an error after which the page cannot continue, and throws it again. */
@@ -75,8 +113,8 @@ export function fail(error: Error): never {
 }
 
 /**
- * Returns the random secret after the # in the page's address, and creates one if there is none. The browser remembers its own secret, so
- * a second tab gets the same one.
+ * Returns the random secret after the # in the page's address, and creates one if there is none.
+ * The browser remembers its own secret, so a second tab gets the same one.
  */
 export function secretInUrl(): string {
   const bytes = crypto.getRandomValues(new Uint8Array(20))
@@ -87,7 +125,11 @@ export function secretInUrl(): string {
 }
 
 /** Handles a click on an invite button, by copying the page's address. */
-export async function copyLink({ currentTarget }: { currentTarget: EventTarget | null }): Promise<void> {
+export async function copyLink({
+  currentTarget,
+}: {
+  currentTarget: EventTarget | null
+}): Promise<void> {
   const button = currentTarget as HTMLElement
   try {
     await navigator.clipboard.writeText(location.href)

@@ -37,12 +37,16 @@ $('form').onsubmit = async (event) => {
 
 async function join() {
   if (!isSecureContext) throw new Error('The camera works only over HTTPS, or on localhost.')
-  const camera = await navigator.mediaDevices.getUserMedia({ audio: true, video: true }).catch((cause) => {
-    throw new Error(`The camera or the microphone is not available: ${cause.message}`, { cause })
-  })
+  const camera = await navigator.mediaDevices
+    .getUserMedia({ audio: true, video: true })
+    .catch((cause) => {
+      throw new Error(`The camera or the microphone is not available: ${cause.message}`, { cause })
+    })
   showStatus('connecting')
   const room = await connect('/edge')
-    .then((waypost) => waypost.join<Presence>(roomName, { password, presence: { name: nameInput.value } }))
+    .then((waypost) =>
+      waypost.join<Presence>(roomName, { password, presence: { name: nameInput.value } }),
+    )
     .catch((error) => {
       for (const track of camera.getTracks()) track.stop()
       return fail(error)
@@ -54,7 +58,8 @@ async function join() {
     $<HTMLVideoElement>('video', tileOf(from.connectionId)).srcObject = stream
   })
   room.on('leave', ({ connectionId }) => tileOf(connectionId).remove())
-  for (const event of ['join', 'leave', 'update', 'presence'] as const) room.on(event, () => render(room))
+  for (const event of ['join', 'leave', 'update', 'presence'] as const)
+    room.on(event, () => render(room))
   room.on('state', showStatus)
 
   // A disabled track sends silence or black. Presence tells the others why.
@@ -80,10 +85,14 @@ function render(room: Room<Presence>) {
     const tile = tileOf(connectionId)
     $('.avatar', tile).replaceWith(avatar(presence.name))
     $('video', tile).style.opacity = presence.isHidden ? '0' : '1'
-    $('figcaption', tile).textContent = lookOf(presence.name).name + (presence.isMuted ? ' · muted' : '')
+    $('figcaption', tile).textContent =
+      lookOf(presence.name).name + (presence.isMuted ? ' · muted' : '')
   }
   const { isMuted, isHidden } = room.presence
-  Object.assign($('#mute'), { textContent: isMuted ? 'Unmute' : 'Mute', className: isMuted ? 'off' : '' })
+  Object.assign($('#mute'), {
+    textContent: isMuted ? 'Unmute' : 'Mute',
+    className: isMuted ? 'off' : '',
+  })
   Object.assign($('#camera'), {
     textContent: isHidden ? 'Start video' : 'Stop video',
     className: isHidden ? 'off' : '',
@@ -101,7 +110,10 @@ function tileOf(connectionId: string): HTMLElement {
     onplaying: () => note.remove(),
   })
   // Unlike messages, audio and video cannot take the edge's relay.
-  setTimeout(() => note.replaceChildren('No video yet. This network may need a TURN server.'), 10_000)
+  setTimeout(
+    () => note.replaceChildren('No video yet. This network may need a TURN server.'),
+    10_000,
+  )
   const tile = el('figure', 'tile', avatar(''), note, video, el('figcaption', ''))
   tile.id = `tile-${connectionId}`
   return $('#tiles').appendChild(tile)

@@ -1,8 +1,15 @@
-// The team chat. Its history is a shared document, so people who come late see it, and messages written offline are sent later.
-// Everyone in the team can edit that document, so the names in it are not verified. Those of direct messages are.
+// The team chat. Its history is a shared document, so people who come late see it, and messages
+// written offline are sent later. Everyone in the team can edit that document, so the names in it
+// are not verified. Those of direct messages are.
 import type { Room } from 'waypost'
 import type { SharedDocument } from 'waypost/documents'
-import { type DocumentDetails, type HandleStatus, useContent, usePeers, usePresence } from 'waypost/react'
+import {
+  type DocumentDetails,
+  type HandleStatus,
+  useContent,
+  usePeers,
+  usePresence,
+} from 'waypost/react'
 import { Composer, Heading, type Message, Messages, Problem } from './components.tsx'
 import { type Presence, person } from './team.ts'
 
@@ -19,7 +26,8 @@ export function Chat({
   status: HandleStatus & Partial<DocumentDetails>
   me: string
 }) {
-  // Messages that were written offline, or before the history arrived, can be anywhere in the array. So we sort them by time.
+  // Messages that were written offline, or before the history arrived, can be anywhere in the
+  // array. So we sort them by time.
   const messages = useContent(chat, (doc) =>
     doc
       .getArray<Message>('messages')
@@ -27,9 +35,10 @@ export function Chat({
       .sort((a, b) => a.sentAt - b.sentAt),
   )
   const [, updatePresence] = usePresence(room)
-  const typist = usePeers(room, ({ userId, presence }) => presence.isTyping && userId !== me && userId).find(
-    Boolean,
-  )
+  const typist = usePeers(
+    room,
+    ({ userId, presence }) => presence.isTyping && userId !== me && userId,
+  ).find(Boolean)
   const send = (text: string) => {
     updatePresence({ isTyping: false })
     const list = chat?.doc.getArray<Message>('messages')
@@ -38,7 +47,9 @@ export function Chat({
   }
   return (
     <>
-      <Heading title="Team chat">Everyone in the team can read the last {MESSAGES_MAX} messages.</Heading>
+      <Heading title="Team chat">
+        Everyone in the team can read the last {MESSAGES_MAX} messages.
+      </Heading>
       <Problem error={status.error} />
       <Messages
         messages={messages}

@@ -5,7 +5,11 @@ import { person } from './team.ts'
 export function Avatar({ userId, isOnline }: { userId: string | undefined; isOnline?: boolean }) {
   const { name, color } = person(userId)
   return (
-    <span className={isOnline ? 'avatar online' : 'avatar'} style={{ backgroundColor: color }} aria-hidden>
+    <span
+      className={isOnline ? 'avatar online' : 'avatar'}
+      style={{ backgroundColor: color }}
+      aria-hidden
+    >
       {name[0]}
     </span>
   )
@@ -89,7 +93,8 @@ export function Messages({
           <li key={id} className="post row" data-anchor={isShared ? id : undefined}>
             <Avatar userId={from} />
             <div className="grow">
-              <b>{person(from).name}</b> <small>{[timeOf(sentAt), note].filter(Boolean).join(' · ')}</small>
+              <b>{person(from).name}</b>{' '}
+              <small>{[timeOf(sentAt), note].filter(Boolean).join(' · ')}</small>
               <p>{text}</p>
             </div>
           </li>
@@ -150,9 +155,11 @@ export function useAction<Args extends unknown[]>(action: (...args: Args) => Pro
 
 /** Calls the application's own server. */
 export async function api(method: string, path: string, body?: object): Promise<Response> {
-  const response = await fetch(path, { method, body: body ? JSON.stringify(body) : null }).catch((cause) => {
-    throw new Error('The server cannot be reached.', { cause })
-  })
+  const response = await fetch(path, { method, body: body ? JSON.stringify(body) : null }).catch(
+    (cause) => {
+      throw new Error('The server cannot be reached.', { cause })
+    },
+  )
   if (!response.ok) throw new Error(await response.text())
   return response
 }

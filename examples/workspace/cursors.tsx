@@ -1,5 +1,6 @@
-// Live cursors. Pixel coordinates would point at something else on a screen of another size. So a cursor names the element under it (one
-// with `data-anchor`), and its position as a fraction of that element's size. Only people who see that element see the cursor.
+// Live cursors. Pixel coordinates would point at something else on a screen of another size. So a
+// cursor names the element under it (one with `data-anchor`), and its position as a fraction of
+// that element's size. Only people who see that element see the cursor.
 import { useEffect } from 'react'
 import { createPortal } from 'react-dom'
 import type { Room } from 'waypost'
@@ -14,7 +15,11 @@ export function Cursors({ room }: { room: Room<Presence> | undefined }) {
       if (!element?.dataset.anchor) return updatePresence({ cursor: null })
       const { left, top, width, height } = element.getBoundingClientRect()
       updatePresence({
-        cursor: { anchor: element.dataset.anchor, x: (clientX - left) / width, y: (clientY - top) / height },
+        cursor: {
+          anchor: element.dataset.anchor,
+          x: (clientX - left) / width,
+          y: (clientY - top) / height,
+        },
       })
     }
     const leave = () => updatePresence({ cursor: null })

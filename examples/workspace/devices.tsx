@@ -1,4 +1,5 @@
-// The user's devices. Removing one takes two steps: our server ends its login, and the edge closes its connections and stops its mail.
+// The user's devices. Removing one takes two steps: our server ends its login, and the edge closes
+// its connections and stops its mail.
 import type { Waypost } from 'waypost'
 import { useDevices } from 'waypost/react'
 import { type Device, removeDevice } from 'waypost/users'

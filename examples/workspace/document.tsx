@@ -1,4 +1,5 @@
-// A shared document with a TipTap editor and a list of members. It works offline, and the edge cannot read it.
+// A shared document with a TipTap editor and a list of members. It works offline, and the edge
+// cannot read it.
 import { Editor } from '@tiptap/core'
 import Collaboration from '@tiptap/extension-collaboration'
 import Caret from '@tiptap/extension-collaboration-caret'
@@ -32,7 +33,11 @@ export function DocumentView({
       <Problem error={error} />
       {page && (
         <div className="document">
-          <TextEditor page={page} me={me} isEditable={!isClosed && role !== undefined && role !== 'read'} />
+          <TextEditor
+            page={page}
+            me={me}
+            isEditable={!isClosed && role !== undefined && role !== 'read'}
+          />
           {!isClosed && <Members page={page} members={members} isAdmin={role === 'admin'} />}
         </div>
       )}
@@ -40,14 +45,24 @@ export function DocumentView({
   )
 }
 
-function TextEditor({ page, me, isEditable }: { page: SharedDocument; me: string; isEditable: boolean }) {
+function TextEditor({
+  page,
+  me,
+  isEditable,
+}: {
+  page: SharedDocument
+  me: string
+  isEditable: boolean
+}) {
   const element = useRef<HTMLDivElement>(null)
   useEffect(() => {
     const { name, color } = person(me)
     const editor = new Editor({
       element: element.current,
       editable: isEditable,
-      editorProps: { attributes: { role: 'textbox', 'aria-label': 'Document', 'aria-multiline': 'true' } },
+      editorProps: {
+        attributes: { role: 'textbox', 'aria-label': 'Document', 'aria-multiline': 'true' },
+      },
       extensions: [
         StarterKit.configure({ undoRedo: false }), // Collaboration has its own undo.
         Collaboration.configure({ document: page.doc }),
@@ -63,7 +78,15 @@ function TextEditor({ page, me, isEditable }: { page: SharedDocument; me: string
   )
 }
 
-function Members({ page, members, isAdmin }: { page: SharedDocument; members: Member[]; isAdmin: boolean }) {
+function Members({
+  page,
+  members,
+  isAdmin,
+}: {
+  page: SharedDocument
+  members: Member[]
+  isAdmin: boolean
+}) {
   const [change, { isPending, error }] = useAction((action: () => Promise<unknown>) => action())
   const others = TEAM.filter(({ id }) => !members.some(({ userId }) => userId === id))
   const add = (form: FormData) =>

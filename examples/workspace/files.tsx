@@ -1,4 +1,5 @@
-// File transfer, straight from one device to another. A transfer pauses during an outage, and continues after the recipient reloads.
+// File transfer, straight from one device to another. A transfer pauses during an outage, and
+// continues after the recipient reloads.
 import { useEffect, useState } from 'react'
 import type { Contact, Room } from 'waypost'
 import { type FileTransfer, usePeers } from 'waypost/react'
@@ -25,7 +26,8 @@ export function Files({ room, transfers, sendFile }: Props) {
   return (
     <>
       <Heading title="Files">
-        Send a file of any size to a device that is online. Interrupted transfers continue by themselves.
+        Send a file of any size to a device that is online. Interrupted transfers continue by
+        themselves.
       </Heading>
       <form className="card row wrap" action={send}>
         <input type="file" name="file" className="grow" aria-label="File" required />
@@ -41,7 +43,9 @@ export function Files({ room, transfers, sendFile }: Props) {
           Send file
         </button>
       </form>
-      {transfers.length === 0 && <Empty icon="files">Files that you send or receive appear here.</Empty>}
+      {transfers.length === 0 && (
+        <Empty icon="files">Files that you send or receive appear here.</Empty>
+      )}
       <ul className="stack">
         {transfers.toReversed().map((transfer) => (
           <Transfer key={transfer.key} transfer={transfer} />
@@ -70,8 +74,8 @@ function Transfer({ transfer }: { transfer: FileTransfer }) {
           <b>{name}</b>
           <br />
           <small>
-            {sizeOf(size)} · {from ? 'from' : 'to'} {person((from ?? (to as Contact)).userId).name} ·{' '}
-            {status[state]}
+            {sizeOf(size)} · {from ? 'from' : 'to'} {person((from ?? (to as Contact)).userId).name}{' '}
+            · {status[state]}
           </small>
         </span>
         {state === (from ? 'offered' : 'failed') && (
@@ -97,7 +101,8 @@ function Transfer({ transfer }: { transfer: FileTransfer }) {
 function SaveLink({ file }: { file: File }) {
   const [url, setUrl] = useState<string>()
   useEffect(() => {
-    // The sender chooses the file's type. As HTML, the file could run scripts on our origin if the user opened it in a tab.
+    // The sender chooses the file's type. As HTML, the file could run scripts on our origin if the
+    // user opened it in a tab.
     const url = URL.createObjectURL(file.slice(0, file.size, 'application/octet-stream'))
     setUrl(url)
     return () => URL.revokeObjectURL(url)

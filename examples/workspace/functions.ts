@@ -1,9 +1,11 @@
-// The application's server. It signs users in, and gives their browsers tokens and identity secrets.
+// The application's server. It signs users in, and gives their browsers tokens and identity
+// secrets.
 //
-// DEMO LOGIN: `/api/login` believes whoever claims to be Ada. Replace that route with your own login before you deploy. The other routes
-// are what a real server does too.
+// DEMO LOGIN: `/api/login` believes whoever claims to be Ada. Replace that route with your own
+// login before you deploy. The other routes are what a real server does too.
 //
-// `npx waypost init` puts the three secrets into .dev.vars. For a deploy, set each with `npx waypost wrangler secret put NAME --name my-app`.
+// `npx waypost init` puts the three secrets into .dev.vars. For a deploy, set each with
+// `npx waypost wrangler secret put NAME --name my-app`.
 import { Hono } from 'hono'
 import { deleteCookie, getCookie, setCookie } from 'hono/cookie'
 import { createIdentitySecret, createToken } from 'waypost/token'
@@ -24,13 +26,20 @@ interface Env {
 
 const LOGIN_SECONDS = 30 * 24 * 3600
 
-/** A login's id is the hash of its cookie. The user's other devices see the id, but cannot sign in with it. */
+/**
+ * A login's id is the hash of its cookie. The user's other devices see the id, but cannot sign in
+ * with it.
+ */
 async function loginIdOf(cookie: string): Promise<string> {
-  const hash = new Uint8Array(await crypto.subtle.digest('SHA-256', new TextEncoder().encode(cookie)))
+  const hash = new Uint8Array(
+    await crypto.subtle.digest('SHA-256', new TextEncoder().encode(cookie)),
+  )
   return Array.from(hash.slice(0, 16), (byte) => byte.toString(16).padStart(2, '0')).join('')
 }
 
-const app = new Hono<{ Bindings: Env; Variables: { userId: string; loginId: string } }>().basePath('/api')
+const app = new Hono<{ Bindings: Env; Variables: { userId: string; loginId: string } }>().basePath(
+  '/api',
+)
 
 app.post('/login', async (c) => {
   const { userId } = await c.req.json<{ userId: string }>()
@@ -38,7 +47,12 @@ app.post('/login', async (c) => {
   const cookie = crypto.randomUUID()
   await c.env.LOGINS.put(await loginIdOf(cookie), userId, { expirationTtl: LOGIN_SECONDS })
   const secure = new URL(c.req.url).protocol === 'https:'
-  setCookie(c, 'login', cookie, { httpOnly: true, secure, sameSite: 'Strict', maxAge: LOGIN_SECONDS })
+  setCookie(c, 'login', cookie, {
+    httpOnly: true,
+    secure,
+    sameSite: 'Strict',
+    maxAge: LOGIN_SECONDS,
+  })
   return c.json({ userId, chatPassword: c.env.CHAT_PASSWORD } satisfies Login)
 })
 
@@ -49,7 +63,8 @@ app.post('/logout', async (c) => {
   return c.body(null, 204)
 })
 
-// All routes below need a login. Status 401 tells the client to stop, whereas it retries after other errors.
+// All routes below need a login. Status 401 tells the client to stop, whereas it retries after
+// other errors.
 app.use(async (c, next) => {
   const loginId = await loginIdOf(getCookie(c, 'login') ?? '')
   const userId = await c.env.LOGINS.get(loginId)
@@ -76,7 +91,8 @@ app.get('/identity-secret', async (c) =>
   c.text(await createIdentitySecret(c.env.IDENTITY_SECRET, { userId: c.var.userId })),
 )
 
-// Ends the login of another device. Otherwise a removed device could get a new token and add itself again.
+// Ends the login of another device. Otherwise a removed device could get a new token and add itself
+// again.
 app.delete('/logins/:id', async (c) => {
   if ((await c.env.LOGINS.get(c.req.param('id'))) === c.var.userId)
     await c.env.LOGINS.delete(c.req.param('id'))

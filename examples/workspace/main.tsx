@@ -1,5 +1,6 @@
-// A team workspace with logins, cursors, chat, shared documents, direct messages and file transfer. Start reading here: this file signs the
-// user in and connects, workspace.tsx lays out the page, and each view has its own file.
+// A team workspace with logins, cursors, chat, shared documents, direct messages and file transfer.
+// Start reading here: this file signs the user in and connects, workspace.tsx lays out the page,
+// and each view has its own file.
 import { StrictMode, useState } from 'react'
 import { createRoot } from 'react-dom/client'
 import { useWaypost } from 'waypost/react'
@@ -15,7 +16,8 @@ if (import.meta.env.PROD) navigator.serviceWorker?.register('/sw.js')
 addEventListener('storage', ({ key }) => key === 'login' && location.reload())
 
 function App() {
-  // The page remembers who is signed in, so that it can start offline. The server trusts only its cookie.
+  // The page remembers who is signed in, so that it can start offline. The server trusts only its
+  // cookie.
   const [login, setLogin] = useState<Login | null>(() => JSON.parse(localStorage.login ?? 'null'))
   const remember = (login: Login | null) => {
     localStorage.login = JSON.stringify(login)
@@ -39,7 +41,8 @@ function SignedIn({ login, onSignedOut }: { login: Login; onSignedOut(): void })
     setReplacesDevice(replaces)
     retry()
   }
-  // The cookie is valid until the server ends the login, so the sign-in page must not appear before that.
+  // The cookie is valid until the server ends the login, so the sign-in page must not appear before
+  // that.
   const endLogin = () => api('POST', '/api/logout').then(onSignedOut)
   const [signOut, signingOut] = useAction(async (discardUnsent: boolean) => {
     await deleteData({ discardUnsent })
@@ -49,9 +52,11 @@ function SignedIn({ login, onSignedOut }: { login: Login; onSignedOut(): void })
   const isRemoved = error?.code === 'device-removed'
   const [signInAgain, signingIn] = useAction(async () => {
     if (!isRemoved) return endLogin()
-    // The edge never admits a removed device again. Without its data, this browser counts as a new device.
+    // The edge never admits a removed device again. Without its data, this browser counts as a new
+    // device.
     await deleteData({ discardUnsent: true })
-    // A device that was away during its removal hears of it only after the user has signed in again.
+    // A device that was away during its removal hears of it only after the user has signed in
+    // again.
     if ((await fetch('/api/token')).ok) reconnect(false)
     else await endLogin()
   })
@@ -74,7 +79,12 @@ function SignedIn({ login, onSignedOut }: { login: Login; onSignedOut(): void })
         </button>
       )}
       {isOver && (
-        <button type="button" className="primary" disabled={signingIn.isPending} onClick={signInAgain}>
+        <button
+          type="button"
+          className="primary"
+          disabled={signingIn.isPending}
+          onClick={signInAgain}
+        >
           {isDataDeleted ? 'Finish signing out' : 'Sign in again'}
         </button>
       )}

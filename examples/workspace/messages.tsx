@@ -1,5 +1,6 @@
-// Direct messages. They are mail, so they reach all of a user's devices, online or not. Mail keeps no history, so we file each message in a
-// private document, which is the same on each of the user's devices.
+// Direct messages. They are mail, so they reach all of a user's devices, online or not. Mail keeps
+// no history, so we file each message in a private document, which is the same on each of the
+// user's devices.
 import { useEffect } from 'react'
 import type { Waypost, WaypostError } from 'waypost'
 import { useChannel, useContent, useDocument, useListener } from 'waypost/react'
@@ -15,7 +16,8 @@ const RECEIPTS = { delivered: 'Delivered', read: 'Delivered', failed: 'Not deliv
 
 export function useDirectMessages(waypost: Waypost, me: string) {
   const [history, { error }] = useDocument(waypost, 'direct-messages', { listed: false })
-  const [mail] = useChannel<string>(waypost, history && 'direct-messages') // Mail waits until the history is open.
+  // Mail waits until the history is open.
+  const [mail] = useChannel<string>(waypost, history && 'direct-messages')
   const stored = history?.doc.getMap<DirectMessage>('messages')
   const notes = history?.doc.getMap<string>('notes')
   const seen = history?.doc.getMap<boolean>('seen')
@@ -34,7 +36,9 @@ export function useDirectMessages(waypost: Waypost, me: string) {
     const key = `${me} ${sending.id}`
     stored?.set(key, { id: key, from: me, partner: userId, text, sentAt: Date.now() })
     await sending.catch((error: WaypostError) => {
-      if (error.messageId) return // The call has timed out, but the message stays in the outbox, even across a reload, and its receipt comes later.
+      // The call has timed out, but the message stays in the outbox, even across a reload, and its
+      // receipt comes later.
+      if (error.messageId) return
       notes?.set(key, RECEIPTS.failed)
       throw error
     })
@@ -69,7 +73,9 @@ export function Conversation({
   })
   return (
     <>
-      <Heading title={name}>Messages reach all of {name}’s devices, even those that are offline now.</Heading>
+      <Heading title={name}>
+        Messages reach all of {name}’s devices, even those that are offline now.
+      </Heading>
       <Messages messages={shown} empty={`This is the start of your conversation with ${name}.`} />
       <Problem error={error ?? messages.error} />
       <Composer label={`Message ${name}`} disabled={shown === undefined} onSend={send} />

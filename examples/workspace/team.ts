@@ -7,7 +7,13 @@ export const TEAM = [
 ]
 
 export function person(userId: string | undefined) {
-  return TEAM.find(({ id }) => id === userId) ?? { id: userId, name: userId ?? 'Someone', color: '#5c5c6c' }
+  return (
+    TEAM.find(({ id }) => id === userId) ?? {
+      id: userId,
+      name: userId ?? 'Someone',
+      color: '#5c5c6c',
+    }
+  )
 }
 
 /** What the server tells the page at sign-in. */
@@ -17,7 +23,10 @@ export interface Login {
   readonly chatPassword: string
 }
 
-/** What each tab shows to the others in the team's room. Who the user is comes from the token instead, so nobody can fake it. */
+/**
+ * What each tab shows to the others in the team's room. Who the user is comes from the token
+ * instead, so nobody can fake it.
+ */
 export interface Presence {
   readonly device: string
   readonly isTyping: boolean

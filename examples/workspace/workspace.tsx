@@ -1,7 +1,15 @@
-// The page of a user who is signed in. It opens what must stay open in every view: the team's room, the chat, direct messages and transfers.
+// The page of a user who is signed in. It opens what must stay open in every view: the team's room,
+// the chat, direct messages and transfers.
 import { type ReactNode, useState } from 'react'
 import type { HandleState, Room, Waypost } from 'waypost'
-import { useDocument, useDocuments, usePeers, useRoom, useStatus, useTransfers } from 'waypost/react'
+import {
+  useDocument,
+  useDocuments,
+  usePeers,
+  useRoom,
+  useStatus,
+  useTransfers,
+} from 'waypost/react'
 import { STATUS } from '../shared/ui.ts'
 import { Chat } from './chat.tsx'
 import { type ActionState, Avatar, hrefOf, Icon, Problem, useRoute } from './components.tsx'
@@ -26,8 +34,13 @@ interface Props {
 export function Workspace({ waypost, login, signOut, signingOut }: Props) {
   const { view, target } = useRoute()
   const [isMenuOpen, setMenuOpen] = useState(false)
-  const [room, { state, error, retry }] = useRoom<Presence>(waypost, 'team', { presence: { device } })
-  const [chat, chatStatus] = useDocument(waypost, 'chat', { password: login.chatPassword, listed: false })
+  const [room, { state, error, retry }] = useRoom<Presence>(waypost, 'team', {
+    presence: { device },
+  })
+  const [chat, chatStatus] = useDocument(waypost, 'chat', {
+    password: login.chatPassword,
+    listed: false,
+  })
   const documents = usePages(waypost)
   const messages = useDirectMessages(waypost, login.userId)
   const [transfers, sendFile] = useTransfers(room?.channel('files'))
@@ -56,7 +69,9 @@ export function Workspace({ waypost, login, signOut, signingOut }: Props) {
           onClick={() => setMenuOpen(!isMenuOpen)}
         >
           <Icon name="menu" />{' '}
-          {offers + messages.unread() > 0 && <span className="badge">{offers + messages.unread()}</span>}
+          {offers + messages.unread() > 0 && (
+            <span className="badge">{offers + messages.unread()}</span>
+          )}
         </button>
         <b className="brand">Workspace</b>
         <ConnectionStatus waypost={waypost} state={state} />
@@ -140,17 +155,22 @@ function People({ room, me }: { room: Room<Presence> | undefined; me: string }) 
 }
 
 function Teammate({ room, userId }: { room: Room<Presence> | undefined; userId: string }) {
-  const isOnline = usePeers(room, (peer) => peer.userId === userId && peer.state === 'connected').includes(
-    true,
-  )
+  const isOnline = usePeers(
+    room,
+    (peer) => peer.userId === userId && peer.state === 'connected',
+  ).includes(true)
   return (
     <>
-      <Avatar userId={userId} isOnline={isOnline} /> {person(userId).name} {isOnline && <small>online</small>}
+      <Avatar userId={userId} isOnline={isOnline} /> {person(userId).name}{' '}
+      {isOnline && <small>online</small>}
     </>
   )
 }
 
-/** With this prefix, a page that a user calls 'direct-messages' does not open the history of that name. */
+/**
+ * With this prefix, a page that a user calls 'direct-messages' does not open the history of that
+ * name.
+ */
 const PAGE = 'pages/'
 
 function usePages(waypost: Waypost) {

@@ -1,5 +1,5 @@
-// The storage cost of an agreement's messages (see protocol/core/edge/budget/machine.ts). A proposal pays for
-// its whole decision up front, so votes never have to draw on the budget.
+// The storage cost of an agreement's messages (see protocol/core/edge/budget/machine.ts). A
+// proposal pays for its whole decision up front, so votes never have to draw on the budget.
 
 import { SIZES } from '../core/crypto/suite.ts'
 import { RETENTION_DAYS_MAX } from '../core/edge/budget/limits.ts'
@@ -7,22 +7,35 @@ import type { Cost } from '../core/edge/budget/machine.ts'
 import type { Epoch } from './ledger.ts'
 import type { Message } from './types.ts'
 
-const cost = (rows: number, bytes: number): Cost => ({ rows, bytes, retentionDays: RETENTION_DAYS_MAX })
+const cost = (rows: number, bytes: number): Cost => ({
+  rows,
+  bytes,
+  retentionDays: RETENTION_DAYS_MAX,
+})
 
-/** The cost of creating an agreement, which covers the edge's key, the founding record and an entry in the backup catalog. */
+/**
+ * The cost of creating an agreement, which covers the edge's key, the founding record and an entry
+ * in the backup catalog.
+ */
 export const NEW_AGREEMENT_COST = cost(8, 24_576)
 /**
- * Rows budgeted per decision. They cover writing and deleting the proposal, its offers and its lock. They also cover the decision, the
- * key's entry and index, the current decision number and a possible ban.
+ * Rows budgeted per decision. They cover writing and deleting the proposal, its offers and its
+ * lock. They also cover the decision, the key's entry and index, the current decision number and a
+ * possible ban.
  */
 const DECISION_ROWS = 16
 
-/** Returns the cost of a message, or undefined if it causes no extra writes. `length` is the size of its frame in bytes. */
+/**
+ * Returns the cost of a message, or undefined if it causes no extra writes. `length` is the size of
+ * its frame in bytes.
+ */
 export function costOfMessage(message: Message, length: number, epoch: Epoch): Cost | undefined {
-  // The size counts twice, because the value is stored both in the decision and in the entry for its key.
+  // The size counts twice, because the value is stored both in the decision and in the entry for
+  // its key.
   if (message.kind === 'proposal')
     return cost(DECISION_ROWS, 2 * length + epoch.signaturesFor('commit') * SIZES.signature)
-  if (message.kind === 'certificate' && message.phase === 'commit') return cost(DECISION_ROWS, 2 * length)
+  if (message.kind === 'certificate' && message.phase === 'commit')
+    return cost(DECISION_ROWS, 2 * length)
   // In a large agreement, a member's status can make the edge store another offer.
   return message.kind === 'status' && epoch.isLarge ? cost(1, 0) : undefined
 }

@@ -1,15 +1,20 @@
-// Tracks an agreement's decisions and open proposals, and enforces the rules on who may propose what. The edge
-// and every peer each have a ledger.
+// Tracks an agreement's decisions and open proposals, and enforces the rules on who may propose
+// what. The edge and every peer each have a ledger.
 //
-// Two kinds of decision are housekeeping. Only the member named in the key may propose them, and all members approve them automatically.
-// - `device/<member>` moves the member's vote to another of its devices, starting with the next decision.
+// Two kinds of decision are housekeeping. Only the member named in the key may propose them, and
+// all members approve them automatically.
+// - `device/<member>` moves the member's vote to another of its devices, starting with the next
+//   decision.
 // - `withdrawn/<member>/<vertex>` closes one of the member's proposals for good.
 
 import { isPeerId } from '../core/identity/peer-id.ts'
 import { openProposalsMax, SIGNERS_MAX, TWO_PHASE_MEMBERS_MAX } from './limits.ts'
 import type { Certificate, Phase, Vertex, Vote } from './types.ts'
 
-/** Counts which open proposals each member approves. The leader of a round uses the counts to choose a proposal. */
+/**
+ * Counts which open proposals each member approves. The leader of a round uses the counts to choose
+ * a proposal.
+ */
 export class Approvals {
   readonly #ofMember = new Map<string, ReadonlySet<string>>()
   readonly #counts = new Map<string, number>()
@@ -49,11 +54,16 @@ export class Tally {
     const needed = epoch.signaturesFor(phase)
     if (all.size < needed) return undefined
     const votes = [...all.values()].filter((each) => each.vertex === vertex.id)
-    return votes.length === needed ? { kind: 'certificate', phase, number, round, vertex, votes } : undefined
+    return votes.length === needed
+      ? { kind: 'certificate', phase, number, round, vertex, votes }
+      : undefined
   }
 }
 
-/** Names the device that generated an identity. It holds the vote of a member whose devices were unknown when it was listed. */
+/**
+ * Names the device that generated an identity. It holds the vote of a member whose devices were
+ * unknown when it was listed.
+ */
 export const ORIGINAL_DEVICE = 'A'.repeat(22)
 
 /** A period with a fixed set of members, which lasts from one `members` decision to the next. */
@@ -67,7 +77,13 @@ export class Epoch {
   /** Maps each member to the device that held its vote after the decision `seen`. */
   readonly devices: ReadonlyMap<string, string>
 
-  constructor({ id, key, value, devices, seen }: Pick<Vertex, 'id' | 'key' | 'value' | 'devices' | 'seen'>) {
+  constructor({
+    id,
+    key,
+    value,
+    devices,
+    seen,
+  }: Pick<Vertex, 'id' | 'key' | 'value' | 'devices' | 'seen'>) {
     this.id = id
     this.seen = seen
     this.members = (value as string[]).slice(key === 'founding' ? 1 : 0)
@@ -88,8 +104,8 @@ export class Epoch {
   }
 
   /**
-   * Returns how many signatures a certificate needs. Commits need fewer in a large agreement, because only the randomly
-   * selected signers commit.
+   * Returns how many signatures a certificate needs. Commits need fewer in a large agreement,
+   * because only the randomly selected signers commit.
    */
   signaturesFor(phase: Phase): number {
     if (phase === 'offer') return 1
@@ -119,7 +135,13 @@ export interface Entries {
 }
 
 /** The reason why the rules do not allow a vertex to be decided. */
-export type Objection = 'conflict' | 'unknown-past' | 'not-a-member' | 'restricted' | 'invalid' | 'withdrawn'
+export type Objection =
+  | 'conflict'
+  | 'unknown-past'
+  | 'not-a-member'
+  | 'restricted'
+  | 'invalid'
+  | 'withdrawn'
 
 export class Ledger {
   readonly founding: Vertex
@@ -131,7 +153,12 @@ export class Ledger {
   readonly open = new Map<string, Vertex>()
   readonly #entries: Entries
 
-  constructor(founding: Vertex, entries: Entries = new Map(), number = 1, epoch = new Epoch(founding)) {
+  constructor(
+    founding: Vertex,
+    entries: Entries = new Map(),
+    number = 1,
+    epoch = new Epoch(founding),
+  ) {
     this.founding = founding
     this.edge = (founding.value as string[])[0] as string
     this.epoch = epoch
@@ -139,15 +166,17 @@ export class Ledger {
     this.#entries = entries
   }
 
-  /** True for a network-wide agreement. The edge founds such an agreement and proposes its members. */
+  /**
+   * True for a network-wide agreement. The edge founds such an agreement and proposes its members.
+   */
   get isOfNetwork(): boolean {
     return this.founding.proposer === this.edge
   }
 
   /**
-   * True until a network's ledger has a member list. During that time the edge is the only signer, and may certify a
-   * *checkpoint*: the newest decision for each key, followed by the current member list. With a checkpoint, a new peer does not
-   * have to download all earlier member lists.
+   * True until a network's ledger has a member list. During that time the edge is the only signer,
+   * and may certify a *checkpoint*: the newest decision for each key, followed by the current
+   * member list. With a checkpoint, a new peer does not have to download all earlier member lists.
    */
   get takesCheckpoint(): boolean {
     return this.isOfNetwork && this.epoch.id === this.founding.id
@@ -158,9 +187,10 @@ export class Ledger {
   }
 
   /**
-   * Returns the one device that may sign the member's votes on the current decision, or undefined for a non-member. The devices of an
-   * identity share its key but not their voting records, so two of them could sign conflicting votes. The answer depends only on earlier
-   * decisions, so all devices agree on it without communicating.
+   * Returns the one device that may sign the member's votes on the current decision, or undefined
+   * for a non-member. The devices of an identity share its key but not their voting records, so two
+   * of them could sign conflicting votes. The answer depends only on earlier decisions, so all
+   * devices agree on it without communicating.
    */
   deviceOf(peer: string): string | undefined {
     const moved = this.#entries.get(`device/${peer}`)
@@ -176,8 +206,9 @@ export class Ledger {
     if ((this.#entries.get(key)?.number ?? 0) > seen) return 'conflict'
     if (!isValid(key, value)) return 'invalid'
     if (isHousekeeping(key) && key.split('/')[1] !== proposer) return 'restricted'
-    // A new list must not move the votes of the members who stay. A move that its proposer has not seen overrides the list. If it were a
-    // conflict instead, one member could veto every list by moving its vote.
+    // A new list must not move the votes of the members who stay. A move that its proposer has not
+    // seen overrides the list. If it were a conflict instead, one member could veto every list by
+    // moving its vote.
     for (const [peer, device] of key === 'members' ? new Epoch(vertex).devices : [])
       if (
         device !== (this.deviceOf(peer) ?? device) &&
@@ -185,17 +216,22 @@ export class Ledger {
       )
         return 'conflict'
     if (this.isOfNetwork && key === 'members')
-      return proposer === this.edge && this.#isSmallChange(value as string[]) ? undefined : 'restricted'
+      return proposer === this.edge && this.#isSmallChange(value as string[])
+        ? undefined
+        : 'restricted'
     if (!this.epoch.has(proposer) || this.isBanned(proposer)) return 'not-a-member'
     if (key !== 'members' && !key.startsWith('ban/') && !key.startsWith('role/')) return undefined
     const owner = this.#value('owner') ?? proposer
-    return owner === proposer || this.#value(`role/${proposer}`) === 'moderator' ? undefined : 'restricted'
+    return owner === proposer || this.#value(`role/${proposer}`) === 'moderator'
+      ? undefined
+      : 'restricted'
   }
 
   /**
-   * Adds an open proposal, unless the rules forbid it. If the proposer is over its limit, its oldest proposal is evicted and
-   * returned. The proposal with `protectedId` is never evicted. Housekeeping proposals are counted separately, so that a withdrawal
-   * does not evict a live proposal.
+   * Adds an open proposal, unless the rules forbid it. If the proposer is over its limit, its
+   * oldest proposal is evicted and returned. The proposal with `protectedId` is never evicted.
+   * Housekeeping proposals are counted separately, so that a withdrawal does not evict a live
+   * proposal.
    */
   add(vertex: Vertex, protectedId?: string): Vertex | undefined {
     if (this.open.has(vertex.id) || this.objection(vertex) !== undefined) return undefined
@@ -207,12 +243,16 @@ export class Ledger {
         proposer === vertex.proposer && isHousekeeping(key) === isHousekeeping(vertex.key),
     )
     if (own.length <= limit) return undefined
-    const [oldest = vertex] = own.filter(({ id }) => id !== protectedId).sort((a, b) => a.timeMs - b.timeMs)
+    const [oldest = vertex] = own
+      .filter(({ id }) => id !== protectedId)
+      .sort((a, b) => a.timeMs - b.timeMs)
     this.open.delete(oldest.id)
     return oldest
   }
 
-  /** Makes the vertex the next decision. Returns the other open vertices that the rules now forbid. */
+  /**
+   * Makes the vertex the next decision. Returns the other open vertices that the rules now forbid.
+   */
   append(vertex: Vertex): readonly Vertex[] {
     this.#entries.set(vertex.key, {
       number: this.number++,
@@ -232,7 +272,10 @@ export class Ledger {
   #isSmallChange(next: readonly string[]): boolean {
     const { members } = this.epoch
     const remaining = next.filter((peer) => this.epoch.has(peer)).length
-    return this.number === 1 || members.length + next.length - 2 * remaining <= changesMax(members.length)
+    return (
+      this.number === 1 ||
+      members.length + next.length - 2 * remaining <= changesMax(members.length)
+    )
   }
 }
 
@@ -242,9 +285,12 @@ export const changesMax = (members: number): number => Math.max(1, Math.floor(me
 function isValid(key: string, value: unknown): boolean {
   if (key === 'owner') return value === null || isPeerId(value as string)
   if (key.startsWith('ban/')) return typeof value === 'boolean'
-  if (key.startsWith('role/')) return isPeerId(key.slice(5)) && (value === null || typeof value === 'string')
+  if (key.startsWith('role/'))
+    return isPeerId(key.slice(5)) && (value === null || typeof value === 'string')
   if (key.startsWith('device/'))
-    return key.split('/').length === 2 && typeof value === 'string' && /^[\w-]{21}[AQgw]$/.test(value)
+    return (
+      key.split('/').length === 2 && typeof value === 'string' && /^[\w-]{21}[AQgw]$/.test(value)
+    )
   if (key.startsWith('withdrawn/')) return value === null
   return key !== 'founding'
 }

@@ -3,38 +3,57 @@
 import { KIB, MIB } from '../core/base/units.ts'
 
 /**
- * Maximum number of members. The member list must fit into one vertex's value, at 32 bytes per member. A longer list throws a
- * RangeError.
+ * Maximum number of members. The member list must fit into one vertex's value, at 32 bytes per
+ * member. A longer list throws a RangeError.
  */
 export const MEMBERS_MAX = 500
 /**
- * Agreements of up to this size vote in two phases, and can continue without the edge. Larger ones vote in
- * three phases.
+ * Agreements of up to this size vote in two phases, and can continue without the edge. Larger ones
+ * vote in three phases.
  */
 export const TWO_PHASE_MEMBERS_MAX = 64
-/** Number of signers that are randomly selected for each decision of a large agreement. The resulting certificate is 353 kB. */
+/**
+ * Number of signers that are randomly selected for each decision of a large agreement. The
+ * resulting certificate is 353 kB.
+ */
 export const SIGNERS_MAX = 100
 
 export const VALUE_BYTES_MAX = 16 * KIB
-/** Maximum encoded size of an owner, ban or role value. These values are held in memory in decoded form, which can be 200 times larger. */
+/**
+ * Maximum encoded size of an owner, ban or role value. These values are held in memory in decoded
+ * form, which can be 200 times larger.
+ */
 export const RULE_VALUE_BYTES_MAX = 128
-/** Returns the maximum number of open proposals per member. A further proposal replaces that member's oldest. */
-export const openProposalsMax = (members: number): number => (members > TWO_PHASE_MEMBERS_MAX ? 2 : 8)
+/**
+ * Returns the maximum number of open proposals per member. A further proposal replaces that
+ * member's oldest.
+ */
+export const openProposalsMax = (members: number): number =>
+  members > TWO_PHASE_MEMBERS_MAX ? 2 : 8
 
-/** How long members wait for the leader of a round. This is enough for many round trips, but is still a tolerable delay for a user. */
+/**
+ * How long members wait for the leader of a round. This is enough for many round trips, but is
+ * still a tolerable delay for a user.
+ */
 export const LEADER_TIMEOUT_MS = 5_000
 /** The leader timeout grows while no progress is made, up to this maximum. */
 export const LEADER_TIMEOUT_MAX_MS = 60_000
 
 /**
- * Maximum frame size, which is large enough for any decision's certificate. The edge closes a socket that sends a larger frame,
- * and clients drop such frames.
+ * Maximum frame size, which is large enough for any decision's certificate. The edge closes a
+ * socket that sends a larger frame, and clients drop such frames.
  */
 export const AGREEMENT_FRAME_BYTES_MAX = 600 * KIB
 /** Number of checkpoint decisions in one `sync` response. Each decision can be up to 27 kB. */
 export const CHECKPOINT_PAGE = 16
-/** Maximum number of sockets per peer. A peer opens one socket per tab, and exceeding the limit closes its oldest socket. */
+/**
+ * Maximum number of sockets per peer. A peer opens one socket per tab, and exceeding the limit
+ * closes its oldest socket.
+ */
 export const PEER_SOCKETS_MAX = 8
-/** Maximum number of bytes that an object buffers for slow readers before it closes sockets. This is half of a Durable Object's memory. */
+/**
+ * Maximum number of bytes that an object buffers for slow readers before it closes sockets. This is
+ * half of a Durable Object's memory.
+ */
 export const AGREEMENT_UNREAD_MAX = 64 * MIB
 export const AGREEMENT_PING_MS = 20_000

@@ -3,14 +3,19 @@
 import { changesMax } from './ledger.ts'
 import { TWO_PHASE_MEMBERS_MAX } from './limits.ts'
 
-/** Minimum size of a network's first member list. Four is the smallest group that can tolerate one malicious member. */
+/**
+ * Minimum size of a network's first member list. Four is the smallest group that can tolerate one
+ * malicious member.
+ */
 const NETWORK_MEMBERS_MIN = 4
 /**
- * Maximum number of members in a network's agreement. The limit is low because the edge stores every new member list, and because
- * only small agreements can continue without the edge.
+ * Maximum number of members in a network's agreement. The limit is low because the edge stores
+ * every new member list, and because only small agreements can continue without the edge.
  */
 const NETWORK_MEMBERS_MAX = TWO_PHASE_MEMBERS_MAX
-/** Maximum number of network members from one IP address block, unless tokens identify their users. */
+/**
+ * Maximum number of network members from one IP address block, unless tokens identify their users.
+ */
 const BLOCK_MEMBERS_MAX = 4
 
 export interface Applicant {
@@ -21,15 +26,16 @@ export interface Applicant {
 }
 
 /**
- * Returns the next member list, or undefined if it should not change. `members` is empty before the first
- * list.
+ * Returns the next member list, or undefined if it should not change. `members` is empty before the
+ * first list.
  */
 export function nextMembers(
   members: readonly string[],
   connected: readonly Applicant[],
   ageMs: number,
 ): readonly string[] | undefined {
-  // Existing members rank above all other applicants, so that a member does not lose its membership by reconnecting.
+  // Existing members rank above all other applicants, so that a member does not lose its membership
+  // by reconnecting.
   const ageOf = ({ peer, connectedForMs }: Applicant) =>
     connectedForMs + (members.includes(peer) ? 2 ** 40 : 0)
   const wanted = new Set<string>()
@@ -45,10 +51,16 @@ export function nextMembers(
     counts.set(group, count + 1)
   }
   if (members.length === 0) return wanted.size < NETWORK_MEMBERS_MIN ? undefined : [...wanted]
-  // Remove absent members first, because each of them brings the agreement closer to losing its quorum.
-  const leaving = members.filter((peer) => !wanted.has(peer)).slice(0, members.length - NETWORK_MEMBERS_MIN)
+  // Remove absent members first, because each of them brings the agreement closer to losing its
+  // quorum.
+  const leaving = members
+    .filter((peer) => !wanted.has(peer))
+    .slice(0, members.length - NETWORK_MEMBERS_MIN)
   const joining = [...wanted].filter((peer) => !members.includes(peer))
   const changes = [...leaving, ...joining].slice(0, changesMax(members.length))
   if (changes.length === 0) return undefined
-  return [...members.filter((peer) => !changes.includes(peer)), ...changes.filter((peer) => wanted.has(peer))]
+  return [
+    ...members.filter((peer) => !changes.includes(peer)),
+    ...changes.filter((peer) => wanted.has(peer)),
+  ]
 }

@@ -1,4 +1,5 @@
-// The edge's settings for agreements, and the caller information that the Worker passes to the Durable Object with each socket.
+// The edge's settings for agreements, and the caller information that the Worker passes to the
+// Durable Object with each socket.
 
 import { isReservedName, isRoomName, roomObjectName } from '../core/base/names.ts'
 import { MIB } from '../core/base/units.ts'
@@ -31,18 +32,23 @@ export const AGREEMENT_SETTINGS = {
   AGREEMENT_PASSWORD_ROOMS: roomList(
     'Rooms that may have both a password and an agreement. The edge does not enforce their bans. Takes precedence over `AGREEMENT_ROOMS`',
   ),
-  AGREEMENT_BYTES_MAX: integer('Maximum bytes of decisions that the edge stores for one agreement', {
-    default: 256 * MIB,
-    min: 10_000,
-    max: 8_000 * MIB,
-  }),
+  AGREEMENT_BYTES_MAX: integer(
+    'Maximum bytes of decisions that the edge stores for one agreement',
+    {
+      default: 256 * MIB,
+      min: 10_000,
+      max: 8_000 * MIB,
+    },
+  ),
   AGREEMENT_MEMBER_AGE_MS: integer(
     "Time in ms for which a peer must be connected to become a member of the network's agreement. The edge reviews the member list at intervals of one twelfth of this time",
     { default: 3_600_000, min: 1_000, max: 604_800_000 },
   ),
 }
 
-/** A pattern that ends in `*` matches every room with that prefix, except Waypost's reserved rooms. */
+/**
+ * A pattern that ends in `*` matches every room with that prefix, except Waypost's reserved rooms.
+ */
 export function matchesRoom(patterns: readonly string[], room: string): boolean {
   const isPrefix = (each: string) => each.endsWith('*') && room.startsWith(each.slice(0, -1))
   return patterns.includes(room) || (!isReservedName(room) && patterns.some(isPrefix))
@@ -50,7 +56,10 @@ export function matchesRoom(patterns: readonly string[], room: string): boolean 
 
 export type RoomLists = Partial<Record<'AGREEMENT_ROOMS' | 'AGREEMENT_PASSWORD_ROOMS', string>>
 
-/** Returns the setting that lists the room, or undefined if the room is not allowed to have an agreement. */
+/**
+ * Returns the setting that lists the room, or undefined if the room is not allowed to have an
+ * agreement.
+ */
 export function settingOfRoom(env: RoomLists, room: string): keyof RoomLists | undefined {
   return (['AGREEMENT_PASSWORD_ROOMS', 'AGREEMENT_ROOMS'] as const).find((name) =>
     matchesRoom(AGREEMENT_SETTINGS[name].read(name, env[name]), room),
@@ -58,8 +67,8 @@ export function settingOfRoom(env: RoomLists, room: string): keyof RoomLists | u
 }
 
 /**
- * Each password of a room has its own agreement. The room's name and the password's tag are separated by a line break, a character that
- * room names cannot contain.
+ * Each password of a room has its own agreement. The room's name and the password's tag are
+ * separated by a line break, a character that room names cannot contain.
  */
 export function agreementObjectName(network: string, room: string, tag: string): string {
   return roomObjectName(network, room) + (tag && `\n${tag}`)

@@ -1,5 +1,5 @@
-// The messages of an agreement. Hosts verify all signatures before passing a message to a machine, and sign ballots at the machine's
-// request.
+// The messages of an agreement. Hosts verify all signatures before passing a message to a machine,
+// and sign ballots at the machine's request.
 
 /** A signed proposal. */
 export interface Vertex {
@@ -13,11 +13,15 @@ export interface Vertex {
   readonly seen: number
   readonly key: string
   /**
-   * For the key `members`, this is a list of peer ids. For `founding`, it is the edge's id followed by those of the members.
-   * Owner, ban and role values are decoded, while all other values stay CBOR-encoded.
+   * For the key `members`, this is a list of peer ids. For `founding`, it is the edge's id followed
+   * by those of the members. Owner, ban and role values are decoded, while all other values stay
+   * CBOR-encoded.
    */
   readonly value: unknown
-  /** In a list of members, the device that votes for each member, in the order of the list. See `Ledger.deviceOf`. */
+  /**
+   * In a list of members, the device that votes for each member, in the order of the list. See
+   * `Ledger.deviceOf`.
+   */
   readonly devices?: readonly string[]
   readonly bytes: Uint8Array
 }
@@ -43,8 +47,8 @@ export interface Vote extends Ballot, Signed {
 }
 
 /**
- * Signatures on one ballot. An offer is signed by the leader, a quorum of `prepare` votes forms a lock, and `commit` votes from
- * over two thirds of the signers make a decision final.
+ * Signatures on one ballot. An offer is signed by the leader, a quorum of `prepare` votes forms a
+ * lock, and `commit` votes from over two thirds of the signers make a decision final.
  */
 export interface Certificate extends Omit<Ballot, 'vertex'> {
   readonly kind: 'certificate'
@@ -70,7 +74,10 @@ export type Message =
   | { readonly kind: 'sync'; readonly number: number; readonly takesCheckpoint: boolean }
   /** Ends the edge's response to `sync`, and carries the number of the decision in progress. */
   | { readonly kind: 'head'; readonly number: number; readonly isFull: boolean }
-  /** Tells a proposer whether the sender approves its proposal. It travels over a link, so the edge cannot forge it. */
+  /**
+   * Tells a proposer whether the sender approves its proposal. It travels over a link, so the edge
+   * cannot forge it.
+   */
   | { readonly kind: 'answer'; readonly vertex: string; readonly isApproved: boolean }
 
 /** The round number of the edge's final offer for a decision in a large agreement. */

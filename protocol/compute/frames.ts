@@ -1,5 +1,5 @@
-// The frames that peers exchange for compute. Each frame is a type byte followed by the fields listed in
-// `FRAME`. Peers are identified by their connection ids.
+// The frames that peers exchange for compute. Each frame is a type byte followed by the fields
+// listed in `FRAME`. Peers are identified by their connection ids.
 
 import * as t from '../core/base/codec.ts'
 import { PEERS_MAX } from './limits.ts'
@@ -12,8 +12,9 @@ const FRAME = t.union({
   hello: { room: text, type: t.oneOf('request', 'response', 'goodbye'), workers: t.u8 },
 
   /**
-   * Tells the coordinator that the sender is ready to average. `tag` is a hash of the vector's name, length and compression.
-   * `base` is the hash of the previous average, or empty if there is none.
+   * Tells the coordinator that the sender is ready to average. `tag` is a hash of the vector's
+   * name, length and compression. `base` is the hash of the previous average, or empty if there is
+   * none.
    */
   ready: {
     tag: text,
@@ -26,12 +27,18 @@ const FRAME = t.union({
     uplinkKbps: t.u32,
     roundTripMs: t.u16,
     relayed: perPeer(t.record({ peer: text, kbps: t.u32 })),
-    /** The measured round trips to other peers. The list is empty unless the sender has enabled `clusters`. */
+    /**
+     * The measured round trips to other peers. The list is empty unless the sender has enabled
+     * `clusters`.
+     */
     roundTrips: perPeer(t.record({ peer: text, ms: t.u16 })),
   },
   wait: { tag: text },
   cancel: { tag: text },
-  /** Starts a round. `ticket` repeats the ticket from the recipient's `ready` frame. `timeMs` is the estimated duration of the round. */
+  /**
+   * Starts a round. `ticket` repeats the ticket from the recipient's `ready` frame. `timeMs` is the
+   * estimated duration of the round.
+   */
   group: {
     tag: text,
     ticket: t.u32,
@@ -43,8 +50,8 @@ const FRAME = t.union({
     members: perPeer(t.record({ peer: text, uplinkKbps: t.u32, hasBase: t.flag })),
   },
   /**
-   * Carries a member's values to a segment's owner, or the averaged segment back. `counted` has one bit set for each member whose
-   * values are included.
+   * Carries a member's values to a segment's owner, or the averaged segment back. `counted` has one
+   * bit set for each member whose values are included.
    */
   values: { tag: text, id: t.u32, step: t.u8, counted: t.u32, data: t.rest },
   load: { tag: text, base: text },
@@ -62,7 +69,10 @@ const FRAME = t.union({
 })
 
 type AnyFrame = t.Infer<typeof FRAME>
-export type Frame<Kind extends AnyFrame['kind'] = AnyFrame['kind']> = Extract<AnyFrame, { kind: Kind }>
+export type Frame<Kind extends AnyFrame['kind'] = AnyFrame['kind']> = Extract<
+  AnyFrame,
+  { kind: Kind }
+>
 
 export function encodeFrame(frame: Frame): Uint8Array {
   return t.encode(FRAME, frame)

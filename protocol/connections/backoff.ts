@@ -21,8 +21,8 @@ export class Backoff {
   readonly #entries = new BoundedMap<string, Entry>(BACKOFF_PEERS_MAX)
 
   /**
-   * Records a failure, which doubles the delay before the next attempt. The delay is reset if `AVOID_MS` passes after the end of the
-   * backoff without another failure.
+   * Records a failure, which doubles the delay before the next attempt. The delay is reset if
+   * `AVOID_MS` passes after the end of the backoff without another failure.
    */
   failed(peer: string, nowMs: number): void {
     if (this.isAvoided(peer, nowMs)) return
@@ -36,7 +36,9 @@ export class Backoff {
     this.#entries.set(peer, { untilMs: nowMs + forMs, failures: 0, isAvoided: true })
   }
 
-  /** Returns when the peer may be tried again. A time in the past means that it may be tried now. */
+  /**
+   * Returns when the peer may be tried again. A time in the past means that it may be tried now.
+   */
   retryAtMs(peer: string): number {
     return this.#entries.get(peer)?.untilMs ?? Number.NEGATIVE_INFINITY
   }

@@ -1,4 +1,5 @@
-// Defines the frames that the connections feature exchanges with other peers. README.md describes their layout.
+// Defines the frames that the connections feature exchanges with other peers. README.md describes
+// their layout.
 
 import * as t from '../core/base/codec.ts'
 import { REGIONS } from '../core/edge/regions.ts'
@@ -8,10 +9,16 @@ import { SESSION_BYTES } from '../core/wire/frame-registry.ts'
 import { INTRODUCTIONS_MAX } from './limits.ts'
 
 /**
- * Returns the key under which the machines track an endpoint. The key includes both the peer id and the connection id, so a peer that
- * claims another peer's connection id gets a different key.
+ * Returns the key under which the machines track an endpoint. The key includes both the peer id and
+ * the connection id, so a peer that claims another peer's connection id gets a different key.
  */
-export function keyOf({ id, connectionId }: { readonly id: PeerId; readonly connectionId: string }): string {
+export function keyOf({
+  id,
+  connectionId,
+}: {
+  readonly id: PeerId
+  readonly connectionId: string
+}): string {
   return `${id}/${connectionId}`
 }
 
@@ -26,18 +33,24 @@ const peer = t.mapped(
   endpointOf,
 )
 /**
- * `relay` and `signal` carry the same payloads as the room frames with those names. `closed` means that the relay peer cannot reach the
- * other end.
+ * `relay` and `signal` carry the same payloads as the room frames with those names. `closed` means
+ * that the relay peer cannot reach the other end.
  */
 const circuit = { as: t.oneOf('relay', 'signal', 'closed'), peer, bytes: t.rest }
-/** A rate limit, in which 0xffffffff means unlimited. Zero is invalid, because it would stall a stream forever. */
+/**
+ * A rate limit, in which 0xffffffff means unlimited. Zero is invalid, because it would stall a
+ * stream forever.
+ */
 const kbps = t.mapped(
   t.checked(t.u32, (raw) => raw > 0),
   (raw) => (raw === t.u32.max ? Number.POSITIVE_INFINITY : raw),
   (value) => Math.min(t.u32.max, Math.ceil(value)),
 )
 
-/** The largest magnitude of a coordinate's components. Whole milliseconds are sent, offset by this value. */
+/**
+ * The largest magnitude of a coordinate's components. Whole milliseconds are sent, offset by this
+ * value.
+ */
 export const COORDINATE_MS_MAX = 1_000
 const axis = t.mapped(
   t.atMost(t.u16, 2 * COORDINATE_MS_MAX),
@@ -45,30 +58,51 @@ const axis = t.mapped(
   (ms) => Math.round(ms) + COORDINATE_MS_MAX,
 )
 const coordinate = t.record({ x: axis, y: axis, z: axis, height: t.checked(axis, (ms) => ms >= 0) })
-/** What a peer publishes in its group's roster while latency clusters are enabled (topology/clusters.ts). */
-export const placementCodec = t.record({ coordinate, isHub: t.flag, loadPercent: t.atMost(t.u8, 100) })
+/**
+ * What a peer publishes in its group's roster while latency clusters are enabled
+ * (topology/clusters.ts).
+ */
+export const placementCodec = t.record({
+  coordinate,
+  isHub: t.flag,
+  loadPercent: t.atMost(t.u8, 100),
+})
 
 const message = t.union({
-  /** Requests to become a neighbour. `isUnderconnected` means that the sender has fewer neighbours than its minimum. */
+  /**
+   * Requests to become a neighbour. `isUnderconnected` means that the sender has fewer neighbours
+   * than its minimum.
+   */
   graft: { slot: t.oneOf('near', 'random', 'super'), isUnderconnected: t.flag },
   accept: {},
   /** Refuses a graft, or drops an existing neighbour. */
   prune: {},
-  /** Requests an `introduce` message with the receiver's neighbours. It is sent only while the edge is unreachable. */
+  /**
+   * Requests an `introduce` message with the receiver's neighbours. It is sent only while the edge
+   * is unreachable.
+   */
   requestPeers: {},
   introduce: { peers: t.list(peer, { max: INTRODUCTIONS_MAX }) },
-  /** The sender's current network coordinate. Neighbours in other groups cannot read it from a roster. */
+  /**
+   * The sender's current network coordinate. Neighbours in other groups cannot read it from a
+   * roster.
+   */
   coordinate: { coordinate },
 })
 
-/** Maximum number of members that a relay offers to one neighbour. Further members are not reachable through that relay. */
+/**
+ * Maximum number of members that a relay offers to one neighbour. Further members are not reachable
+ * through that relay.
+ */
 export const RELAY_ROUTES_MAX = 16
 const thousandths = t.mapped(
   t.u32,
   (raw) => raw / 1_000,
   (value) => Math.round(value * 1_000),
 )
-const routes = t.sized(t.list(t.record({ peer, directMs: thousandths, kbps }), { max: RELAY_ROUTES_MAX }))
+const routes = t.sized(
+  t.list(t.record({ peer, directMs: thousandths, kbps }), { max: RELAY_ROUTES_MAX }),
+)
 
 const frame = t.union({
   probe: {},
@@ -80,9 +114,15 @@ const frame = t.union({
   forwarded: circuit,
   topology: { overlay: t.u32, message },
   data: { overlay: t.u32, bytes: t.rest },
-  /** What a room member says about itself as a relay. `load` is the fraction of its forwarding limit that is in use. */
+  /**
+   * What a room member says about itself as a relay. `load` is the fraction of its forwarding limit
+   * that is in use.
+   */
   relayOffer: { load: thousandths, routes, region: t.optional(t.oneOf(...REGIONS)) },
-  /** Like `forward` and `forwarded`, but between the members of a room. The bytes are a record, or a signed request for a circuit. */
+  /**
+   * Like `forward` and `forwarded`, but between the members of a room. The bytes are a record, or a
+   * signed request for a circuit.
+   */
   relayTo: { peer, isRequest: t.flag, bytes: t.rest },
   relayFrom: { peer, isRequest: t.flag, bytes: t.rest },
 })

@@ -1,17 +1,22 @@
-// Decides which member of a room relays between two others, while neither the edge nor a direct path connects them. See README.md.
+// Decides which member of a room relays between two others, while neither the edge nor a direct
+// path connects them. See README.md.
 //
-// A member that is willing to relay sends each direct neighbour an *offer*, which lists the members that it can reach for that neighbour.
-// Of two members that need a relay, the one with the lower key chooses among the offers, and requests a circuit through that relay. The
-// circuit is just another path of their existing link, which encrypts, acknowledges and resends as usual. Both ends probe each other over
-// the link, so only the peer itself can prove that a circuit works. The host calls `tick` every second, and opens and closes paths to
-// match `circuits`.
+// A member that is willing to relay sends each direct neighbour an *offer*, which lists the members
+// that it can reach for that neighbour. Of two members that need a relay, the one with the lower
+// key chooses among the offers, and requests a circuit through that relay. The circuit is just
+// another path of their existing link, which encrypts, acknowledges and resends as usual. Both ends
+// probe each other over the link, so only the peer itself can prove that a circuit works. The host
+// calls `tick` every second, and opens and closes paths to match `circuits`.
 //
 // Invariants
-// 1. There is at most one circuit per peer, and only to a member that we cannot reach in any other way.
+// 1. There is at most one circuit per peer, and only to a member that we cannot reach in any other
+//    way.
 // 2. An offer names only members that share a room with its receiver.
-// 3. A relay that recently failed to reach a peer is not chosen for that peer while another relay, which has not, offers it. The failure
-//    does not exclude the relay for other peers, because a peer can cause it by staying silent.
-// 4. The other end follows the chooser's newest request, and never returns to a circuit that has failed.
+// 3. A relay that recently failed to reach a peer is not chosen for that peer while another relay,
+//    which has not, offers it. The failure does not exclude the relay for other peers, because a
+//    peer can cause it by staying silent.
+// 4. The other end follows the chooser's newest request, and never returns to a circuit that has
+//    failed.
 
 import { BoundedMap } from '../core/base/bounded-map.ts'
 import type { Region } from '../core/edge/regions.ts'
@@ -22,13 +27,19 @@ import type { ConnectionSettings } from './settings.ts'
 
 /** The interval between offers, and between probes. */
 export const RELAY_TICK_MS = 1_000
-/** A relay has failed if a probe is unanswered for this long. That leaves time for a new handshake with three attempts. */
+/**
+ * A relay has failed if a probe is unanswered for this long. That leaves time for a new handshake
+ * with three attempts.
+ */
 export const RELAY_SILENCE_MS = 8_000
 /** An offer expires unless it is repeated within this time. */
 const OFFER_MS = 3 * RELAY_TICK_MS
 /** How long a relay is avoided after a failure. */
 const AVOID_MS = 60_000
-/** A failure halves a relay's reputation. Each answered probe moves it this fraction of the way to 1. */
+/**
+ * A failure halves a relay's reputation. Each answered probe moves it this fraction of the way
+ * to 1.
+ */
 const REPUTATION_GAIN = 0.02
 /** Maximum number of peers whose reputation, failures or request numbers are remembered. */
 const PEERS_MAX = 1_000
@@ -44,9 +55,15 @@ export interface RoomMember extends LinkQuality {
 
 export interface RoomCircuit {
   readonly relay: string
-  /** Increases with each choice of the member that chooses, so that a relay cannot replay an earlier request. */
+  /**
+   * Increases with each choice of the member that chooses, so that a relay cannot replay an earlier
+   * request.
+   */
   readonly number: number
-  /** True if the link could not get something through. A relay could pass the small probes and drop everything else. */
+  /**
+   * True if the link could not get something through. A relay could pass the small probes and drop
+   * everything else.
+   */
   isStalled?: boolean
   /** When the unanswered probe was sent, if there is one. */
   probedAtMs?: number | undefined
@@ -84,11 +101,19 @@ export class RelayTable {
   routesFor(neighbour: string): RelayOffer['routes'] {
     const from = this.#members.get(neighbour)
     if (from?.directMs === undefined) return []
-    const routes = [...this.#members].flatMap(([peer, { rooms, isCutOff, directMs, bandwidthKbps }]) => {
-      const isNeeded = (isCutOff || from.isCutOff) && rooms.some((room) => from.rooms.includes(room))
-      const kbps = Math.min(bandwidthKbps ?? Number.POSITIVE_INFINITY, this.#settings.peerForwardKbps)
-      return isNeeded && peer !== neighbour && directMs !== undefined ? [{ peer, directMs, kbps }] : []
-    })
+    const routes = [...this.#members].flatMap(
+      ([peer, { rooms, isCutOff, directMs, bandwidthKbps }]) => {
+        const isNeeded =
+          (isCutOff || from.isCutOff) && rooms.some((room) => from.rooms.includes(room))
+        const kbps = Math.min(
+          bandwidthKbps ?? Number.POSITIVE_INFINITY,
+          this.#settings.peerForwardKbps,
+        )
+        return isNeeded && peer !== neighbour && directMs !== undefined
+          ? [{ peer, directMs, kbps }]
+          : []
+      },
+    )
     return routes.slice(0, RELAY_ROUTES_MAX)
   }
 
@@ -101,7 +126,10 @@ export class RelayTable {
     return peer < this.#self && this.#isDirect(relay) && needsRelay(this.#members.get(peer))
   }
 
-  /** Called with a request that the peer has signed. The relay may have kept it for a while, or may be repeating it. */
+  /**
+   * Called with a request that the peer has signed. The relay may have kept it for a while, or may
+   * be repeating it.
+   */
   requested(relay: string, peer: string, number: number): void {
     if (!this.mayRequest(relay, peer) || number < (this.#numbersMin.get(peer) ?? 0)) return
     this.#numbersMin.set(peer, number)
@@ -132,7 +160,8 @@ export class RelayTable {
         this.circuits.delete(peer)
       }
     }
-    // We choose one tick after the need arose, so that the offers of all relays have had time to arrive.
+    // We choose one tick after the need arose, so that the offers of all relays have had time to
+    // arrive.
     for (const [peer, member] of before)
       if (this.#self < peer && needsRelay(member)) this.#choose(peer, nowMs, random)
   }
@@ -148,9 +177,12 @@ export class RelayTable {
   /** If all relays have failed recently, the one that failed first gets another chance. */
   #choose(peer: string, nowMs: number, random: () => number): void {
     if (this.circuits.has(peer) || !needsRelay(this.#members.get(peer))) return
-    const regionsInUse = [...this.circuits.values()].map(({ relay }) => this.#offers.get(relay)?.region)
+    const regionsInUse = [...this.circuits.values()].map(
+      ({ relay }) => this.#offers.get(relay)?.region,
+    )
     const failures = this.#failuresOf(peer, nowMs)
-    // After a failure, claims no longer count. Otherwise every relay that lies would be tried before the first honest one.
+    // After a failure, claims no longer count. Otherwise every relay that lies would be tried
+    // before the first honest one.
     const strategy = failures.length > 0 ? 'random' : this.#settings.relayStrategy
     const rated = [...this.#offers].flatMap(([relay, { region, load, routes }]) => {
       const secondHop = routes.find((each) => each.peer === peer)
@@ -172,4 +204,5 @@ export class RelayTable {
   }
 }
 
-const needsRelay = (member?: RoomMember) => member?.isCutOff === true && member.directMs === undefined
+const needsRelay = (member?: RoomMember) =>
+  member?.isCutOff === true && member.directMs === undefined

@@ -5,50 +5,79 @@ import { PATH_PING_MS } from '../core/link/path-health.ts'
 
 export const CHOICES = {
   /**
-   * A `full` peer forwards messages for others, and a `light` peer does not. `auto` selects `light` on phones, in data saver mode and in
-   * hidden tabs.
+   * A `full` peer forwards messages for others, and a `light` peer does not. `auto` selects `light`
+   * on phones, in data saver mode and in hidden tabs.
    */
   mode: ['auto', 'full', 'light'],
-  /** Whether a full peer also relays traffic between two neighbours that have no other path to each other. */
+  /**
+   * Whether a full peer also relays traffic between two neighbours that have no other path to each
+   * other.
+   */
   relay: ['on', 'off'],
-  /** Whether room members without a direct path reach each other through a third member while the edge is unreachable. */
+  /**
+   * Whether room members without a direct path reach each other through a third member while the
+   * edge is unreachable.
+   */
   roomRelays: ['off', 'on'],
-  /** How that member is chosen: by the relay score, by its load, from a region that our other relays are not in, or at random. */
+  /**
+   * How that member is chosen: by the relay score, by its load, from a region that our other relays
+   * are not in, or at random.
+   */
   relayStrategy: ['score', 'least-loaded', 'diverse', 'random'],
-  /** When bulk streams slow down to keep latency low. `auto` means during calls and while unreliable messages are being sent. */
+  /**
+   * When bulk streams slow down to keep latency low. `auto` means during calls and while unreliable
+   * messages are being sent.
+   */
   bulkYields: ['auto', 'always', 'never'],
-  /** Whether overlays group their peers by measured round trips, and choose hubs per cluster. All peers should use the same cluster settings. */
+  /**
+   * Whether overlays group their peers by measured round trips, and choose hubs per cluster. All
+   * peers should use the same cluster settings.
+   */
   clusters: ['off', 'on'],
-  /** Whether critical messages take two paths, and unreliable ones are repeated on a lossy path. A slow upload turns this off too. */
+  /**
+   * Whether critical messages take two paths, and unreliable ones are repeated on a lossy path. A
+   * slow upload turns this off too.
+   */
   redundancy: ['auto', 'off'],
 } as const
 
 /** Rate limits, in total and per peer. `Infinity` means unlimited. */
 export const RATES = {
-  /** The upload limits apply to streams and reliable messages, and to all messages between the subscribers of a topic. */
+  /**
+   * The upload limits apply to streams and reliable messages, and to all messages between the
+   * subscribers of a topic.
+   */
   uploadKbps: Number.POSITIVE_INFINITY,
   peerUploadKbps: Number.POSITIVE_INFINITY,
-  /** The download limits apply to incoming streams. These limits are sent to the other peers, who are expected to respect them. */
+  /**
+   * The download limits apply to incoming streams. These limits are sent to the other peers, who
+   * are expected to respect them.
+   */
   downloadKbps: Number.POSITIVE_INFINITY,
   peerDownloadKbps: Number.POSITIVE_INFINITY,
-  /** Limits for the messages that this client forwards for others. Messages over the limit are dropped. */
+  /**
+   * Limits for the messages that this client forwards for others. Messages over the limit are
+   * dropped.
+   */
   forwardKbps: 10_000,
   peerForwardKbps: 5_000,
   /**
-   * How many reliable channel messages of `normal` priority each peer is sent per second. Every priority has its own token bucket, whose
-   * rate is `priorityRatio` times that of the next lower one. Messages over the limit wait.
+   * How many reliable channel messages of `normal` priority each peer is sent per second. Every
+   * priority has its own token bucket, whose rate is `priorityRatio` times that of the next lower
+   * one. Messages over the limit wait.
    */
   sendsPerSecond: Number.POSITIVE_INFINITY,
 }
 
 export const NUMBERS = {
   /**
-   * The burst size, expressed as a duration. After an idle period, a sender may send at once as much data as its rate allows in this time.
+   * The burst size, expressed as a duration. After an idle period, a sender may send at once as
+   * much data as its rate allows in this time.
    */
   burstMs: 1_000,
   /**
-   * Number of links that each feature is guaranteed even in a full pool. It is also the number of links that a light peer opens in each
-   * overlay.
+   * Number of links that each feature is guaranteed even in a full pool. It is also the number of
+   * links that a light peer opens in each overlay.
    */
   linksMin: 3,
   /** The size of the connection pool. Each direct connection takes about a megabyte of memory. */
@@ -60,26 +89,53 @@ export const NUMBERS = {
   connectTimeoutMs: 18_000,
   /** A link that neither side holds or uses is closed after this time. */
   idleMs: 60_000,
-  /** A direct link is pinged after this much silence. A longer interval saves battery, but a dead peer on an idle link is noticed later. */
+  /**
+   * A direct link is pinged after this much silence. A longer interval saves battery, but a dead
+   * peer on an idle link is noticed later.
+   */
   pingIntervalMs: PATH_PING_MS,
-  /** Once this many messages are waiting for one peer, further messages of the application fail with `queue-full`. */
+  /**
+   * Once this many messages are waiting for one peer, further messages of the application fail with
+   * `queue-full`.
+   */
   queueMessagesMax: LINK_QUEUE_MESSAGES_MAX,
-  /** How long a room-wide message waits on the link to a slow member, who then gets `missed`. The call's `timeoutMs` applies if longer. */
+  /**
+   * How long a room-wide message waits on the link to a slow member, who then gets `missed`. The
+   * call's `timeoutMs` applies if longer.
+   */
   messageTtlMs: LINK_TTL_MS,
-  /** When messages queue up, each priority is served this many times as often as the next lower one. With 1, all get equal turns. */
+  /**
+   * When messages queue up, each priority is served this many times as often as the next lower one.
+   * With 1, all get equal turns.
+   */
   priorityRatio: 2,
-  /** A link is suspected of having failed after `suspectMs` of silence from the peer, and counts as failed after `failMs`. */
+  /**
+   * A link is suspected of having failed after `suspectMs` of silence from the peer, and counts as
+   * failed after `failMs`.
+   */
   suspectMs: 5_000,
   failMs: 15_000,
-  /** The target number of neighbours in an overlay. Half of them are chosen for low latency, and the other half at random. */
+  /**
+   * The target number of neighbours in an overlay. Half of them are chosen for low latency, and the
+   * other half at random.
+   */
   degree: 6,
-  /** A peer accepts up to `degreeHigh` neighbours. Beyond that, it accepts only a few peers that have fewer than `degreeLow` neighbours. */
+  /**
+   * A peer accepts up to `degreeHigh` neighbours. Beyond that, it accepts only a few peers that
+   * have fewer than `degreeLow` neighbours.
+   */
   degreeLow: 4,
   degreeHigh: 8,
-  /** In a star-shaped overlay, how many links a peer opens to supernodes, and how many of its low-latency links go to hubs. */
+  /**
+   * In a star-shaped overlay, how many links a peer opens to supernodes, and how many of its
+   * low-latency links go to hubs.
+   */
   superLinks: 2,
   hubLinks: 2,
-  /** A latency cluster has at least `clusterSizeMin` members, and no estimated round trip between two of them exceeds `clusterDiameterMs`. */
+  /**
+   * A latency cluster has at least `clusterSizeMin` members, and no estimated round trip between
+   * two of them exceeds `clusterDiameterMs`.
+   */
   clusterSizeMin: 5,
   clusterDiameterMs: 50,
   /** A hub links to the hubs of other clusters only if they are within this round trip. */
@@ -87,17 +143,24 @@ export const NUMBERS = {
   /** The range for the number of hubs in each cluster. */
   hubsMin: 2,
   hubsMax: 12,
-  /** A cluster gains a hub while the mean load of its hubs is above `hubPromotePercent`, and loses one while it is below `hubReleasePercent`. */
+  /**
+   * A cluster gains a hub while the mean load of its hubs is above `hubPromotePercent`, and loses
+   * one while it is below `hubReleasePercent`.
+   */
   hubPromotePercent: 80,
   hubReleasePercent: 50,
-  /** The rate limit for one neighbour's messages in one overlay. An honest peer in a busy topic sends at about half of this rate. */
+  /**
+   * The rate limit for one neighbour's messages in one overlay. An honest peer in a busy topic
+   * sends at about half of this rate.
+   */
   messagesPerSecond: 400,
   messagesBurst: 800,
 }
 
 /**
- * The ranges within which docs/guarantees.md holds. The queue can only shrink, because memory bounds and the lifetime of unused links are
- * derived from the defaults. It also counts stream data and internal messages, so a tiny queue would refuse sends on a healthy link.
+ * The ranges within which docs/guarantees.md holds. The queue can only shrink, because memory
+ * bounds and the lifetime of unused links are derived from the defaults. It also counts stream data
+ * and internal messages, so a tiny queue would refuse sends on a healthy link.
  */
 export const RANGES = {
   pingIntervalMs: [500, 30_000],
@@ -108,9 +171,15 @@ export const RANGES = {
 
 type Choices = { [Name in keyof typeof CHOICES]: (typeof CHOICES)[Name][number] }
 
-/** The settings of `configure()`. Each one is listed with its default, or with its choices, of which the first is the default. */
+/**
+ * The settings of `configure()`. Each one is listed with its default, or with its choices, of which
+ * the first is the default.
+ */
 export interface ConnectionSettings extends Readonly<typeof RATES & typeof NUMBERS & Choices> {
-  /** The ids of peers that are preferred as supernodes. All peers in an overlay should use the same list. */
+  /**
+   * The ids of peers that are preferred as supernodes. All peers in an overlay should use the same
+   * list.
+   */
   readonly supernodes: readonly string[]
 }
 

@@ -1,12 +1,17 @@
-// The state machine of one member of a DAG. The host verifies signatures, and connects the machine to the agreement.
+// The state machine of one member of a DAG. The host verifies signatures, and connects the machine
+// to the agreement.
 //
-// An author sends each vertex to all members at once. The members take turns to propose the pending vertices as the next batch. A
-// member approves a proposal only once it holds every ancestor of the tips, has validated them, and has computed the same order and
-// checkpoint as the proposer. It stores the batch before it approves, so honest members can supply every batch that is ever decided.
+// An author sends each vertex to all members at once. The members take turns to propose the pending
+// vertices as the next batch. A member approves a proposal only once it holds every ancestor of the
+// tips, has validated them, and has computed the same order and checkpoint as the proposer. It
+// stores the batch before it approves, so honest members can supply every batch that is ever
+// decided.
 //
-// Whatever is missing is requested with `sync`. The answer is a single message, and a proposal is checked against that message as well as
-// the pool. A hostile author can therefore fill its share of two members' pools with different vertices, and still not stop them from
-// approving each other's proposals. A member that is behind replays the decided batches, or jumps to a checkpoint if they have been pruned.
+// Whatever is missing is requested with `sync`. The answer is a single message, and a proposal is
+// checked against that message as well as the pool. A hostile author can therefore fill its share
+// of two members' pools with different vertices, and still not stop them from approving each
+// other's proposals. A member that is behind replays the decided batches, or jumps to a checkpoint
+// if they have been pruned.
 
 import * as t from '../core/base/codec.ts'
 import type { Machine, Random } from '../core/base/machine-interface.ts'
@@ -22,16 +27,28 @@ import { type Find, Pool } from './pool.ts'
 const TICK_MS = 100
 /** How long a member has to get its proposal decided, before the next member makes one. */
 const TURN_MS = 3_000
-/** The first wait for missing vertices, which may still be on their way, and the longest wait between requests. */
+/**
+ * The first wait for missing vertices, which may still be on their way, and the longest wait
+ * between requests.
+ */
 const SYNC_MIN_MS = 500
 const SYNC_MAX_MS = 8_000
 /** How many requests of one member we answer. The burst lets it replay our whole history. */
 const SYNC_RATE = { perSecond: 2, burst: LIFETIME_CHECKPOINTS }
-/** Answers also count by their size, so that tiny requests cannot use up our bandwidth or our budget at the edge. */
+/**
+ * Answers also count by their size, so that tiny requests cannot use up our bandwidth or our budget
+ * at the edge.
+ */
 const SYNC_BYTES_PER_MS = MIB / 1_000
-/** How long we wait for a batch after enough members have offered a checkpoint instead. Every member is asked within this time. */
+/**
+ * How long we wait for a batch after enough members have offered a checkpoint instead. Every member
+ * is asked within this time.
+ */
 const SKIP_WAIT_MS = SYNC_MAX_MS + 4_000
-/** If a vertex has been ready for this many checkpoints, the others may lack it or a hostile proposer may be omitting it. */
+/**
+ * If a vertex has been ready for this many checkpoints, the others may lack it or a hostile
+ * proposer may be omitting it.
+ */
 const OVERDUE_CHECKPOINTS = 4
 
 export type Peer = { readonly id: string; readonly connectionId: string }
@@ -49,7 +66,10 @@ export interface Context {
   /** True if this tab votes, and the agreement has a quorum. */
   mayPropose(): boolean
   isOpen(proposal: string): boolean
-  /** True until the application has its handle. Until then, it misses nothing if we skip to a checkpoint. */
+  /**
+   * True until the application has its handle. Until then, it misses nothing if we skip to a
+   * checkpoint.
+   */
   isOpening(): boolean
 }
 
@@ -70,7 +90,9 @@ export type Effect =
   /** `batch` is undefined if we have skipped to this checkpoint. */
   | { readonly kind: 'checkpoint'; readonly checkpoint: wire.Checkpoint; readonly batch?: Batch }
   | { readonly kind: 'dropped'; readonly reason: 'invalid' | 'over-window' | 'rate-limited' }
-  /** Our `apply` has computed something other than what the members decided, so we cannot continue. */
+  /**
+   * Our `apply` has computed something other than what the members decided, so we cannot continue.
+   */
   | { readonly kind: 'mismatch' }
 
 type Proposal = { readonly id: string; readonly proposer: string; readonly value: unknown }
@@ -85,12 +107,21 @@ export class DagMachine implements Machine<Input, Effect> {
   readonly history: Batch[] = []
   readonly #context: Context
   readonly #effects: Effect[] = []
-  /** The decisions after our checkpoint, by number, and the proposals that we have not approved yet, by id. */
+  /**
+   * The decisions after our checkpoint, by number, and the proposals that we have not approved yet,
+   * by id.
+   */
   readonly #decided = new Map<number, Claim>()
   readonly #questions = new Map<string, Claim>()
-  /** The batches that may be decided next, by digest. None is dropped before the decision, because it may be locked. */
+  /**
+   * The batches that may be decided next, by digest. None is dropped before the decision, because
+   * it may be locked.
+   */
   readonly #candidates = new Map<string, ReturnType<typeof outcomeOf>>()
-  /** We compute one proposal of each member for each decision. That bounds the work and memory that a hostile proposer can cost us. */
+  /**
+   * We compute one proposal of each member for each decision. That bounds the work and memory that
+   * a hostile proposer can cost us.
+   */
   readonly #proposers = new Set<string>()
   readonly #syncBuckets = new Map<string, number>()
   /** The members who have sent us a later checkpoint in place of the next batch. */
@@ -113,16 +144,20 @@ export class DagMachine implements Machine<Input, Effect> {
   receive(input: Input, nowMs: number): readonly Effect[] {
     const { pool, checkpoint } = this
     this.#handle(input, nowMs)
-    const received = new Map(input.kind === 'vertices' ? input.vertices.map((each) => [each.id, each]) : [])
+    const received = new Map(
+      input.kind === 'vertices' ? input.vertices.map((each) => [each.id, each]) : [],
+    )
     // Decided vertices need no validation, because a quorum has done that.
     while (this.#replay((id) => pool.pending.get(id) ?? received.get(id)));
     for (const vertex of received.values()) if (!this.#admit(vertex)) received.delete(vertex.id)
     for (const vertex of pool.promote()) this.#effects.push({ kind: 'ready', vertex })
-    for (const id of this.#questions.keys()) if (!this.#context.isOpen(id)) this.#questions.delete(id)
+    for (const id of this.#questions.keys())
+      if (!this.#context.isOpen(id)) this.#questions.delete(id)
     if (!this.isBehind) {
       this.#propose(nowMs)
       this.#vote((id) => pool.pending.get(id) ?? received.get(id), nowMs)
-    } else if ('from' in input && this.checkpoint !== checkpoint) this.#request(input.from, 'behind')
+    } else if ('from' in input && this.checkpoint !== checkpoint)
+      this.#request(input.from, 'behind')
     if (nowMs >= this.#syncAtMs) this.#sync()
     const hasWork = this.#questions.size + pool.pending.size > 0 || this.isBehind
     this.#syncAtMs = hasWork ? Math.min(this.#syncAtMs, nowMs + this.#syncWaitMs) : NEVER
@@ -139,7 +174,8 @@ export class DagMachine implements Machine<Input, Effect> {
         return
       case 'append':
         this.pool.pending.set(input.vertex.id, input.vertex)
-        for (const to of this.#context.peers()) this.#send(to, { kind: 'vertices', vertices: [input.vertex] })
+        for (const to of this.#context.peers())
+          this.#send(to, { kind: 'vertices', vertices: [input.vertex] })
         return
       case 'sync':
         return this.#answer(input.from, input, nowMs)
@@ -164,24 +200,34 @@ export class DagMachine implements Machine<Input, Effect> {
     }
   }
 
-  /** Adds a vertex to the pool if there is room for it. Returns false if it is invalid, or if we already know it. */
+  /**
+   * Adds a vertex to the pool if there is room for it. Returns false if it is invalid, or if we
+   * already know it.
+   */
   #admit(vertex: wire.Vertex): boolean {
     if (this.pool.isSettled(vertex.id) || this.pool.pending.has(vertex.id)) return false
     const members = this.#context.members()
     const isValid = members.includes(vertex.author) && this.#context.validate(vertex)
-    if (isValid && this.pool.hasRoomFor(vertex, members.length)) this.pool.pending.set(vertex.id, vertex)
+    if (isValid && this.pool.hasRoomFor(vertex, members.length))
+      this.pool.pending.set(vertex.id, vertex)
     else this.#effects.push({ kind: 'dropped', reason: isValid ? 'over-window' : 'invalid' })
     return isValid
   }
 
-  /** Computes the outcome of vertices that are in their final order, and keeps it until the next decision. */
+  /**
+   * Computes the outcome of vertices that are in their final order, and keeps it until the next
+   * decision.
+   */
   #keep(vertices: readonly wire.Vertex[]) {
     const outcome = outcomeOf(this.checkpoint, vertices, this.#context.apply)
     this.#candidates.set(outcome.batch.digest, outcome)
     return outcome
   }
 
-  /** Returns what really follows from the claim's tips, or undefined if some of their ancestors are missing. */
+  /**
+   * Returns what really follows from the claim's tips, or undefined if some of their ancestors are
+   * missing.
+   */
   #compute({ digest, tips }: Claim, find: Find) {
     const vertices = this.#candidates.has(digest) ? undefined : this.pool.ancestry(tips, find)
     return vertices === undefined ? this.#candidates.get(digest) : this.#keep(vertices)
@@ -200,12 +246,17 @@ export class DagMachine implements Machine<Input, Effect> {
     }
     if (nowMs < this.#turnsBeginAtMs + this.#waitOf(self) || !mayPropose()) return
     this.#hasProposed = true
-    this.#effects.push({ kind: 'propose', summary: this.#keep(this.pool.nextBatch()).batch.summary })
+    this.#effects.push({
+      kind: 'propose',
+      summary: this.#keep(this.pool.nextBatch()).batch.summary,
+    })
   }
 
   /** Returns how long a member must wait for its turn. One that is not in the room comes last. */
   #waitOf(member: string): number {
-    const present = [...new Set([this.#context.self, ...this.#context.peers().map(({ id }) => id)])].sort()
+    const present = [
+      ...new Set([this.#context.self, ...this.#context.peers().map(({ id }) => id)]),
+    ].sort()
     const at = present.indexOf(member)
     return TURN_MS * (at < 0 ? present.length : (at + this.checkpoint.number) % present.length)
   }
@@ -214,14 +265,18 @@ export class DagMachine implements Machine<Input, Effect> {
     this.#votingBeganAtMs = Math.min(this.#votingBeganAtMs, nowMs)
     for (const [id, claim] of this.#questions) {
       const isCurrent = claim.number === this.checkpoint.number + 1
-      if (!isCurrent || (this.#proposers.has(claim.proposer) && !this.#candidates.has(claim.digest))) {
+      if (
+        !isCurrent ||
+        (this.#proposers.has(claim.proposer) && !this.#candidates.has(claim.digest))
+      ) {
         this.#questions.delete(id)
         continue
       }
       const batch = this.#compute(claim, find)?.batch
       if (batch !== undefined) this.#proposers.add(claim.proposer)
       if (batch?.digest !== claim.digest) continue
-      // If we approved proposals out of turn, a quick hostile proposer could win every decision, and omit a vertex until it expires.
+      // If we approved proposals out of turn, a quick hostile proposer could win every decision,
+      // and omit a vertex until it expires.
       if (nowMs < this.#votingBeganAtMs + this.#waitOf(claim.proposer)) continue
       this.#questions.delete(id)
       this.#effects.push({ kind: 'approve', id, batch })
@@ -239,19 +294,22 @@ export class DagMachine implements Machine<Input, Effect> {
     }
     this.history.push(outcome.batch)
     const size = () => bytesOf(this.history.flatMap(({ vertices }) => vertices))
-    while (this.history.length > LIFETIME_CHECKPOINTS || size() > HISTORY_BYTES_MAX) this.history.shift()
+    while (this.history.length > LIFETIME_CHECKPOINTS || size() > HISTORY_BYTES_MAX)
+      this.history.shift()
     this.#advance(outcome.checkpoint)
     this.#effects.push({ kind: 'checkpoint', ...outcome })
     return true
   }
 
   /**
-   * Skipping loses `final` events and the outcomes of our own vertices, so we wait until an honest member must be among the senders. That
-   * member may merely have restarted, so the others then get time to supply the batch, unless they have all sent a checkpoint too.
+   * Skipping loses `final` events and the outcomes of our own vertices, so we wait until an honest
+   * member must be among the senders. That member may merely have restarted, so the others then get
+   * time to supply the batch, unless they have all sent a checkpoint too.
    */
   #skipTo(checkpoint: wire.Checkpoint, from: Peer, nowMs: number): void {
     const decided = this.#decided.get(checkpoint.number)
-    if (!decided || decided.checkpoint !== wire.digestOf(t.encode(wire.CHECKPOINT, checkpoint))) return
+    if (!decided || decided.checkpoint !== wire.digestOf(t.encode(wire.CHECKPOINT, checkpoint)))
+      return
     const { members, peers, isOpening } = this.#context
     if (this.#skippers.add(from.id).size > hostileMax(members().length)) {
       const waitMs = peers().every(({ id }) => this.#skippers.has(id)) ? 0 : SKIP_WAIT_MS
@@ -265,14 +323,18 @@ export class DagMachine implements Machine<Input, Effect> {
 
   #advance(checkpoint: wire.Checkpoint): void {
     this.checkpoint = checkpoint
-    for (const number of this.#decided.keys()) if (number <= checkpoint.number) this.#decided.delete(number)
+    for (const number of this.#decided.keys())
+      if (number <= checkpoint.number) this.#decided.delete(number)
     this.#candidates.clear()
     this.#skippers.clear()
     this.#skipAtMs = NEVER
     this.#beginTurns()
   }
 
-  /** Lets everyone propose again. That is also needed when the members change, because new ones reject the vertices of former ones. */
+  /**
+   * Lets everyone propose again. That is also needed when the members change, because new ones
+   * reject the vertices of former ones.
+   */
   #beginTurns(): void {
     this.pool.prune(this.checkpoint, this.#context.members())
     this.#proposers.clear()
@@ -281,14 +343,21 @@ export class DagMachine implements Machine<Input, Effect> {
     this.#syncWaitMs = SYNC_MIN_MS
   }
 
-  /** Asks proposers for their batches. If we are behind or our vertices are not getting final, it also asks a random member, and later all if we are still behind. */
+  /**
+   * Asks proposers for their batches. If we are behind or our vertices are not getting final, it
+   * also asks a random member, and later all if we are still behind.
+   */
   #sync(): void {
     const peers = this.#context.peers()
     const anyone = pickOne(peers, this.#context.random)
-    const lacking = [...this.#questions.values()].filter(({ digest }) => !this.#candidates.has(digest))
+    const lacking = [...this.#questions.values()].filter(
+      ({ digest }) => !this.#candidates.has(digest),
+    )
     const isLate = this.#syncWaitMs > TURN_MS
     for (const peer of peers) {
-      const question = this.isBehind ? undefined : lacking.find(({ proposer }) => proposer === peer.id)
+      const question = this.isBehind
+        ? undefined
+        : lacking.find(({ proposer }) => proposer === peer.id)
       if (question !== undefined) this.#request(peer, 'fetch', question)
       else if (this.isBehind && (peer === anyone || isLate)) this.#request(peer, 'behind')
       else if (peer === anyone && isLate) this.#request(peer, 'gossip')
@@ -297,7 +366,11 @@ export class DagMachine implements Machine<Input, Effect> {
     this.#syncAtMs = NEVER
   }
 
-  #request(peer: Peer, reason: Sync['reason'], claim = this.#decided.get(this.checkpoint.number + 1)): void {
+  #request(
+    peer: Peer,
+    reason: Sync['reason'],
+    claim = this.#decided.get(this.checkpoint.number + 1),
+  ): void {
     this.#send(peer, {
       kind: 'sync',
       reason,
@@ -309,7 +382,8 @@ export class DagMachine implements Machine<Input, Effect> {
   #answer(peer: Peer, { reason, digest, have }: Sync, nowMs: number): void {
     const taken = take(this.#syncBuckets.get(peer.id) ?? FULL, SYNC_RATE, 1, nowMs)
     if (!taken.ok) return void this.#effects.push({ kind: 'dropped', reason: 'rate-limited' })
-    const batch = this.#candidates.get(digest)?.batch ?? this.history.find((each) => each.digest === digest)
+    const batch =
+      this.#candidates.get(digest)?.batch ?? this.history.find((each) => each.digest === digest)
     const isPruned = !batch && reason === 'behind'
     const held = new Set(have)
     const vertices = (batch?.vertices ?? this.pool.nextBatch()).filter(({ id }) => !held.has(id))
@@ -317,8 +391,10 @@ export class DagMachine implements Machine<Input, Effect> {
     this.#syncBuckets.set(peer.id, taken.paidUntilMs + bytes / SYNC_BYTES_PER_MS)
     if (isPruned) this.#send(peer, { kind: 'checkpoint', checkpoint: this.checkpoint })
     else if (vertices.length > 0) this.#send(peer, { kind: 'vertices', vertices })
-    // A device that does not vote cannot propose, so this is how its lost vertices reach the others.
-    if (reason === 'gossip' && have.some((id) => !this.pool.pending.has(id))) this.#request(peer, 'fetch')
+    // A device that does not vote cannot propose, so this is how its lost vertices reach the
+    // others.
+    if (reason === 'gossip' && have.some((id) => !this.pool.pending.has(id)))
+      this.#request(peer, 'fetch')
   }
 
   #send(to: Peer, message: wire.Message): void {

@@ -1,9 +1,12 @@
-// The rules of the DAG that records a network's topology, and the changes that a member reports in it.
+// The rules of the DAG that records a network's topology, and the changes that a member reports in
+// it.
 
 import { encodeCbor } from '../core/base/cbor.ts'
 import { isPeerId } from '../core/identity/peer-id.ts'
 
-/** Maximum encoded size of a change. It keeps a hostile member's capabilities from filling the data. */
+/**
+ * Maximum encoded size of a change. It keeps a hostile member's capabilities from filling the data.
+ */
 const CHANGE_BYTES_MAX = 1_024
 
 /** A change of the topology. A link leads from the author of the vertex to `peer`. */
@@ -17,19 +20,30 @@ export type TopologyChange = { readonly peer: string } & (
 /** What the members have agreed on about one node of the network. */
 export interface NetworkNode {
   readonly capabilities: readonly string[]
-  /** Maps each node to which this node has a link to the round-trip time when the link was reported, in milliseconds. */
+  /**
+   * Maps each node to which this node has a link to the round-trip time when the link was reported,
+   * in milliseconds.
+   */
   readonly links: Record<string, number>
-  /** The nodes that have reported this one as vanished. It is removed once they are over a third of all nodes. */
+  /**
+   * The nodes that have reported this one as vanished. It is removed once they are over a third of
+   * all nodes.
+   */
   readonly missedBy: Set<string>
 }
 
 type Report = { readonly author: string; readonly value: TopologyChange }
 
-const isTextList = (list: unknown) => Array.isArray(list) && list.every((each) => typeof each === 'string')
+const isTextList = (list: unknown) =>
+  Array.isArray(list) && list.every((each) => typeof each === 'string')
 
-/** Only a node itself may report that it has joined or has left gracefully. Any member may report that a node has vanished, which others must confirm. */
+/**
+ * Only a node itself may report that it has joined or has left gracefully. Any member may report
+ * that a node has vanished, which others must confirm.
+ */
 export function isValidChange({ author, value }: Report): boolean {
-  if (!isPeerId(value?.peer) || encodeCbor([value], 'change').length > CHANGE_BYTES_MAX) return false
+  if (!isPeerId(value?.peer) || encodeCbor([value], 'change').length > CHANGE_BYTES_MAX)
+    return false
   const isOwn = value.peer === author
   if (value.type === 'node-joined') return isOwn && isTextList(value.capabilities)
   if (value.type === 'node-left') return value.isGraceful === isOwn
@@ -38,7 +52,10 @@ export function isValidChange({ author, value }: Report): boolean {
   return !isOwn && Number.isFinite(value.roundTripMs) && value.roundTripMs >= 0
 }
 
-/** Returns false if the change does not fit the state, or if it reports a departure that too few nodes have confirmed so far. */
+/**
+ * Returns false if the change does not fit the state, or if it reports a departure that too few
+ * nodes have confirmed so far.
+ */
 export function applyChange({ author, value }: Report, nodes: Map<string, NetworkNode>): boolean {
   const { peer } = value
   const [links, missedBy] = [nodes.get(author)?.links, nodes.get(peer)?.missedBy]
@@ -59,8 +76,9 @@ export function applyChange({ author, value }: Report, nodes: Map<string, Networ
 }
 
 /**
- * Returns the changes that would make the state match what the node `self` observes. `observe` returns the round-trip time to a node,
- * `unreachable` if there is no working link, `absent` if the node has gone, or undefined if it cannot tell.
+ * Returns the changes that would make the state match what the node `self` observes. `observe`
+ * returns the round-trip time to a node, `unreachable` if there is no working link, `absent` if the
+ * node has gone, or undefined if it cannot tell.
  */
 export function changesFor(
   self: string,
@@ -70,8 +88,11 @@ export function changesFor(
   const links = nodes.get(self)?.links ?? {}
   return [...nodes].flatMap(([peer, { missedBy }]): TopologyChange[] => {
     const seen = peer === self ? undefined : observe(peer)
-    if (seen === 'absent') return missedBy.has(self) ? [] : [{ type: 'node-left', peer, isGraceful: false }]
+    if (seen === 'absent')
+      return missedBy.has(self) ? [] : [{ type: 'node-left', peer, isGraceful: false }]
     if (peer in links) return seen === 'unreachable' ? [{ type: 'link-failed', peer }] : []
-    return typeof seen === 'number' ? [{ type: 'link-established', peer, roundTripMs: Math.round(seen) }] : []
+    return typeof seen === 'number'
+      ? [{ type: 'link-established', peer, roundTripMs: Math.round(seen) }]
+      : []
   })
 }

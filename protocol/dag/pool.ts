@@ -1,8 +1,9 @@
 // Holds the pending vertices of a DAG, and knows which vertices are no longer pending.
 //
-// A vertex is *settled* if it is final or has expired, and *ready* if each of its parents is settled or ready. An expired parent does not
-// hold up its children, so a hostile author cannot take honest vertices down with its own. The methods scan the pool instead of keeping
-// indexes, because the pool is bounded, and each vertex costs a signature check anyway.
+// A vertex is *settled* if it is final or has expired, and *ready* if each of its parents is
+// settled or ready. An expired parent does not hold up its children, so a hostile author cannot
+// take honest vertices down with its own. The methods scan the pool instead of keeping indexes,
+// because the pool is bounded, and each vertex costs a signature check anyway.
 
 import { bytesOf, isExpired, tipsOf } from './batch.ts'
 import type { Checkpoint, Vertex } from './crypto/wire.ts'
@@ -12,7 +13,10 @@ export type Find = (id: string) => Vertex | undefined
 
 export class Pool {
   readonly pending = new Map<string, Vertex>()
-  /** Maps the ids of ready vertices to the checkpoint at which they became ready. Parents come before their children. */
+  /**
+   * Maps the ids of ready vertices to the checkpoint at which they became ready. Parents come
+   * before their children.
+   */
   readonly ready = new Map<string, number>()
   #recent = new Set<string>()
   #number = 0
@@ -41,7 +45,10 @@ export class Pool {
     return promoted
   }
 
-  /** Forgets settled vertices. It also forgets those of former members and their descendants, because nobody would vote for them. */
+  /**
+   * Forgets settled vertices. It also forgets those of former members and their descendants,
+   * because nobody would vote for them.
+   */
   prune({ number, recent }: Checkpoint, members: readonly string[]): void {
     this.#number = number
     this.#recent = new Set(recent)
@@ -55,7 +62,10 @@ export class Pool {
     }
   }
 
-  /** Returns the parents for a new vertex: our previous one, which keeps our vertices in order, and the newest tips. */
+  /**
+   * Returns the parents for a new vertex: our previous one, which keeps our vertices in order, and
+   * the newest tips.
+   */
   parentsAfter(previous = ''): string[] {
     const own = this.ready.has(previous) ? [previous] : []
     const tips = this.ready.size > 0 ? tipsOf(this.#readyVertices()) : [...this.#recent].slice(-1)
@@ -63,8 +73,9 @@ export class Pool {
   }
 
   /**
-   * Returns the ready vertices that we would propose, in their final order. If not all of them fit into a decision, each author gets the same
-   * share, so that a flood does not push the others back. If their ancestors alone are too large for that, the oldest vertices go first.
+   * Returns the ready vertices that we would propose, in their final order. If not all of them fit
+   * into a decision, each author gets the same share, so that a flood does not push the others
+   * back. If their ancestors alone are too large for that, the oldest vertices go first.
    */
   nextBatch(): Vertex[] {
     const ready = this.#readyVertices()
@@ -74,15 +85,17 @@ export class Pool {
       for (let share = ready.length; share > 0; share = Math.floor(0.8 * share)) {
         const tips = tipsOf(queues.flatMap((queue) => queue.slice(0, share)))
         const vertices = tips.length <= TIPS_MAX && this.ancestry(tips, find)
-        // One of those tips may be an ancestor of another, and the order is defined by the real ones.
+        // One of those tips may be an ancestor of another, and the order is defined by the real
+        // ones.
         if (vertices) return this.ancestry(tipsOf(vertices), find) as Vertex[]
       }
     return []
   }
 
   /**
-   * Returns the tips and their unsettled ancestors in the final order, which is depth first with parents before children. Returns undefined
-   * if `find` lacks one of them, or if they are too large for a decision.
+   * Returns the tips and their unsettled ancestors in the final order, which is depth first with
+   * parents before children. Returns undefined if `find` lacks one of them, or if they are too
+   * large for a decision.
    */
   ancestry(tips: readonly string[], find: Find): Vertex[] | undefined {
     const [entered, done] = [new Map<string, Vertex>(), new Set<Vertex>()]

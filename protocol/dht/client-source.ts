@@ -1,13 +1,16 @@
-// The "source" of a write identifies where it came from: a keyed hash of the client's IP address, followed by one byte for its
-// region. Anyone can generate new key pairs for free, so announcements and IPNS records count against the quota of their
-// source instead of their signer.
+// The "source" of a write identifies where it came from: a keyed hash of the client's IP address,
+// followed by one byte for its region. Anyone can generate new key pairs for free, so announcements
+// and IPNS records count against the quota of their source instead of their signer.
 
 import { REGIONS, type Region } from '../core/edge/regions.ts'
 
 const TAG_BYTES = 12
 
 export function encodeSource(addressHash: Uint8Array, region: Region | ''): Uint8Array {
-  return Uint8Array.of(...addressHash.subarray(0, TAG_BYTES), region === '' ? 0 : REGIONS.indexOf(region) + 1)
+  return Uint8Array.of(
+    ...addressHash.subarray(0, TAG_BYTES),
+    region === '' ? 0 : REGIONS.indexOf(region) + 1,
+  )
 }
 
 /** Returns true if a row's owner is a source rather than a 32-byte PeerId. */

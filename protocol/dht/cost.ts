@@ -1,5 +1,6 @@
-// Estimates the storage cost of DHT writes for the edge's budget (protocol/core/edge/budget/machine.ts), including the cost of
-// deleting the records when they expire.
+// Estimates the storage cost of DHT writes for the edge's budget
+// (protocol/core/edge/budget/machine.ts), including the cost of deleting the records when they
+// expire.
 
 import type { Cost } from '../core/edge/budget/machine.ts'
 import { rootOf } from './key-space.ts'
@@ -9,18 +10,25 @@ import type { ShardRequest } from './types.ts'
 /** A record is written once and deleted once. */
 const ROWS_PER_RECORD = 2
 /**
- * Extra rows written in each shard that a request touches. The shard updates the owner's usage, sets an alarm and reports metrics,
- * both when it stores a record and when it deletes it. The number was measured with isolated writes, which is the worst case.
+ * Extra rows written in each shard that a request touches. The shard updates the owner's usage,
+ * sets an alarm and reports metrics, both when it stores a record and when it deletes it. The
+ * number was measured with isolated writes, which is the worst case.
  */
 const ROWS_PER_SHARD = 8
 /** Space taken by a row's keys and timestamps. */
 const ROW_BYTES = 160
-/** On disk, a table without row ids takes 1.7 times the size of its rows (durable-objects/dht/schema.ts). */
+/**
+ * On disk, a table without row ids takes 1.7 times the size of its rows
+ * (durable-objects/dht/schema.ts).
+ */
 const DISK_FACTOR = 1.7
 /** Maximum lifetime of any record, in days. */
 const RETENTION_DAYS = DHT_TTL_SECONDS_MAX.value / 86_400
 
-/** Returns the cost of the requests when each record is stored in `copies` regions. Reads are not charged to the budget. */
+/**
+ * Returns the cost of the requests when each record is stored in `copies` regions. Reads are not
+ * charged to the budget.
+ */
 export function costOfRequests(requests: readonly ShardRequest[], copies: number): Cost {
   let [rows, bytes] = [0, 0]
   const add = (record: Uint8Array, extraRows: number) => {

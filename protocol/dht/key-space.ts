@@ -1,18 +1,19 @@
-// Key arithmetic for the DHT: prefixes (written as strings of zeros and ones), XOR distances, and the names of shard objects.
+// Key arithmetic for the DHT: prefixes (written as strings of zeros and ones), XOR distances, and
+// the names of shard objects.
 
 import { isNetworkName } from '../core/base/names.ts'
 import { isRegion, type Region } from '../core/edge/regions.ts'
 import type { Key } from './types.ts'
 
 /**
- * Maximum length of a shard prefix in bits, which allows 65,536 shards. A shard at this depth cannot split, and answers `busy`
- * when it is full.
+ * Maximum length of a shard prefix in bits, which allows 65,536 shards. A shard at this depth
+ * cannot split, and answers `busy` when it is full.
  */
 export const SHARD_BITS_MAX = 16
 
 /**
- * Prefix length of the root shards. Four bits give sixteen root shards, which spread the load of a small network and cost nothing
- * until they are written to.
+ * Prefix length of the root shards. Four bits give sixteen root shards, which spread the load of a
+ * small network and cost nothing until they are written to.
  */
 const SHARD_ROOT_BITS = 4
 
@@ -26,18 +27,23 @@ export interface ShardAddress {
   readonly prefix: string
 }
 
-/** Returns the name of a shard's Durable Object. A network's name has no slash, so shards of two networks never share a name. */
+/**
+ * Returns the name of a shard's Durable Object. A network's name has no slash, so shards of two
+ * networks never share a name.
+ */
 export function shardObjectName(network: string, prefix: string, region: Region | '' = ''): string {
   return `${network}/dht/${region === '' ? '' : `${region}/`}${prefix}`
 }
 
 /**
- * Parses the name of a shard object. Returns undefined for any other name, such as the name of the health check's object.
+ * Parses the name of a shard object. Returns undefined for any other name, such as the name of the
+ * health check's object.
  */
 export function shardAddressOf(name: string | null | undefined): ShardAddress | undefined {
   const [network = '', dht = '', ...more] = (name ?? '').split('/')
   const [prefix = '', region = '', ...rest] = more.toReversed()
-  if (!isNetworkName(network) || dht !== 'dht' || !isPrefix(prefix) || rest.length > 0) return undefined
+  if (!isNetworkName(network) || dht !== 'dht' || !isPrefix(prefix) || rest.length > 0)
+    return undefined
   if (more.length === 2 ? !isRegion(region) : region !== '') return undefined
   return { network, region: region as Region | '', prefix }
 }
@@ -87,9 +93,13 @@ export function sharedBits(a: Key, b: Key): number {
   return KEY_BITS
 }
 
-/** Returns a key that begins with the first `bits` bits of `first`. The remaining bits are all 0, all 1, or copied from the key `rest`. */
+/**
+ * Returns a key that begins with the first `bits` bits of `first`. The remaining bits are all 0,
+ * all 1, or copied from the key `rest`.
+ */
 export function keyBelow(first: Key, bits: number, rest: 0 | 1 | Key): Uint8Array {
-  const key = typeof rest === 'number' ? new Uint8Array(KEY_BYTES).fill(rest === 0 ? 0 : 0xff) : rest.slice()
+  const key =
+    typeof rest === 'number' ? new Uint8Array(KEY_BYTES).fill(rest === 0 ? 0 : 0xff) : rest.slice()
   const whole = bits >>> 3
   key.set(first.subarray(0, whole))
   const left = bits & 7
@@ -128,13 +138,13 @@ export function compareBytes(a: Uint8Array, b: Uint8Array): number {
 }
 
 /**
- * Converts bytes to a string for use as a map key. Each byte becomes one character, so the strings sort in the same order as
- * the bytes.
+ * Converts bytes to a string for use as a map key. Each byte becomes one character, so the strings
+ * sort in the same order as the bytes.
  */
 export function keyText(bytes: Uint8Array): string {
   let [text, at] = ['', 0]
-  // This loop is unrolled because it runs ten times per provided key. Spreading the bytes into one call would be seven times
-  // slower.
+  // This loop is unrolled because it runs ten times per provided key. Spreading the bytes into one
+  // call would be seven times slower.
   for (; at + 8 <= bytes.length; at += 8)
     text += String.fromCharCode(
       bytes[at] as number,

@@ -1,5 +1,6 @@
-// Chooses which providers of a key to return, and which to evict when the key has too many. Providers choose the creation time
-// and lifetime of their own entries, so the selection must not favour newer or longer-lived entries.
+// Chooses which providers of a key to return, and which to evict when the key has too many.
+// Providers choose the creation time and lifetime of their own entries, so the selection must not
+// favour newer or longer-lived entries.
 
 import { type Random, randomU32 } from '../core/base/machine-interface.ts'
 import { shuffled } from '../core/base/random.ts'
@@ -14,18 +15,23 @@ export class ProviderSelection {
   }
 
   /**
-   * Returns a random sample. Up to half of the sample is reserved for providers in the region `near`, and the rest is drawn from
-   * all regions.
+   * Returns a random sample. Up to half of the sample is reserved for providers in the region
+   * `near`, and the rest is drawn from all regions.
    */
-  sample<Row extends { readonly region: string }>(rows: readonly Row[], limit: number, near: string): Row[] {
+  sample<Row extends { readonly region: string }>(
+    rows: readonly Row[],
+    limit: number,
+    near: string,
+  ): Row[] {
     const candidates = shuffled(rows, this.#random)
     const nearby = candidates.filter(({ region }) => region === near).slice(0, Math.ceil(limit / 2))
     return [...new Set([...nearby, ...candidates])].slice(0, limit)
   }
 
   /**
-   * Chooses an expired provider to evict. If none has expired, it chooses the first provider in a random but fixed order. If the choice
-   * were drawn afresh each time, an attacker could keep writing until every honest provider had been evicted.
+   * Chooses an expired provider to evict. If none has expired, it chooses the first provider in a
+   * random but fixed order. If the choice were drawn afresh each time, an attacker could keep
+   * writing until every honest provider had been evicted.
    */
   toEvict(byPeer: ReadonlyMap<string, { readonly expiresAtMs: number }>, nowMs: number): string {
     for (const [peer, { expiresAtMs }] of byPeer) if (expiresAtMs <= nowMs) return peer

@@ -1,5 +1,6 @@
-// An in-memory LRU cache of records, so that popular keys do not have to be read from their shards repeatedly. Values are immutable
-// and stay until they expire. Signed records can be replaced, so they are cached for only a few seconds.
+// An in-memory LRU cache of records, so that popular keys do not have to be read from their shards
+// repeatedly. Values are immutable and stay until they expire. Signed records can be replaced, so
+// they are cached for only a few seconds.
 
 import { keyText } from './key-space.ts'
 import { VALUE_TAG } from './records/record.ts'
@@ -7,7 +8,10 @@ import type { DhtAnswer, Key } from './types.ts'
 
 export type CacheableRecord = Extract<DhtAnswer, { kind: 'record' }>
 
-/** Returns the cache key of a request. The key includes the record type (`of`), because a value and a name may have the same DHT key. */
+/**
+ * Returns the cache key of a request. The key includes the record type (`of`), because a value and
+ * a name may have the same DHT key.
+ */
 export function cacheKeyOf(
   network: string,
   { key, of }: { readonly key: Key; readonly of?: 'signed' | 'value' | undefined },
@@ -49,8 +53,8 @@ export class RecordCache {
       this.#drop(name)
       return undefined
     }
-    // Move the entry to the end of the LRU order, unless it is already there. Moving a popular record on every hit would double
-    // the cost of a lookup.
+    // Move the entry to the end of the LRU order, unless it is already there. Moving a popular
+    // record on every hit would double the cost of a lookup.
     if (this.#last !== entry) {
       this.#entries.delete(name)
       this.#entries.set(name, entry)
@@ -62,7 +66,9 @@ export class RecordCache {
   keep(name: string, record: CacheableRecord, nowMs: number): void {
     this.#drop(name)
     const isValue = record.bytes[0] === VALUE_TAG
-    const freshUntilMs = isValue ? record.expiresAtMs : Math.min(record.expiresAtMs, nowMs + this.#freshMs)
+    const freshUntilMs = isValue
+      ? record.expiresAtMs
+      : Math.min(record.expiresAtMs, nowMs + this.#freshMs)
     this.#last = { record, freshUntilMs }
     this.#entries.set(name, this.#last)
     this.#bytes += sizeOf(name, this.#last)

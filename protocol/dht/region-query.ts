@@ -1,6 +1,8 @@
-// Routes requests to a DHT that is replicated across several regions. Each request goes to the nearest region first. It goes to the
-// next region only if the previous one fails or finds nothing. A write is acknowledged by one region and then copied to the others
-// in the background. Replicas cannot conflict, because every region uses the same rule to choose between two versions of a record.
+// Routes requests to a DHT that is replicated across several regions. Each request goes to the
+// nearest region first. It goes to the next region only if the previous one fails or finds nothing.
+// A write is acknowledged by one region and then copied to the others in the background. Replicas
+// cannot conflict, because every region uses the same rule to choose between two versions of a
+// record.
 
 import { isRegion, milesBetween, REGIONS, type Region } from '../core/edge/regions.ts'
 import { type RawValuesOf, text } from '../core/edge/settings/setting-types.ts'
@@ -9,7 +11,8 @@ import type { ShardSite, ShardTreeCache } from './shard-tree.ts'
 import type { ShardAnswer, ShardRequest } from './types.ts'
 import { hasResult, isWrite } from './types.ts'
 
-// ---- the regions of a deployment, each of which has its own shards and eventually holds every record
+// ---- the regions of a deployment, each of which has its own shards and eventually holds every
+// record
 
 export const ONE_SITE: readonly ShardSite[] = [{ region: '', hint: undefined }]
 
@@ -29,7 +32,9 @@ export function sitesOf({ DHT_REGIONS: raw }: SiteSettings): readonly ShardSite[
   return SITE_SETTINGS.DHT_REGIONS.read('DHT_REGIONS', raw)
 }
 
-/** Sorts sites by their distance from a region. If the region is unknown, the order is unchanged. */
+/**
+ * Sorts sites by their distance from a region. If the region is unknown, the order is unchanged.
+ */
 export function nearestFirst(sites: readonly ShardSite[], from: Region | ''): readonly ShardSite[] {
   if (from === '' || sites.length === 1) return sites
   return sites.toSorted((a, b) => milesBetween(from, a.hint) - milesBetween(from, b.hint))
@@ -60,7 +65,10 @@ export class RegionQuery {
   #open: readonly number[]
 
   /** `leaves` holds each region's cached shard tree, nearest region first. */
-  constructor(leaves: readonly [ShardTreeCache, ...ShardTreeCache[]], requests: readonly ShardRequest[]) {
+  constructor(
+    leaves: readonly [ShardTreeCache, ...ShardTreeCache[]],
+    requests: readonly ShardRequest[],
+  ) {
     this.#leaves = leaves
     this.#requests = requests
     this.#query = new ShardQuery(leaves[0], requests)
@@ -81,7 +89,10 @@ export class RegionQuery {
     this.#query.answered(call, answers)
   }
 
-  /** Returns the answers in the order of the requests, or undefined while another region has to be asked. */
+  /**
+   * Returns the answers in the order of the requests, or undefined while another region has to be
+   * asked.
+   */
   answers(): readonly ShardAnswer[] | undefined {
     const found = this.#query.answers()
     if (found === undefined) return undefined
@@ -100,7 +111,10 @@ export class RegionQuery {
     return undefined
   }
 
-  /** Returns the writes that still have to be copied to other regions. Call this once `answers()` has returned a result. */
+  /**
+   * Returns the writes that still have to be copied to other regions. Call this once `answers()`
+   * has returned a result.
+   */
   behind(): readonly PendingCopies[] {
     return [...this.#leaves.keys()]
       .map((site) => ({
@@ -115,8 +129,8 @@ export class RegionQuery {
     const request = this.#requests[index]
     if (request === undefined || answer === undefined) return true
     const before = this.#answers[index]
-    // Keep the first answer that is not a refusal, even if it is `nothing`. A later region's answer replaces it only if that
-    // region finds or stores the record.
+    // Keep the first answer that is not a refusal, even if it is `nothing`. A later region's answer
+    // replaces it only if that region finds or stores the record.
     if (before === undefined || before.kind === 'refused') this.#answers[index] = answer
     if (isWrite(request) && answer.kind === 'stored') this.#writtenAt.set(request, this.#site)
     const isSuccess = answer.kind === 'stored' || hasResult(answer)
@@ -125,7 +139,10 @@ export class RegionQuery {
   }
 }
 
-/** Returns true if the shard itself failed, as opposed to refusing the request for a reason that any region would give. */
+/**
+ * Returns true if the shard itself failed, as opposed to refusing the request for a reason that any
+ * region would give.
+ */
 function isFailure(answer: ShardAnswer): boolean {
   return answer.kind === 'refused' && (answer.reason === 'internal' || answer.reason === 'busy')
 }

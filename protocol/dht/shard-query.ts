@@ -1,5 +1,6 @@
-// Routes a batch of requests to the right shards until all are answered. It picks each request's shard, follows redirects
-// after splits, retries failed calls, and merges answers from several shards. The caller performs the actual calls.
+// Routes a batch of requests to the right shards until all are answered. It picks each request's
+// shard, follows redirects after splits, retries failed calls, and merges answers from several
+// shards. The caller performs the actual calls.
 
 import { compareDistance } from './key-space.ts'
 import type { ShardTreeCache } from './shard-tree.ts'
@@ -7,8 +8,8 @@ import type { ClosestEntry, ShardAnswer, ShardRequest } from './types.ts'
 import { refusal } from './types.ts'
 
 /**
- * Maximum number of attempts per request. Four attempts allow for one failed call, and for two redirects caused by splits that the
- * caller did not know about.
+ * Maximum number of attempts per request. Four attempts allow for one failed call, and for two
+ * redirects caused by splits that the caller did not know about.
  */
 const DHT_SHARD_ATTEMPTS_MAX = 4
 
@@ -19,7 +20,10 @@ export interface ShardCall {
 }
 
 const BUSY_MS = 1_000
-/** Number of additional leaf shards that a `closest` request queries in each round, until it has enough records. */
+/**
+ * Number of additional leaf shards that a `closest` request queries in each round, until it has
+ * enough records.
+ */
 const CLOSEST_ROUNDS = [1, 3, 12, 48] as const
 
 interface Part {
@@ -57,7 +61,10 @@ export class ShardQuery {
     for (const pending of this.#pending) this.#route(pending, pending.request, 0)
   }
 
-  /** Returns the calls to make now, one for each shard. When no call is left or pending, `answers()` returns the result. */
+  /**
+   * Returns the calls to make now, one for each shard. When no call is left or pending, `answers()`
+   * returns the result.
+   */
   calls(): readonly ShardCall[] {
     const byShard = Map.groupBy(this.#waiting, ({ shard }) => shard)
     this.#waiting = []
@@ -86,7 +93,8 @@ export class ShardQuery {
     if (request.kind === 'closest') return this.#queryNearest(pending)
     if (request.kind === 'provide') {
       const byShard = Map.groupBy(request.keys, ({ key }) => this.#leaves.leafOf(key))
-      for (const [shard, keys] of byShard) this.#enqueue(pending, { ...request, keys }, shard, tries)
+      for (const [shard, keys] of byShard)
+        this.#enqueue(pending, { ...request, keys }, shard, tries)
     } else {
       const key = request.kind === 'put' ? request.record.key : request.key
       this.#enqueue(pending, request, this.#leaves.leafOf(key), tries)
@@ -120,7 +128,8 @@ export class ShardQuery {
     } else if (answer !== undefined) pending.answers.push(answer)
     else if (isLast || tries > 0) pending.answers.push(FAILED)
     else this.#enqueue(pending, request, part.shard, tries + 1)
-    if (request.kind === 'closest' && pending.open === 0 && isShort(pending)) this.#queryNearest(pending)
+    if (request.kind === 'closest' && pending.open === 0 && isShort(pending))
+      this.#queryNearest(pending)
   }
 
   #redirect({ pending, request, tries }: Part, leaves: readonly string[]): void {
@@ -142,8 +151,9 @@ function recordsOf(answer: ShardAnswer): readonly ClosestEntry[] {
 }
 
 /**
- * Combines the answers from several shards. If any shard refused its part, the whole request is refused, and the caller can
- * safely retry it. The exception is a `closest` request, for which a refusal is ignored if any shard found a record.
+ * Combines the answers from several shards. If any shard refused its part, the whole request is
+ * refused, and the caller can safely retry it. The exception is a `closest` request, for which a
+ * refusal is ignored if any shard found a record.
  */
 function merged(request: ShardRequest, answers: readonly ShardAnswer[]): ShardAnswer {
   const refused = answers.find(({ kind }) => kind === 'refused')

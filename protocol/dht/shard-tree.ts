@@ -1,6 +1,6 @@
-// Tracks the tree of shard splits, whose leaves are the shards that accept writes. Each shard knows the splits below it, and
-// callers cache the splits that they learn from redirects. Shards never merge, so a view with more splits is always the newer
-// one.
+// Tracks the tree of shard splits, whose leaves are the shards that accept writes. Each shard knows
+// the splits below it, and callers cache the splits that they learn from redirects. Shards never
+// merge, so a view with more splits is always the newer one.
 
 import { BoundedMap } from '../core/base/bounded-map.ts'
 import type { Region } from '../core/edge/regions.ts'
@@ -8,19 +8,22 @@ import { bitOf, bitsOf, ROOTS, rootOf } from './key-space.ts'
 import type { Key, Moved } from './types.ts'
 
 /**
- * Maximum number of splits that are cached per network. That many shards hold about two billion records. When the limit is reached,
- * the cache is cleared and then refilled from redirects.
+ * Maximum number of splits that are cached per network. That many shards hold about two billion
+ * records. When the limit is reached, the cache is cleared and then refilled from redirects.
  */
 const DHT_SPLITS_KNOWN_MAX = 4_096
 
 /** A region that holds a copy of the DHT. */
 export interface ShardSite {
   /**
-   * The region's name as it appears in the names of its shards. It is an empty string for the first region, so that adding regions
-   * does not rename existing shards.
+   * The region's name as it appears in the names of its shards. It is an empty string for the first
+   * region, so that adding regions does not rename existing shards.
    */
   readonly region: Region | ''
-  /** Location hint for the site's Durable Objects. Without one, each object is created near its first caller. */
+  /**
+   * Location hint for the site's Durable Objects. Without one, each object is created near its
+   * first caller.
+   */
   readonly hint: Region | undefined
 }
 
@@ -36,10 +39,16 @@ export function movedTo(prefix: string, splits: ReadonlySet<string>): Moved {
   return { kind: 'moved', prefix, version, leaves: leavesBelow(prefix, splits) }
 }
 
-/** Maximum number of shard trees that an isolate caches, one per network and region. Beyond this, the least recently used is evicted. */
+/**
+ * Maximum number of shard trees that an isolate caches, one per network and region. Beyond this,
+ * the least recently used is evicted.
+ */
 const TREES_CACHED_MAX = 256
 
-/** An isolate's cached shard trees for each network and region. They may be out of date, in which case redirects correct them. */
+/**
+ * An isolate's cached shard trees for each network and region. They may be out of date, in which
+ * case redirects correct them.
+ */
 export class ShardTreeCaches {
   readonly #trees = new BoundedMap<string, ShardTreeCache>(TREES_CACHED_MAX)
 
@@ -54,7 +63,10 @@ export class ShardTreeCaches {
   }
 }
 
-/** The known splits of one network in one region. Initially, every root shard is assumed to be a leaf. */
+/**
+ * The known splits of one network in one region. Initially, every root shard is assumed to be a
+ * leaf.
+ */
 export class ShardTreeCache {
   readonly #splits = new Set<string>()
 
@@ -75,10 +87,11 @@ export class ShardTreeCache {
         this.#splits.add(split)
         hasChanged = true
       }
-    // The shard says that this prefix is a leaf, which contradicts our cached splits. Discard them; later redirects will
-    // restore any that exist.
+    // The shard says that this prefix is a leaf, which contradicts our cached splits. Discard them;
+    // later redirects will restore any that exist.
     if (leaves.length === 1 && leaves[0] === prefix && this.#splits.has(prefix)) {
-      for (const split of [...this.#splits]) if (split.startsWith(prefix)) this.#splits.delete(split)
+      for (const split of [...this.#splits])
+        if (split.startsWith(prefix)) this.#splits.delete(split)
       hasChanged = true
     }
     return hasChanged
@@ -90,7 +103,8 @@ export class ShardTreeCache {
 
   /** Returns all leaves, those nearest to the target first. */
   nearest(target: Key): readonly string[] {
-    const distance = (leaf: string) => [...leaf].map((bit, at) => Number(bit) ^ bitOf(target, at)).join('')
+    const distance = (leaf: string) =>
+      [...leaf].map((bit, at) => Number(bit) ^ bitOf(target, at)).join('')
     const leaves = ROOTS.flatMap((root) => this.below(root))
     return leaves
       .map((leaf) => ({ leaf, distance: distance(leaf) }))

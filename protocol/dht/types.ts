@@ -10,7 +10,8 @@ export const DHT_REFUSALS = [
   'too-large', // The record exceeds the size limit for its kind.
   'wrong-key', // The key does not match the record's content or its signer.
   'wrong-signature', // The signature is not valid for this signer and content.
-  'expired', // The record has expired, is timestamped in the future, or has a TTL that is out of range.
+  // The record has expired, is timestamped in the future, or has a TTL that is out of range.
+  'expired',
   'stale', // A newer record exists.
   'over-quota', // The peer has used up its storage quota in this shard.
   'rate-limited', // Too many requests. `retryAfterMs` says when to retry.
@@ -42,11 +43,16 @@ export type HashCode = typeof SHA2_256 | typeof BLAKE3
 export const SHA2_256 = 0x12
 export const BLAKE3 = 0x1e
 
-/** Brands a record that has been verified against its key, by digest or by its owner's signature. */
+/**
+ * Brands a record that has been verified against its key, by digest or by its owner's signature.
+ */
 declare const verified: unique symbol
 export type Verified<T> = T & { readonly [verified]: true }
 
-/** A record as it is stored and served. `bytes` is the whole record, and the other fields were derived from it. */
+/**
+ * A record as it is stored and served. `bytes` is the whole record, and the other fields were
+ * derived from it.
+ */
 export type StoredRecord = ValueRecord | SignedRecord | IpnsRecord
 
 export interface ValueRecord {
@@ -62,7 +68,10 @@ export interface SignedRecord {
   /** The PeerId of the signer. */
   readonly peer: Uint8Array
   readonly sequence: bigint
-  /** SHA-256 of the bytes. Of two records with the same sequence, the one with the greater digest wins. */
+  /**
+   * SHA-256 of the bytes. Of two records with the same sequence, the one with the greater digest
+   * wins.
+   */
   readonly digest: Uint8Array
   readonly createdMs: number
   readonly ttlSeconds: number
@@ -98,11 +107,15 @@ export interface ProvidedKey {
 
 /** A verified request to a shard. A single call can carry many requests. */
 export type ShardRequest =
-  /** A key can hold both a value and a signed record, and `of` selects one of them. By default, the signed record is preferred. */
+  /**
+   * A key can hold both a value and a signed record, and `of` selects one of them. By default, the
+   * signed record is preferred.
+   */
   | { readonly kind: 'get'; readonly key: Key; readonly of?: 'signed' | 'value' }
   /**
-   * `owner` is the peer that the pass was issued to, or undefined for IPNS. The record counts against the quota of `source` (see
-   * client-source.ts), or against the owner's quota if `source` is undefined.
+   * `owner` is the peer that the pass was issued to, or undefined for IPNS. The record counts
+   * against the quota of `source` (see client-source.ts), or against the owner's quota if `source`
+   * is undefined.
    */
   | {
       readonly kind: 'put'
@@ -110,7 +123,11 @@ export type ShardRequest =
       readonly owner: Uint8Array | undefined
       readonly source?: Uint8Array | undefined
     }
-  | { readonly kind: 'provide'; readonly head: Verified<ProvidedHead>; readonly keys: readonly ProvidedKey[] }
+  | {
+      readonly kind: 'provide'
+      readonly head: Verified<ProvidedHead>
+      readonly keys: readonly ProvidedKey[]
+    }
   | { readonly kind: 'providers'; readonly key: Key; readonly limit: number; readonly near: string }
   /** The announcements whose keys are nearest to the target. */
   | { readonly kind: 'closest'; readonly target: Key; readonly limit: number }
@@ -130,9 +147,10 @@ export type DhtAnswer =
 export type ShardAnswer = DhtAnswer | Moved
 
 /**
- * Acknowledges a write. `isNew` is false if nothing was written because the stored record still has more than a quarter of the
- * requested lifetime left. For `provide`, `accepted` is the number of keys that were accepted. A key is not accepted if the same
- * peer has already provided it in a newer list.
+ * Acknowledges a write. `isNew` is false if nothing was written because the stored record still has
+ * more than a quarter of the requested lifetime left. For `provide`, `accepted` is the number of
+ * keys that were accepted. A key is not accepted if the same peer has already provided it in a
+ * newer list.
  */
 export interface Stored {
   readonly kind: 'stored'
@@ -141,7 +159,10 @@ export interface Stored {
   readonly accepted?: number
 }
 
-/** A redirect: the shard does not hold the key. `leaves` lists the shards under `prefix` that accept writes. */
+/**
+ * A redirect: the shard does not hold the key. `leaves` lists the shards under `prefix` that accept
+ * writes.
+ */
 export interface Moved {
   readonly kind: 'moved'
   readonly prefix: string
@@ -150,7 +171,10 @@ export interface Moved {
 }
 
 export interface ClosestEntry {
-  /** The region in which the edge saw the peer. It is omitted if the edge did not know the peer's address. */
+  /**
+   * The region in which the edge saw the peer. It is omitted if the edge did not know the peer's
+   * address.
+   */
   readonly region?: string
   readonly key: Key
   readonly bytes: Uint8Array
@@ -166,7 +190,10 @@ export interface ProviderEntry {
 }
 
 /** Returns the time at which a signed record or provider list expires. */
-export function expiryOf(record: { readonly createdMs: number; readonly ttlSeconds: number }): number {
+export function expiryOf(record: {
+  readonly createdMs: number
+  readonly ttlSeconds: number
+}): number {
   return record.createdMs + record.ttlSeconds * 1_000
 }
 

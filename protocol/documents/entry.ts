@@ -20,7 +20,9 @@ const KINDS = [
   'delete',
 ] as const
 export const ROLES = ['read', 'write', 'admin'] as const
-/** The digest of an empty log. It is also the `previous` field of an entry that has no predecessor. */
+/**
+ * The digest of an empty log. It is also the `previous` field of an entry that has no predecessor.
+ */
 export const ZERO_HASH: Uint8Array = new Uint8Array(SIZES.hash)
 
 export type EntryKind = (typeof KINDS)[number]
@@ -36,8 +38,8 @@ const CONTENT = t.prefixed(
     /** The number of the signer's slot in the roster. */
     signer: t.u16,
     /**
-     * In a roster entry, this is the hash of the previous roster entry. In an edit, it is the hash of the last edit that the same
-     * tab signed.
+     * In a roster entry, this is the hash of the previous roster entry. In an edit, it is the hash
+     * of the last edit that the same tab signed.
      */
     previous: t.bytes(SIZES.hash),
     body: t.rest,
@@ -65,8 +67,8 @@ export function encodeLogEntry(entry: Pick<LogEntry, 'signature' | 'content'>): 
 }
 
 /**
- * Throws a WireError if the entry is malformed. The error's problem code is `unknown-type` if the entry comes from a newer
- * version of Waypost.
+ * Throws a WireError if the entry is malformed. The error's problem code is `unknown-type` if the
+ * entry comes from a newer version of Waypost.
  */
 export function parseLogEntry(bytes: Uint8Array): Omit<LogEntry, 'hash'> {
   const signed = t.decode(SIGNED, bytes)
@@ -110,13 +112,14 @@ const MEMBER_RECORD = t.record({
 /** The public keys of a member or an invitation. */
 export type MemberRecord = t.Infer<typeof MEMBER_RECORD>
 
-export const encodeMemberRecord = (record: MemberRecord): Uint8Array => t.encode(MEMBER_RECORD, record)
+export const encodeMemberRecord = (record: MemberRecord): Uint8Array =>
+  t.encode(MEMBER_RECORD, record)
 export const readMemberRecord = MEMBER_RECORD.read
 export const readRole = t.oneOf(...ROLES).read
 
 /**
- * True for the roster entries that a read-only token may not bring. That includes a `remove` that only rotates the keys, because its author
- * could lock the others out with useless envelopes.
+ * True for the roster entries that a read-only token may not bring. That includes a `remove` that
+ * only rotates the keys, because its author could lock the others out with useless envelopes.
  */
 export const needsSendRight = ({ kind }: Pick<EntryFields, 'kind'>): boolean =>
   ['create', 'invite', 'add', 'remove', 'delete'].includes(kind)

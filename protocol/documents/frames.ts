@@ -1,28 +1,31 @@
-// Defines the frames of a document's socket. Each consists of a 1-byte type, a 4-byte number and a payload.
+// Defines the frames of a document's socket. Each consists of a 1-byte type, a 4-byte number and a
+// payload.
 
 import * as t from '../core/base/codec.ts'
 import { NO_BYTES } from '../core/base/units.ts'
 import { SIZES } from '../core/crypto/suite.ts'
 
 /**
- * Prefix of the subprotocol that holds the first `read` frame, in base64url. Sending that frame with the upgrade request saves
- * a round trip.
+ * Prefix of the subprotocol that holds the first `read` frame, in base64url. Sending that frame
+ * with the upgrade request saves a round trip.
  */
 export const READ_SUBPROTOCOL_PREFIX = 'waypost.read.'
 /**
- * Headers in which the Worker passes the first frame and the validated id to the object. The object cannot take the id from the
- * URL, because a URL can encode the same id in several ways.
+ * Headers in which the Worker passes the first frame and the validated id to the object. The object
+ * cannot take the id from the URL, because a URL can encode the same id in several ways.
  */
 export const DOCUMENT_HEADERS = { read: 'x-waypost-read', id: 'x-waypost-document' } as const
 /**
- * The size of one item in `POST /v1/documents/sync`: a document id followed by the payload of a `read` frame.
+ * The size of one item in `POST /v1/documents/sync`: a document id followed by the payload of a
+ * `read` frame.
  */
 export const SYNC_ITEM_BYTES = 3 * SIZES.hash + 10
 
 const TYPES = {
   // Client to edge. Each comment gives the frame's number field, followed by its payload.
   read: 0x80, // 0; a ReadRequest. The edge responds with `page` or `denied`.
-  append: 0x81, // 0 or the first unread seq; an entry. The edge responds to this and the next two with `result`.
+  // 0 or the first unread seq; an entry. The edge responds to this and the next two with `result`.
+  append: 0x81,
   upload: 0x82, // The part's index; one part of the next entry's blob.
   download: 0x83, // The seq of a large edit, or 0 for the checkpoint; the part's index (4 bytes).
   sweep: 0x84, // 0; no payload. Makes the edge close unresponsive sockets.
@@ -30,16 +33,23 @@ const TYPES = {
   edit: 0x88, // The sender's address, or 0 when sent to the edge; an encrypted update.
   awareness: 0x89, // Same layout as `edit`.
   // Edge to client.
-  page: 0x90, // 0; a LogPage. After the last page, each new entry arrives in its own page with `isLast` set.
+  //
+  // 0; a LogPage. After the last page, each new entry arrives in its own page with `isLast` set.
+  page: 0x90,
   denied: 0x91, // The edge's roster version; one byte, which is an index into DENIALS.
   result: 0x92, // An index into RESULTS; the requested part, if the request was a download.
   joined: 0x93, // The number of other sockets. The new socket receives this frame too.
   left: 0x94, // The address of the socket that closed.
   voteWanted: 0x95, // The seq at which the requested checkpoint ends.
-  share: 0x96, // 0; a Share. Sent only on a catalogue's socket: all shares before the first last page, and then each change.
+  // 0; a Share. Sent only on a catalogue's socket: all shares before the first last page, and then
+  // each change.
+  share: 0x96,
 } as const
 
-/** Why the edge has denied a key: it is not in the roster, its slot has ended, or its membership has moved to another key. */
+/**
+ * Why the edge has denied a key: it is not in the roster, its slot has ended, or its membership has
+ * moved to another key.
+ */
 export const DENIALS = ['unknown', 'removed', 'replaced'] as const
 export type Denial = (typeof DENIALS)[number]
 
@@ -61,7 +71,11 @@ export type RequestResult = (typeof RESULTS)[number]
 const FRAME = t.record({ kind: t.code(TYPES), number: t.u32, payload: t.rest })
 export type DocumentFrame = t.Infer<typeof FRAME>
 
-export function documentFrame(kind: DocumentFrame['kind'], number = 0, payload: Uint8Array = NO_BYTES) {
+export function documentFrame(
+  kind: DocumentFrame['kind'],
+  number = 0,
+  payload: Uint8Array = NO_BYTES,
+) {
   return t.encode(FRAME, { kind, number, payload }, 5 + payload.length)
 }
 
@@ -69,7 +83,10 @@ export const parseDocumentFrame = (bytes: Uint8Array) => t.tryDecode(FRAME, byte
 
 const hash = t.bytes(SIZES.hash)
 
-/** Tells the edge what the client has: a roster version, a checkpoint (`base`, or 0) and a log position. */
+/**
+ * Tells the edge what the client has: a roster version, a checkpoint (`base`, or 0) and a log
+ * position.
+ */
 const READ = t.extensible(
   t.record({ accessKey: hash, version: t.u16, base: t.u32, seq: t.u32, digest: hash }),
 )
@@ -89,7 +106,10 @@ const PAGE = t.extensible(
     after: t.u32,
     /** Roster entries that the client lacks. */
     roster: entries,
-    /** The two votes that confirm the checkpoint. They are sent only if the client does not have that checkpoint. */
+    /**
+     * The two votes that confirm the checkpoint. They are sent only if the client does not have
+     * that checkpoint.
+     */
     votes: entries,
     entries,
   }),

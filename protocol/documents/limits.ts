@@ -18,12 +18,15 @@ export const DOCUMENT_IDLE_MS = /* @__PURE__ */ integer(
 )
 
 /**
- * Maximum number of members plus unused invitations. Each of them adds 1.2 kB to the roster entry that rotates the keys. `invite`
- * rejects once the limit is reached.
+ * Maximum number of members plus unused invitations. Each of them adds 1.2 kB to the roster entry
+ * that rotates the keys. `invite` rejects once the limit is reached.
  */
 export const DOCUMENT_MEMBERS_MAX = 256
 export const INVITATION_LIFETIME_MS = 7 * DAY_MS
-/** Maximum time for which the edge pauses edits after rejecting a removal as stale, so that the admin can retry the removal. */
+/**
+ * Maximum time for which the edge pauses edits after rejecting a removal as stale, so that the
+ * admin can retry the removal.
+ */
 export const REMOVAL_PAUSE_MS = 10_000
 /**
  * Maximum size of a checkpoint or a large edit. A larger edit stays on its device with the problem
@@ -31,16 +34,23 @@ export const REMOVAL_PAUSE_MS = 10_000
  */
 export const BLOB_BYTES_MAX = 16 * MIB
 /**
- * The size of log pages and blob parts. It must be small enough for a slow network to transfer one chunk before a ping times out.
+ * The size of log pages and blob parts. It must be small enough for a slow network to transfer one
+ * chunk before a ping times out.
  */
 export const CHUNK_BYTES = 128 * KIB
-/** Maximum size of a live frame. Larger updates are delivered only through the log, and larger awareness states are not sent. */
+/**
+ * Maximum size of a live frame. Larger updates are delivered only through the log, and larger
+ * awareness states are not sent.
+ */
 export const LIVE_BYTES_MAX = 64 * KIB
-/** Maximum number of documents in one `POST /v1/documents/sync`, since each wakes a Durable Object. */
+/**
+ * Maximum number of documents in one `POST /v1/documents/sync`, since each wakes a Durable Object.
+ */
 export const SYNC_DOCUMENTS_MAX = 50
 /**
- * Rate limit for `POST /v1/documents/sync`, counted in documents. Each isolate applies it per address or user. Documents over the
- * limit are reported as changed without being checked, so the caller has to make a separate request for each.
+ * Rate limit for `POST /v1/documents/sync`, counted in documents. Each isolate applies it per
+ * address or user. Documents over the limit are reported as changed without being checked, so the
+ * caller has to make a separate request for each.
  */
 export const SYNC_RATE: Rate = { perSecond: 200 / 3_600, burst: 200 }
 
@@ -48,14 +58,14 @@ export const SYNC_RATE: Rate = { perSecond: 200 / 3_600, burst: 200 }
 export const VOTE_TIMEOUT_MS = 60_000
 
 /**
- * If another client's live edit does not appear in the log, a writer appends the edit on that client's behalf. The writer first
- * waits for between one and two times this delay.
+ * If another client's live edit does not appear in the log, a writer appends the edit on that
+ * client's behalf. The writer first waits for between one and two times this delay.
  */
 export const ADOPT_DELAY_MS = 8_000
 /**
- * Daily limits on the edits that an open document appends on behalf of other clients. Above the byte limit, the client ignores live
- * edits and waits for them to appear in the log. Above the entry limit, the client appends such edits in batches, once per
- * `ADOPT_BATCH_MS`.
+ * Daily limits on the edits that an open document appends on behalf of other clients. Above the
+ * byte limit, the client ignores live edits and waits for them to appear in the log. Above the
+ * entry limit, the client appends such edits in batches, once per `ADOPT_BATCH_MS`.
  */
 export const ADOPTED_PER_DAY = { bytes: 4 * MIB, entries: 120 } as const
 export const ADOPT_BATCH_MS = 300_000

@@ -1,8 +1,8 @@
 // The members of a document, and the rules for what each may sign.
 //
-// The roster is a hash chain of signed entries. Every creation, invitation, join and addition adds a slot, and every
-// removal starts a new epoch with new keys. The edge and the client both use this class, so they reach the
-// same decisions. It does not check signatures; crypto/signatures.ts does.
+// The roster is a hash chain of signed entries. Every creation, invitation, join and addition adds
+// a slot, and every removal starts a new epoch with new keys. The edge and the client both use this
+// class, so they reach the same decisions. It does not check signatures; crypto/signatures.ts does.
 
 import { equalBytes, Reader } from '../core/base/bytes.ts'
 import { toBase64url } from '../core/base/encoding.ts'
@@ -21,14 +21,15 @@ import {
 import { DOCUMENT_MEMBERS_MAX } from './limits.ts'
 
 /**
- * Maximum number of invitations over a document's lifetime, so that roster versions fit in 16 bits. `invite` rejects once the
- * limit is reached.
+ * Maximum number of invitations over a document's lifetime, so that roster versions fit in 16 bits.
+ * `invite` rejects once the limit is reached.
  */
 const INVITATIONS_MAX = 10_000
 
 /**
- * How often a member who is not an admin may replace its key. Each replacement adds an entry and causes a rotation, so without a limit a
- * reader could fill the roster. Beyond it, the edge refuses the entry, and an admin has to add the member's new identity.
+ * How often a member who is not an admin may replace its key. Each replacement adds an entry and
+ * causes a rotation, so without a limit a reader could fill the roster. Beyond it, the edge refuses
+ * the entry, and an admin has to add the member's new identity.
  */
 export const REPLACEMENTS_MAX = 8
 
@@ -47,17 +48,22 @@ export interface RosterSlot extends MemberRecord {
   /** Set if the slot is an invitation. `atSeconds` comes from the inviting admin's clock. */
   readonly invitation?: { readonly by: number; readonly atSeconds: number }
   /**
-   * True if an admin added this member directly. The admin cannot know the member's keys for this document, so the slot has the identity's
-   * published sealing key, and the edge admits the member by its pass instead of an access key.
+   * True if an admin added this member directly. The admin cannot know the member's keys for this
+   * document, so the slot has the identity's published sealing key, and the edge admits the member
+   * by its pass instead of an access key.
    */
   readonly isAdded?: boolean
   /** True if this slot replaced one with a higher role. */
   readonly isDemoted?: boolean
-  /** Set if a member moved here from another slot by replacing its key. `count` includes its earlier replacements. */
+  /**
+   * Set if a member moved here from another slot by replacing its key. `count` includes its earlier
+   * replacements.
+   */
   readonly replaces?: { readonly slot: number; readonly count: number }
   /**
-   * The latest keys encrypted for this slot. The creator has none at first, because it derives the initial
-   * keys. `previous` is the hash of the roster entry before the one that holds the envelope.
+   * The latest keys encrypted for this slot. The creator has none at first, because it derives the
+   * initial keys. `previous` is the hash of the roster entry before the one that holds the
+   * envelope.
    */
   envelope?: { readonly epoch: number; readonly previous: Uint8Array; readonly bytes: Uint8Array }
 }
@@ -72,7 +78,10 @@ interface Epoch {
 export interface RosterChange {
   readonly added?: Omit<RosterSlot, 'number' | 'since' | 'until'>
   readonly ended?: readonly RosterSlot[]
-  /** For `create`, the salt of the document's id. For `add`, `join` and `replace`, the new member's signature, which `add` may omit. */
+  /**
+   * For `create`, the salt of the document's id. For `add`, `join` and `replace`, the new member's
+   * signature, which `add` may omit.
+   */
   readonly proof?: Uint8Array
   readonly rotation?: {
     readonly previousKey: Uint8Array
@@ -96,7 +105,10 @@ export class DocumentRoster {
     return this.epochs.length - 1
   }
 
-  /** True once an admin has deleted the document. The slots stay active, so that their holders can still read the entry that proves it. */
+  /**
+   * True once an admin has deleted the document. The slots stay active, so that their holders can
+   * still read the entry that proves it.
+   */
   get isDeleted(): boolean {
     return this.entries.at(-1)?.kind === 'delete'
   }
@@ -110,10 +122,15 @@ export class DocumentRoster {
     return this.active.filter(({ invitation }) => invitation === undefined)
   }
 
-  /** True if a member has left, been demoted or replaced its key since the keys were last rotated, and so knows keys that it must no longer have. */
+  /**
+   * True if a member has left, been demoted or replaced its key since the keys were last rotated,
+   * and so knows keys that it must no longer have.
+   */
   get needsNewKeys(): boolean {
     const since = this.epochs.at(-1)?.since ?? 0
-    const isExposed = this.slots.some((slot) => (slot.isDemoted || slot.replaces) && slot.since > since)
+    const isExposed = this.slots.some(
+      (slot) => (slot.isDemoted || slot.replaces) && slot.since > since,
+    )
     return isExposed || this.entries.slice(since).some(({ kind }) => kind === 'leave')
   }
 
@@ -135,8 +152,9 @@ export class DocumentRoster {
   }
 
   /**
-   * Returns the active slots of this id and of every key that has replaced it, directly or through other keys. There can be several, because
-   * an id may be added again after it has moved. Removals and demotions use this, so that a member cannot evade them by replacing its key.
+   * Returns the active slots of this id and of every key that has replaced it, directly or through
+   * other keys. There can be several, because an id may be added again after it has moved. Removals
+   * and demotions use this, so that a member cannot evade them by replacing its key.
    */
   follow(id: Uint8Array): RosterSlot[] {
     const ids = new Set([toBase64url(id)])
@@ -149,10 +167,15 @@ export class DocumentRoster {
   /** Returns the signer's slot, or undefined if the slot was not active at the entry's version. */
   signerOf({ signer, version }: EntryFields): RosterSlot | undefined {
     const slot = this.slots[signer]
-    return slot && slot.since <= version && version < slot.until && version <= this.version ? slot : undefined
+    return slot && slot.since <= version && version < slot.until && version <= this.version
+      ? slot
+      : undefined
   }
 
-  /** Returns true if the signer's role allows this entry. Writers and admins may sign edits, and all members may sign votes. */
+  /**
+   * Returns true if the signer's role allows this entry. Writers and admins may sign edits, and all
+   * members may sign votes.
+   */
   allows(entry: EntryFields): boolean {
     const slot = this.signerOf(entry)
     if (slot === undefined || slot.invitation !== undefined) return false
@@ -160,8 +183,8 @@ export class DocumentRoster {
   }
 
   /**
-   * Returns true if the signer has been removed, and the removal did not list this entry as still valid. This check stops a
-   * removed member from backdating entries, even with help from the edge.
+   * Returns true if the signer has been removed, and the removal did not list this entry as still
+   * valid. This check stops a removed member from backdating entries, even with help from the edge.
    */
   isVoid({ signer, hash }: Pick<LogEntry, 'signer' | 'hash'>): boolean {
     const until = this.slots[signer]?.until ?? Number.POSITIVE_INFINITY
@@ -169,8 +192,9 @@ export class DocumentRoster {
   }
 
   /**
-   * Returns true if two votes confirm a checkpoint. If two members cast them, at least one must be a writer or an admin. A single
-   * member may cast both if it is an admin, or if the roster has only ever had one slot.
+   * Returns true if two votes confirm a checkpoint. If two members cast them, at least one must be
+   * a writer or an admin. A single member may cast both if it is an admin, or if the roster has
+   * only ever had one slot.
    */
   confirms(first: EntryFields, second: EntryFields): boolean {
     const votes = [first, second]
@@ -182,17 +206,19 @@ export class DocumentRoster {
   }
 
   /**
-   * Returns the change that the entry would make, or undefined if the entry cannot validly be appended to the roster. Throws a
-   * WireError if the entry is malformed.
+   * Returns the change that the entry would make, or undefined if the entry cannot validly be
+   * appended to the roster. Throws a WireError if the entry is malformed.
    */
   check(entry: EntryFields): RosterChange | undefined {
-    if (entry.version !== this.version || !equalBytes(entry.previous, this.hashAt(this.version))) return
+    if (entry.version !== this.version || !equalBytes(entry.previous, this.hashAt(this.version)))
+      return
     const from = new Reader(entry.body)
     const change = this.#read(entry, from)
     if (change === undefined) return undefined
     from.end()
     const { added } = change
-    // The edge identifies members by their access hash, so a member who copied another member's hash could take over that member's sockets.
+    // The edge identifies members by their access hash, so a member who copied another member's
+    // hash could take over that member's sockets.
     const isCopy = ({ id, accessHash }: RosterSlot) =>
       added !== undefined && equalBytes(accessHash, added.accessHash) && !equalBytes(id, added.id)
     return this.slots.some(isCopy) ? undefined : change
@@ -202,7 +228,12 @@ export class DocumentRoster {
     const since = this.entries.push(entry)
     for (const slot of ended) slot.until = since
     if (added)
-      this.slots.push({ ...added, number: this.slots.length, since, until: Number.POSITIVE_INFINITY })
+      this.slots.push({
+        ...added,
+        number: this.slots.length,
+        since,
+        until: Number.POSITIVE_INFINITY,
+      })
     if (rotation === undefined) return
     this.epochs.push({ since, previousKey: rotation.previousKey })
     for (const [slot, bytes] of rotation.envelopes)
@@ -210,7 +241,10 @@ export class DocumentRoster {
     for (const hash of rotation.retained) this.#retained.add(toBase64url(hash))
   }
 
-  /** Discards the entries after this version, but never the creation entry or a removal. Returns true if any were discarded. */
+  /**
+   * Discards the entries after this version, but never the creation entry or a removal. Returns
+   * true if any were discarded.
+   */
   rewind(version: number): boolean {
     const length = Math.max(version, 1, this.epochs.at(-1)?.since ?? 0)
     if (length >= this.version) return false
@@ -224,12 +258,17 @@ export class DocumentRoster {
     const { kind } = entry
     if (this.version === 0)
       return kind === 'create'
-        ? { added: { role: readRole(from), ...readMemberRecord(from) }, proof: from.bytes(SIZES.hash) }
+        ? {
+            added: { role: readRole(from), ...readMemberRecord(from) },
+            proof: from.bytes(SIZES.hash),
+          }
         : undefined
     const signer = this.signerOf(entry)
     if (signer === undefined || this.isDeleted) return undefined
-    if (signer.invitation !== undefined) return kind === 'join' ? this.#join(signer, from) : undefined
-    // The roster of a password-protected document never changes, because all its users share a single slot.
+    if (signer.invitation !== undefined)
+      return kind === 'join' ? this.#join(signer, from) : undefined
+    // The roster of a password-protected document never changes, because all its users share a
+    // single slot.
     if (signer.number === 0 && signer.role !== 'admin') return undefined
     if (kind === 'leave') return { ended: [signer] }
     if (kind === 'replace') return this.#replace(signer, from)
@@ -247,15 +286,21 @@ export class DocumentRoster {
       invitation: { by, atSeconds: from.u32() },
       envelope: this.#envelope(from),
     }
-    const isFull = this.active.length >= DOCUMENT_MEMBERS_MAX || this.slots.length >= 2 * INVITATIONS_MAX
+    const isFull =
+      this.active.length >= DOCUMENT_MEMBERS_MAX || this.slots.length >= 2 * INVITATIONS_MAX
     return isFull || this.find(added.id) ? undefined : { added }
   }
 
   /** Adds a member, or changes the role of a member other than the signer. */
   #add(signer: RosterSlot, from: Reader): RosterChange | undefined {
-    const added = { role: readRole(from), ...readMemberRecord(from), envelope: this.#envelope(from) }
+    const added = {
+      role: readRole(from),
+      ...readMemberRecord(from),
+      envelope: this.#envelope(from),
+    }
     const before = this.find(added.id)
-    if (before === signer || before?.invitation || this.slots.length >= 2 * INVITATIONS_MAX) return undefined
+    if (before === signer || before?.invitation || this.slots.length >= 2 * INVITATIONS_MAX)
+      return undefined
     if (before === undefined && this.active.length >= DOCUMENT_MEMBERS_MAX) return undefined
     const isDemoted = before !== undefined && ROLES.indexOf(added.role) < ROLES.indexOf(before.role)
     const proof = from.bytes(from.remaining > 0 ? SIZES.signature : 0)
@@ -268,12 +313,17 @@ export class DocumentRoster {
     const added = { role, ...readMemberRecord(from), envelope: this.#envelope(from) }
     const before = this.find(added.id)
     if (before && ROLES.indexOf(before.role) >= ROLES.indexOf(role)) return undefined
-    return { added, ended: before ? [invitation, before] : [invitation], proof: from.bytes(SIZES.signature) }
+    return {
+      added,
+      ended: before ? [invitation, before] : [invitation],
+      proof: from.bytes(SIZES.signature),
+    }
   }
 
   /**
-   * Moves the signer's membership to a new key. The entry does not rotate the keys, because whoever does that learns the write key and
-   * could give the others useless envelopes. As after `leave`, the rotation is left to an admin.
+   * Moves the signer's membership to a new key. The entry does not rotate the keys, because whoever
+   * does that learns the write key and could give the others useless envelopes. As after `leave`,
+   * the rotation is left to an admin.
    */
   #replace(signer: RosterSlot, from: Reader): RosterChange | undefined {
     const { number, role, replaces } = signer
@@ -302,6 +352,10 @@ export class DocumentRoster {
   }
 
   #envelope(from: Reader) {
-    return { epoch: this.epoch, previous: this.hashAt(this.version), bytes: from.bytes(KEY_ENVELOPE_BYTES) }
+    return {
+      epoch: this.epoch,
+      previous: this.hashAt(this.version),
+      bytes: from.bytes(KEY_ENVELOPE_BYTES),
+    }
   }
 }

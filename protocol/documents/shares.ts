@@ -1,8 +1,10 @@
-// A *share* tells a user that an admin has added them to a document. It holds no key: the document's roster already has one for that user,
-// so a share never expires and is useless to anyone else.
+// A *share* tells a user that an admin has added them to a document. It holds no key: the
+// document's roster already has one for that user, so a share never expires and is useless to
+// anyone else.
 //
-// The edge stores a share beside the recipient's catalogue, and sends it on the catalogue's socket. The recipient deletes the share once the
-// catalogue lists the document, so the limits below apply only to documents that have never been opened.
+// The edge stores a share beside the recipient's catalogue, and sends it on the catalogue's socket.
+// The recipient deletes the share once the catalogue lists the document, so the limits below apply
+// only to documents that have never been opened.
 
 import { utf8 } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
@@ -11,12 +13,16 @@ import { SIZES } from '../core/crypto/suite.ts'
 /** Longer names are shortened in a share. */
 export const SHARE_NAME_LENGTH_MAX = 128
 export const SHARE_BYTES_MAX = SIZES.kemCiphertext + 3 * SHARE_NAME_LENGTH_MAX + SIZES.tag
-/** Maximum number of shares for one user. All of them are sent at once, and must stay below the 1 MiB that a socket may leave unread. */
+/**
+ * Maximum number of shares for one user. All of them are sent at once, and must stay below the 1
+ * MiB that a socket may leave unread.
+ */
 const SHARES_MAX = 400
 
 /**
- * A sender may hold at most a third as many shares as there are free places, which is 100 for the first sender. One sender therefore never
- * fills the inbox. A share that does not fit is refused, and never replaces another.
+ * A sender may hold at most a third as many shares as there are free places, which is 100 for the
+ * first sender. One sender therefore never fills the inbox. A share that does not fit is refused,
+ * and never replaces another.
  */
 export const mayAddShare = (ofSender: number, total: number) => 3 * ofSender < SHARES_MAX - total
 
@@ -25,7 +31,10 @@ export const SHARE = t.record({
   /** The user id in the sender's token. */
   sender: t.sized(t.text),
   atMs: t.u48,
-  /** The document's name, encrypted with HPKE for the recipient's published key. It is empty if the share has been deleted. */
+  /**
+   * The document's name, encrypted with HPKE for the recipient's published key. It is empty if the
+   * share has been deleted.
+   */
   sealed: t.rest,
 })
 export type Share = t.Infer<typeof SHARE>

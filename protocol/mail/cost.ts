@@ -1,5 +1,6 @@
-// The costs that a mailbox's writes charge to the storage budgets (protocol/core/edge/budget/machine.ts). Each cost includes
-// the rows needed to delete the data later, so reading, acknowledging and deleting mail are always free.
+// The costs that a mailbox's writes charge to the storage budgets
+// (protocol/core/edge/budget/machine.ts). Each cost includes the rows needed to delete the data
+// later, so reading, acknowledging and deleting mail are always free.
 
 import { DAY_MS, KIB } from '../core/base/units.ts'
 import type { Cost } from '../core/edge/budget/machine.ts'
@@ -14,32 +15,39 @@ export const ownerCost = (rows: number, bytes = 0): Cost => ({
 })
 
 /**
- * The cost of creating a mailbox: its tables, its access rules, its expiry time and alarm, and its entries in the metrics and the
- * backup catalog.
+ * The cost of creating a mailbox: its tables, its access rules, its expiry time and alarm, and its
+ * entries in the metrics and the backup catalog.
  */
 export const NEW_MAILBOX_COST = ownerCost(16, 32 * KIB)
 /**
- * The cost of adding a device. It covers updating the device list, and deleting the prekeys and push subscription of any device
- * that is evicted.
+ * The cost of adding a device. It covers updating the device list, and deleting the prekeys and
+ * push subscription of any device that is evicted.
  */
 export const NEW_DEVICE_COST = ownerCost(4)
-/** The cost of handing out a one-time prekey. It covers updating the remaining prekeys and recording who took the prekey. */
+/**
+ * The cost of handing out a one-time prekey. It covers updating the remaining prekeys and recording
+ * who took the prekey.
+ */
 export const PREKEY_DRAW_COST = ownerCost(2)
 
 /**
- * Returns the cost of publishing prekeys: storing the new publication, deleting the old one, clearing the record of who has taken
- * prekeys, and recording what was paid. A mailbox retains two publications, so its owner never pays for the bytes of more than two.
+ * Returns the cost of publishing prekeys: storing the new publication, deleting the old one,
+ * clearing the record of who has taken prekeys, and recording what was paid. A mailbox retains two
+ * publications, so its owner never pays for the bytes of more than two.
  */
 export const publicationCost = (bytes: number, paidBytes: number) =>
   ownerCost(6, Math.max(0, Math.min(bytes, 2 * bytes - paidBytes)))
 
-/** Freed space is credited back to the budget only if it is at least this large, because each credit costs a request and a row write. */
+/**
+ * Freed space is credited back to the budget only if it is at least this large, because each credit
+ * costs a request and a row write.
+ */
 export const RELEASED_BYTES_MIN = 64 * KIB
 
 /**
- * Returns the cost of an envelope: writing it, deleting it, reporting both changes to the metrics service, and setting the alarm. An
- * envelope that expires within a day may also cause the alarm to fire and be set again. `extraRows` is the cost of a push notification,
- * if one may be sent.
+ * Returns the cost of an envelope: writing it, deleting it, reporting both changes to the metrics
+ * service, and setting the alarm. An envelope that expires within a day may also cause the alarm to
+ * fire and be set again. `extraRows` is the cost of a push notification, if one may be sent.
  */
 export function envelopeCost(bytes: number, ttlMs: number, extraRows: number): Cost {
   return {

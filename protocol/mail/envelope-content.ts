@@ -36,18 +36,24 @@ export interface Content {
   /** The sender's access key, with which the recipient can reply without a proof of work. */
   readonly accessKey?: Uint8Array | undefined
   /**
-   * The device whose mailbox accepts `accessKey`. This field is only sent over links, because an envelope already identifies the
-   * sending device.
+   * The device whose mailbox accepts `accessKey`. This field is only sent over links, because an
+   * envelope already identifies the sending device.
    */
   readonly device?: PeerId | undefined
-  /** Shows that the sending device also knows another session with the recipient (see `deviceProof`). */
+  /**
+   * Shows that the sending device also knows another session with the recipient (see
+   * `deviceProof`).
+   */
   readonly proof?: Uint8Array | undefined
 }
 
 const SECTION = { message: 1, part: 2, receipts: 3, accessKey: 4, device: 5, proof: 6 } as const
 const STATES = { delivered: 1, read: 2, failed: 3 } as const
 const SECTION_BYTES = 5
-/** Bytes that a part adds to its data: the section header, the id, the time, the index and the count. */
+/**
+ * Bytes that a part adds to its data: the section header, the id, the time, the index and the
+ * count.
+ */
 export const PART_OVERHEAD_BYTES = SECTION_BYTES + MESSAGE_ID_BYTES + 8 + 4
 export const ACCESS_KEY_SECTION_BYTES = SECTION_BYTES + ACCESS_KEY_BYTES
 export const PROOF_SECTION_BYTES = SECTION_BYTES + 32

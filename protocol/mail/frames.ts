@@ -1,4 +1,5 @@
-// The frames of a mailbox socket, and the body of a put request. mailbox/README.md shows their bytes.
+// The frames of a mailbox socket, and the body of a put request. mailbox/README.md shows their
+// bytes.
 
 import { CHALLENGE_BYTES, PROOF_OF_WORK_BYTES } from '../core/admission/limits.ts'
 import * as t from '../core/base/codec.ts'
@@ -10,14 +11,14 @@ import { MAILBOX_ACK_IDS_MAX } from './mailbox/limits.ts'
 
 export const ENVELOPE_ID_BYTES = 16
 /**
- * The size of a cursor. A cursor records how far the owner has read. Cursors are opaque to everyone but the mailbox
- * (mailbox/cursor.ts).
+ * The size of a cursor. A cursor records how far the owner has read. Cursors are opaque to everyone
+ * but the mailbox (mailbox/cursor.ts).
  */
 export const CURSOR_BYTES = 34
 
 /**
- * Frame numbers, which are never reused. The core's frames `batch`, `refusal`, `passWanted` and `pass` travel
- * on the same socket, so these numbers must differ from theirs.
+ * Frame numbers, which are never reused. The core's frames `batch`, `refusal`, `passWanted` and
+ * `pass` travel on the same socket, so these numbers must differ from theirs.
  */
 export const MAIL_FRAME = {
   hello: 0x60,
@@ -38,7 +39,8 @@ export const MAIL_REFUSALS = [
   'over-quota', // The mailbox is full for this priority and kind of sender.
   'rate-limited', // Too many envelopes or bytes. Retry after the given delay.
   'bad-access', // The MAC was made for another key, day, mailbox or envelope.
-  'bad-proof-of-work', // The proof of work is invalid, or is for another challenge, mailbox or envelope.
+  // The proof of work is invalid, or is for another challenge, mailbox or envelope.
+  'bad-proof-of-work',
   'stale-proof-of-work', // The challenge has expired. Fetch a new one.
   'blocked', // The owner does not accept mail from strangers.
   'no-such-mailbox', // The owner has never opened this mailbox.
@@ -52,11 +54,19 @@ const envelopeId = t.bytes(ENVELOPE_ID_BYTES)
 
 export const MAIL_CODEC = t.union(
   {
-    /** Sent by the owner in the upgrade request, with its flow control window and a cursor. An empty cursor starts from the beginning. */
+    /**
+     * Sent by the owner in the upgrade request, with its flow control window and a cursor. An empty
+     * cursor starts from the beginning.
+     */
     hello: { version: t.u8, envelopes: t.u32, bytes: t.u32, cursor: t.rest },
     /** The first frame that the mailbox sends. Later versions may add fields. */
-    ready: t.extensible(t.record({ version: t.u8, keepAliveMs: t.u32, stored: t.u32, oneTimeLeft: t.u16 })),
-    /** Delivers an envelope to the owner. After a reconnect, sending `cursor` in `hello` resumes after this envelope. */
+    ready: t.extensible(
+      t.record({ version: t.u8, keepAliveMs: t.u32, stored: t.u32, oneTimeLeft: t.u16 }),
+    ),
+    /**
+     * Delivers an envelope to the owner. After a reconnect, sending `cursor` in `hello` resumes
+     * after this envelope.
+     */
     envelope: {
       id: envelopeId,
       priority: priorityCodec,
@@ -68,7 +78,10 @@ export const MAIL_CODEC = t.union(
     ack: { ids: t.list(envelopeId, { max: MAILBOX_ACK_IDS_MAX }) },
     /** Sent to the owner when few one-time prekeys are left. */
     prekeysLeft: { left: t.u16 },
-    /** Follows `ready` if the mailbox has prekeys, so that the owner can check that they are its own. */
+    /**
+     * Follows `ready` if the mailbox has prekeys, so that the owner can check that they are its
+     * own.
+     */
     signedPrekey: { publicKey: t.rest },
   },
   { numbers: MAIL_FRAME },
@@ -87,12 +100,23 @@ const PROOF = t.union(
 export type Proof = t.Infer<typeof PROOF>
 
 /** A request to store one envelope. */
-const PUT_REQUEST = t.record({ priority: priorityCodec, ttlS: t.u32, proof: PROOF, envelope: t.rest })
+const PUT_REQUEST = t.record({
+  priority: priorityCodec,
+  ttlS: t.u32,
+  proof: PROOF,
+  envelope: t.rest,
+})
 export type PutRequest = t.Infer<typeof PUT_REQUEST>
-/** The body of `POST /v1/mailboxes/:id/messages`. Its items are encoded put requests, so that each can be refused separately. */
+/**
+ * The body of `POST /v1/mailboxes/:id/messages`. Its items are encoded put requests, so that each
+ * can be refused separately.
+ */
 const PUT_BATCH = t.list(t.sized(t.rest, t.u32), { max: MAIL_BATCH_ENVELOPES_MAX })
 
-/** The encoder reserves this many bytes for the fields that precede an envelope, so that its buffer never has to grow. */
+/**
+ * The encoder reserves this many bytes for the fields that precede an envelope, so that its buffer
+ * never has to grow.
+ */
 const FIELDS_BYTES_MAX = 160
 
 export function encodeMail(frame: MailFrame): Uint8Array<ArrayBuffer> {
@@ -119,12 +143,15 @@ export function encodePutBatch(requests: readonly PutRequest[]): Uint8Array<Arra
 /** Makes a batch from put requests that are already encoded. */
 export const joinPutBatch = (requests: readonly Uint8Array[]) => t.encode(PUT_BATCH, requests)
 
-/** Splits a batch into its encoded put requests, which are views of `bytes`. Returns undefined if the batch is malformed. */
+/**
+ * Splits a batch into its encoded put requests, which are views of `bytes`. Returns undefined if
+ * the batch is malformed.
+ */
 export const trySplitPutBatch = (bytes: Uint8Array) => t.tryDecode(PUT_BATCH, bytes)
 
-// The upgrade request that opens a mailbox socket. The owner sends its hello and its pass as subprotocols.
-// The Worker checks that the pass belongs to the owner, and forwards the hello to the object in a header that
-// clients cannot set.
+// The upgrade request that opens a mailbox socket. The owner sends its hello and its pass as
+// subprotocols. The Worker checks that the pass belongs to the owner, and forwards the hello to the
+// object in a header that clients cannot set.
 
 /** Prefix of the subprotocol that carries the owner's `hello`. */
 const MAIL_SUBPROTOCOL_PREFIX = 'waypost.mail.'
@@ -145,7 +172,8 @@ export function mailSubprotocols(hello: HelloFrame, pass: string): string[] {
 export function offeredHello(offered: string | null | undefined): HelloFrame | undefined {
   for (const part of (offered ?? '').split(',')) {
     const token = part.trim()
-    if (token.startsWith(MAIL_SUBPROTOCOL_PREFIX)) return helloOf(token.slice(MAIL_SUBPROTOCOL_PREFIX.length))
+    if (token.startsWith(MAIL_SUBPROTOCOL_PREFIX))
+      return helloOf(token.slice(MAIL_SUBPROTOCOL_PREFIX.length))
   }
   return undefined
 }

@@ -1,138 +1,162 @@
-// Limits of mail for clients and edges: the sizes and lifetimes of envelopes, and how many keys a client keeps.
+// Limits of mail for clients and edges: the sizes and lifetimes of envelopes, and how many keys a
+// client keeps.
 
 import { KIB, MIB } from '../core/base/units.ts'
 
 /**
- * If a link has delivered nothing for this long, the messages that are waiting on it are also sent by mail. The peer may have
- * crashed, and detecting a crash takes longer than the default timeout of `send()`.
+ * If a link has delivered nothing for this long, the messages that are waiting on it are also sent
+ * by mail. The peer may have crashed, and detecting a crash takes longer than the default timeout
+ * of `send()`.
  */
 export const MAIL_LINK_STALL_MS = 5_000
 /** Delay before a failed request is retried. It doubles up to the maximum, with jitter. */
 export const MAIL_RETRY_BASE_MS = 1_000
 export const MAIL_RETRY_MAX_MS = 300_000
 /**
- * Maximum size of a mailed message. A message of this size fits in four of the largest envelopes. Sending a larger one fails with
- * `too-large`, so use a stream for such data.
+ * Maximum size of a mailed message. A message of this size fits in four of the largest envelopes.
+ * Sending a larger one fails with `too-large`, so use a stream for such data.
  */
 export const MAIL_MESSAGE_BYTES_MAX = 900 * KIB
 /**
- * Maximum number of parts in one message. Another implementation may use 64 KiB envelopes, and would need 15
- * of them for the largest message.
+ * Maximum number of parts in one message. Another implementation may use 64 KiB envelopes, and
+ * would need 15 of them for the largest message.
  */
 export const MAIL_PARTS_MAX = 16
-/** Maximum number of incomplete messages from one peer. Beyond it, the oldest is dropped as `too-much-held`. */
-export const MAIL_PARTIALS_OF_PEER_MAX = 4
-/** Maximum total size of received messages that the application has not handled yet. Further envelopes wait in the mailbox. */
-export const MAIL_INBOX_BYTES_MAX = 32 * MIB
 /**
- * Maximum number of peers with stored sessions. Each peer takes a few KiB. At the limit, the client evicts the least
- * recently used peer that it has never written to. If it has written to all of them, it drops messages from new peers as
+ * Maximum number of incomplete messages from one peer. Beyond it, the oldest is dropped as
  * `too-much-held`.
  */
+export const MAIL_PARTIALS_OF_PEER_MAX = 4
+/**
+ * Maximum total size of received messages that the application has not handled yet. Further
+ * envelopes wait in the mailbox.
+ */
+export const MAIL_INBOX_BYTES_MAX = 32 * MIB
+/**
+ * Maximum number of peers with stored sessions. Each peer takes a few KiB. At the limit, the client
+ * evicts the least recently used peer that it has never written to. If it has written to all of
+ * them, it drops messages from new peers as `too-much-held`.
+ */
 export const MAIL_PEERS_MAX = 4_096
-/** Receipts wait this long, so that they can share an envelope with other receipts or with the next message to the peer. */
+/**
+ * Receipts wait this long, so that they can share an envelope with other receipts or with the next
+ * message to the peer.
+ */
 export const MAIL_RECEIPT_DELAY_MS = 2_000
 /** Maximum number of receipts in one envelope. */
 export const MAIL_RECEIPTS_MAX = 100
 
 /**
- * Envelopes are padded to one of these sizes, so an observer learns little about a message's length. A page
- * of text fits the smallest. A first message needs at least 16 KiB, because it includes the sender's key and
- * signature.
+ * Envelopes are padded to one of these sizes, so an observer learns little about a message's
+ * length. A page of text fits the smallest. A first message needs at least 16 KiB, because it
+ * includes the sender's key and signature.
  */
 export const MAIL_ENVELOPE_CLASSES = [4 * KIB, 16 * KIB, 64 * KIB, 256 * KIB] as const
 export const MAIL_ENVELOPE_BYTES_MAX = 256 * KIB
 /**
- * Maximum number of envelopes in one request. This many of the smallest envelopes take no more space than one of the largest, so batches
- * need no higher limit on the size of a request. The edge refuses a longer batch as `malformed`.
+ * Maximum number of envelopes in one request. This many of the smallest envelopes take no more
+ * space than one of the largest, so batches need no higher limit on the size of a request. The edge
+ * refuses a longer batch as `malformed`.
  */
 export const MAIL_BATCH_ENVELOPES_MAX = 50
 /**
- * The default, minimum and maximum time for which a mailbox stores an envelope. The default is a week,
- * because people are often offline that long. Values outside this range are clamped, and the response tells the sender the
- * actual expiry.
+ * The default, minimum and maximum time for which a mailbox stores an envelope. The default is a
+ * week, because people are often offline that long. Values outside this range are clamped, and the
+ * response tells the sender the actual expiry.
  */
 export const MAIL_TTL_MS = 604_800_000
 export const MAIL_TTL_MIN_MS = 60_000
 export const MAIL_TTL_MAX_MS = 2_592_000_000
 
 /**
- * The number of one-time prekeys in a publication. Together they take 89 KiB, and generating them in JavaScript takes 0.2 s. They
- * last for two months if one new peer writes each day.
+ * The number of one-time prekeys in a publication. Together they take 89 KiB, and generating them
+ * in JavaScript takes 0.2 s. They last for two months if one new peer writes each day.
  */
 export const MAIL_ONE_TIME_MAX = 64
-/** How long a signed prekey is valid. A peer that stays offline for longer cannot receive mail from new senders. */
+/**
+ * How long a signed prekey is valid. A peer that stays offline for longer cannot receive mail from
+ * new senders.
+ */
 export const MAIL_PREKEY_MS = 30 * 24 * 3_600_000
 /**
- * How often an online owner publishes a new signed prekey. If a prekey is stolen, rotation limits how long new sessions keep using it.
+ * How often an online owner publishes a new signed prekey. If a prekey is stolen, rotation limits
+ * how long new sessions keep using it.
  */
 export const MAIL_PREKEY_ROTATION_MS = 7 * 24 * 3_600_000
 /**
- * How late a message may arrive. This equals an envelope's maximum TTL. Keys for skipped messages are deleted after
- * this time.
+ * How late a message may arrive. This equals an envelope's maximum TTL. Keys for skipped messages
+ * are deleted after this time.
  */
 export const MAIL_LATE_MS = 30 * 24 * 3_600_000
 /**
- * How long a sender keeps including its introduction while the peer has not replied. After that, the sender has to fetch a new
- * prekey bundle.
+ * How long a sender keeps including its introduction while the peer has not replied. After that,
+ * the sender has to fetch a new prekey bundle.
  */
 export const MAIL_REPEAT_MS = 7 * 24 * 3_600_000
 /**
- * The tolerated clock skew, which is large because a wrong time zone is a common mistake. Prekeys with a timestamp further in the
- * future are rejected as `too-early`.
+ * The tolerated clock skew, which is large because a wrong time zone is a common mistake. Prekeys
+ * with a timestamp further in the future are rejected as `too-early`.
  */
 export const MAIL_CLOCK_SKEW_MS = 24 * 3_600_000
 /**
- * Maximum number of signed prekeys that an owner retains. With weekly rotation, seven can be in use at once, because first messages can
- * be resent and can arrive late. A forged envelope costs one decapsulation per retained key.
+ * Maximum number of signed prekeys that an owner retains. With weekly rotation, seven can be in use
+ * at once, because first messages can be resent and can arrive late. A forged envelope costs one
+ * decapsulation per retained key.
  */
 export const MAIL_SIGNED_RETAINED_MAX = 8
 /**
- * Maximum number of one-time prekeys that an owner retains, at 44 bytes each. This allows one full publication for each retained
- * signed prekey.
+ * Maximum number of one-time prekeys that an owner retains, at 44 bytes each. This allows one full
+ * publication for each retained signed prekey.
  */
 export const MAIL_ONE_TIME_RETAINED_MAX = MAIL_SIGNED_RETAINED_MAX * MAIL_ONE_TIME_MAX
 /**
- * Maximum number of remembered sessions that began without a one-time prekey, at 20 bytes each. They are needed to detect
- * replays until their signed prekey is erased. At the limit, new sessions without a one-time prekey are refused as `too-much-held`.
+ * Maximum number of remembered sessions that began without a one-time prekey, at 20 bytes each.
+ * They are needed to detect replays until their signed prekey is erased. At the limit, new sessions
+ * without a one-time prekey are refused as `too-much-held`.
  */
 export const MAIL_REMEMBERED_MAX = 8_192
 /**
- * Maximum number of remembered sessions per sender. A sender whose four devices each start a session every week accumulates 40 of them.
+ * Maximum number of remembered sessions per sender. A sender whose four devices each start a
+ * session every week accumulates 40 of them.
  */
 export const MAIL_REMEMBERED_OF_PEER_MAX = 64
 /**
- * Maximum number of sessions with one peer: two if both sides started a session at the same time, and two more if one of them
- * lost its state. The least recently used is deleted first.
+ * Maximum number of sessions with one peer: two if both sides started a session at the same time,
+ * and two more if one of them lost its state. The least recently used is deleted first.
  */
 export const MAIL_SESSIONS_MAX = 4
 /**
- * Maximum number of keys retained for one peer's late messages (45 KB). It also limits how many consecutive messages may be missing,
- * since skipping 1,000 of them costs 2,000 hashes. A message after a longer gap is dropped as `too-far`.
+ * Maximum number of keys retained for one peer's late messages (45 KB). It also limits how many
+ * consecutive messages may be missing, since skipping 1,000 of them costs 2,000 hashes. A message
+ * after a longer gap is dropped as `too-far`.
  */
 export const MAIL_SKIPPED_MAX = 1_000
-/** Maximum number of ratchet turns per session that can still receive late messages. Each costs one HMAC for every incoming envelope. */
+/**
+ * Maximum number of ratchet turns per session that can still receive late messages. Each costs one
+ * HMAC for every incoming envelope.
+ */
 export const MAIL_CHAINS_MAX = 6
 /**
- * Maximum number of devices per identity. A sender has to encrypt one envelope for each device. At the limit, a new device evicts the
- * least recently seen one.
+ * Maximum number of devices per identity. A sender has to encrypt one envelope for each device. At
+ * the limit, a new device evicts the least recently seen one.
  */
 export const MAIL_DEVICES_MAX = 4
 /**
- * A device that has been idle for longer than this stops receiving mail, because its envelopes would expire unread. Idle time is
- * measured up to the last time that any of the identity's devices was seen.
+ * A device that has been idle for longer than this stops receiving mail, because its envelopes
+ * would expire unread. Idle time is measured up to the last time that any of the identity's devices
+ * was seen.
  */
 export const MAIL_DEVICE_IDLE_MS = 30 * 24 * 3_600_000
 /**
- * How long a peer's device list is cached for messages sent over a link. Fetching the list for every message would cost more than
- * sending the message.
+ * How long a peer's device list is cached for messages sent over a link. Fetching the list for
+ * every message would cost more than sending the message.
  */
 export const MAIL_DEVICE_CACHE_MS = 60_000
 /** How long a message waits for the peer's device list before it is sent over the link anyway. */
 export const MAIL_DEVICES_WAIT_MS = 2_000
 /**
- * How many ids of undecryptable envelopes the edge lists for an identity, and how many ids of unconfirmed envelopes a sender remembers
- * for each device. Both keep the latest ones.
+ * How many ids of undecryptable envelopes the edge lists for an identity, and how many ids of
+ * unconfirmed envelopes a sender remembers for each device. Both keep the latest ones.
  */
 export const MAIL_UNREADABLE_MAX = 64
 

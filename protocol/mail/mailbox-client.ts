@@ -1,14 +1,18 @@
-// The owner's side of the mailbox socket protocol. The host provides a socket that reconnects by itself.
+// The owner's side of the mailbox socket protocol. The host provides a socket that reconnects by
+// itself.
 //
-// The client never sends a cursor, so on every new connection the mailbox resends all stored envelopes. This also recovers from
-// lost acknowledgements, which the client cannot detect because they get no reply. If an acknowledged envelope arrives again, the
-// client acknowledges it again and does not deliver it twice.
+// The client never sends a cursor, so on every new connection the mailbox resends all stored
+// envelopes. This also recovers from lost acknowledgements, which the client cannot detect because
+// they get no reply. If an acknowledged envelope arrives again, the client acknowledges it again
+// and does not deliver it twice.
 //
 // Invariants
 // 1. An envelope is not delivered again while it is held or remembered as acknowledged.
-// 2. Nothing is sent on a connection before its `ready` frame, and an envelope is only acknowledged after the host has called `ack`.
-// 3. The number and size of held envelopes are limited, even if the mailbox ignores the window. Envelopes beyond
-//    the limit are dropped, and the client reconnects to get them again once it has room.
+// 2. Nothing is sent on a connection before its `ready` frame, and an envelope is only acknowledged
+//    after the host has called `ack`.
+// 3. The number and size of held envelopes are limited, even if the mailbox ignores the window.
+//    Envelopes beyond the limit are dropped, and the client reconnects to get them again once it
+//    has room.
 
 import { BoundedMap } from '../core/base/bounded-map.ts'
 import * as t from '../core/base/codec.ts'
@@ -17,13 +21,19 @@ import { fromBase64url, toBase64url } from '../core/base/encoding.ts'
 import { framesOf } from '../core/wire/batch.ts'
 import { WIRE_VERSION } from '../core/wire/frame-registry.ts'
 import { encode, type Frame, tryDecode } from '../core/wire/frames.ts'
-import { type EnvelopeFrame, encodeMail, type HelloFrame, type MailFrame, tryDecodeMail } from './frames.ts'
+import {
+  type EnvelopeFrame,
+  encodeMail,
+  type HelloFrame,
+  type MailFrame,
+  tryDecodeMail,
+} from './frames.ts'
 import { DEFAULT_WINDOW, MAILBOX_ACK_IDS_MAX, MAILBOX_FRAME_BYTES_MAX } from './mailbox/limits.ts'
 import type { Window } from './mailbox/types.ts'
 
 /**
- * The byte fields are views of the WebSocket message. The id is only used to acknowledge the envelope. The message and its sender are
- * identified by the decrypted content.
+ * The byte fields are views of the WebSocket message. The id is only used to acknowledge the
+ * envelope. The message and its sender are identified by the decrypted content.
  */
 export type ReceivedEnvelope = Omit<EnvelopeFrame, 'kind' | 'cursor'>
 
@@ -37,9 +47,15 @@ export interface MailboxSocket {
 }
 
 export interface MailboxListener {
-  /** Called when the mailbox accepts a connection, with the number of stored envelopes and the number of remaining one-time prekeys. */
+  /**
+   * Called when the mailbox accepts a connection, with the number of stored envelopes and the
+   * number of remaining one-time prekeys.
+   */
   ready(stored: number, prekeysLeft: number): void
-  /** Called with the new envelopes from one WebSocket message. You can acknowledge them at any time and in any order. */
+  /**
+   * Called with the new envelopes from one WebSocket message. You can acknowledge them at any time
+   * and in any order.
+   */
   received(envelopes: readonly ReceivedEnvelope[]): void
   /** Called when the mailbox is running out of one-time prekeys. */
   prekeysLeft(left: number): void
@@ -49,19 +65,24 @@ export interface MailboxListener {
 }
 
 /**
- * Maximum number and size of unacknowledged envelopes that a client holds, as a multiple of its flow control window. More than one
- * window is needed because after a reconnect the mailbox resends the envelopes in flight, possibly after more urgent ones. Further
- * envelopes are dropped as `over-window` and requested again later.
+ * Maximum number and size of unacknowledged envelopes that a client holds, as a multiple of its
+ * flow control window. More than one window is needed because after a reconnect the mailbox resends
+ * the envelopes in flight, possibly after more urgent ones. Further envelopes are dropped as
+ * `over-window` and requested again later.
  */
 export const MAILBOX_HELD_WINDOWS = 2
 /**
- * How many acknowledged ids a client remembers (about 500 KB). `ack` frames get no reply, so a broken socket can lose a whole
- * window's acknowledgements and cause redelivery. An envelope whose id has been forgotten is passed to the host again.
+ * How many acknowledged ids a client remembers (about 500 KB). `ack` frames get no reply, so a
+ * broken socket can lose a whole window's acknowledgements and cause redelivery. An envelope whose
+ * id has been forgotten is passed to the host again.
  */
 export const MAILBOX_ACKED_IDS_MAX = 4_096
 
 export class MailboxClient {
-  /** The envelopes that were passed to the host but not yet acknowledged. It maps each envelope's base64url id to its size. */
+  /**
+   * The envelopes that were passed to the host but not yet acknowledged. It maps each envelope's
+   * base64url id to its size.
+   */
   readonly held = new Map<string, number>()
   #heldBytes = 0
   /** The ids of recently acknowledged envelopes, in case an acknowledgement is lost. */
@@ -72,7 +93,10 @@ export class MailboxClient {
   readonly #socket: MailboxSocket
   readonly #listener: MailboxListener
   readonly #window: Window
-  /** True if an envelope was dropped for lack of room. The mailbox will not resend it on this connection. */
+  /**
+   * True if an envelope was dropped for lack of room. The mailbox will not resend it on this
+   * connection.
+   */
   #hasMissed = false
 
   constructor(socket: MailboxSocket, listener: MailboxListener, window = DEFAULT_WINDOW) {
@@ -117,15 +141,20 @@ export class MailboxClient {
     }
   }
 
-  /** Sends the queued acknowledgements, and reconnects if there is room again for envelopes that were dropped. */
+  /**
+   * Sends the queued acknowledgements, and reconnects if there is room again for envelopes that
+   * were dropped.
+   */
   flush(): void {
     this.#sendAcks()
-    const hasRoom = this.held.size <= this.#window.envelopes && this.#heldBytes <= this.#window.bytes
+    const hasRoom =
+      this.held.size <= this.#window.envelopes && this.#heldBytes <= this.#window.bytes
     if (this.#hasMissed && hasRoom && this.#socket.isAccepted) this.#socket.reconnect()
   }
 
   #receiveFrame(frame: MailFrame | Frame, fresh: ReceivedEnvelope[]): void {
-    if (frame.kind === 'refusal') return // A fatal refusal is repeated in the close code that follows.
+    // A fatal refusal is repeated in the close code that follows.
+    if (frame.kind === 'refusal') return
     if (!this.#socket.isAccepted) {
       if (frame.kind !== 'ready') return this.#listener.dropped('unexpected')
       this.#socket.accepted(frame.keepAliveMs)
@@ -149,7 +178,10 @@ export class MailboxClient {
     fresh.push({ id, priority, hour, envelope })
   }
 
-  /** An envelope that is larger than the window is accepted if no other envelope is held. The mailbox uses the same rule. */
+  /**
+   * An envelope that is larger than the window is accepted if no other envelope is held. The
+   * mailbox uses the same rule.
+   */
   #canHold(bytes: number): boolean {
     if (this.held.size === 0) return true
     if (this.held.size >= this.#window.envelopes * MAILBOX_HELD_WINDOWS) return false
@@ -160,7 +192,9 @@ export class MailboxClient {
     while (this.#socket.isAccepted && this.#unsentAcks.size > 0) {
       const keys = [...this.#unsentAcks].slice(0, MAILBOX_ACK_IDS_MAX)
       for (const key of keys) this.#unsentAcks.delete(key)
-      this.#socket.send(encodeMail({ kind: 'ack', ids: keys.map((key) => fromBase64url(key) as Uint8Array) }))
+      this.#socket.send(
+        encodeMail({ kind: 'ack', ids: keys.map((key) => fromBase64url(key) as Uint8Array) }),
+      )
     }
   }
 }

@@ -33,7 +33,8 @@ export const PUSH_SETTINGS = {
 }
 
 /**
- * The edge only calls known push services. Without this check, users could make the edge send requests to any server (SSRF).
+ * The edge only calls known push services. Without this check, users could make the edge send
+ * requests to any server (SSRF).
  */
 export function isPushService(origins: readonly string[], origin: string): boolean {
   return origins.some((known) => {

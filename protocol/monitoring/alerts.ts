@@ -1,14 +1,17 @@
-// Tracks the lifecycle of alerts. An alert stays active for as long as it keeps being raised. The webhook is notified when an alert
-// starts, once an hour while it lasts, and when it ends.
+// Tracks the lifecycle of alerts. An alert stays active for as long as it keeps being raised. The
+// webhook is notified when an alert starts, once an hour while it lasts, and when it ends.
 
 import { HOUR_MS } from '../core/base/units.ts'
 
 const ALERT_REPEAT_MS = HOUR_MS
-/** A failed webhook notification is retried at this interval, until an hour after the alert has ended. */
+/**
+ * A failed webhook notification is retried at this interval, until an hour after the alert has
+ * ended.
+ */
 const ALERT_RETRY_MS = 20_000
 /**
- * Maximum number of active alerts with the same name. Alerts about further subjects are merged into the newest of these alerts, so that an
- * attacker cannot flood the webhook.
+ * Maximum number of active alerts with the same name. Alerts about further subjects are merged into
+ * the newest of these alerts, so that an attacker cannot flood the webhook.
  */
 const ALERT_SUBJECTS_MAX = 8
 /** Maximum number of retained alerts. Beyond that, the oldest alert that has ended is dropped. */
@@ -16,7 +19,10 @@ const ALERTS_MAX = 50
 
 export interface Raised {
   readonly name: string
-  /** Alerts with the same name but different subjects are tracked separately, so that one cannot hide another. */
+  /**
+   * Alerts with the same name but different subjects are tracked separately, so that one cannot
+   * hide another.
+   */
   readonly subject?: string
   readonly text: string
   /** The alert ends after this many milliseconds, unless it is raised again. */
@@ -59,7 +65,10 @@ export class Alerts {
     if (this.all.length > ALERTS_MAX && oldest >= 0) this.all.splice(oldest, 1)
   }
 
-  /** Returns the notices to send now. The host calls `accepted` for each one that the webhook accepts. */
+  /**
+   * Returns the notices to send now. The host calls `accepted` for each one that the webhook
+   * accepts.
+   */
   takeDue(nowMs: number): { readonly notice: Notice; accepted(): void }[] {
     const due = this.all.filter((alert) => dueAtMs(alert, nowMs) <= nowMs)
     return due.map((alert) => {

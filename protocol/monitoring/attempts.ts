@@ -1,19 +1,22 @@
-// Finds the pairs of network providers and NAT types between which direct connections almost never succeed, so that clients can skip those
-// attempts. Clients can lie, so their reports count as votes: each address prefix has one vote per pair, whichever end of the attempt it
-// was on.
+// Finds the pairs of network providers and NAT types between which direct connections almost never
+// succeed, so that clients can skip those attempts. Clients can lie, so their reports count as
+// votes: each address prefix has one vote per pair, whichever end of the attempt it was on.
 
 import type { Payer } from '../core/edge/budget/budget.ts'
 import type { NatType } from '../core/webrtc/paths/nat.ts'
 
 /**
- * Clients skip attempts for a pair of providers and NAT types if the pair's success rate is below this fraction. The rate must be based on
- * at least `RARELY_WORKING_ATTEMPTS_MIN` attempts.
+ * Clients skip attempts for a pair of providers and NAT types if the pair's success rate is below
+ * this fraction. The rate must be based on at least `RARELY_WORKING_ATTEMPTS_MIN` attempts.
  */
 const RARELY_WORKING_BELOW_SHARE = 0.05
 const RARELY_WORKING_ATTEMPTS_MIN = 20
 /** Half-life of the weight of a reported attempt. */
 export const ATTEMPT_HALF_LIFE_MS = 3_600_000
-/** Maximum number of votes stored per pair, at 80 bytes each. Beyond this limit, the oldest vote is dropped. */
+/**
+ * Maximum number of votes stored per pair, at 80 bytes each. Beyond this limit, the oldest vote is
+ * dropped.
+ */
 export const ATTEMPT_VOTES_MAX = 128
 
 export interface AttemptEnd {
@@ -37,7 +40,10 @@ export interface Vote {
   readonly atMs: number
 }
 
-/** Returns the key of the attempt's row in the table. The key is the same whichever end reports the attempt. */
+/**
+ * Returns the key of the attempt's row in the table. The key is the same whichever end reports the
+ * attempt.
+ */
 export function pairOf({ ends }: Attempt): string {
   return ends
     .map(({ provider, nat }) => `${provider} ${nat}`)
@@ -45,8 +51,13 @@ export function pairOf({ ends }: Attempt): string {
     .join(' ')
 }
 
-/** Returns the kinds of attempt that each provider's clients should skip, in the format of `attemptKind`. */
-export function kindsByProvider(pairs: readonly string[]): ReadonlyMap<number, ReadonlySet<string>> {
+/**
+ * Returns the kinds of attempt that each provider's clients should skip, in the format of
+ * `attemptKind`.
+ */
+export function kindsByProvider(
+  pairs: readonly string[],
+): ReadonlyMap<number, ReadonlySet<string>> {
   const kinds = new Map<number, Set<string>>()
   for (const pair of pairs) {
     const [one, oneNat, other, otherNat] = pair.split(' ')
@@ -59,10 +70,14 @@ export function kindsByProvider(pairs: readonly string[]): ReadonlyMap<number, R
 }
 
 /**
- * Adds a vote, replacing earlier votes from the same prefixes. A recent success is never replaced, because one prefix could otherwise erase
- * all successes.
+ * Adds a vote, replacing earlier votes from the same prefixes. A recent success is never replaced,
+ * because one prefix could otherwise erase all successes.
  */
-export function withVote(votes: readonly Vote[], { ends, opened }: Attempt, nowMs: number): readonly Vote[] {
+export function withVote(
+  votes: readonly Vote[],
+  { ends, opened }: Attempt,
+  nowMs: number,
+): readonly Vote[] {
   const prefixes = ends.map(({ prefix }) => prefix)
   const isReplaced = (vote: Vote) => vote.prefixes.some((prefix) => prefixes.includes(prefix))
   const isRecentSuccess = (vote: Vote) => vote.opened && nowMs - vote.atMs < ATTEMPT_HALF_LIFE_MS
@@ -73,14 +88,15 @@ export function withVote(votes: readonly Vote[], { ends, opened }: Attempt, nowM
 }
 
 /**
- * Returns the time at which the pair's votes will have decayed too far to justify skipping attempts. Returns 0 if they do not justify it
- * now.
+ * Returns the time at which the pair's votes will have decayed too far to justify skipping
+ * attempts. Returns 0 if they do not justify it now.
  */
 export function rarelyWorkingUntilMs(votes: readonly Vote[], nowMs: number): number {
   const weightOf = (some: readonly Vote[]) =>
     some.reduce((sum, { atMs }) => sum + 2 ** ((atMs - nowMs) / ATTEMPT_HALF_LIFE_MS), 0)
   const weight = weightOf(votes)
   if (weight < RARELY_WORKING_ATTEMPTS_MIN) return 0
-  if (weightOf(votes.filter(({ opened }) => opened)) >= RARELY_WORKING_BELOW_SHARE * weight) return 0
+  if (weightOf(votes.filter(({ opened }) => opened)) >= RARELY_WORKING_BELOW_SHARE * weight)
+    return 0
   return nowMs + ATTEMPT_HALF_LIFE_MS * Math.log2(weight / RARELY_WORKING_ATTEMPTS_MIN)
 }

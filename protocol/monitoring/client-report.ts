@@ -1,5 +1,6 @@
-// The report that a client sends to each room once per period: its links in that room, how many of its messages were delivered, and
-// counters for its offline time, path changes and errors. It is sent as a message to the room's `network` feature. See README.md.
+// The report that a client sends to each room once per period: its links in that room, how many of
+// its messages were delivered, and counters for its offline time, path changes and errors. It is
+// sent as a message to the room's `network` feature. See README.md.
 
 import * as t from '../core/base/codec.ts'
 import type { LinkQuality } from '../core/link/link-meter.ts'
@@ -8,8 +9,8 @@ import { REPORT_LINKS_MAX, REPORT_SPANS_MAX } from './limits.ts'
 /** Reported round-trip times are capped at this value. The next value, 0xffff, means unknown. */
 export const REPORT_RTT_MAX_MS = 65_534
 /**
- * Maximum online or offline time that one report can add to the totals, in seconds. A report also counts at most `CLIENT_EVENTS_MAX` events
- * of each kind.
+ * Maximum online or offline time that one report can add to the totals, in seconds. A report also
+ * counts at most `CLIENT_EVENTS_MAX` events of each kind.
  */
 const CLIENT_SECONDS_MAX = 900
 const CLIENT_EVENTS_MAX = 20
@@ -33,10 +34,16 @@ export const COUNTED_ERRORS = [
   'quota',
 ] as const
 
-/** What a client has sent and received over its links, besides the messages that it counts as delivered or failed. */
+/**
+ * What a client has sent and received over its links, besides the messages that it counts as
+ * delivered or failed.
+ */
 export const TRAFFIC_COUNTS = ['received', 'sentBytes', 'receivedBytes'] as const
 
-/** The counters that a client reports about itself. They are identified by their index, so add new names at the end. */
+/**
+ * The counters that a client reports about itself. They are identified by their index, so add new
+ * names at the end.
+ */
 const CLIENT_COUNTS = [
   'watchedMs',
   'offlineMs',
@@ -53,7 +60,10 @@ export type ClientCounts = Partial<Record<ClientCountName, number>>
 
 /** Returns a counter, capped so that one dishonest client cannot distort the totals. */
 export function cappedCount(counts: ClientCounts, name: ClientCountName): number {
-  return Math.min(counts[name] ?? 0, name.endsWith('Ms') ? CLIENT_SECONDS_MAX * 1_000 : CLIENT_EVENTS_MAX)
+  return Math.min(
+    counts[name] ?? 0,
+    name.endsWith('Ms') ? CLIENT_SECONDS_MAX * 1_000 : CLIENT_EVENTS_MAX,
+  )
 }
 
 /** A link as one end sees it. */
@@ -64,14 +74,20 @@ export interface ReportedLink extends LinkQuality {
   readonly roundTripMs: number | undefined
 }
 
-/** The sending or the arrival of a sampled message. It says nothing about the message's content, size, channel or room. */
+/**
+ * The sending or the arrival of a sampled message. It says nothing about the message's content,
+ * size, channel or room.
+ */
 export interface ReportedSpan {
   /** The message's id, which is also the id of its trace. */
   readonly id: Uint8Array
   readonly isSender: boolean
   readonly failed: boolean
   readonly direct: boolean
-  /** How long before the report the span began. The time is relative, because the clocks of devices are often wrong. */
+  /**
+   * How long before the report the span began. The time is relative, because the clocks of devices
+   * are often wrong.
+   */
   readonly agoMs: number
   readonly durationMs: number
 }
@@ -79,7 +95,10 @@ export interface ReportedSpan {
 export interface ClientReport {
   /** True if all of the client's cryptography uses native implementations. */
   readonly native: boolean
-  /** How many messages to peers were acknowledged since the last report. `failed` counts those that were not acknowledged in time. */
+  /**
+   * How many messages to peers were acknowledged since the last report. `failed` counts those that
+   * were not acknowledged in time.
+   */
   readonly delivered: number
   readonly failed: number
   readonly counts?: ClientCounts
@@ -93,12 +112,16 @@ const HAS_SPANS = 4
 
 /** A counter saturates instead of overflowing. */
 const counter = t.mapped(t.u32, Number, (count) => Math.min(Math.round(count), t.u32.max))
-/** Encodes a measurement in steps of 1 / `scale`, up to `max` steps. Any higher value on the wire means unknown. */
+/**
+ * Encodes a measurement in steps of 1 / `scale`, up to `max` steps. Any higher value on the wire
+ * means unknown.
+ */
 const measurement = (codec: t.Codec<number>, max: number, scale = 1) =>
   t.mapped(
     codec,
     (raw) => (raw > max ? undefined : raw / scale),
-    (value) => (value === undefined ? max + 1 : Math.min(Math.max(0, Math.round(value * scale)), max)),
+    (value) =>
+      value === undefined ? max + 1 : Math.min(Math.max(0, Math.round(value * scale)), max),
   )
 const milliseconds = measurement(t.u16, REPORT_RTT_MAX_MS)
 const fraction = measurement(t.u8, 200, 200)
@@ -143,7 +166,8 @@ const countsCodec = t.mapped(
 
 const reportCodec: t.Codec<ClientReport> = {
   write({ native, counts, spans = [], links, ...messages }, to) {
-    const flags = (native ? NATIVE : 0) | (counts ? HAS_COUNTS : 0) | (spans.length > 0 ? HAS_SPANS : 0)
+    const flags =
+      (native ? NATIVE : 0) | (counts ? HAS_COUNTS : 0) | (spans.length > 0 ? HAS_SPANS : 0)
     headCodec.write({ flags, ...messages }, to)
     if (counts !== undefined) countsCodec.write(counts, to)
     if (spans.length > 0) spansCodec.write(spans, to)
@@ -153,7 +177,13 @@ const reportCodec: t.Codec<ClientReport> = {
     const { flags, ...messages } = headCodec.read(from)
     const counts = (flags & HAS_COUNTS) !== 0 && { counts: countsCodec.read(from) }
     const spans = (flags & HAS_SPANS) !== 0 && { spans: spansCodec.read(from) }
-    return { native: (flags & NATIVE) !== 0, ...messages, ...counts, ...spans, links: linksCodec.read(from) }
+    return {
+      native: (flags & NATIVE) !== 0,
+      ...messages,
+      ...counts,
+      ...spans,
+      links: linksCodec.read(from),
+    }
   },
 }
 
@@ -167,11 +197,14 @@ export const tryDecodeReport = (bytes: Uint8Array): ClientReport | undefined =>
   t.tryDecode(reportCodec, bytes)
 
 /**
- * Ranks a link in a way that both ends agree on. A report includes only the lowest-ranked links, so both ends tend to report the same ones.
- * Peer ids are hashes, so any four of their bytes are random enough.
+ * Ranks a link in a way that both ends agree on. A report includes only the lowest-ranked links, so
+ * both ends tend to report the same ones. Peer ids are hashes, so any four of their bytes are
+ * random enough.
  */
 export function pairRank(ours: Uint8Array, theirs: Uint8Array): number {
-  const word = (id: Uint8Array) => new DataView(id.buffer, id.byteOffset, id.length).getUint32(id.length - 4)
-  // The multiplication scrambles the order. With XOR alone, peers with similar ids would all report the links among themselves.
+  const word = (id: Uint8Array) =>
+    new DataView(id.buffer, id.byteOffset, id.length).getUint32(id.length - 4)
+  // The multiplication scrambles the order. With XOR alone, peers with similar ids would all report
+  // the links among themselves.
   return Math.imul(word(ours) ^ word(theirs), 0x9e37_79b1) >>> 0
 }

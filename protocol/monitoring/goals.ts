@@ -1,13 +1,22 @@
-// Compares the metrics with their goals and alert thresholds, and gives advice. The dashboard, the doctor and alerts all show these texts.
+// Compares the metrics with their goals and alert thresholds, and gives advice. The dashboard, the
+// doctor and alerts all show these texts.
 
 import { type Metrics, sumMetrics } from '../core/edge/metrics.ts'
-import { countOf, countsOf, labelsOf, percentileOf, ratesOf, regionsOf, shareOf } from './metrics.ts'
+import {
+  countOf,
+  countsOf,
+  labelsOf,
+  percentileOf,
+  ratesOf,
+  regionsOf,
+  shareOf,
+} from './metrics.ts'
 
 const GOALS = { edgeRttMs: 50, errors: 0.001, availability: 0.9999, linkRttMs: 100, loss: 0.001 }
 const THRESHOLDS = { edgeRttMs: 150, errors: 0.01, availability: 0.999, loss: 0.01, split: 0.1 }
 /**
- * Minimum number of events needed to raise an alert. Depending on the alert, the events are failed requests, reports of lost messages,
- * partitioned rooms, or clients interrupted within one minute.
+ * Minimum number of events needed to raise an alert. Depending on the alert, the events are failed
+ * requests, reports of lost messages, partitioned rooms, or clients interrupted within one minute.
  */
 const ALERT_EVENTS_MIN = 10
 /** Minimum number of samples from a region before a latency alert is raised. */
@@ -43,7 +52,9 @@ interface Check {
 
 const percent = (share: number) => `${Number((100 * share).toFixed(3))} %`
 const inRegion = (rank: string, region = 'unknown') =>
-  region === 'unknown' ? ' among clients whose region is unknown' : ` in the ${rank} region, ${region}`
+  region === 'unknown'
+    ? ' among clients whose region is unknown'
+    : ` in the ${rank} region, ${region}`
 
 const CHECKS: Readonly<Record<string, Check>> = {
   errors: {
@@ -79,7 +90,8 @@ const CHECKS: Readonly<Record<string, Check>> = {
   },
   partitions: {
     goal: 'no partitioned rooms',
-    advice: 'Some members of a room have no links to the others. Check the topology on the Network page.',
+    advice:
+      'Some members of a room have no links to the others. Check the topology on the Network page.',
     find: partitions,
   },
 }
@@ -93,17 +105,23 @@ export function goalsOf(metrics: Metrics): Goal[] {
 }
 
 /**
- * A minute counts as an outage only if many clients lost their connection during it, because individual clients lose their
- * network all the time.
+ * A minute counts as an outage only if many clients lost their connection during it, because
+ * individual clients lose their network all the time.
  */
 export const isOutage = (minute: Metrics) => countOf(minute, 'interrupted') >= ALERT_EVENTS_MIN
 
-/** Returns the alerts to raise. Availability is evaluated over `minutes` (the last hour), and everything else over `recent`. */
+/**
+ * Returns the alerts to raise. Availability is evaluated over `minutes` (the last hour), and
+ * everything else over `recent`.
+ */
 export function thresholdAlerts(recent: Metrics, minutes: readonly Metrics[]) {
   const wasOutage = minutes.some(isOutage)
   return Object.entries(CHECKS).flatMap(([name, { goal, advice, find }]) => {
-    const found = name !== 'availability' ? find(recent) : wasOutage ? find(sumMetrics(minutes)) : undefined
-    return found?.isAlarming ? [{ name, text: `${found.value}. The goal is ${goal}. ${advice}` }] : []
+    const found =
+      name !== 'availability' ? find(recent) : wasOutage ? find(sumMetrics(minutes)) : undefined
+    return found?.isAlarming
+      ? [{ name, text: `${found.value}. The goal is ${goal}. ${advice}` }]
+      : []
   })
 }
 
@@ -126,15 +144,17 @@ function errors(metrics: Metrics): Finding | undefined {
 }
 
 /**
- * Returns the label with the highest p95. Labels with enough samples take precedence, so that a few very slow users in one region
- * cannot hide another region that is slow for everyone.
+ * Returns the label with the highest p95. Labels with enough samples take precedence, so that a few
+ * very slow users in one region cannot hide another region that is slow for everyone.
  */
 function slowest(metrics: Metrics, kind: 'edgeRtt' | 'linkRtt', labels: readonly string[]) {
   const all = labels.map((label) => {
     const { ms, samples } = percentileOf(metrics, kind, 0.95, label)
     return { label, ms: ms ?? 0, hasEnoughSamples: samples >= ALERT_SAMPLES_MIN }
   })
-  return all.sort((a, b) => Number(b.hasEnoughSamples) - Number(a.hasEnoughSamples) || b.ms - a.ms)[0]
+  return all.sort(
+    (a, b) => Number(b.hasEnoughSamples) - Number(a.hasEnoughSamples) || b.ms - a.ms,
+  )[0]
 }
 
 function edgeLatency(metrics: Metrics): Finding | undefined {
@@ -174,13 +194,18 @@ function loss(metrics: Metrics): Finding | undefined {
   const regions = regionsOf(metrics).flatMap((region) => {
     const share = ratesOf(metrics, region).loss
     const hasEnoughSamples = countOf(metrics, 'lossy', region) >= ALERT_EVENTS_MIN
-    return share === null ? [] : [{ region, share, isAlarming: hasEnoughSamples && share >= THRESHOLDS.loss }]
+    return share === null
+      ? []
+      : [{ region, share, isAlarming: hasEnoughSamples && share >= THRESHOLDS.loss }]
   })
-  const [worst] = regions.sort((a, b) => Number(b.isAlarming) - Number(a.isAlarming) || b.share - a.share)
+  const [worst] = regions.sort(
+    (a, b) => Number(b.isAlarming) - Number(a.isAlarming) || b.share - a.share,
+  )
   if (worst === undefined) return undefined
   const failed = countOf(metrics, 'undelivered', worst.region)
   const all = failed + countOf(metrics, 'delivered', worst.region)
-  const where = regions.length > 1 || worst.region !== 'unknown' ? inRegion('worst', worst.region) : ''
+  const where =
+    regions.length > 1 || worst.region !== 'unknown' ? inRegion('worst', worst.region) : ''
   return {
     value: `${failed} of ${all} reported messages (${percent(worst.share)}) were not acknowledged by their recipient${where}`,
     isMet: worst.share < GOALS.loss,

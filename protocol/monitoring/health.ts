@@ -1,4 +1,5 @@
-// Uses a network's metrics to compute its health status, and the responses of /network/health and /network/queue/stats.
+// Uses a network's metrics to compute its health status, and the responses of /network/health and
+// /network/queue/stats.
 
 import { PRIORITIES, type Priority } from '../core/base/priority-queue.ts'
 import { HOUR_MS, MINUTE_MS } from '../core/base/units.ts'
@@ -13,7 +14,10 @@ import { distinctPeers, type ReportedRoom } from './topology.ts'
 export const STATUSES = ['healthy', 'degraded', 'unhealthy', 'unknown'] as const
 export type HealthStatus = (typeof STATUSES)[number]
 
-/** Number of reporting periods over which health is evaluated. The window is at least two minutes and at most an hour. */
+/**
+ * Number of reporting periods over which health is evaluated. The window is at least two minutes
+ * and at most an hour.
+ */
 const WINDOW_PERIODS = 5
 /** The minimum delivery rates of a healthy and of a degraded network. */
 const SUCCESS_HEALTHY = 0.95
@@ -21,8 +25,8 @@ const SUCCESS_DEGRADED = 0.8
 /** The success rate is ignored if it is based on fewer messages than this. */
 const SUCCESS_MESSAGES_MIN = 20
 /**
- * Maximum median and p95 round-trip times of a healthy network. The limit on the median is high enough for a link that crosses a
- * continent or goes through a relay.
+ * Maximum median and p95 round-trip times of a healthy network. The limit on the median is high
+ * enough for a link that crosses a continent or goes through a relay.
  */
 const RTT_MEDIAN_HEALTHY_MS = 300
 const RTT_P95_HEALTHY_MS = 1_500
@@ -30,7 +34,10 @@ const RTT_P95_HEALTHY_MS = 1_500
 const LOSS_HEALTHY = 0.05
 const REFUSALS_SHOWN = 12
 
-/** One minute of a network's history. `gauges` is the sum over its rooms, and is null if no room reported in that minute. */
+/**
+ * One minute of a network's history. `gauges` is the sum over its rooms, and is null if no room
+ * reported in that minute.
+ */
 export interface Minute {
   readonly atMs: number
   readonly counts: Metrics
@@ -38,8 +45,8 @@ export interface Minute {
 }
 
 /**
- * The data that the metrics service has stored about a network. In each sum, the `sources` metric is the number of sources that
- * contributed.
+ * The data that the metrics service has stored about a network. In each sum, the `sources` metric
+ * is the number of sources that contributed.
  */
 export interface NetworkMetrics {
   readonly rooms: Iterable<ReportedRoom>
@@ -72,8 +79,15 @@ export function healthOf(network: NetworkMetrics, everyMs: number, nowMs: number
   for (const region of regions.values()) addMetric(peersByRegion, region)
   addMetric(peersByRegion, 'unknown', unlisted)
   const { sources: rooms = 0, size: members = 0, oneSided = 0 } = roomSum
-  const links = { ...linksOf(roomSum), oneSided, p95RttMs: percentileOf(roomSum, 'linkRtt', 0.95).ms }
-  const deliveries = { delivered: countOf(counts, 'delivered'), failed: countOf(counts, 'undelivered') }
+  const links = {
+    ...linksOf(roomSum),
+    oneSided,
+    p95RttMs: percentileOf(roomSum, 'linkRtt', 0.95).ms,
+  }
+  const deliveries = {
+    delivered: countOf(counts, 'delivered'),
+    failed: countOf(counts, 'undelivered'),
+  }
   const hasReports = rooms > 0 || recent.some(({ gauges }) => gauges !== null)
   const { shards = 0, splits = 0, records = 0, bytes = 0 } = shardSum
   const { dropped = 0, dhtGets: gets = 0, dhtFound: found = 0, dhtPuts: puts = 0 } = counts
@@ -113,12 +127,13 @@ function trafficOf(counts: Metrics, divisor = 1) {
 }
 
 /**
- * Returns a point for each minute since the first report. Rooms send their counts once per period, so traffic is a moving average over that
- * time. The stored gauges count a peer once for each of its rooms, so we estimate the number of distinct peers by multiplying that count by
- * the current `peersPerMember` ratio.
+ * Returns a point for each minute since the first report. Rooms send their counts once per period,
+ * so traffic is a moving average over that time. The stored gauges count a peer once for each of
+ * its rooms, so we estimate the number of distinct peers by multiplying that count by the current
+ * `peersPerMember` ratio.
  *
- * Gauges are stored only together with counts, so they can be a period old. The last point uses the current gauges instead, which makes it
- * agree with the rest of the health.
+ * Gauges are stored only together with counts, so they can be a period old. The last point uses the
+ * current gauges instead, which makes it agree with the rest of the health.
  */
 function historyOf(
   { minutes, roomSum }: NetworkMetrics,
@@ -130,13 +145,20 @@ function historyOf(
   const spanMs = spanOfReportsMs(everyMs)
   const points: HistoryPoint[] = []
   for (let atMs = sampled[0]?.atMs ?? Number.POSITIVE_INFINITY; atMs <= nowMs; atMs += MINUTE_MS) {
-    const isWithin = (ms: number) => (minute: Minute) => minute.atMs <= atMs && minute.atMs > atMs - ms
+    const isWithin = (ms: number) => (minute: Minute) =>
+      minute.atMs <= atMs && minute.atMs > atMs - ms
     const stored = sampled.findLast(isWithin(roomLifetimeMs(everyMs)))?.gauges ?? {}
     const gauges = atMs + MINUTE_MS > nowMs ? roomSum : stored
     const counts = sumMetrics(minutes.filter(isWithin(spanMs)).map((minute) => minute.counts))
     const { size = 0, sources: rooms = 0 } = gauges
     const peers = Math.round(size * peersPerMember)
-    points.push({ atMs, peers, rooms, ...trafficOf(counts, spanMs / MINUTE_MS), ...linksOf(gauges) })
+    points.push({
+      atMs,
+      peers,
+      rooms,
+      ...trafficOf(counts, spanMs / MINUTE_MS),
+      ...linksOf(gauges),
+    })
   }
   return points
 }
@@ -176,8 +198,9 @@ export function evaluateHealth(evidence: Evidence): {
 }
 
 /**
- * Judges a peer by its own report alone, so that no other client can change its status by lying. At least half of its links must be within
- * the limits, because one bad link may be the fault of its other end.
+ * Judges a peer by its own report alone, so that no other client can change its status by lying. At
+ * least half of its links must be within the limits, because one bad link may be the fault of its
+ * other end.
  */
 export function isPeerDegraded(report: ClientReport): boolean {
   const bad = report.links.filter(
@@ -202,10 +225,15 @@ export function queueStatsOf(sum: Metrics, nowMs: number) {
   const byKey = <Key extends string, Value>(keys: readonly Key[], value: (key: Key) => Value) =>
     Object.fromEntries(keys.map((key) => [key, value(key)])) as Record<Key, Value>
   const { sources: mailboxes = 0, bytes = 0, known = 0 } = sum
-  // Mailboxes report only the hour in which their oldest message arrived, so its age is known only within an hour.
+  // Mailboxes report only the hour in which their oldest message arrived, so its age is known only
+  // within an hour.
   const hours = labelsOf(sum, 'oldestHour').map(Number)
-  const ageSince = (hour: number) => (hours.length === 0 ? null : Math.max(0, nowMs - hour * HOUR_MS))
-  const ages = { oldestAgeMs: ageSince(Math.min(...hours) + 1), oldestAgeMsMax: ageSince(Math.min(...hours)) }
+  const ageSince = (hour: number) =>
+    hours.length === 0 ? null : Math.max(0, nowMs - hour * HOUR_MS)
+  const ages = {
+    oldestAgeMs: ageSince(Math.min(...hours) + 1),
+    oldestAgeMsMax: ageSince(Math.min(...hours)),
+  }
   return {
     mailboxes,
     total: { ...flowOf(), bytes, ...ages, known, refused: countOf(sum, 'refused') },

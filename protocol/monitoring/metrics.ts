@@ -1,7 +1,8 @@
 // Reads sums and percentiles from metrics (protocol/core/edge/metrics.ts).
 //
-// Round-trip times are stored as a histogram, because histograms can be summed and percentiles cannot. Each bucket is 25% wider than the
-// previous one, so a percentile is within 12.5% of its real value. The bucket's number is the last word of the metric's name.
+// Round-trip times are stored as a histogram, because histograms can be summed and percentiles
+// cannot. Each bucket is 25% wider than the previous one, so a percentile is within 12.5% of its
+// real value. The bucket's number is the last word of the metric's name.
 
 import { addMetric, type Metrics } from '../core/edge/metrics.ts'
 
@@ -17,7 +18,10 @@ export function addRoundTrip(metrics: Metrics, kind: Histogram, label: string, m
   addMetric(metrics, `${kind} ${label} ${Math.max(0, Math.min(LAST_BUCKET, bucket))}`)
 }
 
-/** Returns a percentile for one label or for all labels. A `share` of 0.95 gives the p95. `ms` is null if there are no samples. */
+/**
+ * Returns a percentile for one label or for all labels. A `share` of 0.95 gives the p95. `ms` is
+ * null if there are no samples.
+ */
 export function percentileOf(metrics: Metrics, kind: Histogram, share: number, label?: string) {
   const buckets = countsOf(metrics, label === undefined ? kind : `${kind} ${label}`)
     .map(([name, count]) => ({ bucket: Number(name.split(' ').at(-1)), count }))
@@ -48,7 +52,9 @@ export function countOf(metrics: Metrics, kind: string, label?: string): number 
 
 /** Returns the first word of each label of these kinds, sorted and without duplicates. */
 export function labelsOf(metrics: Metrics, ...kinds: readonly string[]): string[] {
-  const labels = kinds.flatMap((kind) => countsOf(metrics, kind).map(([label]) => label.split(' ')[0] ?? ''))
+  const labels = kinds.flatMap((kind) =>
+    countsOf(metrics, kind).map(([label]) => label.split(' ')[0] ?? ''),
+  )
   return [...new Set(labels)].sort()
 }
 
@@ -61,7 +67,8 @@ export interface Rates {
   readonly loss: number | null
 }
 
-export const shareOf = (part: number, whole: number) => (whole === 0 ? null : Math.min(1, part / whole))
+export const shareOf = (part: number, whole: number) =>
+  whole === 0 ? null : Math.min(1, part / whole)
 
 /** Returns the rates for one region, or for all regions together. */
 export function ratesOf(metrics: Metrics, region?: string): Rates {

@@ -1,8 +1,10 @@
-// Decides what a room reports to the metrics service: its members, the links that they reported, and its counts.
+// Decides what a room reports to the metrics service: its members, the links that they reported,
+// and its counts.
 //
-// A room reports whenever its members change. If they do not change, it reports at its first event after a reporting period has passed.
-// Counts are attached only once per period and when the room empties, because they make the service write a second row. Rooms hibernate
-// between events, so all state is plain JSON, which the host stores in socket attachments.
+// A room reports whenever its members change. If they do not change, it reports at its first event
+// after a reporting period has passed. Counts are attached only once per period and when the room
+// empties, because they make the service write a second row. Rooms hibernate between events, so all
+// state is plain JSON, which the host stores in socket attachments.
 
 import { addMetric, addMetrics, type Metrics, type SourceState } from '../core/edge/metrics.ts'
 import type { Region } from '../core/edge/regions.ts'
@@ -15,25 +17,31 @@ import { addRoundTrip } from './metrics.ts'
 import type { Link, PeerFacts, RegionName, RoomDetail } from './topology.ts'
 
 /**
- * A client's report is dropped if less than this fraction of the reporting period has passed since its previous report. Honest clients wait
- * at least 0.75 periods.
+ * A client's report is dropped if less than this fraction of the reporting period has passed since
+ * its previous report. Honest clients wait at least 0.75 periods.
  */
 const REPORT_EARLIEST = 0.5
 /** A client's links are dropped if it has not reported for this number of periods. */
 const LINK_LIFETIME_PERIODS = 3
 /**
- * A report contributes at most this many messages to the totals, so that one dishonest client among a hundred busy ones shifts
- * the success rate by at most 1%.
+ * A report contributes at most this many messages to the totals, so that one dishonest client among
+ * a hundred busy ones shifts the success rate by at most 1%.
  */
 export const REPORT_MESSAGES_MAX = 1_000
 /**
  * Maximum number of members that a room's report lists by id. Further members are only counted.
  */
 export const LISTED_MEMBERS_MAX = 2_000
-/** A room lists at most this many links, and the quality of fewer still, so that its report always fits into one row. */
+/**
+ * A room lists at most this many links, and the quality of fewer still, so that its report always
+ * fits into one row.
+ */
 const LISTED_LINKS_MAX = 24_000
 const LINK_QUALITIES_MAX = 2_000
-/** The total length of the user ids in a report, as JSON. It is enough for 2,000 UUIDs. Further members are listed without their user ids. */
+/**
+ * The total length of the user ids in a report, as JSON. It is enough for 2,000 UUIDs. Further
+ * members are listed without their user ids.
+ */
 const USER_IDS_LENGTH_MAX = 80_000
 /** Maximum number of disconnected peers that a room remembers. It forgets the oldest first. */
 const LOST_PEERS_MAX = 32
@@ -50,7 +58,12 @@ export interface MonitoredMember {
   readonly userId?: string | undefined
 }
 
-type MemberLink = readonly [address: number, isDirect: boolean, rttMs: number | null, quality?: LinkQuality]
+type MemberLink = readonly [
+  address: number,
+  isDirect: boolean,
+  rttMs: number | null,
+  quality?: LinkQuality,
+]
 
 /** The last report of a member. */
 export interface MemberState {
@@ -95,25 +108,45 @@ export class RoomMonitor {
     const { native, delivered, failed, counts } = report
     const traffic = addMetrics({ ...before?.traffic }, { delivered, failed })
     for (const name of TRAFFIC_COUNTS) addMetric(traffic, name, counts?.[name] ?? 0)
-    this.members.set(address, { atMs: nowMs, native, isDegraded: isPeerDegraded(report), traffic, links })
+    this.members.set(address, {
+      atMs: nowMs,
+      native,
+      isDegraded: isPeerDegraded(report),
+      traffic,
+      links,
+    })
     addClientCounts(this.state.counts, report, region)
     return true
   }
 
-  /** Records that a member has gone. It counts as disconnected if it did not say that it was leaving. */
-  removed(member: Pick<MonitoredMember, 'address' | 'peer'>, wasLost: boolean, nowMs: number): void {
+  /**
+   * Records that a member has gone. It counts as disconnected if it did not say that it was
+   * leaving.
+   */
+  removed(
+    member: Pick<MonitoredMember, 'address' | 'peer'>,
+    wasLost: boolean,
+    nowMs: number,
+  ): void {
     this.members.delete(member.address)
     const id = peerIdText(member.peer)
-    const lost = (this.state.lost ?? []).filter(([other, untilMs]) => other !== id && nowMs < untilMs)
+    const lost = (this.state.lost ?? []).filter(
+      ([other, untilMs]) => other !== id && nowMs < untilMs,
+    )
     if (wasLost) lost.push([id, nowMs + healthWindowMs(this.#everyMs)])
     this.state.lost = lost.slice(-LOST_PEERS_MAX)
   }
 
-  /** Returns true if a report is due even without a change of members: after a period, or once all members of a new room have reported. */
+  /**
+   * Returns true if a report is due even without a change of members: after a period, or once all
+   * members of a new room have reported.
+   */
   takeDue(memberCount: number, nowMs: number): boolean {
     const { state } = this
-    const becameComplete = !state.wasComplete && memberCount > 1 && this.members.size === memberCount
-    if (!becameComplete && (memberCount === 0 || nowMs - state.reportedAtMs < this.#everyMs)) return false
+    const becameComplete =
+      !state.wasComplete && memberCount > 1 && this.members.size === memberCount
+    if (!becameComplete && (memberCount === 0 || nowMs - state.reportedAtMs < this.#everyMs))
+      return false
     state.wasComplete ||= becameComplete
     state.reportedAtMs = nowMs
     return true
@@ -125,14 +158,25 @@ export class RoomMonitor {
     const listed = all.slice(0, LISTED_MEMBERS_MAX)
     let userIdsLength = 0
     const members = listed.map(({ address, peer, region, joinedAtMs, userId }) => {
-      const { native = null, atMs = -Infinity, isDegraded, traffic } = this.members.get(address) ?? {}
+      const {
+        native = null,
+        atMs = -Infinity,
+        isDegraded,
+        traffic,
+      } = this.members.get(address) ?? {}
       const facts: PeerFacts = { ...(traffic && { traffic }) }
       userIdsLength += JSON.stringify(userId ?? '').length
       if (userId !== undefined && userIdsLength <= USER_IDS_LENGTH_MAX) facts.userId = userId
-      if (nowMs - atMs < roomLifetimeMs(this.#everyMs)) facts.status = isDegraded ? 'degraded' : 'healthy'
+      if (nowMs - atMs < roomLifetimeMs(this.#everyMs))
+        facts.status = isDegraded ? 'degraded' : 'healthy'
       return [peerIdText(peer), region || 'unknown', joinedAtMs, native, facts] as const
     })
-    const detail = { size: all.length, members, links: this.#links(listed, nowMs), lost: state.lost ?? [] }
+    const detail = {
+      size: all.length,
+      members,
+      links: this.#links(listed, nowMs),
+      lost: state.lost ?? [],
+    }
     // A group sees only a part of its mesh, so a gap in that part does not prove a partition.
     const links = linkMetrics(detail, !this.#isGroup)
     const group = this.#isGroup && { groups: 1, groupMembers: all.length }
@@ -146,16 +190,19 @@ export class RoomMonitor {
   }
 
   /**
-   * Merges the reports from both ends of each link. A link counts as relayed if either end says so. The shorter of the two round-trip times
-   * is used, so that a single peer cannot make a link look slow.
+   * Merges the reports from both ends of each link. A link counts as relayed if either end says so.
+   * The shorter of the two round-trip times is used, so that a single peer cannot make a link look
+   * slow.
    */
   #links(listed: readonly MonitoredMember[], nowMs: number): Link[] {
     const indexOf = new Map(listed.map(({ address }, index) => [address, index]))
     const merged = new Map<number, Link>()
     for (const [from, { address }] of listed.entries()) {
       const report = this.members.get(address)
-      if (report === undefined || nowMs - report.atMs > this.#everyMs * LINK_LIFETIME_PERIODS) continue
-      // Duplicate links are removed, because a member that reported a link twice would otherwise appear to be both of its ends.
+      if (report === undefined || nowMs - report.atMs > this.#everyMs * LINK_LIFETIME_PERIODS)
+        continue
+      // Duplicate links are removed, because a member that reported a link twice would otherwise
+      // appear to be both of its ends.
       const distinct = new Map(report.links.map((link) => [link[0], link]))
       for (const [other, isDirect, rttMs, own] of distinct.values()) {
         const to = indexOf.get(other)
@@ -164,7 +211,9 @@ export class RoomMonitor {
         const first = merged.get(a * LISTED_MEMBERS_MAX + b)
         const [, , firstPath = 'direct', firstRttMs = null, , firstQuality] = first ?? []
         const bestMs =
-          rttMs === null || firstRttMs === null ? (rttMs ?? firstRttMs) : Math.min(rttMs, firstRttMs)
+          rttMs === null || firstRttMs === null
+            ? (rttMs ?? firstRttMs)
+            : Math.min(rttMs, firstRttMs)
         const path = isDirect ? firstPath : 'relay'
         const quality = merged.size < LINK_QUALITIES_MAX ? mergeQuality(own, firstQuality) : {}
         merged.set(a * LISTED_MEMBERS_MAX + b, [a, b, path, bestMs, first === undefined, quality])
@@ -176,7 +225,12 @@ export class RoomMonitor {
 
 /** Each end measures its own direction, and a link is only as good as its worse direction. */
 function mergeQuality(one: LinkQuality = {}, other: LinkQuality = {}): LinkQuality {
-  const worse = { jitterMs: Math.max, loss: Math.max, bandwidthKbps: Math.min, reliability: Math.min }
+  const worse = {
+    jitterMs: Math.max,
+    loss: Math.max,
+    bandwidthKbps: Math.min,
+    reliability: Math.min,
+  }
   const entries = (Object.keys(worse) as (keyof LinkQuality)[]).flatMap((name) => {
     const known = [one[name], other[name]].filter((value) => value !== undefined)
     return known.length === 0 ? [] : [[name, worse[name](...known)]]
@@ -198,14 +252,19 @@ export function addClientCounts(sum: Metrics, report: ClientReport, region: stri
   for (const path of ['direct', 'relay'] as const) {
     const ended = cappedCount(counts, `${path}Ended`)
     addMetric(sum, `ended ${path}`, ended)
-    addMetric(sum, `lastedS ${path}`, Math.min(ended * PATH_SECONDS_MAX, counts[`${path}Seconds`] ?? 0))
+    addMetric(
+      sum,
+      `lastedS ${path}`,
+      Math.min(ended * PATH_SECONDS_MAX, counts[`${path}Seconds`] ?? 0),
+    )
   }
-  for (const code of COUNTED_ERRORS) addMetric(sum, `clientError ${code}`, cappedCount(counts, code))
+  for (const code of COUNTED_ERRORS)
+    addMetric(sum, `clientError ${code}`, cappedCount(counts, code))
 }
 
 /**
- * Describes the links of a room and the shape of its graph. A link that only one end reported is counted as `oneSided` and left out of all
- * other metrics.
+ * Describes the links of a room and the shape of its graph. A link that only one end reported is
+ * counted as `oneSided` and left out of all other metrics.
  */
 export function linkMetrics({ members, links }: RoomDetail, withShape = true): Metrics {
   const metrics: Metrics = {}
@@ -219,7 +278,8 @@ export function linkMetrics({ members, links }: RoomDetail, withShape = true): M
     if (rttMs !== null) addRoundTrip(metrics, 'linkRtt', regions, rttMs)
   }
   // A member without links may not have reported yet, so it does not prove a partition.
-  if (!withShape || neighbours.length < 2 || neighbours.some((each) => each.length === 0)) return metrics
+  if (!withShape || neighbours.length < 2 || neighbours.some((each) => each.length === 0))
+    return metrics
   const diameter = diameterOf(neighbours)
   addMetric(metrics, diameter === undefined ? 'rooms split' : 'rooms whole')
   if (diameter !== undefined) addMetric(metrics, `diameter ${diameter}`)
@@ -227,8 +287,8 @@ export function linkMetrics({ members, links }: RoomDetail, withShape = true): M
 }
 
 /**
- * Returns a lower bound for the diameter, or undefined if the graph is partitioned. It runs several breadth-first searches, each
- * starting at the farthest node that the previous one reached.
+ * Returns a lower bound for the diameter, or undefined if the graph is partitioned. It runs several
+ * breadth-first searches, each starting at the farthest node that the previous one reached.
  */
 export function diameterOf(neighbours: readonly (readonly number[])[]): number | undefined {
   let [diameter, start] = [0, 0]
@@ -236,7 +296,8 @@ export function diameterOf(neighbours: readonly (readonly number[])[]): number |
     const distances = new Map([[start, 0]])
     // Iterating a Map also visits the entries that are added meanwhile.
     for (const [node, distance] of distances) {
-      for (const next of neighbours[node] ?? []) if (!distances.has(next)) distances.set(next, distance + 1)
+      for (const next of neighbours[node] ?? [])
+        if (!distances.has(next)) distances.set(next, distance + 1)
       start = node
       diameter = Math.max(diameter, distance)
     }

@@ -1,4 +1,5 @@
-// The Worker's interface to the metrics service. Objects report to it through `SourceService` (protocol/core/edge/metrics.ts).
+// The Worker's interface to the metrics service. Objects report to it through `SourceService`
+// (protocol/core/edge/metrics.ts).
 
 import type { Payer } from '../core/edge/budget/budget.ts'
 import { METRICS_SERVICE, type Metrics } from '../core/edge/metrics.ts'
@@ -17,8 +18,8 @@ export interface NetworkStatus {
 
 export interface MetricsApi {
   /**
-   * Stores what an isolate has collected since its last report. Returns the pairs of providers and NAT types for which direct attempts
-   * should be skipped.
+   * Stores what an isolate has collected since its last report. Returns the pairs of providers and
+   * NAT types for which direct attempts should be skipped.
    */
   reportIsolate(counts: Metrics, attempts: readonly Attempt[], payer?: Payer): string[]
   raiseAlert(alert: Raised): void
@@ -27,7 +28,10 @@ export interface MetricsApi {
   connections(network: string): number
   topology(network: string, limit: number): Topology
   peer(network: string, id: string): ReturnType<typeof findPeer>
-  /** Returns the combined metrics and alerts of all networks. The time range ends with the step that contains `untilMs`. */
+  /**
+   * Returns the combined metrics and alerts of all networks. The time range ends with the step that
+   * contains `untilMs`.
+   */
   deployment(range: RangeName, untilMs?: number): DeploymentView
 }
 

@@ -1,5 +1,6 @@
-// The peers, rooms and links of a network, put together from the reports of its rooms. A network that is too large to show is sampled by
-// taking the peers with the smallest ids. Ids are hashes, so that sample is fair, and it is the same in every response.
+// The peers, rooms and links of a network, put together from the reports of its rooms. A network
+// that is too large to show is sampled by taking the peers with the smallest ids. Ids are hashes,
+// so that sample is fair, and it is the same in every response.
 
 import { addMetrics, type Metrics } from '../core/edge/metrics.ts'
 import type { Region } from '../core/edge/regions.ts'
@@ -11,11 +12,17 @@ export const TOPOLOGY_LINKS_MAX = 20_000
 export type RegionName = Region | 'unknown'
 export type Path = 'direct' | 'relay'
 
-/** A peer with several endpoints or rooms has the first of these statuses that applies to any of them. */
+/**
+ * A peer with several endpoints or rooms has the first of these statuses that applies to any of
+ * them.
+ */
 export const PEER_STATUSES = ['degraded', 'healthy', 'unknown', 'disconnected'] as const
 export type PeerStatus = (typeof PEER_STATUSES)[number]
 
-/** `traffic` counts what the peer has reported since it joined. Each field is absent if it is unknown. */
+/**
+ * `traffic` counts what the peer has reported since it joined. Each field is absent if it is
+ * unknown.
+ */
 export interface PeerFacts {
   status?: PeerStatus
   traffic?: Metrics
@@ -23,7 +30,10 @@ export interface PeerFacts {
   userId?: string
 }
 
-/** `a` and `b` are indexes of members, the lower one first. `oneSided` means that only one end has reported the link. */
+/**
+ * `a` and `b` are indexes of members, the lower one first. `oneSided` means that only one end has
+ * reported the link.
+ */
 export type Link = readonly [
   a: number,
   b: number,
@@ -32,7 +42,10 @@ export type Link = readonly [
   oneSided: boolean,
   quality?: LinkQuality,
 ]
-/** `native` is true if all of the peer's cryptography uses native implementations. It is null until the peer has reported. */
+/**
+ * `native` is true if all of the peer's cryptography uses native implementations. It is null until
+ * the peer has reported.
+ */
 type Member = readonly [
   id: string,
   region: RegionName,
@@ -41,13 +54,19 @@ type Member = readonly [
   facts?: PeerFacts,
 ]
 
-/** What a room reports besides its gauges. It uses tuples, because a large room has thousands of links. */
+/**
+ * What a room reports besides its gauges. It uses tuples, because a large room has thousands of
+ * links.
+ */
 export interface RoomDetail {
   /** The total number of members, including those that are not listed. */
   readonly size: number
   readonly members: readonly Member[]
   readonly links: readonly Link[]
-  /** Peers that recently lost their connection to the room, each with the time until which it counts as disconnected. */
+  /**
+   * Peers that recently lost their connection to the room, each with the time until which it counts
+   * as disconnected.
+   */
   readonly lost?: readonly (readonly [id: string, untilMs: number])[]
 }
 
@@ -57,7 +76,13 @@ export interface ReportedRoom {
   readonly detail: RoomDetail
 }
 
-type TopologyPeer = { id: string; region: RegionName; rooms: number[]; sinceMs: number; native?: boolean }
+type TopologyPeer = {
+  id: string
+  region: RegionName
+  rooms: number[]
+  sinceMs: number
+  native?: boolean
+}
 type TopologyLink = { a: number; b: number; path: Path; rttMs: number | null; oneSided?: true }
 
 export interface Topology {
@@ -81,8 +106,9 @@ function addFacts(peer: PeerFacts, { status, traffic, userId }: PeerFacts = {}):
 const NO_TRAFFIC = { delivered: 0, failed: 0, received: 0, sentBytes: 0, receivedBytes: 0 }
 
 /**
- * Returns the region and the status of each peer by its id, and the number of members that rooms counted without listing their ids. The
- * statuses also include the peers that count as disconnected at `nowMs`.
+ * Returns the region and the status of each peer by its id, and the number of members that rooms
+ * counted without listing their ids. The statuses also include the peers that count as disconnected
+ * at `nowMs`.
  */
 export function distinctPeers(rooms: Iterable<ReportedRoom>, nowMs = 0) {
   const regions = new Map<string, RegionName>()
@@ -100,13 +126,21 @@ export function distinctPeers(rooms: Iterable<ReportedRoom>, nowMs = 0) {
   return { regions, statuses, unlisted }
 }
 
-/** Returns at most `limit` peers, sorted by id. It reads the rooms twice, so that they never have to be in memory all at once. */
+/**
+ * Returns at most `limit` peers, sorted by id. It reads the rooms twice, so that they never have to
+ * be in memory all at once.
+ */
 export function topologyOf(readRooms: () => Iterable<ReportedRoom>, limit: number): Topology {
   const { regions, unlisted } = distinctPeers(readRooms())
   const ids = [...regions.keys()].sort().slice(0, limit)
   const indexOf = new Map(ids.map((id, index) => [id, index]))
   const peers: Topology['peers'] = ids.map((id) => {
-    return { id, region: regions.get(id) ?? 'unknown', rooms: [], sinceMs: Number.POSITIVE_INFINITY }
+    return {
+      id,
+      region: regions.get(id) ?? 'unknown',
+      rooms: [],
+      sinceMs: Number.POSITIVE_INFINITY,
+    }
   })
   const rooms: Topology['rooms'] = []
   const links = new Map<number, Topology['links'][number]>()
@@ -129,16 +163,24 @@ export function topologyOf(readRooms: () => Iterable<ReportedRoom>, limit: numbe
       if (one === undefined || other === undefined || one === other) continue
       const [a, b] = [Math.min(one, other), Math.max(one, other)]
       const known = links.get(a * limit + b)
-      // If several rooms report a link, a report confirmed by both ends takes precedence over a one-sided report.
+      // If several rooms report a link, a report confirmed by both ends takes precedence over a
+      // one-sided report.
       if (known === undefined && links.size === TOPOLOGY_LINKS_MAX) truncated = true
       else if (known === undefined || known.oneSided)
         links.set(a * limit + b, { a, b, path, rttMs, ...quality, ...(oneSided && { oneSided }) })
     }
   }
-  return { truncated, peers, rooms, links: [...links.values()].sort((x, y) => x.a - y.a || x.b - y.b) }
+  return {
+    truncated,
+    peers,
+    rooms,
+    links: [...links.values()].sort((x, y) => x.a - y.a || x.b - y.b),
+  }
 }
 
-/** Returns the status, traffic, rooms and links of one peer. `seenAtMs` is null if no room lists it. */
+/**
+ * Returns the status, traffic, rooms and links of one peer. `seenAtMs` is null if no room lists it.
+ */
 export function findPeer(rooms: Iterable<ReportedRoom>, id: string, nowMs = 0) {
   const facts: PeerFacts = {}
   const peer = {
@@ -146,7 +188,12 @@ export function findPeer(rooms: Iterable<ReportedRoom>, id: string, nowMs = 0) {
     region: 'unknown' as RegionName,
     native: null as boolean | null,
     rooms: [] as { name: string; sinceMs: number }[],
-    links: [] as ({ peer: string; path: Path; rttMs: number | null; oneSided: boolean } & LinkQuality)[],
+    links: [] as ({
+      peer: string
+      path: Path
+      rttMs: number | null
+      oneSided: boolean
+    } & LinkQuality)[],
   }
   for (const { name, reportedAtMs, detail } of rooms) {
     if (detail.lost?.some(([lost, untilMs]) => lost === id && nowMs < untilMs))
@@ -161,7 +208,8 @@ export function findPeer(rooms: Iterable<ReportedRoom>, id: string, nowMs = 0) {
     peer.rooms.push({ name, sinceMs })
     for (const [a, b, path, rttMs, oneSided, quality] of detail.links) {
       const other = detail.members[a === index ? b : a]?.[0] ?? ''
-      if (a === index || b === index) peer.links.push({ peer: other, path, rttMs, oneSided, ...quality })
+      if (a === index || b === index)
+        peer.links.push({ peer: other, path, rttMs, oneSided, ...quality })
     }
   }
   return { ...facts, ...peer }
@@ -169,6 +217,8 @@ export function findPeer(rooms: Iterable<ReportedRoom>, id: string, nowMs = 0) {
 
 /** Returns the most frequent known region of a room's members. */
 function commonRegion(members: readonly Member[]): RegionName {
-  const groups = [...Map.groupBy(members, ([, region]) => region)].filter(([region]) => region !== 'unknown')
+  const groups = [...Map.groupBy(members, ([, region]) => region)].filter(
+    ([region]) => region !== 'unknown',
+  )
   return groups.sort(([, a], [, b]) => b.length - a.length)[0]?.[0] ?? 'unknown'
 }

@@ -1,9 +1,18 @@
-// Turns raw counts into the rates and percentiles that operators see, in total and broken down by region and by cause.
+// Turns raw counts into the rates and percentiles that operators see, in total and broken down by
+// region and by cause.
 
 import { type Metrics, sumMetrics } from '../core/edge/metrics.ts'
 import { goalsOf } from './goals.ts'
 import { RANGES, type RangeName, spanOfReportsMs } from './limits.ts'
-import { countOf, countsOf, labelsOf, percentileOf, ratesOf, regionsOf, shareOf } from './metrics.ts'
+import {
+  countOf,
+  countsOf,
+  labelsOf,
+  percentileOf,
+  ratesOf,
+  regionsOf,
+  shareOf,
+} from './metrics.ts'
 
 export interface Alerting {
   readonly hasWebhook: boolean
@@ -36,8 +45,11 @@ export function rangeView(
   const points = watched.map((_, step) => {
     const atMs = fromMs + step * stepMs
     const spanMs = Math.min(averaged, step + 1) * stepMs
-    const watchedMs = watched.slice(Math.max(0, step + 1 - averaged), step + 1).reduce((sum, ms) => sum + ms)
-    // Many reports of the current step are still to come, so it shows the peers that are in rooms now, as the networks' health does.
+    const watchedMs = watched
+      .slice(Math.max(0, step + 1 - averaged), step + 1)
+      .reduce((sum, ms) => sum + ms)
+    // Many reports of the current step are still to come, so it shows the peers that are in rooms
+    // now, as the networks' health does.
     const clients = atMs + stepMs > nowMs ? peers : watchedMs / spanMs
     return { atMs, clients, ...pointOf(steps.get(atMs) ?? {}) }
   })

@@ -1,5 +1,5 @@
-// Parses and formats the addresses of Node peers, and the SDP attribute that carries them in an offer or answer. Browsers
-// ignore that attribute.
+// Parses and formats the addresses of Node peers, and the SDP attribute that carries them in an
+// offer or answer. Browsers ignore that attribute.
 
 import { isPeerId, type PeerId } from '../core/identity/peer-id.ts'
 import { ADDRESSES_MAX } from './limits.ts'
@@ -13,9 +13,14 @@ export interface Address {
 }
 
 export interface TcpDescription {
-  /** 32 random bytes in hexadecimal. The token shows that a socket belongs to this connection attempt. */
+  /**
+   * 32 random bytes in hexadecimal. The token shows that a socket belongs to this connection
+   * attempt.
+   */
   readonly token: string
-  /** The public address from which the peer dials during a TCP simultaneous open (hole punching). */
+  /**
+   * The public address from which the peer dials during a TCP simultaneous open (hole punching).
+   */
   readonly punch: Address | undefined
   /** Where the peer may be listening. */
   readonly addresses: readonly Address[]

@@ -1,11 +1,20 @@
-// Framing on TCP connections: one byte for the kind, three for the length, and then the payload. README.md describes each
-// kind.
+// Framing on TCP connections: one byte for the kind, three for the length, and then the payload.
+// README.md describes each kind.
 
 import { Reader, WireError } from '../core/base/bytes.ts'
 import { FrameSplitter } from '../core/base/frame-splitter.ts'
 
 /** A kind's index in this list is the first byte of its frames. */
-const KINDS = ['control', 'bulk', 'gossip', 'hello', 'chosen', 'introduction', 'relay', 'signal'] as const
+const KINDS = [
+  'control',
+  'bulk',
+  'gossip',
+  'hello',
+  'chosen',
+  'introduction',
+  'relay',
+  'signal',
+] as const
 export type TcpFrameKind = (typeof KINDS)[number]
 
 const HEADER_BYTES = 4
@@ -25,8 +34,8 @@ export class FrameReader {
   }
 
   /**
-   * Yields the frames that the chunk completes. Throws a WireError for an unknown kind or an oversized frame, after which the
-   * stream cannot be used.
+   * Yields the frames that the chunk completes. Throws a WireError for an unknown kind or an
+   * oversized frame, after which the stream cannot be used.
    */
   *read(chunk: Uint8Array): Generator<readonly [TcpFrameKind, Uint8Array]> {
     for (const frame of this.#splitter.push(chunk))

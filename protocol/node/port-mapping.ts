@@ -1,5 +1,5 @@
-// Encodes requests to map a TCP port on an IPv4 router, and decodes the responses. The supported protocols are PCP (RFC 6887,
-// section 11) and NAT-PMP (RFC 6886, section 3.3).
+// Encodes requests to map a TCP port on an IPv4 router, and decodes the responses. The supported
+// protocols are PCP (RFC 6887, section 11) and NAT-PMP (RFC 6886, section 3.3).
 
 export const GATEWAY_PORT = 5_351
 export const PCP_NONCE_BYTES = 12

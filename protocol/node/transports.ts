@@ -1,8 +1,11 @@
-// Chooses the transports to try between two peers. A link starts on the relay and moves to the first transport that connects.
-// The session encrypts all transports in the same way, so falling back never weakens security. QUIC should be tried before TCP
-// once Node ships it.
+// Chooses the transports to try between two peers. A link starts on the relay and moves to the
+// first transport that connects. The session encrypts all transports in the same way, so falling
+// back never weakens security. QUIC should be tried before TCP once Node ships it.
 
-/** With `tcp`, one peer dials the other's address. With `tcp-punched`, both dial at the same time to get through their NATs. */
+/**
+ * With `tcp`, one peer dials the other's address. With `tcp-punched`, both dial at the same time to
+ * get through their NATs.
+ */
 export type Transport = 'tcp' | 'tcp-punched' | 'webrtc' | 'relay'
 
 export const TRANSPORTS = {
@@ -20,6 +23,9 @@ export interface Abilities {
 
 /** Returns the transports that both peers support, in the order in which they are tried. */
 export function transportsBetween(one: Abilities, other: Abilities): readonly Transport[] {
-  const kinds = one.tcp && other.tcp ? 'node-node' : one.tcp || other.tcp ? 'browser-node' : 'browser-browser'
-  return TRANSPORTS[kinds].filter((transport) => transport !== 'webrtc' || (one.webrtc && other.webrtc))
+  const kinds =
+    one.tcp && other.tcp ? 'node-node' : one.tcp || other.tcp ? 'browser-node' : 'browser-browser'
+  return TRANSPORTS[kinds].filter(
+    (transport) => transport !== 'webrtc' || (one.webrtc && other.webrtc),
+  )
 }

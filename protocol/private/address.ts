@@ -1,5 +1,5 @@
-// A private address contains everything that a sender needs, so the sender never has to look up the recipient at the edge.
-// Numbers are sizes in bytes.
+// A private address contains everything that a sender needs, so the sender never has to look up the
+// recipient at the edge. Numbers are sizes in bytes.
 //
 //   id 32 ‖ mailbox 32 ‖ access key 32 ‖ delivery hop 32 ‖ prekey 1216 ‖ end 4
 
@@ -9,12 +9,18 @@ import { peerIdCodec } from '../core/identity/peer-id-codec.ts'
 
 export const ADDRESS = t.record({
   id: peerIdCodec,
-  /** Identifies the recipient at its delivery hop and at the edge. It cannot be derived from the peer id. */
+  /**
+   * Identifies the recipient at its delivery hop and at the edge. It cannot be derived from the
+   * peer id.
+   */
   mailbox: peerIdCodec,
   accessKey: t.bytes(SIZES.hash),
   delivery: peerIdCodec,
   prekey: t.bytes(SIZES.kemPublicKey),
-  /** The expiry time in seconds since 1970. If two addresses name the same mailbox, the one that expires later is newer. */
+  /**
+   * The expiry time in seconds since 1970. If two addresses name the same mailbox, the one that
+   * expires later is newer.
+   */
   endSeconds: t.u32,
 })
 export type PrivateAddress = t.Infer<typeof ADDRESS>

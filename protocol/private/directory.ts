@@ -1,4 +1,5 @@
-// The directory of hops: its entries, its admission rules, and the minimum size of a usable network.
+// The directory of hops: its entries, its admission rules, and the minimum size of a usable
+// network.
 
 import type { PeerId } from '../core/identity/peer-id.ts'
 import { LAYER_HOPS_MAX, LAYER_HOPS_MIN, USERS_MIN } from './limits.ts'
@@ -10,7 +11,9 @@ export type Layer = (typeof LAYERS)[number]
 export interface Hop {
   readonly id: PeerId
   readonly layer: Layer
-  /** The hop's autonomous system and country, as the edge sees them. They are 0 and '' if unknown. */
+  /**
+   * The hop's autonomous system and country, as the edge sees them. They are 0 and '' if unknown.
+   */
   readonly asn: number
   readonly country: string
   /** The number of users, as reported by the hop itself. */
@@ -20,7 +23,10 @@ export interface Hop {
 export interface ListedHop extends Hop {
   /** When the hop last changed its records. */
   readonly recordsAtMs: number
-  /** The hop's signed keys, in base64url. The list is empty if they have not changed since the reader last polled. */
+  /**
+   * The hop's signed keys, in base64url. The list is empty if they have not changed since the
+   * reader last polled.
+   */
   readonly records: readonly string[]
 }
 
@@ -34,13 +40,18 @@ export interface HopApplication {
 export interface HopList {
   /** The current time on the edge's clock. All peers count ticks by that clock. */
   readonly atMs: number
-  /** When the edge took this snapshot of the list. All peers receive the same snapshot until the edge takes a new one. */
+  /**
+   * When the edge took this snapshot of the list. All peers receive the same snapshot until the
+   * edge takes a new one.
+   */
   readonly frozenAtMs: number
   readonly tickMs: number
   /** Number of ticks for which a hop's key is valid. */
   readonly keyTicks: number
   readonly hops: readonly ListedHop[]
-  /** A `storedId` for each envelope that hops have put into a mailbox since the reader last polled. */
+  /**
+   * A `storedId` for each envelope that hops have put into a mailbox since the reader last polled.
+   */
   readonly stored: readonly string[]
 }
 
@@ -49,8 +60,8 @@ export function hopsIn<Each extends Hop>(hops: readonly Each[], layer: Layer): E
 }
 
 /**
- * Returns the smallest layer with a free slot for a new hop. One autonomous system may hold up to a third of
- * a layer, but its first hop in a layer is exempt from that limit.
+ * Returns the smallest layer with a free slot for a new hop. One autonomous system may hold up to a
+ * third of a layer, but its first hop in a layer is exempt from that limit.
  */
 export function layerFor(hops: readonly Hop[], asn: number, wanted?: Layer): Layer | undefined {
   const hasSlot = (layer: Layer) => {
@@ -63,7 +74,10 @@ export function layerFor(hops: readonly Hop[], asn: number, wanted?: Layer): Lay
 }
 
 export interface Census {
-  /** Number of hops that count towards the network's minimum size. At most three hops of each layer count. */
+  /**
+   * Number of hops that count towards the network's minimum size. At most three hops of each layer
+   * count.
+   */
   readonly hops: number
   readonly users: number
   readonly isEnough: boolean
@@ -72,7 +86,10 @@ export interface Census {
 export const HOPS_MIN = LAYERS.length * LAYER_HOPS_MIN
 
 export function censusOf(listed: readonly Hop[]): Census {
-  const hops = LAYERS.reduce((sum, layer) => sum + Math.min(LAYER_HOPS_MIN, hopsIn(listed, layer).length), 0)
+  const hops = LAYERS.reduce(
+    (sum, layer) => sum + Math.min(LAYER_HOPS_MIN, hopsIn(listed, layer).length),
+    0,
+  )
   const users = hopsIn(listed, 'entry').reduce((sum, hop) => sum + hop.users, 0)
   return { hops, users, isEnough: hops === HOPS_MIN && users >= USERS_MIN }
 }

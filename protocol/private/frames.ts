@@ -15,10 +15,14 @@ import { isZero } from '../mail/crypto/layout.ts'
 import { LAYER_HOPS_MAX } from './limits.ts'
 
 export const PRIVATE_ENVELOPE_BYTES = 16_384
-/** Size of the mail header that precedes an envelope, which holds the priority, the TTL and the access proof. */
+/**
+ * Size of the mail header that precedes an envelope, which holds the priority, the TTL and the
+ * access proof.
+ */
 export const PUT_HEADER_BYTES = 26
 export const SEAL_BYTES = SIZES.kemCiphertext + SIZES.tag
-export const DELIVERY_BOX_BYTES = SEAL_BYTES + 1 + PEER_ID_BYTES + PUT_HEADER_BYTES + PRIVATE_ENVELOPE_BYTES
+export const DELIVERY_BOX_BYTES =
+  SEAL_BYTES + 1 + PEER_ID_BYTES + PUT_HEADER_BYTES + PRIVATE_ENVELOPE_BYTES
 export const MIDDLE_BOX_BYTES = SEAL_BYTES + PEER_ID_BYTES + DELIVERY_BOX_BYTES
 export const CELL_BYTES = 1 + 4 + PEER_ID_BYTES + MIDDLE_BOX_BYTES
 export const MAILBOX_SALT_BYTES = 16
@@ -28,13 +32,18 @@ const FRAME = t.union(
     cell: {
       /** The tick in which the user sent the cell. */
       tick: t.u32,
-      /** Only the cell from a user to its entry hop names the next hop. Later cells have zeros here. */
+      /**
+       * Only the cell from a user to its entry hop names the next hop. Later cells have zeros here.
+       */
       next: t.mapped(
         t.bytes(PEER_ID_BYTES),
         (bytes): PeerId | undefined => (isZero(bytes) ? undefined : peerIdText(bytes)),
         (id) => (id ? parsePeerId(id) : new Uint8Array(PEER_ID_BYTES)),
       ),
-      /** Padded with zeros, so that all cells have the same size. The decoded box includes the padding. */
+      /**
+       * Padded with zeros, so that all cells have the same size. The decoded box includes the
+       * padding.
+       */
       box: t.mapped(
         t.bytes(MIDDLE_BOX_BYTES),
         (box) => box,
@@ -56,7 +65,9 @@ const FRAME = t.union(
 )
 type Decoded = t.Infer<typeof FRAME>
 
-export type Cell = Omit<Extract<Decoded, { kind: 'cell' }>, 'next'> & { readonly next?: PeerId | undefined }
+export type Cell = Omit<Extract<Decoded, { kind: 'cell' }>, 'next'> & {
+  readonly next?: PeerId | undefined
+}
 export type EntryStatus = Extract<Decoded, { kind: 'status' }>
 export type RouteFrame = Cell | Exclude<Decoded, { kind: 'cell' }>
 
@@ -69,8 +80,8 @@ export function tryDecodeRouteFrame(bytes: Uint8Array): RouteFrame | undefined {
 }
 
 /**
- * Returns true if the envelope is cover traffic. A delivery hop sends zeros as cover, whereas a real envelope begins with a
- * ciphertext.
+ * Returns true if the envelope is cover traffic. A delivery hop sends zeros as cover, whereas a
+ * real envelope begins with a ciphertext.
  */
 export function isCover(envelope: Uint8Array): boolean {
   return isZero(envelope.subarray(0, SIZES.hash))

@@ -1,9 +1,13 @@
-// Cloudflare's billing meters and the Free plan's daily limits, for the production-like mode of `waypost/test`.
-// Sources, as of 2026-12-26: developers.cloudflare.com/durable-objects/platform/pricing and /workers/platform/limits.
+// Cloudflare's billing meters and the Free plan's daily limits, for the production-like mode of
+// `waypost/test`. Sources, as of 2026-12-26:
+// developers.cloudflare.com/durable-objects/platform/pricing and /workers/platform/limits.
 
 import { DAY_MS } from '../core/base/units.ts'
 
-/** Number of incoming socket messages that Cloudflare bills as one request. Outgoing messages are free. */
+/**
+ * Number of incoming socket messages that Cloudflare bills as one request. Outgoing messages are
+ * free.
+ */
 const MESSAGES_PER_REQUEST = 20
 /** The amount of memory that an awake object is billed for, regardless of its actual use. */
 const OBJECT_GB = 0.128
@@ -31,7 +35,8 @@ export const FREE_PLAN: Usage = {
 }
 
 /**
- * The error messages that users of the Free plan have reported in public issues and logs. Cloudflare's documentation does not list them.
+ * The error messages that users of the Free plan have reported in public issues and logs.
+ * Cloudflare's documentation does not list them.
  */
 const LIMIT_ERRORS: Readonly<Record<keyof Usage, string>> = {
   workerRequests: 'error code: 1027',
@@ -57,15 +62,18 @@ const COUNTERS = [
 ] as const
 
 /**
- * One of `workerRequests`, `calls`, `alarms`, `socketMessages`, `pings`, `wakeUps`, `awakeMs`, `rowsRead`, `rowsWritten` and
- * `storedBytes`.
+ * One of `workerRequests`, `calls`, `alarms`, `socketMessages`, `pings`, `wakeUps`, `awakeMs`,
+ * `rowsRead`, `rowsWritten` and `storedBytes`.
  */
 export type Counter = (typeof COUNTERS)[number]
 type Totals = Record<Counter, number>
 
 /** What Cloudflare would bill, together with the counters from which it is computed. */
 export interface Meters extends Usage, Readonly<Totals> {
-  /** Each counter by route, class or method, for example `by.calls['SignalingRoom.fetch']` and `by.pings.SignalingRoom`. */
+  /**
+   * Each counter by route, class or method, for example `by.calls['SignalingRoom.fetch']` and
+   * `by.pings.SignalingRoom`.
+   */
   readonly by: Readonly<Record<Counter, Readonly<Record<string, number>>>>
 }
 
@@ -84,12 +92,16 @@ export class Ledger {
   /** Returns Cloudflare's error message if one of these meters has reached its daily limit. */
   exceeded(nowMs: number, ...meters: readonly (keyof Usage)[]): string | undefined {
     const used = usageOf(this.#totalsOfDay(nowMs))
-    const meter = meters.find((each) => used[each] >= (this.limits[each] ?? Number.POSITIVE_INFINITY))
+    const meter = meters.find(
+      (each) => used[each] >= (this.limits[each] ?? Number.POSITIVE_INFINITY),
+    )
     return meter && LIMIT_ERRORS[meter]
   }
 
   meters(): Meters {
-    const totals = eachCounter((counter) => Object.values(this.#by[counter]).reduce((a, b) => a + b, 0))
+    const totals = eachCounter((counter) =>
+      Object.values(this.#by[counter]).reduce((a, b) => a + b, 0),
+    )
     return { ...totals, ...usageOf(totals), by: this.#by }
   }
 
@@ -100,7 +112,8 @@ export class Ledger {
 
   #totalsOfDay(nowMs: number): Totals {
     const day = Math.floor(nowMs / DAY_MS)
-    if (day !== this.#day) this.#today = { ...eachCounter(() => 0), storedBytes: this.#today.storedBytes }
+    if (day !== this.#day)
+      this.#today = { ...eachCounter(() => 0), storedBytes: this.#today.storedBytes }
     this.#day = day
     return this.#today
   }
@@ -116,5 +129,8 @@ function usageOf(totals: Totals): Usage {
 }
 
 function eachCounter<Value>(valueFor: (counter: Counter) => Value): Record<Counter, Value> {
-  return Object.fromEntries(COUNTERS.map((name) => [name, valueFor(name)])) as Record<Counter, Value>
+  return Object.fromEntries(COUNTERS.map((name) => [name, valueFor(name)])) as Record<
+    Counter,
+    Value
+  >
 }

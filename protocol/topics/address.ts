@@ -1,14 +1,18 @@
 // The names of a topic and of its relay objects.
 //
-// A topic's relay objects form a tree. The root is named '', a regional node has a name such as 'weur', and their
-// descendants have names such as '.1' or 'weur.3.1'. A node's name therefore identifies both its parent and its region.
+// A topic's relay objects form a tree. The root is named '', a regional node has a name such as
+// 'weur', and their descendants have names such as '.1' or 'weur.3.1'. A node's name therefore
+// identifies both its parent and its region.
 
 import { isRegion, REGIONS, type Region } from '../core/edge/regions.ts'
 
 export interface TopicAddress {
   readonly network: string
   readonly name: string
-  /** Derived from the password, so that each password yields a different topic. Empty for a public topic. */
+  /**
+   * Derived from the password, so that each password yields a different topic. Empty for a public
+   * topic.
+   */
   readonly tag: string
 }
 
@@ -34,8 +38,8 @@ export function parentOf(node: string): string | undefined {
 }
 
 /**
- * Returns the region in which a node runs, or undefined if it is not in a regional subtree. Cloudflare creates a node without a region near
- * its first subscriber.
+ * Returns the region in which a node runs, or undefined if it is not in a regional subtree.
+ * Cloudflare creates a node without a region near its first subscriber.
  */
 export function regionOfNode(node: string): Region | undefined {
   const [region = ''] = node.split('.')
@@ -43,8 +47,8 @@ export function regionOfNode(node: string): Region | undefined {
 }
 
 /**
- * Returns the name of a relay's Durable Object. The topic's name comes last and is the only part that may contain a slash, so every node of
- * every topic gets a unique object name.
+ * Returns the name of a relay's Durable Object. The topic's name comes last and is the only part
+ * that may contain a slash, so every node of every topic gets a unique object name.
  */
 export function relayObjectName({ network, name, tag }: TopicAddress, node: string): string {
   if ((network + node + tag).includes('/'))

@@ -1,14 +1,17 @@
 // A topic-wide rate limit that throttles the busiest senders first.
 //
-// All senders share one token bucket. When the bucket is empty, quiet senders may overdraw it by one extra
-// burst, while busy senders must wait until the debt is repaid. A sender counts as quiet while it uses less
-// than half of its fair share.
+// All senders share one token bucket. When the bucket is empty, quiet senders may overdraw it by
+// one extra burst, while busy senders must wait until the debt is repaid. A sender counts as quiet
+// while it uses less than half of its fair share.
 
 import { FULL, type Rate, take } from '../core/base/token-bucket.ts'
 
 /** Maximum number of tracked senders. Beyond that, the least recently active one is evicted. */
 const SENDERS_MAX = 4_096
-/** A sender counts as active for this long after its last message. The rate is divided among active senders to get the fair share. */
+/**
+ * A sender counts as active for this long after its last message. The rate is divided among active
+ * senders to get the fair share.
+ */
 const ACTIVE_MS = 10_000
 /** How many messages a quiet sender may send in a burst while the topic is at its limit. */
 const QUIET_BURST = 10
@@ -28,19 +31,27 @@ export class FairRate {
     this.#rate = rate
   }
 
-  /** Returns 0 if the message is allowed, and otherwise the number of milliseconds that the sender must wait. */
+  /**
+   * Returns 0 if the message is allowed, and otherwise the number of milliseconds that the sender
+   * must wait.
+   */
   take(sender: string, cost: number, nowMs: number): number {
     const { perSecond, burst } = this.#rate
     const isQuiet = this.#isQuiet(sender, cost, nowMs)
-    const taken = take(this.#paidUntilMs, { perSecond, burst: isQuiet ? 2 * burst : burst }, cost, nowMs)
+    const taken = take(
+      this.#paidUntilMs,
+      { perSecond, burst: isQuiet ? 2 * burst : burst },
+      cost,
+      nowMs,
+    )
     if (!taken.ok) return taken.retryAfterMs
     this.#paidUntilMs = taken.paidUntilMs
     return 0
   }
 
   /**
-   * Charges for a message that another relay object admitted. Such messages can use only half of the extra burst, so that the
-   * other half remains for this object's quiet senders.
+   * Charges for a message that another relay object admitted. Such messages can use only half of
+   * the extra burst, so that the other half remains for this object's quiet senders.
    */
   count(cost: number, nowMs: number): void {
     const { perSecond, burst } = this.#rate

@@ -1,5 +1,6 @@
-// The frames of a topic, used both between a subscriber and its relay and between neighbours. Each frame has a type
-// (1 byte), a length (2 bytes) and a payload. One message on a socket or link may hold several frames.
+// The frames of a topic, used both between a subscriber and its relay and between neighbours. Each
+// frame has a type (1 byte), a length (2 bytes) and a payload. One message on a socket or link may
+// hold several frames.
 
 import { Reader } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
@@ -11,8 +12,13 @@ export const GROUP_BYTES = 8
 const REASONS = ['rate-limited', 'not-allowed', 'stale'] as const
 export type RefusalReason = (typeof REASONS)[number]
 
-/** Messages and keys outlive their batch. They are parsed from a copy, so that the rest of the batch can be freed. */
-const copied = <Value extends { readonly bytes: Uint8Array }>(parse: (bytes: Uint8Array) => Value) =>
+/**
+ * Messages and keys outlive their batch. They are parsed from a copy, so that the rest of the batch
+ * can be freed.
+ */
+const copied = <Value extends { readonly bytes: Uint8Array }>(
+  parse: (bytes: Uint8Array) => Value,
+) =>
   t.mapped(
     t.rest,
     (bytes) => parse(bytes.slice()),
@@ -29,27 +35,38 @@ const reason = t.mapped(
   (name) => REASONS.indexOf(name),
 )
 
-/** Types start at 0xc0, so that they cannot be confused with the core's frames. Append new kinds at the end. */
+/**
+ * Types start at 0xc0, so that they cannot be confused with the core's frames. Append new kinds at
+ * the end.
+ */
 const FRAME = t.union(
   {
     message: { message: MESSAGE },
-    /** A message that subscribers may not receive from the relay. Each neighbour should therefore forward it. */
+    /**
+     * A message that subscribers may not receive from the relay. Each neighbour should therefore
+     * forward it.
+     */
     unrelayed: { message: MESSAGE },
     publisherKey: { publisherKey: copied(parsePublisherKey) },
     wantPublisherKey: { session: t.hex(SESSION_ID_BYTES) },
     have: { ids },
     want: { ids },
     /**
-     * Tells a neighbour whether we want full messages or only ids, and whether we forward messages. The neighbour responds with
-     * `bodies`.
+     * Tells a neighbour whether we want full messages or only ids, and whether we forward messages.
+     * The neighbour responds with `bodies`.
      */
     hello: mode,
     bodies: mode,
     /**
-     * `edgeKey` is the public key with which a closed edge endorses publishers, and `pass` is a newly issued pass. Either may be
-     * empty.
+     * `edgeKey` is the public key with which a closed edge endorses publishers, and `pass` is a
+     * newly issued pass. Either may be empty.
      */
-    welcome: { nowMs: t.u64, node: t.sized(t.text, t.u8), edgeKey: t.sized(t.rest, t.u8), pass: t.text },
+    welcome: {
+      nowMs: t.u64,
+      node: t.sized(t.text, t.u8),
+      edgeKey: t.sized(t.rest, t.u8),
+      pass: t.text,
+    },
     size: { size: t.u32 },
     /** The rooms in which the subscriber finds its neighbours. */
     groups: { home: t.hex(GROUP_BYTES), temporary: t.hex(GROUP_BYTES) },
@@ -78,7 +95,10 @@ export function encodeFrames(frames: readonly TopicFrame[]): Uint8Array<ArrayBuf
 }
 
 /** Returns undefined if a frame is malformed, or if a peer's batch exceeds `PEER_BATCH_MAX`. */
-export function decodeFrames(bytes: Uint8Array, from: 'peer' | 'relay' = 'peer'): TopicFrame[] | undefined {
+export function decodeFrames(
+  bytes: Uint8Array,
+  from: 'peer' | 'relay' = 'peer',
+): TopicFrame[] | undefined {
   if (from === 'peer' && bytes.length > PEER_BATCH_MAX.bytes) return undefined
   return t.unlessMalformed(() => {
     const reader = new Reader(bytes)
@@ -88,7 +108,10 @@ export function decodeFrames(bytes: Uint8Array, from: 'peer' | 'relay' = 'peer')
       const frame = FRAME.read(reader)
       frames.push(frame)
       if ('ids' in frame) lists++
-      if (from === 'peer' && (frames.length > PEER_BATCH_MAX.frames || lists > PEER_BATCH_MAX.lists))
+      if (
+        from === 'peer' &&
+        (frames.length > PEER_BATCH_MAX.frames || lists > PEER_BATCH_MAX.lists)
+      )
         t.badValue()
     }
     return frames
@@ -98,6 +121,7 @@ export function decodeFrames(bytes: Uint8Array, from: 'peer' | 'relay' = 'peer')
 /** Splits the ids into frames of at most `IDS_MAX` ids each. */
 export function idFrames(kind: 'have' | 'want' | 'confirm', ids: readonly string[]): TopicFrame[] {
   const frames: TopicFrame[] = []
-  for (let at = 0; at < ids.length; at += IDS_MAX) frames.push({ kind, ids: ids.slice(at, at + IDS_MAX) })
+  for (let at = 0; at < ids.length; at += IDS_MAX)
+    frames.push({ kind, ids: ids.slice(at, at + IDS_MAX) })
   return frames
 }

@@ -3,56 +3,66 @@
 import type { Rate } from '../core/base/token-bucket.ts'
 
 /**
- * Maximum size of a message body after compression and encryption. The whole message must fit into a frame, whose length field
- * has 16 bits.
+ * Maximum size of a message body after compression and encryption. The whole message must fit into
+ * a frame, whose length field has 16 bits.
  */
 export const BODY_BYTES_MAX = 60 * 1_024
 /** Maximum size of a body after decompression. Subscribers drop messages that inflate beyond it. */
 export const INFLATED_BYTES_MAX = 2 ** 20
-/** Lifetime of a publisher key. To forge messages, an attacker would have to break the Ed25519 key within this time. */
+/**
+ * Lifetime of a publisher key. To forge messages, an attacker would have to break the Ed25519 key
+ * within this time.
+ */
 export const PUBLISHER_KEY_LIFETIME_MS = 3_600_000
 /**
- * Maximum number of publisher keys (5.3 kB each) that a relay object or subscriber caches. An evicted key is requested again
- * when needed.
+ * Maximum number of publisher keys (5.3 kB each) that a relay object or subscriber caches. An
+ * evicted key is requested again when needed.
  */
 export const PUBLISHER_KEYS_MAX = 1_000
 /** The relay refuses messages older than this, so publishers stop resending at the same age. */
 export const RELAYED_AGE_MAX_MS = 60_000
 /**
- * The relay refuses messages that are timestamped more than this far in the future. Publishers synchronize their clocks with
- * the relay.
+ * The relay refuses messages that are timestamped more than this far in the future. Publishers
+ * synchronize their clocks with the relay.
  */
 export const RELAYED_AHEAD_MAX_MS = 15_000
 /**
- * How far back a relay object replays messages to a subscriber that reconnects. The subscriber requests every message since its last sign
- * of life from the old socket. That can be a whole ping interval before the outage. This value covers that interval, an outage of 30 s and
- * the maximum reconnect delay. A subscriber that was disconnected for longer receives `missed`.
+ * How far back a relay object replays messages to a subscriber that reconnects. The subscriber
+ * requests every message since its last sign of life from the old socket. That can be a whole ping
+ * interval before the outage. This value covers that interval, an outage of 30 s and the maximum
+ * reconnect delay. A subscriber that was disconnected for longer receives `missed`.
  */
 export const REPLAY_MS = 90_000
 /**
- * In topics below this size, subscribers are told the exact size, and publishers also send over their direct
- * links.
+ * In topics below this size, subscribers are told the exact size, and publishers also send over
+ * their direct links.
  */
 export const SMALL_TOPIC_BELOW = 10
 /** The rate limit of a single publisher. A `send` that exceeds it fails with `rate-limited`. */
 export const PUBLISH_RATE: Rate = { perSecond: 100, burst: 200 }
-/** Interval at which a subscriber pings its relay. Cloudflare answers these pings without waking the Durable Object. */
+/**
+ * Interval at which a subscriber pings its relay. Cloudflare answers these pings without waking the
+ * Durable Object.
+ */
 export const TOPIC_PING_MS = 30_000
 /**
- * Approximate number of subscribers that send a `sweep` with their next ping, whatever the topic's size. A relay has no timer, so an idle
- * topic would otherwise keep counting subscribers that have vanished.
+ * Approximate number of subscribers that send a `sweep` with their next ping, whatever the topic's
+ * size. A relay has no timer, so an idle topic would otherwise keep counting subscribers that have
+ * vanished.
  */
 export const TOPIC_SWEEPERS = 3
 /** Maximum number of ids in one `have` or `want` frame. A longer frame is malformed. */
 export const IDS_MAX = 64
 /**
- * Limits one batch of frames from a peer: its size, its number of frames, and how many of those frames are lists of ids. These limits bound
- * the cost of decoding, because a batch is decoded before any rate limit applies.
+ * Limits one batch of frames from a peer: its size, its number of frames, and how many of those
+ * frames are lists of ids. These limits bound the cost of decoding, because a batch is decoded
+ * before any rate limit applies.
  */
 export const PEER_BATCH_MAX = { bytes: 512 * 1_024, frames: 512, lists: 16 } as const
 
 /**
- * Rate limits charge one unit per kilobyte, and at least one per message, so that they also limit bandwidth.
+ * Rate limits charge one unit per kilobyte, and at least one per message, so that they also limit
+ * bandwidth.
  */
 export function costOf({ bytes }: { readonly bytes: Uint8Array }): number {
   return Math.max(1, bytes.length / 1_024)

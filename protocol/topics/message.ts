@@ -4,9 +4,10 @@
 //            on a closed edge also: the edge's signature 64, the user as JSON
 //   message  session 8, time 4, flags 1, id of the previous message 12, body, Ed25519 signature 64
 //
-// A session is the lifetime of one publisher key. The session id and the time together form the message id. The time is on the
-// edge's clock, in ms modulo 2^32, and increases with each message of a session. Each message also names the publisher's previous
-// reliable message, so that subscribers can detect gaps. That field is all zeros if there is no previous message.
+// A session is the lifetime of one publisher key. The session id and the time together form the
+// message id. The time is on the edge's clock, in ms modulo 2^32, and increases with each message
+// of a session. Each message also names the publisher's previous reliable message, so that
+// subscribers can detect gaps. That field is all zeros if there is no previous message.
 
 import { Reader, WireError } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
@@ -20,8 +21,8 @@ export const SESSION_ID_BYTES = 8
 export const ID_BYTES = SESSION_ID_BYTES + 4
 export const ED25519 = { publicKey: 32, signature: 64 } as const
 /**
- * The size of a publisher key's claim, which consists of the session id, peer id, expiry and Ed25519 key. The peer and the edge sign the
- * claim.
+ * The size of a publisher key's claim, which consists of the session id, peer id, expiry and
+ * Ed25519 key. The peer and the edge sign the claim.
  */
 export const CLAIM_BYTES = SESSION_ID_BYTES + SIZES.hash + 8 + ED25519.publicKey
 /** The size of a publisher key without the edge's endorsement. */
@@ -89,11 +90,16 @@ export function messageHeader(
   previousId = NO_ID,
 ): Uint8Array {
   const flags =
-    PRIORITIES.indexOf(priority) | (isReliable ? 0 : FLAG.unreliable) | (isCompressed ? FLAG.compressed : 0)
+    PRIORITIES.indexOf(priority) |
+    (isReliable ? 0 : FLAG.unreliable) |
+    (isCompressed ? FLAG.compressed : 0)
   return t.encode(HEADER, { session, time: timeMs % 2 ** 32, flags, previousId }, BODY_AT)
 }
 
-/** Returns the id of the reliable message that the same client sent before this one, if there is one. */
+/**
+ * Returns the id of the reliable message that the same client sent before this one, if there is
+ * one.
+ */
 export function previousIdOf({ bytes }: TopicMessage): string | undefined {
   const id = bytes.subarray(PREVIOUS_AT, BODY_AT)
   return id.some((byte) => byte !== 0) ? toHex(id) : undefined
@@ -108,8 +114,8 @@ export function partsOf({ bytes }: TopicMessage): { header: Uint8Array; body: Ui
 }
 
 /**
- * Recovers the full timestamp from the 32 bits in an id, by choosing the matching time that is closest to
- * `nowMs`.
+ * Recovers the full timestamp from the 32 bits in an id, by choosing the matching time that is
+ * closest to `nowMs`.
  */
 export function timeOf(id: string, nowMs: number): number {
   const wholeMs = Math.floor(nowMs)

@@ -1,7 +1,8 @@
-// The rules of a closed edge's user directory, which maps each user id to the peer id of the user's identity, and back. Decision 46
-// explains the design.
+// The rules of a closed edge's user directory, which maps each user id to the peer id of the user's
+// identity, and back. Decision 46 explains the design.
 //
-// Invariants: a user has one identity at a time, an identity belongs to one user forever, and a replaced identity never comes back.
+// Invariants: a user has one identity at a time, an identity belongs to one user forever, and a
+// replaced identity never comes back.
 
 import type { Access } from '../core/access/access.ts'
 import { utf8 } from '../core/base/bytes.ts'
@@ -11,13 +12,22 @@ import { SIZES } from '../core/crypto/suite.ts'
 import { RETENTION_DAYS_MAX } from '../core/edge/budget/limits.ts'
 import { type PeerId, parsePeerId } from '../core/identity/peer-id.ts'
 
-/** A token is fresh for this long after it was issued. The margin allows for a wrong clock on the application's server. */
+/**
+ * A token is fresh for this long after it was issued. The margin allows for a wrong clock on the
+ * application's server.
+ */
 export const TOKEN_FRESH_MS = 300_000
-/** Maximum age of a Worker's copy of an entry, and so the longest delay before it refuses a revoked token or a replaced identity. */
+/**
+ * Maximum age of a Worker's copy of an entry, and so the longest delay before it refuses a revoked
+ * token or a replaced identity.
+ */
 export const ENTRY_CACHE_MS = 10_000
 /** Maximum size of the note that a replacement leaves for the user's other devices. */
 export const NOTE_BYTES_MAX = 4 * KIB
-/** How many replaced identities an entry remembers. An older one is treated like an identity that never enrolled. */
+/**
+ * How many replaced identities an entry remembers. An older one is treated like an identity that
+ * never enrolled.
+ */
 export const PREVIOUS_IDS_MAX = 32
 /** The cost of writing an entry and its reverse entry, and of listing both objects for backups. */
 export const entryCost = (bytes: number) => ({
@@ -35,16 +45,24 @@ export interface UserRecord {
 }
 
 export interface UserEntry extends UserRecord {
-  /** Opaque data from the last replacement, in base64url. Only the user can read it from the edge. */
+  /**
+   * Opaque data from the last replacement, in base64url. Only the user can read it from the edge.
+   */
   readonly note?: string | undefined
-  /** Tokens that were issued before this time are refused. It is measured by the clock that issues the tokens. */
+  /**
+   * Tokens that were issued before this time are refused. It is measured by the clock that issues
+   * the tokens.
+   */
   readonly tokensFromMs: number
 }
 
 /** The context in which an identity signs its sealing key. */
 export const SEALING_KEY_CONTEXT = utf8('waypost/1 user sealing key')
 
-/** An identity's public keys, and its signature over the sealing key. Clients verify them, and the edge only stores them. */
+/**
+ * An identity's public keys, and its signature over the sealing key. Clients verify them, and the
+ * edge only stores them.
+ */
 export const PUBLISHED_KEYS = t.record({
   signingKey: t.bytes(SIZES.signaturePublicKey),
   sealingKey: t.bytes(SIZES.kemPublicKey),
@@ -56,7 +74,10 @@ export const KEYS_LENGTH = Math.ceil(
   ((SIZES.signaturePublicKey + SIZES.kemPublicKey + SIZES.signature) * 4) / 3,
 )
 
-/** A replacement cannot be undone. So unless the application says otherwise, only a token without any restriction can make one. */
+/**
+ * A replacement cannot be undone. So unless the application says otherwise, only a token without
+ * any restriction can make one.
+ */
 export function mayReplaceIdentity({
   mayReplaceIdentity,
   rooms,
@@ -68,8 +89,9 @@ export function mayReplaceIdentity({
 }
 
 /**
- * Says which lookups a token needs. Mail and documents name users and show the users of peers. A room needs only the first kind, for the
- * members of an agreement. A guest without mail needs neither.
+ * Says which lookups a token needs. Mail and documents name users and show the users of peers. A
+ * room needs only the first kind, for the members of an agreement. A guest without mail needs
+ * neither.
  */
 export function lookupsOf({ userId, rights = ['join', 'mail'], rooms, documents }: Access) {
   const isMember = userId !== undefined && rights.includes('join')
@@ -81,7 +103,10 @@ export interface EnrolRequest {
   /** The identity's `PUBLISHED_KEYS` in base64url. */
   readonly keys?: string
   readonly device: PeerId
-  /** The identities that the caller wants to replace. A list repeats, at a second edge, a replacement that was made at the first. */
+  /**
+   * The identities that the caller wants to replace. A list repeats, at a second edge, a
+   * replacement that was made at the first.
+   */
   readonly replaces: 'any' | readonly PeerId[]
   readonly note?: string | undefined
   /** Whether to remove the least recently seen device if the user has too many. */
@@ -98,21 +123,33 @@ export interface Applicant {
 
 export type EnrolRefusal = 'identity-conflict' | 'identity-replaced' | 'token-stale' | 'not-allowed'
 
-/** One shard of the directory. It holds the entries of some users, and the reverse entries of some identities. */
+/**
+ * One shard of the directory. It holds the entries of some users, and the reverse entries of some
+ * identities.
+ */
 export interface DirectoryService {
   entry(userId: string): UserEntry | undefined
-  /** Returns the user who has claimed this identity. The claim counts only if that user's entry confirms it. */
+  /**
+   * Returns the user who has claimed this identity. The claim counts only if that user's entry
+   * confirms it.
+   */
   claimant(id: PeerId): string | undefined
   /** Records the claim unless there is one already. Returns the user whose claim stands. */
   claim(id: PeerId, userId: string, keys?: string): string
   keysOf(id: PeerId): string | undefined
   enrol(applicant: Applicant, request: EnrolRequest): UserEntry | EnrolRefusal
   revokeTokens(userId: string, beforeMs: number): void
-  /** Counts a voucher. Returns false, and writes nothing, if that would exceed a quota. One shard counts for the whole network. */
+  /**
+   * Counts a voucher. Returns false, and writes nothing, if that would exceed a quota. One shard
+   * counts for the whole network.
+   */
   takeVoucher(accounts: string[], quota: number): boolean
 }
 
-/** Returns true if a token is recent enough, and was not revoked, to enrol, remove or replace something. */
+/**
+ * Returns true if a token is recent enough, and was not revoked, to enrol, remove or replace
+ * something.
+ */
 export function isFresh(issuedAtMs: number, nowMs: number, tokensFromMs = 0): boolean {
   return Math.abs(nowMs - issuedAtMs) <= TOKEN_FRESH_MS && issuedAtMs >= tokensFromMs
 }
@@ -126,11 +163,13 @@ export function enrol(
 ): UserEntry | EnrolRefusal {
   if (entry?.id === id) return entry
   if (entry?.previousIds.includes(id)) return 'identity-replaced'
-  if (entry !== undefined && replaces !== 'any' && !replaces.includes(entry.id)) return 'identity-conflict'
+  if (entry !== undefined && replaces !== 'any' && !replaces.includes(entry.id))
+    return 'identity-conflict'
   if (!isFresh(issuedAtMs, nowMs, entry?.tokensFromMs)) return 'token-stale'
   if (entry === undefined) return { userId, id, previousIds: [], note, tokensFromMs: 0 }
   if (!mayReplace) return 'not-allowed'
-  // Whoever stole the old identity may have stolen a token with it, so a replacement also revokes all earlier tokens.
+  // Whoever stole the old identity may have stolen a token with it, so a replacement also revokes
+  // all earlier tokens.
   const previousIds = [...entry.previousIds, entry.id].slice(-PREVIOUS_IDS_MAX)
   return { userId, id, previousIds, note, tokensFromMs: issuedAtMs }
 }
@@ -146,8 +185,9 @@ export function shardName(network: string, key: string): string {
 }
 
 /**
- * Returns the number that two users compare to verify each other's identities. Each identity contributes 20 digits (66 bits) of its id,
- * which is a hash of its key. One hash over both ids would need twice the digits, because an attacker in the middle chooses two keys.
+ * Returns the number that two users compare to verify each other's identities. Each identity
+ * contributes 20 digits (66 bits) of its id, which is a hash of its key. One hash over both ids
+ * would need twice the digits, because an attacker in the middle chooses two keys.
  */
 export function safetyNumber(one: string, other: string): string {
   const digitsOf = (id: string) =>

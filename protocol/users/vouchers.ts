@@ -1,12 +1,17 @@
-// The quota for vouchers, with which an established peer spares a newcomer the proof of work. Decision 57 explains the design.
+// The quota for vouchers, with which an established peer spares a newcomer the proof of work.
+// Decision 57 explains the design.
 //
-// Identities are cheap, so a quota per identity alone would let each vouched identity vouch for more. Every voucher therefore also counts
-// against the sponsor's address (or user, on a closed edge), and against a total for the network.
+// Identities are cheap, so a quota per identity alone would let each vouched identity vouch for
+// more. Every voucher therefore also counts against the sponsor's address (or user, on a closed
+// edge), and against a total for the network.
 
 import { DAY_MS } from '../core/base/units.ts'
 import { integer } from '../core/edge/settings/setting-types.ts'
 
-/** Maximum number of vouchers that a network issues in a day. This also bounds the size of the stored counts. */
+/**
+ * Maximum number of vouchers that a network issues in a day. This also bounds the size of the
+ * stored counts.
+ */
 export const VOUCHERS_TOTAL_MAX = 1_000
 export const VOUCHER_COST = { rows: 2, bytes: 128, retentionDays: 1 }
 
@@ -15,17 +20,30 @@ export const VOUCHER_SETTINGS = {
     '[Vouchers](guides/access.md#vouch-for-a-newcomer) that one peer, and one address or user, can get per day. 0 disables vouching',
     { default: 0, min: 0, max: VOUCHERS_TOTAL_MAX },
   ),
-  VOUCH_AFTER_MS: integer('Minimum age of an identity that vouches', { default: DAY_MS, min: 0, max: 1e10 }),
+  VOUCH_AFTER_MS: integer('Minimum age of an identity that vouches', {
+    default: DAY_MS,
+    min: 0,
+    max: 1e10,
+  }),
 }
 
 /** A voucher that has been issued, with the accounts that it counts against. */
 export type IssuedVoucher = { readonly day: number; readonly accounts: readonly string[] }
 
-/** Returns today's vouchers including a new one, or undefined if any of its accounts or the network has used up its quota. */
-export function addVoucher(issued: IssuedVoucher[], accounts: string[], quota: number, nowMs: number) {
+/**
+ * Returns today's vouchers including a new one, or undefined if any of its accounts or the network
+ * has used up its quota.
+ */
+export function addVoucher(
+  issued: IssuedVoucher[],
+  accounts: string[],
+  quota: number,
+  nowMs: number,
+) {
   const day = Math.floor(nowMs / DAY_MS)
   const today = issued.filter((voucher) => voucher.day === day)
-  const isSpent = (account: string) => today.filter((each) => each.accounts.includes(account)).length >= quota
+  const isSpent = (account: string) =>
+    today.filter((each) => each.accounts.includes(account)).length >= quota
   return today.length >= VOUCHERS_TOTAL_MAX || accounts.some(isSpent)
     ? undefined
     : [...today, { day, accounts }]

@@ -5,7 +5,10 @@ import type { Measurement, Scenario } from './scenarios.ts'
 
 export type Result = Pick<Scenario, 'title' | 'unit'> & Measurement
 
-/** The Workers Paid plan in US dollars, as of 2026-11-21: the amount included each month, and the price of each further million. */
+/**
+ * The Workers Paid plan in US dollars, as of 2026-11-21: the amount included each month, and the
+ * price of each further million.
+ */
 const PLAN_DOLLARS = 5
 const METERS = [
   { name: 'workerRequests', title: 'Worker requests', included: 10e6, perMillion: 0.3 },
@@ -21,7 +24,9 @@ const HOURS_PER_USER = 2
 const format = (value: number) => value.toLocaleString('en-US', { maximumSignificantDigits: 3 })
 
 function table(titles: readonly string[], rows: readonly (readonly string[])[]): string {
-  return [titles, titles.map(() => '---'), ...rows].map((cells) => `| ${cells.join(' | ')} |`).join('\n')
+  return [titles, titles.map(() => '---'), ...rows]
+    .map((cells) => `| ${cells.join(' | ')} |`)
+    .join('\n')
 }
 
 export function tables(results: readonly Result[]): string {
@@ -46,11 +51,17 @@ function projection({ title, meters, units }: Result): string[] {
   }))
   const shares = day.map(({ name, used }) => used / FREE_PLAN[name])
   const dollars = day.reduce(
-    (sum, { used, included, perMillion }) => sum + (Math.max(0, 30 * used - included) / 1e6) * perMillion,
+    (sum, { used, included, perMillion }) =>
+      sum + (Math.max(0, 30 * used - included) / 1e6) * perMillion,
     PLAN_DOLLARS,
   )
   const percentages = shares.map((share) => `${Math.round(100 * share)}%`)
-  return [title, ...percentages, format(Math.floor(USERS / Math.max(...shares))), `$${dollars.toFixed(2)}`]
+  return [
+    title,
+    ...percentages,
+    format(Math.floor(USERS / Math.max(...shares))),
+    `$${dollars.toFixed(2)}`,
+  ]
 }
 
 /** Lists each counter of a whole run by route, class and method, largest first. */

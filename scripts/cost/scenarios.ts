@@ -1,5 +1,6 @@
-// The scenarios that `npm run cost` measures. Most cover one session of ten users, from when they connect until the edge is idle again.
-// Each scenario also checks that its work was done, so that a broken scenario cannot report a misleadingly low cost.
+// The scenarios that `npm run cost` measures. Most cover one session of ten users, from when they
+// connect until the edge is idle again. Each scenario also checks that its work was done, so that a
+// broken scenario cannot report a misleadingly low cost.
 
 import { chromium } from 'playwright-core'
 import type { Meters } from '../../cli/test-edge.ts'
@@ -83,8 +84,13 @@ async function chat(simulation: Simulation): Promise<Measurement> {
     })
     for (const { waypost } of users) await waypost.close()
   })
-  check(paths.length === sent * (USERS.length - 1), `${sent} messages had ${paths.length} deliveries`)
-  const directPercent = Math.round((100 * paths.filter((via) => via === 'direct').length) / paths.length)
+  check(
+    paths.length === sent * (USERS.length - 1),
+    `${sent} messages had ${paths.length} deliveries`,
+  )
+  const directPercent = Math.round(
+    (100 * paths.filter((via) => via === 'direct').length) / paths.length,
+  )
   return { meters, units: userHours(simulation), note: `${directPercent}% direct` }
 }
 
@@ -113,7 +119,10 @@ async function documents(simulation: Simulation): Promise<Measurement> {
   return { meters, units: userHours(simulation) }
 }
 
-/** Connects each user for the first time, which creates a persistent identity. Returns the users' peer ids. */
+/**
+ * Connects each user for the first time, which creates a persistent identity. Returns the users'
+ * peer ids.
+ */
 function firstVisits(simulation: Simulation): Promise<string[]> {
   return arrive(simulation, USERS, async (user) => {
     await using waypost = await simulation.connect(user, true)
@@ -190,7 +199,12 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
     closed: true,
     run: chat,
   },
-  'closed-relayed': { title: 'Relayed chat, closed edge', unit: 'user-hour', closed: true, run: chat },
+  'closed-relayed': {
+    title: 'Relayed chat, closed edge',
+    unit: 'user-hour',
+    closed: true,
+    run: chat,
+  },
   documents: { title: 'A shared document', unit: 'user-hour', direct: true, run: documents },
   mail: { title: 'Mail to offline users', unit: 'user-hour', run: mail },
   'new-users': { title: 'First visit with an identity', unit: 'user', run: newUsers },

@@ -1,8 +1,10 @@
-// Runs real clients against the packaged edge in the production-like mode, using the default intervals but an accelerated clock.
+// Runs real clients against the packaged edge in the production-like mode, using the default
+// intervals but an accelerated clock.
 //
-// The clocks of the edge and of this process move forward together, one second at a time. After each step, the simulation waits until
-// both sides have finished the work that became due, so that no request is in flight during a jump. The clock of the whole process is
-// replaced, which is why each scenario runs in a process of its own.
+// The clocks of the edge and of this process move forward together, one second at a time. After
+// each step, the simulation waits until both sides have finished the work that became due, so that
+// no request is in flight during a jump. The clock of the whole process is replaced, which is why
+// each scenario runs in a process of its own.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -18,7 +20,10 @@ import { connect as connectByRelay } from '../../test/support/relay-client.ts'
 
 const STEP_MS = 1_000
 const TOKEN_SECRET = 'a secret for measuring costs that no deployment has'
-/** The process counts as idle if its event loop utilization during a short pause is below this value. */
+/**
+ * The process counts as idle if its event loop utilization during a short pause is below this
+ * value.
+ */
 const IDLE_UTILIZATION = 0.25
 const IDLE_CHECKS_MAX = 200
 
@@ -51,14 +56,22 @@ export class Simulation implements AsyncDisposable {
   }
 
   static async start(setup: Setup, pace: Pace): Promise<Simulation> {
-    // A low difficulty does not affect the results, because verifying a proof of work always costs the edge the same.
+    // A low difficulty does not affect the results, because verifying a proof of work always costs
+    // the edge the same.
     const vars = { PROOF_OF_WORK_BITS: 4, ...(setup.closed && { TOKEN_SECRET }) }
-    const edge = await startEdge({ cloud: true, vars, onLog: (line) => process.stderr.write(`${line}\n`) })
+    const edge = await startEdge({
+      cloud: true,
+      vars,
+      onLog: (line) => process.stderr.write(`${line}\n`),
+    })
     installClock()
     return new Simulation(edge, setup, pace)
   }
 
-  /** Connects a user from a separate IP address. With `hasIdentity`, the user has a persistent identity and a mailbox. */
+  /**
+   * Connects a user from a separate IP address. With `hasIdentity`, the user has a persistent
+   * identity and a mailbox.
+   */
   connect(user: string, hasIdentity = false): Promise<Waypost> {
     const { closed, direct } = this.#setup
     const options = {

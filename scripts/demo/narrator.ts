@@ -1,5 +1,6 @@
-// Prints the tour, and waits for the outcomes that its steps check. A check polls until it holds, so a slow machine only makes the tour
-// longer. The deadline counts from the last progress, and exists to report a step that will never finish.
+// Prints the tour, and waits for the outcomes that its steps check. A check polls until it holds,
+// so a slow machine only makes the tour longer. The deadline counts from the last progress, and
+// exists to report a step that will never finish.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { styleText } from 'node:util'
@@ -29,7 +30,10 @@ export class Narrator {
   }
 
   /** Introduces a step, and runs it. */
-  async tell({ title, story }: { title: string; story: string }, run: () => Promise<void>): Promise<void> {
+  async tell(
+    { title, story }: { title: string; story: string },
+    run: () => Promise<void>,
+  ): Promise<void> {
     this.#print(styleText('bold', `\n[${++this.#step}/${this.#steps}] ${title}`))
     this.#print(story.replace(/\s*(.{1,90})(?:\s|$)/g, '  $1\n'))
     await this.#wait(this.#pauseMs)
@@ -40,18 +44,26 @@ export class Narrator {
   /** Prints a statement if it is true, and fails the tour otherwise. */
   check(isTrue: boolean, statement: string): void {
     if (!isTrue) throw new Error(`this check did not hold: ${statement}`)
-    this.#print(`  ${styleText('green', '✓')} ${statement} ${styleText('dim', `(${this.seconds} s)`)}`)
+    this.#print(
+      `  ${styleText('green', '✓')} ${statement} ${styleText('dim', `(${this.seconds} s)`)}`,
+    )
   }
 
   /** Shows a progress bar until `count()` reaches `total`, and then prints the statement. */
-  async until(statement: string, total: number, count: () => number | Promise<number>): Promise<void> {
+  async until(
+    statement: string,
+    total: number,
+    count: () => number | Promise<number>,
+  ): Promise<void> {
     let loggedMs = performance.now()
     let best = { done: 0, atMs: loggedMs }
     for (let done = await count(); done < total; done = await count()) {
       const nowMs = performance.now()
       if (done > best.done) best = { done, atMs: nowMs }
       if (nowMs - best.atMs > DEADLINE_MS)
-        throw new Error(`no progress for ${DEADLINE_MS / 1_000} s, at ${done} of ${total}: ${statement}`)
+        throw new Error(
+          `no progress for ${DEADLINE_MS / 1_000} s, at ${done} of ${total}: ${statement}`,
+        )
       const bar = '█'.repeat(Math.floor((BAR_WIDTH * done) / total)).padEnd(BAR_WIDTH, '░')
       if (process.stdout.isTTY) this.#print(`  ${bar} ${done}/${total}`, '')
       else if (nowMs - loggedMs > LOG_EVERY_MS) {
@@ -64,7 +76,11 @@ export class Narrator {
   }
 
   /** Waits until the condition holds for every item at the same time. */
-  untilAll<Item>(statement: string, items: readonly Item[], holds: (item: Item) => boolean): Promise<void> {
+  untilAll<Item>(
+    statement: string,
+    items: readonly Item[],
+    holds: (item: Item) => boolean,
+  ): Promise<void> {
     return this.until(statement, items.length, () => items.filter(holds).length)
   }
 

@@ -1,6 +1,7 @@
-// The network of the demo: a local edge, and Node peers in three tiers that all subscribe to one topic. The peers use only the package's
-// entry points, which are imported from source here (client/node.ts is `waypost/node`, for example). Everything is stored in a temporary
-// folder, so each run starts from nothing.
+// The network of the demo: a local edge, and Node peers in three tiers that all subscribe to one
+// topic. The peers use only the package's entry points, which are imported from source here
+// (client/node.ts is `waypost/node`, for example). Everything is stored in a temporary folder, so
+// each run starts from nothing.
 
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -18,7 +19,10 @@ import { DEADLINE_MS } from './narrator.ts'
 /** Options for calls whose default timeout of 30 s may be too short on a busy machine. */
 export const PATIENT = { timeoutMs: DEADLINE_MS }
 
-/** Desktops and phones stand in for browsers, so they open no TCP port. Phones keep three links, as they do in a browser. */
+/**
+ * Desktops and phones stand in for browsers, so they open no TCP port. Phones keep three links, as
+ * they do in a browser.
+ */
 export const TIERS = {
   server: { count: 4, settings: {} },
   desktop: { count: 4, settings: {} },
@@ -27,8 +31,8 @@ export const TIERS = {
 export type Tier = keyof typeof TIERS
 
 /**
- * All peers share one thread here, which adds to the round trips that they measure. So a cluster may be much wider than the default of
- * 50 ms, and links ping less often and are more patient.
+ * All peers share one thread here, which adds to the round trips that they measure. So a cluster
+ * may be much wider than the default of 50 ms, and links ping less often and are more patient.
  */
 const SHARED_SETTINGS = {
   clusters: 'on',
@@ -38,7 +42,10 @@ const SHARED_SETTINGS = {
   failMs: 60_000,
 } as const
 
-/** The peers that exchange mail. They have persistent identities, so they keep their ids when they restart. */
+/**
+ * The peers that exchange mail. They have persistent identities, so they keep their ids when they
+ * restart.
+ */
 export const CORRESPONDENTS = ['desktop-1', 'phone-1']
 
 const TALK_EVERY_MS = 2_000
@@ -71,7 +78,10 @@ export class Network {
     this.url = `http://localhost:${port}`
   }
 
-  /** Starts the edge in the same way as `npx waypost dev`. After a restart, it has the same secrets and stored data. */
+  /**
+   * Starts the edge in the same way as `npx waypost dev`. After a restart, it has the same secrets
+   * and stored data.
+   */
   async startEdge(): Promise<void> {
     const stateFolder = join(this.#folder, 'edge')
     mkdirSync(stateFolder, { recursive: true })
@@ -80,13 +90,20 @@ export class Network {
       ADMIN_TOKEN: this.adminToken,
       FEATURES: '*',
       AGREEMENT_ROOMS: 'servers',
-      // The dashboard shows the network without a token, and is a few seconds behind it instead of a few minutes.
+      // The dashboard shows the network without a token, and is a few seconds behind it instead of
+      // a few minutes.
       NETWORK_VIEW: 'open',
       REPORT_EVERY_MS: 5_000,
       // Peers on one machine need no STUN server, so the demo works without the internet.
       ICE_SERVERS: '[]',
     }
-    this.#edge = await startLocalEdge({ project: root, port: this.#port, stateFolder, name: 'demo', vars })
+    this.#edge = await startLocalEdge({
+      project: root,
+      port: this.#port,
+      stateFolder,
+      name: 'demo',
+      vars,
+    })
   }
 
   /** Ends the edge's process with SIGKILL, so that it cannot warn anyone. */
@@ -100,7 +117,8 @@ export class Network {
       headers: { Authorization: `Bearer ${this.adminToken}`, 'Content-Type': 'application/json' },
       ...(body && { method: 'POST', body: JSON.stringify(body) }),
     })
-    if (!response.ok) throw new Error(`${path} answered ${response.status}: ${await response.text()}`)
+    if (!response.ok)
+      throw new Error(`${path} answered ${response.status}: ${await response.text()}`)
     return (await response.json()) as Answer
   }
 
@@ -113,12 +131,15 @@ export class Network {
   }
 
   /**
-   * Subscribes ten listeners without direct links while `action` runs. A topic with fewer than ten subscribers is a full mesh, and stays
-   * one for a minute after it has grown. Without the listeners, the first peers would therefore connect to all later ones, which is more
-   * than one thread can carry on a slow machine.
+   * Subscribes ten listeners without direct links while `action` runs. A topic with fewer than ten
+   * subscribers is a full mesh, and stays one for a minute after it has grown. Without the
+   * listeners, the first peers would therefore connect to all later ones, which is more than one
+   * thread can carry on a slow machine.
    */
   async withListeners(action: () => Promise<void>): Promise<void> {
-    const listeners = await Promise.all(Array.from({ length: 10 }, () => this.connect({ relayOnly: true })))
+    const listeners = await Promise.all(
+      Array.from({ length: 10 }, () => this.connect({ relayOnly: true })),
+    )
     await Promise.all(listeners.map((each) => openTopic(each, 'news', PATIENT)))
     await action()
     await Promise.all(listeners.map((each) => each.close()))
@@ -128,7 +149,10 @@ export class Network {
   async start(tier: Tier, name: string): Promise<DemoPeer> {
     // WebRTC is an optional dependency in Node. Where it is missing, all tiers use TCP.
     const tcp = tier === 'server' || nodeStatus(this.first('server').waypost).webrtc !== 'on'
-    const waypost = await this.connect({ tcp, ...(CORRESPONDENTS.includes(name) && { identity: name }) })
+    const waypost = await this.connect({
+      tcp,
+      ...(CORRESPONDENTS.includes(name) && { identity: name }),
+    })
     await configure(waypost, { ...SHARED_SETTINGS, ...TIERS[tier].settings })
     const news = await openTopic<string>(waypost, 'news', PATIENT)
     const peer: DemoPeer = { name, tier, waypost, news, received: new Map() }
@@ -150,7 +174,10 @@ export class Network {
     return this.all(tier)[0] as DemoPeer
   }
 
-  /** Lets the peers take turns at publishing, so that the dashboard has traffic to show after the tour. */
+  /**
+   * Lets the peers take turns at publishing, so that the dashboard has traffic to show after the
+   * tour.
+   */
   keepTalking(): void {
     let turn = 0
     this.#talking = setInterval(() => {
@@ -164,7 +191,10 @@ export class Network {
   async close(): Promise<void> {
     clearInterval(this.#talking)
     this.#talking = undefined
-    await Promise.race([Promise.allSettled(this.#clients.map((each) => each.close())), sleep(CLOSE_MS_MAX)])
+    await Promise.race([
+      Promise.allSettled(this.#clients.map((each) => each.close())),
+      sleep(CLOSE_MS_MAX),
+    ])
     await this.killEdge()
     rmSync(this.#folder, { recursive: true, force: true, maxRetries: 3 })
   }
@@ -182,6 +212,8 @@ interface Report {
 }
 
 export const reportOf = ({ waypost }: DemoPeer) => waypost.status().report as Report
-export const neighboursOf = (peer: DemoPeer) => reportOf(peer).connections?.overlays[0]?.neighbours ?? 0
-export const hubsOf = (peer: DemoPeer) => reportOf(peer).connections?.overlays[0]?.cluster?.hubs ?? []
+export const neighboursOf = (peer: DemoPeer) =>
+  reportOf(peer).connections?.overlays[0]?.neighbours ?? 0
+export const hubsOf = (peer: DemoPeer) =>
+  reportOf(peer).connections?.overlays[0]?.cluster?.hubs ?? []
 export const directLinksOf = ({ waypost }: DemoPeer) => nodeStatus(waypost).connections

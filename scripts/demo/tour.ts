@@ -1,4 +1,5 @@
-// The steps of the demo, in order. Each one uses the public API as an application would, and checks its own result.
+// The steps of the demo, in order. Each one uses the public API as an application would, and checks
+// its own result.
 
 import { randomBytes } from 'node:crypto'
 import { openAgreement } from '../../client/agreement/index.ts'
@@ -29,14 +30,20 @@ interface Step {
 const sum = (numbers: readonly number[]) => numbers.reduce((total, each) => total + each, 0)
 const isInMesh = (peer: DemoPeer) => neighboursOf(peer) >= 2 && directLinksOf(peer).length >= 2
 
-/** Waits until the edge, and with it the dashboard, knows about every peer and about their links. */
+/**
+ * Waits until the edge, and with it the dashboard, knows about every peer and about their links.
+ */
 async function untilReported(network: Network, narrator: Narrator): Promise<void> {
   const { length } = network.peers
-  await narrator.until(`GET /network/health reports the mesh of ${length} peers`, length, async () => {
-    type Health = { meshes: { members: number }; links: { direct: number } }
-    const { meshes, links } = await network.request<Health>('/network/health')
-    return Math.min(meshes.members, links.direct)
-  })
+  await narrator.until(
+    `GET /network/health reports the mesh of ${length} peers`,
+    length,
+    async () => {
+      type Health = { meshes: { members: number }; links: { direct: number } }
+      const { meshes, links } = await network.request<Health>('/network/health')
+      return Math.min(meshes.members, links.direct)
+    },
+  )
 }
 
 /** Starts each peer once the previous one has its links, so that the handshakes do not pile up. */
@@ -59,12 +66,19 @@ const mesh: Step = {
     'secure each link with ML-KEM and ML-DSA. Watch the graph grow in the dashboard.',
   async run(network, narrator) {
     await network.withListeners(() => startTiers(network, narrator))
-    await narrator.untilAll('every peer has direct links to at least two neighbours', network.peers, isInMesh)
+    await narrator.untilAll(
+      'every peer has direct links to at least two neighbours',
+      network.peers,
+      isInMesh,
+    )
     const ends = network.peers.flatMap(directLinksOf)
-    const [tcp, all] = [ends.filter(({ transport }) => transport === 'tcp'), ends].map(({ length }) =>
-      Math.ceil(length / 2),
+    const [tcp, all] = [ends.filter(({ transport }) => transport === 'tcp'), ends].map(
+      ({ length }) => Math.ceil(length / 2),
     ) as [number, number]
-    narrator.check(all > 0, `there are ${all} direct links so far: ${tcp} by TCP and ${all - tcp} by WebRTC`)
+    narrator.check(
+      all > 0,
+      `there are ${all} direct links so far: ${tcp} by TCP and ${all - tcp} by WebRTC`,
+    )
     await untilReported(network, narrator)
   },
 }
@@ -95,14 +109,21 @@ const content: Step = {
     const [ownerDht, dht] = await Promise.all([openDht(owner.waypost), openDht(reader.waypost)])
     const bytes = randomBytes(600_000)
     await owner.waypost.join('library')
-    await ownerDht.publish('latest', await ownerDht.put(bytes, { hash: 'blake3', ...PATIENT }), PATIENT)
+    await ownerDht.publish(
+      'latest',
+      await ownerDht.put(bytes, { hash: 'blake3', ...PATIENT }),
+      PATIENT,
+    )
     await ownerDht.announce({ capabilities: ['models'], rooms: ['library'] }, PATIENT)
 
     const [found] = await dht.peers({ capability: 'models', ...PATIENT })
     narrator.check(found?.peer === owner.waypost.id, `the search for "models" found ${owner.name}`)
     const cid = String((await dht.resolve(owner.waypost.id, 'latest', PATIENT)).value)
     const copy = await dht.get(cid, PATIENT)
-    narrator.check(bytes.equals(copy), `${reader.name} downloaded and verified ${cid.slice(0, 20)}…`)
+    narrator.check(
+      bytes.equals(copy),
+      `${reader.name} downloaded and verified ${cid.slice(0, 20)}…`,
+    )
   },
 }
 
@@ -125,12 +146,19 @@ const mail: Step = {
     const read = new Set<string>()
     outgoing.on('receipt', ({ id, state }) => void (state === 'read' && read.add(id)))
     const { id, via } = await outgoing.send(text, { to: phone.waypost.id, ...PATIENT })
-    narrator.check(via === 'mailbox', `${phone.name} is offline, so the message went to its mailbox`)
+    narrator.check(
+      via === 'mailbox',
+      `${phone.name} is offline, so the message went to its mailbox`,
+    )
 
     const inbox: unknown[] = []
     const { waypost } = await network.start('phone', phone.name)
     waypost.channel('mail').on('message', (message) => void inbox.push(message))
-    await narrator.until(`${phone.name} is back, and received "${text}"`, 1, () => +inbox.includes(text))
+    await narrator.until(
+      `${phone.name} is back, and received "${text}"`,
+      1,
+      () => +inbox.includes(text),
+    )
     await narrator.until(`${sender.name} got the receipt "read"`, 1, () => +read.has(id))
   },
 }
@@ -172,9 +200,14 @@ const dag: Step = {
       (state) => orderOf(state).join() === orderOf(witness).join(),
     )
     const { proof = new Uint8Array() } =
-      witness.history().findLast(({ value, isAccepted }) => isAccepted && value.type === 'node-left') ?? {}
+      witness
+        .history()
+        .findLast(({ value, isAccepted }) => isAccepted && value.type === 'node-left') ?? {}
     const { isAccepted } = await verifyVertex(proof, agreements[0]?.id ?? '', 'waypost/network')
-    narrator.check(isAccepted, `the proof of the departure (${proof.length} bytes) verifies offline`)
+    narrator.check(
+      isAccepted,
+      `the proof of the departure (${proof.length} bytes) verifies offline`,
+    )
   },
 }
 
@@ -182,13 +215,18 @@ const dag: Step = {
 const TRUE_WEIGHTS = [3, -1, 4, 1, -5, 9, -2, 6]
 const TRAINING_ROUNDS_MIN = 10
 
-/** Runs stochastic gradient descent on samples in which only the two features from `first` on are not zero. */
+/**
+ * Runs stochastic gradient descent on samples in which only the two features from `first` on are
+ * not zero.
+ */
 function train(start: Float32Array, first: number): Float32Array {
   let weights = start
   const predict = (model: ArrayLike<number>, sample: number[]) =>
     sum(sample.map((x, at) => x * (model[at] ?? 0)))
   for (let step = 0; step < 50; step++) {
-    const sample = TRUE_WEIGHTS.map((_, at) => (at === first || at === first + 1 ? Math.random() * 2 - 1 : 0))
+    const sample = TRUE_WEIGHTS.map((_, at) =>
+      at === first || at === first + 1 ? Math.random() * 2 - 1 : 0,
+    )
     const error = predict(weights, sample) - predict(TRUE_WEIGHTS, sample)
     weights = weights.map((weight, at) => weight - 0.5 * error * (sample[at] ?? 0))
   }
@@ -208,18 +246,28 @@ const training: Step = {
     const computes = await Promise.all(
       trainers.map(async ({ waypost }) => openCompute(await waypost.join('training'), PATIENT)),
     )
-    await narrator.untilAll('the 8 trainers found each other', computes, ({ peers }) => peers.length === 7)
+    await narrator.untilAll(
+      'the 8 trainers found each other',
+      computes,
+      ({ peers }) => peers.length === 7,
+    )
     let models: Float32Array[] = trainers.map(() => new Float32Array(TRUE_WEIGHTS.length))
     const worstLoss = () => Math.max(...models.map(lossOf))
     const firstLoss = worstLoss()
     let rounds = 0
-    await narrator.until('the loss fell by more than 99% on every trainer', TRAINING_ROUNDS_MIN, async () => {
-      const trained = models.map((model, at) => train(model, (2 * at) % TRUE_WEIGHTS.length))
-      models = await Promise.all(
-        computes.map((compute, at) => compute.average(trained[at] ?? [], { compress: false, ...PATIENT })),
-      )
-      return Math.min(++rounds, worstLoss() < firstLoss / 100 ? rounds : TRAINING_ROUNDS_MIN - 1)
-    })
+    await narrator.until(
+      'the loss fell by more than 99% on every trainer',
+      TRAINING_ROUNDS_MIN,
+      async () => {
+        const trained = models.map((model, at) => train(model, (2 * at) % TRUE_WEIGHTS.length))
+        models = await Promise.all(
+          computes.map((compute, at) =>
+            compute.average(trained[at] ?? [], { compress: false, ...PATIENT }),
+          ),
+        )
+        return Math.min(++rounds, worstLoss() < firstLoss / 100 ? rounds : TRAINING_ROUNDS_MIN - 1)
+      },
+    )
     const losses = `from ${firstLoss} to ${worstLoss().toFixed(2)}`
     narrator.check(worstLoss() < firstLoss, `in ${rounds} rounds, it went ${losses}`)
   },
@@ -236,10 +284,21 @@ const ban: Step = {
     lobby.channel('chat').on('message', (_, { from }) => void senders.push(from.id))
     const abuser = await network.connect()
     const room = await abuser.join('lobby')
-    await Promise.all(Array.from({ length: 50 }, () => room.channel('chat').send('Buy now!', PATIENT)))
-    await narrator.until('the moderator received 50 messages from one stranger', 50, () => senders.length)
+    await Promise.all(
+      Array.from({ length: 50 }, () => room.channel('chat').send('Buy now!', PATIENT)),
+    )
+    await narrator.until(
+      'the moderator received 50 messages from one stranger',
+      50,
+      () => senders.length,
+    )
 
-    const listing = { network: 'default', id: senders[0], reason: 'admin', note: 'Sent spam in the lobby.' }
+    const listing = {
+      network: 'default',
+      id: senders[0],
+      reason: 'admin',
+      note: 'Sent spam in the lobby.',
+    }
     await network.request('/network/blacklist', listing)
     await narrator.until('the edge removed the abuser from the room', 2, () =>
       sum([+(room.state === 'closed'), +(lobby.peers.length === 0)]),
@@ -275,7 +334,10 @@ const clusters: Step = {
   },
 }
 
-/** A topic does not promise delivery during an outage, only to report a loss. So the phone repeats its message until everyone has it. */
+/**
+ * A topic does not promise delivery during an outage, only to report a loss. So the phone repeats
+ * its message until everyone has it.
+ */
 const REPEAT_MS = 10_000
 
 const outage: Step = {
@@ -285,7 +347,11 @@ const outage: Step = {
     'time only the mesh can deliver the message. Then the edge restarts, and the peers reconnect by themselves.',
   async run(network, narrator) {
     const { peers } = network
-    await narrator.untilAll('every peer has direct links to at least two neighbours', peers, isInMesh)
+    await narrator.untilAll(
+      'every peer has direct links to at least two neighbours',
+      peers,
+      isInMesh,
+    )
     await network.killEdge()
     await narrator.untilAll(
       'every peer noticed the outage',
@@ -299,14 +365,19 @@ const outage: Step = {
     let sends = 0
     const publish = () => {
       sends++
-      // Only the relay confirms a message, so this call times out unless the edge returns soon. We check the receivers instead.
+      // Only the relay confirms a message, so this call times out unless the edge returns soon. We
+      // check the receivers instead.
       sender.news.send(text).catch(() => {})
     }
     publish()
     const repeating = setInterval(publish, REPEAT_MS)
     const hasText = ({ received }: DemoPeer) => received.get(text) === 'direct'
     await narrator
-      .untilAll(`all ${others.length} other peers received "${text}" from a neighbour`, others, hasText)
+      .untilAll(
+        `all ${others.length} other peers received "${text}" from a neighbour`,
+        others,
+        hasText,
+      )
       .finally(() => clearInterval(repeating))
     if (sends > 1) narrator.check(true, `${sender.name} published it ${sends} times until then`)
 
@@ -321,4 +392,14 @@ const outage: Step = {
   },
 }
 
-export const TOUR: readonly Step[] = [mesh, gossip, content, mail, dag, training, ban, clusters, outage]
+export const TOUR: readonly Step[] = [
+  mesh,
+  gossip,
+  content,
+  mail,
+  dag,
+  training,
+  ban,
+  clusters,
+  outage,
+]

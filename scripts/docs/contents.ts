@@ -1,4 +1,5 @@
-// Reads the table of contents in docs/README.md. The site's sidebar and llms.txt are both made from it.
+// Reads the table of contents in docs/README.md. The site's sidebar and llms.txt are both made from
+// it.
 
 import { posix } from 'node:path'
 
@@ -26,12 +27,19 @@ export function sectionsOf(contents: string): Section[] {
     .map((text) => ({
       title: text.slice(0, text.indexOf('\n')),
       entries: [...text.matchAll(/^- \[(.+?)\]\(([^)#]+)\)(?:: (.*))?$/gm)].map(
-        ([, title = '', target = '', summary = '']) => ({ title, path: posix.join('docs', target), summary }),
+        ([, title = '', target = '', summary = '']) => ({
+          title,
+          path: posix.join('docs', target),
+          summary,
+        }),
       ),
     }))
 }
 
-/** Adds a page that is not listed to the section with the most pages from its folder, or else to a new section for that folder. */
+/**
+ * Adds a page that is not listed to the section with the most pages from its folder, or else to a
+ * new section for that folder.
+ */
 export function append(sections: Section[], entry: Entry): void {
   const folder = posix.dirname(entry.path)
   const siblings = ({ entries }: Section) =>

@@ -1,4 +1,5 @@
-// The few facts about Markdown that the documentation tools need: where its links and headings are, and how to write a code block.
+// The few facts about Markdown that the documentation tools need: where its links and headings are,
+// and how to write a code block.
 
 import { slugOf } from '../../docs/.vitepress/slug.ts'
 
@@ -6,11 +7,23 @@ export { slugOf }
 
 const FENCE = /^ *(`{3,})[^`\n]*\n[\s\S]*?^ *\1$/gm
 const LINK = /(!?)\[((?:!\[[^\]]*\]\([^)]*\)|[^[\]`]|`[^`]*`)*)\]\(([^)\s]+)\)/
-/** Code comes first among the alternatives, so that anything in it that looks like a link is skipped. */
-const CODE_OR_LINK = new RegExp(`${FENCE.source}|\`[^\`\n]*\`|${LINK.source}|\\b(src|href)="([^"]+)"`, 'gm')
+/**
+ * Code comes first among the alternatives, so that anything in it that looks like a link is
+ * skipped.
+ */
+const CODE_OR_LINK = new RegExp(
+  `${FENCE.source}|\`[^\`\n]*\`|${LINK.source}|\\b(src|href)="([^"]+)"`,
+  'gm',
+)
 
-/** Replaces the target of each relative link and image. If `targetOf` returns undefined, only the link's text remains. */
-export function mapLinks(markdown: string, targetOf: (target: string) => string | undefined): string {
+/**
+ * Replaces the target of each relative link and image. If `targetOf` returns undefined, only the
+ * link's text remains.
+ */
+export function mapLinks(
+  markdown: string,
+  targetOf: (target: string) => string | undefined,
+): string {
   return markdown.replace(CODE_OR_LINK, (whole, _fence, bang, text, inline, attribute, quoted) => {
     const target: string | undefined = inline ?? quoted
     if (target === undefined) return whole

@@ -1,11 +1,12 @@
 // Assembles the pages of the documentation site from the repository's Markdown.
 //
-// The Markdown is written to be read as it is, in the repository or in the npm package, so it links freely to files outside docs/. On the
-// site, each such link becomes one of three things:
+// The Markdown is written to be read as it is, in the repository or in the npm package, so it links
+// freely to files outside docs/. On the site, each such link becomes one of three things:
 //
 // - Markdown that the documentation links to, such as SECURITY.md, becomes a page under /project/.
 // - Each example becomes a page that shows all of its files.
-// - Any other file is linked in the repository if its address is known. Otherwise only the link's text remains.
+// - Any other file is linked in the repository if its address is known. Otherwise only the link's
+//   text remains.
 
 import { existsSync, globSync, readFileSync, statSync } from 'node:fs'
 import { join, posix } from 'node:path'
@@ -54,7 +55,8 @@ function resolve(from: string, target: string): { path: string; anchor: string |
 /** Shows an example's files, starting with its main script. */
 function examplePage(name: string): string {
   const folder = `examples/${name}`
-  const rank = (file: string) => [/^main\./, /\.[jt]sx?$/, /\.html$/, /./].findIndex((it) => it.test(file))
+  const rank = (file: string) =>
+    [/^main\./, /\.[jt]sx?$/, /\.html$/, /./].findIndex((it) => it.test(file))
   const files = find(CODE, folder).sort((a, b) => rank(a) - rank(b))
   const commands = `npx waypost init my-app --example ${name}\ncd my-app\nnpx waypost dev`
   const [picture] = find(`docs/images/examples/${name}.*`)
@@ -75,13 +77,18 @@ function examplePage(name: string): string {
   ].join('\n\n')
 }
 
-/** Returns the Markdown of every page, by its path in the repository. An example's page is named after its folder. */
+/**
+ * Returns the Markdown of every page, by its path in the repository. An example's page is named
+ * after its folder.
+ */
 function collectPages(own: readonly string[], examples: readonly string[]): Map<string, string> {
   const pages = new Map([...own, 'examples/README.md'].map((path) => [path, read(path)]))
   for (const [from, markdown] of [...pages])
     mapLinks(markdown, (target) => {
       const { path } = resolve(from, target)
-      const page = [path, `${path}/README.md`].find((it) => it.endsWith('.md') && existsSync(join(root, it)))
+      const page = [path, `${path}/README.md`].find(
+        (it) => it.endsWith('.md') && existsSync(join(root, it)),
+      )
       if (page && !pages.has(page)) pages.set(page, read(page))
       return target
     })
@@ -89,8 +96,14 @@ function collectPages(own: readonly string[], examples: readonly string[]): Map<
   return pages
 }
 
-/** Returns the page that shows a file or folder, with the anchor of the file if the page shows several. */
-function pageOf(path: string, pages: ReadonlyMap<string, string>): [page?: string, anchor?: string] {
+/**
+ * Returns the page that shows a file or folder, with the anchor of the file if the page shows
+ * several.
+ */
+function pageOf(
+  path: string,
+  pages: ReadonlyMap<string, string>,
+): [page?: string, anchor?: string] {
   const page = [path, `${path}/README.md`].find((it) => pages.has(it))
   if (page) return [page]
   const [, example, file] = /^(examples\/[^/]+)(?:\/(.+))?$/.exec(path) ?? []
@@ -98,12 +111,16 @@ function pageOf(path: string, pages: ReadonlyMap<string, string>): [page?: strin
   return file ? [`${example}.md`, slugOf(file)] : [`${example}.md`]
 }
 
-/** Writes the index that language models look for (https://llmstxt.org). It links to the Markdown of each page. */
+/**
+ * Writes the index that language models look for (https://llmstxt.org). It links to the Markdown of
+ * each page.
+ */
 function llmsIndex(sections: readonly Section[], base: string): string {
   const { description } = JSON.parse(read('package.json'))
   const lists = sections.map(({ title, entries }) => {
     const lines = entries.map(
-      (entry) => `- [${entry.title}](${base}${routeOf(entry.path)})${entry.summary && `: ${entry.summary}`}`,
+      (entry) =>
+        `- [${entry.title}](${base}${routeOf(entry.path)})${entry.summary && `: ${entry.summary}`}`,
     )
     return `## ${title}\n\n${lines.join('\n')}\n`
   })
@@ -122,7 +139,8 @@ export function assembleSite({ repository, base }: SiteOptions = {}): Site {
     const { path, anchor } = resolve(from, target)
     const [page, place = anchor] = pageOf(path, pages)
     const exists = pages.has(path) || existsSync(join(root, path))
-    if (!exists || (page && place && !anchors.get(page)?.has(place))) deadLinks.push(`${from}: ${target}`)
+    if (!exists || (page && place && !anchors.get(page)?.has(place)))
+      deadLinks.push(`${from}: ${target}`)
     if (!exists) return undefined
     const hash = place ? `#${place}` : ''
     if (page === from && hash) return hash
@@ -139,7 +157,11 @@ export function assembleSite({ repository, base }: SiteOptions = {}): Site {
     )
 
   const sections = sectionsOf(read(CONTENTS))
-  const listed = [HOME, CONTENTS, ...sections.flatMap(({ entries }) => entries.map(({ path }) => path))]
+  const listed = [
+    HOME,
+    CONTENTS,
+    ...sections.flatMap(({ entries }) => entries.map(({ path }) => path)),
+  ]
   const unlisted = own.filter((path) => !listed.includes(path))
   for (const path of [...unlisted, ...examples.map((name) => `examples/${name}.md`)])
     append(sections, { title: titleOf(pages.get(path)), path, summary: '' })

@@ -1,5 +1,5 @@
-// Records docs/images/workspace.gif: Ada and Bob use examples/workspace in two windows, in real time. Run `npm run build` first, and install
-// ffmpeg and the font Inter.
+// Records docs/images/workspace.gif: Ada and Bob use examples/workspace in two windows, in real
+// time. Run `npm run build` first, and install ffmpeg and the font Inter.
 //
 //   node scripts/examples/animation.ts
 
@@ -26,10 +26,15 @@ function drawPointer(): void {
   pointer.innerHTML =
     '<svg width="16" height="22"><path d="M1 1v16l4-3.5 3 7 3-1.3-3-6.7h5z" stroke="#fff"/></svg>'
   pointer.style.cssText = 'position: fixed; top: 0; left: 0; z-index: 9; pointer-events: none'
-  addEventListener('pointermove', ({ x, y }) => pointer.style.setProperty('translate', `${x}px ${y}px`))
+  addEventListener('pointermove', ({ x, y }) =>
+    pointer.style.setProperty('translate', `${x}px ${y}px`),
+  )
 }
 
-/** Returns functions that use a page at a person's speed. They follow the clock, so a slow machine drops steps instead of slowing down. */
+/**
+ * Returns functions that use a page at a person's speed. They follow the clock, so a slow machine
+ * drops steps instead of slowing down.
+ */
 async function personAt(page: Page, x: number, y: number) {
   let at = { x, y }
   await page.setViewportSize(WINDOW)
@@ -100,13 +105,17 @@ async function playBob(bob: Person): Promise<void> {
   await bob.enter()
 }
 
-/** Starts recording a page. Returns a function that stops, and writes the frames between two times at a constant rate. */
+/**
+ * Starts recording a page. Returns a function that stops, and writes the frames between two times
+ * at a constant rate.
+ */
 async function record(page: Page, name: string) {
   const frames: { data: string; seconds: number }[] = []
   const session = await page.context().newCDPSession(page)
   session.on('Page.screencastFrame', ({ data, metadata, sessionId }) => {
     frames.push({ data, seconds: metadata.timestamp ?? 0 })
-    session.send('Page.screencastFrameAck', { sessionId }).catch(() => {}) // The page may have closed.
+    // The page may have closed.
+    session.send('Page.screencastFrameAck', { sessionId }).catch(() => {})
   })
   await session.send('Page.startScreencast', { format: 'png' })
   return async (start: number, end: number) => {
@@ -143,9 +152,13 @@ function encode(): void {
   ]
   const input = (file: string) => ['-framerate', `${FRAMES_PER_SECOND}`, '-i', file]
   const inputs = ['-loop', '1', ...['windows.png', 'ada-%d.png', 'bob-%d.png'].flatMap(input)]
-  execFileSync('ffmpeg', ['-y', '-v', 'error', ...inputs, '-filter_complex', filters.join(';'), target], {
-    cwd: folder,
-  })
+  execFileSync(
+    'ffmpeg',
+    ['-y', '-v', 'error', ...inputs, '-filter_complex', filters.join(';'), target],
+    {
+      cwd: folder,
+    },
+  )
 }
 
 const browser = await TestBrowser.launch()

@@ -42,7 +42,8 @@ function drawnCamera([wall, shirt, skin, hair]: readonly string[]): void {
     const canvas = Object.assign(document.createElement('canvas'), { width: 640, height: 480 })
     const context = canvas.getContext('2d') as CanvasRenderingContext2D
     setInterval(() => {
-      for (const [fillStyle, path] of shapes) Object.assign(context, { fillStyle }).fill(new Path2D(path))
+      for (const [fillStyle, path] of shapes)
+        Object.assign(context, { fillStyle }).fill(new Path2D(path))
     }, 200)
     return canvas.captureStream()
   }
@@ -77,7 +78,10 @@ export const SCENES: Readonly<Record<string, (open: Open) => Promise<Page>>> = {
     const camera = (colors: string[]) => (page: Page) => page.addInitScript(drawnCamera, colors)
     const ada = await open('Ada', { prepare: camera(['#ffd9c0', '#5b3fd6', '#c98a5e', '#2f1d18']) })
     const hash = await ada.evaluate(() => location.hash)
-    const bob = await open('Bob', { hash, prepare: camera(['#bfe3dc', '#1b4f72', '#f2c6a0', '#a5622c']) })
+    const bob = await open('Bob', {
+      hash,
+      prepare: camera(['#bfe3dc', '#1b4f72', '#f2c6a0', '#a5622c']),
+    })
     for (const page of [ada, bob]) await click(page, 'Join the call')
     await click(bob, 'Mute')
     await shows(ada, 'Bob · muted')
@@ -88,7 +92,11 @@ export const SCENES: Readonly<Record<string, (open: Open) => Promise<Page>>> = {
   async 'file-drop'(open) {
     const fox = await open('Curious Fox')
     const panda = await open('Calm Panda', { hash: await fox.evaluate(() => location.hash) })
-    const file = (name: string, bytes: number) => ({ name, mimeType: '', buffer: Buffer.alloc(bytes) })
+    const file = (name: string, bytes: number) => ({
+      name,
+      mimeType: '',
+      buffer: Buffer.alloc(bytes),
+    })
     for (const page of [fox, panda]) await shows(page, '2 here')
     await fox.setInputFiles('[type=file]', file('Holiday photos.zip', 2_400_000))
     await shows(fox, 'Sent to')

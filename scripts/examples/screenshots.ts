@@ -1,4 +1,5 @@
-// Saves a screenshot of each example to docs/images/examples. Run `npm run build` first, and install the fonts Inter and Noto Color Emoji.
+// Saves a screenshot of each example to docs/images/examples. Run `npm run build` first, and
+// install the fonts Inter and Noto Color Emoji.
 //
 //   node scripts/examples/screenshots.ts [example…] [--variants folder]
 //
@@ -37,7 +38,9 @@ try {
         for (const colorScheme of ['light', 'dark'] as const) {
           await page.setViewportSize(viewport)
           await page.emulateMedia({ colorScheme })
-          await page.screenshot({ path: join(values.variants, `${example}-${size}-${colorScheme}.png`) })
+          await page.screenshot({
+            path: join(values.variants, `${example}-${size}-${colorScheme}.png`),
+          })
         }
     })
     console.log(`Saved ${example}.webp`)

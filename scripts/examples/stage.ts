@@ -1,4 +1,5 @@
-// Runs an example as a standalone app, and opens it in Chromium for the pictures in the documentation.
+// Runs an example as a standalone app, and opens it in Chromium for the pictures in the
+// documentation.
 
 import type { Page } from 'playwright-core'
 import { ensureDevVars } from '../../cli/dev-vars.ts'
@@ -8,7 +9,10 @@ import type { TestBrowser } from '../../test/support/browser.ts'
 
 export const DESKTOP = { width: 1080, height: 680 }
 
-/** Opens the app in a browser profile of its own, as the guest with this name. `prepare` runs before the page loads. */
+/**
+ * Opens the app in a browser profile of its own, as the guest with this name. `prepare` runs before
+ * the page loads.
+ */
 export type Open = (
   name: string,
   options?: { hash?: string; prepare?(page: Page): Promise<unknown> },
@@ -37,8 +41,10 @@ export async function withExample(
   })
 }
 
-export const click = (page: Page, name: string) => page.getByRole('button', { name, exact: true }).click()
-export const shows = (page: Page, text: string) => page.getByText(text).first().waitFor({ state: 'attached' })
+export const click = (page: Page, name: string) =>
+  page.getByRole('button', { name, exact: true }).click()
+export const shows = (page: Page, text: string) =>
+  page.getByText(text).first().waitFor({ state: 'attached' })
 
 /** Fills in a field and submits its form. */
 export async function write(page: Page, field: string, text: string): Promise<void> {
@@ -48,14 +54,20 @@ export async function write(page: Page, field: string, text: string): Promise<vo
 }
 
 /** Sends each message once the previous one has reached all speakers. */
-export async function converse(field: string, lines: readonly (readonly [Page, string])[]): Promise<void> {
+export async function converse(
+  field: string,
+  lines: readonly (readonly [Page, string])[],
+): Promise<void> {
   for (const [page, text] of lines) {
     await write(page, field, text)
     for (const each of new Set(lines.map(([speaker]) => speaker))) await shows(each, text)
   }
 }
 
-/** Signs Ada and Bob in to the workspace, and gives them a conversation and a shared document, which both have open. */
+/**
+ * Signs Ada and Bob in to the workspace, and gives them a conversation and a shared document, which
+ * both have open.
+ */
 export async function furnishWorkspace(open: Open): Promise<[Page, Page]> {
   const [ada, bob] = [await open('Ada'), await open('Bob')]
   await click(ada, 'Continue as Ada')

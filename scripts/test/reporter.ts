@@ -43,7 +43,10 @@ export default class ParentReporter implements Reporter {
     })
   }
 
-  async onTestRunEnd(_: readonly TestModule[], unhandled: readonly SerializedError[]): Promise<void> {
+  async onTestRunEnd(
+    _: readonly TestModule[],
+    unhandled: readonly SerializedError[],
+  ): Promise<void> {
     for (const error of unhandled) {
       const path = error.VITEST_TEST_PATH
       const file = typeof path === 'string' ? repositoryPath(path) : undefined

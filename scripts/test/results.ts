@@ -42,7 +42,8 @@ export function countTests(results: readonly FileResult[]): { passed: number; fa
 
 /** Turns every skip into a failure, unless what the test lacks is declared optional. */
 export function failUndeclaredSkips(result: FileResult): FileResult {
-  const isDeclared = ({ missing }: Skip) => missing !== undefined && REQUIREMENTS[missing].isOptional
+  const isDeclared = ({ missing }: Skip) =>
+    missing !== undefined && REQUIREMENTS[missing].isOptional
   const failures = result.skips
     .filter((skip) => !isDeclared(skip))
     .map((skip) => ({ title: skip.title, details: explainSkip(skip) }))

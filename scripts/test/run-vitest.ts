@@ -23,13 +23,28 @@ interface VitestRun {
 }
 
 /** Resolves when Vitest has ended. If it crashes or leaves out a file, that is a failed result. */
-export async function runVitest({ config, files, cases, logPath, onResult }: VitestRun): Promise<void> {
+export async function runVitest({
+  config,
+  files,
+  cases,
+  logPath,
+  onResult,
+}: VitestRun): Promise<void> {
   const log = openSync(logPath, 'w')
-  const vitest = fork(VITEST, ['run', `--config=${config}`, '--allowOnly=false', ...REPORTERS, ...files], {
-    cwd: root,
-    stdio: ['ignore', log, log, 'ipc'],
-    env: { ...process.env, WAYPOST_TEST_CASES: cases, NO_COLOR: '1', WRANGLER_SEND_METRICS: 'false' },
-  })
+  const vitest = fork(
+    VITEST,
+    ['run', `--config=${config}`, '--allowOnly=false', ...REPORTERS, ...files],
+    {
+      cwd: root,
+      stdio: ['ignore', log, log, 'ipc'],
+      env: {
+        ...process.env,
+        WAYPOST_TEST_CASES: cases,
+        NO_COLOR: '1',
+        WRANGLER_SEND_METRICS: 'false',
+      },
+    },
+  )
   closeSync(log)
   process.once('exit', () => vitest.kill())
 
@@ -45,7 +60,10 @@ export async function runVitest({ config, files, cases, logPath, onResult }: Vit
   const hasNotStarted = unreported.size === files.length
   const isUnexplained = status !== 0 && !hasFailures
   if (hasNotStarted || isUnexplained) {
-    const failure = { title: 'the run is incomplete', details: `It ended with ${signal ?? status}.` }
+    const failure = {
+      title: 'the run is incomplete',
+      details: `It ended with ${signal ?? status}.`,
+    }
     const output = readFileSync(logPath, 'utf8').slice(-LOG_TAIL_LENGTH)
     onResult({ ...EMPTY_RESULT, failures: [failure], output })
     return

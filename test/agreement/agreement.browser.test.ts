@@ -37,7 +37,9 @@ it('lets five pages ban a sixth, and the edge still enforces the ban after a res
       async ([url, identity]) => {
         const waypost = await sdk.connect(url, { identity, relayOnly: true })
         const room = await waypost.join('club')
-        const agreement = await sdk.openAgreement(room, { approve: ({ key }) => key !== `ban/${waypost.id}` })
+        const agreement = await sdk.openAgreement(room, {
+          approve: ({ key }) => key !== `ban/${waypost.id}`,
+        })
         globalThis.voter = { waypost, room, agreement, closedBy: [] }
         room.on('state', (_, error) => error && voter.closedBy.push(error.code))
         return waypost.id
@@ -80,7 +82,8 @@ it('lets five pages ban a sixth, and the edge still enforces the ban after a res
   expect(await join('another room')).toBe('joined')
 
   await first.evaluate(
-    (banned) => voter.agreement.propose(`ban/${banned}`, false, { timeoutMs: 90_000 }).then(() => {}),
+    (banned) =>
+      voter.agreement.propose(`ban/${banned}`, false, { timeoutMs: 90_000 }).then(() => {}),
     banned,
   )
   await expect.poll(() => join('club'), { timeout: 60_000, interval: 500 }).toBe('joined')
@@ -137,5 +140,7 @@ it('closes an agreement whose voting lock is lost, and votes again once it is re
   await expect
     .poll(() => agreement.evaluate(({ state, error }) => `${state}: ${error?.message}`))
     .toMatch(/^closed: .* lock/)
-  await room.evaluate(async (room) => void (await (await sdk.openAgreement(room)).propose('after', 2)))
+  await room.evaluate(
+    async (room) => void (await (await sdk.openAgreement(room)).propose('after', 2)),
+  )
 })

@@ -88,7 +88,10 @@ it('accepts only one of two competing proposals for a key, and stops asking abou
     agreements: [ada, bob],
   } = await agree(3, () => ({ approve }))
   expect(ada.id).toBe(bob.id)
-  const codes = await Promise.all([codeOf(ada.propose('dish', 'soup')), codeOf(bob.propose('dish', 'rice'))])
+  const codes = await Promise.all([
+    codeOf(ada.propose('dish', 'soup')),
+    codeOf(bob.propose('dish', 'rice')),
+  ])
   expect(codes.sort()).toEqual(['declined', 'none'])
   await expect.poll(() => asked.every(({ signal }) => signal.aborted)).toBe(true)
 })
@@ -106,7 +109,10 @@ it('reports a rejection with its tally, and never asks about that proposal again
   await ada.propose('drink', 'tea')
   no.resolve(false)
   const { code, message, tally } = await outcome
-  expect([code, message]).toEqual(['rejected', expect.stringContaining('rejected by 1 of 3 members')])
+  expect([code, message]).toEqual([
+    'rejected',
+    expect.stringContaining('rejected by 1 of 3 members'),
+  ])
   expect([tally.yes.toSorted(), tally.no, tally.missing]).toEqual([
     members.slice(0, 2).sort(),
     [members[2]],
@@ -175,7 +181,10 @@ it('sends no vote from a tab that has lost the voting lock without noticing, and
   const directory = mkdtempSync(join(tmpdir(), 'waypost-agreement-'))
   onTestFinished(() => rmSync(directory, { recursive: true, force: true }))
   const name = newRoom()
-  const [ada, bob] = [await openClient(edge.url), await openClient(edge.url, { identity: 'bob', directory })]
+  const [ada, bob] = [
+    await openClient(edge.url),
+    await openClient(edge.url, { identity: 'bob', directory }),
+  ]
   const agreement = await openAgreement(await ada.join(name), { members: [ada.id, bob.id] })
   const stale = await openAgreement(await bob.join(name))
   await stale.propose('first', 1)
@@ -187,7 +196,10 @@ it('sends no vote from a tab that has lost the voting lock without noticing, and
   const aborting = new AbortController()
   const second = codeOf(agreement.propose('second', 2, { signal: aborting.signal }))
   await expect.poll(() => stale.state, SLOWLY).toBe('closed')
-  expect(stale.error).toMatchObject({ code: 'closed', message: expect.stringContaining('released the lock') })
+  expect(stale.error).toMatchObject({
+    code: 'closed',
+    message: expect.stringContaining('released the lock'),
+  })
   expect(record).toBeDefined()
   expect(await storage.get(`${agreement.id}/record`)).toEqual(record)
   aborting.abort()
@@ -199,15 +211,21 @@ it('explains how to fix invalid calls, a room that does not have agreements enab
     clients: [waypost],
     agreements: [agreement],
   } = await agree(1)
-  await expect(openAgreement(await waypost.join('unlisted'))).rejects.toThrow(/not enabled for this room/)
+  await expect(openAgreement(await waypost.join('unlisted'))).rejects.toThrow(
+    /not enabled for this room/,
+  )
   await expect(agreement.propose('members', [])).rejects.toThrow(/use updateMembers/)
-  const crowd = Array.from({ length: 501 }, () => peerIdText(crypto.getRandomValues(new Uint8Array(32))))
+  const crowd = Array.from({ length: 501 }, () =>
+    peerIdText(crypto.getRandomValues(new Uint8Array(32))),
+  )
   await expect(agreement.updateMembers(crowd)).rejects.toThrow(/1 to 500 members, not 501/)
   await expect(agreement.propose('owner', 'bob')).rejects.toThrow(/takes a peer id/)
   await expect(agreement.propose('text', 'x'.repeat(17_000))).rejects.toMatchObject({
     hint: expect.stringContaining('propose its CID'),
   })
-  await expect(agreement.propose(`role/${waypost.id}`, 'x'.repeat(200))).rejects.toThrow(/short string/)
+  await expect(agreement.propose(`role/${waypost.id}`, 'x'.repeat(200))).rejects.toThrow(
+    /short string/,
+  )
   const problems: string[] = []
   agreement.on('problem', ({ hint }) => problems.push(hint))
   for (let at = 0; at < 5; at++) await agreement.propose('text', 'x'.repeat(16_000))
@@ -238,7 +256,9 @@ it('lifts all bans and emits a problem event for members when an administrator d
   const received: unknown[] = []
   rooms[0].channel('chat').on('message', (message) => void received.push(message))
   const again = await eve.join(name)
-  await expect(again.channel('chat').send('back', { to: ada.id })).rejects.toMatchObject({ code: 'declined' })
+  await expect(again.channel('chat').send('back', { to: ada.id })).rejects.toMatchObject({
+    code: 'declined',
+  })
   expect([rooms[0].peers, received]).toEqual([[], []])
   expect((await openAgreement(again)).members).toEqual([eve.id])
 })

@@ -16,7 +16,8 @@ afterAll(() => edge.stop())
 
 it('closes the room for every identity of a banned user', async () => {
   const name = newRoom()
-  const enter = async (userId: string) => (await openClient(edge.url, withAccess({ userId }))).join(name)
+  const enter = async (userId: string) =>
+    (await openClient(edge.url, withAccess({ userId }))).join(name)
   const [ada, eve] = [await enter('ada'), await enter('eve')]
   await (await openAgreement(ada)).propose('ban/eve', true)
   await expect.poll(() => eve.state).toBe('closed')
@@ -46,7 +47,8 @@ it('lets a read-only member follow decisions, but not propose or vote', async ()
   const forbidden = codeOf(readOnly.propose('colour', 'red', { timeoutMs: 2_000 }))
   await first.propose('size', 1)
   await expect.poll(() => readOnly.get('size')?.value).toBe(1)
-  // A quorum is three of the four members, so this proposal could pass only with the read-only member's vote.
+  // A quorum is three of the four members, so this proposal could pass only with the read-only
+  // member's vote.
   await third.close()
   expect(await codeOf(first.propose('size', 2, { timeoutMs: 2_000 }))).toBe('timeout')
   expect([await forbidden, first.get('colour')]).toEqual(['timeout', undefined])
@@ -64,7 +66,10 @@ it("lists members by user id, and gives an absent user's vote to the device that
     openAgreement(await (await openUser(edge.url, bob, device)).join(name), { members })
 
   const laptop = await open(1)
-  expect([laptop.canVote, laptop.error?.hint]).toEqual([false, expect.stringContaining('on another device')])
+  expect([laptop.canVote, laptop.error?.hint]).toEqual([
+    false,
+    expect.stringContaining('on another device'),
+  ])
   expect((await open(2)).canVote).toBe(true)
   await laptop.moveVoteHere()
   await agreement.updateMembers(members.slice(1))

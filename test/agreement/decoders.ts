@@ -1,6 +1,12 @@
-// The decoders of this folder's code that read bytes from a peer or the network. `npm run test:long -- fuzz` fuzzes them.
+// The decoders of this folder's code that read bytes from a peer or the network.
+// `npm run test:long -- fuzz` fuzzes them.
 
-import { decodeMessage, decodeVertex, EDGE_FRAME, PROOF } from '../../protocol/agreement/crypto/wire.ts'
+import {
+  decodeMessage,
+  decodeVertex,
+  EDGE_FRAME,
+  PROOF,
+} from '../../protocol/agreement/crypto/wire.ts'
 import { tryDecode } from '../../protocol/core/base/codec.ts'
 import { pureHash } from '../../protocol/core/crypto/noble-classical.ts'
 import { type Decoders, ofCodec } from '../support/decoder.ts'

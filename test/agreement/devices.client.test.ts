@@ -88,7 +88,8 @@ it('lets a replacement device vote only after the other members have decided so'
   const others = await Promise.all([1, 2, 3].map(() => openClient(edge.url)))
   const members = [lost, ...others].map(({ id }) => id)
   const agreements: Agreement[] = []
-  for (const client of others) agreements.push(await openAgreement(await client.join(name), { members }))
+  for (const client of others)
+    agreements.push(await openAgreement(await client.join(name), { members }))
   await lost.close()
 
   const replacement = await start(secret)
@@ -108,7 +109,11 @@ it('gives the vote of an absent member to the device that generated its identity
     await openClient(edge.url, { identity: 'bob', directory: original }),
   ]
   const agreement = await openAgreement(await ada.join(name), { members: [ada.id, bob.id] })
-  await identitiesIn(copy).import('bob', await identitiesIn(original).export('bob', 'words'), 'words')
+  await identitiesIn(copy).import(
+    'bob',
+    await identitiesIn(original).export('bob', 'words'),
+    'words',
+  )
   const restored = await openAgreement(
     await (await openClient(edge.url, { identity: 'bob', directory: copy })).join(name),
   )

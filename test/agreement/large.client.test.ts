@@ -33,18 +33,21 @@ it('reaches a decision among 66 members, even if an approving member crashes aft
   while (clients.length < MEMBERS) clients.push(await connect(edge.url, { relayOnly: true }))
   const agreements: Agreement[] = []
   for (const [at, client] of clients.entries())
-    agreements.push(await openAgreement(await client.join('hall'), { approve: () => at < quorumOf(MEMBERS) }))
+    agreements.push(
+      await openAgreement(await client.join('hall'), { approve: () => at < quorumOf(MEMBERS) }),
+    )
   const [founder, crashing] = agreements as [Agreement, Agreement]
   await founder.updateMembers(clients.map(({ id }) => id))
   await expect
     .poll(
-      () => agreements.every(({ error, members }) => error === undefined && members.length === MEMBERS),
+      () =>
+        agreements.every(({ error, members }) => error === undefined && members.length === MEMBERS),
       SLOWLY,
     )
     .toBe(true)
 
-  // Exactly a quorum of members approves. After one of them crashes, the decision therefore needs the vote of a member that did not approve
-  // the proposal but has seen the stored lock.
+  // Exactly a quorum of members approves. After one of them crashes, the decision therefore needs
+  // the vote of a member that did not approve the proposal but has seen the stored lock.
   failAtPrecommit(clients[1] as Waypost)
   const crashed = new Promise((resolve) =>
     crashing.on('state', (state) => state === 'closed' && resolve(state)),
@@ -55,5 +58,7 @@ it('reaches a decision among 66 members, even if an approving member crashes aft
   await expect.poll(() => founder.error?.code, SLOWLY).toBe('too-few-peers')
   await edge.up()
   expect(await verdictOn((await decision).proof, founder.id)).toBe('valid')
-  await expect.poll(() => agreements.filter((each) => each.get('owner')).length, SLOWLY).toBe(MEMBERS - 1)
+  await expect
+    .poll(() => agreements.filter((each) => each.get('owner')).length, SLOWLY)
+    .toBe(MEMBERS - 1)
 })

@@ -1,11 +1,14 @@
-// Runs agreements at sizes that would take too long for `npm test`. protocol/agreement/README.md has the
-// latest results.
+// Runs agreements at sizes that would take too long for `npm test`. protocol/agreement/README.md
+// has the latest results.
 
 import { Random } from '../sim/random.ts'
 import type { LongRun, LongRuns } from '../support/long-run.ts'
 import { attacked, type Counts, type Setup, undisturbed } from './simulation/scenarios.ts'
 
-/** Each entry holds a number of members and the fraction of all decisions to run at that size. A fifth of the members are hostile. */
+/**
+ * Each entry holds a number of members and the fraction of all decisions to run at that size. A
+ * fifth of the members are hostile.
+ */
 const SIZES = [
   [400, 0.01],
   [60, 0.0005],
@@ -17,7 +20,9 @@ const SLICES = 100
 
 const cpuSeconds = () => Math.round((process.cpuUsage().user + process.cpuUsage().system) / 1e6)
 
-/** Runs every agreement size in a series of slices, and prints the running totals after each slice. */
+/**
+ * Runs every agreement size in a series of slices, and prints the running totals after each slice.
+ */
 const safety: LongRun = {
   size: 1_000_000,
   run(size, { seed, print }) {
@@ -50,8 +55,8 @@ const safety: LongRun = {
 }
 
 /**
- * Runs attacks of 15 s each, without any other faults. If `forks` is true, conflicting certificates must appear, and if it is false, they
- * must not. If it is undefined, both outcomes pass.
+ * Runs attacks of 15 s each, without any other faults. If `forks` is true, conflicting certificates
+ * must appear, and if it is false, they must not. If it is undefined, both outcomes pass.
  */
 function attacks(size: number, setup: Omit<Setup, 'decisions' | 'seed'>, forks?: boolean): LongRun {
   return {
@@ -80,7 +85,8 @@ function speed(size: number, members: number): LongRun {
     run(decisions, { seed }) {
       const counts = undisturbed({ members, decisions, seed })
       return {
-        faults: counts.p50 <= 1_000 && counts.p99 <= 3_000 ? [] : ['p50 is above 1 s, or p99 above 3 s'],
+        faults:
+          counts.p50 <= 1_000 && counts.p99 <= 3_000 ? [] : ['p50 is above 1 s, or p99 above 3 s'],
         counts,
       }
     },
@@ -88,8 +94,9 @@ function speed(size: number, members: number): LongRun {
 }
 
 /**
- * Adds real signatures to simulated decisions, and checks the resulting proofs. Each proof must be rejected after each of ten random bit
- * flips. For the first proof, a bit is flipped in every eighth byte instead.
+ * Adds real signatures to simulated decisions, and checks the resulting proofs. Each proof must be
+ * rejected after each of ten random bit flips. For the first proof, a bit is flipped in every
+ * eighth byte instead.
  */
 const verifiers: LongRun = {
   size: 200,
@@ -110,7 +117,9 @@ const verifiers: LongRun = {
             : Array.from({ length: 10 }, () => random.below(proof.length))
         if ((await verdictOn(proof, id)) !== 'valid') counts.wrong++
         for (const byte of bytes)
-          if ((await verdictOn(withChangedBit(proof, byte * 8 + random.below(8)), id)) !== 'invalid')
+          if (
+            (await verdictOn(withChangedBit(proof, byte * 8 + random.below(8)), id)) !== 'invalid'
+          )
             counts.wrong++
         counts.changed += bytes.length
       }

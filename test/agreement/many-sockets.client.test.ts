@@ -1,4 +1,5 @@
-// Tests that the agreement log can send the largest certificate to so many sockets that the copies would not all fit in memory at once.
+// Tests that the agreement log can send the largest certificate to so many sockets that the copies
+// would not all fit in memory at once.
 
 import { expect, it, onTestFinished } from 'vitest'
 import type { FeatureSocket } from '../../client/core/edge/feature-socket.ts'
@@ -60,10 +61,21 @@ it('sends a certificate of 352 kB to 400 sockets without closing any of them', {
     await Promise.all(Array.from({ length: SIGNERS_MAX }, (_, at) => realId(`${at}`))),
   )
   const agreement = await roomHash(suite.hash, roomObjectName(network, 'hall'))
-  const draft = { agreement, timeMs: 0, seen: 0, key: 'founding', value: [seen.edgeKey, ...members] }
+  const draft = {
+    agreement,
+    timeMs: 0,
+    seen: 0,
+    key: 'founding',
+    value: [seen.edgeKey, ...members],
+  }
   const founding = await signVertex(suite.hash, self.key, draft)
   const epoch = new Epoch(founding)
-  const vertex = await realVertex(founding.id, { proposer: '0', key: 'colour', value: 'red', seen: 0 })
+  const vertex = await realVertex(founding.id, {
+    proposer: '0',
+    key: 'colour',
+    value: 'red',
+    seen: 0,
+  })
   const header = { phase: 'commit', number: 1, round: 0 } as const
   const certificate = encodeMessage(
     await certify(epoch, header, vertex, members.slice(0, epoch.signaturesFor('commit'))),
@@ -72,12 +84,16 @@ it('sends a certificate of 352 kB to 400 sockets without closing any of them', {
   sockets[0]?.send(encodeMessage({ kind: 'proposal', vertex: founding }))
   sockets[0]?.send(certificate)
 
-  await expect.poll(() => seen.lost > 0 || seen.bytes === SOCKETS * certificate.length, SLOWLY).toBe(true)
+  await expect
+    .poll(() => seen.lost > 0 || seen.bytes === SOCKETS * certificate.length, SLOWLY)
+    .toBe(true)
   expect(seen.lost).toBe(0)
 
   // All peers request the certificate again at once, as they would after a restart.
   for (const socket of sockets)
     socket.send(encodeMessage({ kind: 'sync', number: 1, takesCheckpoint: false }))
-  await expect.poll(() => seen.lost > 0 || seen.bytes >= 2 * SOCKETS * certificate.length, SLOWLY).toBe(true)
+  await expect
+    .poll(() => seen.lost > 0 || seen.bytes >= 2 * SOCKETS * certificate.length, SLOWLY)
+    .toBe(true)
   expect(seen.lost).toBe(0)
 })

@@ -41,7 +41,8 @@ it('lets the edge choose the members of a network-wide agreement, and lets those
   expect(await verdictOn(proof, bob.id)).toBe('valid')
   expect(await codeOf(ada.updateMembers(ada.members.slice(1)))).toBe('not-allowed')
   await expect.poll(() => ada.error).toBeUndefined()
-  // Shortly afterwards, the members open links in their hidden room to compare their latest decision numbers.
+  // Shortly afterwards, the members open links in their hidden room to compare their latest
+  // decision numbers.
   await expect
     .poll(() => hostOf(first, 'agreement').links.all.some(({ isReachable }) => isReachable), SLOWLY)
     .toBe(true)
@@ -83,5 +84,7 @@ it('applies the supernodes that a network has agreed on to the topology of each 
   await expect.poll(() => bob.members.length, SLOWLY).toBe(4)
   await expect(ada.propose('supernodes', ['bob'])).rejects.toThrow(/array of peer ids/)
   await bob.propose('supernodes', [first.id])
-  await expect.poll(() => (first.status().report as Report).connections?.supernodes).toEqual([first.id])
+  await expect
+    .poll(() => (first.status().report as Report).connections?.supernodes)
+    .toEqual([first.id])
 })

@@ -9,7 +9,9 @@ import { LocalEdge } from '../support/local-edge.ts'
 const password = 'open sesame'
 let edge: LocalEdge
 beforeAll(async () => {
-  edge = await LocalEdge.start({ vars: { AGREEMENT_ROOMS: '*', AGREEMENT_PASSWORD_ROOMS: 'room *' } })
+  edge = await LocalEdge.start({
+    vars: { AGREEMENT_ROOMS: '*', AGREEMENT_PASSWORD_ROOMS: 'room *' },
+  })
 })
 afterAll(() => edge.stop())
 
@@ -55,6 +57,8 @@ it('refuses a password for a room in which the edge enforces bans, and names the
   const ada = await openClient(edge.url)
   const joining = ada.join('lobby', { password })
   expect(await codeOf(joining)).toBe('not-allowed')
-  await expect(joining).rejects.toMatchObject({ hint: expect.stringContaining('AGREEMENT_PASSWORD_ROOMS') })
+  await expect(joining).rejects.toMatchObject({
+    hint: expect.stringContaining('AGREEMENT_PASSWORD_ROOMS'),
+  })
   expect(await codeOf(ada.join('lobby'))).toBe('none')
 })

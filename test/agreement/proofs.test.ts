@@ -1,11 +1,17 @@
-// Tests proofs that have real signatures. Both verifiers must accept the simulator's proofs, and reject modified or forged ones.
+// Tests proofs that have real signatures. Both verifiers must accept the simulator's proofs, and
+// reject modified or forged ones.
 
 import { readFileSync } from 'node:fs'
 import { expect, it } from 'vitest'
 import { Proposals } from '../../client/agreement/proposals.ts'
 import { openSuite } from '../../client/core/identity/identity.ts'
 import { checkMessage, signersOf } from '../../protocol/agreement/crypto/signatures.ts'
-import { decodeMessage, encodeMessage, encodeProof, isSync } from '../../protocol/agreement/crypto/wire.ts'
+import {
+  decodeMessage,
+  encodeMessage,
+  encodeProof,
+  isSync,
+} from '../../protocol/agreement/crypto/wire.ts'
 import { Epoch, Ledger } from '../../protocol/agreement/ledger.ts'
 import { MEMBERS_MAX } from '../../protocol/agreement/limits.ts'
 import type { Message, Signed } from '../../protocol/agreement/types.ts'
@@ -29,7 +35,12 @@ const [ada, bob, cy, eve] = (await Promise.all(['ada', 'bob', 'cy', 'eve'].map(r
   string,
   string,
 ]
-const vertex = await realVertex(founding.id, { proposer: 'ada', seen: 0, key: 'colour', value: 'red' })
+const vertex = await realVertex(founding.id, {
+  proposer: 'ada',
+  seen: 0,
+  key: 'colour',
+  value: 'red',
+})
 const COMMIT = { phase: 'commit', number: 1, round: 0 } as const
 const valid = await certify(epoch, COMMIT, vertex, [ada, bob, cy])
 
@@ -48,7 +59,9 @@ it.each([
     const random = new Random(members)
     for (const { proof, id } of await simulatedProofs(members, decisions, 1)) {
       expect(await verdictOn(proof, id)).toBe('valid')
-      expect(await verdictOn(withChangedBit(proof, random.below(proof.length * 8)), id)).toBe('invalid')
+      expect(await verdictOn(withChangedBit(proof, random.below(proof.length * 8)), id)).toBe(
+        'invalid',
+      )
     }
   },
 )
@@ -63,7 +76,9 @@ it('rejects a proof with a flipped bit in the decision number, the phase, the ro
     header + 11 + vertex.bytes.length,
     header + 12 + vertex.bytes.length,
   ]
-  for (const bit of bytes.flatMap((byte) => [0, 1, 2, 3, 4, 5, 6, 7].map((each) => byte * 8 + each)))
+  for (const bit of bytes.flatMap((byte) =>
+    [0, 1, 2, 3, 4, 5, 6, 7].map((each) => byte * 8 + each),
+  ))
     expect(await verdictOn(withChangedBit(proof, bit), founding.id)).toBe('invalid')
 })
 
@@ -82,7 +97,11 @@ it.each([
   [
     'a vertex of another agreement',
     async () =>
-      certify(epoch, COMMIT, await realVertex(vertex.id, { ...vertex, proposer: 'ada' }), [ada, bob, cy]),
+      certify(epoch, COMMIT, await realVertex(vertex.id, { ...vertex, proposer: 'ada' }), [
+        ada,
+        bob,
+        cy,
+      ]),
   ],
 ])('rejects a certificate with %s', async (_, forge) => {
   expect(await verdictOn(encodeProof(founding, [await forge()]), founding.id)).toBe('invalid')
@@ -108,11 +127,14 @@ it('accepts only the randomly selected signers when there are more than 100 memb
   const drawn = await signersOf(suite.hash, all, 1)
   const others = all.members.filter((peer) => !drawn.has(peer))
   expect(others).toHaveLength(10)
-  const signers = [others[0] as string, ...all.members.filter((peer) => drawn.has(peer))].slice(0, 67)
-  const decided = await realVertex(large.id, { ...vertex, proposer: 'peer 0' })
-  expect(await verdictOn(encodeProof(large, [await certify(all, COMMIT, decided, signers)]), large.id)).toBe(
-    'invalid',
+  const signers = [others[0] as string, ...all.members.filter((peer) => drawn.has(peer))].slice(
+    0,
+    67,
   )
+  const decided = await realVertex(large.id, { ...vertex, proposer: 'peer 0' })
+  expect(
+    await verdictOn(encodeProof(large, [await certify(all, COMMIT, decided, signers)]), large.id),
+  ).toBe('invalid')
 })
 
 it('accepts a certificate with 267 precommits from 400 members, and rejects one with fewer', async () => {
@@ -128,7 +150,11 @@ it('accepts a certificate with 267 precommits from 400 members, and rejects one 
   const check = (count: number) =>
     checkMessage(suite, ledger, encodeMessage({ ...whole, votes: whole.votes.slice(0, count) }))
   expect(await check(267)).toMatchObject({ phase: 'precommit', votes: { length: 267 } })
-  expect([await check(266), await check(255), await check(67)]).toEqual(['forged', 'forged', 'forged'])
+  expect([await check(266), await check(255), await check(67)]).toEqual([
+    'forged',
+    'forged',
+    'forged',
+  ])
 })
 
 it('round-trips every kind of message, and never throws for truncated or modified bytes', async () => {

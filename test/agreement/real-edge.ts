@@ -21,7 +21,9 @@ export async function onRealEdge(size: number, { print }: LongRunOptions): Promi
   try {
     const members: string[] = []
     while (members.length < size) {
-      const thread = new Worker(new URL('voter-thread.ts', import.meta.url), { workerData: edge.url })
+      const thread = new Worker(new URL('voter-thread.ts', import.meta.url), {
+        workerData: edge.url,
+      })
       const count = Math.min(CLIENTS_PER_THREAD, size - members.length)
       threads.push(thread)
       members.push(...(await ask<string[]>(thread, { kind: 'connect', count })))

@@ -1,4 +1,5 @@
-// Tests the rules for proposals, the selection of a network's members, and how a member reacts to individual messages.
+// Tests the rules for proposals, the selection of a network's members, and how a member reacts to
+// individual messages.
 
 import { expect, it } from 'vitest'
 import { Ledger, ORIGINAL_DEVICE, withdrawalKey } from '../../protocol/agreement/ledger.ts'
@@ -115,7 +116,12 @@ it('matches room names against the patterns in AGREEMENT_ROOMS, and never matche
   ).toEqual([true, true, false, false, false])
 })
 
-function certificateOf(phase: Phase, round: number, vertex: Vertex, signer = EDGE_KEY): Certificate {
+function certificateOf(
+  phase: Phase,
+  round: number,
+  vertex: Vertex,
+  signer = EDGE_KEY,
+): Certificate {
   return {
     kind: 'certificate',
     phase,
@@ -180,7 +186,8 @@ it.each([5, 70])(
   (members) => {
     const world = new World({ members, hostile: 0 }, new Random(1))
     const [proposer] = world.peers as [Peer]
-    world.approves = (peer, { key }) => key === 'popular' || world.peers.indexOf(peer) < members * 0.6
+    world.approves = (peer, { key }) =>
+      key === 'popular' || world.peers.indexOf(peer) < members * 0.6
     for (const key of ['unpopular', 'popular']) {
       world.queue.runs(30_000)
       world.dispatch(proposer, { kind: 'propose', vertex: world.vertex(proposer.id, 0, key, 1) })
@@ -202,7 +209,8 @@ it('precommits only one vertex per decision number in a large agreement, even af
 
 it('precommits an unapproved vertex in a large agreement only if the vertex has a lock', () => {
   const { world, peer, votes, first, second } = isolatedMember(70)
-  const receive = (message: Certificate) => world.dispatch(peer, { kind: 'message', from: EDGE, message })
+  const receive = (message: Certificate) =>
+    world.dispatch(peer, { kind: 'message', from: EDGE, message })
   receive(certificateOf('offer', FINAL_ROUND, first))
   receive(certificateOf('prepare', 0, second))
   expect(votes()).toEqual([])
@@ -217,7 +225,10 @@ it('delays other proposals by only one timeout when hostile members falsely appr
   const times = ['false', 'second', 'third'].map((key) => {
     const [vertex, beganAtMs] = [world.vertex(proposer.id, 0, key, 1), world.queue.nowMs]
     world.dispatch(proposer, { kind: 'propose', vertex })
-    world.queue.runUntil(() => world.decisions.at(-1)?.vertex === vertex, key === 'false' ? 1_000 : 60_000)
+    world.queue.runUntil(
+      () => world.decisions.at(-1)?.vertex === vertex,
+      key === 'false' ? 1_000 : 60_000,
+    )
     const [bait] = proposer.machine?.ledger.open.keys() ?? []
     const status = {
       kind: 'status',
@@ -362,7 +373,10 @@ it.each([4, 70])(
 it('does not let a member veto a pending list of members by moving its vote', () => {
   const ledger = newLedger()
   const [phone, tablet] = [`${'p'.repeat(21)}A`, `${'t'.repeat(21)}A`]
-  const list = { ...vertexOf(ada, 'members', [ada, bob]), devices: [ORIGINAL_DEVICE, ORIGINAL_DEVICE] }
+  const list = {
+    ...vertexOf(ada, 'members', [ada, bob]),
+    devices: [ORIGINAL_DEVICE, ORIGINAL_DEVICE],
+  }
   ledger.add(list)
   expect(ledger.append(vertexOf(bob, `device/${bob}`, phone))).toEqual([])
   ledger.append(list)

@@ -1,5 +1,6 @@
-// Runs short versions of the long runs. There must be no fork while fewer than a third of the members are hostile, and the attacker must be
-// able to cause one when more than a third are hostile.
+// Runs short versions of the long runs. There must be no fork while fewer than a third of the
+// members are hostile, and the attacker must be able to cause one when more than a third are
+// hostile.
 
 import { expect, it } from 'vitest'
 import { attacked, undisturbed } from './simulation/scenarios.ts'
@@ -24,7 +25,9 @@ it.each([
 )
 
 it('never certifies two values for the same decision among 400 members, of whom a fifth are hostile', () => {
-  expect(attacked({ members: 400, hostile: 80, hostileSigners: 45, decisions: 20, seed: 1 })).toMatchObject({
+  expect(
+    attacked({ members: 400, hostile: 80, hostileSigners: 45, decisions: 20, seed: 1 }),
+  ).toMatchObject({
     decided: 20,
     forks: 0,
     twoPrecommitted: 0,

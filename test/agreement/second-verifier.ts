@@ -1,5 +1,5 @@
-// An independent proof verifier, written from the formats in protocol/agreement/README.md. It imports nothing, and uses the platform's
-// ML-DSA implementation.
+// An independent proof verifier, written from the formats in protocol/agreement/README.md. It
+// imports nothing, and uses the platform's ML-DSA implementation.
 
 export interface Verified {
   readonly number: number
@@ -47,8 +47,13 @@ async function parseVertex(bytes: Buffer) {
 }
 
 /** Returns the hex ids of the members that may sign the decision with this number. */
-async function signersOf(epoch: Awaited<ReturnType<typeof parseVertex>>, number: Buffer): Promise<string[]> {
-  const members = (epoch.value.toString('hex').match(/.{64}/g) ?? []).slice(epoch.key === 'founding' ? 1 : 0)
+async function signersOf(
+  epoch: Awaited<ReturnType<typeof parseVertex>>,
+  number: Buffer,
+): Promise<string[]> {
+  const members = (epoch.value.toString('hex').match(/.{64}/g) ?? []).slice(
+    epoch.key === 'founding' ? 1 : 0,
+  )
   if (members.length <= 100) return members
   const drawn: string[] = []
   for (let block = 0; drawn.length < 100; block++) {

@@ -1,4 +1,5 @@
-// Re-signs simulated decisions with real ML-DSA keys, and compares the two verifiers on the resulting proofs.
+// Re-signs simulated decisions with real ML-DSA keys, and compares the two verifiers on the
+// resulting proofs.
 
 import { verifyDecision } from '../../client/agreement/index.ts'
 import { decisionOf } from '../../client/agreement/proposals.ts'
@@ -30,7 +31,10 @@ export async function realId(name: string): Promise<string> {
   return ids.get(name) as string
 }
 
-/** Creates a vertex with a real signature. `proposer` and any list of members are given as names rather than peer ids. */
+/**
+ * Creates a vertex with a real signature. `proposer` and any list of members are given as names
+ * rather than peer ids.
+ */
 export async function realVertex(
   agreement: string,
   vertex: Pick<Vertex, 'proposer' | 'key' | 'value' | 'seen'>,
@@ -63,14 +67,20 @@ export async function certify(
   signers: readonly string[],
 ): Promise<Certificate> {
   const sign = (signer: string) =>
-    signBallot(keys.get(signer) as SigningKey, vertex.agreement, epoch, { ...header, vertex: vertex.id })
-  const votes = await Promise.all(signers.map(async (signer) => ({ signer, signature: await sign(signer) })))
+    signBallot(keys.get(signer) as SigningKey, vertex.agreement, epoch, {
+      ...header,
+      vertex: vertex.id,
+    })
+  const votes = await Promise.all(
+    signers.map(async (signer) => ({ signer, signature: await sign(signer) })),
+  )
   return { ...header, kind: 'certificate', vertex, votes }
 }
 
 /**
- * Returns a proof for each simulated decision, using the same rounds and signers as the simulation. With more than 100 members, the signers
- * are selected again, because the real selection depends on real hashes.
+ * Returns a proof for each simulated decision, using the same rounds and signers as the simulation.
+ * With more than 100 members, the signers are selected again, because the real selection depends on
+ * real hashes.
  */
 async function proofsOf(world: World): Promise<{ id: string; proof: Uint8Array }[]> {
   const founding = await realFounding((world.founding.value as string[]).slice(1))
@@ -103,7 +113,10 @@ export async function simulatedProofs(members: number, decisions: number, seed: 
   return proofs
 }
 
-export async function verdictOn(proof: Uint8Array, id: string): Promise<'valid' | 'invalid' | 'disputed'> {
+export async function verdictOn(
+  proof: Uint8Array,
+  id: string,
+): Promise<'valid' | 'invalid' | 'disputed'> {
   const [ours, second] = await Promise.all([
     verifyDecision(proof, id).catch((error) =>
       error instanceof WaypostError ? undefined : Promise.reject(error),

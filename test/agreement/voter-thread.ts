@@ -1,12 +1,15 @@
-// A worker thread that hosts some of the clients for real-edge.ts. If hundreds of clients shared one event loop, they would process the
-// edge's pongs too late.
+// A worker thread that hosts some of the clients for real-edge.ts. If hundreds of clients shared
+// one event loop, they would process the edge's pongs too late.
 
 import { on } from 'node:events'
 import { type MessagePort, parentPort, workerData } from 'node:worker_threads'
 import { type Agreement, openAgreement } from '../../client/agreement/index.ts'
 import { connect, type Waypost } from '../../client/index.ts'
 
-/** Each command gets one response. `decide` responds with a proof once all of the thread's clients have the decision. */
+/**
+ * Each command gets one response. `decide` responds with a proof once all of the thread's clients
+ * have the decision.
+ */
 export type Command =
   | { readonly kind: 'connect'; readonly count: number }
   | { readonly kind: 'open'; readonly members: readonly string[] }
@@ -18,18 +21,23 @@ const agreements: Agreement[] = []
 
 async function obey(command: Command): Promise<unknown> {
   if (command.kind === 'connect') {
-    while (clients.length < command.count) clients.push(await connect(workerData, { relayOnly: true }))
+    while (clients.length < command.count)
+      clients.push(await connect(workerData, { relayOnly: true }))
     return clients.map(({ id }) => id)
   }
   if (command.kind === 'open') {
     for (const client of clients)
-      agreements.push(await openAgreement(await client.join('hall'), { members: command.members, ...LIMITS }))
+      agreements.push(
+        await openAgreement(await client.join('hall'), { members: command.members, ...LIMITS }),
+      )
     return agreements[0]?.id
   }
   const { key, proposes } = command
   const heard = agreements.map(
     (agreement) =>
-      new Promise((resolve) => agreement.on('decision', (each) => each.key === key && resolve(key))),
+      new Promise((resolve) =>
+        agreement.on('decision', (each) => each.key === key && resolve(key)),
+      ),
   )
   await Promise.all([...heard, proposes && agreements[0]?.propose(key, true, LIMITS)])
   return agreements[0]?.get(key)?.proof

@@ -1,4 +1,5 @@
-// Tests compute in Chromium, with real Web Workers and direct links. long-runs.ts runs the same scenarios with eight pages.
+// Tests compute in Chromium, with real Web Workers and direct links. long-runs.ts runs the same
+// scenarios with eight pages.
 
 import { Worker } from 'node:worker_threads'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
@@ -42,7 +43,8 @@ it('runs one job from one task file on a page and a Node peer, whichever of them
   const fromPage = () =>
     page.evaluate((inputs) => computing.compute.map(inputs, 'platform', { copies: 1 }), inputs)
   const fromServer = () => server.map(inputs, 'platform', { copies: 1 })
-  // A worker that starts slowly can miss a whole job, so each side repeats its job until both platforms have contributed.
+  // A worker that starts slowly can miss a whole job, so each side repeats its job until both
+  // platforms have contributed.
   for (const job of [fromPage, fromServer])
     await expect.poll(async () => new Set(await job())).toEqual(new Set(['browser', 'node']))
 
@@ -99,7 +101,8 @@ it("distributes tasks from a page without a worker, and frees the peer's worker 
     2,
   ])
 
-  // When a page is frozen, it notifies the other peers that it is leaving. It announces itself again when its timers resume.
+  // When a page is frozen, it notifies the other peers that it is leaving. It announces itself
+  // again when its timers resume.
   const counts = owner.evaluate(
     () =>
       new Promise((resolve) => {

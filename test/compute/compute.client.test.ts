@@ -1,4 +1,5 @@
-// Tests `waypost/compute` in Node against a real edge: arguments, exact means, checkpoints and malicious members.
+// Tests `waypost/compute` in Node against a real edge: arguments, exact means, checkpoints and
+// malicious members.
 
 import { Worker } from 'node:worker_threads'
 import { afterAll, beforeAll, expect, it } from 'vitest'
@@ -121,7 +122,9 @@ it('loads a checkpoint after the peer that saved it has left, but not once all h
   const [large, small] = [await all[0].save(weights), await all[0].save([1, 2])]
   await clients[0]!.close()
   const late = await openCompute(await (await openClient(edge.url)).join(name))
-  expect(Buffer.from((await late.load(large)).buffer).equals(Buffer.from(weights.buffer))).toBe(true)
+  expect(Buffer.from((await late.load(large)).buffer).equals(Buffer.from(weights.buffer))).toBe(
+    true,
+  )
   await clients[1]!.close()
   await expect.poll(() => late.peers.length).toBe(0)
   expect(await codeOf(late.load(large))).toBe('not-found')
@@ -167,6 +170,8 @@ it('ignores a peer from another room, and survives a member that sends garbage',
   expect(await attack()).toMatchObject({ 'not-a-member': 1 })
   await attacker.join(name)
   await expect.poll(attack).toHaveProperty('malformed')
-  const means = await Promise.all(all.map((compute, i) => compute.average([i], { compress: false })))
+  const means = await Promise.all(
+    all.map((compute, i) => compute.average([i], { compress: false })),
+  )
   expect(means.map(([mean]) => mean)).toEqual([0.5, 0.5])
 })

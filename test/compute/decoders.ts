@@ -1,4 +1,5 @@
-// The decoders of this folder's code that read bytes from a peer or the network. `npm run test:long -- fuzz` fuzzes them.
+// The decoders of this folder's code that read bytes from a peer or the network.
+// `npm run test:long -- fuzz` fuzzes them.
 
 import { readFrames } from '../../client/compute/peers.ts'
 import { decodeValues } from '../../protocol/compute/averaging/compression.ts'

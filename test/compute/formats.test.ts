@@ -1,13 +1,13 @@
 // Tests compute's frames, its compression of values, and its vector arithmetic.
 
 import fc from 'fast-check'
-import { cases } from '../support/cases.ts'
 import { expect, it } from 'vitest'
 import { readFrames, writeFrame } from '../../client/compute/peers.ts'
 import { decodeValues, encodeValues } from '../../protocol/compute/averaging/compression.ts'
 import { segmentBounds } from '../../protocol/compute/averaging/plan.ts'
 import { interleave, robustMean } from '../../protocol/compute/averaging/vectors.ts'
 import { encodeFrame, type Frame, tryDecodeFrame } from '../../protocol/compute/frames.ts'
+import { cases } from '../support/cases.ts'
 
 const vectors = fc.float32Array({
   min: -(2 ** 90),
@@ -52,7 +52,9 @@ it('discards the highest and lowest quarter of the values at each position when 
 })
 
 it('scales an oversized contribution to a robust mean down to the median norm', () => {
-  expect(robustMean([Float32Array.of(1), Float32Array.of(1), Float32Array.of(1e9)], 1)[0]).toBeCloseTo(1)
+  expect(
+    robustMean([Float32Array.of(1), Float32Array.of(1), Float32Array.of(1e9)], 1)[0],
+  ).toBeCloseTo(1)
 })
 
 it('restores the original order when an interleaved vector is gathered', () => {

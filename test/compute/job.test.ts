@@ -6,7 +6,10 @@ import type { Frame } from '../../protocol/compute/frames.ts'
 import { Job, type JobEffect } from '../../protocol/compute/tasks/machine.ts'
 import { World } from '../sim/simulator.ts'
 
-/** Returns a task's result, or the way in which the worker fails. The correct result is `index % 100`. */
+/**
+ * Returns a task's result, or the way in which the worker fails. The correct result is
+ * `index % 100`.
+ */
 type Behaviour = (index: number) => number | 'threw' | 'declined' | 'silent' | 'stalls'
 
 const honest: Behaviour = (index) => index % 100
@@ -32,7 +35,8 @@ function run(
       for (let ms = 0; ms < 100_000; ms += 2_000) world.after(ms, say({ kind: 'heartbeat' }))
     if (outcome === 'silent' || outcome === 'stalls') return
     freeAtMs.set(from, Math.max(world.nowMs + 10, freeAtMs.get(from) ?? 0) + taskMs(from))
-    const [status, value] = typeof outcome === 'number' ? (['done', outcome] as const) : [outcome, 0]
+    const [status, value] =
+      typeof outcome === 'number' ? (['done', outcome] as const) : [outcome, 0]
     world.at(
       freeAtMs.get(from)! + 10,
       say({ kind: 'result', job: 0, index, status, data: Uint8Array.of(value) }),
@@ -87,7 +91,10 @@ it.each(['silent', 'stalls'] as const)(
 )
 
 it('immediately reassigns the tasks of a peer that leaves', () => {
-  const { right, ms } = run({ other: honest, gone: () => 'silent' }, { count: 4, copies: 1, leaves: 'gone' })
+  const { right, ms } = run(
+    { other: honest, gone: () => 'silent' },
+    { count: 4, copies: 1, leaves: 'gone' },
+  )
   expect(right).toBe(4)
   expect(ms).toBeLessThan(350)
 })
@@ -131,9 +138,9 @@ it('fails the job if a task throws on two peers, or on the only peer available',
 })
 
 it('finishes a job on the local worker if all other peers throw or decline its tasks', () => {
-  expect(run({ self: honest, one: () => 'threw', two: () => 'threw', three: () => 'declined' }).right).toBe(
-    100,
-  )
+  expect(
+    run({ self: honest, one: () => 'threw', two: () => 'threw', three: () => 'declined' }).right,
+  ).toBe(100)
 })
 
 it('rejects a job after 10 s if there are fewer peers than the requested number of copies', () => {

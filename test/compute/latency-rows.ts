@@ -1,6 +1,7 @@
-// Measures how much sooner a grid finishes averaging when its rows follow the measured round trips. For comparison, the same peers run again
-// without `clusters`, in which case the coordinator arranges them by id.
-// The vector is small, so that latency dominates. A larger one adds the same transfer time to both arrangements.
+// Measures how much sooner a grid finishes averaging when its rows follow the measured round trips.
+// For comparison, the same peers run again without `clusters`, in which case the coordinator
+// arranges them by id. The vector is small, so that latency dominates. A larger one adds the same
+// transfer time to both arrangements.
 
 import { median } from '../../protocol/compute/averaging/vectors.ts'
 import { type Latency, measuredLatency } from '../sim/latency.ts'
@@ -10,7 +11,10 @@ import { AveragingWorld } from './world.ts'
 
 const mean = (values: readonly number[]) => values.reduce((a, b) => a + b, 0) / values.length
 
-/** Returns the time per round of a training loop, in which each peer calls `average` again as soon as it has its result. */
+/**
+ * Returns the time per round of a training loop, in which each peer calls `average` again as soon
+ * as it has its result.
+ */
 export function roundMs(peers: number, latency: Latency, clusters: boolean): number {
   const ROUNDS = 4
   const group = new AveragingWorld(peers, 'int8', 1, { latency, clusters })
@@ -34,11 +38,14 @@ export function roundMs(peers: number, latency: Latency, clusters: boolean): num
 }
 
 export function compareRows(seeds: number, { seed, print }: LongRunOptions): LongRunResult {
-  const maps = Array.from({ length: seeds }, (_, i) => measuredLatency(new Random(seed + i))).filter(
-    (map) => !!map,
-  )
+  const maps = Array.from({ length: seeds }, (_, i) =>
+    measuredLatency(new Random(seed + i)),
+  ).filter((map) => !!map)
   if (maps.length === 0)
-    return { faults: [], counts: { 'not run': 'the PlanetLab data is missing (see test/sim/README.md)' } }
+    return {
+      faults: [],
+      counts: { 'not run': 'the PlanetLab data is missing (see test/sim/README.md)' },
+    }
   for (const peers of [24, 64]) {
     const byId = maps.map((map) => roundMs(peers, map, false))
     const byLatency = maps.map((map) => roundMs(peers, map, true))

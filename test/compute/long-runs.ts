@@ -10,7 +10,10 @@ import { type Joining, mapTogether, trainTogether } from './pages.ts'
 import { roundsToLearn, withLosses } from './scenarios.ts'
 import { chatBesideAverages } from './slow-line.ts'
 
-function judged(counts: LongRunResult['counts'], goals: Readonly<Record<string, boolean>>): LongRunResult {
+function judged(
+  counts: LongRunResult['counts'],
+  goals: Readonly<Record<string, boolean>>,
+): LongRunResult {
   return {
     counts,
     faults: Object.keys(goals).flatMap((goal) => (goals[goal] ? [] : `missed the goal: ${goal}`)),
@@ -39,7 +42,9 @@ export const runs: LongRuns = {
   training: inPages(8, async (browser, joining, pages) => {
     const result = await trainTogether(browser, joining, pages, true)
     return judged(result, {
-      '99 % after 30 rounds on all pages': result.lastAccuracies.every((accuracy) => accuracy >= 0.99),
+      '99 % after 30 rounds on all pages': result.lastAccuracies.every(
+        (accuracy) => accuracy >= 0.99,
+      ),
       'equal models': result.distinctModels === 1,
       'within 30 s': result.seconds <= 30,
     })
@@ -65,7 +70,10 @@ export const runs: LongRuns = {
     size: 10,
     run(seeds, { seed }) {
       const rounds = (compress: 'int8' | 'top' | false, malicious: number) =>
-        Array.from({ length: seeds }, (_, i) => roundsToLearn(compress, malicious, seed + i, 40) ?? 'never')
+        Array.from(
+          { length: seeds },
+          (_, i) => roundsToLearn(compress, malicious, seed + i, 40) ?? 'never',
+        )
       const attacked = rounds('int8', 2)
       const counts = { exact: rounds(false, 0), int8: rounds('int8', 0), top: rounds('top', 0) }
       return judged(

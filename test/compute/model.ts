@@ -1,5 +1,5 @@
-// A small model to train: a perceptron with layers of 2, 16, 16 and 1 units that classifies the two-moons data
-// set.
+// A small model to train: a perceptron with layers of 2, 16, 16 and 1 units that classifies the
+// two-moons data set.
 
 import { Random } from '../sim/random.ts'
 
@@ -10,7 +10,10 @@ const RATE = 0.1
 
 type Sample = readonly [x: number, y: number, label: number]
 
-/** Generates samples of the two-moons data set. `from` and `to` range from 0 to 1, and select the same section of both arcs. */
+/**
+ * Generates samples of the two-moons data set. `from` and `to` range from 0 to 1, and select the
+ * same section of both arcs.
+ */
 function moons(random: Random, count: number, from: number, to: number): Sample[] {
   const noise = () => (random.unit() + random.unit() + random.unit() - 1.5) * 0.16
   return Array.from({ length: count }, (_, i) => {
@@ -57,7 +60,8 @@ function learn(weights: Float32Array, sample: Sample): void {
 }
 
 /**
- * One peer's model and data. Peers have 60 to 200 samples each, skewed towards different parts of the moons.
+ * One peer's model and data. Peers have 60 to 200 samples each, skewed towards different parts of
+ * the moons.
  */
 export class Learner {
   weights: Float32Array<ArrayBuffer>
@@ -70,7 +74,10 @@ export class Learner {
     this.#random = shared.fork(number)
     const from = (number % 4) / 4
     const count = 30 + 10 * (number % 8)
-    this.#samples = [...moons(this.#random, count, 0, 1), ...moons(this.#random, count, from, from + 0.25)]
+    this.#samples = [
+      ...moons(this.#random, count, 0, 1),
+      ...moons(this.#random, count, from, from + 0.25),
+    ]
   }
 
   /** Trains for a fixed number of steps on this peer's data, and returns the new weights. */
@@ -88,5 +95,8 @@ export class Learner {
 const UNSEEN = moons(new Random('unseen'), 1_000, 0, 1)
 
 export function accuracyOf(weights: Float32Array): number {
-  return UNSEEN.filter((sample) => Math.round(forward(weights, sample)[3]![0]!) === sample[2]).length / 1_000
+  return (
+    UNSEEN.filter((sample) => Math.round(forward(weights, sample)[3]![0]!) === sample[2]).length /
+    1_000
+  )
 }

@@ -1,4 +1,5 @@
-// Chromium pages that compute together. Tests run these scenarios with three pages, and long runs with eight.
+// Chromium pages that compute together. Tests run these scenarios with three pages, and long runs
+// with eight.
 
 import type { Page } from 'playwright-core'
 import type { Compute, Round } from '../../client/compute/index.ts'
@@ -24,7 +25,9 @@ export interface Joining {
   readonly edge: string
   readonly room: string
   readonly identity?: string
-  /** By default, the page has one honest worker. Any other string is used as the worker's script. */
+  /**
+   * By default, the page has one honest worker. Any other string is used as the worker's script.
+   */
   readonly worker?: string
 }
 
@@ -36,9 +39,18 @@ export async function openComputeIn(page: Page, joining: Joining): Promise<void>
       const room = await waypost.join(name)
       const source = ['honest', 'liar'].includes(worker) ? script : worker
       const url = URL.createObjectURL(new Blob([source], { type: 'text/javascript' }))
-      const options = worker === 'none' ? {} : { worker: () => new Worker(url, { name: worker }), workers: 1 }
+      const options =
+        worker === 'none' ? {} : { worker: () => new Worker(url, { name: worker }), workers: 1 }
       const compute = await sdk.openCompute(room, options)
-      globalThis.computing = { waypost, room, compute, rounds: [], liars: [], progress: [], computed: 0 }
+      globalThis.computing = {
+        waypost,
+        room,
+        compute,
+        rounds: [],
+        liars: [],
+        progress: [],
+        computed: 0,
+      }
       compute.on('round', (round) => computing.rounds.push(round))
       compute.on('mismatch', ({ from }) => computing.liars.push(from.id))
     },
@@ -64,14 +76,19 @@ export async function allDirect(pages: readonly Page[]): Promise<void> {
   for (const page of pages) await page.waitForFunction(isDirect, pages.length - 1, PATIENTLY)
 }
 
-/** Trains until the group has completed `rounds` rounds. Returns the accuracy after each round, and the final weights. */
+/**
+ * Trains until the group has completed `rounds` rounds. Returns the accuracy after each round, and
+ * the final weights.
+ */
 function train(page: Page, number: number, rounds: number, isNoisy: boolean) {
   return page.evaluate(
     async ([number, rounds, isNoisy]) => {
       const learner = new sdk.Learner(number)
       const history: (Round & { accuracy: number })[] = []
       while ((computing.rounds.at(-1)?.number ?? 0) < rounds) {
-        learner.weights = await computing.compute.average(isNoisy ? learner.noise() : learner.train())
+        learner.weights = await computing.compute.average(
+          isNoisy ? learner.noise() : learner.train(),
+        )
         history.push({ ...computing.rounds.at(-1)!, accuracy: sdk.accuracyOf(learner.weights) })
         await (globalThis as { afterRound?: () => Promise<void> }).afterRound?.()
       }
@@ -82,8 +99,8 @@ function train(page: Page, number: number, rounds: number, isNoisy: boolean) {
 }
 
 /**
- * Trains a model across several pages. The second page is killed after round 3, and the last page joins after round 5. If `withNoise` is
- * true, the third page sends noise instead of its weights.
+ * Trains a model across several pages. The second page is killed after round 3, and the last page
+ * joins after round 5. If `withNoise` is true, the third page sends noise instead of its weights.
  */
 export async function trainTogether(
   browser: TestBrowser,
@@ -98,12 +115,15 @@ export async function trainTogether(
   await allMet(pages.slice(0, -1))
   const hasDone = (round: number) =>
     first.waitForFunction((round) => computing.rounds.length >= round, round, PATIENTLY)
-  // Rounds finish faster than a page can connect, so all pages pause after round 5 until the late page has
-  // joined.
+  // Rounds finish faster than a page can connect, so all pages pause after round 5 until the late
+  // page has joined.
   const arrived = Promise.withResolvers<void>()
   for (const page of pages.slice(0, -1)) {
     let done = 0
-    await page.exposeFunction('afterRound', async () => void (++done === 5 && (await arrived.promise)))
+    await page.exposeFunction(
+      'afterRound',
+      async () => void (++done === 5 && (await arrived.promise)),
+    )
   }
   const beganMs = performance.now()
   const training = pages.slice(0, -1).map((page, i) => train(page, i, 30, withNoise && i === 2))
@@ -143,10 +163,15 @@ function squares(page: Page, count: number, taskMs: number) {
 }
 
 /**
- * Runs a job across several pages. The first page starts the job and is reloaded halfway through. The second page is killed before that,
- * and the third returns wrong results.
+ * Runs a job across several pages. The first page starts the job and is reloaded halfway through.
+ * The second page is killed before that, and the third returns wrong results.
  */
-export async function mapTogether(browser: TestBrowser, joining: Joining, count: number, tasks: number) {
+export async function mapTogether(
+  browser: TestBrowser,
+  joining: Joining,
+  count: number,
+  tasks: number,
+) {
   const pages: Page[] = []
   for (let i = 0; i < count; i++) pages.push(await browser.page())
   const [owner, killed, liar] = pages as [Page, Page, Page]
@@ -164,7 +189,10 @@ export async function mapTogether(browser: TestBrowser, joining: Joining, count:
   await hasDone(0.2)
   await browser.killPage(killed)
   await hasDone(0.5)
-  const before = await owner.evaluate(() => ({ shown: computing.progress.at(-1)!, liars: computing.liars }))
+  const before = await owner.evaluate(() => ({
+    shown: computing.progress.at(-1)!,
+    liars: computing.liars,
+  }))
   await owner.reload()
   await owner.waitForFunction('globalThis.ready === true')
   await openComputeIn(owner, owning)

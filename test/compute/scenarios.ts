@@ -1,4 +1,5 @@
-// Simulated averaging scenarios. Tests run them at a small scale, and long runs and benchmarks at full size.
+// Simulated averaging scenarios. Tests run them at a small scale, and long runs and benchmarks at
+// full size.
 
 import { decodeValues, encodeValues } from '../../protocol/compute/averaging/compression.ts'
 import { SKIP_COORDINATOR_MS } from '../../protocol/compute/averaging/series.ts'
@@ -17,8 +18,8 @@ export const distinct = (outcomes: readonly Outcome[]) =>
   new Set(outcomes.map(({ vector }) => hashOf(vector))).size
 
 /**
- * Trains on eight nodes, and returns the first round that reaches 99% accuracy. Malicious nodes send noise, both as contributors and as
- * segment owners.
+ * Trains on eight nodes, and returns the first round that reaches 99% accuracy. Malicious nodes
+ * send noise, both as contributors and as segment owners.
  */
 export function roundsToLearn(
   compress: Compress,
@@ -38,7 +39,9 @@ export function roundsToLearn(
         : frame
     }
   for (let round = 1; round <= most; round++) {
-    const outcomes = sim.round((_, i) => (i >= 8 - malicious ? learners[i]!.noise() : learners[i]!.train()))
+    const outcomes = sim.round((_, i) =>
+      i >= 8 - malicious ? learners[i]!.noise() : learners[i]!.train(),
+    )
     for (const [i, { vector }] of outcomes.entries()) learners[i]!.weights = vector.slice()
     if (accuracyOf(outcomes[0]!.vector) >= 0.99) return round
   }
@@ -46,10 +49,14 @@ export function roundsToLearn(
 }
 
 /**
- * Makes nodes call `average` at their own pace while frames are lost and nodes crash, go silent or join. After every 50 rounds the faults
- * stop, and a minute later all nodes must hold exactly the same average.
+ * Makes nodes call `average` at their own pace while frames are lost and nodes crash, go silent or
+ * join. After every 50 rounds the faults stop, and a minute later all nodes must hold exactly the
+ * same average.
  */
-export function withLosses(seed: number, rounds: number): { faults: string[]; killed: number; lost: number } {
+export function withLosses(
+  seed: number,
+  rounds: number,
+): { faults: string[]; killed: number; lost: number } {
   const result = { faults: [] as string[], killed: 0, lost: 0 }
   for (let part = 0; part < rounds / 50; part++) {
     const random = new Random(`${seed} ${part}`)
@@ -99,8 +106,8 @@ export function withLosses(seed: number, rounds: number): { faults: string[]; ki
 }
 
 /**
- * Returns the simulated duration of the second round. If `killedAfterMs` is given, one node dies at that
- * time.
+ * Returns the simulated duration of the second round. If `killedAfterMs` is given, one node dies at
+ * that time.
  */
 export function roundMs(
   size: number,
@@ -112,6 +119,7 @@ export function roundMs(
   const sim = new AveragingWorld(size, compress, seed)
   const vector = randomVector(new Random(seed), length)
   sim.round(() => vector)
-  if (killedAfterMs !== undefined) sim.world.after(killedAfterMs, () => sim.kill(sim.all[seed % size]!))
+  if (killedAfterMs !== undefined)
+    sim.world.after(killedAfterMs, () => sim.kill(sim.all[seed % size]!))
   return Math.max(...sim.round(() => vector).map(({ ms }) => ms))
 }

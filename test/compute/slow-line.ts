@@ -1,5 +1,5 @@
-// Runs a chat and averaging over the same slow connection between two real Chromium instances. Ada's connection is limited to 2 Mbit/s and
-// has a 500 ms buffer.
+// Runs a chat and averaging over the same slow connection between two real Chromium instances.
+// Ada's connection is limited to 2 Mbit/s and has a 500 ms buffer.
 
 import type { ConnectionSettings } from '../../client/connections/index.ts'
 import { shapeAdasLine } from '../connections/slow-line.ts'
@@ -20,18 +20,24 @@ async function chat() {
   const times: Promise<number>[] = []
   for (let i = 0; i < 150; i++) {
     const beganMs = performance.now()
-    const answered = computing.room.channel('chat').request('hello', { to: computing.room.peers[0]! })
+    const answered = computing.room
+      .channel('chat')
+      .request('hello', { to: computing.room.peers[0]! })
     times.push(answered.then(() => Math.round(performance.now() - beganMs)))
     await new Promise((resolve) => setTimeout(resolve, 100))
   }
   const sorted = (await Promise.all(times)).sort((a, b) => a - b)
   const { rounds } = computing
   const kbps =
-    (8 * rounds.reduce((sum, { bytes }) => sum + bytes, 0)) / rounds.reduce((sum, { ms }) => sum + ms, 1)
+    (8 * rounds.reduce((sum, { bytes }) => sum + bytes, 0)) /
+    rounds.reduce((sum, { ms }) => sum + ms, 1)
   return { p50Ms: sorted[75]!, p95Ms: sorted[142]!, averagesKbps: Math.round(kbps) }
 }
 
-export async function chatBesideAverages(lab: Lab, print: (line: string) => void): Promise<string[]> {
+export async function chatBesideAverages(
+  lab: Lab,
+  print: (line: string) => void,
+): Promise<string[]> {
   const pages = await Promise.all([lab.page('ada'), lab.page('bob')])
   await shapeAdasLine()
   const faults: string[] = []
@@ -45,7 +51,8 @@ export async function chatBesideAverages(lab: Lab, print: (line: string) => void
         async ([settings, averages]) => {
           await sdk.configure(computing.waypost, settings)
           computing.room.channel('chat').on('message', (text) => text)
-          const again = (): unknown => computing.compute.average(new Float32Array(1e6)).then(again, () => {})
+          const again = (): unknown =>
+            computing.compute.average(new Float32Array(1e6)).then(again, () => {})
           if (averages) again()
         },
         [settings, aloneMs !== undefined] as const,

@@ -1,4 +1,5 @@
-// The worker script of test pages and Node peers. A worker with the name 'liar' returns wrong squares.
+// The worker script of test pages and Node peers. A worker with the name 'liar' returns wrong
+// squares.
 
 import { serve } from '../../client/compute/worker.ts'
 

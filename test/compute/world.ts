@@ -1,5 +1,5 @@
-// Runs averaging machines in the simulator. Frames are delayed by the latency model, and vector data also waits in a queue for the sender's
-// uplink. Computation takes no time.
+// Runs averaging machines in the simulator. Frames are delayed by the latency model, and vector
+// data also waits in a queue for the sender's uplink. Computation takes no time.
 
 import { hash } from 'node:crypto'
 import { MachineRunner } from '../../client/core/base/machine-runner.ts'
@@ -18,7 +18,10 @@ import { World } from '../sim/simulator.ts'
 
 const UPLINK_KBPS = 20_000
 const RELAY_KBPS = 2_500
-/** The coordinator is the node whose id is closest to this tag. The first node has the id 'a', so it is the coordinator. */
+/**
+ * The coordinator is the node whose id is closest to this tag. The first node has the id 'a', so it
+ * is the coordinator.
+ */
 export const TAG = 'a'
 
 export interface Outcome extends RoundReport {
@@ -105,7 +108,8 @@ export class AveragingWorld {
     runner.stop()
     this.nodes.delete(name)
     this.world.after(noticedMs, () => {
-      for (const other of this.all) other.runner.dispatch({ kind: 'peer', peer: name, isPresent: false })
+      for (const other of this.all)
+        other.runner.dispatch({ kind: 'peer', peer: name, isPresent: false })
     })
   }
 
@@ -119,7 +123,10 @@ export class AveragingWorld {
     })
   }
 
-  /** Makes all nodes call `average` at once. Returns the outcomes of the nodes that are still alive at the end. */
+  /**
+   * Makes all nodes call `average` at once. Returns the outcomes of the nodes that are still alive
+   * at the end.
+   */
   round(vectorOf: (node: Node, index: number) => ArrayLike<number>, nodes = this.all): Outcome[] {
     const outcomes = new Map<Node, Outcome | undefined>()
     for (const [i, node] of nodes.entries())
@@ -155,14 +162,18 @@ export class AveragingWorld {
     if ('data' in frame) {
       const startMs = Math.max(leavesAtMs, node.uplinkFreeAtMs)
       node.uplinkFreeAtMs = startMs + (8 * bytes.length) / UPLINK_KBPS
-      leavesAtMs = this.#isRelayed(from, to) ? startMs + (8 * bytes.length) / RELAY_KBPS : node.uplinkFreeAtMs
+      leavesAtMs = this.#isRelayed(from, to)
+        ? startMs + (8 * bytes.length) / RELAY_KBPS
+        : node.uplinkFreeAtMs
     }
     this.world.at(leavesAtMs, () => {
       if (!this.nodes.has(from)) return
       this.world.after(this.#latency(from, to), () =>
-        this.nodes
-          .get(to)
-          ?.runner.dispatch({ kind: 'frame', from, frame: tryDecodeFrame(bytes) as AveragingFrame }),
+        this.nodes.get(to)?.runner.dispatch({
+          kind: 'frame',
+          from,
+          frame: tryDecodeFrame(bytes) as AveragingFrame,
+        }),
       )
     })
   }

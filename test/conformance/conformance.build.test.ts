@@ -1,8 +1,17 @@
-// The conformance suite: the packed package in Chromium, Firefox, WebKit, Node, Bun and Deno. In each block, Ada runs on the platform under
-// test and Bob on one with a different JavaScript engine, and they use every entry point with each other. README.md says what that covers.
+// The conformance suite: the packed package in Chromium, Firefox, WebKit, Node, Bun and Deno. In
+// each block, Ada runs on the platform under test and Bob on one with a different JavaScript
+// engine, and they use every entry point with each other. README.md says what that covers.
 
-import { afterAll, afterEach, beforeAll, describe, expect, inject, it, onTestFinished } from 'vitest'
-import { needs } from '../support/requirements.ts'
+import {
+  afterAll,
+  afterEach,
+  beforeAll,
+  describe,
+  expect,
+  inject,
+  it,
+  onTestFinished,
+} from 'vitest'
 import type { PeerId } from '../../client/index.ts'
 import {
   type BrowserName,
@@ -10,11 +19,15 @@ import {
   type PlatformName,
   type RuntimeName,
 } from '../support/platforms/programs.ts'
+import { needs } from '../support/requirements.ts'
 import { TOKEN_SECRET } from '../support/tokens.ts'
 import { ENTRY_POINTS } from './installed-app.ts'
 import { isBrowser, type PagePeer, type Peer, Platforms, type ProcessPeer } from './peers.ts'
 
-/** Bob runs on the first of these platforms that is installed. Only the last resorts share an engine with Ada. */
+/**
+ * Bob runs on the first of these platforms that is installed. Only the last resorts share an engine
+ * with Ada.
+ */
 const PARTNERS: Readonly<Record<PlatformName, readonly PlatformName[]>> = {
   Chromium: ['Firefox', 'WebKit', 'Node'],
   Firefox: ['WebKit', 'Chromium'],
@@ -72,8 +85,9 @@ for (const { platform, partner } of PAIRS)
     const identity = { ada: unique('ada'), bob: unique('bob') }
 
     /** Runs a step for both peers at the same time. */
-    const both = <Result>(step: (peer: Peer, other: Peer, name: 'ada' | 'bob') => Promise<Result>) =>
-      Promise.all([step(ada, bob, 'ada'), step(bob, ada, 'bob')])
+    const both = <Result>(
+      step: (peer: Peer, other: Peer, name: 'ada' | 'bob') => Promise<Result>,
+    ) => Promise.all([step(ada, bob, 'ada'), step(bob, ada, 'bob')])
     const idOf = (peer: Peer) => (peer === ada ? adaId : bobId)
 
     async function connect(): Promise<void> {
@@ -88,7 +102,10 @@ for (const { platform, partner } of PAIRS)
 
     async function chat(): Promise<void> {
       const text = unique('hello')
-      expect(await both((peer) => peer.request(text))).toEqual([`bob got ${text}`, `ada got ${text}`])
+      expect(await both((peer) => peer.request(text))).toEqual([
+        `bob got ${text}`,
+        `ada got ${text}`,
+      ])
     }
 
     /** Sends mail in both directions, and returns the routes that it took. */
@@ -102,7 +119,10 @@ for (const { platform, partner } of PAIRS)
       return Promise.all([send(here, bob, bobId), send(bob, here, hereId)])
     }
 
-    /** Gives both peers new clients, which share no room, and which have none of the previous tests' features open. */
+    /**
+     * Gives both peers new clients, which share no room, and which have none of the previous tests'
+     * features open.
+     */
     async function reconnect(): Promise<void> {
       await both((peer) => peer.close())
       await connect()
@@ -133,8 +153,12 @@ for (const { platform, partner } of PAIRS)
         const hasWebrtc = await both((peer) => peer.hasWebrtc())
         // Debian builds WebKitGTK without WebRTC. Everywhere else, its absence would be a failure.
         if (platform !== 'WebKit') expect(hasWebrtc[0]).toBe(true)
-        const link = hasWebrtc.every(Boolean) ? { via: 'direct' } : { via: 'relay', notDirect: 'no-webrtc' }
-        await expect.poll(() => both((peer, other) => peer.link(idOf(other)))).toMatchObject([link, link])
+        const link = hasWebrtc.every(Boolean)
+          ? { via: 'direct' }
+          : { via: 'relay', notDirect: 'no-webrtc' }
+        await expect
+          .poll(() => both((peer, other) => peer.link(idOf(other))))
+          .toMatchObject([link, link])
         await chat()
       })
 
@@ -186,7 +210,9 @@ for (const { platform, partner } of PAIRS)
       const document = unique('document')
       await both((peer) => peer.openDocument(document))
       await both((peer, _, name) => peer.write(name, 'was here'))
-      await both((peer) => expect.poll(() => peer.read()).toEqual({ ada: 'was here', bob: 'was here' }))
+      await both((peer) =>
+        expect.poll(() => peer.read()).toEqual({ ada: 'was here', bob: 'was here' }),
+      )
     })
 
     it('waypost/dht resolves names, and fetches content from the edge and from the peer', async () => {
@@ -213,15 +239,20 @@ for (const { platform, partner } of PAIRS)
       expect(await bob.verifyDecision(await ada.propose('first', 'ada'))).toBe('ada')
       expect(await ada.verifyDecision(await bob.propose('second', 'bob'))).toBe('bob')
       await both((peer) => peer.openDag())
-      const verified = await both(async (peer, other, name) => other.verifyVertex(await peer.append(name)))
+      const verified = await both(async (peer, other, name) =>
+        other.verifyVertex(await peer.append(name)),
+      )
       expect(verified).toEqual(['ada', 'bob'])
       await both((peer) => peer.closeAgreement())
     })
 
-    // A message needs nine hops and twenty users, so it is sent in `npm run test:long -- conformance --private`.
+    // A message needs nine hops and twenty users, so it is sent in
+    // `npm run test:long -- conformance --private`.
     it('waypost/private lists this peer as a hop, and the other side reads the list', async () => {
       await ada.openRoutes(true)
-      await expect.poll(() => ada.routes()).toMatchObject({ layer: expect.any(String), isReady: false })
+      await expect
+        .poll(() => ada.routes())
+        .toMatchObject({ layer: expect.any(String), isReady: false })
       await bob.openRoutes(false)
       await expect.poll(async () => (await bob.routes()).hops).toBeGreaterThan(0)
       await both((peer) => peer.closeRoutes())
@@ -241,7 +272,10 @@ for (const { platform, partner } of PAIRS)
       const users = { ada: unique('user'), bob: unique('user') }
       const ids = await both((peer, _, name) => peer.signIn(closedEdge, TOKEN_SECRET, users[name]))
       await both((peer) => expect.poll(() => peer.devices()).toMatchObject([{ isCurrent: true }]))
-      const [bobsEntry, adasEntry] = await Promise.all([ada.findUser(users.bob), bob.findUser(users.ada)])
+      const [bobsEntry, adasEntry] = await Promise.all([
+        ada.findUser(users.bob),
+        bob.findUser(users.ada),
+      ])
       expect([adasEntry.id, bobsEntry.id]).toEqual(ids)
       expect(adasEntry.safetyNumber).toBe(bobsEntry.safetyNumber)
     })
@@ -273,12 +307,15 @@ for (const { platform, partner } of PAIRS)
       await chat()
       const resume = ada.suspend()
       const reply = bob.request('are you there?')
-      // This is the length of the suspension. It is shorter than the 30 s after which the edge would remove Ada from the room.
+      // This is the length of the suspension. It is shorter than the 30 s after which the edge
+      // would remove Ada from the room.
       await new Promise((resolve) => setTimeout(resolve, 2_000))
       resume()
       expect(await reply).toBe('ada got are you there?')
       await chat()
-      expect((await ada.received()).filter((line) => line === 'chat: are you there?')).toHaveLength(1)
+      expect((await ada.received()).filter((line) => line === 'chat: are you there?')).toHaveLength(
+        1,
+      )
     })
 
     if (isBrowser(platform))
@@ -294,8 +331,14 @@ for (const { platform, partner } of PAIRS)
           await expect.poll(() => bob.peers()).toEqual(['React'])
         })
 
-        /** Leaves a page that is in a room and has exchanged mail, runs `visit` on the next page, and presses the Back button. */
-        async function comesBack(visit: () => Promise<unknown>, cachingBrowsers: readonly BrowserName[]) {
+        /**
+         * Leaves a page that is in a room and has exchanged mail, runs `visit` on the next page,
+         * and presses the Back button.
+         */
+        async function comesBack(
+          visit: () => Promise<unknown>,
+          cachingBrowsers: readonly BrowserName[],
+        ) {
           await Promise.all([ada.reload(), bob.close()])
           await bob.connect(edge, identity.bob)
           // Chromium does not cache a page that has a WebRTC connection.
@@ -307,8 +350,10 @@ for (const { platform, partner } of PAIRS)
           await visit()
           await page().tab.back()
           const isRestored = await page().isRestored()
-          // Without this check, a change in a browser could turn the test into one of a plain reload.
-          if (cachingBrowsers.includes(browser)) expect(isRestored, await page().whyNotRestored()).toBe(true)
+          // Without this check, a change in a browser could turn the test into one of a plain
+          // reload.
+          if (cachingBrowsers.includes(browser))
+            expect(isRestored, await page().whyNotRestored()).toBe(true)
           if (!isRestored) {
             await ada.connect(edge, identity.ada)
             await ada.join(roomName, 'ada')
@@ -321,12 +366,14 @@ for (const { platform, partner } of PAIRS)
           expect(await exchangeMail()).toEqual(['mailbox', 'mailbox'])
         }
 
-        // Firefox does not cache a page with an open client, so there the Back button always loads the page again.
+        // Firefox does not cache a page with an open client, so there the Back button always loads
+        // the page again.
         it('leaves its room with a link, and is in it again after the Back button', () =>
           comesBack(async () => {}, ['Chromium', 'WebKit']))
 
-        // The next page advances the mail keys, and if the cached page went on with its old ones, all later mail would be lost. Chromium
-        // evicts the cached page when the next page posts to the BroadcastChannel that they share.
+        // The next page advances the mail keys, and if the cached page went on with its old ones,
+        // all later mail would be lost. Chromium evicts the cached page when the next page posts to
+        // the BroadcastChannel that they share.
         it('loses no mail after the Back button if the next page has used the same identity', async () => {
           await comesBack(async () => {
             await ada.connect(edge, identity.ada)

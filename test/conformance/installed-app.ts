@@ -1,4 +1,5 @@
-// Installs the packed package into a temporary application, builds the peer of app/ against it, and serves that peer's page.
+// Installs the packed package into a temporary application, builds the peer of app/ against it, and
+// serves that peer's page.
 
 import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
@@ -11,16 +12,24 @@ import manifest from '../../package.json' with { type: 'json' }
 import { root } from '../../scripts/paths.ts'
 import { temporaryFolder } from '../support/platforms/programs.ts'
 
-/** Maps the source file of each entry point to its specifier. The entry points under `waypost/edge` run only in workerd. */
+/**
+ * Maps the source file of each entry point to its specifier. The entry points under `waypost/edge`
+ * run only in workerd.
+ */
 export const ENTRY_POINTS = new Map(
   Object.entries(manifest.exports).flatMap(([name, target]) => {
     const path =
       typeof target === 'string' ? undefined : /dist\/(?!edge\/)(.+)\.js$/.exec(target.default)?.[1]
-    return path === undefined ? [] : [[join(root, `${path}.ts`), `waypost${name.slice(1)}`] as const]
+    return path === undefined
+      ? []
+      : [[join(root, `${path}.ts`), `waypost${name.slice(1)}`] as const]
   }),
 )
 
-/** The policy that docs/browsers.md recommends, for edges on this machine. `img-src` is for the favicon, which WebKit requests. */
+/**
+ * The policy that docs/browsers.md recommends, for edges on this machine. `img-src` is for the
+ * favicon, which WebKit requests.
+ */
 const POLICY =
   "default-src 'none'; script-src 'self'; img-src 'self'; connect-src http://127.0.0.1:* ws://127.0.0.1:*; worker-src 'self' blob:"
 
@@ -33,12 +42,17 @@ export interface InstalledApp {
   readonly imports: ReadonlySet<string>
 }
 
-export async function installApp(tarball: string, stack: AsyncDisposableStack): Promise<InstalledApp> {
+export async function installApp(
+  tarball: string,
+  stack: AsyncDisposableStack,
+): Promise<InstalledApp> {
   const folder = temporaryFolder(stack)
   install(tarball, folder)
   const imports = new Set<string>()
   await build({
-    entryPoints: ['page', 'process', 'tasks'].map((name) => join(import.meta.dirname, 'app', `${name}.ts`)),
+    entryPoints: ['page', 'process', 'tasks'].map((name) =>
+      join(import.meta.dirname, 'app', `${name}.ts`),
+    ),
     outdir: folder,
     bundle: true,
     format: 'esm',
@@ -48,7 +62,9 @@ export async function installApp(tarball: string, stack: AsyncDisposableStack): 
   return { script: join(folder, 'process.js'), url: await servePage(folder, stack), imports }
 }
 
-/** Unpacks the tarball, and links the dependencies that it declares, so that no registry is needed. */
+/**
+ * Unpacks the tarball, and links the dependencies that it declares, so that no registry is needed.
+ */
 function install(tarball: string, folder: string): void {
   const modules = join(folder, 'node_modules')
   mkdirSync(join(modules, 'waypost'), { recursive: true })
@@ -73,7 +89,8 @@ function importFromPackage(imports: Set<string>): Plugin {
       build.onResolve({ filter: /^\.\.\// }, ({ path, resolveDir }) => {
         const source = join(resolveDir, path)
         const specifier = ENTRY_POINTS.get(source)
-        if (specifier === undefined) throw new Error(`${relative(root, source)} is not an entry point`)
+        if (specifier === undefined)
+          throw new Error(`${relative(root, source)} is not an entry point`)
         imports.add(specifier)
         return { path: specifier, external: true }
       })
@@ -100,7 +117,8 @@ async function servePage(folder: string, stack: AsyncDisposableStack): Promise<s
     response.setHeader('Content-Type', script === undefined ? 'text/html' : 'text/javascript')
     if (script !== undefined) response.setHeader('Cache-Control', 'max-age=3600')
     response.end(
-      script ?? '<!doctype html><meta charset="utf-8"><body><script type="module" src="/page.js"></script>',
+      script ??
+        '<!doctype html><meta charset="utf-8"><body><script type="module" src="/page.js"></script>',
     )
   })
   await once(server.listen(0, '127.0.0.1'), 'listening')

@@ -1,5 +1,6 @@
-// Checks the packed package with the tools that applications use: four bundlers and frameworks, publint, and Are the Types Wrong. These
-// runs install their tools from the npm registry into temporary folders. The last two runs use all six platforms at once.
+// Checks the packed package with the tools that applications use: four bundlers and frameworks,
+// publint, and Are the Types Wrong. These runs install their tools from the npm registry into
+// temporary folders. The last two runs use all six platforms at once.
 
 import { execFile } from 'node:child_process'
 import { cpSync, existsSync, writeFileSync } from 'node:fs'
@@ -34,7 +35,10 @@ interface Context extends LongRunOptions {
 
 let packed: string | undefined
 
-/** Builds and packs the package for the first run that needs it. A run that throws reports a fault, so that the later runs still happen. */
+/**
+ * Builds and packs the package for the first run that needs it. A run that throws reports a fault,
+ * so that the later runs still happen.
+ */
 function withPackage(run: (context: Context) => Promise<LongRunResult['counts']>): LongRun {
   return {
     async run(_size, options) {
@@ -52,15 +56,23 @@ function withPackage(run: (context: Context) => Promise<LongRunResult['counts']>
 /** Resolves to the output of an npm command, or rejects with it. */
 function npm(cwd: string, args: readonly string[], env: NodeJS.ProcessEnv = {}): Promise<string> {
   return new Promise((resolve, reject) =>
-    execFile('npm', args, { cwd, env: { ...process.env, ...QUIET, ...env } }, (error, stdout, stderr) =>
-      error
-        ? reject(new Error(`npm ${args.join(' ')} failed:\n${stdout}${stderr}`))
-        : resolve(stdout + stderr),
+    execFile(
+      'npm',
+      args,
+      { cwd, env: { ...process.env, ...QUIET, ...env } },
+      (error, stdout, stderr) =>
+        error
+          ? reject(new Error(`npm ${args.join(' ')} failed:\n${stdout}${stderr}`))
+          : resolve(stdout + stderr),
     ),
   )
 }
 
-async function until(what: string, isTrue: () => Promise<boolean>, timeoutMs = 90_000): Promise<void> {
+async function until(
+  what: string,
+  isTrue: () => Promise<boolean>,
+  timeoutMs = 90_000,
+): Promise<void> {
   for (const endMs = Date.now() + timeoutMs; !(await isTrue()); await sleep(250))
     if (Date.now() > endMs) throw new Error(`timed out waiting for ${what}`)
 }
@@ -70,7 +82,9 @@ function application(name: string, { rendersOnServer = false } = {}): LongRun {
   return withPackage(async ({ tarball, stack, print }) => {
     const folder = temporaryFolder(stack)
     cpSync(join(import.meta.dirname, 'bundlers', name), folder, { recursive: true })
-    cpSync(join(import.meta.dirname, 'bundlers', 'shared'), join(folder, 'shared'), { recursive: true })
+    cpSync(join(import.meta.dirname, 'bundlers', 'shared'), join(folder, 'shared'), {
+      recursive: true,
+    })
     await npm(folder, ['install', '--no-audit', '--no-fund', tarball])
 
     const host = await stack.use(await Platforms.install(tarball)).openProcess('Node')
@@ -89,9 +103,14 @@ function application(name: string, { rendersOnServer = false } = {}): LongRun {
       throw new Error(`the server sent ${html}`)
     const tab = await stack.use(await launch('Chromium')).open(url)
     await until('the page to start', () => tab.evaluate(`'outcome' in globalThis`))
-    const outcome = await Promise.race([tab.evaluate('outcome'), sleep(120_000, 'nothing', { ref: false })])
-    if (!isDeepStrictEqual(outcome, OUTCOME)) throw new Error(`the page reported ${JSON.stringify(outcome)}`)
-    if (existsSync(join(home, '.waypost'))) throw new Error('the build or the server stored an identity')
+    const outcome = await Promise.race([
+      tab.evaluate('outcome'),
+      sleep(120_000, 'nothing', { ref: false }),
+    ])
+    if (!isDeepStrictEqual(outcome, OUTCOME))
+      throw new Error(`the page reported ${JSON.stringify(outcome)}`)
+    if (existsSync(join(home, '.waypost')))
+      throw new Error('the build or the server stored an identity')
     return { page: JSON.stringify(outcome) }
   })
 }
@@ -107,7 +126,10 @@ function linter(specifier: string, command: string, ...options: string[]): LongR
   })
 }
 
-/** Each platform sends a private message to the next one. Node processes supply the nine hops and the other users that the routes need. */
+/**
+ * Each platform sends a private message to the next one. Node processes supply the nine hops and
+ * the other users that the routes need.
+ */
 const privateMessages = withPackage(async ({ tarball, stack, print }) => {
   const platforms = stack.use(await Platforms.install(tarball))
   const host = await platforms.openProcess('Node')
@@ -138,7 +160,10 @@ const privateMessages = withPackage(async ({ tarball, stack, print }) => {
   return { messages: ring.length }
 })
 
-/** Stops all six platforms until the edge has removed them from their room. When they resume, each must rejoin and get its mail. */
+/**
+ * Stops all six platforms until the edge has removed them from their room. When they resume, each
+ * must rejoin and get its mail.
+ */
 const suspended = withPackage(async ({ tarball, stack }) => {
   const platforms = stack.use(await Platforms.install(tarball))
   const host = await platforms.openProcess('Node')
@@ -162,7 +187,9 @@ const suspended = withPackage(async ({ tarball, stack }) => {
   for (const resume of resumers) resume()
   await until('all to rejoin', hasPeers(sleepers.length))
   for (const { name, peer } of sleepers) {
-    await until(`the mail of ${name}`, async () => (await peer.received()).includes(`mail: ${name}`))
+    await until(`the mail of ${name}`, async () =>
+      (await peer.received()).includes(`mail: ${name}`),
+    )
     await peer.request(name)
     const errors = await peer.errors()
     if (errors.length > 0) throw new Error(`${name}: ${errors.join('\n')}`)
@@ -172,7 +199,8 @@ const suspended = withPackage(async ({ tarball, stack }) => {
 
 export const runs: LongRuns = {
   publint: linter('publint@0.3.25', 'publint', '--strict'),
-  // The package contains only ES modules, so the profile leaves out the resolution modes of CommonJS.
+  // The package contains only ES modules, so the profile leaves out the resolution modes of
+  // CommonJS.
   types: linter(
     '@arethetypeswrong/cli@0.18.5',
     'attw',

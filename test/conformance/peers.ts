@@ -1,4 +1,5 @@
-// Opens the peer of app/ on any of the six platforms, and lets a test call its actions as if they were local.
+// Opens the peer of app/ on any of the six platforms, and lets a test call its actions as if they
+// were local.
 
 import { type Browser, launch } from '../support/platforms/browsers.ts'
 import {
@@ -31,13 +32,21 @@ export type PagePeer = Remote<typeof pageActions> & Lifecycle & { readonly tab: 
 export type ProcessPeer = Remote<typeof processActions> & Lifecycle
 export type Peer = PagePeer | ProcessPeer
 
-export const isBrowser = (name: PlatformName): name is BrowserName => BROWSERS.some((each) => each === name)
+export const isBrowser = (name: PlatformName): name is BrowserName =>
+  BROWSERS.some((each) => each === name)
 
-/** Adds a method to `own` for every action. Any name counts as an action, except `then`, which would make the peer look like a promise. */
-function withActions<Result>(own: object, evaluate: (expression: string) => Promise<unknown>): Result {
+/**
+ * Adds a method to `own` for every action. Any name counts as an action, except `then`, which would
+ * make the peer look like a promise.
+ */
+function withActions<Result>(
+  own: object,
+  evaluate: (expression: string) => Promise<unknown>,
+): Result {
   return new Proxy(own, {
     get(target, name) {
-      if (name in target || typeof name === 'symbol' || name === 'then') return Reflect.get(target, name)
+      if (name in target || typeof name === 'symbol' || name === 'then')
+        return Reflect.get(target, name)
       return (...args: unknown[]) => evaluate(`actions.${name}(...${JSON.stringify(args)})`)
     },
   }) as Result
@@ -64,7 +73,8 @@ export class Platforms implements AsyncDisposable {
   }
 
   async openPage(name: BrowserName): Promise<PagePeer> {
-    const launched = this.#browsers.get(name) ?? launch(name).then((browser) => this.#stack.use(browser))
+    const launched =
+      this.#browsers.get(name) ?? launch(name).then((browser) => this.#stack.use(browser))
     this.#browsers.set(name, launched)
     const browser = await launched
     const tab = await browser.open(this.app.url)

@@ -1,4 +1,5 @@
-// Attacks on the topology of honest peers: Sybil attacks, eclipse attacks, dropped messages and forged messages.
+// Attacks on the topology of honest peers: Sybil attacks, eclipse attacks, dropped messages and
+// forged messages.
 
 import { describe, expect, it } from 'vitest'
 import { AVOID_MS } from '../../protocol/connections/backoff.ts'
@@ -15,7 +16,10 @@ function flood(world: OverlayWorld, hostile: readonly string[], victims: readonl
   for (const victim of victims) for (const peer of hostile) world.send(peer, victim, GRAFT)
 }
 
-/** Reports that hostile neighbours fail to deliver the messages that they advertise, and that honest ones deliver them. */
+/**
+ * Reports that hostile neighbours fail to deliver the messages that they advertise, and that honest
+ * ones deliver them.
+ */
 function probe(world: OverlayWorld): void {
   for (const [peer, { neighbours }] of world.machines)
     for (const other of neighbours)
@@ -66,7 +70,8 @@ describe('an overlay under an eclipse attack', () => {
   it('lets the victim choose two neighbours itself, even if attackers took all its slots first', () => {
     const world = new OverlayWorld()
     const [victim = ''] = world.add(90)
-    // The attackers are only guests in the victim's group (their home group is another), so the victim never picks them itself.
+    // The attackers are only guests in the victim's group (their home group is another), so the
+    // victim never picks them itself.
     const hostile = world.add(50, undefined, true)
     const members = [...world.members.values()].filter(({ peer }) => !isHostile(peer))
     flood(world, hostile, [victim])
@@ -85,7 +90,9 @@ describe('an overlay under an eclipse attack', () => {
     const [victim = '', ...honest] = world.add(100)
     world.announce()
     const [late = ''] = world.add(1)
-    const members = world.add(99, undefined, true).map((peer) => world.members.get(peer) ?? expect.fail())
+    const members = world
+      .add(99, undefined, true)
+      .map((peer) => world.members.get(peer) ?? expect.fail())
     world.give(late, { kind: 'group', group: 'home', members })
     world.give(late, { kind: 'size', size: 200 })
     expect(
@@ -102,7 +109,8 @@ describe('an overlay under an eclipse attack', () => {
     world.give(victim, { kind: 'edge', isOffline: true })
     const invented = world.add(12, undefined, true)
     world.send(liar, victim, { kind: 'introduce', peers: invented })
-    for (const peer of invented) world.give(victim, { kind: 'message', peer, message: GRAFT, through: liar })
+    for (const peer of invented)
+      world.give(victim, { kind: 'message', peer, message: GRAFT, through: liar })
     expect(world.machine(victim).neighbours.filter((peer) => !others.includes(peer))).toEqual([
       liar,
       expect.anything(),

@@ -1,4 +1,5 @@
-// The bandwidth machine: token buckets, shares, priorities, policies for slow links, and bulk streams that yield to live traffic.
+// The bandwidth machine: token buckets, shares, priorities, policies for slow links, and bulk
+// streams that yield to live traffic.
 
 import { describe, expect, it } from 'vitest'
 import {
@@ -31,7 +32,13 @@ class Sender {
 
   send(count: number, message: Message = {}): void {
     for (let i = 0; i < count; i++) {
-      const usual = { peer: 'a', bytes: 1_000, share: 'live', priority: 'normal', forOthers: false } as const
+      const usual = {
+        peer: 'a',
+        bytes: 1_000,
+        share: 'live',
+        priority: 'normal',
+        forOthers: false,
+      } as const
       const request = { ...usual, ticket: this.#requests.length, ...message }
       this.#requests.push(request)
       this.give({ kind: 'message', ...request })
@@ -62,7 +69,10 @@ class Sender {
   }
 
   /** Returns each kind's percentage of the messages that were granted since the last call. */
-  percent<Field extends 'share' | 'priority'>(field: Field, kinds: readonly Request[Field][]): number[] {
+  percent<Field extends 'share' | 'priority'>(
+    field: Field,
+    kinds: readonly Request[Field][],
+  ): number[] {
     const all = this.granted.splice(0)
     return kinds.map((kind) =>
       Math.round((100 * all.filter((each) => each[field] === kind).length) / all.length),
@@ -91,7 +101,9 @@ describe('the bandwidth limiter', () => {
   it('does not spend shared tokens on messages that a per-peer limit refuses', () => {
     const sender = new Sender()
     for (const peer of 'abc') sender.send(2_000, { peer, forOthers: true })
-    const granted = [...'abc'].map((peer) => sender.granted.filter((each) => each.peer === peer).length)
+    const granted = [...'abc'].map(
+      (peer) => sender.granted.filter((each) => each.peer === peer).length,
+    )
     expect(granted).toEqual([625, 625, 0])
   })
 
@@ -131,7 +143,8 @@ describe('the bandwidth scheduler', () => {
   })
 
   it('gives each share its minimum rate, and never more than its maximum', () => {
-    // By weight alone, the bulk share would get 40 % of this upload, but its minimum rate of 1,000 kbit/s amounts to 45 %.
+    // By weight alone, the bulk share would get 40 % of this upload, but its minimum rate of 1,000
+    // kbit/s amounts to 45 %.
     const sender = new Sender({ uploadKbps: 2_200, burstMs: 10 })
     for (const share of SHARES) sender.send(1_900, { share })
     sender.run(10_000)
@@ -202,7 +215,9 @@ describe('bandwidth control for streams', () => {
   it('limits only bulk streams, and only while one end has live traffic', () => {
     const sender = new Sender()
     const limits = () =>
-      (['bulk', 'live'] as const).map((share) => sender.machine.limitsStream('a', share, sender.nowMs))
+      (['bulk', 'live'] as const).map((share) =>
+        sender.machine.limitsStream('a', share, sender.nowMs),
+      )
     expect(limits()).toEqual([false, false])
     sender.give({ kind: 'limit', peer: 'a', isLive: true, kbps: Number.POSITIVE_INFINITY })
     sender.give({ kind: 'linkChanged', peer: 'a', hasEnded: false })

@@ -1,4 +1,5 @@
-// Simulates bulk streams and one bandwidth machine behind a bottleneck link with an unlimited buffer.
+// Simulates bulk streams and one bandwidth machine behind a bottleneck link with an unlimited
+// buffer.
 
 import { Bandwidth, type BandwidthInput } from '../../protocol/connections/bandwidth/machine.ts'
 import { DEFAULTS } from '../../protocol/connections/settings.ts'
@@ -9,7 +10,10 @@ export interface Bottleneck {
   /** The capacity of the link that is available to the streams at a given time, in kbit/s. */
   readonly kbps: (nowMs: number) => number
   readonly roundTripMs: number
-  /** The mean of a random delay that is not caused by queueing, such as that of a busy page or a radio link. */
+  /**
+   * The mean of a random delay that is not caused by queueing, such as that of a busy page or a
+   * radio link.
+   */
   readonly noiseMs: number
   readonly peers?: number
 }
@@ -19,12 +23,24 @@ const RUN_MS = 60_000
 /** Returns the fraction of the link's capacity that the streams used, and the queueing delay. */
 export function sendThrough({ kbps, roundTripMs, noiseMs, peers = 1 }: Bottleneck) {
   const random = new Random('bottleneck')
-  const machine = new Bandwidth({ settings: DEFAULTS, isLive: () => true, roundTripOf: () => roundTripMs })
+  const machine = new Bandwidth({
+    settings: DEFAULTS,
+    isLive: () => true,
+    roundTripOf: () => roundTripMs,
+  })
   const world = new World('bottleneck')
   const due: BandwidthInput[] = []
-  const at = (ms: number, input: BandwidthInput) => world.at(START_TIME_MS + ms, () => due.push(input))
+  const at = (ms: number, input: BandwidthInput) =>
+    world.at(START_TIME_MS + ms, () => due.push(input))
   const write = (ticket: number) =>
-    ({ kind: 'stream', ticket, peer: `${ticket}`, bytes: 65_536, share: 'bulk', priority: 'normal' }) as const
+    ({
+      kind: 'stream',
+      ticket,
+      peer: `${ticket}`,
+      bytes: 65_536,
+      share: 'bulk',
+      priority: 'normal',
+    }) as const
   for (let peer = 0; peer < peers; peer++) at(0, write(peer))
   const queuesMs: number[] = []
   let [queuedBits, usedBits, possibleBits] = [0, 0, 0]

@@ -15,7 +15,9 @@ it.each([
   onTestFinished(() => void vi.unstubAllGlobals())
   vi.stubGlobal('navigator', navigator)
   vi.stubGlobal('document', { hidden })
-  const roles = (['auto', 'full', 'light'] as const).map((mode) => isRelayPeer({ ...DEFAULTS, mode }))
+  const roles = (['auto', 'full', 'light'] as const).map((mode) =>
+    isRelayPeer({ ...DEFAULTS, mode }),
+  )
   expect(roles).toEqual([forwards, true, false])
 })
 

@@ -1,14 +1,19 @@
 // The wire format of connection frames, redundant datagrams, and the validation in `configure()`.
 
 import fc from 'fast-check'
-import { cases } from '../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import { changedSettings } from '../../client/connections/connections.ts'
-import { encodeFrame, type Frame, keyOf, tryDecodeFrame } from '../../protocol/connections/frames.ts'
+import {
+  encodeFrame,
+  type Frame,
+  keyOf,
+  tryDecodeFrame,
+} from '../../protocol/connections/frames.ts'
 import { INTRODUCTIONS_MAX } from '../../protocol/connections/limits.ts'
 import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { cases } from '../support/cases.ts'
 
 const peer = keyOf({
   id: peerIdText(new Uint8Array(32).fill(1)),
@@ -29,7 +34,11 @@ describe('the connection frame codec', () => {
     { kind: 'held', isHeld: true },
     { kind: 'forward', as: 'signal', peer, bytes },
     { kind: 'forwarded', as: 'closed', peer, bytes },
-    { kind: 'topology', overlay: 7, message: { kind: 'graft', slot: 'super', isUnderconnected: true } },
+    {
+      kind: 'topology',
+      overlay: 7,
+      message: { kind: 'graft', slot: 'super', isUnderconnected: true },
+    },
     introduce(INTRODUCTIONS_MAX),
     { kind: 'data', overlay: 0xffff_ffff, bytes },
   ])('round-trips a $kind frame', (frame) => {
@@ -43,11 +52,15 @@ describe('the connection frame codec', () => {
 
   it('accepts only the canonical encoding of a frame', () => {
     fc.assert(
-      fc.property(fc.nat(8), fc.uint8Array({ max: 5, maxLength: 60, size: 'max' }), (type, rest) => {
-        const given = Uint8Array.of(type, ...rest)
-        const frame = tryDecodeFrame(given)
-        if (frame !== undefined) expect(encodeFrame(frame)).toEqual(given)
-      }),
+      fc.property(
+        fc.nat(8),
+        fc.uint8Array({ max: 5, maxLength: 60, size: 'max' }),
+        (type, rest) => {
+          const given = Uint8Array.of(type, ...rest)
+          const frame = tryDecodeFrame(given)
+          if (frame !== undefined) expect(encodeFrame(frame)).toEqual(given)
+        },
+      ),
       { numRuns: cases(2_000) },
     )
   })

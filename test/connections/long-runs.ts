@@ -1,4 +1,5 @@
-// Measures a file transfer during a game or a call on a slow link. The results are in docs/guides/bandwidth.md.
+// Measures a file transfer during a game or a call on a slow link. The results are in
+// docs/guides/bandwidth.md.
 
 import { behind } from '../nat/long-runs.ts'
 import type { LongRuns } from '../support/long-run.ts'

@@ -8,7 +8,10 @@ import {
 } from '../../protocol/connections/manager/machine.ts'
 import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
 
-/** A connection manager whose links the test controls. Its effects are logged as text, with the time in seconds. */
+/**
+ * A connection manager whose links the test controls. Its effects are logged as text, with the time
+ * in seconds.
+ */
 class Pool {
   readonly links = new Map<string, LinkReport>()
   readonly silent = new Set<string>()
@@ -32,7 +35,8 @@ class Pool {
     for (const effect of this.#machine.receive(input, this.#nowMs)) {
       if (effect.kind === 'close') this.links.delete(effect.peer)
       const what = effect.kind === 'state' ? `${effect.holder} ${effect.state}` : effect.kind
-      if (effect.kind !== 'announce') this.#log.push(`${this.#nowMs / 1_000} ${what} ${effect.peer}`)
+      if (effect.kind !== 'announce')
+        this.#log.push(`${this.#nowMs / 1_000} ${what} ${effect.peer}`)
     }
   }
 
@@ -104,7 +108,9 @@ describe('the link pool', () => {
       pool.hold('mesh', 'a')
       log.push(...pool.run(1))
     }
-    const seconds = log.filter((line) => line.includes('connect')).map((line) => Number.parseInt(line, 10))
+    const seconds = log
+      .filter((line) => line.includes('connect'))
+      .map((line) => Number.parseInt(line, 10))
     expect(seconds.slice(1).map((second, i) => second - (seconds[i] as number) - 1)).toEqual([
       15, 30, 60, 120, 240, 300, 300,
     ])

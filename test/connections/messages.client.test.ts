@@ -1,5 +1,6 @@
-// Tests that the limits of `configure()` apply to the messages of real clients, and that the delivery guarantees hold under them. A loaded
-// machine only makes things slower, so durations have lower bounds only.
+// Tests that the limits of `configure()` apply to the messages of real clients, and that the
+// delivery guarantees hold under them. A loaded machine only makes things slower, so durations have
+// lower bounds only.
 
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { type ConnectionSettings, configure } from '../../client/connections/index.ts'
@@ -66,9 +67,9 @@ it('lets a message time out or be aborted while it waits for bandwidth, and does
 
 it('sendsPerSecond slows down the messages of a channel', async () => {
   const { to, data, received } = await limited({ sendsPerSecond: 50 })
-  expect(await durationOf(() => NUMBERS.map((i) => data.send([i], { to, priority: 'low' })))).toBeGreaterThan(
-    700,
-  )
+  expect(
+    await durationOf(() => NUMBERS.map((i) => data.send([i], { to, priority: 'low' }))),
+  ).toBeGreaterThan(700)
   expect(received).toEqual(NUMBERS)
 })
 
@@ -77,7 +78,9 @@ it('charges messages to the live share, and a stream to the share that it was op
   const inputs = vi.spyOn(Bandwidth.prototype, 'receive')
   onTestFinished(() => inputs.mockRestore())
   await data.send(['hello'], { to })
-  await expect(data.open({ to, share: 'telemtry' as never })).rejects.toThrow("Did you mean 'telemetry'?")
+  await expect(data.open({ to, share: 'telemtry' as never })).rejects.toThrow(
+    "Did you mean 'telemetry'?",
+  )
   const { writable } = await data.open({ to, share: 'telemetry' })
   await writable.getWriter().write(new Uint8Array(100))
   const shares = inputs.mock.calls.flatMap(([input]) =>

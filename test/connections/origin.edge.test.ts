@@ -11,9 +11,15 @@ const TOKYO = { latitude: '35.7', longitude: '139.7', asn: 2516 }
 const FORGED = new Uint8Array(ORIGIN_BYTES + 1).fill(7)
 
 async function joinFrom(room: string, cf: object, join = joinOf(newPeer(), { metadata: FORGED })) {
-  const headers = { Upgrade: 'websocket', 'Sec-WebSocket-Protocol': (await offerOf(join)).join(', ') }
+  const headers = {
+    Upgrade: 'websocket',
+    'Sec-WebSocket-Protocol': (await offerOf(join)).join(', '),
+  }
   const url = `https://edge.example/v1/rooms/${encodeURIComponent(room)}`
-  const socket = RoomSocket.of(await exports.default.fetch(url, { headers, cf } as RequestInit), join)
+  const socket = RoomSocket.of(
+    await exports.default.fetch(url, { headers, cf } as RequestInit),
+    join,
+  )
   return { socket, join, ...(await socket.welcomed()) }
 }
 
@@ -24,7 +30,11 @@ it('a group shows the location, network and join time of every member', async ()
   const { roster } = await joinFrom(room, BERLIN)
   expect(roster.map(isOwnEntry)).toEqual([true, false, false])
   const [own, berlin, tokyo] = roster.map(({ metadata }) => readOrigin(metadata))
-  expect([own?.cell, berlin?.cell, tokyo?.cell]).toEqual([cellOf(52, 13), cellOf(52, 13), cellOf(36, 139)])
+  expect([own?.cell, berlin?.cell, tokyo?.cell]).toEqual([
+    cellOf(52, 13),
+    cellOf(52, 13),
+    cellOf(36, 139),
+  ])
   expect([own?.network === berlin?.network, own?.network === tokyo?.network]).toEqual([true, false])
   expect(own?.joinedAtSeconds).toBeCloseTo(Date.now() / 1_000, -2)
 })
@@ -34,7 +44,9 @@ it('a group keeps the origin of a member that changes its metadata or reconnects
   const { socket, join, roster } = await joinFrom(room, BERLIN)
   const origin = [...(roster[0]?.metadata.subarray(0, ORIGIN_BYTES) ?? [])]
   const shown = async () => {
-    const entry = (await joinFrom(room, TOKYO)).roster.find(({ peer }) => String(peer) === String(join.peer))
+    const entry = (await joinFrom(room, TOKYO)).roster.find(
+      ({ peer }) => String(peer) === String(join.peer),
+    )
     return [...(entry?.metadata ?? [])]
   }
   socket.send({ kind: 'metadata', address: 0, metadata: Uint8Array.of(1, 2) })
@@ -46,5 +58,7 @@ it('a group keeps the origin of a member that changes its metadata or reconnects
 
 it('an application’s room does not reveal the origin of its members', async () => {
   await joinFrom('no group', BERLIN)
-  expect((await joinFrom('no group', TOKYO)).roster.map(({ metadata }) => metadata)).toEqual([FORGED])
+  expect((await joinFrom('no group', TOKYO)).roster.map(({ metadata }) => metadata)).toEqual([
+    FORGED,
+  ])
 })

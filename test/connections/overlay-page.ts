@@ -1,7 +1,11 @@
 // Drives a browser page whose client has joined an overlay, and logs the overlay's events.
 
 import type { Page } from 'playwright-core'
-import type { ConnectionSettings, Overlay, OverlaySendOptions } from '../../client/connections/index.ts'
+import type {
+  ConnectionSettings,
+  Overlay,
+  OverlaySendOptions,
+} from '../../client/connections/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import type { TestBrowser } from '../support/browser.ts'
 import type { Report } from '../support/report.ts'
@@ -59,7 +63,8 @@ export class OverlayPage {
       ([text, id, options]) => {
         const neighbour = member.overlay.neighbours.find((tab) => tab.id === id)
         return (
-          neighbour !== undefined && member.overlay.send(neighbour, new TextEncoder().encode(text), options)
+          neighbour !== undefined &&
+          member.overlay.send(neighbour, new TextEncoder().encode(text), options)
         )
       },
       [text, to.id, options] as const,

@@ -1,13 +1,17 @@
-// Simulates an overlay of many topology machines, with links that open instantly. Hostile peers have no machine: they accept every graft,
-// and tests send grafts on their behalf.
+// Simulates an overlay of many topology machines, with links that open instantly. Hostile peers
+// have no machine: they accept every graft, and tests send grafts on their behalf.
 //
-// This does not use test/sim/simulator.ts, because there are no future events to queue. Messages arrive instantly, and the machines that
-// are due wake together once a second.
+// This does not use test/sim/simulator.ts, because there are no future events to queue. Messages
+// arrive instantly, and the machines that are due wake together once a second.
 
 import type { Placement, TopologyMessage } from '../../protocol/connections/frames.ts'
 import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
 import { Topology } from '../../protocol/connections/topology/machine.ts'
-import type { Member, TopologyEffect, TopologyInput } from '../../protocol/connections/topology/types.ts'
+import type {
+  Member,
+  TopologyEffect,
+  TopologyInput,
+} from '../../protocol/connections/topology/types.ts'
 import { cellOf, distanceKm } from '../../protocol/core/room/origin.ts'
 import { Random } from '../sim/random.ts'
 
@@ -35,7 +39,11 @@ export class OverlayWorld {
   }
 
   /** Adds peers, by default each on a different network. Call `announce` afterwards. */
-  add(count: number, traits: (i: number) => Partial<Member> = () => ({}), isHostile = false): string[] {
+  add(
+    count: number,
+    traits: (i: number) => Partial<Member> = () => ({}),
+    isHostile = false,
+  ): string[] {
     return Array.from({ length: count }, (_, i) => {
       const network = ++this.#added
       const peer = `${isHostile ? 'hostile' : 'peer'} ${network}`
@@ -50,7 +58,11 @@ export class OverlayWorld {
       if (isHostile) return peer
       this.machines.set(
         peer,
-        new Topology({ self, random: () => this.#random.below(1e9) / 1e9, settings: this.settings }),
+        new Topology({
+          self,
+          random: () => this.#random.below(1e9) / 1e9,
+          settings: this.settings,
+        }),
       )
       this.held.set(peer, new Set())
       return peer
@@ -90,14 +102,16 @@ export class OverlayWorld {
   give(peer: string, input: TopologyInput): void {
     if (this.#inputs.push([peer, input]) > 1) return
     for (const [to, next] of this.#inputs)
-      for (const effect of this.machines.get(to)?.receive(next, this.nowMs) ?? []) this.#perform(to, effect)
+      for (const effect of this.machines.get(to)?.receive(next, this.nowMs) ?? [])
+        this.#perform(to, effect)
     this.#inputs.length = 0
   }
 
   send(from: string, to: string, message: TopologyMessage): void {
     if (this.machines.has(to))
       this.give(to, { kind: 'message', peer: from, message, member: this.members.get(from) })
-    else if (this.members.has(to) && message.kind === 'graft') this.send(to, from, { kind: 'accept' })
+    else if (this.members.has(to) && message.kind === 'graft')
+      this.send(to, from, { kind: 'accept' })
   }
 
   machine(peer: string): Topology {
@@ -108,12 +122,16 @@ export class OverlayWorld {
     return this.machine(peer).neighbours.map((other) => this.members.get(other) as Member)
   }
 
-  /** Returns the fraction of honest peers that can be reached from the first peer through honest relay peers. */
+  /**
+   * Returns the fraction of honest peers that can be reached from the first peer through honest
+   * relay peers.
+   */
   reach(): number {
     const reached = new Set([...this.machines.keys()].slice(0, 1))
     for (const peer of reached)
       if (this.members.get(peer)?.isRelayPeer)
-        for (const other of this.machine(peer).neighbours) if (this.machines.has(other)) reached.add(other)
+        for (const other of this.machine(peer).neighbours)
+          if (this.machines.has(other)) reached.add(other)
     return reached.size / this.machines.size
   }
 

@@ -5,7 +5,6 @@ import { TestBrowser } from '../support/browser.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { OverlayPage } from './overlay-page.ts'
 
-
 let edge: LocalEdge
 let browser: TestBrowser
 
@@ -35,14 +34,19 @@ it('three browsers in an overlay link to each other, exchange messages, and clos
   await carol.page.evaluate(() => member.overlay.leave())
   await alice.hasNeighbours(bob)
   await bob.hasNeighbours(alice)
-  // Bob's link to Carol is idle, so it closes. Alice has a hold on her link to Carol, so that link stays open.
-  await expect.poll(async () => (await carol.report()).links.map(({ peer }) => peer)).toEqual([alice.id])
+  // Bob's link to Carol is idle, so it closes. Alice has a hold on her link to Carol, so that link
+  // stays open.
+  await expect
+    .poll(async () => (await carol.report()).links.map(({ peer }) => peer))
+    .toEqual([alice.id])
   expect(await held.evaluate(({ state, roundTripMs }) => [state, typeof roundTripMs])).toEqual([
     'up',
     'number',
   ])
   await held.evaluate((link) => link.release())
-  await expect.poll(async () => (await alice.report()).links.map(({ peer }) => peer)).toEqual([bob.id])
+  await expect
+    .poll(async () => (await alice.report()).links.map(({ peer }) => peer))
+    .toEqual([bob.id])
 })
 
 /** Bob belongs to two groups, so he is the only peer that both Alice and Carol know. */
@@ -53,7 +57,11 @@ async function chain(name: string): Promise<readonly [OverlayPage, OverlayPage, 
   for (const { page } of [alice, carol])
     await page.waitForFunction(() => member.waypost.status().online, undefined, { polling: 50 })
   const bob = await open(`${name}-a`, `${name}-c`)
-  await Promise.all([bob.hasNeighbours(alice, carol), alice.hasNeighbours(bob), carol.hasNeighbours(bob)])
+  await Promise.all([
+    bob.hasNeighbours(alice, carol),
+    alice.hasNeighbours(bob),
+    carol.hasNeighbours(bob),
+  ])
   return [alice, bob, carol]
 }
 
@@ -88,31 +96,31 @@ it('a shared neighbour relays messages when there is neither an edge nor a direc
   await alice.hasNeighbours()
 })
 
-it(
-  'an overlay rate-limits a neighbour that floods it, and suspects and then removes a neighbour that has crashed',
-  async () => {
-    await edge.kill()
-    await edge.up()
-    // The limit is low so that even a slow test machine can exceed it.
-    const settings = { failMs: 7_000, messagesPerSecond: 5, messagesBurst: 50 }
-    const open = () => OverlayPage.open(browser, { edge: edge.url, home: 'faults', size: 2, settings })
-    const [alice, bob] = await Promise.all([open(), open()])
-    await Promise.all([alice.hasNeighbours(bob), bob.hasNeighbours(alice)])
-    await bob.page.evaluate(
-      ({ length }) => {
-        const { overlay } = member
-        return Promise.all(
-          overlay.neighbours.flatMap((to) =>
-            Array.from({ length }, () => overlay.send(to, Uint8Array.of(65))),
-          ),
-        )
-      },
-      { length: 400 },
-    )
-    await expect.poll(async () => (await alice.report()).drops['rate-limited']).toBeGreaterThan(200)
-    await browser.killPage(bob.page)
-    await alice.hasNeighbours()
-    const events = await alice.page.evaluate(() => member.log.filter((line) => !line.includes('from')))
-    expect(events).toEqual(['joined', 'suspected', 'left'].map((event) => `${event} ${bob.id}`))
-  },
-)
+it('an overlay rate-limits a neighbour that floods it, and suspects and then removes a neighbour that has crashed', async () => {
+  await edge.kill()
+  await edge.up()
+  // The limit is low so that even a slow test machine can exceed it.
+  const settings = { failMs: 7_000, messagesPerSecond: 5, messagesBurst: 50 }
+  const open = () =>
+    OverlayPage.open(browser, { edge: edge.url, home: 'faults', size: 2, settings })
+  const [alice, bob] = await Promise.all([open(), open()])
+  await Promise.all([alice.hasNeighbours(bob), bob.hasNeighbours(alice)])
+  await bob.page.evaluate(
+    ({ length }) => {
+      const { overlay } = member
+      return Promise.all(
+        overlay.neighbours.flatMap((to) =>
+          Array.from({ length }, () => overlay.send(to, Uint8Array.of(65))),
+        ),
+      )
+    },
+    { length: 400 },
+  )
+  await expect.poll(async () => (await alice.report()).drops['rate-limited']).toBeGreaterThan(200)
+  await browser.killPage(bob.page)
+  await alice.hasNeighbours()
+  const events = await alice.page.evaluate(() =>
+    member.log.filter((line) => !line.includes('from')),
+  )
+  expect(events).toEqual(['joined', 'suspected', 'left'].map((event) => `${event} ${bob.id}`))
+})

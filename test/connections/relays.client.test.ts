@@ -1,4 +1,5 @@
-// Kills a real edge under room members that have no direct path. Ada speaks only TCP and Bob only WebRTC, and the relays speak both.
+// Kills a real edge under room members that have no direct path. Ada speaks only TCP and Bob only
+// WebRTC, and the relays speak both.
 
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
@@ -50,7 +51,8 @@ function tamper(relay: Waypost, change: (record: Uint8Array) => readonly Uint8Ar
   host.send = async (to, bytes, options) => {
     const frame = tryDecodeFrame(bytes)
     if (frame?.kind !== 'relayFrom') return send(to, bytes, options)
-    for (const each of change(frame.bytes)) await send(to, encodeFrame({ ...frame, bytes: each }), options)
+    for (const each of change(frame.bytes))
+      await send(to, encodeFrame({ ...frame, bytes: each }), options)
   }
 }
 
@@ -77,12 +79,16 @@ it('members without a direct path talk through a third one while the edge is dow
   await bob.chat.send('to everyone')
   await expect.poll(() => ada.received).toEqual(['to everyone'])
   const bytes = randomBytes(1_000_000)
-  const file = new Promise<File>((resolve) => bob.chat.on('file', (offer) => resolve(offer.accept())))
+  const file = new Promise<File>((resolve) =>
+    bob.chat.on('file', (offer) => resolve(offer.accept())),
+  )
   await ada.chat.sendFile(new Blob([bytes]), { to: bob.id })
   expect(bytes.equals(await (await file).bytes())).toBe(true)
 
-  // The relay reads, corrupts and replays what it forwards. Later it forwards only small records, such as the probes.
-  const [hostile, honest] = relays[0]?.id === relaysOf(ada.waypost)[0]?.relay ? relays : relays.toReversed()
+  // The relay reads, corrupts and replays what it forwards. Later it forwards only small records,
+  // such as the probes.
+  const [hostile, honest] =
+    relays[0]?.id === relaysOf(ada.waypost)[0]?.relay ? relays : relays.toReversed()
   const seen: Uint8Array[] = []
   let isDropping = false
   tamper(hostile?.waypost as Waypost, (record) => {
@@ -100,7 +106,9 @@ it('members without a direct path talk through a third one while the edge is dow
   expect(relaysOf(ada.waypost)).toMatchObject([{ relay: honest?.id }])
 
   await edge.up()
-  await expect.poll(() => [ada, bob].flatMap(({ waypost }) => relaysOf(waypost)), patiently).toEqual([])
+  await expect
+    .poll(() => [ada, bob].flatMap(({ waypost }) => relaysOf(waypost)), patiently)
+    .toEqual([])
   await say('through the edge again')
   await expect.poll(() => bob.received).toEqual(sent)
   expect(relays.flatMap(({ received }) => received)).toEqual(['to everyone', 'to everyone'])
@@ -116,7 +124,9 @@ it('carries a large file through an honest relay at its rate, so that it drops n
   await edge.kill()
   await expect.poll(() => relaysOf(ada.waypost)[0]?.reputation, patiently).toBeGreaterThan(0.5)
   const bytes = randomBytes(3_000_000)
-  const file = new Promise<File>((resolve) => bob.chat.on('file', (offer) => resolve(offer.accept())))
+  const file = new Promise<File>((resolve) =>
+    bob.chat.on('file', (offer) => resolve(offer.accept())),
+  )
   await ada.chat.sendFile(new Blob([bytes]), { to: bob.id })
   expect(bytes.equals(await (await file).bytes())).toBe(true)
   expect(reportOf(relay.waypost).drops['over-window']).toBeUndefined()
@@ -144,7 +154,8 @@ it("relays between a user's two devices on a closed edge, and bounds what it hol
     await hostOf(laptop.waypost, 'connections').send(hostOf(relay.waypost, 'test').self.id, flood)
     return reportOf(relay.waypost).drops[reason] ?? 0
   }
-  await expect.poll(() => floodAndCount('unknown-peer')).toBeGreaterThan(0) // It forwards nothing while the edge works.
+  // It forwards nothing while the edge works.
+  await expect.poll(() => floodAndCount('unknown-peer')).toBeGreaterThan(0)
 
   await edge.kill()
   await laptop.chat.send('hello', {
@@ -174,7 +185,11 @@ it('accepts a request for a circuit only from its signer, through its relay, at 
   const [from, to] = [keyOf(ada.self), keyOf(bob.self)]
   const circuit = { relay: 'relay', number: 7 }
   const request = await signRequest(ada, to, circuit)
-  const forged = await signRequest({ ...ada, self: { ...ada.self, key: mallory.self.key } }, to, circuit)
+  const forged = await signRequest(
+    { ...ada, self: { ...ada.self, key: mallory.self.key } },
+    to,
+    circuit,
+  )
   const renumbered = request.map((byte, at) => (at === 0 ? byte ^ 1 : byte))
   expect(await verifyRequest(bob, from, 'relay', request)).toBe(7)
   expect(await verifyRequest(bob, from, 'another relay', request)).toBeUndefined()

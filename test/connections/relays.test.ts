@@ -1,4 +1,5 @@
-// The choice of a relay among the members of a room, the reputation of relays, and what a relay agrees to forward.
+// The choice of a relay among the members of a room, the reputation of relays, and what a relay
+// agrees to forward.
 
 import { expect, it, vi } from 'vitest'
 import { ForwardingQueue } from '../../protocol/connections/bandwidth/forwarding-queue.ts'
@@ -18,7 +19,10 @@ const DIRECT: RoomMember = { ...CUT_OFF, directMs: 20 }
 
 type Claims = Partial<Omit<RelayOffer, 'routes'> & Omit<RelayOffer['routes'][number], 'peer'>>
 
-/** We are `m`. We choose the relay to `y` and `z`, whereas `a` chooses its relay to us. The relays are `one` and `two`. */
+/**
+ * We are `m`. We choose the relay to `y` and `z`, whereas `a` chooses its relay to us. The relays
+ * are `one` and `two`.
+ */
 function scene(changes: Partial<ConnectionSettings> = {}, random = seeded(1)) {
   const settings = { ...DEFAULTS, roomRelays: 'on' as const, ...changes }
   const members = new Map(Object.entries({ a: CUT_OFF, z: CUT_OFF, one: DIRECT, two: DIRECT }))
@@ -30,7 +34,9 @@ function scene(changes: Partial<ConnectionSettings> = {}, random = seeded(1)) {
   const pass = (ms: number, working: readonly string[] = []) => {
     for (const untilMs = nowMs + ms; nowMs < untilMs; nowMs += RELAY_TICK_MS) {
       table.tick(new Map(members), nowMs, random)
-      for (const [relay, { region, load = 0, directMs = 20, kbps = 5_000 }] of Object.entries(claims)) {
+      for (const [relay, { region, load = 0, directMs = 20, kbps = 5_000 }] of Object.entries(
+        claims,
+      )) {
         const routes = ['a', 'y', 'z'].map((peer) => ({ peer, directMs, kbps }))
         table.offered(relay, { kind: 'relayOffer', region, load, routes }, nowMs)
       }
@@ -41,7 +47,8 @@ function scene(changes: Partial<ConnectionSettings> = {}, random = seeded(1)) {
     }
   }
   const relayTo = (peer: string) => table.circuits.get(peer)?.relay
-  const request = (relay: string, peer: string, number: number) => table.requested(relay, peer, number)
+  const request = (relay: string, peer: string, number: number) =>
+    table.requested(relay, peer, number)
   return { members, claims, table, request, pass, relayTo }
 }
 
@@ -131,7 +138,12 @@ it('refuses requests from a stranger, from a reachable member, and from a member
   pass(1_000)
   for (const peer of ['alien', 'b', 'z']) request('one', peer, 1)
   request('stranger', 'a', 1)
-  expect(['alien', 'b', 'z', 'a'].map(relayTo)).toEqual([undefined, undefined, undefined, undefined])
+  expect(['alien', 'b', 'z', 'a'].map(relayTo)).toEqual([
+    undefined,
+    undefined,
+    undefined,
+    undefined,
+  ])
 })
 
 it('follows the newest request, and ignores the replay of an earlier or failed one', () => {
@@ -148,7 +160,11 @@ it('follows the newest request, and ignores the replay of an earlier or failed o
   expect(relayTo('a')).toBe('two')
 })
 
-const record = (from: string, size: number, to = 'bob') => ({ from, to, bytes: new Uint8Array(size) })
+const record = (from: string, size: number, to = 'bob') => ({
+  from,
+  to,
+  bytes: new Uint8Array(size),
+})
 
 it.each([
   [100, 60_000],
@@ -161,7 +177,8 @@ it.each([
     const [flood, honest] = [record('flooder', flooded), record('ada', size)]
     const served = new Map([flood, honest].map(({ from }) => [from, 0]))
     const total = () => [...served.values()].reduce((a, b) => a + b)
-    // The honest sender keeps two records waiting. If one of them were dropped, it would never be replaced.
+    // The honest sender keeps two records waiting. If one of them were dropped, it would never be
+    // replaced.
     while (queue.push(flood));
     for (const each of [honest, honest]) queue.push(each)
     while (total() < 2_000_000) {
@@ -235,7 +252,9 @@ it('offers only direct neighbours in a common room, and only during an outage', 
   const { members, table, pass } = scene()
   members.set('other', { ...DIRECT, rooms: ['secret'] })
   pass(1_000)
-  expect(table.routesFor('one')).toEqual([{ peer: 'two', directMs: 20, kbps: DEFAULTS.peerForwardKbps }])
+  expect(table.routesFor('one')).toEqual([
+    { peer: 'two', directMs: 20, kbps: DEFAULTS.peerForwardKbps },
+  ])
   expect(['other', 'z', 'stranger'].flatMap((peer) => table.routesFor(peer))).toEqual([])
   for (const peer of ['one', 'two']) members.set(peer, { ...DIRECT, isCutOff: false })
   pass(1_000)

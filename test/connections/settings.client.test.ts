@@ -1,5 +1,5 @@
-// Tests that the link settings of `configure()` take effect on links that are already open, and that the delivery guarantees hold at the
-// ends of their ranges.
+// Tests that the link settings of `configure()` take effect on links that are already open, and
+// that the delivery guarantees hold at the ends of their ranges.
 
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { configure } from '../../client/connections/index.ts'
@@ -14,10 +14,16 @@ beforeAll(async () => {
 })
 afterAll(() => edge?.stop())
 
-/** Opens a room in which Bob's listener is stuck until `resume` is called, and fills the window of Ada's link to him. */
+/**
+ * Opens a room in which Bob's listener is stuck until `resume` is called, and fills the window of
+ * Ada's link to him.
+ */
 async function withSlowMember() {
   const { clients, rooms } = await openRoom(edge.url, [{}, {}])
-  const [[waypost, { id: bobId }], [ada, bob]] = [clients as [Waypost, Waypost], rooms as [Room, Room]]
+  const [[waypost, { id: bobId }], [ada, bob]] = [
+    clients as [Waypost, Waypost],
+    rooms as [Room, Room],
+  ]
   const gate = Promise.withResolvers<void>()
   onTestFinished(() => gate.resolve())
   const seen = { numbers: [] as unknown[], missed: 0 }

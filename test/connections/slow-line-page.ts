@@ -1,4 +1,5 @@
-// The functions that slow-line.ts runs in pages. Each one is serialized separately, so they can only share the global `player`.
+// The functions that slow-line.ts runs in pages. Each one is serialized separately, so they can
+// only share the global `player`.
 
 import type { ConnectionSettings } from '../../client/connections/index.ts'
 import type { Peer, Room } from '../../client/index.ts'
@@ -21,7 +22,10 @@ interface Entering {
   readonly settings: Partial<ConnectionSettings> | undefined
 }
 
-/** Resolves once the links to both other peers are direct. Calls `configure()` only if the case has settings. */
+/**
+ * Resolves once the links to both other peers are direct. Calls `configure()` only if the case has
+ * settings.
+ */
 export async function enter({ edge, room: roomName, name, settings }: Entering): Promise<void> {
   const connections: RTCPeerConnection[] = []
   globalThis.RTCPeerConnection = class extends RTCPeerConnection {
@@ -38,7 +42,9 @@ export async function enter({ edge, room: roomName, name, settings }: Entering):
   room
     .channel('move')
     .on('message', (at, { from }) => room.channel('echo').send(at, { to: from, reliable: false }))
-  room.channel<number>('echo').on('message', (at) => void player.roundTrips.set(at, performance.now() - at))
+  room
+    .channel<number>('echo')
+    .on('message', (at) => void player.roundTrips.set(at, performance.now() - at))
   room.channel('files').on('file', (offer) => {
     const write = ({ length }: Uint8Array) => {
       player.bytes += length
@@ -49,7 +55,9 @@ export async function enter({ edge, room: roomName, name, settings }: Entering):
       .catch(() => {})
   })
   room.on('media', (srcObject) => {
-    document.body.append(Object.assign(document.createElement('video'), { srcObject, autoplay: true }))
+    document.body.append(
+      Object.assign(document.createElement('video'), { srcObject, autoplay: true }),
+    )
   })
   while (room.peers.filter(({ via, presence }) => via === 'direct' && presence.name).length < 2)
     await new Promise((resolve) => setTimeout(resolve, 100))
@@ -83,7 +91,10 @@ export const showsVideo = () => (document.querySelector('video')?.videoWidth ?? 
 
 export const movedBytes = () => player.bytes
 
-/** Measures the game's round-trip times. A message that is never echoed counts as slower than all the others. */
+/**
+ * Measures the game's round-trip times. A message that is never echoed counts as slower than all
+ * the others.
+ */
 export async function measureGame(forMs: number) {
   const fromMs = performance.now()
   await new Promise((resolve) => setTimeout(resolve, forMs))
@@ -98,7 +109,10 @@ export async function measureGame(forMs: number) {
   }
 }
 
-/** Measures the call with the browser's own statistics, whose round-trip times come from RTCP and ICE. */
+/**
+ * Measures the call with the browser's own statistics, whose round-trip times come from RTCP and
+ * ICE.
+ */
 export async function measureCall(forMs: number) {
   const call = player.connections.find(
     (each) => each.connectionState === 'connected' && each.getReceivers().length > 0,

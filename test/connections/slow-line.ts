@@ -1,5 +1,6 @@
-// Measures a file transfer that shares a slow link with a game or a call, between real Chromium browsers. The kernel's token bucket filter
-// limits Ada's link to 2 Mbit/s each way with a 500 ms buffer, like a poor home router.
+// Measures a file transfer that shares a slow link with a game or a call, between real Chromium
+// browsers. The kernel's token bucket filter limits Ada's link to 2 Mbit/s each way with a 500 ms
+// buffer, like a poor home router.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Page } from 'playwright-core'
@@ -18,10 +19,16 @@ import {
 
 const LINE_KBPS = 2_000
 const SHAPE = ['root', 'tbf', 'rate', `${LINE_KBPS}kbit`, 'burst', '3000', 'latency', '500ms']
-/** Time allowed for the call's bitrate to settle. The transfer starts with the measurement, so its ramp-up is measured too. */
+/**
+ * Time allowed for the call's bitrate to settle. The transfer starts with the measurement, so its
+ * ramp-up is measured too.
+ */
 const SETTLE_MS = 6_000
 const MEASURE_MS = 12_000
-/** Maximum delay that a file transfer may add to the p95 round-trip time. `FILE_PART_MIN` is its minimum share of the link. */
+/**
+ * Maximum delay that a file transfer may add to the p95 round-trip time. `FILE_PART_MIN` is its
+ * minimum share of the link.
+ */
 const ADDED_MS_MAX = 75
 const FILE_PART_MIN = { game: 0.6, call: 0.25 }
 
@@ -39,7 +46,11 @@ const CASES: readonly Case[] = [
   { title: 'Ada sends to Bob', file: ['ada', 'bob'] },
   { title: 'Ada sends to Eve', file: ['ada', 'eve'] },
   { title: 'Bob sends to Ada', file: ['bob', 'ada'] },
-  { title: 'Ada sends to Bob, not managed', file: ['ada', 'bob'], settings: { bulkYields: 'never' } },
+  {
+    title: 'Ada sends to Bob, not managed',
+    file: ['ada', 'bob'],
+    settings: { bulkYields: 'never' },
+  },
 ]
 
 export const SLOW_LINE_NATS = ['ada=full-cone', 'bob=full-cone', 'eve=full-cone']
@@ -57,10 +68,13 @@ async function run(
 ) {
   const all = Object.entries(pages)
   await Promise.all(
-    all.map(([name, page]) => page.evaluate(enter, { edge, room: `${live} ${title}`, name, settings })),
+    all.map(([name, page]) =>
+      page.evaluate(enter, { edge, room: `${live} ${title}`, name, settings }),
+    ),
   )
   if (live === 'game') await pages.ada.evaluate(startGame)
-  else await Promise.all([pages.ada.evaluate(startCall, 'eve'), pages.eve.evaluate(startCall, 'ada')])
+  else
+    await Promise.all([pages.ada.evaluate(startCall, 'eve'), pages.eve.evaluate(startCall, 'ada')])
   if (live === 'call')
     for (const page of [pages.ada, pages.eve])
       await page.waitForFunction(showsVideo, null, { timeout: 60_000, polling: 200 })
@@ -78,22 +92,23 @@ async function run(
   return { ...measured, fileKbps: Math.round((bytes * 8) / MEASURE_MS) }
 }
 
-export const besideFile = (live: 'game' | 'call') => async (lab: Lab, print: (line: string) => void) => {
-  const [ada, bob, eve] = await Promise.all([lab.page('ada'), lab.page('bob'), lab.page('eve')])
-  for (const page of [ada, eve]) await page.context().grantPermissions(['camera', 'microphone'])
-  await shapeAdasLine()
-  const faults: string[] = []
-  let aloneMs = 0
-  for (const each of CASES) {
-    const result = await run({ ada, bob, eve }, live, each)
-    print(`${live}, ${each.title}: ${JSON.stringify(result)}`)
-    if (each.file === undefined) aloneMs = result.p95Ms
-    const isDisturbed = result.p95Ms > aloneMs + ADDED_MS_MAX
-    if (each.settings !== undefined) {
-      if (!isDisturbed) faults.push('the link is too fast: an unmanaged transfer added no delay')
-    } else if (isDisturbed) faults.push(`${each.title}: the file disturbs the ${live}`)
-    else if (each.file !== undefined && result.fileKbps < LINE_KBPS * FILE_PART_MIN[live])
-      faults.push(`${each.title}: the file transfer got too little bandwidth`)
+export const besideFile =
+  (live: 'game' | 'call') => async (lab: Lab, print: (line: string) => void) => {
+    const [ada, bob, eve] = await Promise.all([lab.page('ada'), lab.page('bob'), lab.page('eve')])
+    for (const page of [ada, eve]) await page.context().grantPermissions(['camera', 'microphone'])
+    await shapeAdasLine()
+    const faults: string[] = []
+    let aloneMs = 0
+    for (const each of CASES) {
+      const result = await run({ ada, bob, eve }, live, each)
+      print(`${live}, ${each.title}: ${JSON.stringify(result)}`)
+      if (each.file === undefined) aloneMs = result.p95Ms
+      const isDisturbed = result.p95Ms > aloneMs + ADDED_MS_MAX
+      if (each.settings !== undefined) {
+        if (!isDisturbed) faults.push('the link is too fast: an unmanaged transfer added no delay')
+      } else if (isDisturbed) faults.push(`${each.title}: the file disturbs the ${live}`)
+      else if (each.file !== undefined && result.fileKbps < LINE_KBPS * FILE_PART_MIN[live])
+        faults.push(`${each.title}: the file transfer got too little bandwidth`)
+    }
+    return faults
   }
-  return faults
-}

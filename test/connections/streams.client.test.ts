@@ -1,4 +1,5 @@
-// Bandwidth limits for the streams of real clients, and the conditions under which a client loads the feature.
+// Bandwidth limits for the streams of real clients, and the conditions under which a client loads
+// the feature.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { configure, hold, joinOverlay } from '../../client/connections/index.ts'
@@ -59,7 +60,8 @@ it('uploadKbps slows down a file transfer, and hold() reports the rate', async (
 it('downloadKbps slows down a file that the peer sends', async () => {
   const { bob, sendFile } = await pair()
   await configure(bob, { downloadKbps: 800 })
-  // The first 64 KiB may be sent before the sender learns the limit, and the burst allowance covers the next 100 kB.
+  // The first 64 KiB may be sent before the sender learns the limit, and the burst allowance covers
+  // the next 100 kB.
   expect(await sendFile(300_000)).toBeGreaterThan(1_000)
 })
 

@@ -27,9 +27,16 @@ describe('the overlay topology', () => {
 
   it('gives each of sixty peers four to eight mutual neighbours, many of them nearby', () => {
     const { world, peers, degrees } = settled(60)
-    expect([Math.min(...degrees) >= 4, Math.max(...degrees) <= 8, world.reach()]).toEqual([true, true, 1])
-    const links = peers.flatMap((peer) => world.neighboursOf(peer).map((other) => ({ peer, other })))
-    for (const { peer, other } of links) expect(world.machine(other.peer).neighbours).toContain(peer)
+    expect([Math.min(...degrees) >= 4, Math.max(...degrees) <= 8, world.reach()]).toEqual([
+      true,
+      true,
+      1,
+    ])
+    const links = peers.flatMap((peer) =>
+      world.neighboursOf(peer).map((other) => ({ peer, other })),
+    )
+    for (const { peer, other } of links)
+      expect(world.machine(other.peer).neighbours).toContain(peer)
     // With random neighbours, only a quarter would be in the same location.
     expect(
       mean(links.map(({ peer, other }) => Number(other.cell === world.members.get(peer)?.cell))),
@@ -42,7 +49,10 @@ describe('the overlay topology', () => {
   })
 
   it('promotes the oldest reachable peers to supernodes, up to a tenth of all peers, and links the other peers to them', () => {
-    const { world, peers } = settled(400, (i) => ({ joinedAtMs: i - HOUR_MS, isReachable: i % 2 === 0 }))
+    const { world, peers } = settled(400, (i) => ({
+      joinedAtMs: i - HOUR_MS,
+      isReachable: i % 2 === 0,
+    }))
     const supers = peers.filter((peer) => world.machine(peer).role === 'super')
     expect(world.machine(peers[0] as string).shape).toBe('star')
     expect(supers.length / peers.length).toBeCloseTo(0.1, 1)
@@ -72,9 +82,9 @@ describe('the overlay topology', () => {
 
   it('forms a single mesh without supernodes when the peers of several groups have all joined recently', () => {
     const { world, peers } = settled(400)
-    expect(new Set(peers.map((peer) => `${world.machine(peer).shape} ${world.machine(peer).role}`))).toEqual(
-      new Set(['random leaf']),
-    )
+    expect(
+      new Set(peers.map((peer) => `${world.machine(peer).shape} ${world.machine(peer).role}`)),
+    ).toEqual(new Set(['random leaf']))
     expect(world.reach()).toBe(1)
   })
 
@@ -98,9 +108,18 @@ describe('the overlay topology', () => {
       return choice.shape
     }
     expect(
-      [shapeAt(9), shapeAt(10, MINUTE_MS - 1), shapeAt(9), shapeAt(10), shapeAt(9), shapeAt(8)].join(),
+      [
+        shapeAt(9),
+        shapeAt(10, MINUTE_MS - 1),
+        shapeAt(9),
+        shapeAt(10),
+        shapeAt(9),
+        shapeAt(8),
+      ].join(),
     ).toBe('complete,complete,complete,regular,regular,complete')
-    expect([shapeAt(99), shapeAt(100), shapeAt(81), shapeAt(80)].join()).toBe('regular,random,random,regular')
+    expect([shapeAt(99), shapeAt(100), shapeAt(81), shapeAt(80)].join()).toBe(
+      'regular,random,random,regular',
+    )
   })
 })
 
@@ -122,7 +141,9 @@ describe('topology maintenance', () => {
       return world.holds - before
     }
     const links = () =>
-      new Set(peers.flatMap((peer) => world.machine(peer).neighbours.map((other) => `${peer} ${other}`)))
+      new Set(
+        peers.flatMap((peer) => world.machine(peer).neighbours.map((other) => `${peer} ${other}`)),
+      )
     holdsIn(30 * MINUTE_MS)
     const before = links()
     expect(holdsIn(20 * MINUTE_MS) / peers.length).toBeLessThan(2)
@@ -147,8 +168,10 @@ describe('topology maintenance', () => {
   })
 
   it('awards a neighbour up to 50 points for latency, 30 for age and 20 for delivery ratio', () => {
-    expect([scoreOf(0, 2 * HOUR_MS, 1), scoreOf(200, HOUR_MS / 2, 0.5), scoreOf(900, 0, 0)]).toEqual([
-      100, 50, 0,
-    ])
+    expect([
+      scoreOf(0, 2 * HOUR_MS, 1),
+      scoreOf(200, HOUR_MS / 2, 0.5),
+      scoreOf(900, 0, 0),
+    ]).toEqual([100, 50, 0])
   })
 })

@@ -1,4 +1,5 @@
-// The decoders of this folder's code that read bytes from a peer or the network. `npm run test:long -- fuzz` fuzzes them.
+// The decoders of this folder's code that read bytes from a peer or the network.
+// `npm run test:long -- fuzz` fuzzes them.
 
 import { decompress } from '../../client/core/base/deflate.ts'
 import { parseOffer } from '../../client/core/channels/files/offer.ts'
@@ -18,10 +19,20 @@ import { parseTraceparent } from '../../protocol/core/edge/trace/trace-context.t
 import { decodeEvent } from '../../protocol/core/edge/tunnel/events.ts'
 import { readFrame, readService, unpad } from '../../protocol/core/group-encryption/frames.ts'
 import { DatagramReceiver, DatagramSender } from '../../protocol/core/link/redundancy.ts'
-import { isPosition, isRepairRequest, isStatus } from '../../protocol/core/room/delivery/messages.ts'
+import {
+  isPosition,
+  isRepairRequest,
+  isStatus,
+} from '../../protocol/core/room/delivery/messages.ts'
 import { readOrigin } from '../../protocol/core/room/origin.ts'
 import { offeredJoin, offeredPass } from '../../protocol/core/room/upgrade-headers.ts'
-import { readAuth, readM1, readM2, readM3, typeOf } from '../../protocol/core/session/handshake/layout.ts'
+import {
+  readAuth,
+  readM1,
+  readM2,
+  readM3,
+  typeOf,
+} from '../../protocol/core/session/handshake/layout.ts'
 import { readJoining } from '../../protocol/core/session/handshake/path-joiner.ts'
 import { fingerprintOf } from '../../protocol/core/session/key-exchange/dtls-fingerprint.ts'
 import { readHeader } from '../../protocol/core/session/records/layout.ts'
@@ -57,7 +68,9 @@ export const decoders: Decoders = {
   },
   'protocol/core/room/delivery/messages.ts': {
     repair: (bytes) =>
-      decodeCbor(bytes).find((value) => isPosition(value) || isRepairRequest(value) || isStatus(value)),
+      decodeCbor(bytes).find(
+        (value) => isPosition(value) || isRepairRequest(value) || isStatus(value),
+      ),
   },
   'protocol/core/room/origin.ts': { readOrigin },
   'protocol/core/room/upgrade-headers.ts': {
@@ -68,7 +81,9 @@ export const decoders: Decoders = {
   'protocol/core/session/handshake/path-joiner.ts': {
     readJoining: (bytes) => readJoining('join', bytes) ?? readJoining('accept', bytes),
   },
-  'protocol/core/session/key-exchange/dtls-fingerprint.ts': { fingerprintOf: ofText(fingerprintOf) },
+  'protocol/core/session/key-exchange/dtls-fingerprint.ts': {
+    fingerprintOf: ofText(fingerprintOf),
+  },
   'protocol/core/session/records/layout.ts': { readHeader },
   'protocol/core/streams/frames.ts': { decodeStreams },
   'protocol/core/webrtc/paths/profile.ts': { decodeProfile },

@@ -1,4 +1,5 @@
-// Long-running tests for rooms and links. In the comments below, N is the size that is given on the command line.
+// Long-running tests for rooms and links. In the comments below, N is the size that is given on the
+// command line.
 
 import { spawnSync } from 'node:child_process'
 import { globSync, readFileSync } from 'node:fs'
@@ -29,8 +30,8 @@ function larger(file: string, variable: 'FUZZ_TIMES' | 'CROWD' | 'KILLS'): LongR
 }
 
 function repeatProperties(times: number, firstSeed: number): LongRunResult {
-  const files = globSync('test/**/*.test.ts', { cwd: root, exclude: ['**/node_modules'] }).filter((path) =>
-    /from '(fast-check|\.\/properties\.ts)'/.test(readFileSync(join(root, path), 'utf8')),
+  const files = globSync('test/**/*.test.ts', { cwd: root, exclude: ['**/node_modules'] }).filter(
+    (path) => /from '(fast-check|\.\/properties\.ts)'/.test(readFileSync(join(root, path), 'utf8')),
   )
   for (let seed = firstSeed; seed < firstSeed + times; seed++)
     if (vitest(['--project', 'machines', ...files], { PROPERTY_SEED: seed }).faults.length > 0)
@@ -39,13 +40,19 @@ function repeatProperties(times: number, firstSeed: number): LongRunResult {
 }
 
 export const runs: LongRuns = {
-  /** Runs complete clients through random fault schedules, and checks the results against docs/guarantees.md. */
+  /**
+   * Runs complete clients through random fault schedules, and checks the results against
+   * docs/guarantees.md.
+   */
   clients: clientSchedules,
   /** Prints a full trace of the `clients` schedule that has the given seed. */
   'client-trace': clientTrace,
   /** A member on a slow connection sends its first message to a room of this size. */
   'first-message': firstMessage,
-  /** The next three entries run random schedules for encrypted links in one room, for links in several rooms, and for streams. */
+  /**
+   * The next three entries run random schedules for encrypted links in one room, for links in
+   * several rooms, and for streams.
+   */
   links: { size: 10_000, run: (count, options) => playSchedules('links', count, options) },
   rooms: { size: 10_000, run: (count, options) => playSchedules('rooms', count, options) },
   streams: { size: 10_000, run: (count, options) => playSchedules('streams', count, options) },
@@ -59,9 +66,15 @@ export const runs: LongRuns = {
   storage: { size: 100, run: larger('storage.faults', 'KILLS') },
   /** Floods an edge with N hostile requests per second, while 500 clients use it. */
   flood: { size: 1_500, run: (perSecond, { print }) => floodAsAProgram(perSecond, print) },
-  /** Kills and freezes the first of two edges while N clients use it, and measures how quickly they fail over. */
+  /**
+   * Kills and freezes the first of two edges while N clients use it, and measures how quickly they
+   * fail over.
+   */
   outages: { size: 200, run: (clients, { print }) => playOutages(clients, print) },
-  /** Simulates N links, and compares the paths and TURN servers that they choose with baseline strategies. */
+  /**
+   * Simulates N links, and compares the paths and TURN servers that they choose with baseline
+   * strategies.
+   */
   routing: { size: 100_000, run: simulateRouting },
   /** Compares strategies for choosing a relay, with N clients. */
   balancing: {

@@ -3,7 +3,10 @@
 import { expect, it } from 'vitest'
 import { OrderedCalls } from '../../durable-objects/core/object-calls.ts'
 
-/** Creates a caller whose first attempts throw the given errors. Stubs are numbers, and `used` lists the stub of each attempt. */
+/**
+ * Creates a caller whose first attempts throw the given errors. Stubs are numbers, and `used` lists
+ * the stub of each attempt.
+ */
 function failingWith(...errors: Error[]) {
   let made = 0
   const used: number[] = []
@@ -23,7 +26,9 @@ it('a failed object call is retried on a new stub, which later calls reuse', asy
 })
 
 it('an object call that fails twice rejects with the second error', async () => {
-  await expect(failingWith(new Error('first'), new Error('second')).call()).rejects.toThrow('second')
+  await expect(failingWith(new Error('first'), new Error('second')).call()).rejects.toThrow(
+    'second',
+  )
 })
 
 it('a call to an overloaded object is not retried, but the stub is replaced', async () => {

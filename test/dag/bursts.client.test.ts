@@ -1,12 +1,14 @@
 // Tests the DAG with a thousand vertices at once, with real clients and an edge in workerd.
 
-import { agree, openAll, orderOf, SEATS } from './seats.ts'
-import { afterAll, beforeAll, expect, it, } from 'vitest'
+import { afterAll, beforeAll, expect, it } from 'vitest'
 import { openAgreement } from '../../client/agreement/index.ts'
-import { openDag, } from '../../client/dag/index.ts'
+import { openDag } from '../../client/dag/index.ts'
 import { LocalEdge } from '../support/local-edge.ts'
+import { agree, openAll, orderOf, SEATS } from './seats.ts'
 
-/** For tests that sign and verify thousands of vertices, which takes minutes on a loaded machine. */
+/**
+ * For tests that sign and verify thousands of vertices, which takes minutes on a loaded machine.
+ */
 const heavy = { timeout: 400_000 }
 
 let edge: LocalEdge
@@ -24,7 +26,9 @@ it(
     const roomOfThird = await clients[2].join(name)
     // The proposals wait for longer than the test, so only the member that arrives last makes one.
     const dags = await Promise.all(
-      agreements.slice(0, 2).map((each) => openDag(each, 'seats', { ...SEATS, batchMs: 3_600_000 })),
+      agreements
+        .slice(0, 2)
+        .map((each) => openDag(each, 'seats', { ...SEATS, batchMs: 3_600_000 })),
     )
     const startMs = performance.now()
     const appends = Array.from({ length: 1_000 }, (_, at) =>
@@ -45,14 +49,21 @@ it(
   },
 )
 
-it('keeps up with a burst of 1,000 vertices from four members, with default settings', heavy, async () => {
-  const dags = await openAll((await agree(4, edge.url)).agreements)
-  const startMs = performance.now()
-  await Promise.all(
-    Array.from({ length: 1_000 }, (_, at) => dags[at % 4]?.append(`${at}A`, { timeoutMs: 390_000 })),
-  )
-  console.log(`final after ${Math.round(performance.now() - startMs)} ms and ${dags[0].checkpoint} decisions`)
-  for (const dag of dags) await expect.poll(() => dag.data.size).toBe(1_000)
-  for (const dag of dags) expect(orderOf(dag)).toEqual(orderOf(dags[0]))
-})
-
+it(
+  'keeps up with a burst of 1,000 vertices from four members, with default settings',
+  heavy,
+  async () => {
+    const dags = await openAll((await agree(4, edge.url)).agreements)
+    const startMs = performance.now()
+    await Promise.all(
+      Array.from({ length: 1_000 }, (_, at) =>
+        dags[at % 4]?.append(`${at}A`, { timeoutMs: 390_000 }),
+      ),
+    )
+    console.log(
+      `final after ${Math.round(performance.now() - startMs)} ms and ${dags[0].checkpoint} decisions`,
+    )
+    for (const dag of dags) await expect.poll(() => dag.data.size).toBe(1_000)
+    for (const dag of dags) expect(orderOf(dag)).toEqual(orderOf(dags[0]))
+  },
+)

@@ -1,6 +1,4 @@
-
-import { agree, openAll, orderOf, } from './seats.ts'
-import { afterAll, beforeAll, expect, it, } from 'vitest'
+import { afterAll, beforeAll, expect, it } from 'vitest'
 import { agreementAccessOf } from '../../client/agreement/access.ts'
 import { hostOf } from '../../client/core/index.ts'
 import { verifyVertex } from '../../client/dag/index.ts'
@@ -10,9 +8,9 @@ import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { encode } from '../../protocol/core/base/codec.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { CONTENT, MESSAGE, scopeOf } from '../../protocol/dag/crypto/wire.ts'
-import { codeOf, } from '../support/clients.ts'
+import { codeOf } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
-
+import { agree, openAll, orderOf } from './seats.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {
@@ -39,7 +37,8 @@ it('settles a conflict in the same way for all members, with proofs that verify 
   const { id } = agreements[0]
   const history = dags[1].history()
   await Promise.all(clients.map((client) => client.close()))
-  for (const { proof, ...vertex } of history) expect(await verifyVertex(proof, id, 'seats')).toEqual(vertex)
+  for (const { proof, ...vertex } of history)
+    expect(await verifyVertex(proof, id, 'seats')).toEqual(vertex)
   expect(history.map(({ isAccepted }) => isAccepted)).toEqual([true, false, false])
   const proof = history[1]?.proof as Uint8Array
   expect(await codeOf(verifyVertex(proof, id, 'other'))).toBe('unverified')
@@ -58,7 +57,13 @@ it('ignores the forged and invalid vertices of a member, and its proposals of ju
   const scope = scopeOf(agreements[3].id, 'seats')
   const sign = (seat: string, agreement = scope) => {
     const value = encode(CONTENT, { parents: [], value: encodeCbor([seat], 'value') })
-    return signVertex(host.suite.hash, host.self.key, { agreement, seen: 0, timeMs: 0, key: 'dag', value })
+    return signVertex(host.suite.hash, host.self.key, {
+      agreement,
+      seen: 0,
+      timeMs: 0,
+      key: 'dag',
+      value,
+    })
   }
   const vertices = [
     await sign('the cockpit'),
@@ -82,4 +87,3 @@ it('ignores the forged and invalid vertices of a member, and its proposals of ju
   for (const dag of dags) await expect.poll(() => [...dag.data.keys()].sort()).toEqual(['2A', '3A'])
   expect(isDecided).toBe(false)
 })
-

@@ -22,11 +22,15 @@ function four(seed: number | string = 1) {
   const world = new World(seed, 3, 1)
   const [ada, bob, cat] = world.devices as [Device, Device, Device]
   const evil = world.hostile[0] as Peer
-  const give = (to: Peer, ...vertices: Vertex[]) => world.send(evil, to, { kind: 'vertices', vertices })
+  const give = (to: Peer, ...vertices: Vertex[]) =>
+    world.send(evil, to, { kind: 'vertices', vertices })
   return { world, ada, bob, cat, evil, give }
 }
 
-/** Checks that all devices have the same checkpoint, and that the vertices are final once, in the same order, and after their parents. */
+/**
+ * Checks that all devices have the same checkpoint, and that the vertices are final once, in the
+ * same order, and after their parents.
+ */
 function expectFinal(world: World, vertices: readonly Vertex[]): void {
   const [first] = world.devices as [Device]
   const { order } = world
@@ -53,7 +57,9 @@ function decideMany(world: World, author: Device, count: number): Vertex[] {
 
 it('finalises 1,000 vertices with one decision, and then falls idle', () => {
   const world = new World(1, 4, 0)
-  const vertices = Array.from({ length: 1_000 }, (_, at) => world.append(world.devices[at % 4] as Device))
+  const vertices = Array.from({ length: 1_000 }, (_, at) =>
+    world.append(world.devices[at % 4] as Device),
+  )
   world.run(2_000)
   expectFinal(world, vertices)
   expect(world.decisions.length).toBe(1)
@@ -93,7 +99,8 @@ it.each(['withheld', 'invalid', 'from a stranger', 'from the future'])(
     const tip = world.vertex(evil.id, 'note', [root.id])
     world.propose(evil.id, world.summaryOf([root, tip]))
     world.run(100)
-    for (const device of world.devices) give(device, ...(fault === 'withheld' ? [tip] : [root, tip]))
+    for (const device of world.devices)
+      give(device, ...(fault === 'withheld' ? [tip] : [root, tip]))
     world.run(20_000)
     expect(world.approved).toEqual([])
     const honest = world.append(ada)
@@ -108,7 +115,9 @@ it('never votes for a false outcome, an empty batch, or a vertex that is already
   world.run(1_000)
   world.approved.length = 0
   const vertex = world.vertex(evil.id, contentOf(old))
-  const stolen = world.summaryOf([vertex], (each, data) => Boolean(data.set(contentOf(each), each.id)))
+  const stolen = world.summaryOf([vertex], (each, data) =>
+    Boolean(data.set(contentOf(each), each.id)),
+  )
   const lies = [stolen, world.summaryOf([]), world.summaryOf([old]), Uint8Array.of(1)]
   for (const summary of lies) world.propose(evil.id, summary)
   for (const device of world.devices) give(device, vertex, old)
@@ -155,7 +164,11 @@ it.each(['unrelated vertices', 'a chain'])(
       const flood: Vertex[] = []
       for (let at = 0; at < 2_000; at++)
         flood.push(
-          world.vertex(evil.id, 'spam', shape === 'a chain' ? flood.slice(-1).map(({ id }) => id) : []),
+          world.vertex(
+            evil.id,
+            'spam',
+            shape === 'a chain' ? flood.slice(-1).map(({ id }) => id) : [],
+          ),
         )
       give(device, ...flood)
     }
@@ -178,7 +191,9 @@ it('bounds vertices whose parents never arrive, and requests that are repeated',
     world.send(evil, ada, { kind: 'sync', reason: 'gossip', digest: '', have: [] })
   world.run(200)
   expect(bytesOf([...ada.machine.pool.pending.values()])).toBeLessThanOrEqual(pendingBytesMax(4))
-  expect(ada.drops.filter((reason) => reason === 'rate-limited').length).toBe(100 - LIFETIME_CHECKPOINTS)
+  expect(ada.drops.filter((reason) => reason === 'rate-limited').length).toBe(
+    100 - LIFETIME_CHECKPOINTS,
+  )
 })
 
 it.each([
@@ -191,9 +206,14 @@ it.each([
   const author = scenario.victim === 'a voter' ? ada : world.addDevice(ada.id)
   world.batchMs = scenario.batchMs
   for (const device of world.devices) world.restart(device)
-  // The other members cannot propose a vertex whose parent only its author holds, and do not notice that it is omitted.
+  // The other members cannot propose a vertex whose parent only its author holds, and do not notice
+  // that it is omitted.
   if (scenario.hasPrivateParent)
-    world.dispatch(author, { kind: 'vertices', from: evil, vertices: [world.vertex(evil.id, 'note')] })
+    world.dispatch(author, {
+      kind: 'vertices',
+      from: evil,
+      vertices: [world.vertex(evil.id, 'note')],
+    })
   const censored = world.append(author)
   for (let step = 0, last = -1; step < 5_000 && !ada.final.includes(censored.id); step++) {
     if (last < ada.machine.checkpoint.number) {
@@ -272,7 +292,11 @@ it.each([
   const { batch, checkpoint } = outcomeOf(FIRST_CHECKPOINT, vertices, ({ author }, data) =>
     Boolean(data.set(author, author === evil.id ? poison : 1)),
   )
-  expect(decode(ORDER, batch.order).map(({ isAccepted }) => isAccepted)).toEqual([true, false, true])
+  expect(decode(ORDER, batch.order).map(({ isAccepted }) => isAccepted)).toEqual([
+    true,
+    false,
+    true,
+  ])
   expect([...dataOf(checkpoint).keys()]).toEqual([ada.id, bob.id])
 })
 
@@ -280,7 +304,9 @@ it('computes the same checkpoint whether or not the engine preserves the payload
   const vertex = four().world.vertex('evil0', 'note')
   const [hostile] = decodeCbor(fromHex('fb7ff8000000001234'))
   const [first, second] = [hostile, Number.NaN].map(
-    (value) => outcomeOf(FIRST_CHECKPOINT, [vertex], (_, data) => Boolean(data.set('key', value))).checkpoint,
+    (value) =>
+      outcomeOf(FIRST_CHECKPOINT, [vertex], (_, data) => Boolean(data.set('key', value)))
+        .checkpoint,
   )
   expect(first).toEqual(second)
 })
@@ -317,7 +343,8 @@ it('replays batches for a member that was briefly away, and sends a checkpoint o
     kind: 'checkpoint',
     checkpoint: { ...ada.machine.checkpoint, data: FIRST_CHECKPOINT.data },
   })
-  world.run(30_000) // The hostile member stays silent, so the others' checkpoint is accepted only after a wait.
+  // The hostile member stays silent, so the others' checkpoint is accepted only after a wait.
+  world.run(30_000)
   expect([cat.skips, cat.data.size]).toEqual([[37], 37])
   expect([ada.machine.history.length, ada.machine.checkpoint.recent.length]).toEqual([32, 31])
 
@@ -385,22 +412,36 @@ it.each([1, 2, 3, 4, 5, 6, 7, 8])(
     const stable: Vertex[] = []
     const forged: Vertex[] = []
     for (let step = 0; step < 150; step++) {
-      // A restart may lose vertices that nobody else has received, so only those of the devices that stay up must become final.
+      // A restart may lose vertices that nobody else has received, so only those of the devices
+      // that stay up must become final.
       stable.push(
-        world.append(pick([devices[0], devices[1], devices[5]]) as Device, `seat ${random.below(40)}`),
+        world.append(
+          pick([devices[0], devices[1], devices[5]]) as Device,
+          `seat ${random.below(40)}`,
+        ),
       )
       const evil = pick(hostile)
-      const parents = [pick(stable), ...(random.chance(0.3) ? forged.slice(-1) : [])].map(({ id }) => id)
-      const vertex = world.vertex(evil.id, pick(['invalid', 'note', `seat ${random.below(40)}`]), parents)
+      const parents = [pick(stable), ...(random.chance(0.3) ? forged.slice(-1) : [])].map(
+        ({ id }) => id,
+      )
+      const vertex = world.vertex(
+        evil.id,
+        pick(['invalid', 'note', `seat ${random.below(40)}`]),
+        parents,
+      )
       forged.push(vertex)
-      if (random.chance(0.8)) world.send(evil, pick(devices), { kind: 'vertices', vertices: [vertex] })
-      if (random.chance(0.2)) world.propose(evil.id, world.summaryOf(forged.slice(-1 - random.below(2))))
+      if (random.chance(0.8))
+        world.send(evil, pick(devices), { kind: 'vertices', vertices: [vertex] })
+      if (random.chance(0.2))
+        world.propose(evil.id, world.summaryOf(forged.slice(-1 - random.below(2))))
       if (random.chance(0.05)) world.restart(pick(devices.slice(2, 5)))
       world.run(200)
     }
     world.loss = 0
     world.run(90_000)
     expectFinal(world, stable)
-    expect(world.approved.flatMap(({ vertices }) => vertices.map(contentOf))).not.toContain('invalid')
+    expect(world.approved.flatMap(({ vertices }) => vertices.map(contentOf))).not.toContain(
+      'invalid',
+    )
   },
 )

@@ -1,6 +1,14 @@
-// The decoders of this folder's code that read bytes from a peer or the network. `npm run test:long -- fuzz` fuzzes them.
+// The decoders of this folder's code that read bytes from a peer or the network.
+// `npm run test:long -- fuzz` fuzzes them.
 
-import { CHECKPOINT, CONTENT, MESSAGE, ORDER, PROOF, SUMMARY } from '../../protocol/dag/crypto/wire.ts'
+import {
+  CHECKPOINT,
+  CONTENT,
+  MESSAGE,
+  ORDER,
+  PROOF,
+  SUMMARY,
+} from '../../protocol/dag/crypto/wire.ts'
 import { type Decoders, ofCodec } from '../support/decoder.ts'
 
 export const decoders: Decoders = {

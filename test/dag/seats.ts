@@ -2,7 +2,7 @@
 
 import { type Agreement, openAgreement } from '../../client/agreement/index.ts'
 import type { Dag, DagOptions } from '../../client/dag/api.ts'
-import { openDag, } from '../../client/dag/index.ts'
+import { openDag } from '../../client/dag/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { openRoom } from '../support/clients.ts'
 
@@ -21,6 +21,7 @@ export async function agree(count: number, url: string) {
 }
 
 export const openAll = (agreements: readonly Agreement[]) =>
-  Promise.all(agreements.map((each) => openDag(each, 'seats', SEATS))) as Promise<Four<Dag<string, string>>>
+  Promise.all(agreements.map((each) => openDag(each, 'seats', SEATS))) as Promise<
+    Four<Dag<string, string>>
+  >
 export const orderOf = (dag: Pick<Dag, 'history'>) => dag.history().map(({ id }) => id)
-

@@ -1,7 +1,7 @@
-// Tests what the members of a DAG store, and the network state, with real clients and an edge in workerd.
+// Tests what the members of a DAG store, and the network state, with real clients and an edge in
+// workerd.
 
 import { mkdtempSync, rmSync } from 'node:fs'
-import { agree, type Four, openAll, orderOf, SEATS } from './seats.ts'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
@@ -9,13 +9,13 @@ import { agreementAccessOf } from '../../client/agreement/access.ts'
 import { type Agreement, openAgreement } from '../../client/agreement/index.ts'
 import { Member } from '../../client/agreement/member.ts'
 import { hostOf } from '../../client/core/index.ts'
-import { openDag, openNetworkState, } from '../../client/dag/index.ts'
+import { openDag, openNetworkState } from '../../client/dag/index.ts'
 import type { Waypost } from '../../client/index.ts'
-import { codeOf, newRoom, openClient, } from '../support/clients.ts'
+import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { CLOSED } from '../support/tokens.ts'
 import { newUser, openUser } from '../support/users.ts'
-
+import { agree, type Four, openAll, orderOf, SEATS } from './seats.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {
@@ -45,7 +45,9 @@ it('restores its data after a restart, and lets a late member skip the pruned hi
   expect([first.checkpoint, first.history().length]).toEqual([34, 32])
 
   const bob = await start('bob')
-  expect(await codeOf(openDag(bob.agreement, 'seats', { ...SEATS, timeoutMs: 1_000 }))).toBe('timeout')
+  expect(await codeOf(openDag(bob.agreement, 'seats', { ...SEATS, timeoutMs: 1_000 }))).toBe(
+    'timeout',
+  )
   await ada.agreement.updateMembers([ada.client.id, bob.client.id])
   const late = await openDag(bob.agreement, 'seats', SEATS)
   expect([late.data, late.history()]).toEqual([first.data, []])
@@ -61,7 +63,8 @@ it('restores its data after a restart, and lets a late member skip the pruned hi
 
 it('stores a batch once, however often a member proposes it', async () => {
   const { clients, agreements } = await agree(4, edge.url)
-  // Only two members open the DAG, so nothing is decided. The first in the order of ids has the first turn.
+  // Only two members open the DAG, so nothing is decided. The first in the order of ids has the
+  // first turn.
   const first = clients.findIndex(({ id }) => clients.every((other) => id <= other.id))
   const [evil, voter] = [first, (first + 1) % 4].map((at) => agreements[at]) as Four<Agreement>
   const { storage, signal } = hostOf(clients[(first + 1) % 4] as Waypost, 'dag')
@@ -70,14 +73,18 @@ it('stores a batch once, however often a member proposes it', async () => {
   const access = agreementAccessOf(evil, 'test')
   const own = await openDag(evil, 'seats')
   const summary = Promise.withResolvers<unknown>()
-  access.claim('waypost/dag/seats', signal, { asked: ({ value }) => summary.resolve(value), decided() {} })
+  access.claim('waypost/dag/seats', signal, {
+    asked: ({ value }) => summary.resolve(value),
+    decided() {},
+  })
   own.append('1A').catch(() => {})
   const value = await summary.promise
   await expect.poll(() => dag.pending).toBe(1)
   const answered = vi.spyOn(Member.prototype, 'dispatch')
   const approvals = () => answered.mock.calls.filter(([input]) => input.kind === 'approved').length
   onTestFinished(() => answered.mockRestore())
-  for (let count = 0; count < 5; count++) access.propose('waypost/dag/seats', value, signal).catch(() => {})
+  for (let count = 0; count < 5; count++)
+    access.propose('waypost/dag/seats', value, signal).catch(() => {})
   await expect.poll(approvals).toBeGreaterThanOrEqual(5)
   expect(commit).toHaveBeenCalledTimes(1)
 })
@@ -117,14 +124,17 @@ it('records nodes that join and leave, and links that are established and fail',
     agreements.map((each) => openNetworkState(each, { capabilities: ['relay'] })),
   )
   const [network, , leaver] = states as Four<(typeof states)[number]>
-  const changes = () => network.history().flatMap(({ value, isAccepted }) => (isAccepted ? [value] : []))
+  const changes = () =>
+    network.history().flatMap(({ value, isAccepted }) => (isAccepted ? [value] : []))
   const linkCounts = () => [...network.data.values()].map(({ links }) => Object.keys(links).length)
   await expect.poll(linkCounts, { timeout: 60_000 }).toEqual(Array(7).fill(6))
   expect(network.data.get(clients[1].id)?.capabilities).toEqual(['relay'])
 
   // Blocking ends the link between two nodes, while both stay in the room.
   await clients[0].block(clients[1].id)
-  await expect.poll(changes, { timeout: 40_000 }).toContainEqual({ type: 'link-failed', peer: clients[1].id })
+  await expect
+    .poll(changes, { timeout: 40_000 })
+    .toContainEqual({ type: 'link-failed', peer: clients[1].id })
 
   await leaver.leave()
   await clients[1].close()

@@ -1,7 +1,8 @@
 // Runs real DAG machines in virtual time, on a network that delays and loses messages.
 //
-// Signatures are not simulated, and the agreement is idealised, because it has a simulation of its own: it decides the first proposal that
-// over two thirds of the members approve. Hostile members approve everything and answer no request. Their attacks are in the tests.
+// Signatures are not simulated, and the agreement is idealised, because it has a simulation of its
+// own: it decides the first proposal that over two thirds of the members approve. Hostile members
+// approve everything and answer no request. Their attacks are in the tests.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -87,7 +88,10 @@ export class World {
     return device
   }
 
-  /** Starts the device from its disk. Like the agreement, it then repeats all decisions and open proposals. */
+  /**
+   * Starts the device from its disk. Like the agreement, it then repeats all decisions and open
+   * proposals.
+   */
   restart(device: Device): void {
     device.isOnline = true
     device.machine = new DagMachine({
@@ -98,9 +102,10 @@ export class World {
       validate,
       members: () => this.members,
       peers: () =>
-        [...this.devices.filter((each) => each !== device && each.isOnline), ...this.hostile].filter(
-          ({ id }) => this.members.includes(id),
-        ),
+        [
+          ...this.devices.filter((each) => each !== device && each.isOnline),
+          ...this.hostile,
+        ].filter(({ id }) => this.members.includes(id)),
       mayPropose: () => device.votes,
       isOpening: () => false,
       isOpen: (id) => this.#open.has(id),
@@ -114,7 +119,9 @@ export class World {
   /** The ids of all decided vertices, in their final order. */
   get order(): string[] {
     const batches = new Map(this.approved.map((batch) => [batch.digest, batch.vertices]))
-    return this.decisions.flatMap(({ value }) => batches.get(digestOf(value)) ?? []).map(({ id }) => id)
+    return this.decisions
+      .flatMap(({ value }) => batches.get(digestOf(value)) ?? [])
+      .map(({ id }) => id)
   }
 
   vertex(
@@ -124,12 +131,25 @@ export class World {
     seen = this.decisions.length,
   ): Vertex {
     const id = `${seen}.${digestOf(utf8(`${this.#count++}`))}`
-    return { id, author, seen, parents, timeMs: 0, value: encodeCbor([content], 'value'), bytes: BYTES }
+    return {
+      id,
+      author,
+      seen,
+      parents,
+      timeMs: 0,
+      value: encodeCbor([content], 'value'),
+      bytes: BYTES,
+    }
   }
 
   append(device: Device, content = 'note'): Vertex {
     const { pool, checkpoint } = device.machine
-    const vertex = this.vertex(device.id, content, pool.parentsAfter(device.previous), checkpoint.number)
+    const vertex = this.vertex(
+      device.id,
+      content,
+      pool.parentsAfter(device.previous),
+      checkpoint.number,
+    )
     device.previous = vertex.id
     this.dispatch(device, { kind: 'append', vertex })
     return vertex
@@ -147,7 +167,12 @@ export class World {
 
   propose(proposer: string, summary: Uint8Array): void {
     const id = `proposal${this.#count++}`
-    const proposal = { id, proposer, value: summary, approvals: new Set(this.hostile.map((each) => each.id)) }
+    const proposal = {
+      id,
+      proposer,
+      value: summary,
+      approvals: new Set(this.hostile.map((each) => each.id)),
+    }
     this.#open.set(id, proposal)
     this.#after(20, () => {
       for (const device of this.devices)
@@ -166,7 +191,8 @@ export class World {
       this.#events = this.#events.filter(({ atMs }) => atMs > this.nowMs)
       for (const event of due) event.run()
       for (const device of this.devices)
-        if ((device.machine.wakeAtMs ?? Infinity) <= this.nowMs) this.dispatch(device, { kind: 'wake' })
+        if ((device.machine.wakeAtMs ?? Infinity) <= this.nowMs)
+          this.dispatch(device, { kind: 'wake' })
     }
   }
 
@@ -182,7 +208,8 @@ export class World {
       device.isOnline = false
     } else if (effect.kind === 'propose') {
       // The agreement closes a proposal that was made without knowing the newest decision.
-      if (device.machine.checkpoint.number === this.decisions.length) this.propose(device.id, effect.summary)
+      if (device.machine.checkpoint.number === this.decisions.length)
+        this.propose(device.id, effect.summary)
     } else if (effect.kind === 'approve') {
       device.disk.push({ kind: 'vertices', vertices: effect.batch.vertices })
       this.approved.push(effect.batch)
@@ -196,7 +223,11 @@ export class World {
 
   #approve(member: string, id: string): void {
     const proposal = this.#open.get(id)
-    if (proposal === undefined || 3 * proposal.approvals.add(member).size <= 2 * this.members.length) return
+    if (
+      proposal === undefined ||
+      3 * proposal.approvals.add(member).size <= 2 * this.members.length
+    )
+      return
     this.#open.clear()
     this.decisions.push(proposal)
     for (const device of this.devices)

@@ -1,8 +1,17 @@
-// Checks a page's accessibility: the names of its controls, the contrast of its text, and its Tab order.
+// Checks a page's accessibility: the names of its controls, the contrast of its text, and its Tab
+// order.
 
 import type { Page } from 'playwright-core'
 
-const CONTROLS = new Set(['button', 'checkbox', 'combobox', 'DisclosureTriangle', 'link', 'log', 'textbox'])
+const CONTROLS = new Set([
+  'button',
+  'checkbox',
+  'combobox',
+  'DisclosureTriangle',
+  'link',
+  'log',
+  'textbox',
+])
 
 interface AxNode {
   readonly ignored: boolean
@@ -18,7 +27,9 @@ export interface Control {
 /** Returns the page's controls from the accessibility tree, which screen readers use. */
 export async function controlsOf(page: Page): Promise<Control[]> {
   const session = await page.context().newCDPSession(page)
-  const { nodes } = (await session.send('Accessibility.getFullAXTree')) as { nodes: readonly AxNode[] }
+  const { nodes } = (await session.send('Accessibility.getFullAXTree')) as {
+    nodes: readonly AxNode[]
+  }
   await session.detach()
   return nodes
     .filter(({ ignored, role }) => !ignored && CONTROLS.has(String(role?.value)))
@@ -45,7 +56,8 @@ export function faintTexts(page: Page, contrastMin: number): Promise<string[]> {
       for (let each: Element | null = element; each !== null; each = each.parentElement) {
         const ground = parse(getComputedStyle(each).backgroundColor)
         if (ground[3] === 1) return ground
-        if (ground[3] !== 0) throw new Error('cannot compute the contrast against a translucent background')
+        if (ground[3] !== 0)
+          throw new Error('cannot compute the contrast against a translucent background')
       }
       throw new Error('the text has no ancestor with an opaque background')
     }
@@ -58,7 +70,8 @@ export function faintTexts(page: Page, contrastMin: number): Promise<string[]> {
     const faint: string[] = []
     const judge = (element: Element, text: string, color: string) => {
       const ratio = contrast(element, color)
-      if (ratio < contrastMin) faint.push(`${ratio.toFixed(2)} "${text.trim().slice(0, 40)}" (${color})`)
+      if (ratio < contrastMin)
+        faint.push(`${ratio.toFixed(2)} "${text.trim().slice(0, 40)}" (${color})`)
     }
     for (const element of document.body.querySelectorAll('*')) {
       if (!element.checkVisibility() || element.closest('svg') !== null) continue
@@ -74,7 +87,10 @@ export function faintTexts(page: Page, contrastMin: number): Promise<string[]> {
 }
 
 export interface TabOrder {
-  /** The controls in document order (`present`), and in the order in which the Tab key reaches them (`reached`). */
+  /**
+   * The controls in document order (`present`), and in the order in which the Tab key reaches them
+   * (`reached`).
+   */
   readonly present: readonly string[]
   readonly reached: readonly string[]
   /** Controls that Tab reached without a visible focus outline. */
@@ -85,7 +101,9 @@ export interface TabOrder {
 export async function tabOrder(page: Page): Promise<TabOrder> {
   const present = await page.evaluate(() => {
     const focusable = 'a[href], button, input, select, summary, [tabindex="0"]'
-    const all = [...document.querySelectorAll(focusable)].filter((element) => element.checkVisibility())
+    const all = [...document.querySelectorAll(focusable)].filter((element) =>
+      element.checkVisibility(),
+    )
     for (const [at, element] of all.entries()) {
       element.setAttribute('data-tab', `${at} ${element.id || element.textContent}`)
     }

@@ -7,7 +7,10 @@ import type { Page } from 'playwright-core'
 
 const SOURCE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8')
 
-/** Returns the findings with serious or critical impact. Findings with a lower impact do not fail a test. */
+/**
+ * Returns the findings with serious or critical impact. Findings with a lower impact do not fail a
+ * test.
+ */
 export async function seriousFindings(page: Page): Promise<string[]> {
   await page.evaluate(SOURCE)
   const { violations } = (await page.evaluate(
@@ -15,5 +18,7 @@ export async function seriousFindings(page: Page): Promise<string[]> {
   )) as AxeResults
   return violations
     .filter(({ impact }) => impact === 'serious' || impact === 'critical')
-    .flatMap(({ id, nodes }) => nodes.map(({ html, failureSummary }) => `${id}: ${html} ${failureSummary}`))
+    .flatMap(({ id, nodes }) =>
+      nodes.map(({ html, failureSummary }) => `${id}: ${html} ${failureSummary}`),
+    )
 }

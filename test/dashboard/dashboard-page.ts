@@ -39,7 +39,8 @@ export class DashboardPage {
   async joined(): Promise<void> {
     await this.find('#room-pill')
       .and(this.page.getByText('Joined', { exact: true }))
-      // A development server that is still starting may lose a request, which the client retries after 20 s.
+      // A development server that is still starting may lose a request, which the client retries
+      // after 20 s.
       .waitFor({ timeout: 60_000 })
     // Opens the collapsed sections: the name, the other rooms and the code.
     const closed = this.find('#page-try details:not([open]) > summary')
@@ -56,7 +57,9 @@ export class DashboardPage {
   }
 
   row(name: string): Locator {
-    return this.find('.person').filter({ has: this.page.locator('.name').getByText(name, { exact: true }) })
+    return this.find('.person').filter({
+      has: this.page.locator('.name').getByText(name, { exact: true }),
+    })
   }
 
   async sees(name: string): Promise<void> {

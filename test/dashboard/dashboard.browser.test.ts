@@ -1,5 +1,5 @@
-// Tests the dashboard's first page in real browsers against a real edge. Two tabs must find each other and chat, and the page must work on
-// a phone, by keyboard, and in both colour schemes.
+// Tests the dashboard's first page in real browsers against a real edge. Two tabs must find each
+// other and chat, and the page must work on a phone, by keyboard, and in both colour schemes.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { TestBrowser } from '../support/browser.ts'
@@ -36,7 +36,10 @@ async function pair(): Promise<{ a: DashboardPage; b: DashboardPage }> {
   return { a, b }
 }
 
-/** Opens two tabs for several tests to share, because opening a tab costs two seconds of CPU time. Only the last test may close a tab. */
+/**
+ * Opens two tabs for several tests to share, because opening a tab costs two seconds of CPU time.
+ * Only the last test may close a tab.
+ */
 function sharedPair() {
   const tabs = {} as Awaited<ReturnType<typeof pair>>
   beforeAll(async () => void Object.assign(tabs, await pair()))

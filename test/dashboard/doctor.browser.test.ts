@@ -1,23 +1,26 @@
-// Tests the doctor page in a real browser against a real edge. The tests block UDP, WebRTC or WebSockets and read the findings. The STUN
-// servers are real, but report addresses that simulate the kind of NAT that each test needs.
+// Tests the doctor page in a real browser against a real edge. The tests block UDP, WebRTC or
+// WebSockets and read the findings. The STUN servers are real, but report addresses that simulate
+// the kind of NAT that each test needs.
 
 import type { Page } from 'playwright-core'
-import { needs, REQUIREMENTS } from '../support/requirements.ts'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { createToken } from '../../client/token.ts'
 import { TestBrowser } from '../support/browser.ts'
 import type { LocalEdge } from '../support/local-edge.ts'
+import { needs, REQUIREMENTS } from '../support/requirements.ts'
 import { type Mapping, StunServer } from '../support/stun-server.ts'
 import { TURN_SECRET, TurnServer } from '../support/turn-server.ts'
 import { controlsOf, faintTexts, tabOrder } from './accessibility.ts'
 import { startEdgeWithDashboard } from './edge-with-dashboard.ts'
 
-
 let edge: LocalEdge
 let turn: TurnServer | undefined
 let browser: TestBrowser
 let stun: StunServer[] = []
-/** This page is shared by the tests that need no init script, because opening a new page costs a second of CPU time. */
+/**
+ * This page is shared by the tests that need no init script, because opening a new page costs a
+ * second of CPU time.
+ */
 let shared: Page | undefined
 
 beforeAll(async () => {
@@ -56,7 +59,10 @@ async function examine({ servers = [], turn: withTurn = false, before }: Scenari
   await page.route('**/v1/bootstrap*', async (route) => {
     const response = await route.fetch()
     const { turn: _, ...body } = await response.json()
-    await route.fulfill({ response, json: { ...body, iceServers, ...(withTurn && { turn: true }) } })
+    await route.fulfill({
+      response,
+      json: { ...body, iceServers, ...(withTurn && { turn: true }) },
+    })
   })
   await page.goto(`${edge.url}/#doctor`)
   await done(page)
@@ -74,7 +80,8 @@ async function newPage(before?: () => void): Promise<Page> {
   return shared
 }
 
-const done = (page: Page) => page.locator('#findings[aria-busy="false"]').waitFor({ timeout: 60_000 })
+const done = (page: Page) =>
+  page.locator('#findings[aria-busy="false"]').waitFor({ timeout: 60_000 })
 
 async function finding(page: Page, id: string): Promise<{ state: string | null; text: string }> {
   const row = page.locator(`.finding[data-id="${id}"]`)
@@ -94,7 +101,8 @@ describe('doctor', () => {
     const trouble: string[] = []
     for (const id of seen) {
       const { state, text } = await finding(page, id)
-      // The installed Chromium may lack some cryptographic algorithms. Every other finding must be `ok`.
+      // The installed Chromium may lack some cryptographic algorithms. Every other finding must be
+      // `ok`.
       if (state !== 'ok' && id !== 'crypto') trouble.push(`${id} ${text}`)
     }
     expect(trouble).toEqual([])
@@ -231,7 +239,10 @@ describe('doctor', () => {
       const response = await route.fetch()
       await route.fulfill({ response, json: { ...(await response.json()), turn: true } })
     })
-    const error = { code: 'turn-unavailable', message: 'the TURN service is not responding; try again' }
+    const error = {
+      code: 'turn-unavailable',
+      message: 'the TURN service is not responding; try again',
+    }
     await page.route('**/v1/turn*', (route) => route.fulfill({ status: 503, json: { error } }))
     await page.goto(`${edge.url}/#doctor`)
     await done(page)

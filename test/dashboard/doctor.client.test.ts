@@ -8,8 +8,20 @@ describe('doctor: STUN servers', () => {
   it('queries each STUN server and each UDP TURN server once', () => {
     const servers = [
       { urls: 'stun:stun.example' },
-      { urls: ['stun:stun.example:3478', 'turn:turn.example:80?transport=udp', 'turn:[2001:db8::1]:3478'] },
-      { urls: ['turn:turn.example:80?transport=tcp', 'turns:turn.example:443', 'stuns:stun.example'] },
+      {
+        urls: [
+          'stun:stun.example:3478',
+          'turn:turn.example:80?transport=udp',
+          'turn:[2001:db8::1]:3478',
+        ],
+      },
+      {
+        urls: [
+          'turn:turn.example:80?transport=tcp',
+          'turns:turn.example:443',
+          'stuns:stun.example',
+        ],
+      },
     ]
     expect(stunUrls(servers)).toEqual([
       'stun:stun.example:3478',
@@ -25,8 +37,19 @@ describe('doctor: report', () => {
     expect(shortAddress('2001:db8:1:2::7')).toBe('2001:db8:…')
     expect(shortAddress('0c1b.local')).toBe('hidden')
     const what = 'seen at 203.0.113.7 and 2001:db8:1:2::7, at 10:15:30'
-    const finding = { id: 'udp', title: 'UDP', state: 'ok', what, advice: 'not 198.51.100.20' } as const
-    const about = { edge: 'edge.example', version: '1.0.0', browser: 'Browser/1.0', at: new Date(0) }
+    const finding = {
+      id: 'udp',
+      title: 'UDP',
+      state: 'ok',
+      what,
+      advice: 'not 198.51.100.20',
+    } as const
+    const about = {
+      edge: 'edge.example',
+      version: '1.0.0',
+      browser: 'Browser/1.0',
+      at: new Date(0),
+    }
     const report = reportOf(about, [finding])
     for (const whole of ['203.0.113.7', '2001:db8:1:2::7', '198.51.100.20'])
       expect(report).not.toContain(whole)

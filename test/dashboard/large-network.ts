@@ -1,5 +1,6 @@
-// A fake edge with a network that is too large to build from real peers. It generates the peers from a seed, and serves the /network/
-// routes and the built dashboard. Use it for large graphs, and use a real edge for everything else.
+// A fake edge with a network that is too large to build from real peers. It generates the peers
+// from a seed, and serves the /network/ routes and the built dashboard. Use it for large graphs,
+// and use a real edge for everything else.
 
 import { createServer, type Server, type ServerResponse } from 'node:http'
 import { extname } from 'node:path'
@@ -27,7 +28,10 @@ export class LargeNetwork {
   readonly #server: Server
   readonly #topology: ReturnType<typeof topologyOf>
   readonly #atMs: number
-  /** The requests that are held while the server is paused. Undefined while it is responding normally. */
+  /**
+   * The requests that are held while the server is paused. Undefined while it is responding
+   * normally.
+   */
   #waiting: ServerResponse[] | undefined
 
   private constructor(server: Server, url: string, options: LargeOptions) {
@@ -66,7 +70,8 @@ export class LargeNetwork {
 
   #answer(url: string, response: ServerResponse): void {
     const { pathname } = new URL(url, this.url)
-    if (!pathname.startsWith('/network/') && pathname !== '/health') return void serveFile(pathname, response)
+    if (!pathname.startsWith('/network/') && pathname !== '/health')
+      return void serveFile(pathname, response)
     if (this.#waiting !== undefined) return void this.#waiting.push(response)
     const bodies: Readonly<Record<string, () => unknown>> = {
       '/health': () => ({ status: 'ok', version: 'test', uptimeMs: 3_600_000, objects: {} }),
@@ -78,7 +83,9 @@ export class LargeNetwork {
     const body = pathname.startsWith('/network/peer/') ? ofPeer : bodies[pathname]
     response.setHeader('Content-Type', 'application/json')
     response.statusCode = body === undefined ? 404 : 200
-    response.end(JSON.stringify(body?.() ?? { error: { code: 'not-found', message: 'nothing here' } }))
+    response.end(
+      JSON.stringify(body?.() ?? { error: { code: 'not-found', message: 'nothing here' } }),
+    )
   }
 
   #health() {
@@ -119,7 +126,12 @@ export class LargeNetwork {
         puts: 61,
         refusals: {},
       },
-      refusals: { 'rate-limited': 214, 'pass-expired': 61, 'room-full': 32, 'bad-proof-of-work': 11 },
+      refusals: {
+        'rate-limited': 214,
+        'pass-expired': 61,
+        'room-full': 32,
+        'bad-proof-of-work': 11,
+      },
       history: historyOf(this.#atMs, peers.length, rooms.length, direct, links.length - direct),
     }
   }
@@ -128,18 +140,33 @@ export class LargeNetwork {
 const QUEUES = {
   network: 'default',
   mailboxes: 412,
-  total: { depth: 1_207, bytes: 9_800_000, oldestAgeMs: 4 * 3_600_000, oldestAgeMsMax: 5 * 3_600_000 },
-  priorities: { critical: { depth: 12 }, high: { depth: 188 }, normal: { depth: 841 }, low: { depth: 166 } },
+  total: {
+    depth: 1_207,
+    bytes: 9_800_000,
+    oldestAgeMs: 4 * 3_600_000,
+    oldestAgeMsMax: 5 * 3_600_000,
+  },
+  priorities: {
+    critical: { depth: 12 },
+    high: { depth: 188 },
+    normal: { depth: 841 },
+    low: { depth: 166 },
+  },
   refused: {},
 }
 
 const MINUTE_MS = 60_000
 
-function topologyOf({ peers: many, rooms: roomCount, links: linkCount }: LargeOptions, atMs: number) {
+function topologyOf(
+  { peers: many, rooms: roomCount, links: linkCount }: LargeOptions,
+  atMs: number,
+) {
   const below = belowOf(7)
   const id = () => Array.from({ length: 43 }, () => ID_CHARS[below(ID_CHARS.length)]).join('')
   // Room sizes differ widely, as in real networks.
-  const places = Array.from({ length: many }, () => Math.floor(roomCount * (below(1_000) / 1_000) ** 2))
+  const places = Array.from({ length: many }, () =>
+    Math.floor(roomCount * (below(1_000) / 1_000) ** 2),
+  )
   const members = Array.from({ length: roomCount }, (_, room) =>
     places.flatMap((each, at) => (each === room ? [at] : [])),
   )
@@ -168,7 +195,8 @@ function topologyOf({ peers: many, rooms: roomCount, links: linkCount }: LargeOp
     if (a === b || known.has(pair)) continue
     known.add(pair)
     const isDirect = below(100) < 78
-    const rttMs = below(20) === 0 ? null : Math.round((isDirect ? 12 : 40) + below(240) * (below(100) / 100))
+    const rttMs =
+      below(20) === 0 ? null : Math.round((isDirect ? 12 : 40) + below(240) * (below(100) / 100))
     links.push({ a, b, path: isDirect ? 'direct' : 'relay', rttMs })
   }
   return { network: 'default', atMs, truncated: false, peers, rooms, links }
@@ -215,7 +243,8 @@ async function serveFile(pathname: string, response: ServerResponse): Promise<vo
   const name = pathname === '/' ? 'index.html' : pathname.slice(1)
   files ??= dashboardFiles()
   const content = (await files).get(name)
-  // Use the same content security policy as a deployment, so that any forbidden script, style or worker fails the test.
+  // Use the same content security policy as a deployment, so that any forbidden script, style or
+  // worker fails the test.
   for (const [header, value] of Object.entries(DASHBOARD_HEADERS)) response.setHeader(header, value)
   response.setHeader('Content-Type', TYPES[extname(name)] ?? 'application/octet-stream')
   response.statusCode = content === undefined ? 404 : 200

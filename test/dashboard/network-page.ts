@@ -1,4 +1,5 @@
-// A page object for the dashboard's network and administration pages, with a method for each user action.
+// A page object for the dashboard's network and administration pages, with a method for each user
+// action.
 
 import type { Locator, Page } from 'playwright-core'
 import type { TestBrowser } from '../support/browser.ts'
@@ -16,7 +17,8 @@ export class OperatorPage {
     this.page = page
     page.on('pageerror', (error) => this.errors.push(error.message))
     page.on('console', (message) => {
-      if (message.type() === 'error' && !EXPECTED.test(message.text())) this.errors.push(message.text())
+      if (message.type() === 'error' && !EXPECTED.test(message.text()))
+        this.errors.push(message.text())
     })
   }
 

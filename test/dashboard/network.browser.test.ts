@@ -1,5 +1,6 @@
-// Tests the dashboard's network and administration pages in a real browser. Real peers join and leave on a real edge, and an administrator
-// blacklists one. The page's performance is measured with a fake network of a thousand peers.
+// Tests the dashboard's network and administration pages in a real browser. Real peers join and
+// leave on a real edge, and an administrator blacklists one. The page's performance is measured
+// with a fake network of a thousand peers.
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -235,12 +236,13 @@ describe('network page: a thousand peers with six thousand links', () => {
     const pictures = after.pictures - before.pictures
     const strokes = (after.strokes - before.strokes) / pictures
     console.log(`${pictures} pictures of ${Math.round(strokes)} strokes in ${work.frames} frames`)
-    // The page must draw only once per frame, however many events arrive. It must also batch many links into each canvas stroke, because
-    // drawing links one by one is slow.
+    // The page must draw only once per frame, however many events arrive. It must also batch many
+    // links into each canvas stroke, because drawing links one by one is slow.
     expect(pictures).toBeGreaterThan(10)
     expect(pictures).toBeLessThanOrEqual(work.frames + 2)
     expect(strokes).toBeLessThan(6_000 / 16)
-    // The layout is computed in a worker, so no task on the main thread should take much longer than drawing a frame.
+    // The layout is computed in a worker, so no task on the main thread should take much longer
+    // than drawing a frame.
     expect(work.longestTaskMs).toBeLessThan(8 * work.perFrameMs)
   })
 })
@@ -282,12 +284,16 @@ describe('administration', () => {
     await removal.click()
     await tab.shows('#blacklist-status', 'No peers are banned.')
     await tab.shows('#audit-rows', 'DELETE /network/blacklist/:id')
-    // The ban has removed the peer from its room, so once its entry is deleted the edge no longer knows the peer.
+    // The ban has removed the peer from its room, so once its entry is deleted the edge no longer
+    // knows the peer.
     await expect.poll(() => listingOf(banned.id)).toBeUndefined()
   })
 
   it('lets an administrator ban the selected peer and lift the ban, with a confirmation step for each action', async () => {
-    const [good, banned] = [await peerIn('administered', 'square'), await peerIn('administered', 'square')]
+    const [good, banned] = [
+      await peerIn('administered', 'square'),
+      await peerIn('administered', 'square'),
+    ]
     // The page requests a peer's details only once, so the edge must know both peers first.
     for (const { id } of [good, banned]) await expect.poll(() => listingOf(id)).toBeNull()
     const tab = await open('#network/administered')
@@ -314,7 +320,10 @@ describe('administration', () => {
     expect(await listingOf(banned.id)).toBeNull()
     await button.click()
     await tab.shows('.details', 'Banned until')
-    expect(await listingOf(banned.id)).toMatchObject({ reason: 'admin', untilMs: expect.any(Number) })
+    expect(await listingOf(banned.id)).toMatchObject({
+      reason: 'admin',
+      untilMs: expect.any(Number),
+    })
     await tab.shows('.peer-listing button', 'Remove from blacklist')
     await expectAccessible(tab, 'a listed peer')
     await button.click()

@@ -1,4 +1,5 @@
-// The edge with the dashboard, as `waypost/edge` mounts it. The dashboard's files are in the binding DASHBOARD.
+// The edge with the dashboard, as `waypost/edge` mounts it. The dashboard's files are in the
+// binding DASHBOARD.
 
 import { env } from 'cloudflare:workers'
 import * as features from '../../workers/features.ts'

@@ -1,4 +1,5 @@
-// Tests an attacker who announces fake peers and false regions so that the edge recommends them alongside an honest peer.
+// Tests an attacker who announces fake peers and false regions so that the edge recommends them
+// alongside an honest peer.
 
 import { expect, it } from 'vitest'
 import type { Identity } from '../../protocol/core/identity/keys.ts'
@@ -14,13 +15,19 @@ const WEUR = { continent: 'EU', longitude: '2' }
 const APAC = { continent: 'AS', longitude: '100' }
 
 /** Stores the peer's announcement, which always claims the region `weur`. */
-async function announce(network: string, peer: Identity, { as = peer, from = newAddress(), cf = WEUR } = {}) {
+async function announce(
+  network: string,
+  peer: Identity,
+  { as = peer, from = newAddress(), cf = WEUR } = {},
+) {
   const headers = {
     Authorization: `Bearer ${await passFor(as.id, { network })}`,
     'Content-Type': RECORD_TYPE,
   }
   const init = { method: 'PUT', headers, body: (await announces(peer)).bytes as never, from, cf }
-  return (await ask(`/v1/dht/records/${peerIdText(peer.id)}?network=${network}`, init)).code ?? 'stored'
+  return (
+    (await ask(`/v1/dht/records/${peerIdText(peer.id)}?network=${network}`, init)).code ?? 'stored'
+  )
 }
 
 /** Returns the region of each recommended peer. */
@@ -74,5 +81,7 @@ it('ranks providers by the region that the edge observed, not the one they claim
     await ask('/v1/dht/providers', { method: 'POST', headers, body, from: newAddress(), cf })
   }
   const { text } = await ask(`/v1/dht/providers/${cidText(key)}?near=weur`)
-  expect(JSON.parse(text).providers).toMatchObject([honest, liar].map(({ id }) => ({ peer: peerIdText(id) })))
+  expect(JSON.parse(text).providers).toMatchObject(
+    [honest, liar].map(({ id }) => ({ peer: peerIdText(id) })),
+  )
 })

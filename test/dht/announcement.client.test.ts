@@ -1,4 +1,5 @@
-// Tests that the client adds its node id and its edge URLs to the application's announcement if they fit within the size limit.
+// Tests that the client adds its node id and its edge URLs to the application's announcement if
+// they fit within the size limit.
 
 import { describe, expect, it } from 'vitest'
 import type { FeatureHost } from '../../client/core/index.ts'
@@ -8,7 +9,10 @@ import { DHT_ANNOUNCEMENT_BYTES_MAX } from '../../protocol/dht/limits.ts'
 import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
 
 const SAID = { addresses: [], capabilities: [], rooms: [], mailbox: false, region: '' }
-const OURS = { node: { era: 2_976, proofOfWork: Uint8Array.of(1, 2, 3, 4) }, edges: ['https://a.example/'] }
+const OURS = {
+  node: { era: 2_976, proofOfWork: Uint8Array.of(1, 2, 3, 4) },
+  edges: ['https://a.example/'],
+}
 
 /** Returns an announcement that is about `bytes` below the size limit. */
 function leaving(bytes: number) {
@@ -17,7 +21,9 @@ function leaving(bytes: number) {
   const rooms = Array.from({ length: 8 }, () => '')
   const size = () => announcementOf({ ...SAID, addresses, rooms: rooms.filter(Boolean) }).length
   for (let at = 0; DHT_ANNOUNCEMENT_BYTES_MAX - size() > bytes && at < rooms.length; at++)
-    rooms[at] = 'r'.repeat(Math.max(1, Math.min(60, DHT_ANNOUNCEMENT_BYTES_MAX - size() - bytes - 3)))
+    rooms[at] = 'r'.repeat(
+      Math.max(1, Math.min(60, DHT_ANNOUNCEMENT_BYTES_MAX - size() - bytes - 3)),
+    )
   return { ...SAID, addresses, rooms: rooms.filter(Boolean) }
 }
 
@@ -47,7 +53,10 @@ describe('edges in an announcement', () => {
   it('include the current edge and the configured ones, except for URLs with a path', () => {
     const at = (url: string) => ({ url: new URL(url) })
     const of = (used: string, ...configured: string[]) =>
-      ownEdges({ edge: at(used), edges: { configured: configured.map(at) } } as unknown as FeatureHost)
+      ownEdges({
+        edge: at(used),
+        edges: { configured: configured.map(at) },
+      } as unknown as FeatureHost)
     expect(of('https://used/', 'https://named/', 'https://x/below/')).toEqual([
       'https://used/',
       'https://named/',

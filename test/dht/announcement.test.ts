@@ -1,4 +1,5 @@
-// Tests the encoding of a peer's announcement, the limits of each field, and the handling of unknown fields.
+// Tests the encoding of a peer's announcement, the limits of each field, and the handling of
+// unknown fields.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -45,7 +46,10 @@ describe('announcement', () => {
           { noNullPrototype: true },
         ),
       },
-      { requiredKeys: ['addresses', 'capabilities', 'rooms', 'mailbox', 'region'], noNullPrototype: true },
+      {
+        requiredKeys: ['addresses', 'capabilities', 'rooms', 'mailbox', 'region'],
+        noNullPrototype: true,
+      },
     )
     fc.assert(
       fc.property(announcements, (announcement) => {
@@ -56,9 +60,9 @@ describe('announcement', () => {
 
   it('accepts unknown fields and extra whitespace', () => {
     expect(said({ later: { a: [1] }, ...PLAIN, node: undefined, __proto__: null })).toEqual(PLAIN)
-    expect(tryDecodeAnnouncement(utf8(` ${JSON.stringify({ ...PLAIN, more: 1 }, undefined, 2)}\n`))).toEqual(
-      PLAIN,
-    )
+    expect(
+      tryDecodeAnnouncement(utf8(` ${JSON.stringify({ ...PLAIN, more: 1 }, undefined, 2)}\n`)),
+    ).toEqual(PLAIN)
     expect(said({ ...PLAIN, node: { era: 1, proofOfWork: 'AAAAAA', more: 1 } })?.node).toEqual({
       era: 1,
       proofOfWork: new Uint8Array(4),
@@ -130,14 +134,30 @@ describe('announcement', () => {
   })
 
   it('rejects anything but a JSON object', () => {
-    for (const text of ['', '[]', 'null', '1', '"a"', '{', '[[[[', '\ufeff{}'.padEnd(9), '['.repeat(2_048)])
+    for (const text of [
+      '',
+      '[]',
+      'null',
+      '1',
+      '"a"',
+      '{',
+      '[[[[',
+      '\ufeff{}'.padEnd(9),
+      '['.repeat(2_048),
+    ])
       expect(tryDecodeAnnouncement(utf8(text))).toBeUndefined()
     expect(tryDecodeAnnouncement(Uint8Array.of(0x7b, 0xff, 0x7d))).toBeUndefined()
     fc.assert(
-      fc.property(fc.uint8Array({ maxLength: 50 }), (bytes) => tryDecodeAnnouncement(bytes) === undefined),
+      fc.property(
+        fc.uint8Array({ maxLength: 50 }),
+        (bytes) => tryDecodeAnnouncement(bytes) === undefined,
+      ),
     )
     fc.assert(
-      fc.property(fc.jsonValue(), (json) => tryDecodeAnnouncement(utf8(JSON.stringify(json))) === undefined),
+      fc.property(
+        fc.jsonValue(),
+        (json) => tryDecodeAnnouncement(utf8(JSON.stringify(json))) === undefined,
+      ),
     )
   })
 })

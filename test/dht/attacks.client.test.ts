@@ -1,5 +1,5 @@
-// Tests the client against malicious edges and providers. Their answers must be counted as drops and never returned as data,
-// and content must still arrive as long as one honest peer has it.
+// Tests the client against malicious edges and providers. Their answers must be counted as drops
+// and never returned as data, and content must still arrive as long as one honest peer has it.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { BLOCK_CHUNK_BYTES } from '../../client/dht/unixfs.ts'
@@ -34,13 +34,18 @@ function edgeLies(lie: (path: string, real: () => Promise<Response>) => Promise<
 }
 
 const altered =
-  (change: (bytes: Uint8Array) => Uint8Array) => async (_: string, real: () => Promise<Response>) => {
+  (change: (bytes: Uint8Array) => Uint8Array) =>
+  async (_: string, real: () => Promise<Response>) => {
     const response = await real()
     const bytes = new Uint8Array(await response.arrayBuffer())
-    return new Response(change(bytes).slice(), { status: response.status, headers: response.headers })
+    return new Response(change(bytes).slice(), {
+      status: response.status,
+      headers: response.headers,
+    })
   }
 
-const flipped = (at: number) => (bytes: Uint8Array) => bytes.map((byte, i) => (i === at ? byte ^ 1 : byte))
+const flipped = (at: number) => (bytes: Uint8Array) =>
+  bytes.map((byte, i) => (i === at ? byte ^ 1 : byte))
 const connects = () => openPeer(edge.url)
 const drops = ({ waypost }: DhtPeer) => reportOf(waypost).drops
 
@@ -157,8 +162,16 @@ describe('a malicious edge', () => {
 
   it.each<[string, () => Promise<Response>, string]>([
     ['is unreachable', () => Promise.reject(new TypeError('no network')), 'edge-unreachable'],
-    ['answers with HTML', async () => new Response('<h1>Log in</h1>', { status: 404 }), 'edge-unreachable'],
-    ['answers with too many bytes', async () => new Response(new Uint8Array(300_000)), 'edge-unreachable'],
+    [
+      'answers with HTML',
+      async () => new Response('<h1>Log in</h1>', { status: 404 }),
+      'edge-unreachable',
+    ],
+    [
+      'answers with too many bytes',
+      async () => new Response(new Uint8Array(300_000)),
+      'edge-unreachable',
+    ],
     [
       'refuses the request',
       async () => Response.json({ error: { code: 'over-quota', message: '' } }, { status: 429 }),
@@ -178,7 +191,10 @@ describe('a malicious edge', () => {
     let asked = 0
     edgeLies(async (_, real) => {
       if (++asked > 2) return real()
-      return Response.json({ error: { code: 'busy', message: '', retryAfterMs: 50 } }, { status: 503 })
+      return Response.json(
+        { error: { code: 'busy', message: '', retryAfterMs: 50 } },
+        { status: 503 },
+      )
     })
     expect((await bob.dht.resolve(alice.id, 'name')).value).toBe('patience')
     expect(asked).toBe(3)
@@ -186,7 +202,8 @@ describe('a malicious edge', () => {
 })
 
 describe('a malicious provider', () => {
-  // Providers are listed in random order. The content is larger than one request window, so the reader also uses the second provider.
+  // Providers are listed in random order. The content is larger than one request window, so the
+  // reader also uses the second provider.
   const content = noise((EXCHANGE_WINDOW + 1) * BLOCK_CHUNK_BYTES, 5)
 
   async function provided() {

@@ -1,9 +1,14 @@
-// Tests the block server's per-peer and total stream limits, its eviction of idle streams, and its handling of bad frames.
+// Tests the block server's per-peer and total stream limits, its eviction of idle streams, and its
+// handling of bad frames.
 
 import { describe, expect, it } from 'vitest'
 import { BlockServer, STREAMS_MAX, STREAMS_PER_PEER_MAX } from '../../client/dht/block-server.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { answerReader, type BlockAnswer, encodeWant } from '../../protocol/dht/block-exchange/frames.ts'
+import {
+  answerReader,
+  type BlockAnswer,
+  encodeWant,
+} from '../../protocol/dht/block-exchange/frames.ts'
 import { SHA2_256 } from '../../protocol/dht/types.ts'
 
 const digest = (n: number) => new Uint8Array(32).fill(n)
@@ -11,7 +16,9 @@ const want = (n: number) => encodeWant({ code: SHA2_256, digest: digest(n) })
 
 function pair(peer: string) {
   const [there, back] = [
-    new TransformStream<Uint8Array<ArrayBuffer>, Uint8Array<ArrayBuffer>>(undefined, { highWaterMark: 100 }),
+    new TransformStream<Uint8Array<ArrayBuffer>, Uint8Array<ArrayBuffer>>(undefined, {
+      highWaterMark: 100,
+    }),
     new TransformStream<Uint8Array, Uint8Array>(),
   ]
   const end = { resets: 0, writer: there.writable.getWriter(), reader: back.readable.getReader() }
@@ -87,8 +94,11 @@ describe('block server', () => {
   })
 
   it('resets the longest-idle stream when there are too many, but never one that is waiting for a block', async () => {
-    // The first two streams are waiting for a block, the third has received its answer, and the fourth never sent a request.
-    const { drops, all } = serving((n) => (n === 1 ? new Promise(() => {}) : Promise.resolve(undefined)))
+    // The first two streams are waiting for a block, the third has received its answer, and the
+    // fourth never sent a request.
+    const { drops, all } = serving((n) =>
+      n === 1 ? new Promise(() => {}) : Promise.resolve(undefined),
+    )
     const ends = Array.from({ length: STREAMS_MAX }, (_, i) => pair(`peer ${i}`))
     for (const { stream } of ends) all.take(stream)
     for (const at of [0, 1]) await ends[at]?.end.writer.write(want(1))

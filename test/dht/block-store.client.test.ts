@@ -21,14 +21,19 @@ async function block(seed: number, length = 1_000): Promise<Block> {
   return { address: tryAddress(cidOf(RAW, await hash.sha256(bytes))) as ContentAddress, bytes }
 }
 
-/** Returns a tree whose root is the last block. The blocks have no links, since the store does not decode them. */
+/**
+ * Returns a tree whose root is the last block. The blocks have no links, since the store does not
+ * decode them.
+ */
 async function tree(...seeds: readonly number[]): Promise<FileTree> {
   const blocks = await Promise.all(seeds.map((seed) => block(seed)))
   return { root: (blocks.at(-1) as Block).address, blocks }
 }
 
-const namesIn = async (storage: Storage, folder: string) => (await storage.list(folder)).map(([name]) => name)
-const has = async (kept: BlockStore, { address }: Block) => (await kept.get(address.block)) !== undefined
+const namesIn = async (storage: Storage, folder: string) =>
+  (await storage.list(folder)).map(([name]) => name)
+const has = async (kept: BlockStore, { address }: Block) =>
+  (await kept.get(address.block)) !== undefined
 
 describe('block store', () => {
   it('keeps content until it expires, even across a restart', async () => {
@@ -36,7 +41,8 @@ describe('block store', () => {
     const kept = await BlockStore.open(storage, () => NOW_MS)
     const content = await tree(1, 2, 3)
     await kept.keep(content, LATER_MS, never)
-    for (const { address, bytes } of content.blocks) expect(await kept.get(address.block)).toEqual(bytes)
+    for (const { address, bytes } of content.blocks)
+      expect(await kept.get(address.block)).toEqual(bytes)
     const again = await BlockStore.open(storage, () => LATER_MS - 1)
     expect(again.contents).toEqual(kept.contents)
     expect(await again.get(content.root.block)).toBeDefined()
@@ -52,7 +58,11 @@ describe('block store', () => {
     await kept.keep(two, LATER_MS, never)
     expect(await namesIn(storage, 'block/')).toHaveLength(4)
     await kept.forget(one.root)
-    expect(await Promise.all(one.blocks.map((each) => has(kept, each)))).toEqual([false, true, true])
+    expect(await Promise.all(one.blocks.map((each) => has(kept, each)))).toEqual([
+      false,
+      true,
+      true,
+    ])
     await kept.forget(two.root)
     expect(await storage.list('')).toEqual([])
     await kept.forget(two.root)
@@ -71,7 +81,9 @@ describe('block store', () => {
     const storage = memoryStorage()
     const kept = await BlockStore.open(storage, () => NOW_MS)
     const large = async (from: number, count: number): Promise<FileTree> => {
-      const blocks = await Promise.all(Array.from({ length: count }, (_, i) => block(from + i, 2 ** 20)))
+      const blocks = await Promise.all(
+        Array.from({ length: count }, (_, i) => block(from + i, 2 ** 20)),
+      )
       return { root: (blocks.at(-1) as Block).address, blocks }
     }
     const half = await large(0, STORED_BYTES_MAX / 2 ** 21)
@@ -116,7 +128,9 @@ describe('two tabs of one identity', () => {
     await Promise.all([one.keep(first, untilMs, never), other.keep(second, untilMs, never)])
     await other.forget(second.root)
     expect(await Promise.all(first.blocks.map((each) => has(one, each)))).toEqual([true, true])
-    expect(other.contents.map(({ root }) => root.cid.toString())).toEqual([first.root.cid.toString()])
+    expect(other.contents.map(({ root }) => root.cid.toString())).toEqual([
+      first.root.cid.toString(),
+    ])
   })
 
   it('retain the highest sequence number that either tab has seen', async () => {

@@ -16,7 +16,9 @@ describe('bootstrap', () => {
     const peer = await newPeer()
     const { key, bytes } = await announces(peer)
     expect((await putRecord(peer, key, bytes)).status).toBeLessThan(300)
-    const { peers } = (await bootstrap('?peers=1')) as unknown as { peers: { id: string; region: string }[] }
+    const { peers } = (await bootstrap('?peers=1')) as unknown as {
+      peers: { id: string; region: string }[]
+    }
     expect(peers.map(({ id, region }) => [id, region])).toEqual([[peerIdText(peer.id), 'weur']])
   })
 
@@ -43,7 +45,11 @@ describe('bootstrap', () => {
 
 describe('peer sample', () => {
   it('picks peers round-robin across regions', () => {
-    const peers = ['a', 'a', 'a', 'a', 'a', 'b', 'c'].map((region, i) => ({ id: `${i}`, region, record: '' }))
+    const peers = ['a', 'a', 'a', 'a', 'a', 'b', 'c'].map((region, i) => ({
+      id: `${i}`,
+      region,
+      record: '',
+    }))
     for (let i = 0; i < 20; i++) {
       const regions = diverse(peers, 4).map(({ region }) => region)
       expect(regions.slice(0, 3).sort()).toEqual(['a', 'b', 'c'])

@@ -27,14 +27,21 @@ import {
   VALUE_HEAD_BYTES,
   VALUE_RECORD_BYTES_MAX,
 } from '../../protocol/dht/records/record.ts'
-import { SIGNED_RECORD_BYTES_MAX, type SignedTerms } from '../../protocol/dht/records/signed-record.ts'
+import {
+  SIGNED_RECORD_BYTES_MAX,
+  type SignedTerms,
+} from '../../protocol/dht/records/signed-record.ts'
 import { SHA2_256 } from '../../protocol/dht/types.ts'
 import { hex } from '../core/crypto/golden.ts'
 import { filled, headOf, signedOf, TERMS } from './layouts.ts'
 
 describe('record limits', () => {
   it('let the largest value fit in one message together with its request', () => {
-    const largest = encodeValue({ code: SHA2_256, ttlSeconds: 60, value: filled(DHT_VALUE_BYTES_MAX, 0) })
+    const largest = encodeValue({
+      code: SHA2_256,
+      ttlSeconds: 60,
+      value: filled(DHT_VALUE_BYTES_MAX, 0),
+    })
     expect(largest.length).toBe(VALUE_RECORD_BYTES_MAX)
     expect(readRecord(largest)?.kind).toBe('value')
     expect(MESSAGE_BYTES_MAX - largest.length).toBe(505)
@@ -126,7 +133,9 @@ describe('record limits', () => {
     expect(readRecord(Uint8Array.of(3, 0, 1))).toBeUndefined()
     expect(readRecord(Uint8Array.of(3, 1, 1))).toBeUndefined()
     expect(readRecord(Uint8Array.from([3, 65, ...filled(65, 1), 1]))).toBeUndefined()
-    expect(readRecord(Uint8Array.from([3, 1, 1, ...filled(DHT_IPNS_BYTES_MAX + 1, 1)]))).toBeUndefined()
+    expect(
+      readRecord(Uint8Array.from([3, 1, 1, ...filled(DHT_IPNS_BYTES_MAX + 1, 1)])),
+    ).toBeUndefined()
     expect(readRecord(Uint8Array.of(3, 1, 1, 1))?.kind).toBe('ipns')
     for (const wrong of [
       { name: filled(65, 1), record: filled(1, 1) },
@@ -206,8 +215,8 @@ describe('limits of provider lists', () => {
     expect(one(2, filled(32, 0))).toBeUndefined()
     expect(one(1, filled(33, 0))).toBeUndefined()
     expect(one(1, filled(352, 0))).toBeUndefined()
-    expect(() => encodeProvidedKey(withTerms({}), { key: low, index: 1_024, path: filled(0, 0) })).toThrow(
-      RangeError,
-    )
+    expect(() =>
+      encodeProvidedKey(withTerms({}), { key: low, index: 1_024, path: filled(0, 0) }),
+    ).toThrow(RangeError)
   })
 })

@@ -11,7 +11,10 @@ export interface DhtPeer {
   readonly dht: Dht
 }
 
-export async function openPeer(edge: string | readonly string[], options?: NodeOptions): Promise<DhtPeer> {
+export async function openPeer(
+  edge: string | readonly string[],
+  options?: NodeOptions,
+): Promise<DhtPeer> {
   const waypost = await openClient(edge, options)
   return { id: waypost.id, waypost, dht: await openDht(waypost) }
 }

@@ -14,7 +14,11 @@ it('serves the DHT only to users whose token grants the dht right', async () => 
   onTestFinished(() => edge.stop())
   const dhtWith = async (right: 'dht' | 'join') =>
     openDht(await openClient(edge.url, withAccess({ rights: [right] })))
-  const [writer, reader, outsider] = [await dhtWith('dht'), await dhtWith('dht'), await dhtWith('join')]
+  const [writer, reader, outsider] = [
+    await dhtWith('dht'),
+    await dhtWith('dht'),
+    await dhtWith('join'),
+  ]
   const cid = await writer.put(Uint8Array.of(1, 2, 3))
   expect([...(await reader.get(cid))]).toEqual([1, 2, 3])
   expect(await codeOf(outsider.get(cid))).toBe('not-allowed')
@@ -36,10 +40,13 @@ it('stops fetching tokens for record renewals after a token is rejected, until a
     await dht.put(new Uint8Array(70_000))
   }
   await use('EU')
-  const renewals = [...new Map(scheduled.mock.calls.map(([name, , renew]) => [name, renew])).values()]
+  const renewals = [
+    ...new Map(scheduled.mock.calls.map(([name, , renew]) => [name, renew])).values(),
+  ]
   const renew = () => Promise.all(renewals.map((each) => codeOf(each())))
   secret = 'x'.repeat(32)
-  await (fresh.mock.contexts[0] as Tokens).fresh() // This simulates the expiry of the last valid token.
+  // This simulates the expiry of the last valid token.
+  await (fresh.mock.contexts[0] as Tokens).fresh()
   expect(await renew()).toEqual(['not-allowed', 'not-allowed'])
   token.mockClear()
   expect(await renew()).toEqual(['not-allowed', 'not-allowed'])

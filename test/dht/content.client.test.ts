@@ -32,7 +32,11 @@ class Shelf {
     return address
   }
 
-  read(root: ContentAddress, signal = never, progressed: (bytes: number, total: number) => void = () => {}) {
+  read(
+    root: ContentAddress,
+    signal = never,
+    progressed: (bytes: number, total: number) => void = () => {},
+  ) {
     const block = async ({ block }: ContentAddress) => {
       this.asked++
       const bytes = this.blocks.get(blockText(block))
@@ -127,12 +131,19 @@ describe('readDag()', () => {
 
   it.each<[string, string, (shelf: Shelf) => Promise<ContentAddress>]>([
     ['an undecodable node', 'unsupported', (shelf) => shelf.node(DAG_PB, Uint8Array.of(255, 1, 2))],
-    ['a node without data', 'unsupported', (shelf) => shelf.node(DAG_PB, encodeNode({ Links: [] }))],
+    [
+      'a node without data',
+      'unsupported',
+      (shelf) => shelf.node(DAG_PB, encodeNode({ Links: [] })),
+    ],
     [
       'a directory',
       'unsupported',
       (shelf) =>
-        shelf.node(DAG_PB, encodeNode({ Data: new UnixFS({ type: 'directory' }).marshal(), Links: [] })),
+        shelf.node(
+          DAG_PB,
+          encodeNode({ Data: new UnixFS({ type: 'directory' }).marshal(), Links: [] }),
+        ),
     ],
     [
       'a leaf that is longer than its parent says',
@@ -157,14 +168,18 @@ describe('readDag()', () => {
       'a file above the size limit',
       'too-large',
       async (shelf) =>
-        shelf.node(DAG_PB, file([[await shelf.node(RAW, Uint8Array.of(1)), CONTENT_BYTES_MAX + 1]])),
+        shelf.node(
+          DAG_PB,
+          file([[await shelf.node(RAW, Uint8Array.of(1)), CONTENT_BYTES_MAX + 1]]),
+        ),
     ],
     [
       'a tree that is too deep',
       'unsupported',
       async (shelf) => {
         let address = await shelf.node(RAW, Uint8Array.of(1))
-        for (let depth = 0; depth < 20; depth++) address = await shelf.node(DAG_PB, file([[address, 1]]))
+        for (let depth = 0; depth < 20; depth++)
+          address = await shelf.node(DAG_PB, file([[address, 1]]))
         return address
       },
     ],

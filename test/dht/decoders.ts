@@ -1,4 +1,5 @@
-// The decoders of this folder's code that read bytes from a peer or the network. `npm run test:long -- fuzz` fuzzes them.
+// The decoders of this folder's code that read bytes from a peer or the network.
+// `npm run test:long -- fuzz` fuzzes them.
 
 import { HELLO, PRESENCE } from '../../client/dht/mesh/node-id.ts'
 import { readNode } from '../../client/dht/unixfs.ts'
@@ -36,5 +37,7 @@ export const decoders: Decoders = {
   'protocol/dht/records/record.ts': { readValue, readIpns, readRecord },
   'protocol/dht/records/signed-record.ts': { readSigned },
   'client/dht/mesh/node-id.ts': { hello: ofCodec(HELLO), presence: ofCodec(PRESENCE) },
-  'client/dht/unixfs.ts': { readNode: rejectingWith((error) => error instanceof WaypostError, readNode) },
+  'client/dht/unixfs.ts': {
+    readNode: rejectingWith((error) => error instanceof WaypostError, readNode),
+  },
 }

@@ -12,7 +12,10 @@ let edge: LocalEdge
 let browser: TestBrowser
 
 beforeAll(async () => {
-  ;[edge, browser] = await Promise.all([LocalEdge.start(), TestBrowser.launch({ cheapNodeIds: true })])
+  ;[edge, browser] = await Promise.all([
+    LocalEdge.start(),
+    TestBrowser.launch({ cheapNodeIds: true }),
+  ])
 })
 afterEach(() => browser?.closePages())
 afterAll(async () => {
@@ -24,7 +27,8 @@ async function joins(room: string): Promise<PageClient> {
   return (await PageClient.open(browser)).joins(edge.url, room)
 }
 
-const streamsOf = async (peer: PageClient) => (await peer.report()).links.map(({ streams }) => streams)
+const streamsOf = async (peer: PageClient) =>
+  (await peer.report()).links.map(({ streams }) => streams)
 
 describe('DHT between two browsers', () => {
   it('resolves a name to what its owner published', async () => {
@@ -48,7 +52,8 @@ describe('DHT between two browsers', () => {
     expect(await gets(bob, cid)).toBe(digest)
     const events = await bob.events()
     expect(events.at(-1)).toBe(`${FILE_BYTES} of ${FILE_BYTES}`)
-    // Late answers from the mesh are counted as `stale` drops, and resent messages as `duplicate` drops. Both are normal.
+    // Late answers from the mesh are counted as `stale` drops, and resent messages as `duplicate`
+    // drops. Both are normal.
     const { stale: _, duplicate: __, ...faults } = (await bob.report()).drops
     expect(faults).toEqual({})
     await expect.poll(() => streamsOf(alice)).toEqual([0])
@@ -57,7 +62,9 @@ describe('DHT between two browsers', () => {
   it("transfers 8 MB from a peer in another room, without the peers appearing in each other's rooms", async () => {
     const [alice, bob] = [await joins('library'), await joins('lobby')]
     const { cid, digest } = await puts(alice)
-    await alice.page.evaluate(async () => (await sdk.openDht(tab.waypost)).announce({ rooms: ['library'] }))
+    await alice.page.evaluate(async () =>
+      (await sdk.openDht(tab.waypost)).announce({ rooms: ['library'] }),
+    )
     expect(await gets(bob, cid)).toBe(digest)
     const { rooms } = await bob.report()
     expect(rooms.map(({ name }) => name)).toEqual(['lobby'])
@@ -91,7 +98,11 @@ describe('DHT with several providers', () => {
   })
 
   it('continues with the other provider when one closes during the transfer', async () => {
-    const [alice, carol, bob] = [await joins('closed'), await joins('closed'), await joins('closed')]
+    const [alice, carol, bob] = [
+      await joins('closed'),
+      await joins('closed'),
+      await joins('closed'),
+    ]
     const { cid, digest } = await puts(alice)
     expect(await gets(carol, cid, true)).toBe(digest)
     const got = gets(bob, cid)

@@ -1,5 +1,5 @@
-// Tests the DHT with Node clients and a real edge. Records travel over HTTP, and content travels between peers over relayed
-// links.
+// Tests the DHT with Node clients and a real edge. Records travel over HTTP, and content travels
+// between peers over relayed links.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -74,9 +74,9 @@ describe('DHT', () => {
     expect(CID.parse(cid).code).toBe(0x55)
     const bob = await connects()
     const told: unknown[] = []
-    expect(same(await bob.dht.get(cid, { onProgress: (_, progress) => told.push(progress) }), bytes)).toBe(
-      true,
-    )
+    expect(
+      same(await bob.dht.get(cid, { onProgress: (_, progress) => told.push(progress) }), bytes),
+    ).toBe(true)
     expect(told).toEqual([{ bytes: 40_000, total: 40_000 }])
     expect(same(await alice.dht.get(CID.parse(cid)), bytes)).toBe(true)
   })
@@ -115,7 +115,10 @@ describe('DHT', () => {
   it('skips a peer that is listed under a capability but has no announcement', async () => {
     const [alice, mallory, carol] = [await connects(), await connects(), await connects()]
     await alice.dht.announce({ capabilities: ['archive'] })
-    const listing = cidOf(RAW, await hash.sha256(new TextEncoder().encode('waypost/1 capability archive')))
+    const listing = cidOf(
+      RAW,
+      await hash.sha256(new TextEncoder().encode('waypost/1 capability archive')),
+    )
     await mallory.dht.provide(listing)
     expect(await carol.dht.providers(listing)).toHaveLength(2)
     expect(await carol.dht.peers({ capability: 'archive' })).toMatchObject([{ peer: alice.id }])
@@ -161,7 +164,9 @@ describe('DHT', () => {
     const bob = await connects()
     expect(await bob.dht.findPeer(alice.id)).toEqual({ ...about, ...announced })
     expect(await alice.dht.announce(about)).toEqual(announced)
-    expect((await alice.dht.announce({ ...about, rooms: [] })).sequence).toBe(announced.sequence + 1n)
+    expect((await alice.dht.announce({ ...about, rooms: [] })).sequence).toBe(
+      announced.sequence + 1n,
+    )
   })
 
   it('lists a peer as the provider of every CID that it provided in one call', async () => {
@@ -208,7 +213,8 @@ describe('DHT with a persistent identity', () => {
     const watch = watchHttp()
     const again = await connectsAs('frank')
     expect(await codeOf(again.dht.resolve(again.id, 'nothing'))).toBe('not-found')
-    const provided = () => watch.fetched.filter((url) => new URL(url).pathname === '/v1/dht/providers')
+    const provided = () =>
+      watch.fetched.filter((url) => new URL(url).pathname === '/v1/dht/providers')
     await expect.poll(provided).toHaveLength(1)
     watch.stop()
   })
@@ -264,10 +270,14 @@ describe('DHT content of several blocks', () => {
     expect(told.at(-1)).toEqual({ bytes: bytes.length, total: bytes.length })
     expect(CID.parse(cid).code).toBe(0x70)
     expect(same(await bob.dht.get(cid, { provide: true }), bytes)).toBe(true)
-    expect((await carol.dht.providers(cid)).map(({ peer }) => peer).sort()).toEqual([alice.id, bob.id].sort())
+    expect((await carol.dht.providers(cid)).map(({ peer }) => peer).sort()).toEqual(
+      [alice.id, bob.id].sort(),
+    )
     await alice.waypost.close()
     expect(same(await carol.dht.get(cid), bytes)).toBe(true)
-    await expect.poll(() => reportOf(carol.waypost).links.map(({ streams }) => streams)).toEqual([0, 0])
+    await expect
+      .poll(() => reportOf(carol.waypost).links.map(({ streams }) => streams))
+      .toEqual([0, 0])
   })
 
   it('arrives when twelve files are fetched at once', async () => {
@@ -333,8 +343,18 @@ describe('DHT argument errors', () => {
       /publish: ttlMs must be at least/,
     ],
     ['an empty name', ({ dht }) => dht.publish('', 'b'), RangeError, /publish: the name/],
-    ['a long name', ({ dht }) => dht.resolve('b', 'é'.repeat(33)), RangeError, /a peer id|resolve: the name/],
-    ['a value of the wrong type', ({ dht }) => dht.publish('a', loosely(7)), TypeError, /publish: the value/],
+    [
+      'a long name',
+      ({ dht }) => dht.resolve('b', 'é'.repeat(33)),
+      RangeError,
+      /a peer id|resolve: the name/,
+    ],
+    [
+      'a value of the wrong type',
+      ({ dht }) => dht.publish('a', loosely(7)),
+      TypeError,
+      /publish: the value/,
+    ],
     ['a malformed CID', ({ dht }) => dht.get('nonsense'), RangeError, /get: not a CID/],
     ['a number for a CID', ({ dht }) => dht.get(loosely(7)), TypeError, /get: a CID must be/],
     [
@@ -350,7 +370,12 @@ describe('DHT argument errors', () => {
       /get: the CID must refer to/,
     ],
     ['an empty list of CIDs', ({ dht }) => dht.provide([]), RangeError, /provide: expected 1 to/],
-    ['a limit of zero', ({ dht }) => dht.providers(NOBODYS, { limit: 0 }), RangeError, /providers: limit/],
+    [
+      'a limit of zero',
+      ({ dht }) => dht.providers(NOBODYS, { limit: 0 }),
+      RangeError,
+      /providers: limit/,
+    ],
     ['a malformed peer id', ({ dht }) => dht.findPeer('bob'), RangeError, /a peer id/],
     [
       'a signal that is not an AbortSignal',

@@ -1,4 +1,5 @@
-// Writes and reads names while shards split and the edge is killed. Every acknowledged name must be found.
+// Writes and reads names while shards split and the edge is killed. Every acknowledged name must be
+// found.
 
 import { expect, it } from 'vitest'
 import { killShards } from './kills.ts'

@@ -1,5 +1,6 @@
-// Stores many values in a network's shards while the shards split, and then reads every value back. Reports the time taken and any missing
-// values. Run it with `npm run test:long -- dht --records 1000000`.
+// Stores many values in a network's shards while the shards split, and then reads every value back.
+// Reports the time taken and any missing values. Run it with
+// `npm run test:long -- dht --records 1000000`.
 
 import { join } from 'node:path'
 import { ROOTS } from '../../protocol/dht/key-space.ts'
@@ -36,7 +37,9 @@ class Filling {
     let left = Array.from({ length: to - from }, (_, at) => String(from + at))
     for (let turn = 0; left.length > 0; turn++) {
       if (turn > TURNS_MAX)
-        throw new Error(`${left.length} values did not get the expected outcome within the retry limit`)
+        throw new Error(
+          `${left.length} values did not get the expected outcome within the retry limit`,
+        )
       const calls: { readonly leaf: string; readonly seeds: string[] }[] = []
       for (const [leaf, seeds] of Map.groupBy(left, (seed) => this.leaves.leafOf(keyOf(seed))))
         for (let at = 0; at < seeds.length; at += TOGETHER)
@@ -50,7 +53,12 @@ class Filling {
     }
   }
 
-  async #call(leaf: string, seeds: string[], what: Order['do'], wanted: Outcome['kind']): Promise<string[]> {
+  async #call(
+    leaf: string,
+    seeds: string[],
+    what: Order['do'],
+    wanted: Outcome['kind'],
+  ): Promise<string[]> {
     const orders = seeds.map((seed) => ({ do: what, seed, prefix: '' }))
     const body = JSON.stringify({ network: 'filled', leaf, orders })
     this.calls++
@@ -87,7 +95,9 @@ export async function keepMany({ records, print }: FillTerms) {
       for (let from = 0; from < records; from += CHUNK) {
         await filling.all(what, wanted, from, Math.min(from + CHUNK, records))
         const perSecond = (Math.min(from + CHUNK, records) / (performance.now() - beganMs)) * 1_000
-        print?.(`${what} ${from + CHUNK}: ${Math.round(perSecond)} a second, ${filling.faults.length} faults`)
+        print?.(
+          `${what} ${from + CHUNK}: ${Math.round(perSecond)} a second, ${filling.faults.length} faults`,
+        )
       }
       return Math.round(performance.now() - beganMs)
     }

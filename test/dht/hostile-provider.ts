@@ -1,4 +1,5 @@
-// A peer that provides content, and answers requests for its blocks with any bytes that a test chooses.
+// A peer that provides content, and answers requests for its blocks with any bytes that a test
+// chooses.
 
 import { hostOf } from '../../client/core/host/feature-registry.ts'
 import type { ByteStream } from '../../client/index.ts'
@@ -30,7 +31,8 @@ export async function liar(url: string, room: string, cid: string, lie: Lie): Pr
       }
     }
   }
-  // Take over the stream handler, because the peer's real DHT would otherwise answer these streams correctly once it loads.
+  // Take over the stream handler, because the peer's real DHT would otherwise answer these streams
+  // correctly once it loads.
   Object.assign(host, { onStream: () => onStream((stream) => void serve(stream).catch(() => {})) })
   await peer.waypost.join(room)
   await peer.dht.provide(cid)

@@ -60,7 +60,10 @@ describe('DHT value over HTTP', () => {
     await putValue(peer, bytes)
     const path = `/v1/dht/records/${await cidOf(bytes)}`
     const head = await ask(path, { method: 'HEAD' })
-    expect([head.status, head.headers.get('Content-Type')]).toEqual([200, 'application/octet-stream'])
+    expect([head.status, head.headers.get('Content-Type')]).toEqual([
+      200,
+      'application/octet-stream',
+    ])
     expect(await bytesOf(head)).toEqual(new Uint8Array())
     const tag = head.headers.get('ETag') ?? ''
     const again = await ask(path, { headers: { 'If-None-Match': `"another", W/${tag}` } })
@@ -94,7 +97,9 @@ describe('DHT value over HTTP', () => {
   it('is refused with a wrong key, too many bytes or an invalid TTL', async () => {
     const peer = await newPeer()
     const put = (key: string, body: Uint8Array, query = '') =>
-      ask(`/v1/dht/records/${key}${query}`, { as: peer, method: 'PUT', body: body as never }).then(codeOf)
+      ask(`/v1/dht/records/${key}${query}`, { as: peer, method: 'PUT', body: body as never }).then(
+        codeOf,
+      )
     const bytes = randomBytes(10)
     expect(await put(await cidOf(randomBytes(10)), bytes)).toBe('wrong-key')
     expect(await put(await cidOf(bytes), new Uint8Array(DHT_VALUE_BYTES_MAX + 1))).toBe('too-large')
@@ -108,7 +113,10 @@ describe('DHT value over HTTP', () => {
 describe('DHT name over HTTP', () => {
   it('is returned in its latest version, exactly as its owner signed it', async () => {
     const peer = await newPeer()
-    const [first, second] = [await signs(peer), await signs(peer, { sequence: 2n, value: utf8('new') })]
+    const [first, second] = [
+      await signs(peer),
+      await signs(peer, { sequence: 2n, value: utf8('new') }),
+    ]
     expect((await putRecord(peer, first.key, first.bytes)).status).toBe(201)
     expect((await putRecord(peer, second.key, second.bytes)).status).toBe(201)
     const older = await putRecord(peer, first.key, first.bytes)
@@ -142,8 +150,12 @@ describe('DHT name over HTTP', () => {
     const changed = own.bytes.with(own.bytes.length - 1, (own.bytes.at(-1) ?? 0) ^ 1)
     expect(await put(changed)).toBe('wrong-signature')
     expect(await put(own.bytes.slice(0, -1))).toBe('malformed')
-    expect(await put((await signs(peer, { createdMs: Date.now() - 3_600_001 })).bytes)).toBe('expired')
-    expect(await put((await signs(peer, { createdMs: Date.now() + 660_000 })).bytes)).toBe('expired')
+    expect(await put((await signs(peer, { createdMs: Date.now() - 3_600_001 })).bytes)).toBe(
+      'expired',
+    )
+    expect(await put((await signs(peer, { createdMs: Date.now() + 660_000 })).bytes)).toBe(
+      'expired',
+    )
   })
 
   it('is still found after its shard has split', async () => {
@@ -173,13 +185,15 @@ describe('DHT peers over HTTP', () => {
     }
     const target = randomBytes(32)
     const got = await ask(`/v1/dht/peers/${peerIdText(target)}`, { network })
-    const { peers: found } = (await got.json()) as { peers: readonly { id: string; record: string }[] }
+    const { peers: found } = (await got.json()) as {
+      peers: readonly { id: string; record: string }[]
+    }
     const nearest = peers.map(({ id }) => id).sort((a, b) => compareDistance(a, b, target))
     expect(found.map(({ id }) => id)).toEqual(nearest.slice(0, 20).map(peerIdText))
     const record = fromBase64url(found[0]?.record ?? '') as Uint8Array
-    expect(tryDecodeAnnouncement(readSigned(record)?.value ?? new Uint8Array())?.addresses).toEqual([
-      'wss://peer.example',
-    ])
+    expect(tryDecodeAnnouncement(readSigned(record)?.value ?? new Uint8Array())?.addresses).toEqual(
+      ['wss://peer.example'],
+    )
     const three = await ask(`/v1/dht/peers/${peerIdText(target)}?limit=3`, { network })
     expect(((await three.json()) as { peers: unknown[] }).peers.length).toBe(3)
     expect((await ask(`/v1/dht/peers/${peerIdText(target)}?limit=0`, { network })).status).toBe(400)
@@ -198,7 +212,9 @@ describe('DHT providers over HTTP', () => {
       const [{ index, path }] = providers as [ProvidersBody['providers'][0]]
       const provided = { key, index, path: fromBase64url(path) as Uint8Array }
       const head = fromBase64url(heads[0] ?? '') as Uint8Array
-      expect(await verifyProvidedKey(suite, head, provided, Date.now())).toMatchObject({ peer: peer.id })
+      expect(await verifyProvidedKey(suite, head, provided, Date.now())).toMatchObject({
+        peer: peer.id,
+      })
     }
   })
 
@@ -211,7 +227,10 @@ describe('DHT providers over HTTP', () => {
       const got = await ask(`/v1/dht/providers/${cidText(key)}?near=${near}`)
       return ((await got.json()) as ProvidersBody).providers[0]?.peer
     }
-    expect([await first('weur'), await first('apac')]).toEqual([peerIdText(here.id), peerIdText(there.id)])
+    expect([await first('weur'), await first('apac')]).toEqual([
+      peerIdText(here.id),
+      peerIdText(there.id),
+    ])
     expect((await ask(`/v1/dht/providers/${cidText(key)}?near=moon`)).status).toBe(400)
   })
 
@@ -227,13 +246,15 @@ describe('DHT providers over HTTP', () => {
     const post = async (path: string, as: typeof peer, bytes: Uint8Array<ArrayBuffer>) =>
       codeOf(await ask(path, { as, method: 'POST', body: bytes }))
     expect(await post('/v1/dht/providers', other, body)).toBe('wrong-key')
-    expect(await post(`/v1/dht/providers/${cidText(randomBytes(32))}`, peer, body)).toBe('wrong-key')
+    expect(await post(`/v1/dht/providers/${cidText(randomBytes(32))}`, peer, body)).toBe(
+      'wrong-key',
+    )
     const changed = body.slice()
     changed.set(randomBytes(32), body.length - 32)
     expect(await post('/v1/dht/providers', peer, changed)).toBe('wrong-key')
-    expect((await ask(`/v1/dht/providers/${cidText(key)}`, { as: peer, method: 'POST', body })).status).toBe(
-      201,
-    )
+    expect(
+      (await ask(`/v1/dht/providers/${cidText(key)}`, { as: peer, method: 'POST', body })).status,
+    ).toBe(201)
   })
 })
 

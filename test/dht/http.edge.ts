@@ -1,4 +1,5 @@
-// Helpers for edge tests of the DHT's HTTP API: peers with keys, and functions that store, sign and provide.
+// Helpers for edge tests of the DHT's HTTP API: peers with keys, and functions that store, sign and
+// provide.
 
 import { CID } from 'multiformats/cid'
 import { create } from 'multiformats/hashes/digest'
@@ -48,13 +49,22 @@ export async function ask(path: string, { as, network, ...init }: Asking = {}): 
 }
 
 export async function putValue(as: Identity, bytes: Uint8Array, query = ''): Promise<Response> {
-  return ask(`/v1/dht/records/${await cidOf(bytes)}${query}`, { as, method: 'PUT', body: bytes as never })
+  return ask(`/v1/dht/records/${await cidOf(bytes)}${query}`, {
+    as,
+    method: 'PUT',
+    body: bytes as never,
+  })
 }
 
 /** Stores a signed record. `as` may be a peer other than the record's owner. */
 export function putRecord(as: Identity, key: Uint8Array, bytes: Uint8Array): Promise<Response> {
   const headers = { 'Content-Type': RECORD_TYPE }
-  return ask(`/v1/dht/records/${peerIdText(key)}`, { as, method: 'PUT', headers, body: bytes as never })
+  return ask(`/v1/dht/records/${peerIdText(key)}`, {
+    as,
+    method: 'PUT',
+    headers,
+    body: bytes as never,
+  })
 }
 
 export function signs(peer: Identity, terms: Partial<NewRecord> = {}) {

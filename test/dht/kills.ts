@@ -1,6 +1,7 @@
-// Writes and reads names while shards split and the edge is killed repeatedly. After every kill, no name may have a lower sequence number
-// than the last one that was acknowledged. `npm test -- --all` kills the edge a few times (see dht.faults.test.ts), and `npm run test:long -- dht
-// --kills 100` kills it as often as you specify.
+// Writes and reads names while shards split and the edge is killed repeatedly. After every kill, no
+// name may have a lower sequence number than the last one that was acknowledged.
+// `npm test -- --all` kills the edge a few times (see dht.faults.test.ts), and
+// `npm run test:long -- dht --kills 100` kills it as often as you specify.
 
 import { join } from 'node:path'
 import { ShardTreeCache } from '../../protocol/dht/shard-tree.ts'
@@ -19,13 +20,19 @@ export interface ShardKillTerms {
 const NETWORK = 'killed'
 const WRITERS = 6
 const READERS = 2
-/** A shard splits when it reaches this number of rows. Half of the writes add a name, so shards split frequently. */
+/**
+ * A shard splits when it reaches this number of rows. Half of the writes add a name, so shards
+ * split frequently.
+ */
 const SPLIT_RECORDS = '24'
 /** All names fall in one root shard, and some share a longer prefix. */
 const PREFIXES = ['0110', '0110', '011011']
 const CALM_WRITES = 120
 const CALM_MS_MAX = 5_000
-/** Number of writes allowed while all names are being checked after a kill. This bounds the test's work on a slow machine. */
+/**
+ * Number of writes allowed while all names are being checked after a kill. This bounds the test's
+ * work on a slow machine.
+ */
 const WRITES_WHILE_CHECKED = 30
 const MOVES_MAX = 20
 const TOGETHER = 40
@@ -65,7 +72,10 @@ class Shards {
     this.#url = url
   }
 
-  /** Returns undefined if the edge did not respond, in which case the shard may still have executed the request. */
+  /**
+   * Returns undefined if the edge did not respond, in which case the shard may still have executed
+   * the request.
+   */
   async ask(leaves: ShardTreeCache, order: Order): Promise<Outcome | undefined> {
     const key = keyOf(order.seed, order.prefix)
     for (let moves = 0; moves < MOVES_MAX; moves++) {
@@ -99,13 +109,16 @@ class Shards {
         continue
       }
       const isNew = mine.length === 0 || random() < 0.5
-      const name = isNew ? this.#newName(random) : (mine[Math.floor(random() * mine.length)] as Name)
+      const name = isNew
+        ? this.#newName(random)
+        : (mine[Math.floor(random() * mine.length)] as Name)
       if (isNew) mine.push(name)
       const sequence = ++name.tried
       const { seed, prefix } = name
       const outcome = await this.ask(leaves, { do: 'put', seed, prefix, sequence })
       if (outcome === undefined) await sleep(20)
-      else if (outcome.kind !== 'stored') this.faults.push(`${seed} ${sequence}: ${JSON.stringify(outcome)}`)
+      else if (outcome.kind !== 'stored')
+        this.faults.push(`${seed} ${sequence}: ${JSON.stringify(outcome)}`)
       else {
         name.acknowledged = sequence
         this.counts.written++
@@ -119,7 +132,8 @@ class Shards {
       if (random() < 0.05) leaves = new ShardTreeCache()
       const name = this.names[Math.floor(random() * this.names.length)]
       const least = name?.acknowledged ?? 0
-      const outcome = name && (await this.ask(leaves, { do: 'get', seed: name.seed, prefix: name.prefix }))
+      const outcome =
+        name && (await this.ask(leaves, { do: 'get', seed: name.seed, prefix: name.prefix }))
       if (outcome === undefined) await sleep(20)
       else this.#compare(name as Name, outcome, least)
       this.counts.read++
@@ -129,7 +143,9 @@ class Shards {
   /** Reads every acknowledged name, beginning with an empty shard cache. */
   async checkAll(): Promise<void> {
     const leaves = new ShardTreeCache()
-    let left = this.names.map((name) => ({ name, least: name.acknowledged })).filter(({ least }) => least > 0)
+    let left = this.names
+      .map((name) => ({ name, least: name.acknowledged }))
+      .filter(({ least }) => least > 0)
     this.counts.checked += left.length
     for (let turn = 0; left.length > 0; turn++) {
       if (turn > MOVES_MAX) return void this.faults.push(`${left.length} names could not be read`)
@@ -165,9 +181,11 @@ class Shards {
   }
 
   #compare({ seed, tried }: Name, outcome: Outcome, least: number): void {
-    const found = outcome.kind === 'record' ? outcome.sequence : outcome.kind === 'nothing' ? 0 : undefined
+    const found =
+      outcome.kind === 'record' ? outcome.sequence : outcome.kind === 'nothing' ? 0 : undefined
     if (found === undefined) this.faults.push(`${seed}: a read returned ${JSON.stringify(outcome)}`)
-    else if (found < least || found > tried) this.faults.push(`${seed}: ${found}, not ${least} to ${tried}`)
+    else if (found < least || found > tried)
+      this.faults.push(`${seed}: ${found}, not ${least} to ${tried}`)
   }
 }
 
@@ -189,7 +207,8 @@ export async function killShards({ kills, seed, print }: ShardKillTerms) {
       shards.counts.kills++
       // Writers and readers keep running during the check.
       await shards.checkAll()
-      if (kill % 10 === 0) print?.(`${JSON.stringify(shards.counts)}, ${shards.faults.length} faults`)
+      if (kill % 10 === 0)
+        print?.(`${JSON.stringify(shards.counts)}, ${shards.faults.length} faults`)
     }
     shards.isOver = true
     await Promise.all(traffic)
@@ -203,7 +222,10 @@ export async function killShards({ kills, seed, print }: ShardKillTerms) {
 
 async function calm(shards: Shards, random: () => number): Promise<void> {
   const { counts } = shards
-  const [until, untilMs] = [counts.written + random() * CALM_WRITES, performance.now() + CALM_MS_MAX]
+  const [until, untilMs] = [
+    counts.written + random() * CALM_WRITES,
+    performance.now() + CALM_MS_MAX,
+  ]
   shards.writesMax = until + WRITES_WHILE_CHECKED
   while (counts.written < until && performance.now() < untilMs) await sleep(2)
 }

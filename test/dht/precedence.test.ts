@@ -1,4 +1,5 @@
-// Tests which of two records for the same key takes precedence, and that the result does not depend on their order.
+// Tests which of two records for the same key takes precedence, and that the result does not depend
+// on their order.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -18,7 +19,12 @@ describe('compareRecords()', () => {
     ttlSeconds: 60,
     bytes: filled(3, byte),
   })
-  const value: StoredRecord = { kind: 'value', key: filled(32, 7), ttlSeconds: 60, bytes: filled(9, 9) }
+  const value: StoredRecord = {
+    kind: 'value',
+    key: filled(32, 7),
+    ttlSeconds: 60,
+    bytes: filled(9, 9),
+  }
 
   it('prefers the higher sequence number', () => {
     expect(compareRecords(record(2n, 1), record(1n, 2))).toBeGreaterThan(0)

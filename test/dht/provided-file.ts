@@ -25,13 +25,18 @@ export async function puts(
   }, bytes)
 }
 
-/** Returns the digest of the content, or the error code. Progress events are appended to `tab.events`. */
+/**
+ * Returns the digest of the content, or the error code. Progress events are appended to
+ * `tab.events`.
+ */
 export function gets({ page }: PageClient, cid: string, provide = false): Promise<string> {
   return page.evaluate(
     async ([cid, provide]) => {
       globalThis.stopping = new AbortController()
-      const onProgress = (_: number, { bytes, total }: { bytes: number; total: number | undefined }) =>
-        tab.events.push(`${bytes} of ${total}`)
+      const onProgress = (
+        _: number,
+        { bytes, total }: { bytes: number; total: number | undefined },
+      ) => tab.events.push(`${bytes} of ${total}`)
       try {
         const bytes = await (await sdk.openDht(tab.waypost)).get(cid, {
           onProgress,

@@ -1,5 +1,5 @@
-// Tests downloading a file whose only provider closes its tab. The test spends most of its time waiting, so it is in a separate file that
-// can run in parallel with other tests.
+// Tests downloading a file whose only provider closes its tab. The test spends most of its time
+// waiting, so it is in a separate file that can run in parallel with other tests.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { TestBrowser } from '../support/browser.ts'
@@ -11,7 +11,10 @@ let edge: LocalEdge
 let browser: TestBrowser
 
 beforeAll(async () => {
-  ;[edge, browser] = await Promise.all([LocalEdge.start(), TestBrowser.launch({ cheapNodeIds: true })])
+  ;[edge, browser] = await Promise.all([
+    LocalEdge.start(),
+    TestBrowser.launch({ cheapNodeIds: true }),
+  ])
 })
 afterAll(async () => {
   await browser?.close()

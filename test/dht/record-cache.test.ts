@@ -14,7 +14,9 @@ describe('record cache', () => {
     hot.keep('value', record(1, 1_000), 0)
     hot.keep('name', record(1, 1_000, NAME), 0)
     hot.keep('short', record(1, 5, NAME), 0)
-    expect([hot.get('name', 9), hot.get('short', 4), hot.get('value', 999)]).not.toContain(undefined)
+    expect([hot.get('name', 9), hot.get('short', 4), hot.get('value', 999)]).not.toContain(
+      undefined,
+    )
     expect([hot.get('name', 10), hot.get('short', 5), hot.get('value', 1_000)]).toEqual([
       undefined,
       undefined,
@@ -27,15 +29,18 @@ describe('record cache', () => {
     for (const name of ['a', 'b', 'c']) hot.keep(name, record(1_000, 100), 0)
     expect(hot.get('a', 1)).toBeDefined()
     hot.keep('d', record(1_000, 100), 1)
-    expect(['a', 'b', 'c', 'd'].filter((name) => hot.get(name, 2) !== undefined)).toEqual(['a', 'c', 'd'])
+    expect(['a', 'b', 'c', 'd'].filter((name) => hot.get(name, 2) !== undefined)).toEqual([
+      'a',
+      'c',
+      'd',
+    ])
   })
 
   it('invalidates a key when it is written, and stores a repeated record once', () => {
     const hot = new RecordCache(2_300, 10)
-    const [a, b] = [Uint8Array.of(1), Uint8Array.of(2)].map((key) => cacheKeyOf('net', { key })) as [
-      string,
-      string,
-    ]
+    const [a, b] = [Uint8Array.of(1), Uint8Array.of(2)].map((key) =>
+      cacheKeyOf('net', { key }),
+    ) as [string, string]
     for (let i = 0; i < 10; i++) hot.keep(a, record(1_000, 100), 0)
     hot.keep(b, record(1_000, 100), 0)
     expect(hot.get(a, 1)).toBeDefined()
@@ -46,7 +51,9 @@ describe('record cache', () => {
 
   it('stores the answer to each kind of request separately, and invalidates all of them together', () => {
     const [hot, key] = [new RecordCache(10_000, 10), Uint8Array.of(1)]
-    const names = ([undefined, 'signed', 'value'] as const).map((of) => cacheKeyOf('net', { key, of }))
+    const names = ([undefined, 'signed', 'value'] as const).map((of) =>
+      cacheKeyOf('net', { key, of }),
+    )
     expect(new Set([...names, cacheKeyOf('other', { key })]).size).toBe(4)
     for (const name of names) hot.keep(name, record(10, 100), 0)
     hot.forget('net', key)

@@ -1,8 +1,7 @@
-// Tests the binary formats of DHT records with golden bytes, round trips and random input. Every record has exactly one valid
-// encoding.
+// Tests the binary formats of DHT records with golden bytes, round trips and random input. Every
+// record has exactly one valid encoding.
 
 import fc from 'fast-check'
-import { cases } from '../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { PUBLIC_KEY_BYTES, SIGNATURE_BYTES } from '../../protocol/dht/records/layout.ts'
@@ -14,9 +13,15 @@ import {
   readProvidedKey,
   readProvidedList,
 } from '../../protocol/dht/records/provider-list.ts'
-import { encodeIpns, encodeValue, type ReadRecord, readRecord } from '../../protocol/dht/records/record.ts'
+import {
+  encodeIpns,
+  encodeValue,
+  type ReadRecord,
+  readRecord,
+} from '../../protocol/dht/records/record.ts'
 import { BLAKE3, SHA2_256 } from '../../protocol/dht/types.ts'
 import { digest, hex } from '../core/crypto/golden.ts'
+import { cases } from '../support/cases.ts'
 import { filled, headOf, signedOf, TERMS } from './layouts.ts'
 
 describe('record encoding', () => {
@@ -25,7 +30,9 @@ describe('record encoding', () => {
     expect(hex(encodeValue({ code: SHA2_256, ttlSeconds: 604_800, value }))).toBe(
       '011200093a80776179706f7374',
     )
-    expect(hex(encodeValue({ code: BLAKE3, ttlSeconds: 60, value }))).toBe('011e0000003c776179706f7374')
+    expect(hex(encodeValue({ code: BLAKE3, ttlSeconds: 60, value }))).toBe(
+      '011e0000003c776179706f7374',
+    )
   })
 
   it('encodes a name to the golden bytes', () => {
@@ -75,7 +82,8 @@ const exactly = (length: number) => fc.uint8Array({ minLength: length, maxLength
 const few = fc.uint8Array({ maxLength: 40 })
 const u32 = fc.integer({ min: 0, max: 0xffff_ffff })
 const time = fc.integer({ min: 0, max: Number.MAX_SAFE_INTEGER })
-// The encoders treat keys and signatures as opaque bytes, so generating random ones would only slow the tests down.
+// The encoders treat keys and signatures as opaque bytes, so generating random ones would only slow
+// the tests down.
 const filling = (length: number) => fc.nat({ max: 255 }).map((byte) => filled(length, byte))
 
 const VALUES = fc.record({ code: fc.constantFrom(SHA2_256, BLAKE3), ttlSeconds: u32, value: few })
@@ -119,7 +127,9 @@ const FORMS: Readonly<
 > = {
   value: { bytes: VALUES.map(encodeValue), again: againOfRecord },
   signed: {
-    bytes: SIGNED.map(({ publicKey, signature, ...terms }) => signedOf(terms, publicKey, signature)),
+    bytes: SIGNED.map(({ publicKey, signature, ...terms }) =>
+      signedOf(terms, publicKey, signature),
+    ),
     again: againOfRecord,
   },
   ipns: { bytes: IPNS.map(encodeIpns), again: againOfRecord },
@@ -138,7 +148,11 @@ const FORMS: Readonly<
     bytes: fc
       .tuple(HEADS, exactly(32), fc.nat(), fc.nat({ max: 10 }))
       .map(([head, key, place, steps]) =>
-        encodeProvidedKey(written(head), { key, index: place % head.count, path: filled(32 * steps, place) }),
+        encodeProvidedKey(written(head), {
+          key,
+          index: place % head.count,
+          path: filled(32 * steps, place),
+        }),
       ),
     again: (bytes) => {
       const read = readProvidedKey(bytes)
@@ -200,9 +214,14 @@ describe.each(Object.entries(FORMS))('%s', (_, { bytes, again }) => {
 
   it('is either rejected or read as a valid record when random bytes follow a valid prefix', () => {
     fc.assert(
-      fc.property(bytes, fc.nat({ max: 60 }), fc.uint8Array({ maxLength: 300 }), (whole, kept, noise) => {
-        expectRefusedOrCanonical(Uint8Array.from([...whole.subarray(0, kept), ...noise]))
-      }),
+      fc.property(
+        bytes,
+        fc.nat({ max: 60 }),
+        fc.uint8Array({ maxLength: 300 }),
+        (whole, kept, noise) => {
+          expectRefusedOrCanonical(Uint8Array.from([...whole.subarray(0, kept), ...noise]))
+        },
+      ),
       { numRuns: cases(300) },
     )
   })

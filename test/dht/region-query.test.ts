@@ -1,4 +1,5 @@
-// Tests the DHT_REGIONS setting, the order in which regions are queried, and requests while some regions fail.
+// Tests the DHT_REGIONS setting, the order in which regions are queried, and requests while some
+// regions fail.
 
 import { describe, expect, it } from 'vitest'
 import { REGIONS } from '../../protocol/core/edge/regions.ts'
@@ -29,7 +30,8 @@ describe('DHT regions', () => {
     expect(from('')).toBe('weur enam apac')
     expect(from('wnam')).toBe('enam weur apac')
     expect(from('oc')).toBe('apac enam weur')
-    for (const region of ['weur', 'enam', 'apac'] as const) expect(from(region)).toMatch(`${region} `)
+    for (const region of ['weur', 'enam', 'apac'] as const)
+      expect(from(region)).toMatch(`${region} `)
   })
 
   it('are part of the names of their shards', () => {
@@ -39,7 +41,12 @@ describe('DHT regions', () => {
         expect(shardAddressOf(shardObjectName('demo', prefix, region))).toEqual(place)
       }
     expect(shardObjectName('demo', '0101')).toBe('demo/dht/0101')
-    for (const name of ['demo/dht/mars/0101', 'demo/dht//0101', 'demo/dht/weur/apac/0101', 'demo/dht/weur'])
+    for (const name of [
+      'demo/dht/mars/0101',
+      'demo/dht//0101',
+      'demo/dht/weur/apac/0101',
+      'demo/dht/weur',
+    ])
       expect(shardAddressOf(name)).toBeUndefined()
   })
 })
@@ -56,7 +63,10 @@ describe('requests to several regions', () => {
   const stale: ShardAnswer = { kind: 'refused', reason: 'stale', retryAfterMs: 0 }
   const busy: ShardAnswer = { kind: 'refused', reason: 'busy', retryAfterMs: 5 }
 
-  /** Runs a request. `says` holds each region's answer, or undefined if that region's shards are unreachable. */
+  /**
+   * Runs a request. `says` holds each region's answer, or undefined if that region's shards are
+   * unreachable.
+   */
   function asked(request: ShardRequest, ...says: readonly (ShardAnswer | undefined)[]) {
     const inquiry = new RegionQuery(
       [new ShardTreeCache(), ...says.slice(1).map(() => new ShardTreeCache())],
@@ -65,7 +75,11 @@ describe('requests to several regions', () => {
     const sites = new Set<number>()
     for (let answers = inquiry.answers(); ; answers = inquiry.answers()) {
       if (answers !== undefined)
-        return { answer: answers[0], sites: [...sites], behind: inquiry.behind().map(({ site }) => site) }
+        return {
+          answer: answers[0],
+          sites: [...sites],
+          behind: inquiry.behind().map(({ site }) => site),
+        }
       sites.add(inquiry.site)
       const answer = says[inquiry.site]
       for (const call of inquiry.calls())
@@ -75,7 +89,11 @@ describe('requests to several regions', () => {
 
   it('return the record from the first region that has it', () => {
     expect(asked(get, record, nothing)).toEqual({ answer: record, sites: [0], behind: [] })
-    expect(asked(get, nothing, undefined, record)).toEqual({ answer: record, sites: [0, 1, 2], behind: [] })
+    expect(asked(get, nothing, undefined, record)).toEqual({
+      answer: record,
+      sites: [0, 1, 2],
+      behind: [],
+    })
   })
 
   it('find nothing if any region reports that there is no record, and fail only if no region answers', () => {
@@ -89,8 +107,16 @@ describe('requests to several regions', () => {
   })
 
   it('are acknowledged once one region has stored a write, which is then copied to the others', () => {
-    expect(asked(put, stored, stored, stored)).toEqual({ answer: stored, sites: [0], behind: [1, 2] })
-    expect(asked(put, undefined, stored, stored)).toEqual({ answer: stored, sites: [0, 1], behind: [0, 2] })
+    expect(asked(put, stored, stored, stored)).toEqual({
+      answer: stored,
+      sites: [0],
+      behind: [1, 2],
+    })
+    expect(asked(put, undefined, stored, stored)).toEqual({
+      answer: stored,
+      sites: [0, 1],
+      behind: [0, 2],
+    })
     expect(asked(put, busy, busy)).toEqual({ answer: busy, sites: [0, 1], behind: [] })
   })
 

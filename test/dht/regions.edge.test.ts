@@ -1,5 +1,5 @@
-// Tests a DHT with three regions. Records written in one region must be readable in the others, even if some regions fail or
-// lag behind.
+// Tests a DHT with three regions. Records written in one region must be readable in the others,
+// even if some regions fail or lag behind.
 
 import { env } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
@@ -50,20 +50,31 @@ async function ask(network: string, path: string, asking: Terms = {}): Promise<R
     'Content-Type': RECORD_TYPE,
     ...(as && { Authorization: `Bearer ${await passFor(as.id, { network })}` }),
   }
-  const init = { method: body ? 'PUT' : 'GET', headers, body, cf: { continent, longitude: `${longitude}` } }
+  const init = {
+    method: body ? 'PUT' : 'GET',
+    headers,
+    body,
+    cf: { continent, longitude: `${longitude}` },
+  }
   const url = `${ORIGIN}/v1/dht/${path}?network=${network}`
   return askWith({ SHARDS: through, DHT_REGIONS: regions }, url, init)
 }
 
-const put = (network: string, name: { key: Key; bytes: Uint8Array }, as: Identity, asking: Terms = {}) =>
-  ask(network, `records/${peerIdText(name.key)}`, { ...asking, as, body: name.bytes })
+const put = (
+  network: string,
+  name: { key: Key; bytes: Uint8Array },
+  as: Identity,
+  asking: Terms = {},
+) => ask(network, `records/${peerIdText(name.key)}`, { ...asking, as, body: name.bytes })
 
 const get = (network: string, key: Key, asking: Terms = {}) =>
   ask(network, `records/${peerIdText(key)}`, asking)
 
 async function keptIn(site: Site, network: string, key: Key): Promise<Uint8Array | undefined> {
   const request: ShardRequest = { kind: 'get', key }
-  const [answer] = await shards.getByName(shardObjectName(network, rootOf(key), site)).execute([request])
+  const [answer] = await shards
+    .getByName(shardObjectName(network, rootOf(key), site))
+    .execute([request])
   return answer?.kind === 'record' ? answer.bytes : undefined
 }
 
@@ -99,7 +110,9 @@ describe('DHT in three regions', () => {
     expect((await put(network, name, peer, { through })).status).toBe(201)
     expect(await keptIn('', network, name.key)).toBeUndefined()
     expect((await get(network, name.key, { through })).status).toBe(200)
-    const { peers } = (await (await ask(network, `peers/${peerIdText(name.key)}`, { through })).json()) as {
+    const { peers } = (await (
+      await ask(network, `peers/${peerIdText(name.key)}`, { through })
+    ).json()) as {
       peers: { id: string }[]
     }
     expect(peers.map(({ id }) => id)).toEqual([peerIdText(peer.id)])
@@ -117,7 +130,8 @@ describe('DHT in three regions', () => {
       await expect.poll(() => keptIn(site, network, first.key)).toEqual(first.bytes)
     expect((await put(network, second, peer, { through: without('enam') })).status).toBe(201)
     expect(await sequenceOf(await get(network, first.key, { near: 'enam' }))).toBe(1n)
-    // Sending the old record to the lagging region does not replace the newer record in the other regions.
+    // Sending the old record to the lagging region does not replace the newer record in the other
+    // regions.
     expect((await put(network, first, peer, { near: 'enam' })).status).toBe(200)
     expect((await put(network, first, peer)).status).toBe(409)
     expect((await put(network, second, peer)).status).toBe(200)

@@ -1,5 +1,6 @@
-// Tests downloads from peers in other rooms. The client temporarily joins the rooms that such a peer has announced, and hides those rooms
-// from the application. Also tests the region and node id in an announcement.
+// Tests downloads from peers in other rooms. The client temporarily joins the rooms that such a
+// peer has announced, and hides those rooms from the application. Also tests the region and node id
+// in an announcement.
 
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { PROVIDER_ROOM_LINGER_MS, PROVIDER_ROOMS_MAX } from '../../client/dht/rendezvous.ts'
@@ -32,12 +33,15 @@ describe('content of a peer that shares no room with the reader', () => {
     await alice.waypost.join(room)
     const bytes = noise(1_500_000, 21)
     const cid = await alice.dht.put(bytes)
-    // The first room is reserved for the mesh and the second is empty, so the client must try the third.
+    // The first room is reserved for the mesh and the second is empty, so the client must try the
+    // third.
     await alice.dht.announce({ rooms: ['waypost/mesh', newRoom(), room] })
     const got = bob.dht.get(cid)
     await expect.poll(() => peersIn(alice)).toEqual([1])
     expect(peersIn(bob)).toEqual([])
-    expect(await codeOf(bob.waypost.channel('chat').send('hello', { to: alice.id }))).toBe('peer-unreachable')
+    expect(await codeOf(bob.waypost.channel('chat').send('hello', { to: alice.id }))).toBe(
+      'peer-unreachable',
+    )
     expect(same(await got, bytes)).toBe(true)
     await expect.poll(() => peersIn(alice)).toEqual([0])
   })
@@ -65,7 +69,11 @@ describe('content of a peer that shares no room with the reader', () => {
 
   it(`is looked for in at most ${PROVIDER_ROOMS_MAX} rooms`, async () => {
     const rooms = Array.from({ length: PROVIDER_ROOMS_MAX + 1 }, newRoom)
-    const [alice, bob, host] = [await openPeer(edge.url), await openPeer(edge.url), await openPeer(edge.url)]
+    const [alice, bob, host] = [
+      await openPeer(edge.url),
+      await openPeer(edge.url),
+      await openPeer(edge.url),
+    ]
     await alice.waypost.join(rooms.at(-1) as string)
     for (const room of rooms) await host.waypost.join(room)
     const cid = await alice.dht.put(noise(300_000, 25))
@@ -95,7 +103,9 @@ describe('announcement', () => {
     expect(await bob.dht.findPeer(alice.id, { thorough: true })).toMatchObject({ region: 'weur' })
     const { signed } = await recordOf(edge.url, alice.id)
     const claim = tryDecodeAnnouncement(signed.value)?.node
-    expect(claim && (await checkNode(hash, parsePeerId(alice.id), claim, Date.now()))).toHaveLength(32)
+    expect(claim && (await checkNode(hash, parsePeerId(alice.id), claim, Date.now()))).toHaveLength(
+      32,
+    )
     const cid = 'bafkreigh2akiscaildcqabsyg3dfr6chu3fgpregiymsck7e7aqa4s52zy'
     await alice.dht.provide(cid)
     expect(await bob.dht.providers(cid)).toMatchObject([{ peer: alice.id, region: 'weur' }])
@@ -110,6 +120,7 @@ describe('announcement', () => {
 async function recordOf(url: string, peer: string) {
   const response = await fetch(`${url}/v1/dht/records/${peer}`)
   const signed = readSigned(new Uint8Array(await response.arrayBuffer()))
-  if (signed === undefined) throw new Error(`the edge returned no valid record (status ${response.status})`)
+  if (signed === undefined)
+    throw new Error(`the edge returned no valid record (status ${response.status})`)
   return { signed }
 }

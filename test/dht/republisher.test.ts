@@ -1,5 +1,5 @@
-// Tests when a client renews its records. No client runs in this process, so the fake clock can advance by days without
-// running other timers.
+// Tests when a client renews its records. No client runs in this process, so the fake clock can
+// advance by days without running other timers.
 
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { Republisher, renewAtMs } from '../../client/dht/republisher.ts'

@@ -2,11 +2,20 @@
 
 import { expect, it } from 'vitest'
 import { meterOf } from '../support/edge/row-meter.ts'
-import { headOf, keyOf, noise, peerOf, providedOf, signedOf, valueRecord } from './sample-records.ts'
+import {
+  headOf,
+  keyOf,
+  noise,
+  peerOf,
+  providedOf,
+  signedOf,
+  valueRecord,
+} from './sample-records.ts'
 import { askShard, shardObject } from './shard-objects.edge.ts'
 
 /**
- * Storing a record writes the record's row and its owner's quota row. Storing a provider list writes one row per key, plus two per shard.
+ * Storing a record writes the record's row and its owner's quota row. Storing a provider list
+ * writes one row per key, plus two per shard.
  */
 const DHT_ROWS = { put: 2, providedToShard: 2 } as const
 
@@ -29,7 +38,9 @@ it('writes two rows for a new record, and none when the record is stored again o
   await put(name)
   expect(await rows()).toEqual({ statements: DHT_ROWS.put, alarms: 0 })
   expect(await put(value)).toMatchObject([{ kind: 'stored', isNew: false }])
-  expect(await askShard(NETWORK, PREFIX, { kind: 'get', key: value.key })).toMatchObject([{ kind: 'record' }])
+  expect(await askShard(NETWORK, PREFIX, { kind: 'get', key: value.key })).toMatchObject([
+    { kind: 'record' },
+  ])
   expect(await rows()).toEqual({ statements: 0, alarms: 0 })
 })
 

@@ -1,5 +1,5 @@
-// Builds DHT records in the form in which a shard receives them. Their layout and keys are valid. Their signatures are random bytes,
-// because only the Worker verifies signatures.
+// Builds DHT records in the form in which a shard receives them. Their layout and keys are valid.
+// Their signatures are random bytes, because only the Worker verifies signatures.
 
 import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
 import type {
@@ -103,7 +103,14 @@ export function signedOf(key: Key, terms: SignedTerms) {
 export function ipnsOf(key: Key, sequence: number, expiresAtMs: number, says = 'x') {
   const bytes = noise(`ipns ${sequence} ${expiresAtMs} ${says}`, 300)
   const digest = noise(`digest of ${sequence} ${expiresAtMs} ${says}`, 32)
-  const record: IpnsRecord = { kind: 'ipns', key, sequence: BigInt(sequence), digest, expiresAtMs, bytes }
+  const record: IpnsRecord = {
+    kind: 'ipns',
+    key,
+    sequence: BigInt(sequence),
+    digest,
+    expiresAtMs,
+    bytes,
+  }
   return verified<StoredRecord>(record)
 }
 

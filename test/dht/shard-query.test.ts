@@ -1,17 +1,33 @@
-// Tests queries against shards that split and fail, with an empty or outdated cache of the shard tree.
+// Tests queries against shards that split and fail, with an empty or outdated cache of the shard
+// tree.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { compareDistance, bitsOf as firstBits, KEY_BITS, ROOTS } from '../../protocol/dht/key-space.ts'
+import {
+  compareDistance,
+  bitsOf as firstBits,
+  KEY_BITS,
+  ROOTS,
+} from '../../protocol/dht/key-space.ts'
 import { type ShardCall, ShardQuery } from '../../protocol/dht/shard-query.ts'
 import { ShardTreeCache } from '../../protocol/dht/shard-tree.ts'
-import type { Key, ProvidedHead, ShardAnswer, ShardRequest, Verified } from '../../protocol/dht/types.ts'
+import type {
+  Key,
+  ProvidedHead,
+  ShardAnswer,
+  ShardRequest,
+  Verified,
+} from '../../protocol/dht/types.ts'
 
-const key = (...bytes: readonly number[]): Key => Uint8Array.from({ length: 32 }, (_, i) => bytes[i] ?? 0)
+const key = (...bytes: readonly number[]): Key =>
+  Uint8Array.from({ length: 32 }, (_, i) => bytes[i] ?? 0)
 const bitsOf = (at: Key) => firstBits(at, KEY_BITS)
 const anyKey = fc.uint8Array({ minLength: 32, maxLength: 32 })
 
-/** A model of the shard tree. A leaf shard responds with its name, and a shard that has split responds with the leaves below it. */
+/**
+ * A model of the shard tree. A leaf shard responds with its name, and a shard that has split
+ * responds with the leaves below it.
+ */
 class Trie {
   readonly splits = new Map<string, number>()
   readonly peers: Key[] = []
@@ -86,13 +102,20 @@ function grow(trie: Trie, splits: readonly number[]): void {
 describe('shard query', () => {
   it('reaches the right leaf even with an outdated cache', () => {
     fc.assert(
-      fc.property(anySplits, anySplits, fc.array(anyKey, { minLength: 1 }), (before, after, keys) => {
-        const [trie, leaves] = [new Trie(), new ShardTreeCache()]
-        grow(trie, before)
-        askAll(trie, leaves, keys.map(get))
-        grow(trie, after)
-        expect(askAll(trie, leaves, keys.map(get)).map(textOf)).toEqual(keys.map((at) => trie.leafOf(at)))
-      }),
+      fc.property(
+        anySplits,
+        anySplits,
+        fc.array(anyKey, { minLength: 1 }),
+        (before, after, keys) => {
+          const [trie, leaves] = [new Trie(), new ShardTreeCache()]
+          grow(trie, before)
+          askAll(trie, leaves, keys.map(get))
+          grow(trie, after)
+          expect(askAll(trie, leaves, keys.map(get)).map(textOf)).toEqual(
+            keys.map((at) => trie.leafOf(at)),
+          )
+        },
+      ),
     )
   })
 
@@ -121,7 +144,8 @@ describe('shard query', () => {
       const inquiry = new ShardQuery(new ShardTreeCache(), [get(key(1))])
       const trie = new Trie()
       for (let calls = inquiry.calls(); calls.length > 0; calls = inquiry.calls()) {
-        for (const call of calls) inquiry.answered(call, left-- > 0 ? undefined : trie.answers(call))
+        for (const call of calls)
+          inquiry.answered(call, left-- > 0 ? undefined : trie.answers(call))
       }
       return inquiry.answers()
     }
@@ -135,7 +159,8 @@ describe('shard query', () => {
     for (let calls = inquiry.calls(); calls.length > 0; calls = inquiry.calls()) {
       expect(++version).toBeLessThan(10)
       const leaves = ['00000', '00001']
-      for (const call of calls) inquiry.answered(call, [{ kind: 'moved', prefix: '0000', version, leaves }])
+      for (const call of calls)
+        inquiry.answered(call, [{ kind: 'moved', prefix: '0000', version, leaves }])
     }
     expect(inquiry.answers()).toEqual([{ kind: 'refused', reason: 'busy', retryAfterMs: 1_000 }])
   })
@@ -164,7 +189,11 @@ describe('shard query', () => {
   it('sends each key of a provider list to the shard that is responsible for it', () => {
     const trie = new Trie()
     grow(trie, [0, 0, 128])
-    const keys = Array.from({ length: 256 }, (_, i) => ({ key: key(i), index: i, path: new Uint8Array() }))
+    const keys = Array.from({ length: 256 }, (_, i) => ({
+      key: key(i),
+      index: i,
+      path: new Uint8Array(),
+    }))
     const head = {} as Verified<ProvidedHead>
     const [answer] = askAll(trie, new ShardTreeCache(), [{ kind: 'provide', head, keys }])
     expect(answer?.kind).toBe('stored')

@@ -1,5 +1,5 @@
-// Tests real shards that split under load. No read may fail or miss an acknowledged record, even with an outdated shard cache
-// or after shards have been evicted from memory.
+// Tests real shards that split under load. No read may fail or miss an acknowledged record, even
+// with an outdated shard cache or after shards have been evicted from memory.
 
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
@@ -48,18 +48,28 @@ const sequenceIn = (answer: ShardAnswer) =>
 /** All keys are in one root shard, so that it splits several times. */
 const KEYS = Array.from({ length: 120 }, (_, at) => keyOf(at, at % 3 === 0 ? '011010' : '0110'))
 
-async function writer(caller: EdgeCaller, acknowledged: Map<string, number>, mine: readonly number[]) {
+async function writer(
+  caller: EdgeCaller,
+  acknowledged: Map<string, number>,
+  mine: readonly number[],
+) {
   for (const sequence of [1, 2])
     for (const at of mine) {
       const key = KEYS[at] as Uint8Array
       const terms = { sequence, says: `${sequence}`, createdMs: Date.now(), peer: peerOf(at) }
       const record = signedOf(key, terms)
-      expect(await caller.ask({ kind: 'put', record, owner: peerOf(at) })).toMatchObject({ kind: 'stored' })
+      expect(await caller.ask({ kind: 'put', record, owner: peerOf(at) })).toMatchObject({
+        kind: 'stored',
+      })
       acknowledged.set(key.join(), sequence)
     }
 }
 
-async function reader(network: string, acknowledged: ReadonlyMap<string, number>, isOver: () => boolean) {
+async function reader(
+  network: string,
+  acknowledged: ReadonlyMap<string, number>,
+  isOver: () => boolean,
+) {
   const random = seeded(network.length)
   let [reads, caller] = [0, new EdgeCaller(network)]
   while (!isOver()) {
@@ -88,7 +98,8 @@ describe('shards that split under load', () => {
     expect(Math.min(...reads)).toBeGreaterThan(20)
 
     const fresh = new EdgeCaller(network)
-    for (const key of KEYS) expect(sequenceIn(await fresh.ask({ kind: 'get', key, of: 'signed' }))).toBe(2)
+    for (const key of KEYS)
+      expect(sequenceIn(await fresh.ask({ kind: 'get', key, of: 'signed' }))).toBe(2)
     // Some shards must have split more than once, and the root shard must know all its leaves.
     const leaves = fresh.leaves.below('0110')
     expect(leaves.length).toBeGreaterThan(8)
@@ -97,12 +108,14 @@ describe('shards that split under load', () => {
 
     // After an eviction, a shard reads its state from disk.
     for (const prefix of fresh.asked) {
-      // A shard that has been idle for ten seconds has already been evicted, and cannot be evicted again.
+      // A shard that has been idle for ten seconds has already been evicted, and cannot be evicted
+      // again.
       await runInDurableObject(shardObject(network, prefix), () => {})
       await evictDurableObject(shardObject(network, prefix))
     }
     const another = new EdgeCaller(network)
-    for (const key of KEYS) expect(sequenceIn(await another.ask({ kind: 'get', key, of: 'signed' }))).toBe(2)
+    for (const key of KEYS)
+      expect(sequenceIn(await another.ask({ kind: 'get', key, of: 'signed' }))).toBe(2)
     expect(another.leaves.below('0110')).toEqual(leaves)
   })
 

@@ -16,7 +16,9 @@ import { shardObject } from './shard-objects.edge.ts'
 let objects = 0
 
 function inStorage<T>(work: (storage: DurableObjectStorage) => T | Promise<T>): Promise<T> {
-  return runInDurableObject(shardObject(`stores-${objects++}`, '0000'), (_, { storage }) => work(storage))
+  return runInDurableObject(shardObject(`stores-${objects++}`, '0000'), (_, { storage }) =>
+    work(storage),
+  )
 }
 
 shardStoreCompliance('SQLite', (test) =>
@@ -56,7 +58,11 @@ describe('the shard store', () => {
       const put = (record: ReturnType<typeof valueRecord>, atMs = nowMs) =>
         rowsOf(storage, () =>
           machine.receive(
-            { kind: 'requests', origin: undefined, requests: [{ kind: 'put', record, owner: peerOf(1) }] },
+            {
+              kind: 'requests',
+              origin: undefined,
+              requests: [{ kind: 'put', record, owner: peerOf(1) }],
+            },
             atMs,
           ),
         )
@@ -75,7 +81,10 @@ describe('the shard store', () => {
         keys: providedOf(keys),
       } as const
       const provided = rowsOf(storage, () => {
-        const effects = machine.receive({ kind: 'requests', origin: undefined, requests: [request] }, last)
+        const effects = machine.receive(
+          { kind: 'requests', origin: undefined, requests: [request] },
+          last,
+        )
         expect(effects).toMatchObject([{ answers: [{ kind: 'stored', accepted: 100 }] }])
       })
       expect(provided).toBe(100 + 1 + 1)
@@ -91,7 +100,10 @@ describe('shard store migrations', () => {
       for (const table of Object.values(schema)) {
         const { name, columns, primaryKeys } = getTableConfig(table)
         const keys = primaryKeys.flatMap((key) => key.columns.map((column) => column.name))
-        const made = storage.sql.exec('SELECT name, type, "notnull", pk FROM pragma_table_info(?)', name)
+        const made = storage.sql.exec(
+          'SELECT name, type, "notnull", pk FROM pragma_table_info(?)',
+          name,
+        )
         const wanted = columns.map((column) => ({
           name: toSnakeCase(column.name),
           type: column.getSQLType().toUpperCase(),
@@ -99,7 +111,10 @@ describe('shard store migrations', () => {
           pk: column.primary ? 1 : keys.indexOf(column.name) + 1,
         }))
         expect(made.toArray()).toEqual(wanted)
-        const said = storage.sql.exec<{ sql: string }>('SELECT sql FROM sqlite_master WHERE name = ?', name)
+        const said = storage.sql.exec<{ sql: string }>(
+          'SELECT sql FROM sqlite_master WHERE name = ?',
+          name,
+        )
         expect(said.one().sql.endsWith('WITHOUT ROWID')).toBe(name !== 'states')
       }
     })

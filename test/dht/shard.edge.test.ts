@@ -20,7 +20,13 @@ describe('shard', () => {
       { kind: 'put', record: signed, owner: peer },
       { kind: 'get', key: name, of: 'signed' },
     )
-    expect(answers.map(({ kind }) => kind)).toEqual(['nothing', 'stored', 'record', 'stored', 'record'])
+    expect(answers.map(({ kind }) => kind)).toEqual([
+      'nothing',
+      'stored',
+      'record',
+      'stored',
+      'record',
+    ])
     expect(answers[2]).toMatchObject({ bytes: value.bytes })
     expect(answers[4]).toMatchObject({ bytes: signed.bytes })
   })
@@ -28,7 +34,11 @@ describe('shard', () => {
   it('lists a provider together with the signed head of its provider list', async () => {
     const [a, b] = [keyOf(1, PREFIX), keyOf(2, PREFIX)]
     const head = headOf(peerOf(1), { createdMs: Date.now() })
-    const [stored] = await askShard('providers', PREFIX, { kind: 'provide', head, keys: providedOf([a, b]) })
+    const [stored] = await askShard('providers', PREFIX, {
+      kind: 'provide',
+      head,
+      keys: providedOf([a, b]),
+    })
     expect(stored).toMatchObject({ kind: 'stored', isNew: true, accepted: 2 })
     const [found] = await askShard('providers', PREFIX, {
       kind: 'providers',
@@ -45,7 +55,9 @@ describe('shard', () => {
 
   it('finds the announcements nearest to a target', async () => {
     const keys = Array.from({ length: 40 }, (_, at) => keyOf(at, PREFIX))
-    const records = keys.map((key) => signedOf(key, { kind: 'announcement', createdMs: Date.now() }))
+    const records = keys.map((key) =>
+      signedOf(key, { kind: 'announcement', createdMs: Date.now() }),
+    )
     await askShard(
       'closest',
       PREFIX,

@@ -13,7 +13,8 @@ const silentEdge = createServer(() => {})
 beforeAll(() => new Promise<void>((resolve) => silentEdge.listen(0, '127.0.0.1', resolve)))
 afterAll(() => void silentEdge.close().closeAllConnections())
 
-const openSilentPeer = () => openPeer(`http://127.0.0.1:${(silentEdge.address() as AddressInfo).port}`)
+const openSilentPeer = () =>
+  openPeer(`http://127.0.0.1:${(silentEdge.address() as AddressInfo).port}`)
 
 async function codesOf({ id, dht }: DhtPeer, options: DhtCallOptions): Promise<string[]> {
   const calls = [
@@ -37,7 +38,9 @@ it('rejects every DHT call once its timeoutMs has passed', async () => {
 })
 
 it('rejects every DHT call when its signal is aborted', async () => {
-  expect(await codesOf(await openSilentPeer(), { signal: AbortSignal.timeout(50) })).toEqual(['aborted'])
+  expect(await codesOf(await openSilentPeer(), { signal: AbortSignal.timeout(50) })).toEqual([
+    'aborted',
+  ])
 })
 
 it('rejects every DHT call when the client closes', async () => {

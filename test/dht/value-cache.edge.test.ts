@@ -1,5 +1,5 @@
-// Tests the data centre cache. The Worker puts a value there on its first read, so that later reads need no shard. Other kinds
-// of record are never cached there.
+// Tests the data centre cache. The Worker puts a value there on its first read, so that later reads
+// need no shard. Other kinds of record are never cached there.
 
 import { describe, expect, it } from 'vitest'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
@@ -16,7 +16,10 @@ async function onlyCached(network: string, aheadMs = 600_000) {
   const value = randomBytes(300)
   const key = await suite.hash.sha256(value)
   const record = encodeValue({ code: 0x12, ttlSeconds: 600, value })
-  const headers = { 'Cache-Control': 'public, max-age=600', 'X-Expires-At': `${Date.now() + aheadMs}` }
+  const headers = {
+    'Cache-Control': 'public, max-age=600',
+    'X-Expires-At': `${Date.now() + aheadMs}`,
+  }
   await cache.put(cacheUrlOf(network, key), new Response(record, { headers }))
   const path = `/v1/dht/records/${peerIdText(key)}`
   return { key, value, path }
@@ -75,7 +78,8 @@ it('the value cache never stores signed records', async () => {
     { kind: 'record', bytes: name.bytes, expiresAtMs: Date.now() + 9e5 },
     Date.now(),
   )
-  // Cache writes happen in order, so once this later value is cached, any write of the signed record would have finished too.
+  // Cache writes happen in order, so once this later value is cached, any write of the signed
+  // record would have finished too.
   const { key } = await onlyCached('default')
   expect(await cachedAt('default', key)).toBeDefined()
   expect(await cachedAt('default', name.key)).toBeUndefined()

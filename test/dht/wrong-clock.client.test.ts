@@ -17,15 +17,18 @@ afterEach(() => void vi.restoreAllMocks())
 
 const setClockAhead = (ms: number) => vi.spyOn(Date, 'now').mockImplementation(() => realNow() + ms)
 
-it.each([1, -1])('names and providers work on a device whose date is off by %i day', async (days) => {
-  setClockAhead(days * DAY_MS)
-  const [ada, bob] = [await openPeer(edge.url), await openPeer(edge.url)]
-  const { expiresAt } = await ada.dht.publish('home', 'here', { ttlMs: HOUR_MS })
-  expect(Math.abs(expiresAt - realNow() - HOUR_MS)).toBeLessThan(HOUR_MS / 10)
-  expect(await bob.dht.resolve(ada.id, 'home')).toMatchObject({ value: 'here' })
-  await ada.dht.register(`hosts ${days}`, { ttlMs: HOUR_MS })
-  expect(await bob.dht.discover(`hosts ${days}`)).toMatchObject([{ peer: ada.id }])
-})
+it.each([1, -1])(
+  'names and providers work on a device whose date is off by %i day',
+  async (days) => {
+    setClockAhead(days * DAY_MS)
+    const [ada, bob] = [await openPeer(edge.url), await openPeer(edge.url)]
+    const { expiresAt } = await ada.dht.publish('home', 'here', { ttlMs: HOUR_MS })
+    expect(Math.abs(expiresAt - realNow() - HOUR_MS)).toBeLessThan(HOUR_MS / 10)
+    expect(await bob.dht.resolve(ada.id, 'home')).toMatchObject({ value: 'here' })
+    await ada.dht.register(`hosts ${days}`, { ttlMs: HOUR_MS })
+    expect(await bob.dht.discover(`hosts ${days}`)).toMatchObject([{ peer: ada.id }])
+  },
+)
 
 it.each([1, -1])('names keep working when the date is changed by %i day', async (days) => {
   const ada = await openPeer(edge.url)

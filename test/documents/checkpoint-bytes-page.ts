@@ -6,6 +6,9 @@ import { mergeLog } from '../../client/documents/updates.ts'
 export async function checkpointHash(base64Log: readonly string[]): Promise<string> {
   const log = base64Log.map((entry) => Uint8Array.from(atob(entry), (byte) => byte.charCodeAt(0)))
   const half = log.length >> 1
-  const checkpoint = mergeLog([mergeLog(log.slice(0, half)) as Uint8Array, ...log.slice(half)]) as Uint8Array
+  const checkpoint = mergeLog([
+    mergeLog(log.slice(0, half)) as Uint8Array,
+    ...log.slice(half),
+  ]) as Uint8Array
   return new Uint8Array(await crypto.subtle.digest('SHA-256', checkpoint.slice())).join()
 }

@@ -1,5 +1,5 @@
-// Members confirm a checkpoint by recomputing it, so a log must produce the same bytes in every browser and
-// with every supported version of Yjs.
+// Members confirm a checkpoint by recomputing it, so a log must produce the same bytes in every
+// browser and with every supported version of Yjs.
 
 import { runInThisContext } from 'node:vm'
 import { TestBrowser } from '../support/browser.ts'
@@ -16,16 +16,22 @@ export const checkpointBytes: LongRun = {
   size: 200,
   async run(size, { seed }) {
     await using stack = new AsyncDisposableStack()
-    const browser = stack.adopt(await TestBrowser.launch({ asPublished: true }), (each) => each.close())
+    const browser = stack.adopt(await TestBrowser.launch({ asPublished: true }), (each) =>
+      each.close(),
+    )
     const engines: Record<string, ScriptedPage> = {
       Node: NODE,
       Chromium: await browser.page(),
       Firefox: stack.adopt(await firefoxPage(browser.url), (page) => page.close()),
     }
     for (const [version, yjs] of Object.entries(VERSIONS)) {
-      const script = await pageScript(version, `export * from './test/documents/checkpoint-bytes-page.ts'`, {
-        yjs,
-      })
+      const script = await pageScript(
+        version,
+        `export * from './test/documents/checkpoint-bytes-page.ts'`,
+        {
+          yjs,
+        },
+      )
       for (const engine of Object.values(engines)) await engine.evaluate(`${script};0`)
     }
     const faults: string[] = []

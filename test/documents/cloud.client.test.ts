@@ -1,4 +1,5 @@
-// Measures the cost of opening a document in the production-like mode, where each request may hit a new isolate.
+// Measures the cost of opening a document in the production-like mode, where each request may hit a
+// new isolate.
 
 import { expect, it } from 'vitest'
 import { openDocument } from '../../client/documents/index.ts'

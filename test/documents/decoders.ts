@@ -1,4 +1,5 @@
-// The decoders of this folder's code that read bytes from a peer or the network. `npm run test:long -- fuzz` fuzzes them.
+// The decoders of this folder's code that read bytes from a peer or the network.
+// `npm run test:long -- fuzz` fuzzes them.
 
 import { parseUrl } from '../../client/documents/document-access.ts'
 import { Reader } from '../../protocol/core/base/bytes.ts'
@@ -19,15 +20,20 @@ import { type Decoders, ofCodec, ofText, rejectingWith, unlessEmpty } from '../s
 const KINDS = ['create', 'invite', 'add', 'join', 'replace', 'leave', 'remove'] as const
 
 /**
- * Reads the input as roster entries whose signatures are valid, and returns the kinds of those that the roster accepts. Each entry is a kind,
- * a signer, the length of its body and the start of its body. The rest of the body repeats the roster's version, so that the input can be
- * short and each new member still has different keys.
+ * Reads the input as roster entries whose signatures are valid, and returns the kinds of those that
+ * the roster accepts. Each entry is a kind, a signer, the length of its body and the start of its
+ * body. The rest of the body repeats the roster's version, so that the input can be short and each
+ * new member still has different keys.
  */
 function rosterAfter(bytes: Uint8Array) {
   const roster = new DocumentRoster()
   const from = new Reader(bytes)
   while (from.remaining > 0) {
-    const [kind = 'create', signer, body] = [KINDS[from.u8()], from.u8(), new Uint8Array(from.u16())]
+    const [kind = 'create', signer, body] = [
+      KINDS[from.u8()],
+      from.u8(),
+      new Uint8Array(from.u16()),
+    ]
     const { version } = roster
     body.fill(version).set(from.bytes(from.u8()).subarray(0, body.length))
     const entry = {
@@ -58,6 +64,9 @@ export const decoders: Decoders = {
   'protocol/documents/roster.ts': { roster: rosterAfter },
   'protocol/documents/shares.ts': { share: ofCodec(SHARE) },
   'client/documents/document-access.ts': {
-    parseUrl: rejectingWith((error) => error.message.includes('URL is incomplete'), ofText(parseUrl)),
+    parseUrl: rejectingWith(
+      (error) => error.message.includes('URL is incomplete'),
+      ofText(parseUrl),
+    ),
   },
 }

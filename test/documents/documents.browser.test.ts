@@ -1,4 +1,5 @@
-// Tests a shared document in Chromium, using IndexedDB, BroadcastChannel, WebRTC and an edge that requires no tokens.
+// Tests a shared document in Chromium, using IndexedDB, BroadcastChannel, WebRTC and an edge that
+// requires no tokens.
 import type { Page } from 'playwright-core'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { TestBrowser } from '../support/browser.ts'
@@ -44,7 +45,10 @@ const hasDirectLink = (page: Page) =>
 
 it('tabs and linked members sync in Chromium while the edge is down, and edits survive a reload', async () => {
   const ada = await openIn(await browser.page())
-  const bob = await openIn(await browser.page(), await ada.evaluate("notes.members.invite('write')"))
+  const bob = await openIn(
+    await browser.page(),
+    await ada.evaluate("notes.members.invite('write')"),
+  )
   for (const page of [ada, bob]) await expect.poll(() => hasDirectLink(page), SOON).toBe(true)
   await edge.kill()
   await ada.evaluate("text.insert(0, 'one'), notes.awareness.setLocalStateField('user', 'Ada')")
@@ -52,12 +56,14 @@ it('tabs and linked members sync in Chromium while the edge is down, and edits s
   await expect.poll(() => usersOf(bob)).toEqual(['Ada'])
   const second = await openIn(await browser.tabBeside(ada))
   await second.evaluate("text.insert(3, ' two')")
-  for (const page of [ada, bob]) await expect.poll(() => stateOf(page)).toEqual(['one two', 'device'])
+  for (const page of [ada, bob])
+    await expect.poll(() => stateOf(page)).toEqual(['one two', 'device'])
   await second.close()
   await ada.evaluate('notes.close()')
   await expect.poll(() => usersOf(bob)).toEqual([])
   await ada.reload()
   expect(await stateOf(await openIn(ada))).toEqual(['one two', 'device'])
   await edge.up()
-  for (const page of [ada, bob]) await expect.poll(() => stateOf(page), SOON).toEqual(['one two', 'edge'])
+  for (const page of [ada, bob])
+    await expect.poll(() => stateOf(page), SOON).toEqual(['one two', 'edge'])
 })

@@ -1,4 +1,5 @@
-// Tests shared documents with real clients, real storage and a real edge. The edge requires tokens, so all sockets hold leases.
+// Tests shared documents with real clients, real storage and a real edge. The edge requires tokens,
+// so all sockets hold leases.
 
 import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -31,7 +32,9 @@ let edge: LocalEdge
 let name = ''
 
 beforeAll(async () => {
-  edge = await LocalEdge.start({ vars: { ...CLOSED, DOCUMENT_BYTES_MAX, DOCUMENT_CHECKPOINT_ENTRIES: 4 } })
+  edge = await LocalEdge.start({
+    vars: { ...CLOSED, DOCUMENT_BYTES_MAX, DOCUMENT_CHECKPOINT_ENTRIES: 4 },
+  })
 })
 beforeEach(() => {
   name = crypto.randomUUID().slice(0, 8)
@@ -42,17 +45,23 @@ afterAll(async () => {
 })
 
 const client = (identity?: string, access = withAccess({})) =>
-  openClient(edge.url, { ...(identity && { identity: `${identity}-${name}`, directory }), ...access })
+  openClient(edge.url, {
+    ...(identity && { identity: `${identity}-${name}`, directory }),
+    ...access,
+  })
 const open = async (identity?: string, options: DocumentOptions = {}) =>
   openDocument(await client(identity), name, options)
 const users = ({ awareness }: SharedDocument) =>
   [...awareness.getStates().values()].flatMap(({ user }) => user ?? [])
 const raw = async (waypost: Waypost, link: string, ...messages: Uint8Array[]) =>
-  rawSocket(edge.url, await accessOf(waypost, link), { messages, token: await withAccess({}).token() })
+  rawSocket(edge.url, await accessOf(waypost, link), {
+    messages,
+    token: await withAccess({}).token(),
+  })
 
 /**
- * Adds one log entry. A newly opened document saves its first edit immediately, so reopening it avoids the five-second wait between
- * entries.
+ * Adds one log entry. A newly opened document saves its first edit immediately, so reopening it
+ * avoids the five-second wait between entries.
  */
 async function appendEntry(waypost: Waypost, link: string, content: string): Promise<void> {
   const document = await openDocument(waypost, link)
@@ -154,7 +163,9 @@ it('offline edits survive a reload, reach other tabs, and merge when the edge re
   await shows(reloaded, 'Atitle')
   await edge.up()
   for (const each of [reloaded, bob]) await shows(each, 'Atitle B')
-  await expect(bob.members.invite('read')).rejects.toThrow('a password-protected document has no members')
+  await expect(bob.members.invite('read')).rejects.toThrow(
+    'a password-protected document has no members',
+  )
 })
 
 it('a large edit survives an edge crash, and a member uploads it again if the edge has lost it', async () => {
@@ -169,7 +180,8 @@ it('a large edit survives an edge crash, and a member uploads it again if the ed
   const bob = await openDocument(await client('bob'), links[0])
   await shows(bob, long)
   await edge.kill()
-  for (const folder of readdirSync(edge.objects)) rmSync(join(edge.objects, folder), { recursive: true })
+  for (const folder of readdirSync(edge.objects))
+    rmSync(join(edge.objects, folder), { recursive: true })
   await expect.poll(() => bob.synced).toBe(false)
   await edge.up()
   await synced(bob)
@@ -204,10 +216,15 @@ it('background sync uploads the edits of closed documents, and downloads them to
   }
   await first.close()
   await edge.up()
-  const sync = (waypost: Waypost) => syncClosedDocuments(OpenDocuments.of(hostOf(waypost, 'documents')))
+  const sync = (waypost: Waypost) =>
+    syncClosedDocuments(OpenDocuments.of(hostOf(waypost, 'documents')))
   await sync(await client('ada'))
   const identities = identitiesIn(directory)
-  await identities.import(`phone-${name}`, await identities.export(`ada-${name}`, password), password)
+  await identities.import(
+    `phone-${name}`,
+    await identities.export(`ada-${name}`, password),
+    password,
+  )
   const phone = await client('phone')
   const listed = await listDocuments(phone)
   expect(listed.map((each) => each.name)).toEqual([name, name])
@@ -234,8 +251,10 @@ it('a device that is out of space deletes fully synced closed documents, but nev
   let isAlwaysFull = false
   storage.commit = async (changes) => {
     const isFull =
-      isAlwaysFull || (await storage.list('log/')).some(([, row]) => Buffer.from(row).includes('at the edge'))
-    if (isFull && [...changes.keys()].some((key) => key.startsWith('pending/'))) throw new Error('full')
+      isAlwaysFull ||
+      (await storage.list('log/')).some(([, row]) => Buffer.from(row).includes('at the edge'))
+    if (isFull && [...changes.keys()].some((key) => key.startsWith('pending/')))
+      throw new Error('full')
     await commit(changes)
   }
   const ada = await openDocument(waypost, name)
@@ -268,11 +287,14 @@ it('the log server closes sockets that send malicious frames, and reveals nothin
   const waypost = await client()
   const ada = await openDocument(waypost, name)
   await synced(ada)
-  const reasonFor = async (...messages: Uint8Array[]) => (await raw(waypost, ada.url, ...messages)).closed
+  const reasonFor = async (...messages: Uint8Array[]) =>
+    (await raw(waypost, ada.url, ...messages)).closed
   expect(await reasonFor(Uint8Array.of(1))).toBe('malformed')
   expect(await reasonFor(documentFrame('append', 0, new Uint8Array(60).fill(1)))).toBe('malformed')
   expect(await reasonFor(documentFrame('left'))).toBe('unexpected')
-  expect(await reasonFor(documentFrame('edit', 0, new Uint8Array(2 * LIVE_BYTES_MAX)))).toBe('too-large')
+  expect(await reasonFor(documentFrame('edit', 0, new Uint8Array(2 * LIVE_BYTES_MAX)))).toBe(
+    'too-large',
+  )
   expect(await reasonFor(...Array(900).fill(documentFrame('sweep')))).toBe('rate-limited')
   const stranger = await raw(await client(), ada.url)
   body(ada).insert(0, 'a')
@@ -286,10 +308,13 @@ it('a closed edge enforces the rights in tokens, and closes sockets that do not 
   const link = await ada.members.invite('write')
   const token = await withAccessFor(5_000).token()
   const { received } = await rawSocket(edge.url, await accessOf(waypost, ada.url), { token })
-  expect(await codeOf(openDocument(await client(undefined, withAccess({ rights: ['mail'] })), link))).toBe(
-    'not-allowed',
+  expect(
+    await codeOf(openDocument(await client(undefined, withAccess({ rights: ['mail'] })), link)),
+  ).toBe('not-allowed')
+  const eve = await openDocument(
+    await client(undefined, withAccess({ rights: ['join', 'presence'] })),
+    link,
   )
-  const eve = await openDocument(await client(undefined, withAccess({ rights: ['join', 'presence'] })), link)
   body(eve).insert(0, 'e')
   await expect.poll(() => eve.error?.code).toBe('read-only')
   eve.awareness.setLocalStateField('user', 'Eve')

@@ -1,4 +1,5 @@
-// Tests which keys a member of a document can derive: from a password, from its envelope, and from the epochs before it joined.
+// Tests which keys a member of a document can derive: from a password, from its envelope, and from
+// the epochs before it joined.
 
 import { expect, it } from 'vitest'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
@@ -51,9 +52,9 @@ it("a member who was added directly needs its identity's published key", async (
   const { member, slot } = await writerWith(keys, 0, published.publicKey)
   const roster = new DocumentRoster()
   expect(await openEpochs(suite, roster, slot, member)).toEqual([])
-  expect(await openEpochs(suite, roster, slot, { ...member, published: async () => published })).toHaveLength(
-    1,
-  )
+  expect(
+    await openEpochs(suite, roster, slot, { ...member, published: async () => published }),
+  ).toHaveLength(1)
 })
 
 it('a reader refuses a live edit if the platform cannot verify its signature', async () => {

@@ -1,4 +1,5 @@
-// Tests members who try to evade their removal or demotion, and strangers who try to block a user, with a real closed edge.
+// Tests members who try to evade their removal or demotion, and strangers who try to block a user,
+// with a real closed edge.
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
 import * as Y from 'yjs'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
@@ -47,7 +48,10 @@ async function setUp(role: 'write' | 'admin', options?: UserOptions) {
 }
 
 /** Moves a membership to a throwaway key, as a modified client can. */
-async function moveAway(waypost: Waypost, { id, self: former }: DocumentAccess): Promise<DocumentAccess> {
+async function moveAway(
+  waypost: Waypost,
+  { id, self: former }: DocumentAccess,
+): Promise<DocumentAccess> {
   const host = hostOf(waypost, 'documents')
   const access = { id, self: await memberKeys(host.suite, host.suite.random(32)), former: [former] }
   const replica = await OpenDocuments.of(host).load(access, { doc: new Y.Doc(), schema: 0 })

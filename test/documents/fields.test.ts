@@ -31,7 +31,9 @@ it('the newest concurrent write wins, and a subsequent write wins even if its au
 })
 
 it('a custom resolver receives the conflicting values in the same order on each device', () => {
-  expect(conflicting({ conflict: (versions) => Number(versions.join('')) }).sync()).toEqual([21, 21])
+  expect(conflicting({ conflict: (versions) => Number(versions.join('')) }).sync()).toEqual([
+    21, 21,
+  ])
 })
 
 it('the `ask` strategy reports a conflict, even to a listener that is added later', async () => {

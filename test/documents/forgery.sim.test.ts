@@ -1,4 +1,5 @@
-// Tests that members who may not write cannot show forged text to others, even though the edge relays whatever they send.
+// Tests that members who may not write cannot show forged text to others, even though the edge
+// relays whatever they send.
 
 import { expect, it } from 'vitest'
 import * as Y from 'yjs'
@@ -40,7 +41,8 @@ async function create(role: DocumentRole) {
 
 it("ignores a reader's live edits, with or without a signature", async () => {
   const { ada, bob, eve, relay } = await create('read')
-  for (const isSigned of [false, true]) await relay(await keysOf(eve).sealLive(forbiddenUpdate(), isSigned))
+  for (const isSigned of [false, true])
+    await relay(await keysOf(eve).sealLive(forbiddenUpdate(), isSigned))
   expect([ada, bob].map(isFooled)).toEqual([false, false])
 })
 
@@ -61,7 +63,10 @@ it.each(['demoted', 'removed'])(
   async (how) => {
     const { document, edge, admin, ada, bob, eve, relay, changeRole } = await create('write')
     const old = keysOf(eve)
-    const backdated = await replicaOf(eve).membership.sign('edit', await old.seal('edit', forbiddenUpdate()))
+    const backdated = await replicaOf(eve).membership.sign(
+      'edit',
+      await old.seal('edit', forbiddenUpdate()),
+    )
     if (how === 'demoted') changeRole(eve, 'read')
     else document.changeRoster(admin, () => admin.membership.remove(eve.access.self.id, 0))
     await document.pass(5_000)

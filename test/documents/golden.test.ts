@@ -1,5 +1,6 @@
-// Compares a document's roster, edits and live frames with golden bytes from a fixed random seed. If a value here changes, the protocol
-// has changed, and protocol/documents/README.md and proofs/documents.pv must change with it.
+// Compares a document's roster, edits and live frames with golden bytes from a fixed random seed.
+// If a value here changes, the protocol has changed, and protocol/documents/README.md and
+// proofs/documents.pv must change with it.
 
 import { expect, it } from 'vitest'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
@@ -53,7 +54,9 @@ it('matches the golden bytes of the roster', () => {
 })
 
 it('matches the golden bytes of the content', () => {
-  expect(Object.entries(contents).map(([what, bytes]) => `${what} ${digest(bytes)}`)).toMatchInlineSnapshot(`
+  expect(
+    Object.entries(contents).map(([what, bytes]) => `${what} ${digest(bytes)}`),
+  ).toMatchInlineSnapshot(`
     [
       "edit 3388 23e5c7b5464ef0331fe21aeb5942dd0ee97c82d07d28bfac5b23b83a0c5fcea8 0ced59adb3020145c68be19c87547293..882a332db7596d79",
       "checkpoint 37 7516d90600be931f4dcbf4570c75537773f07ef43b4c37ec5eae2b54845e472e 28a62eb9bdbb427f9c76a5731502f1ec..f6893ce0515c49fa",

@@ -32,7 +32,10 @@ export function accessOf(waypost: Waypost, link: string): Promise<DocumentAccess
   return urlAccess(hostOf(waypost, 'documents'), parseUrl(link) as DocumentUrl)
 }
 
-/** Reads a log from the start over a socket that never renews its lease, and sends the given messages on that socket. */
+/**
+ * Reads a log from the start over a socket that never renews its lease, and sends the given
+ * messages on that socket.
+ */
 export async function rawSocket(
   url: string,
   { id, self }: Pick<DocumentAccess, 'id'> & { self: Pick<DocumentAccess['self'], 'accessKey'> },
@@ -55,9 +58,13 @@ export async function rawSocket(
   socket.onopen = () => {
     for (const message of messages) socket.send(message.slice())
   }
-  const closed = new Promise((resolve) => socket.addEventListener('close', ({ reason }) => resolve(reason)))
+  const closed = new Promise((resolve) =>
+    socket.addEventListener('close', ({ reason }) => resolve(reason)),
+  )
   const frames = (kind: DocumentFrame['kind']) =>
-    received.flatMap((bytes) => parseDocumentFrame(bytes) ?? []).filter((frame) => frame.kind === kind)
+    received
+      .flatMap((bytes) => parseDocumentFrame(bytes) ?? [])
+      .filter((frame) => frame.kind === kind)
   const firstPage = async () => {
     await expect.poll(() => frames('page').length).toBeGreaterThan(0)
     return parsePage((frames('page')[0] as DocumentFrame).payload)

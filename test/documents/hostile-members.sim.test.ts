@@ -1,5 +1,5 @@
-// Tests attacks by members with a modified client. They try to make peers accept changes that the edge would refuse, or to make other
-// members upload their edits for them.
+// Tests attacks by members with a modified client. They try to make peers accept changes that the
+// edge would refuse, or to make other members upload their edits for them.
 
 import { expect, it } from 'vitest'
 import * as Y from 'yjs'
@@ -28,8 +28,18 @@ async function create(role: 'read' | 'write' | 'admin') {
 }
 
 /** Delivers a roster entry to a device as a linked peer would. */
-function sendByLink(from: SimulatedDevice, to: SimulatedDevice, entry: LogEntry | undefined, denied = 0) {
-  const peer: SyncPeer = { name: from.name, id: from.access.self.id, denied: () => denied, send: () => {} }
+function sendByLink(
+  from: SimulatedDevice,
+  to: SimulatedDevice,
+  entry: LogEntry | undefined,
+  denied = 0,
+) {
+  const peer: SyncPeer = {
+    name: from.name,
+    id: from.access.self.id,
+    denied: () => denied,
+    send: () => {},
+  }
   const roster = [encodeLogEntry(entry as LogEntry)]
   replicaOf(to).peers.add(peer)
   replicaOf(to).receiveFromPeer(
@@ -53,7 +63,11 @@ it.each(['stays open', 'is opened again'])(
     edge.cut(ada.name)
     sendByLink(eve, ada, await membership.sign('leave', NO_BYTES))
     log.send(
-      documentFrame('append', 0, encodeLogEntry(await membership.sign('leave', NO_BYTES, { schema: 1 }))),
+      documentFrame(
+        'append',
+        0,
+        encodeLogEntry(await membership.sign('leave', NO_BYTES, { schema: 1 })),
+      ),
     )
     await (how === 'stays open' ? document.pass(1_000) : reopen(document, ada))
     edge.unreachable.clear()
@@ -82,7 +96,10 @@ it('a member that keeps resending a conflicting roster entry cannot stop others 
     await document.pass(200)
   }
   const { device, membership: adas } = replicaOf(ada)
-  expect({ unsaved: device.pending.size, epoch: adas.roster.epoch }).toEqual({ unsaved: 0, epoch: 1 })
+  expect({ unsaved: device.pending.size, epoch: adas.roster.epoch }).toEqual({
+    unsaved: 0,
+    epoch: 1,
+  })
 })
 
 it("a connected member can still save edits after a peer sends it a roster entry that the edge doesn't have", async () => {
@@ -136,7 +153,10 @@ it('a peer cannot join with an expired invitation', async () => {
   expect(replicaOf(ada).membership.roster.find(eve.access.self.id)?.role).toBe('read')
 })
 
-/** Returns a function that sends a live edit of the given size, without ever appending that edit to the log. */
+/**
+ * Returns a function that sends a live edit of the given size, without ever appending that edit to
+ * the log.
+ */
 function freeloader(eve: SimulatedDevice) {
   const { membership, log } = replicaOf(eve)
   const doc = new Y.Doc()
@@ -144,7 +164,11 @@ function freeloader(eve: SimulatedDevice) {
     const before = Y.encodeStateVector(doc)
     doc.getArray('junk').push([new Uint8Array(bytes)])
     log.send(
-      documentFrame('edit', 0, await membership.keys?.sealLive(Y.encodeStateAsUpdate(doc, before), false)),
+      documentFrame(
+        'edit',
+        0,
+        await membership.keys?.sealLive(Y.encodeStateAsUpdate(doc, before), false),
+      ),
     )
   }
 }
@@ -183,7 +207,9 @@ it('a peer without the `send` right cannot remove others', async () => {
   await document.settle([ada, eve])
   sendByLink(eve, bob, await replicaOf(eve).membership.remove(ada.access.self.id, 0), DENIED.send)
   await document.pass(5_000)
-  expect([replicaOf(bob).membership.roster.epoch, edge.server.log.roster.members.length]).toEqual([0, 3])
+  expect([replicaOf(bob).membership.roster.epoch, edge.server.log.roster.members.length]).toEqual([
+    0, 3,
+  ])
 })
 
 it('a member cannot fake the success of its removal with a `leave` that the edge never gets', async () => {
@@ -195,7 +221,10 @@ it('a member cannot fake the success of its removal with a `leave` that the edge
   const envelope = new Uint8Array(KEY_ENVELOPE_BYTES)
   const slot = membership.slot?.number ?? 0
   const body = await membership.signatures.joinBody(spare.key, 'replace', slot, record, envelope)
-  const [leave, replace] = [await membership.sign('leave', NO_BYTES), await membership.sign('replace', body)]
+  const [leave, replace] = [
+    await membership.sign('leave', NO_BYTES),
+    await membership.sign('replace', body),
+  ]
   // The edge's announcement of the replacement is slow to reach the admin.
   const socket = [...edge.server.clients].find(({ record }) => record.slot === 0) as LogClient
   const { send } = socket

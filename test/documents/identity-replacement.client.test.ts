@@ -65,7 +65,13 @@ it('moves own and shared documents with their roles, locks the old key out, and 
   await shows(named, 'spec 2')
   expect(named.members.list()).toMatchObject([{ id, role: 'admin' }])
   const listed = await listDocuments(phone)
-  expect(listed.map(({ name }) => name).sort()).toEqual(['added', 'invited', 'poll', 'spec', 'unopened'])
+  expect(listed.map(({ name }) => name).sort()).toEqual([
+    'added',
+    'invited',
+    'poll',
+    'spec',
+    'unopened',
+  ])
   for (const [theirs, role] of [
     [invited, 'read'],
     [added, 'write'],
@@ -73,13 +79,15 @@ it('moves own and shared documents with their roles, locks the old key out, and 
   ] as const) {
     const ours = await openDocument(phone, theirs.url)
     await write(role === 'read' ? theirs : ours, '!')
-    for (const each of [ours, theirs]) await expect.poll(() => body(each).toString()).toMatch(/^\w+!$/)
+    for (const each of [ours, theirs])
+      await expect.poll(() => body(each).toString()).toMatch(/^\w+!$/)
     expect(ours.role).toBe(role)
     expect(theirs.members.list().map((member) => member.id)).toEqual([bob.id, id])
   }
-  expect((await openDocument(phone, 'added')).url, "a share's name is not one of the user's own").not.toBe(
-    added.url,
-  )
+  expect(
+    (await openDocument(phone, 'added')).url,
+    "a share's name is not one of the user's own",
+  ).not.toBe(added.url)
 
   const thief = await rawSocket(edge.url, stolen, { token: await createToken(TOKEN_SECRET, {}) })
   await expect.poll(() => thief.frames('denied')).toHaveLength(1)
@@ -107,7 +115,9 @@ it('another device asks for the new secret, and keeps its unsent edits and the d
   await offline.close()
 
   const { id } = await replace(laptop)
-  expect(await closeCodeOf(await openUser(edge.url, ada, 2, { version: 2 }))).toBe('identity-replaced')
+  expect(await closeCodeOf(await openUser(edge.url, ada, 2, { version: 2 }))).toBe(
+    'identity-replaced',
+  )
   const back = await openUser(edge.url, ada, 2, { version: 2 })
   expect(back.id).toBe(id)
   await openDocument(back, 'spec')
@@ -154,9 +164,9 @@ it('refuses the old secret, and lets a user who has lost it start afresh only ex
   const laptop = await openUser(edge.url, ada)
   const { url } = await create(laptop, 'spec')
   expect(await codeOf(replace(laptop, 1))).toBe('secret-failed')
-  await expect(replaceIdentity(laptop, { secret: () => secretOf(ada, 2) } as never)).rejects.toThrow(
-    'moveDocuments',
-  )
+  await expect(
+    replaceIdentity(laptop, { secret: () => secretOf(ada, 2) } as never),
+  ).rejects.toThrow('moveDocuments')
   expect(await codeOf(openUser(edge.url, ada, 2, { version: 2 }))).toBe('identity-conflict')
   const fresh = await openUser(edge.url, ada, 2, { version: 2, replace: { identity: true } })
   expect((await create(fresh, 'spec')).url).not.toBe(url)

@@ -20,7 +20,12 @@ it('opens an envelope only for the member, the role and the place in the roster 
   const opens = async (changes: Partial<RosterSlot>) =>
     (await openEpochs(suite, bob.roster, { ...slot, ...changes }, bob.self)).length > 0
   const elsewhere = { ...slot.envelope, previous: bob.roster.hashAt(1) }
-  const results = [{}, { role: 'write' as const }, { id: ada.self.id }, { envelope: elsewhere }].map(opens)
+  const results = [
+    {},
+    { role: 'write' as const },
+    { id: ada.self.id },
+    { envelope: elsewhere },
+  ].map(opens)
   expect(await Promise.all(results)).toEqual([true, false, false, false])
 })
 
@@ -34,8 +39,16 @@ it('refuses a replacement in which another member has exchanged the envelope, or
     entry.previous,
   )
   const proof = entry.body.subarray(-SIZES.signature)
-  const exchanged = concat([entry.body.subarray(0, -KEY_ENVELOPE_BYTES - proof.length), envelope, proof])
-  const entries = [entry, await bob.sign('replace', exchanged), await eve.sign('replace', entry.body)]
+  const exchanged = concat([
+    entry.body.subarray(0, -KEY_ENVELOPE_BYTES - proof.length),
+    envelope,
+    proof,
+  ])
+  const entries = [
+    entry,
+    await bob.sign('replace', exchanged),
+    await eve.sign('replace', entry.body),
+  ]
   const changes = await Promise.all(entries.map((each) => ada.signatures.verifyChange(each)))
   expect(changes.map(Boolean)).toEqual([true, false, false])
 })
@@ -55,7 +68,11 @@ it("a reader cannot reuse a writer's signature and MAC for other text", async ()
   const frame = await adasKeys.sealLive(update, true)
   const [signature, nonce] = [frame.subarray(0, 65), frame.slice(65, 65 + SIZES.nonce)]
   const reuse = async (text: Uint8Array) => {
-    const forged = concat([signature, await bobsKeys.seal('live', text, nonce), frame.subarray(-SIZES.tag)])
+    const forged = concat([
+      signature,
+      await bobsKeys.seal('live', text, nonce),
+      frame.subarray(-SIZES.tag),
+    ])
     return [await adasKeys.openLive(forged), await bobsKeys.openLive(forged)]
   }
   expect(await reuse(update)).toEqual([update, update])

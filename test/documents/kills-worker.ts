@@ -1,4 +1,5 @@
-// The client of one tab. It edits a document. Whenever `saved` says that the edits are stored, it logs a claim that lists those edits.
+// The client of one tab. It edits a document. Whenever `saved` says that the edits are stored, it
+// logs a claim that lists those edits.
 
 export interface Claim {
   readonly saved: 'device' | 'edge'
@@ -14,7 +15,10 @@ export interface Typing {
 /** A stand-in for the page, since a worker has no page that could be hidden. */
 const page = Object.assign(new EventTarget(), { hidden: false })
 
-/** Opens the document and posts the edits that were stored on the device, before the edge or another tab can add more. */
+/**
+ * Opens the document and posts the edits that were stored on the device, before the edge or another
+ * tab can add more.
+ */
 async function open(edge: string, name: string, password: string): Promise<void> {
   Object.assign(globalThis, { document: page })
   const { connect } = await import('../../client/index.ts')

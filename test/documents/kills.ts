@@ -1,11 +1,12 @@
-// Kills tabs and the edge while two tabs on one device edit a document. Every edit that `saved` reported as
-// stored must really be stored there.
+// Kills tabs and the edge while two tabs on one device edit a document. Every edit that `saved`
+// reported as stored must really be stored there.
 //
-// Syncing would repair a loss before it could be detected. So a new tab reports what it loaded from the
-// device, and a new client reads from the edge while the tabs are disconnected.
+// Syncing would repair a loss before it could be detected. So a new tab reports what it loaded from
+// the device, and a new client reads from the edge while the tabs are disconnected.
 //
-// Starting a renderer process costs over a second of CPU time, so each tab runs its client in a worker and
-// most kills terminate only the worker. Like a crashed page, a terminated worker runs no more code.
+// Starting a renderer process costs over a second of CPU time, so each tab runs its client in a
+// worker and most kills terminate only the worker. Like a crashed page, a terminated worker runs no
+// more code.
 
 import { EventEmitter, once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -31,7 +32,10 @@ const CRASH_SHARE = 0.1
 const TYPING_MS = 800
 /** This timeout is longer than the five-second interval between two log entries. */
 const CLAIM_TIMEOUT_MS = 7_000
-/** Number of parallel runs, each with its own edge and device. One run can use the CPU while another waits. */
+/**
+ * Number of parallel runs, each with its own edge and device. One run can use the CPU while another
+ * waits.
+ */
 const LANES = 2
 
 interface Stage {
@@ -58,7 +62,10 @@ class KilledDocument {
 
   async openTab(page?: Page): Promise<void> {
     const tab = page ?? (await this.#stage.device.newPage())
-    tab.on('console', (message) => message.type() === 'info' && this.#record(JSON.parse(message.text())))
+    tab.on(
+      'console',
+      (message) => message.type() === 'info' && this.#record(JSON.parse(message.text())),
+    )
     await tab.goto(this.#stage.pageUrl)
     await this.#startClient(tab)
   }
@@ -76,7 +83,8 @@ class KilledDocument {
   }
 
   /**
-   * Half of the kills happen right after a tab reports its edits as saved, because that is most likely to expose a premature report.
+   * Half of the kills happen right after a tab reports its edits as saved, because that is most
+   * likely to expose a premature report.
    */
   async typeAndKill(victim: (typeof VICTIMS)[number]): Promise<void> {
     const { browser, edge, line, random } = this.#stage
@@ -125,7 +133,8 @@ class KilledDocument {
 
   #compare(place: Claim['saved'], expected: readonly string[], found: readonly string[]): void {
     const lost = expected.filter((edit) => !found.includes(edit)).length
-    if (lost > 0) this.#stage.faults.push(`the ${place} lacks ${lost} of ${expected.length} saved edits`)
+    if (lost > 0)
+      this.#stage.faults.push(`the ${place} lacks ${lost} of ${expected.length} saved edits`)
   }
 }
 
@@ -133,7 +142,9 @@ export const kills: LongRun = {
   size: 1_000,
   async run(size, { seed, print }) {
     await using stack = new AsyncDisposableStack()
-    const browser = stack.adopt(await TestBrowser.launch({ webrtcBlocked: true }), (each) => each.close())
+    const browser = stack.adopt(await TestBrowser.launch({ webrtcBlocked: true }), (each) =>
+      each.close(),
+    )
     const { url: pageUrl } = stack.use(
       await servePage('test/documents/kills-worker.ts', [cheapNodeIdsBundled]),
     )
@@ -155,7 +166,15 @@ export const kills: LongRun = {
       while (started < size) {
         const first = await browser.emptyPage()
         const device = first.context()
-        const document = new KilledDocument({ edge, line, browser, device, pageUrl, random, faults })
+        const document = new KilledDocument({
+          edge,
+          line,
+          browser,
+          device,
+          pageUrl,
+          random,
+          faults,
+        })
         await document.openTab(first)
         await document.openTab()
         for (let kill = 0; kill < KILLS_PER_DOCUMENT && started < size; kill++) {

@@ -1,11 +1,17 @@
-// Tests joining a document, refused and discarded edits, and deletion, with logged-in users and a real closed edge.
+// Tests joining a document, refused and discarded edits, and deletion, with logged-in users and a
+// real closed edge.
 
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import * as Y from 'yjs'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { syncClosedDocuments } from '../../client/documents/catalogue.ts'
 import { type DocumentUrl, parseUrl, urlAccess } from '../../client/documents/document-access.ts'
-import { listDocuments, openDocument, type Role, type SharedDocument } from '../../client/documents/index.ts'
+import {
+  listDocuments,
+  openDocument,
+  type Role,
+  type SharedDocument,
+} from '../../client/documents/index.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
 import { PeerSync } from '../../client/documents/peer-sync.ts'
 import type { Waypost } from '../../client/index.ts'
@@ -30,12 +36,15 @@ const rowsOf = async (waypost: Waypost, { id }: SharedDocument) =>
   (await hostOf(waypost, 'documents').storage.list('')).filter(
     ([key]) => key.includes(id) && !/^(deleted|opened)/.test(key),
   )
-const syncClosed = (waypost: Waypost) => syncClosedDocuments(OpenDocuments.of(hostOf(waypost, 'documents')))
+const syncClosed = (waypost: Waypost) =>
+  syncClosedDocuments(OpenDocuments.of(hostOf(waypost, 'documents')))
 
 async function share(role: Role) {
   const [adaId, bobId] = [newUser('ada'), newUser('bob')]
   const [ada, bob] = await Promise.all([open(adaId), open(bobId)])
-  const board = await openDocument(ada, 'board', { initial: (doc) => body({ doc }).insert(0, 'plan') })
+  const board = await openDocument(ada, 'board', {
+    initial: (doc) => body({ doc }).insert(0, 'plan'),
+  })
   await saved(board)
   const copy = await openDocument(bob, await board.members.invite(role))
   await shows(copy, 'plan')
@@ -101,7 +110,11 @@ it('only an admin whose token may write can delete a document, and its only memb
 
 it('a deletion reaches open and closed copies, shares and invitations, and the name', async () => {
   const { adaId, ada, bob, board, copy } = await share('write')
-  const [phone, cy, dee] = await Promise.all([open(adaId, 2), open(newUser('cy')), open(newUser('dee'))])
+  const [phone, cy, dee] = await Promise.all([
+    open(adaId, 2),
+    open(newUser('cy')),
+    open(newUser('dee')),
+  ])
   for (const { id } of [cy, dee]) await board.members.add(id, 'write')
   for (const each of [phone, cy]) await (await openDocument(each, board.url)).close()
   const invitation = await board.members.invite('read')
@@ -118,7 +131,8 @@ it('a deletion reaches open and closed copies, shares and invitations, and the n
 
   const tablet = await open(adaId, 3)
   await closes(await openDocument(tablet, 'board'), 'deleted')
-  for (const each of [ada, phone, tablet]) expect(await codeOf(openDocument(each, 'board'))).toBe('deleted')
+  for (const each of [ada, phone, tablet])
+    expect(await codeOf(openDocument(each, 'board'))).toBe('deleted')
 })
 
 it('a new device keeps what it wrote under a deleted name until it discards it', async () => {
@@ -202,7 +216,9 @@ it("an invitation brings the document's name, and other URLs fail with their rea
   await copy.close()
   const invitation = await (await openDocument(bob, board.url)).members.invite('read')
   const cy = await open(newUser('cy'))
-  await expect(openDocument(cy, board.url)).rejects.toThrow('this user is not a member of the document')
+  await expect(openDocument(cy, board.url)).rejects.toThrow(
+    'this user is not a member of the document',
+  )
   expect(await codeOf(openDocument(cy, invitation.slice(0, -20)))).toBe('invalid-url')
   await openDocument(cy, invitation)
   for (const each of [bob, cy]) await expect.poll(() => names(each)).toEqual(['board'])

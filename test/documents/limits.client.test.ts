@@ -1,4 +1,5 @@
-// Tests that an open edge deletes idle documents, and that it decodes document ids in URLs correctly.
+// Tests that an open edge deletes idle documents, and that it decodes document ids in URLs
+// correctly.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
@@ -23,7 +24,11 @@ afterAll(() => edge.stop())
 /** Opens a socket as a non-member, and sends a frame that the log refuses as `unexpected`. */
 async function visit(id: Uint8Array) {
   const self = { accessKey: new Uint8Array(32) }
-  const { closed, frames } = await rawSocket(edge.url, { id, self }, { messages: [documentFrame('left')] })
+  const { closed, frames } = await rawSocket(
+    edge.url,
+    { id, self },
+    { messages: [documentFrame('left')] },
+  )
   return { reason: await closed, rosterVersion: frames('denied')[0]?.number }
 }
 
@@ -45,15 +50,24 @@ it('the log server verifies entries against the document id even if the id is pe
   const ada = await openDocument(waypost, 'spelling')
   await synced(ada)
   const access = await accessOf(waypost, ada.url)
-  const path = toBase64url(access.id).replace(/./, (letter) => `%${letter.charCodeAt(0).toString(16)}`)
+  const path = toBase64url(access.id).replace(
+    /./,
+    (letter) => `%${letter.charCodeAt(0).toString(16)}`,
+  )
   const { socket, frames, firstPage } = await rawSocket(edge.url, access, { path })
   const fields = { kind: 'leave', schema: 0, version: 1, signer: 0, body: NO_BYTES } as const
-  const signatures = new EntrySignatures(hostOf(waypost, 'documents').suite, NO_BYTES, new DocumentRoster())
+  const signatures = new EntrySignatures(
+    hostOf(waypost, 'documents').suite,
+    NO_BYTES,
+    new DocumentRoster(),
+  )
   const entry = await signatures.sign(access.self.key, {
     ...fields,
     previous: (await firstPage()).rosterHash,
   })
   socket.send(documentFrame('append', 0, encodeLogEntry(entry)))
-  await expect.poll(() => frames('result').map(({ number }) => RESULTS[number])).toEqual(['not-allowed'])
+  await expect
+    .poll(() => frames('result').map(({ number }) => RESULTS[number]))
+    .toEqual(['not-allowed'])
   socket.close()
 })

@@ -1,4 +1,5 @@
-// The members of one document, with the real algorithms and fixed randomness. They pass roster entries to each other without an edge.
+// The members of one document, with the real algorithms and fixed randomness. They pass roster
+// entries to each other without an edge.
 
 import { memoryStorage } from '../../client/core/identity/memory-storage.ts'
 import { DeviceLog } from '../../client/documents/device-log.ts'
@@ -51,7 +52,8 @@ export class Members {
 
   async publish(entry: LogEntry | undefined): Promise<void> {
     for (const member of this.#all)
-      if (!entry || !(await member.add([encodeLogEntry(entry)]))) throw new Error('the entry was refused')
+      if (!entry || !(await member.add([encodeLogEntry(entry)])))
+        throw new Error('the entry was refused')
   }
 
   #newKeys() {

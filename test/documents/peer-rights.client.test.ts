@@ -1,5 +1,5 @@
-// Peer-to-peer sync must not let a peer do anything that the edge would forbid. The peers have direct links, and reach the edge
-// through a proxy that the tests switch off.
+// Peer-to-peer sync must not let a peer do anything that the edge would forbid. The peers have
+// direct links, and reach the edge through a proxy that the tests switch off.
 
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
@@ -17,12 +17,18 @@ const password = 'correct horse'
 let edges: Record<'open' | 'closed', LocalEdge>
 
 beforeAll(async () => {
-  const [open, closed] = await Promise.all([LocalEdge.start(), LocalEdge.start({ vars: { TOKEN_SECRET } })])
+  const [open, closed] = await Promise.all([
+    LocalEdge.start(),
+    LocalEdge.start({ vars: { TOKEN_SECRET } }),
+  ])
   edges = { open, closed }
 })
 afterAll(() => Promise.all(Object.values(edges).map((edge) => edge.stop())))
 
-/** Connects peers that share a room of the application, and resolves when each has a direct link to all others. */
+/**
+ * Connects peers that share a room of the application, and resolves when each has a direct link to
+ * all others.
+ */
 async function classroom<const Users extends NodeOptions[]>(edge: LocalEdge, ...users: Users) {
   const proxy = await FlakyProxy.before(Number(new URL(edge.url).port))
   const name = newRoom()
@@ -41,7 +47,10 @@ async function classroom<const Users extends NodeOptions[]>(edge: LocalEdge, ...
   return { proxy, name, peers: peers as { [Index in keyof Users]: Waypost } }
 }
 
-/** Resolves once each of these peers has seen the others in the hidden room of the document. Call it before they open the document. */
+/**
+ * Resolves once each of these peers has seen the others in the hidden room of the document. Call it
+ * before they open the document.
+ */
 function meeting(...peers: Waypost[]): Promise<void> {
   const joins = peers.map((peer) => vi.spyOn(hostOf(peer, 'documents').links, 'joinRoom'))
   const sees = (index: number, { id }: Waypost) =>
@@ -60,12 +69,19 @@ async function loseEdge(proxy: FlakyProxy, ...documents: SharedDocument[]): Prom
   await expect.poll(() => documents.some((document) => document.synced)).toBe(false)
 }
 
-/** Makes two peers edit in turn. Links preserve message order, so once the last edit is visible, all earlier messages have been handled. */
+/**
+ * Makes two peers edit in turn. Links preserve message order, so once the last edit is visible, all
+ * earlier messages have been handled.
+ */
 async function takeTurns(first: SharedDocument, second: SharedDocument, watcher: SharedDocument) {
   body(first).insert(0, '2')
-  await expect.poll(() => [text(second), text(watcher)].every((each) => each.includes('2'))).toBe(true)
+  await expect
+    .poll(() => [text(second), text(watcher)].every((each) => each.includes('2')))
+    .toBe(true)
   body(second).insert(0, '1')
-  await expect.poll(() => [text(first), text(watcher)].every((each) => each.includes('1'))).toBe(true)
+  await expect
+    .poll(() => [text(first), text(watcher)].every((each) => each.includes('1')))
+    .toBe(true)
 }
 
 it('peers ignore edits sent without the `send` right, and awareness sent without the `presence` right', async () => {
@@ -77,7 +93,8 @@ it('peers ignore edits sent without the `send` right, and awareness sent without
   )
   const met = meeting(...peers)
   const open = (peer: Waypost) => openDocument(peer, name, { password })
-  // The pupil is not allowed to create the document. If the pupil reached the edge first, it would wait 30 seconds before retrying.
+  // The pupil is not allowed to create the document. If the pupil reached the edge first, it would
+  // wait 30 seconds before retrying.
   const teacher = await open(peers[0])
   await synced(teacher)
   const [pupil, author] = await Promise.all([open(peers[1]), open(peers[2])])
@@ -129,13 +146,20 @@ it('peers enforce a token that makes one document read-only, and stop syncing wi
     withAccess({}),
     withAccess({}),
     restricted((id) => ({ readOnly: [id] })),
-    restricted((id) => ({ documents: isRevoked ? [] : [id], expiresAt: new Date(Date.now() + 2_000) })),
+    restricted((id) => ({
+      documents: isRevoked ? [] : [id],
+      expiresAt: new Date(Date.now() + 2_000),
+    })),
   )
   const met = meeting(...peers)
   const open = (peer: Waypost) => openDocument(peer, name, { password })
   const teacher = await open(peers[0])
   await synced(teacher)
-  const [author, reader, revoked] = await Promise.all([open(peers[1]), open(peers[2]), open(peers[3])])
+  const [author, reader, revoked] = await Promise.all([
+    open(peers[1]),
+    open(peers[2]),
+    open(peers[3]),
+  ])
   await met
   const room = vi.mocked(hostOf(peers[0], 'documents').links.joinRoom).mock.results[0]?.value
   isRevoked = true

@@ -1,12 +1,32 @@
-// Generates the log of three people who edit one Yjs document at random, often without seeing each other's edits.
+// Generates the log of three people who edit one Yjs document at random, often without seeing each
+// other's edits.
 
 import * as Y from 'yjs'
 import { seeded } from '../support/seeded-random.ts'
 
-/** Values that JavaScript engines could encode differently, such as split surrogates, a byte order mark and unusual numbers. */
+/**
+ * Values that JavaScript engines could encode differently, such as split surrogates, a byte order
+ * mark and unusual numbers.
+ */
 const WORDS = ['a', 'word ', 'ü', '日本', '😀', '\ud83d', '\ufeff', '\n']
-const VALUES = [0.1, -0, 1e21, 2 ** 40, NaN, null, true, 'text', { b: 1, 2: [3], a: {} }, Uint8Array.of(1, 2)]
-const FORMATS = [{ bold: true }, { bold: null }, { italic: true }, { link: { href: '/a', at: 0.1 } }]
+const VALUES = [
+  0.1,
+  -0,
+  1e21,
+  2 ** 40,
+  NaN,
+  null,
+  true,
+  'text',
+  { b: 1, 2: [3], a: {} },
+  Uint8Array.of(1, 2),
+]
+const FORMATS = [
+  { bold: true },
+  { bold: null },
+  { italic: true },
+  { link: { href: '/a', at: 0.1 } },
+]
 
 type Below = (limit: number) => number
 
@@ -42,7 +62,8 @@ function editMap(map: Y.Map<unknown>, below: Below): void {
   if (below(6) === 0) map.delete(key)
   else if (value instanceof Y.Text) editText(value, below)
   else if (value instanceof Y.Array) value.insert(below(value.length + 1), [oneOf(below, VALUES)])
-  else map.set(key, oneOf<unknown>(below, [new Y.Text('nested'), new Y.Array(), oneOf(below, VALUES)]))
+  else
+    map.set(key, oneOf<unknown>(below, [new Y.Text('nested'), new Y.Array(), oneOf(below, VALUES)]))
 }
 
 function newWriter(clientID: number) {
@@ -62,7 +83,10 @@ function newWriter(clientID: number) {
   return { doc, unsaved, edit, entriesRead: 0 }
 }
 
-/** Writers also receive live edits, so an entry can depend on a later entry, or on an edit that is never saved. */
+/**
+ * Writers also receive live edits, so an entry can depend on a later entry, or on an edit that is
+ * never saved.
+ */
 export function randomHistory(seed: number, steps = 400): Uint8Array[] {
   const random = seeded(seed)
   const below: Below = (limit) => Math.floor(random() * limit)
@@ -71,7 +95,8 @@ export function randomHistory(seed: number, steps = 400): Uint8Array[] {
   for (let step = 0; step < steps; step++) {
     const writer = oneOf(below, writers)
     writer.edit(below)
-    if (below(4) === 0 && writer.unsaved.length > 0) log.push(Y.mergeUpdates(writer.unsaved.splice(0)))
+    if (below(4) === 0 && writer.unsaved.length > 0)
+      log.push(Y.mergeUpdates(writer.unsaved.splice(0)))
     if (below(8) === 0) {
       for (const entry of log.slice(writer.entriesRead)) Y.applyUpdate(writer.doc, entry, 'log')
       writer.entriesRead = log.length

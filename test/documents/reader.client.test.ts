@@ -1,5 +1,5 @@
-// Checks that the format specification is correct and complete, by having the independent program in reader/
-// read documents that the client wrote.
+// Checks that the format specification is correct and complete, by having the independent program
+// in reader/ read documents that the client wrote.
 
 import { execFile } from 'node:child_process'
 import { globSync, readFileSync } from 'node:fs'
@@ -25,7 +25,11 @@ beforeAll(async () => {
 afterAll(() => edge?.stop())
 
 async function runReader(...args: string[]) {
-  const { stdout } = await promisify(execFile)(process.execPath, [join(FOLDER, 'main.ts'), edge.url, ...args])
+  const { stdout } = await promisify(execFile)(process.execPath, [
+    join(FOLDER, 'main.ts'),
+    edge.url,
+    ...args,
+  ])
   return JSON.parse(stdout)
 }
 
@@ -46,7 +50,9 @@ it('the independent reader can read the checkpoint of a password-protected docum
   await append(ada, 'one')
   await shows(bob, 'one')
   await append(bob, ' two')
-  await expect.poll(() => runReader('plän', 'ﬁve')).toMatchObject({ roster: 1, votes: 2, body: 'one two' })
+  await expect
+    .poll(() => runReader('plän', 'ﬁve'))
+    .toMatchObject({ roster: 1, votes: 2, body: 'one two' })
 })
 
 it('the independent reader joins by invitation, reads across a key rotation, and rejects forged data', async () => {
@@ -72,15 +78,16 @@ it('the independent reader joins by invitation, reads across a key rotation, and
   const { roster, log, blobs } = stored
   expect(reading({})()).toHaveLength(3)
   expect(log[1]?.signature, 'the next signature covers this entry').toHaveLength(0)
-  for (const index of log.keys()) expect(reading({ log: forged(log, index) })).toThrow('wrong signature')
+  for (const index of log.keys())
+    expect(reading({ log: forged(log, index) })).toThrow('wrong signature')
   expect(reading({ log: log.toReversed() })).toThrow(/out of order|wrong signature/)
   expect(reading({ log: [...log, log[0] as Entry] })).toThrow('out of order')
   expect(reading({ roster: forged(roster, 2) })).toThrow('wrong signature')
   expect(reading({ roster: roster.toSpliced(4, 1) })).toThrow('out of order')
   expect(reading({ id: Buffer.alloc(32) })).toThrow('another document')
-  expect(reading({ blobs: new Map([...blobs].map(([hash, blob]) => [hash, blob.subarray(1)])) })).toThrow(
-    'wrong hash',
-  )
+  expect(
+    reading({ blobs: new Map([...blobs].map(([hash, blob]) => [hash, blob.subarray(1)])) }),
+  ).toThrow('wrong hash')
 })
 
 it('the independent reader follows a writer who has replaced its key', async () => {
@@ -88,10 +95,19 @@ it('the independent reader follows a writer who has replaced its key', async () 
   const ada = await openDocument(await openClient(edge.url), 'notes')
   const [old, next] = [await openClient(edge.url), await openClient(edge.url)]
   await append(await openDocument(old, await ada.members.invite('write')), 'old')
-  const access = { ...(await accessOf(next, ada.url)), former: [(await accessOf(old, ada.url)).self] }
+  const access = {
+    ...(await accessOf(next, ada.url)),
+    former: [(await accessOf(old, ada.url)).self],
+  }
   const documents = OpenDocuments.of(hostOf(next, 'documents'))
-  const moved = await documents.connect(access, await documents.load(access, { doc: new Y.Doc(), schema: 0 }))
+  const moved = await documents.connect(
+    access,
+    await documents.load(access, { doc: new Y.Doc(), schema: 0 }),
+  )
   body(moved).insert(3, ', new')
   await expect.poll(() => moved.saved).toBe('edge')
-  expect(await runReader(await ada.members.invite('read'))).toMatchObject({ roster: 7, body: 'old, new' })
+  expect(await runReader(await ada.members.invite('read'))).toMatchObject({
+    roster: 7,
+    body: 'old, new',
+  })
 })

@@ -1,12 +1,13 @@
-// Tests how documents recover when the token endpoint fails or refuses a request, and that calls respect their timeouts.
+// Tests how documents recover when the token endpoint fails or refuses a request, and that calls
+// respect their timeouts.
 
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
-import { failImportsOf } from '../support/failing-import.ts'
 import { clientOf } from '../../client/core/client.ts'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { listDocuments, openDocument } from '../../client/documents/index.ts'
 import { DOCUMENT_RETRY_MS } from '../../protocol/documents/limits.ts'
 import { codeOf, openClient } from '../support/clients.ts'
+import { failImportsOf } from '../support/failing-import.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { CLOSED, TokenEndpoint, withAccess } from '../support/tokens.ts'
 import { synced } from './helpers.ts'
@@ -20,7 +21,10 @@ afterAll(() => edge.stop())
 
 it('a document starts syncing once a token endpoint that failed at first has recovered', async () => {
   const endpoint = new TokenEndpoint(502)
-  const document = await openDocument(await openClient(edge.url, { token: endpoint.token }), 'notes')
+  const document = await openDocument(
+    await openClient(edge.url, { token: endpoint.token }),
+    'notes',
+  )
   await expect.poll(() => endpoint.requests).toBeGreaterThan(1)
   expect(document.error?.code).toBeUndefined()
   await expect(document.members.invite('read', { timeoutMs: 50 })).rejects.toMatchObject({
@@ -36,7 +40,10 @@ it('a document reports a refusal from token() once, and only retries when it is 
   const waypost = await openClient(edge.url, { token: endpoint.token })
   const document = await openDocument(waypost, 'notes')
   await expect.poll(() => document.error?.code).toBe('not-allowed')
-  expect(document.error).toMatchObject({ code: 'not-allowed', message: expect.stringContaining('403') })
+  expect(document.error).toMatchObject({
+    code: 'not-allowed',
+    message: expect.stringContaining('403'),
+  })
   await expect(document.members.invite('read')).rejects.toMatchObject({
     code: 'closed',
     cause: document.error,
@@ -53,11 +60,16 @@ it('a document reports a refusal from token() once, and only retries when it is 
 it('a document reports why the edge refused it, and does not retry', async () => {
   const timers = vi.spyOn(globalThis, 'setTimeout')
   onTestFinished(() => timers.mockRestore())
-  const document = await openDocument(await openClient(edge.url, withAccess({ rights: ['mail'] })), 'notes')
+  const document = await openDocument(
+    await openClient(edge.url, withAccess({ rights: ['mail'] })),
+    'notes',
+  )
   timers.mockClear()
   await expect.poll(() => document.error?.code).toBe('not-allowed')
   expect(document.error?.message).toContain("right 'join'")
-  expect(timers.mock.calls.filter(([, ms = 0]) => Math.abs(ms - DOCUMENT_RETRY_MS) < 1_000)).toEqual([])
+  expect(
+    timers.mock.calls.filter(([, ms = 0]) => Math.abs(ms - DOCUMENT_RETRY_MS) < 1_000),
+  ).toEqual([])
 })
 
 it('a document retries importing its code after a failed load', async () => {

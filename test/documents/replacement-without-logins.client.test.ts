@@ -1,4 +1,5 @@
-// Tests how a member recovers from a stolen key on an open edge, where there are no logins and no user directory.
+// Tests how a member recovers from a stolen key on an open edge, where there are no logins and no
+// user directory.
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { listDocuments, moveDocuments, openDocument } from '../../client/documents/index.ts'
 import { replaceIdentity } from '../../client/users/api.ts'

@@ -18,7 +18,11 @@ import {
   parseLogEntry,
 } from '../../protocol/documents/entry.ts'
 import { documentFrame, RESULTS } from '../../protocol/documents/frames.ts'
-import { KEY_ENVELOPE_BYTES, REPLACEMENTS_MAX, type RosterSlot } from '../../protocol/documents/roster.ts'
+import {
+  KEY_ENVELOPE_BYTES,
+  REPLACEMENTS_MAX,
+  type RosterSlot,
+} from '../../protocol/documents/roster.ts'
 import { link, SimulatedDevice, type SimulatedTab } from './simulation/device.ts'
 import { SimulatedDocument } from './simulation/document.ts'
 
@@ -36,7 +40,11 @@ async function create(role: DocumentRole) {
 
 /** Opens the document with new keys, on a device that also has the keys of `old`. */
 async function replace(document: SimulatedDocument, old: SimulatedDevice, self?: MemberKeys) {
-  const access = { id: old.access.id, self: self ?? (await newKeys(document)), former: [old.access.self] }
+  const access = {
+    id: old.access.id,
+    self: self ?? (await newKeys(document)),
+    former: [old.access.self],
+  }
   const device = new SimulatedDevice(document, `${old.name}+`, access)
   await device.openTab()
   await document.pass(10_000)
@@ -60,8 +68,14 @@ it.each(['read', 'write', 'admin'] as const)(
     expect(replicaOf(bob).log.problem).toBe('refused')
     expect(roster.epoch).toBe(1)
     const opened = await openEpochs(document.suite, roster, oldSlot, bob.access.self)
-    expect(opened, 'the old key has no keys for the new epoch, even with help from the edge').toHaveLength(1)
-    expect(replicaOf(await replace(document, bob)).membership.slot, 'a thief comes too late').toBeUndefined()
+    expect(
+      opened,
+      'the old key has no keys for the new epoch, even with help from the edge',
+    ).toHaveLength(1)
+    expect(
+      replicaOf(await replace(document, bob)).membership.slot,
+      'a thief comes too late',
+    ).toBeUndefined()
     expect(bodyOf(await document.admit('cy', 'read')).toString()).toBe(`${before}b`)
   },
 )
@@ -136,7 +150,10 @@ it("the thief of an admin's key cannot outlast the replacement by putting its ow
   expect([roster.epoch, roster.members.length]).toEqual([1, 3])
   const epochsOf = async (keys: MemberKeys) =>
     (await openEpochs(document.suite, roster, cysSlot(), keys)).length
-  expect({ thief: await epochsOf(thief), cy: await epochsOf(cy.access.self) }).toEqual({ thief: 0, cy: 2 })
+  expect({ thief: await epochsOf(thief), cy: await epochsOf(cy.access.self) }).toEqual({
+    thief: 0,
+    cy: 2,
+  })
 })
 
 it('a reader who replaces its key learns no write key, and can remove nobody', async () => {
@@ -149,7 +166,10 @@ it('a reader who replaces its key learns no write key, and can remove nobody', a
   await ada.openTab()
   await document.pass(10_000)
   expect([roster.epoch, roster.needsNewKeys]).toEqual([1, false])
-  const [readers, admins] = [membership.keys as EpochKeys, replicaOf(ada).membership.keys as EpochKeys]
+  const [readers, admins] = [
+    membership.keys as EpochKeys,
+    replicaOf(ada).membership.keys as EpochKeys,
+  ]
   expect(await readers.openLive(await admins.sealLive(Uint8Array.of(1), true))).toBeDefined()
   expect(await admins.openLive(await readers.sealLive(Uint8Array.of(1), true))).toBeUndefined()
 })
@@ -178,7 +198,9 @@ it('a reader can neither fill the roster nor evade its removal by replacing its 
   expect(replicaOf(current).membership.slot?.role).toBe('read')
   expect(replicaOf(await replace(document, current)).membership.slot).toBeUndefined()
   const admin = replicaOf(ada)
-  document.changeRoster(admin, () => admin.membership.remove(bob.access.self.id, document.world.nowMs))
+  document.changeRoster(admin, () =>
+    admin.membership.remove(bob.access.self.id, document.world.nowMs),
+  )
   await document.pass(10_000)
   expect(roster.members).toHaveLength(1)
 })

@@ -1,4 +1,5 @@
-// Tests the rules of a document's roster one by one, without cryptography. Each member's id and keys are filled with its number.
+// Tests the rules of a document's roster one by one, without cryptography. Each member's id and
+// keys are filled with its number.
 
 import { describe, expect, it } from 'vitest'
 import { concat, WireError, Writer } from '../../protocol/core/base/bytes.ts'
@@ -35,7 +36,12 @@ const PREVIOUS_KEY = new Uint8Array(SIZES.nonce + SIZES.aeadKey + SIZES.tag)
 type Draft = readonly [kind: EntryKind, ...body: Uint8Array[]]
 
 const create = (role: DocumentRole): Draft => ['create', roleByte(role), record(0), ZERO_HASH]
-const add = (member: number, role: DocumentRole): Draft => ['add', roleByte(role), record(member), ENVELOPE]
+const add = (member: number, role: DocumentRole): Draft => [
+  'add',
+  roleByte(role),
+  record(member),
+  ENVELOPE,
+]
 const invite = (member: number, role: DocumentRole): Draft => [
   'invite',
   roleByte(role),
@@ -49,7 +55,14 @@ const LEAVE: Draft = ['leave']
 
 class Roster extends DocumentRoster {
   entry(signer: number, [kind, ...body]: Draft, version = this.version): LogEntry {
-    const fields = { kind, schema: 0, version, signer, previous: this.hashAt(version), body: concat(body) }
+    const fields = {
+      kind,
+      schema: 0,
+      version,
+      signer,
+      previous: this.hashAt(version),
+      body: concat(body),
+    }
     return { ...fields, content: NO_BYTES, signature: NO_BYTES, hash: idOf(1_000 + version) }
   }
 
@@ -68,7 +81,9 @@ class Roster extends DocumentRoster {
   removal(slots: readonly number[], retained: readonly Uint8Array[] = []): Draft {
     const writer = new Writer().u16(slots.length)
     for (const slot of slots) writer.u16(slot)
-    const envelopes = this.active.filter(({ number }) => !slots.includes(number)).map(() => ENVELOPE)
+    const envelopes = this.active
+      .filter(({ number }) => !slots.includes(number))
+      .map(() => ENVELOPE)
     return ['remove', writer.u16(retained.length).done(), ...retained, PREVIOUS_KEY, ...envelopes]
   }
 
@@ -122,7 +137,11 @@ describe('who may change the roster', () => {
     expect(roster.check({ ...entry, version: 3 })).toBeUndefined()
     expect(roster.check({ ...entry, previous: roster.hashAt(3) })).toBeUndefined()
     expect(() => roster.check({ ...entry, body: ZERO_HASH })).toThrow(WireError)
-    expect([0, 1, 4].map((version) => roster.hashAt(version))).toEqual([ZERO_HASH, idOf(1_000), idOf(1_003)])
+    expect([0, 1, 4].map((version) => roster.hashAt(version))).toEqual([
+      ZERO_HASH,
+      idOf(1_000),
+      idOf(1_003),
+    ])
   })
 
   it("a new member cannot copy another member's access hash", () => {
@@ -143,7 +162,10 @@ describe('invitations and additions', () => {
   })
 
   it('a member can join again only for a higher role', () => {
-    expect([ADMIN, WRITER].map((member) => team().accepts(INVITATION, join(member)))).toEqual([false, false])
+    expect([ADMIN, WRITER].map((member) => team().accepts(INVITATION, join(member)))).toEqual([
+      false,
+      false,
+    ])
     expect(numbers(team().append(INVITATION, join(READER)).active)).toEqual([0, 1, 4])
   })
 
@@ -165,7 +187,12 @@ describe('invitations and additions', () => {
   /** Appends slots directly, because thousands of entries would take too long. */
   const padded = (length: number, until: number) => {
     const roster = team()
-    const filler = { ...(roster.slots[READER] as RosterSlot), id: idOf(99), accessHash: idOf(99), until }
+    const filler = {
+      ...(roster.slots[READER] as RosterSlot),
+      id: idOf(99),
+      accessHash: idOf(99),
+      until,
+    }
     while (roster.slots.length < length) roster.slots.push(filler)
     const drafts = [invite(9, 'read'), add(9, 'read'), add(WRITER, 'read'), replace(9)]
     return drafts.map((draft) => roster.accepts(ADMIN, draft))
@@ -185,7 +212,11 @@ describe('invitations and additions', () => {
 describe('replacing a key', () => {
   it("moves the member's role to a key that is not in use", () => {
     const roster = team().append(WRITER, replace(9))
-    expect(roster.successorOf(roster.slots[WRITER])).toMatchObject({ number: 4, role: 'write', id: idOf(9) })
+    expect(roster.successorOf(roster.slots[WRITER])).toMatchObject({
+      number: 4,
+      role: 'write',
+      id: idOf(9),
+    })
     expect([roster.slots[READER], undefined].map((slot) => roster.successorOf(slot))).toEqual([
       undefined,
       undefined,
@@ -201,9 +232,14 @@ describe('replacing a key', () => {
   })
 
   it('does not hide a member from an admin who knows only its first key', () => {
-    const roster = team().append(WRITER, replace(4)).append(4, replace(5)).append(READER, replace(6))
+    const roster = team()
+      .append(WRITER, replace(4))
+      .append(4, replace(5))
+      .append(READER, replace(6))
     roster.append(ADMIN, add(WRITER, 'read'))
-    const followed = [ADMIN, WRITER, READER, 99].map((member) => numbers(roster.follow(idOf(member))))
+    const followed = [ADMIN, WRITER, READER, 99].map((member) =>
+      numbers(roster.follow(idOf(member))),
+    )
     expect(followed).toEqual([[0], [5, 7], [6], []])
   })
 })
@@ -212,7 +248,9 @@ describe('removals', () => {
   it('start an epoch, with an envelope for everyone who stays', () => {
     const roster = team().rotate(WRITER)
     expect(roster.epochs).toEqual([{ since: 0 }, { since: 5, previousKey: PREVIOUS_KEY }])
-    expect([roster.epoch, ...[0, 4, 5, 6].map((version) => roster.epochAt(version))]).toEqual([1, 0, 0, 1, 1])
+    expect([roster.epoch, ...[0, 4, 5, 6].map((version) => roster.epochAt(version))]).toEqual([
+      1, 0, 0, 1, 1,
+    ])
     expect(roster.slots.map(({ envelope }) => envelope?.epoch)).toEqual([1, 0, 1, 1])
     expect(roster.slots[READER]?.envelope?.previous).toEqual(roster.hashAt(4))
     expect(numbers(roster.active)).toEqual([0, 2, 3])
@@ -220,7 +258,8 @@ describe('removals', () => {
 
   it('cannot remove their signer, or nobody without a reason', () => {
     const roster = team()
-    for (const slots of [[ADMIN], []]) expect(roster.accepts(ADMIN, roster.removal(slots))).toBe(false)
+    for (const slots of [[ADMIN], []])
+      expect(roster.accepts(ADMIN, roster.removal(slots))).toBe(false)
   })
 
   it.each([
@@ -237,7 +276,12 @@ describe('removals', () => {
     const isVoid = (signer: number, hash = ZERO_HASH) => roster.isVoid({ signer, hash })
     expect(isVoid(READER)).toBe(false)
     roster.append(ADMIN, roster.removal([WRITER], [idOf(7)]))
-    expect([ADMIN, WRITER, READER, 99].map((signer) => isVoid(signer))).toEqual([false, true, true, false])
+    expect([ADMIN, WRITER, READER, 99].map((signer) => isVoid(signer))).toEqual([
+      false,
+      true,
+      true,
+      false,
+    ])
     expect(isVoid(WRITER, idOf(7))).toBe(false)
   })
 })

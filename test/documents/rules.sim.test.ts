@@ -1,5 +1,5 @@
-// Tests the document rules that only apply after weeks, or when a member is malicious or a device is damaged. The real client and
-// log server run in the simulator.
+// Tests the document rules that only apply after weeks, or when a member is malicious or a device
+// is damaged. The real client and log server run in the simulator.
 
 import { expect, it } from 'vitest'
 import type { Replica } from '../../client/documents/replica.ts'
@@ -29,7 +29,11 @@ async function create(checkpointEntries = 500): Promise<SimulatedDocument> {
 }
 
 /** Types the letters, creating one log entry for each. */
-async function type(document: SimulatedDocument, device: SimulatedDevice, letters: string): Promise<void> {
+async function type(
+  document: SimulatedDocument,
+  device: SimulatedDevice,
+  letters: string,
+): Promise<void> {
   for (const letter of letters) {
     bodyOf(device).insert(bodyOf(device).length, letter)
     await document.settle([device])
@@ -73,7 +77,10 @@ it("the roster refuses a join with another peer's key, a copied access hash, and
   const invitation = await document.invite('write')
   await document.settle([bob])
   const { membership } = replicaOf(bob)
-  const [victim, own] = [await memberKeys(suite, random.bytes(32)), await memberKeys(suite, random.bytes(32))]
+  const [victim, own] = [
+    await memberKeys(suite, random.bytes(32)),
+    await memberKeys(suite, random.bytes(32)),
+  ]
   const join = async (named: typeof own, accessKey = own.accessKey) => {
     const record = await memberRecord(suite, { ...named, accessKey })
     const envelope = new Uint8Array(KEY_ENVELOPE_BYTES)
@@ -82,9 +89,9 @@ it("the roster refuses a join with another peer's key, a copied access hash, and
     return membership.sign('join', body, { signer: invitation })
   }
   const removal = await replicaOf(owner).membership.remove(invitation.id, 0)
-  expect(await isAccepted(document, bob, await membership.sign('remove', (removal as LogEntry).body))).toBe(
-    false,
-  )
+  expect(
+    await isAccepted(document, bob, await membership.sign('remove', (removal as LogEntry).body)),
+  ).toBe(false)
   expect(await isAccepted(document, bob, await join(victim))).toBe(false)
   expect(await isAccepted(document, bob, await join(own, owner.access.self.accessKey))).toBe(false)
   expect(await isAccepted(document, bob, await join(own))).toBe(true)
@@ -104,7 +111,10 @@ it('after a member leaves, the next admin to connect rotates the keys, and that 
   expect([roster.epoch, membership.roster.epoch, membership.keys]).toEqual([1, 1, undefined])
 })
 
-/** Makes the admin sign Bob's removal, but delays sending it until the edge has acknowledged the letters that Bob types. */
+/**
+ * Makes the admin sign Bob's removal, but delays sending it until the edge has acknowledged the
+ * letters that Bob types.
+ */
 async function crossRemoval(document: SimulatedDocument, bob: SimulatedDevice, letters: string) {
   const admin = replicaOf(document.owner)
   const typed = Promise.withResolvers<void>()
@@ -139,8 +149,15 @@ it('a writer that appends constantly cannot delay its removal', async () => {
   const mallory = await document.admit('mallory', 'write')
   const { membership, log } = replicaOf(mallory)
   for (let step = 0; step < 200; step++) {
-    log.send(documentFrame('append', 0, encodeLogEntry(await membership.sign('edit', Uint8Array.of(step)))))
-    if (step === 50) document.changeRoster(admin, () => admin.membership.remove(mallory.access.self.id, 0))
+    log.send(
+      documentFrame(
+        'append',
+        0,
+        encodeLogEntry(await membership.sign('edit', Uint8Array.of(step))),
+      ),
+    )
+    if (step === 50)
+      document.changeRoster(admin, () => admin.membership.remove(mallory.access.self.id, 0))
     await document.pass(10)
   }
   expect(document.edge.server.log.roster.epoch).toBe(1)
@@ -176,7 +193,10 @@ it('a malicious writer cannot confirm a checkpoint alone, and two honest members
   await owner.openTab()
   await document.pass(VOTE_TIMEOUT_MS)
   await type(document, owner, 'c')
-  expect([edge.server.log.checkpoint.seq, replicaOf(owner).log.problem]).toEqual([0, 'checkpoint-mismatch'])
+  expect([edge.server.log.checkpoint.seq, replicaOf(owner).log.problem]).toEqual([
+    0,
+    'checkpoint-mismatch',
+  ])
   await bob.openTab()
   await document.pass(5_000)
   expect([edge.server.log.checkpoint.seq, replicaOf(owner).log.problem]).toEqual([2, undefined])
@@ -218,7 +238,10 @@ it('an update with an empty struct is ignored', async () => {
   const { owner } = document
   const { membership, log } = replicaOf(await document.admit('bob', 'write'))
   const append = async (update: Uint8Array) => {
-    const entry = await membership.sign('edit', (await membership.keys?.seal('edit', update)) as Uint8Array)
+    const entry = await membership.sign(
+      'edit',
+      (await membership.keys?.seal('edit', update)) as Uint8Array,
+    )
     log.send(documentFrame('edit', 0, await membership.keys?.sealLive(update, false)))
     log.send(documentFrame('append', 0, encodeLogEntry(entry)))
     await document.pass(2_000)
@@ -246,7 +269,11 @@ it("a document reopens after an edit that breaks Yjs, and removing the edit's au
   second.doc.getText('body').insert(2, 'c')
   await document.pass(10_000)
   const carol = await document.admit('carol', 'read')
-  expect([damaged, second, replicaOf(carol)].map(({ isDamaged }) => isDamaged)).toEqual([true, false, false])
+  expect([damaged, second, replicaOf(carol)].map(({ isDamaged }) => isDamaged)).toEqual([
+    true,
+    false,
+    false,
+  ])
   expect(bodyOf(carol).toString()).toBe('abc')
 })
 
@@ -256,7 +283,9 @@ it('the client reports its internal exceptions as internal errors, rather than b
   const bob = await document.admit('bob', 'write')
   const [bug, listener] = [new TypeError('a bug'), new Error('a listener')]
   const { keys } = replicaOf(bob).membership
-  replicaOf(bob).log.send(documentFrame('awareness', 0, await keys?.seal('awareness', Uint8Array.of(9))))
+  replicaOf(bob).log.send(
+    documentFrame('awareness', 0, await keys?.seal('awareness', Uint8Array.of(9))),
+  )
   await document.pass(1_000)
   replicaOf(owner).presence.awareness.once('change', () => {
     throw listener
@@ -313,7 +342,9 @@ it('a member that is cut off from the edge learns of a removal from a peer, and 
   edge.cut()
   link(document, [tabOf(bob), tabOf(eve)])
   link(document, [tabOf(bob), tabOf(owner)])
-  document.changeRoster(replicaOf(owner), () => replicaOf(owner).membership.remove(eve.access.self.id, 0))
+  document.changeRoster(replicaOf(owner), () =>
+    replicaOf(owner).membership.remove(eve.access.self.id, 0),
+  )
   await document.pass(20_000)
   await type(document, owner, 'a')
   bodyOf(eve).insert(0, 'e')
@@ -350,7 +381,9 @@ it('a deletion leaves only the roster at the edge, and nothing can be appended a
     await edge.server.receive(client, { kind: 'append', number: 0, payload })
   }
   expect(results).toEqual(['not-allowed', 'not-allowed', 'not-allowed'])
-  expect([...edge.rows.values.keys()].filter((key) => !key.startsWith('roster/'))).toEqual(['checkpoint'])
+  expect([...edge.rows.values.keys()].filter((key) => !key.startsWith('roster/'))).toEqual([
+    'checkpoint',
+  ])
   expect(edge.server.log.bytes).toBe(edge.server.log.rosterBytes)
 })
 

@@ -1,4 +1,5 @@
-// Runs a few random schedules, plus every schedule that has ever failed. `npm run test:long -- documents --schedules` runs 100,000.
+// Runs a few random schedules, plus every schedule that has ever failed.
+// `npm run test:long -- documents --schedules` runs 100,000.
 
 import { expect, it } from 'vitest'
 import { playDocumentSchedule } from './simulation/schedule.ts'

@@ -31,7 +31,8 @@ const user = async (name: string) => {
   const userId = newUser(name)
   return { userId, client: await open(userId) }
 }
-const roles = ({ members }: SharedDocument) => members.list().map(({ userId, role }) => [userId, role])
+const roles = ({ members }: SharedDocument) =>
+  members.list().map(({ userId, role }) => [userId, role])
 const summary = (list: ListedDocument[]) => list.map(({ name, sharedBy }) => [name, sharedBy])
 const backgroundSync = (waypost: Waypost) =>
   syncClosedDocuments(OpenDocuments.of(hostOf(waypost, 'documents')))
@@ -85,7 +86,8 @@ it('a user who was offline opens a shared document on a new device, after a key 
   expect(text(own)).toBe('')
 
   // The share is deleted once the catalogue has the document, and its name and sender survive that.
-  const stored = () => listDocuments(phone).then(() => hostOf(phone, 'documents').storage.get('shares'))
+  const stored = () =>
+    listDocuments(phone).then(() => hostOf(phone, 'documents').storage.get('shares'))
   await expect.poll(async () => (await stored())?.length).toBeLessThan(4)
   const tablet = await open(bob.userId, 3)
   expect(summary(await listDocuments(tablet))).toEqual([
@@ -163,7 +165,9 @@ it('adding a member again changes its role, and a demotion changes the keys but 
   await expect(copy.members.add({ userId: cy.userId }, 'write')).rejects.toMatchObject({
     code: 'not-allowed',
   })
-  await expect(openDocument((await user('dan')).client, link)).rejects.toMatchObject({ code: 'not-allowed' })
+  await expect(openDocument((await user('dan')).client, link)).rejects.toMatchObject({
+    code: 'not-allowed',
+  })
   const reader = await openDocument(cy.client, spec.url)
   await shows(reader, 'kept')
 
@@ -174,7 +178,9 @@ it('adding a member again changes its role, and a demotion changes the keys but 
   await expect(spec.members.add({ userId: ada.userId }, 'read')).rejects.toMatchObject({
     code: 'not-allowed',
   })
-  await expect(spec.members.add({ userId: 'nobody' }, 'read')).rejects.toMatchObject({ code: 'user-unknown' })
+  await expect(spec.members.add({ userId: 'nobody' }, 'read')).rejects.toMatchObject({
+    code: 'user-unknown',
+  })
   await expect(spec.members.add(cy.userId, 'read')).rejects.toThrow(TypeError)
 })
 
@@ -188,7 +194,10 @@ it("the edge takes a share only from an admin and for a member, and lets nobody 
   const send = async (method: string, { id }: SharedDocument) => {
     const init = { method, body: method === 'PUT' ? new Uint8Array(1_200) : null }
     return (
-      await hostOf(eve.client, 'documents').edge.fetch(`v1/documents/${id}/shares/${bob.client.id}`, init)
+      await hostOf(eve.client, 'documents').edge.fetch(
+        `v1/documents/${id}/shares/${bob.client.id}`,
+        init,
+      )
     ).status
   }
   expect([await send('PUT', spec), await send('PUT', trap), await send('DELETE', spec)]).toEqual([
@@ -212,7 +221,9 @@ it.each(['at once', 'offline'])(
     const ada = newUser('ada')
     const devices = [await open(ada), await open(ada, 2)]
     if (when === 'offline') await edge.kill()
-    const copies = await Promise.all(devices.map((device) => openDocument(device, 'spec', { initial })))
+    const copies = await Promise.all(
+      devices.map((device) => openDocument(device, 'spec', { initial })),
+    )
     for (const copy of copies) body(copy).insert(4, '!')
     if (when === 'offline') await edge.up()
     for (const copy of copies) await shows(copy, 'plan!!')

@@ -46,7 +46,8 @@ function document(documentId = id) {
     return signatures.sign(key, { ...fields, previous: previous ?? roster.hashAt(version) })
   }
   const accepts = async (entry: LogEntry) => (await signatures.verifyChange(entry)) !== undefined
-  const append = async (entry: LogEntry) => roster.apply(entry, (await signatures.verifyChange(entry))!)
+  const append = async (entry: LogEntry) =>
+    roster.apply(entry, (await signatures.verifyChange(entry))!)
   return { signatures, sign, accepts, append }
 }
 
@@ -57,7 +58,8 @@ const addition = (role: Uint8Array, record: MemberRecord, proof: Uint8Array = NO
   ENVELOPE,
   proof,
 ]
-const invitation = (record: MemberRecord) => addition(READ, record).toSpliced(2, 0, new Uint8Array(4))
+const invitation = (record: MemberRecord) =>
+  addition(READ, record).toSpliced(2, 0, new Uint8Array(4))
 
 /** Ada is the admin in slot 0, Bob is a writer in slot 1, and Eve is a reader in slot 2. */
 const team = document()
@@ -71,7 +73,9 @@ it("accepts a creation only from the peer and with the salt that the document's 
   expect(await accepts(await sign(ada, 0, 'create', creation(ada.record)))).toBe(true)
   expect(await accepts(await sign(eve, 0, 'create', creation(ada.record)))).toBe(false)
   expect(await accepts(await sign(eve, 0, 'create', creation(eve.record)))).toBe(false)
-  expect(await accepts(await sign(eve, 0, 'create', creation({ ...eve.record, id: ada.id })))).toBe(false)
+  expect(await accepts(await sign(eve, 0, 'create', creation({ ...eve.record, id: ada.id })))).toBe(
+    false,
+  )
   expect(await accepts(await sign(ada, 0, 'create', creation(ada.record, ZERO_HASH)))).toBe(false)
   expect(await team.accepts(await team.sign(ada, 0, 'create', creation(ada.record)))).toBe(false)
 })
@@ -103,7 +107,9 @@ it("does not take a cancelled invitation as evidence of an identity's sealing ke
   const previousKey = new Uint8Array(SIZES.nonce + SIZES.aeadKey + SIZES.tag)
   await append(await sign(ada, 0, 'create', creation(ada.record)))
   await append(await sign(ada, 0, 'invite', invitation(forged)))
-  await append(await sign(ada, 0, 'remove', [Uint8Array.of(0, 1, 0, 1, 0, 0), previousKey, ENVELOPE]))
+  await append(
+    await sign(ada, 0, 'remove', [Uint8Array.of(0, 1, 0, 1, 0, 0), previousKey, ENVELOPE]),
+  )
   expect(await accepts(await sign(ada, 0, 'add', addition(READ, forged)))).toBe(false)
   expect(await accepts(await sign(ada, 0, 'add', addition(READ, bob.record, bob.proof)))).toBe(true)
 })
@@ -112,7 +118,9 @@ it("needs a new key's own proof, made for this kind of entry", async () => {
   const { sign, accepts, signatures } = team
   const replaces = async ({ key }: MemberKeys, kind: 'join' | 'replace') =>
     accepts(
-      await sign(bob, 1, 'replace', [await signatures.joinBody(key, kind, 1, newcomer.record, ENVELOPE)]),
+      await sign(bob, 1, 'replace', [
+        await signatures.joinBody(key, kind, 1, newcomer.record, ENVELOPE),
+      ]),
     )
   expect(await replaces(newcomer, 'replace')).toBe(true)
   expect(await replaces(newcomer, 'join')).toBe(false)
@@ -140,10 +148,12 @@ it('lets a signature cover only the earlier entries of the same signer', async (
   const next = await sign(bob, 1, 'edit', [], unsigned.hash)
   expect(await signatures.verify([unsigned, next])).toBe(true)
   expect(await signatures.verify([next, unsigned])).toBe(false)
-  expect(await signatures.verify([unsigned, await sign(ada, 0, 'edit', [], unsigned.hash)])).toBe(false)
-  expect(await signatures.verify([unsigned, { ...next, signature: new Uint8Array(SIZES.signature) }])).toBe(
+  expect(await signatures.verify([unsigned, await sign(ada, 0, 'edit', [], unsigned.hash)])).toBe(
     false,
   )
+  expect(
+    await signatures.verify([unsigned, { ...next, signature: new Uint8Array(SIZES.signature) }]),
+  ).toBe(false)
 })
 
 it("chains each entry's hash into the log's digest", async () => {

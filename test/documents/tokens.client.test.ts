@@ -1,4 +1,5 @@
-// Tokens that restrict documents, with a real edge. peer-rights.client.test.ts covers the same rules between peers.
+// Tokens that restrict documents, with a real edge. peer-rights.client.test.ts covers the same
+// rules between peers.
 
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import * as Y from 'yjs'
@@ -28,7 +29,10 @@ async function client(options: NodeOptions) {
   return waypost
 }
 
-/** An application's server, which issues a short token for the one document that the client asks for. */
+/**
+ * An application's server, which issues a short token for the one document that the client asks
+ * for.
+ */
 const server = (accessTo: (document: string) => Access) => ({
   token: (_room?: string, document?: string) =>
     createToken(TOKEN_SECRET, {
@@ -78,7 +82,9 @@ it("admits a restricted user to their own catalogue, but not to another user's",
   )
   body(catalogue).insert(0, 'listed')
   await saved(catalogue)
-  expect(catalogue.id).toBe(toBase64url(await documentId(host.suite.hash, host.self.bytes, CATALOGUE_SALT)))
+  expect(catalogue.id).toBe(
+    toBase64url(await documentId(host.suite.hash, host.self.bytes, CATALOGUE_SALT)),
+  )
   const stranger = await rawSocket(edge.url, access, { token: await restricted.token() })
   expect(await stranger.closed).toContain('not-allowed')
 })

@@ -8,7 +8,10 @@ import { expect } from 'vitest'
 
 const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8')
 
-/** Also checks that the page fits its window. Set WAYPOST_SCREENSHOTS to a folder to see the pages that have a name. */
+/**
+ * Also checks that the page fits its window. Set WAYPOST_SCREENSHOTS to a folder to see the pages
+ * that have a name.
+ */
 export async function expectAccessible(page: Page, name?: string): Promise<void> {
   await page.evaluate(AXE)
   for (const colorScheme of ['dark', 'light'] as const) {

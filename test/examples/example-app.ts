@@ -1,4 +1,5 @@
-// Sets up an example as a standalone application in its own folder. It uses the built package and this repository's tools.
+// Sets up an example as a standalone application in its own folder. It uses the built package and
+// this repository's tools.
 
 import { execFile, spawn } from 'node:child_process'
 import { mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
@@ -13,7 +14,12 @@ import { logStreams } from '../support/child-output.ts'
 import { freePort } from '../support/local-edge.ts'
 
 const CLI = join(root, 'dist/cli/index.js')
-const env = { ...process.env, NODE_ENV: undefined, CLOUDFLARE_CF_FETCH_ENABLED: 'false', WRANGLER_LOG: 'log' }
+const env = {
+  ...process.env,
+  NODE_ENV: undefined,
+  CLOUDFLARE_CF_FETCH_ENABLED: 'false',
+  WRANGLER_LOG: 'log',
+}
 
 export class ExampleApp {
   readonly folder = mkdtempSync(join(tmpdir(), 'waypost-example-'))
@@ -25,7 +31,9 @@ export class ExampleApp {
     const modules = join(this.folder, 'node_modules')
     mkdirSync(modules)
     symlinkSync(root, join(modules, 'waypost'), 'junction')
-    for (const name of readdirSync(join(root, 'node_modules')).filter((each) => !each.startsWith('.')))
+    for (const name of readdirSync(join(root, 'node_modules')).filter(
+      (each) => !each.startsWith('.'),
+    ))
       symlinkSync(join(root, 'node_modules', name), join(modules, name), 'junction')
 
     if ([...files.values()].some((text) => text.includes("from '@tiptap/"))) {
@@ -40,15 +48,29 @@ export class ExampleApp {
     writeFileSync(join(this.folder, name), text)
   }
 
-  /** Runs a command-line tool and resolves to its output. Rejects with the error output if the command fails. */
+  /**
+   * Runs a command-line tool and resolves to its output. Rejects with the error output if the
+   * command fails.
+   */
   async run(tool: 'waypost' | 'vite' | 'wrangler', ...args: string[]): Promise<string> {
     const script = tool === 'waypost' ? CLI : join(root, 'node_modules', tool, 'bin', `${tool}.js`)
-    return (await promisify(execFile)(process.execPath, [script, ...args], { cwd: this.folder, env })).stdout
+    return (
+      await promisify(execFile)(process.execPath, [script, ...args], { cwd: this.folder, env })
+    ).stdout
   }
 
-  /** Runs a `waypost` command with only these environment variables. Resolves to its complete output, even if it fails. */
-  runWith(variables: object, ...args: string[]): Promise<{ readonly ok: boolean; readonly output: string }> {
-    const options = { cwd: this.folder, env: { PATH: process.env.PATH, HOME: this.folder, ...variables } }
+  /**
+   * Runs a `waypost` command with only these environment variables. Resolves to its complete
+   * output, even if it fails.
+   */
+  runWith(
+    variables: object,
+    ...args: string[]
+  ): Promise<{ readonly ok: boolean; readonly output: string }> {
+    const options = {
+      cwd: this.folder,
+      env: { PATH: process.env.PATH, HOME: this.folder, ...variables },
+    }
     return new Promise((resolve) =>
       execFile(process.execPath, [CLI, ...args], options, (error, stdout, stderr) =>
         resolve({ ok: error === null, output: stdout + stderr }),

@@ -1,5 +1,5 @@
-// Runs the examples in two Chromium tabs, and serves them in the same way as `npx waypost dev` does. The examples that have a server need the
-// built package, so other files run them.
+// Runs the examples in two Chromium tabs, and serves them in the same way as `npx waypost dev`
+// does. The examples that have a server need the built package, so other files run them.
 
 import { join } from 'node:path'
 import type { Page } from 'playwright-core'
@@ -32,7 +32,9 @@ beforeAll(async () => {
     },
     server: {
       fs: { allow: [root] },
-      proxy: { '/edge': { target: edge.url, ws: true, rewrite: (path) => path.replace(/^\/edge/, '') } },
+      proxy: {
+        '/edge': { target: edge.url, ws: true, rewrite: (path) => path.replace(/^\/edge/, '') },
+      },
     },
   })
   await server.listen()
@@ -99,7 +101,10 @@ it('the cursors example shows a pointer over the same choice on a screen of anot
       .locator('.cursor')
       .evaluate((element) => element.getBoundingClientRect().toJSON())
     const choice = (await phone.getByRole('button', { name }).boundingBox())!
-    return Math.hypot(choice.x + choice.width / 2 - cursor.x, choice.y + choice.height / 2 - cursor.y)
+    return Math.hypot(
+      choice.x + choice.width / 2 - cursor.x,
+      choice.y + choice.height / 2 - cursor.y,
+    )
   }
   await desktop.getByRole('button', { name: /Sushi/ }).hover()
   await expect.poll(() => distanceTo(/Sushi/)).toBeLessThan(2)
@@ -157,7 +162,9 @@ it('the file-drop example delivers a file to someone who opens its link later', 
   const other = await browser.emptyPage()
   await other.goto(link)
   const save = other.getByRole('link', { name: 'Save' })
-  expect(await save.evaluate(async ({ href }: HTMLAnchorElement) => (await fetch(href)).text())).toBe('hello')
+  expect(
+    await save.evaluate(async ({ href }: HTMLAnchorElement) => (await fetch(href)).text()),
+  ).toBe('hello')
   await shows(one, '#files', 'Sent to')
   await expectAccessible(other)
 })

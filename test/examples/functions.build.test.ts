@@ -1,4 +1,5 @@
-// Tests examples/functions with `npx waypost dev dist`, which serves what `npx waypost deploy dist` would publish.
+// Tests examples/functions with `npx waypost dev dist`, which serves what `npx waypost deploy dist`
+// would publish.
 import { readdirSync, readFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -75,7 +76,8 @@ describe('waypost dev dist', () => {
 
   it('serves responses to Chromium with Brotli, early hints and the correct Cache-Control header', async () => {
     const page = await browser.emptyPage()
-    // The local runtime uses the first encoding that the browser lists, whereas Cloudflare picks the best one.
+    // The local runtime uses the first encoding that the browser lists, whereas Cloudflare picks
+    // the best one.
     await page.setExtraHTTPHeaders({ 'Accept-Encoding': 'br' })
     const script = page.waitForResponse(/\/assets\/index-.*\.js$/)
     const start = await (await page.goto(server.url))?.allHeaders()
@@ -99,14 +101,23 @@ describe('waypost dev dist', () => {
       'content-encoding': 'br',
       'x-frame-options': 'SAMEORIGIN',
     })
-    for (const path of ['/api/me', '/auth/login', '/edge/v1/bootstrap', '/assets/missing-Ab3dEf9h.js'])
+    for (const path of [
+      '/api/me',
+      '/auth/login',
+      '/edge/v1/bootstrap',
+      '/assets/missing-Ab3dEf9h.js',
+    ])
       expect((await ask(path)).headers.get('Cache-Control'), path).toBe('no-store')
-    expect((await ask('/edge/openapi.json')).headers.get('Cloudflare-CDN-Cache-Control')).toBe('no-store')
+    expect((await ask('/edge/openapi.json')).headers.get('Cloudflare-CDN-Cache-Control')).toBe(
+      'no-store',
+    )
     await page.close()
   })
 
   it('runs functions that filter requests, check tokens and rate-limit logins', async () => {
-    expect((await ask('/hello/Eve', { headers: { 'CF-Connecting-IP': '203.0.113.9' } })).status).toBe(403)
+    expect(
+      (await ask('/hello/Eve', { headers: { 'CF-Connecting-IP': '203.0.113.9' } })).status,
+    ).toBe(403)
     expect((await ask('/api/me', { headers: { Authorization: 'Bearer a.b.c' } })).status).toBe(401)
     const login = async () => (await ask('/auth/login', { method: 'POST' })).status
     await expect.poll(login, { interval: 1 }).toBe(429)
@@ -118,10 +129,13 @@ describe('waypost dev dist', () => {
     expect(thumbnail.headers.get('Content-Type')).toBe('image/webp')
     expect((await thumbnail.arrayBuffer()).byteLength).toBeLessThan(body.length / 10)
     const page = await ask('/origin/')
-    expect([await page.text(), page.headers.get('ETag')]).toEqual(['<h1>Served, by the edge</h1>', null])
-    expect((await ask('/api/thumbnail', { method: 'POST', body: new Uint8Array(1_000_001) })).status).toBe(
-      413,
-    )
+    expect([await page.text(), page.headers.get('ETag')]).toEqual([
+      '<h1>Served, by the edge</h1>',
+      null,
+    ])
+    expect(
+      (await ask('/api/thumbnail', { method: 'POST', body: new Uint8Array(1_000_001) })).status,
+    ).toBe(413)
   })
 
   it('loads the app at any path after the server has stopped', async () => {
@@ -145,7 +159,8 @@ describe('waypost dev dist', () => {
 
   it('a dry-run deploy includes the bindings of the edge and the functions, and leaves dist unchanged', async () => {
     const output = await app.run('waypost', 'deploy', 'dist', '--dry-run')
-    for (const binding of ['ROOMS', 'ASSETS', 'IMAGES', 'LOGINS']) expect(output).toContain(`env.${binding}`)
+    for (const binding of ['ROOMS', 'ASSETS', 'IMAGES', 'LOGINS'])
+      expect(output).toContain(`env.${binding}`)
     expect(output).toContain('the Worker "functions"')
     expect(readdirSync(join(app.folder, 'dist'))).toEqual(['404.html', 'assets', 'index.html'])
   })

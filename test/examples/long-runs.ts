@@ -1,5 +1,5 @@
-// Tests deploying the examples, as far as that is possible without a Cloudflare account, and sends a large file through the workspace.
-// Run `npm run build` first.
+// Tests deploying the examples, as far as that is possible without a Cloudflare account, and sends
+// a large file through the workspace. Run `npm run build` first.
 
 import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
@@ -28,7 +28,10 @@ async function deployAll(): Promise<LongRunResult> {
   return { faults, counts }
 }
 
-/** Measures the cold starts of the deployed Worker and of an empty Worker alternately, and compares their best times. */
+/**
+ * Measures the cold starts of the deployed Worker and of an empty Worker alternately, and compares
+ * their best times.
+ */
 async function compareColdStarts(rounds: number): Promise<LongRunResult> {
   const app = new ExampleApp('functions')
   await app.run('waypost', 'deploy', '--dry-run')
@@ -57,7 +60,9 @@ async function compareColdStarts(rounds: number): Promise<LongRunResult> {
         '--outfile',
         'profile.json',
       )
-      const { startTime, endTime } = JSON.parse(readFileSync(join(app.folder, 'profile.json'), 'utf8'))
+      const { startTime, endTime } = JSON.parse(
+        readFileSync(join(app.folder, 'profile.json'), 'utf8'),
+      )
       times.push(Math.round((endTime - startTime) / 1_000))
     }
   app.remove()
@@ -68,7 +73,11 @@ async function compareColdStarts(rounds: number): Promise<LongRunResult> {
       ratio > COLD_START_RATIO_MAX
         ? [`the cold start takes more than ${COLD_START_RATIO_MAX} times that of an empty Worker`]
         : [],
-    counts: { 'site and edge, ms': ours, 'empty Worker, ms': empty, 'ratio of the best': ratio.toFixed(2) },
+    counts: {
+      'site and edge, ms': ours,
+      'empty Worker, ms': empty,
+      'ratio of the best': ratio.toFixed(2),
+    },
   }
 }
 
@@ -76,7 +85,10 @@ function sendLargeFile(megabytes: number): LongRunResult {
   const args = [join(root, 'node_modules/vitest/vitest.mjs'), 'run', 'test/examples/workspace']
   const env = { ...process.env, FILE_MB: `${megabytes}` }
   const { status } = spawnSync(process.execPath, args, { cwd: root, env, stdio: 'inherit' })
-  return { faults: status === 0 ? [] : ['the tests of the workspace failed'], counts: { megabytes } }
+  return {
+    faults: status === 0 ? [] : ['the tests of the workspace failed'],
+    counts: { megabytes },
+  }
 }
 
 export const runs: LongRuns = {

@@ -1,5 +1,5 @@
-// Uses examples/workspace the way two people with two devices each would, against its own server and the built package. The tests are one
-// story, and each continues where the previous one ended.
+// Uses examples/workspace the way two people with two devices each would, against its own server
+// and the built package. The tests are one story, and each continues where the previous one ended.
 import { createHash, randomBytes } from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -11,7 +11,10 @@ import { FlakyProxy } from '../support/flaky-proxy.ts'
 import { expectAccessible } from './accessibility.ts'
 import { ExampleApp } from './example-app.ts'
 
-/** `npm run test:long -- examples` sends a larger file. A tenth of it must exceed the two parts of 4 MiB that a reload can lose. */
+/**
+ * `npm run test:long -- examples` sends a larger file. A tenth of it must exceed the two parts of 4
+ * MiB that a reload can lose.
+ */
 const FILE_MB = Number(process.env.FILE_MB ?? 100)
 
 interface Device {
@@ -32,21 +35,31 @@ beforeAll(async () => {
   app = new ExampleApp('workspace')
   app.write(
     '.dev.vars',
-    ['TOKEN_SECRET', 'IDENTITY_SECRET', 'CHAT_PASSWORD'].map((name) => `${name}=${newSecret()}\n`).join(''),
+    ['TOKEN_SECRET', 'IDENTITY_SECRET', 'CHAT_PASSWORD']
+      .map((name) => `${name}=${newSecret()}\n`)
+      .join(''),
   )
   await app.run('vite', 'build')
   // Without WebRTC, a device that loses its connection to the server is really offline.
-  ;[server, browser] = await Promise.all([app.dev('dist'), TestBrowser.launch({ webrtcBlocked: true })])
+  ;[server, browser] = await Promise.all([
+    app.dev('dist'),
+    TestBrowser.launch({ webrtcBlocked: true }),
+  ])
 })
 afterAll(async () => {
-  await Promise.all([browser?.close(), server?.stop(), ...devices.map(({ network }) => network.close())])
+  await Promise.all([
+    browser?.close(),
+    server?.stop(),
+    ...devices.map(({ network }) => network.close()),
+  ])
   app?.remove()
 })
 
 const button = ({ page }: Device, name: string) => page.getByRole('button', { name, exact: true })
 const shows = ({ page }: Device, text: string | RegExp) =>
   page.locator('main').getByText(text).first().waitFor()
-const hasStatus = ({ page }: Device, text: string) => page.getByRole('status').getByText(text).waitFor()
+const hasStatus = ({ page }: Device, text: string) =>
+  page.getByRole('status').getByText(text).waitFor()
 
 async function signIn(name: string, width: number): Promise<Device> {
   const device = {
@@ -117,7 +130,8 @@ it('shows the chat history to devices that sign in later, and cursors at the sam
 it("delivers a direct message to each of Bob's devices once, although one is offline, and shows the receipt", async () => {
   await goOffline(bobPhone)
   await goTo(adaLaptop, 'Bob')
-  adaLaptop.network.slowDown({ delayMs: 1_000 }) // The message appears while Bob is still being looked up.
+  // The message appears while Bob is still being looked up.
+  adaLaptop.network.slowDown({ delayMs: 1_000 })
   await write(adaLaptop, 'Message Bob', 'Lunch at noon?')
   await shows(adaLaptop, 'Lunch at noon?')
   adaLaptop.network.recover()
@@ -233,7 +247,8 @@ it(`resumes a file of ${FILE_MB} MB after an outage and after a reload of the re
     expect.poll(progress, { timeout: 200_000, interval: 250 }).toBeGreaterThan(fraction)
   for (const device of [adaLaptop, bobLaptop]) await goTo(device, 'Files')
   await adaLaptop.page.getByLabel('File', { exact: true }).setInputFiles(path)
-  // The phones have closed their pages, but they have the same label as the laptop until they have left the room.
+  // The phones have closed their pages, but they have the same label as the laptop until they have
+  // left the room.
   await expect.poll(() => adaLaptop.page.getByRole('option').count(), { timeout: 60_000 }).toBe(1)
   await adaLaptop.page.getByLabel('Recipient').selectOption({ label: 'Bob’s computer' })
   await button(adaLaptop, 'Send file').click()
@@ -241,12 +256,18 @@ it(`resumes a file of ${FILE_MB} MB after an outage and after a reload of the re
   await reaches(0.2)
   await goOffline(bobLaptop)
   await looksRight(bobLaptop, 'files-offline')
-  await adaLaptop.page.getByRole('option', { name: 'Bob’s computer' }).waitFor({ state: 'detached' }) // The room has given up on Bob.
+  // The room has given up on Bob.
+  await adaLaptop.page
+    .getByRole('option', { name: 'Bob’s computer' })
+    .waitFor({ state: 'detached' })
   await goOnline(bobLaptop)
   await reaches(0.5)
   await bobLaptop.page.reload()
-  // The first progress that the new page shows is what it had stored, less the part that it was still writing.
-  const first = await bobLaptop.page.waitForFunction(() => document.querySelector('progress')?.value)
+  // The first progress that the new page shows is what it had stored, less the part that it was
+  // still writing.
+  const first = await bobLaptop.page.waitForFunction(
+    () => document.querySelector('progress')?.value,
+  )
   expect(await first.jsonValue()).toBeGreaterThan(0.4)
   const [download] = await Promise.all([
     bobLaptop.page.waitForEvent('download', { timeout: 200_000 }),

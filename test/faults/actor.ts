@@ -1,4 +1,5 @@
-// An actor is a process or a browser that faults can target. It runs clients, and reaches each edge through a separate proxy.
+// An actor is a process or a browser that faults can target. It runs clients, and reaches each edge
+// through a separate proxy.
 
 import { join } from 'node:path'
 import type { FlakyProxy } from '../support/flaky-proxy.ts'
@@ -14,13 +15,24 @@ export interface ActorOptions {
   readonly activities: readonly Activity[]
   /** Number of calls per second that each client makes. Default: 3. */
   readonly callsPerSecond?: number
-  /** The number of clients, which act as tabs of one peer if the identity is persistent. Default: 1. */
+  /**
+   * The number of clients, which act as tabs of one peer if the identity is persistent. Default: 1.
+   */
   readonly clients?: number
-  /** The name of the persistent identity, or false to give each client a new id. Defaults to the actor's name. */
+  /**
+   * The name of the persistent identity, or false to give each client a new id. Defaults to the
+   * actor's name.
+   */
   readonly identity?: string | false
-  /** The name of the actor's device. Actors on the same device share its storage. Defaults to the actor's name. */
+  /**
+   * The name of the actor's device. Actors on the same device share its storage. Defaults to the
+   * actor's name.
+   */
   readonly device?: string
-  /** If true, the identity is a logged-in user's, and each device derives it from a secret. This needs a closed edge. */
+  /**
+   * If true, the identity is a logged-in user's, and each device derives it from a secret. This
+   * needs a closed edge.
+   */
   readonly hasLogin?: boolean
   readonly clockOffsetMs?: number
 }
@@ -72,7 +84,8 @@ export class Actor {
       ? BrowserRuntime.start(history)
       : NodeRuntime.start(history, name, this.edges))
     const running = this.clients.length
-    while (this.clients.length < clients) await this.#startClient(this.#runtime, `${name}.${++this.#started}`)
+    while (this.clients.length < clients)
+      await this.#startClient(this.#runtime, `${name}.${++this.#started}`)
     return this.clients.slice(running)
   }
 
@@ -100,7 +113,8 @@ export class Actor {
     const clients = this.clients
     this.clients = []
     await this.#runtime!.kill()
-    for (const client of clients) record(this.#surroundings.history, { type: 'ended', client, how: 'killed' })
+    for (const client of clients)
+      record(this.#surroundings.history, { type: 'ended', client, how: 'killed' })
     if (this.#runtime instanceof NodeRuntime) this.#runtime = undefined
   }
 
@@ -125,7 +139,13 @@ export class Actor {
     const { transport, activities, callsPerSecond = 3, hasLogin = false } = this.options
     const identity = this.identity && { name: this.identity, directory: this.directory }
     const device = identity ? this.device : name
-    record(history, { type: 'started', client: name, identity: this.identity ?? name, device, hasLogin })
+    record(history, {
+      type: 'started',
+      client: name,
+      identity: this.identity ?? name,
+      device,
+      hasLogin,
+    })
     await runtime.call(name, 'setConditions', this.#conditions)
     const options = {
       name,

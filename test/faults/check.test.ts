@@ -1,4 +1,5 @@
-// Tests the checker itself with hand-written histories, to prove that each rule can detect a violation.
+// Tests the checker itself with hand-written histories, to prove that each rule can detect a
+// violation.
 
 import { expect, it } from 'vitest'
 import { undelivered, violations } from './check.ts'
@@ -36,10 +37,13 @@ const fails = (at: number, code: string | undefined): Step => [
   at,
   { type: 'rejected', client: 'ada', key: 'ada:1', code, message: 'it failed' },
 ]
-const receives = (at: number, client: string, key: Key, kind: MessageKind, isIntact = true): Step => [
-  at,
-  { type: 'received', client, key, kind, via: 'relay', isIntact },
-]
+const receives = (
+  at: number,
+  client: string,
+  key: Key,
+  kind: MessageKind,
+  isIntact = true,
+): Step => [at, { type: 'received', client, key, kind, via: 'relay', isIntact }]
 const roomIs = (at: number, state: string): Step => [
   at,
   { type: 'state', client: 'ada', of: 'room', state, error: undefined },
@@ -80,7 +84,11 @@ function brokenRules(steps: readonly Step[]): string[] {
 
 it.each<[string, string, Step[]]>([
   ['lost-message', 'an acknowledged message that never arrives', UNICAST],
-  ['lost-message', 'a loss long before the receiver crashes', [...UNICAST, ended(60, 'bob', 'killed')]],
+  [
+    'lost-message',
+    'a loss long before the receiver crashes',
+    [...UNICAST, ended(60, 'bob', 'killed')],
+  ],
   [
     'lost-copy',
     'a copy that misses a device',
@@ -127,7 +135,11 @@ it.each<[string, string, Step[]]>([
       receives(4, 'bob', 'ada:1', 'broadcast'),
     ],
   ],
-  ['slow-call', 'a call that times out after a minute', [calls(1, 'ada:1', 'request'), fails(61, 'timeout')]],
+  [
+    'slow-call',
+    'a call that times out after a minute',
+    [calls(1, 'ada:1', 'request'), fails(61, 'timeout')],
+  ],
   ['foreign-error', 'an error without a code', [calls(1, 'ada:1', 'request'), fails(2, undefined)]],
   [
     'reordered-message',
@@ -203,10 +215,17 @@ it.each<[string, Step[]]>([
     [...UNICAST, ended(1, 'bob', 'killed')],
   ],
   ['a lost broadcast that the room reports', [...BROADCAST, sees(9, 'bob', 'missed', 'ada')]],
-  ['a lost message that the topic reports', [...TOPIC, [9, { type: 'topic-missed', client: 'bob' }]]],
+  [
+    'a lost message that the topic reports',
+    [...TOPIC, [9, { type: 'topic-missed', client: 'bob' }]],
+  ],
   [
     'a late timeout in a client that was frozen',
-    [calls(1, 'ada:1', 'request'), fails(61, 'timeout'), [61, { type: 'lag', client: 'ada', ms: 50_000 }]],
+    [
+      calls(1, 'ada:1', 'request'),
+      fails(61, 'timeout'),
+      [61, { type: 'lag', client: 'ada', ms: 50_000 }],
+    ],
   ],
   [
     'a leave from a room that stayed unreachable, while another room relayed',

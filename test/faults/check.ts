@@ -1,18 +1,32 @@
-// Checks a history against docs/guarantees.md, and against what the guides promise for documents, agreements and the DHT.
+// Checks a history against docs/guarantees.md, and against what the guides promise for documents,
+// agreements and the DHT.
 //
-// Each rule is a generator that yields a description of each violation. The rules use only what an application could observe, plus the
-// times of the faults. They accept a lost message only for a reason that the contract allows: the receiver closed or crashed, or it was
-// notified of the loss.
+// Each rule is a generator that yields a description of each violation. The rules use only what an
+// application could observe, plus the times of the faults. They accept a lost message only for a
+// reason that the contract allows: the receiver closed or crashed, or it was notified of the loss.
 
 import { DEFAULT_TIMEOUT_MS, RECONNECT_GRACE_MS } from '../../protocol/core/base/timeouts.ts'
-import { type ClientName, type Key, numberOf, type Recorded, senderOf, type Violation } from './events.ts'
+import {
+  type ClientName,
+  type Key,
+  numberOf,
+  type Recorded,
+  senderOf,
+  type Violation,
+} from './events.ts'
 import { type Call, Timeline } from './timeline.ts'
 
 type Rule = (timeline: Timeline) => Iterable<string>
 
-/** Tolerance, on a busy machine, for late timers and for the delay between an acknowledgement and the listener call. */
+/**
+ * Tolerance, on a busy machine, for late timers and for the delay between an acknowledgement and
+ * the listener call.
+ */
 const SLACK_MS = 5_000
-/** How long clients may need after a fault to notice dead sockets, wait out their backoff and reconnect. */
+/**
+ * How long clients may need after a fault to notice dead sockets, wait out their backoff and
+ * reconnect.
+ */
 const RECOVERY_MS = 45_000
 
 const ROOM_MESSAGES: readonly Call['kind'][] = ['unicast', 'broadcast', 'request']
@@ -36,8 +50,8 @@ function* lostMail(timeline: Timeline) {
     const endsSoon = (client: ClientName, ms: number) =>
       timeline.endMsOf(client) > call.atMs && timeline.endMsOf(client) < call.outcome.atMs + ms
     const isByLink = call.outcome.via !== 'mailbox'
-    // A link delivers to one running client. The sender then mails copies to the other devices, provided that it keeps running for long
-    // enough.
+    // A link delivers to one running client. The sender then mails copies to the other devices,
+    // provided that it keeps running for long enough.
     if (isByLink && recipients.some(({ client }) => endsSoon(client, SLACK_MS))) continue
     if (isByLink && call.deliveries.length > 0 && endsSoon(call.client, RECOVERY_MS)) continue
     for (const [device, tabs] of Map.groupBy(recipients, ({ device }) => device))
@@ -46,7 +60,10 @@ function* lostMail(timeline: Timeline) {
   }
 }
 
-/** The sender's other devices must get a copy of mail to a user, unless the sender ended before it could store that copy. */
+/**
+ * The sender's other devices must get a copy of mail to a user, unless the sender ended before it
+ * could store that copy.
+ */
 function* lostCopy(timeline: Timeline) {
   const deviceOf = (client: ClientName) => timeline.clients.get(client)?.device
   const copies = new Set(
@@ -55,7 +72,9 @@ function* lostCopy(timeline: Timeline) {
   for (const call of timeline.successes('mail')) {
     if (!call.isToUser || timeline.endMsOf(call.client) < call.outcome.atMs + SLACK_MS) continue
     const sender = timeline.clients.get(call.client)!
-    const own = [...timeline.clients.values()].filter(({ identity }) => identity === sender.identity)
+    const own = [...timeline.clients.values()].filter(
+      ({ identity }) => identity === sender.identity,
+    )
     for (const device of new Set(own.map(({ device }) => device)))
       if (device !== sender.device && !copies.has(`${device} ${call.key} ${call.to}`))
         yield `the copy of ${timeline.describe(call)} never reached the device ${device}`
@@ -65,11 +84,18 @@ function* lostCopy(timeline: Timeline) {
 const receiptsByMessage = (timeline: Timeline) =>
   Map.groupBy(timeline.all('receipt'), ({ client, id }) => `${client} ${id}`)
 
-/** A sender that is still running must learn that its mail to a user was read, unless a link delivered it to a client that then ended. */
+/**
+ * A sender that is still running must learn that its mail to a user was read, unless a link
+ * delivered it to a client that then ended.
+ */
 function* lostReceipt(timeline: Timeline) {
   const receipts = receiptsByMessage(timeline)
   for (const call of timeline.successes('mail')) {
-    if (!call.isToUser || call.outcome.via !== 'mailbox' || timeline.endOf(call.client) !== undefined)
+    if (
+      !call.isToUser ||
+      call.outcome.via !== 'mailbox' ||
+      timeline.endOf(call.client) !== undefined
+    )
       continue
     if (!receipts.get(`${call.client} ${call.outcome.id}`)?.some(({ state }) => state === 'read'))
       yield `${timeline.describe(call)} got no 'read' receipt`
@@ -88,14 +114,16 @@ function* corruptMessage(timeline: Timeline) {
     const { client, key, kind, isIntact } = delivery
     const call = timeline.calls.get(key)
     const recipient = kind === 'mail' ? timeline.clients.get(client)?.identity : client
-    // A pending file is offered again to the page that replaces its receiver (docs/guides/files.md).
+    // A pending file is offered again to the page that replaces its receiver
+    // (docs/guides/files.md).
     const isSuccessor = (to: ClientName) =>
       kind === 'file' &&
       timeline.endMsOf(to) < delivery.atMs &&
       timeline.clients.get(to)?.identity !== undefined &&
       timeline.clients.get(to)?.identity === timeline.clients.get(client)?.identity
     // The record of the call may have been lost when the sender's page crashed.
-    if (!isIntact || (call?.kind ?? kind) !== kind) yield `${client} received a damaged ${kind} ${key}`
+    if (!isIntact || (call?.kind ?? kind) !== kind)
+      yield `${client} received a damaged ${kind} ${key}`
     else if (call?.to !== undefined && call.to !== recipient && !isSuccessor(call.to))
       yield `${client} received ${timeline.describe(call)}`
   }
@@ -104,14 +132,18 @@ function* corruptMessage(timeline: Timeline) {
       yield `${timeline.describe(call)} got the reply to ${call.outcome.reply}`
 }
 
-/** Mail may be delivered again only if the client closed or crashed before it could record that the listener had returned. */
+/**
+ * Mail may be delivered again only if the client closed or crashed before it could record that the
+ * listener had returned.
+ */
 function* duplicateMessage(timeline: Timeline) {
   const deviceOf = ({ client }: Recorded<'received'>) => timeline.clients.get(client)?.device
   for (const call of timeline.calls.values())
     for (const [index, later] of call.deliveries.entries()) {
       const isRepeatOf = (first: Recorded<'received'>) => {
         const endMs = timeline.endMsOf(first.client)
-        if (call.kind !== 'mail' || deviceOf(first) !== deviceOf(later)) return first.client === later.client
+        if (call.kind !== 'mail' || deviceOf(first) !== deviceOf(later))
+          return first.client === later.client
         const isAfterRestart = endMs < timeline.clients.get(later.client)!.atMs
         return (
           first.client === later.client ||
@@ -140,8 +172,8 @@ function* broadcastInVacuum(timeline: Timeline) {
 }
 
 /**
- * Returns the time at which `receiver` got the sender's next message of one of these kinds. If the message of `call` was lost, the receiver
- * must have been notified by that time.
+ * Returns the time at which `receiver` got the sender's next message of one of these kinds. If the
+ * message of `call` was lost, the receiver must have been notified by that time.
  */
 function gapEndMs(
   timeline: Timeline,
@@ -155,7 +187,10 @@ function gapEndMs(
   return next?.atMs ?? Infinity
 }
 
-/** For each broadcast, a member must receive the message, get a `missed` event, or see the sender leave. */
+/**
+ * For each broadcast, a member must receive the message, get a `missed` event, or see the sender
+ * leave.
+ */
 function* lostBroadcast(timeline: Timeline) {
   for (const call of timeline.successes('broadcast'))
     for (const member of call.members!.flatMap((id) => timeline.nameOf(id) ?? [])) {
@@ -163,12 +198,15 @@ function* lostBroadcast(timeline: Timeline) {
       const untilMs = gapEndMs(timeline, call, member, ['broadcast']) + SLACK_MS
       if (timeline.endOf(member) !== undefined && timeline.endMsOf(member) < untilMs) continue
       const sightings = timeline.sightings(member, call.client)
-      const before = sightings.findLast(({ atMs, event }) => atMs <= call.atMs && event !== 'missed')
+      const before = sightings.findLast(
+        ({ atMs, event }) => atMs <= call.atMs && event !== 'missed',
+      )
       const wasNotified = sightings.some(
         ({ event, atMs }) =>
           (event === 'missed' || event === 'leave') && atMs >= call.atMs && atMs <= untilMs,
       )
-      // A `missed` event without a peer covers only senders that the member did not know at the time.
+      // A `missed` event without a peer covers only senders that the member did not know at the
+      // time.
       const wasNotifiedOfVisitor =
         before === undefined &&
         timeline
@@ -181,12 +219,17 @@ function* lostBroadcast(timeline: Timeline) {
 
 // ---- 3. Order
 
-/** The contract promises no order for topics. Mail must stay in order even across restarts of a device. */
+/**
+ * The contract promises no order for topics. Mail must stay in order even across restarts of a
+ * device.
+ */
 function* reorderedMessage(timeline: Timeline) {
   const isLater = (key: Key, other: Key, isMail: boolean) => {
     if (senderOf(key) === senderOf(other)) return numberOf(key) > numberOf(other)
     const [run, otherRun] = [key, other].map((each) => timeline.clients.get(senderOf(each))!)
-    return isMail && run!.device === otherRun!.device && run!.atMs > timeline.endMsOf(otherRun!.client)
+    return (
+      isMail && run!.device === otherRun!.device && run!.atMs > timeline.endMsOf(otherRun!.client)
+    )
   }
   const received = new Map<string, Key[]>()
   for (const delivery of timeline.all('received')) {
@@ -205,13 +248,16 @@ function* reorderedMessage(timeline: Timeline) {
 // ---- 4. Every promise settles
 
 /**
- * Streams, files and agreements are exempt, because they may take longer while they make progress. convergence.ts detects calls that never
- * settle.
+ * Streams, files and agreements are exempt, because they may take longer while they make progress.
+ * convergence.ts detects calls that never settle.
  */
 function* slowCall(timeline: Timeline) {
   for (const call of timeline.calls.values()) {
     if (call.outcome === undefined || /stream|file|agreement/.test(call.kind)) continue
-    if (timeline.runningMs(call.client, call.atMs, call.outcome.atMs) > DEFAULT_TIMEOUT_MS + SLACK_MS)
+    if (
+      timeline.runningMs(call.client, call.atMs, call.outcome.atMs) >
+      DEFAULT_TIMEOUT_MS + SLACK_MS
+    )
       yield timeline.describe(call)
   }
 }
@@ -223,9 +269,15 @@ function* foreignError(timeline: Timeline) {
 
 // ---- 5. A reconnect is not a leave
 
-/** `missed` events are not checked, because they may arrive after the `leave`, as a peer's last messages may. */
+/**
+ * `missed` events are not checked, because they may arrive after the `leave`, as a peer's last
+ * messages may.
+ */
 function* peerEventOrder(timeline: Timeline) {
-  /** For each client and each peer in its room, the latest presence version that the client has seen. */
+  /**
+   * For each client and each peer in its room, the latest presence version that the client has
+   * seen.
+   */
   const present = new Map<string, number>()
   for (const sighting of timeline.all('peer')) {
     const { client, connectionId, event, version = -1 } = sighting
@@ -235,23 +287,32 @@ function* peerEventOrder(timeline: Timeline) {
     const isArrival = event === 'present' || event === 'join'
     if (isArrival === present.has(pair))
       yield `${text}, which ${isArrival ? 'was already' : 'was not'} in the room`
-    else if (event === 'update' && version < present.get(pair)!) yield `${text}, with an older presence`
+    else if (event === 'update' && version < present.get(pair)!)
+      yield `${text}, with an older presence`
     if (event === 'leave') present.delete(pair)
     else if (isArrival || present.has(pair)) present.set(pair, version)
   }
 }
 
-/** A peer that has not closed may be removed only after a fault, and only a full grace period after its last delivered message. */
+/**
+ * A peer that has not closed may be removed only after a fault, and only a full grace period after
+ * its last delivered message.
+ */
 function* earlyLeave(timeline: Timeline) {
   for (const leave of timeline.all('peer')) {
     const peer = timeline.nameOf(leave.connectionId)
-    if (leave.event !== 'leave' || peer === undefined || timeline.endMsOf(leave.client) <= leave.atMs)
+    if (
+      leave.event !== 'leave' ||
+      peer === undefined ||
+      timeline.endMsOf(leave.client) <= leave.atMs
+    )
       continue
     if (timeline.endMsOf(peer) <= leave.atMs + SLACK_MS) continue
     const text = `${leave.client} saw ${peer} leave at ${timeline.time(leave)}`
     const graceStartMs = leave.atMs - RECONNECT_GRACE_MS + 1_000
     // Peers at different edges cannot reach each other.
-    if (timeline.wereAtDifferentEdges(peer, leave.client, graceStartMs, graceStartMs + SLACK_MS)) continue
+    if (timeline.wereAtDifferentEdges(peer, leave.client, graceStartMs, graceStartMs + SLACK_MS))
+      continue
     const faults = [peer, leave.client].flatMap((each) =>
       timeline.faultsOf(each, graceStartMs - RECOVERY_MS, graceStartMs),
     )
@@ -263,14 +324,21 @@ function* earlyLeave(timeline: Timeline) {
       timeline
         .all('state')
         .findLast(({ of, client, atMs }) => of === 'room' && client === name && atMs <= untilMs)
-    // Two peers use one link for all their rooms, so another room can relay their messages while this one is still unreachable.
+    // Two peers use one link for all their rooms, so another room can relay their messages while
+    // this one is still unreachable.
     const room = roomOf(leave.client, leave.atMs)
     const wasCutOff = room?.state === 'reconnecting' && room.atMs <= graceStartMs
     if (wasCutOff && last?.via === 'relay' && faults.length > 0) continue
-    // On a closed edge, a direct link does not keep a peer that the edge has reported as missing. We cannot hear of its return while we are
-    // cut off ourselves.
-    const wasMissing = roomOf(peer, graceStartMs)?.state === 'reconnecting' && room?.state === 'reconnecting'
-    if (timeline.clients.get(peer)?.hasLogin && wasMissing && last?.via === 'direct' && faults.length > 0)
+    // On a closed edge, a direct link does not keep a peer that the edge has reported as missing.
+    // We cannot hear of its return while we are cut off ourselves.
+    const wasMissing =
+      roomOf(peer, graceStartMs)?.state === 'reconnecting' && room?.state === 'reconnecting'
+    if (
+      timeline.clients.get(peer)?.hasLogin &&
+      wasMissing &&
+      last?.via === 'direct' &&
+      faults.length > 0
+    )
       continue
     if (faults.length === 0) yield `${text}, although neither had a fault a grace period earlier`
     else if (call !== undefined && call.atMs > graceStartMs + SLACK_MS)
@@ -278,7 +346,10 @@ function* earlyLeave(timeline: Timeline) {
   }
 }
 
-/** Between two healthy clients, `close()` must cause a leave event immediately, and a crash must cause one after the grace period. */
+/**
+ * Between two healthy clients, `close()` must cause a leave event immediately, and a crash must
+ * cause one after the grace period.
+ */
 function* lateLeave(timeline: Timeline) {
   for (const leave of timeline.all('peer')) {
     const end = timeline.endOf(timeline.nameOf(leave.connectionId) ?? '')
@@ -286,7 +357,8 @@ function* lateLeave(timeline: Timeline) {
     const faults = [end.client, leave.client].flatMap((each) =>
       timeline.faultsOf(each, end.atMs - RECOVERY_MS, leave.atMs),
     )
-    // `close()` waits up to two seconds for its last messages. A direct link to a crashed peer takes a few seconds to be detected as dead.
+    // `close()` waits up to two seconds for its last messages. A direct link to a crashed peer
+    // takes a few seconds to be detected as dead.
     const allowedMs = 2 * SLACK_MS + (end.how === 'killed' ? RECONNECT_GRACE_MS + 10_000 : 0)
     if (
       faults.every(({ kind }) => kind === 'crash') &&
@@ -305,14 +377,15 @@ function* gaveUp(timeline: Timeline) {
 }
 
 /**
- * After the clients have converged and before the next fault, a call may fail only if the caller aborted it, or if the error blames a wrong
- * clock.
+ * After the clients have converged and before the next fault, a call may fail only if the caller
+ * aborted it, or if the error blames a wrong clock.
  */
 function* failureWithoutFault(timeline: Timeline) {
   for (const rejection of timeline.all('rejected')) {
     const call = timeline.calls.get(rejection.key)!
     const calm = timeline.all('converged').findLast(({ atMs }) => atMs <= call.atMs)
-    if (calm === undefined || rejection.code === 'aborted' || /\bclock\b/.test(rejection.message)) continue
+    if (calm === undefined || rejection.code === 'aborted' || /\bclock\b/.test(rejection.message))
+      continue
     const disturbances = [...timeline.faults, ...timeline.all('ended')]
     if (!disturbances.some(({ atMs }) => atMs >= calm.atMs && atMs <= rejection.atMs))
       yield `${timeline.describe(call)}: ${rejection.message}`
@@ -340,7 +413,8 @@ function* lostTopicMessage(timeline: Timeline) {
 // ---- Documents, agreements and the DHT
 
 /**
- * An edit that was `saved` must survive: on its device after a crash, at the edge when no member is online, and eventually for everyone.
+ * An edit that was `saved` must survive: on its device after a crash, at the edge when no member is
+ * online, and eventually for everyone.
  */
 function* lostEdit(timeline: Timeline) {
   const deviceOf = (client: ClientName) => timeline.clients.get(client)?.device
@@ -350,7 +424,8 @@ function* lostEdit(timeline: Timeline) {
       if (source === 'edge') return saved.level === 'edge' && saved.atMs < content.atMs
       if (saved.level === 'memory') return false
       const isEarlierRun =
-        deviceOf(saved.client) === deviceOf(client) && saved.atMs < timeline.clients.get(client)!.atMs
+        deviceOf(saved.client) === deviceOf(client) &&
+        saved.atMs < timeline.clients.get(client)!.atMs
       return source === 'end' || isEarlierRun
     })
     const present = new Set<string>(edits)
@@ -378,14 +453,18 @@ function* nameWentBack(timeline: Timeline) {
   const lookups = timeline.successes('resolve')
   for (const call of lookups) {
     const earlier = lookups.filter(
-      ({ client, to, outcome }) => client === call.client && to === call.to && outcome.atMs < call.atMs,
+      ({ client, to, outcome }) =>
+        client === call.client && to === call.to && outcome.atMs < call.atMs,
     )
     if (earlier.some(({ outcome }) => BigInt(outcome.sequence!) > BigInt(call.outcome.sequence!)))
       yield `${timeline.describe(call)} returned an older record than before`
   }
 }
 
-/** A violation of these rules can disappear when a late message arrives, so a run waits for them to hold before it ends. */
+/**
+ * A violation of these rules can disappear when a late message arrives, so a run waits for them to
+ * hold before it ends.
+ */
 const DELIVERY_RULES = {
   'lost-message': lostMessage,
   'lost-mail': lostMail,
@@ -414,10 +493,15 @@ const SAFETY_RULES = {
 }
 
 function apply(rules: Readonly<Record<string, Rule>>, timeline: Timeline): Violation[] {
-  return Object.entries(rules).flatMap(([rule, find]) => [...find(timeline)].map((text) => ({ rule, text })))
+  return Object.entries(rules).flatMap(([rule, find]) =>
+    [...find(timeline)].map((text) => ({ rule, text })),
+  )
 }
 
-/** Returns the acknowledged messages that have not arrived. Call it before the final `close()`, because closed clients are exempt. */
+/**
+ * Returns the acknowledged messages that have not arrived. Call it before the final `close()`,
+ * because closed clients are exempt.
+ */
 export function undelivered(events: readonly Recorded[]): Violation[] {
   return apply(DELIVERY_RULES, new Timeline(events))
 }

@@ -1,5 +1,5 @@
-// All the parts of one run: real edges, the actors, and the history that they write. A cluster shares nothing with other clusters, so
-// several can run at once.
+// All the parts of one run: real edges, the actors, and the history that they write. A cluster
+// shares nothing with other clusters, so several can run at once.
 
 import { appendFileSync, mkdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -18,13 +18,22 @@ export interface ClusterOptions {
   /** The number of edges, which defaults to 1. All clients list the edges in the same order. */
   readonly edges?: number
   readonly vars?: EdgeVars
-  /** If this is above 0, the edges run in the production-like mode, and evict random idle objects at this rate. */
+  /**
+   * If this is above 0, the edges run in the production-like mode, and evict random idle objects at
+   * this rate.
+   */
   readonly evictionsPerSecond?: number
-  /** If this is set, each edge runs under `waypost serve`: as one server, or as a cluster of this many nodes on an S3 bucket. */
+  /**
+   * If this is set, each edge runs under `waypost serve`: as one server, or as a cluster of this
+   * many nodes on an S3 bucket.
+   */
   readonly nodes?: number
 }
 
-/** The pass quota is raised because all clients connect from one IP address. Documents are checkpointed more often than by default. */
+/**
+ * The pass quota is raised because all clients connect from one IP address. Documents are
+ * checkpointed more often than by default.
+ */
 const VARS: EdgeVars = {
   ICE_SERVERS: '[]',
   FREE_PASSES_PER_HOUR: 1_000_000,
@@ -33,7 +42,8 @@ const VARS: EdgeVars = {
 }
 
 /**
- * A client that does not respond for this long is assumed to be stuck in a loop. The limit is generous, because the machine may be busy.
+ * A client that does not respond for this long is assumed to be stuck in a loop. The limit is
+ * generous, because the machine may be busy.
  */
 const ANSWER_MS = 20_000
 
@@ -48,7 +58,10 @@ export async function within<T>(ms: number, promise: Promise<T>): Promise<T | 'l
 }
 
 export class Cluster implements AsyncDisposable {
-  /** The folder with the history, the edges' logs and the devices' storage. It is kept after the run, for debugging. */
+  /**
+   * The folder with the history, the edges' logs and the devices' storage. It is kept after the
+   * run, for debugging.
+   */
   readonly folder: string
   readonly history: string
   readonly edges: (LocalEdge | SelfHostedEdge)[] = []
@@ -78,7 +91,11 @@ export class Cluster implements AsyncDisposable {
     for (let count = 0; count < edges; count++) {
       // Separate deployments do not accept each other's passes.
       const own = count === 0 ? {} : { PASS_SECRET: `${count}`.repeat(42).concat('A') }
-      const options = { vars: { ...cluster.#vars, ...own }, entry: 'test/faults/worker.edge.ts', onLog }
+      const options = {
+        vars: { ...cluster.#vars, ...own },
+        entry: 'test/faults/worker.edge.ts',
+        onLog,
+      }
       const cloud = { evictionsPerSecond, seed, plan: 'paid' } as const
       cluster.edges.push(
         nodes === undefined
@@ -160,8 +177,14 @@ export class Cluster implements AsyncDisposable {
 
   /** Copies an identity to a second device by exporting and importing it, as a user would. */
   async #copyIdentity({ identity, device, directory }: Actor): Promise<void> {
-    const owners = this.actors.filter((other) => other.identity === identity && other.clients.length > 0)
-    if (identity === undefined || owners.length === 0 || owners.some((other) => other.device === device))
+    const owners = this.actors.filter(
+      (other) => other.identity === identity && other.clients.length > 0,
+    )
+    if (
+      identity === undefined ||
+      owners.length === 0 ||
+      owners.some((other) => other.device === device)
+    )
       return
     const passphrase = 'five random words or more'
     const backup = await identitiesIn(owners[0]!.directory).export(identity, passphrase)

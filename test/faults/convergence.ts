@@ -1,4 +1,5 @@
-// Checks whether all clients agree at one moment. After the last fault, the run waits until this check reports no problems.
+// Checks whether all clients agree at one moment. After the last fault, the run waits until this
+// check reports no problems.
 
 import type { Violation } from './events.ts'
 import type { Snapshot } from './workload.ts'
@@ -13,7 +14,10 @@ export function divergences(all: readonly Snapshot[]): Violation[] {
     const found: Violation[] = []
     const expect = (what: string, actual: unknown, expected: unknown) => {
       if (actual !== expected)
-        found.push({ rule: `stuck-${what}`, text: `${client.name} has ${actual}, expected ${expected}` })
+        found.push({
+          rule: `stuck-${what}`,
+          text: `${client.name} has ${actual}, expected ${expected}`,
+        })
     }
     const expectPeers = (what: string, actual: readonly string[], expected: readonly string[]) =>
       expect(what, `[${actual.toSorted().join(', ')}]`, `[${expected.toSorted().join(', ')}]`)
@@ -24,7 +28,9 @@ export function divergences(all: readonly Snapshot[]): Violation[] {
     expectPeers('calls', client.pendingCalls.slice(0, 5), [])
     expect('unsent', client.unsent, 0)
     if (room) {
-      const members = others.flatMap(({ name, room }) => (room ? `${name} v${room.version} connected` : []))
+      const members = others.flatMap(({ name, room }) =>
+        room ? `${name} v${room.version} connected` : [],
+      )
       expect('room', room.state, 'connected')
       expectPeers('presence', room.peers, members)
     }
@@ -38,7 +44,11 @@ export function divergences(all: readonly Snapshot[]): Violation[] {
     if (topic && subscribers <= EXACT_TOPIC_SIZE_MAX) expect('topic-size', topic.size, subscribers)
     if (document) expect('document', document.state, 'synced, saved at edge')
     if (document)
-      expect('document', document.content === content ? 'the same edits' : 'other edits', 'the same edits')
+      expect(
+        'document',
+        document.content === content ? 'the same edits' : 'other edits',
+        'the same edits',
+      )
     if (agreement) expect('agreement', agreement, 'connected')
     return found
   })

@@ -1,5 +1,6 @@
-// Injects faults into the direct links of one process or page. Peers find each other's addresses by themselves, so no proxy can sit between
-// them. Instead, the host routes its TCP sockets and data channels through this gate, so the client itself needs no changes.
+// Injects faults into the direct links of one process or page. Peers find each other's addresses by
+// themselves, so no proxy can sit between them. Instead, the host routes its TCP sockets and data
+// channels through this gate, so the client itself needs no changes.
 
 /**
  * - `stalled`: nothing passes in either direction, and everything arrives late when the gate opens.
@@ -20,7 +21,10 @@ export class DirectLinkGate {
     this.#closers.clear()
   }
 
-  /** Sends or delivers data now, or when the gate opens. The action must do nothing if its connection has closed in the meantime. */
+  /**
+   * Sends or delivers data now, or when the gate opens. The action must do nothing if its
+   * connection has closed in the meantime.
+   */
   pass(action: () => void): void {
     if (this.#state === 'open') action()
     else this.#held.push(action)

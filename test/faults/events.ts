@@ -1,15 +1,25 @@
-// The events of a history. Clients record some (workload.ts), and the cluster records the others (cluster.ts).
+// The events of a history. Clients record some (workload.ts), and the cluster records the others
+// (cluster.ts).
 
-/** Names one client instance. For example, `ada.2` is the client that replaced `ada.1` after a crash. */
+/**
+ * Names one client instance. For example, `ada.2` is the client that replaced `ada.1` after a
+ * crash.
+ */
 export type ClientName = string
 
-/** Identifies a call and the message that it sends. For example, `ada.2:17` is the 17th call of `ada.2`. */
+/**
+ * Identifies a call and the message that it sends. For example, `ada.2:17` is the 17th call of
+ * `ada.2`.
+ */
 export type Key = `${ClientName}:${number}`
 
 export const senderOf = (key: Key): ClientName => key.slice(0, key.indexOf(':'))
 export const numberOf = (key: Key) => Number(key.slice(key.indexOf(':') + 1))
 
-/** The kinds of messages. A `unicast` is a room channel's `send` with the option `to`, and a `broadcast` is one without it. */
+/**
+ * The kinds of messages. A `unicast` is a room channel's `send` with the option `to`, and a
+ * `broadcast` is one without it.
+ */
 export type MessageKind = 'unicast' | 'broadcast' | 'request' | 'stream' | 'file' | 'mail' | 'topic'
 
 export type CallKind =
@@ -45,7 +55,10 @@ export interface CallResult {
   readonly decision?: number
 }
 
-/** `connectionId` identifies the peer. `name` and `version` come from its presence, which may lag behind. */
+/**
+ * `connectionId` identifies the peer. `name` and `version` come from its presence, which may lag
+ * behind.
+ */
 export interface PeerSighting {
   readonly connectionId: string
   readonly name: ClientName | undefined
@@ -69,7 +82,9 @@ export type ClientEvent =
       readonly via: string | undefined
       readonly isIntact: boolean
     }
-  /** The client got a copy of mail that another tab or device of its user has sent to the user `to`. */
+  /**
+   * The client got a copy of mail that another tab or device of its user has sent to the user `to`.
+   */
   | { readonly type: 'copy'; readonly key: Key; readonly to: string | undefined }
   | { readonly type: 'receipt'; readonly id: string; readonly state: string }
   /** The event `present` means that the peer was already in `room.peers` when `join()` resolved. */
@@ -80,7 +95,10 @@ export type ClientEvent =
   /** The room emitted `missed` without a peer. */
   | { readonly type: 'missed-visitor' }
   | { readonly type: 'topic-missed' }
-  /** The client's event loop did not run for this long, because it was frozen or the machine was busy. */
+  /**
+   * The client's event loop did not run for this long, because it was frozen or the machine was
+   * busy.
+   */
   | { readonly type: 'lag'; readonly ms: number }
   /** The client has switched to the edge at this index in its list. */
   | { readonly type: 'edge'; readonly index: number }
@@ -92,8 +110,15 @@ export type ClientEvent =
     }
   /** The client's edits, up to the count in `edits`, have been saved at the given level. */
   | { readonly type: 'saved'; readonly level: 'memory' | 'device' | 'edge'; readonly edits: number }
-  /** The document's content as loaded from the device, as loaded from the edge alone, or as it was at the end of the run. */
-  | { readonly type: 'content'; readonly source: 'device' | 'edge' | 'end'; readonly edits: readonly Key[] }
+  /**
+   * The document's content as loaded from the device, as loaded from the edge alone, or as it was
+   * at the end of the run.
+   */
+  | {
+      readonly type: 'content'
+      readonly source: 'device' | 'edge' | 'end'
+      readonly edits: readonly Key[]
+    }
   | { readonly type: 'decision'; readonly number: number; readonly key: Key }
 
 export type ClusterEvent =
@@ -115,12 +140,17 @@ export type ClusterEvent =
   | { readonly type: 'healed'; readonly id: number }
   /** All clients are connected and agree. Until the next fault, no call may fail. */
   | { readonly type: 'converged' }
-  /** A violation that needs no analysis, such as an uncaught error or a process that does not exit. */
+  /**
+   * A violation that needs no analysis, such as an uncaught error or a process that does not exit.
+   */
   | { readonly type: 'violation'; readonly rule: string; readonly text: string }
 
 export type Event = (ClientEvent & { readonly client: ClientName }) | ClusterEvent
 
-export type Recorded<Type extends Event['type'] = Event['type']> = Extract<Event, { type: Type }> & {
+export type Recorded<Type extends Event['type'] = Event['type']> = Extract<
+  Event,
+  { type: Type }
+> & {
   readonly atMs: number
 }
 

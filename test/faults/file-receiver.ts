@@ -1,4 +1,5 @@
-// A process that accepts one file and prints its hash. The reproduction `file-frozen` freezes it halfway.
+// A process that accepts one file and prints its hash. The reproduction `file-frozen` freezes it
+// halfway.
 
 import { hash } from 'node:crypto'
 import { connect } from '../../client/node.ts'

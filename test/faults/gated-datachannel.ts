@@ -1,5 +1,6 @@
-// Replaces the package node-datachannel in the bundle of client processes. It is the real library, with every data channel routed
-// through the gate of direct-links.ts. The library's prototypes are read-only, so they cannot be patched in place.
+// Replaces the package node-datachannel in the bundle of client processes. It is the real library,
+// with every data channel routed through the gate of direct-links.ts. The library's prototypes are
+// read-only, so they cannot be patched in place.
 
 import { createRequire } from 'node:module'
 import type * as Library from 'node-datachannel'
@@ -20,7 +21,8 @@ export class PeerConnection extends library.PeerConnection {
       },
       onMessage: (listener) => listen((message) => directLinks.pass(() => listener(message))),
     }
-    for (const [name, value] of Object.entries(gated)) Object.defineProperty(channel, name, { value })
+    for (const [name, value] of Object.entries(gated))
+      Object.defineProperty(channel, name, { value })
     directLinks.onCut(() => channel.close())
     return channel
   }

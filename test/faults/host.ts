@@ -1,4 +1,5 @@
-// The code shared by client processes and pages. Both hold clients and execute the cluster's commands.
+// The code shared by client processes and pages. Both hold clients and execute the cluster's
+// commands.
 
 import type { ConnectOptions, Waypost } from '../../client/index.ts'
 import { createIdentitySecret, createToken } from '../../client/token.ts'
@@ -6,7 +7,10 @@ import { type DirectLinkState, directLinks } from './direct-links.ts'
 import type { ClientName, Event } from './events.ts'
 import { Workload, type WorkloadOptions } from './workload.ts'
 
-/** The kind of direct links that a client can open. A `relay` client opens none, and a `browser` client uses WebRTC in Chromium. */
+/**
+ * The kind of direct links that a client can open. A `relay` client opens none, and a `browser`
+ * client uses WebRTC in Chromium.
+ */
 export type Transport = 'relay' | 'tcp' | 'webrtc' | 'browser'
 
 export interface ClientOptions extends WorkloadOptions {
@@ -37,7 +41,10 @@ const LAG_CHECK_MS = 250
 
 const realNow = Date.now
 
-type Connect = (options: ClientOptions, login: Pick<ConnectOptions, 'token' | 'identity'>) => Promise<Waypost>
+type Connect = (
+  options: ClientOptions,
+  login: Pick<ConnectOptions, 'token' | 'identity'>,
+) => Promise<Waypost>
 
 export class Host {
   readonly #connect: Connect
@@ -49,10 +56,12 @@ export class Host {
     this.#connect = connect
     this.#record = record
     this.#watchLag()
-    // Only the wall clock is wrong. Timers and `performance.now()` are unaffected, as when a user sets the clock.
+    // Only the wall clock is wrong. Timers and `performance.now()` are unaffected, as when a user
+    // sets the clock.
     Date.now = () => realNow() + this.#conditions.clockOffsetMs
     globalThis.Date = new Proxy(Date, {
-      construct: (RealDate, args) => Reflect.construct(RealDate, args.length > 0 ? args : [Date.now()]),
+      construct: (RealDate, args) =>
+        Reflect.construct(RealDate, args.length > 0 ? args : [Date.now()]),
     })
   }
 
@@ -65,8 +74,12 @@ export class Host {
     const { name, tokenSecret, identity, hasLogin } = options
     const userId = identity?.name ?? name
     const token = async () => {
-      if (this.#conditions.isTokenServerDown) throw new Error('the token server answered with status 502')
-      return createToken(tokenSecret!, { userId, expiresAt: new Date(realNow() + TOKEN_LIFETIME_MS) })
+      if (this.#conditions.isTokenServerDown)
+        throw new Error('the token server answered with status 502')
+      return createToken(tokenSecret!, {
+        userId,
+        expiresAt: new Date(realNow() + TOKEN_LIFETIME_MS),
+      })
     }
     const secret = () => createIdentitySecret(`${tokenSecret} for identities`, { userId })
     const waypost = await this.#connect(options, {

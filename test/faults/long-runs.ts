@@ -1,5 +1,5 @@
-// The long runs of the black-box checker. A run covers all reproductions, all scenarios, or one of them selected by name. See README.md for
-// details.
+// The long runs of the black-box checker. A run covers all reproductions, all scenarios, or one of
+// them selected by name. See README.md for details.
 
 import { setMaxListeners } from 'node:events'
 import { availableParallelism, loadavg } from 'node:os'
@@ -11,16 +11,22 @@ import { runScenario, type Scenario, summarize } from './run-scenario.ts'
 import { onCluster, SCENARIOS, SELF_HOSTED_SCENARIOS, SHORT_SCENARIO } from './scenarios.ts'
 
 /**
- * A job spends most of its time waiting, and needs about a fifth of a CPU core. Half of the CPU is left idle, because timers that fire late
- * would look like faults.
+ * A job spends most of its time waiting, and needs about a fifth of a CPU core. Half of the CPU is
+ * left idle, because timers that fire late would look like faults.
  */
 const JOBS_AT_ONCE = Number(process.env.FAULT_JOBS ?? Math.ceil(2.5 * availableParallelism()))
 
 const EVICTIONS_PER_SECOND = 5
 
-/** Each scenario also has a variant in the production-like mode, with short-lived isolates and random eviction. */
+/**
+ * Each scenario also has a variant in the production-like mode, with short-lived isolates and
+ * random eviction.
+ */
 const evicting = (name: string) => `${name}-evicting`
-/** Two more variants run under `waypost serve`: on one server, and on a cluster whose nodes keep being destroyed. */
+/**
+ * Two more variants run under `waypost serve`: on one server, and on a cluster whose nodes keep
+ * being destroyed.
+ */
 const served = (name: string) => `${name}-served`
 const clustered = (name: string) => `${name}-clustered`
 const ALL_SCENARIOS: Readonly<Record<string, Scenario>> = Object.fromEntries([
@@ -35,7 +41,10 @@ const ALL_SCENARIOS: Readonly<Record<string, Scenario>> = Object.fromEntries([
 
 interface Job {
   readonly name: string
-  run(): Promise<{ readonly problems: readonly string[]; readonly counts?: Readonly<Record<string, number>> }>
+  run(): Promise<{
+    readonly problems: readonly string[]
+    readonly counts?: Readonly<Record<string, number>>
+  }>
 }
 
 async function runJobs(
@@ -128,6 +137,9 @@ export const runs: LongRuns = {
       name,
       { size: 1, isPartOfAnother: true, run: scenarios([name]) },
     ]),
-    ...REPRODUCTION_NAMES.map((name) => [name, { isPartOfAnother: true, run: reproductions([name]) }]),
+    ...REPRODUCTION_NAMES.map((name) => [
+      name,
+      { isPartOfAnother: true, run: reproductions([name]) },
+    ]),
   ]),
 }

@@ -1,5 +1,6 @@
-// The faults that a scenario can inject. Each method records its fault in the history, and resolves when the fault has been healed.
-// Durations are in seconds. A scenario may overlap faults freely, except two of the same kind on one actor.
+// The faults that a scenario can inject. Each method records its fault in the history, and resolves
+// when the fault has been healed. Durations are in seconds. A scenario may overlap faults freely,
+// except two of the same kind on one actor.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { FlakyProxy } from '../support/flaky-proxy.ts'
@@ -46,7 +47,9 @@ export class Nemesis {
     return sleep(seconds * 1_000)
   }
 
-  /** Injects one fault after another for about `seconds`, with pauses of up to `pauseMax` seconds. */
+  /**
+   * Injects one fault after another for about `seconds`, with pauses of up to `pauseMax` seconds.
+   */
   async repeat(seconds: number, pauseMax: number, inject: () => Promise<unknown>): Promise<void> {
     const endMs = performance.now() + seconds * 1_000
     while (performance.now() < endMs) {
@@ -55,7 +58,10 @@ export class Nemesis {
     }
   }
 
-  /** Injects a fault into the actor's connections to all edges, or to the given edge. Direct links are unaffected. */
+  /**
+   * Injects a fault into the actor's connections to all edges, or to the given edge. Direct links
+   * are unaffected.
+   */
   network(actor: Actor, kind: NetworkFault, seconds: number, edge?: number): Promise<void> {
     const proxies = actor.proxies.filter((_, index) => edge === undefined || edge === index)
     return this.#fault(kind, [actor], async () => {
@@ -121,7 +127,10 @@ export class Nemesis {
     })
   }
 
-  /** Stops all traffic. After ten idle seconds the edge's objects hibernate, and lose their in-memory state. */
+  /**
+   * Stops all traffic. After ten idle seconds the edge's objects hibernate, and lose their
+   * in-memory state.
+   */
   idle(seconds: number): Promise<void> {
     return this.#fault('idle', [], async () => {
       await this.#cluster.commandAll('pause')
@@ -148,7 +157,10 @@ export class Nemesis {
     })
   }
 
-  /** Kills one node of a self-hosted cluster and deletes its disk. An empty machine then takes its place. */
+  /**
+   * Kills one node of a self-hosted cluster and deletes its disk. An empty machine then takes its
+   * place.
+   */
   loseNode(index: number, seconds: number): Promise<void> {
     const node = (this.#cluster.edges[0] as SelfHostedEdge).nodes[index]!
     return this.#fault('lose-node', this.actors, async () => {
@@ -169,7 +181,8 @@ export class Nemesis {
   }
 
   /**
-   * Kills the edge and all clients at once. Before the clients return, a new client reads the document using only what the edge has stored.
+   * Kills the edge and all clients at once. Before the clients return, a new client reads the
+   * document using only what the edge has stored.
    */
   blackout(): Promise<void> {
     const [edge, actors] = [this.#cluster.edges[0]!, [...this.actors]]
@@ -205,9 +218,18 @@ export class Nemesis {
     await Promise.all(clients.map((client) => actor.command(client, 'resume')))
   }
 
-  async #fault(kind: string, victims: readonly Actor[], inject: () => Promise<void>): Promise<void> {
+  async #fault(
+    kind: string,
+    victims: readonly Actor[],
+    inject: () => Promise<void>,
+  ): Promise<void> {
     const id = ++this.#lastId
-    this.#cluster.record({ type: 'fault', id, kind, clients: victims.flatMap(({ clients }) => clients) })
+    this.#cluster.record({
+      type: 'fault',
+      id,
+      kind,
+      clients: victims.flatMap(({ clients }) => clients),
+    })
     await inject()
     this.#cluster.record({ type: 'healed', id })
   }

@@ -1,5 +1,6 @@
-// Entry point of a client process. Its arguments are the path of the history file and the ports of its proxies. Uncaught errors and
-// warnings are reported as violations, because a library must never cause them.
+// Entry point of a client process. Its arguments are the path of the history file and the ports of
+// its proxies. Uncaught errors and warnings are reported as violations, because a library must
+// never cause them.
 
 import { syncBuiltinESMExports } from 'node:module'
 import net from 'node:net'
@@ -49,7 +50,8 @@ const { connect, createServer } = net
 Object.assign(net, {
   connect: (options: net.TcpNetConnectOpts) =>
     proxyPorts.includes(String(options.port)) ? connect(options) : gate(connect(options)),
-  createServer: (accept: (socket: net.Socket) => void) => createServer((socket) => accept(gate(socket))),
+  createServer: (accept: (socket: net.Socket) => void) =>
+    createServer((socket) => accept(gate(socket))),
 })
 syncBuiltinESMExports()
 
@@ -57,7 +59,11 @@ const host = new Host(
   ({ edges, transport, identity }, login) => {
     const options = { ...login, ...(identity && { directory: identity.directory }) }
     if (transport === 'relay') return connectByRelay(edges, options)
-    return connectInNode(edges, { ...options, tcp: transport === 'tcp', webrtc: transport === 'webrtc' })
+    return connectInNode(edges, {
+      ...options,
+      tcp: transport === 'tcp',
+      webrtc: transport === 'webrtc',
+    })
   },
   (event) => record(history, event),
 )

@@ -1,4 +1,5 @@
-// The script of a page that runs one client. The cluster injects `recordEvent` into the page, and controls the client through `host`.
+// The script of a page that runs one client. The cluster injects `recordEvent` into the page, and
+// controls the client through `host`.
 
 import { connect } from '../../client/index.ts'
 import { directLinks } from './direct-links.ts'

@@ -1,5 +1,5 @@
-// Seeded random choices, and payloads whose bytes are derived from their key, so that a receiver can verify them without contacting the
-// sender.
+// Seeded random choices, and payloads whose bytes are derived from their key, so that a receiver
+// can verify them without contacting the sender.
 
 import { seeded } from '../support/seeded-random.ts'
 import type { Key } from './events.ts'

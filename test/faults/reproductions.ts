@@ -1,7 +1,8 @@
-// A minimal reproduction of each bug that the checker has found. A reproduction throws if the guarantee is broken.
+// A minimal reproduction of each bug that the checker has found. A reproduction throws if the
+// guarantee is broken.
 //
-// Most clients here run in the process of the test, each behind its own proxy. Clients that need to be frozen, to have a wrong clock or to
-// exit run as actors instead, as in the scenarios.
+// Most clients here run in the process of the test, each behind its own proxy. Clients that need to
+// be frozen, to have a wrong clock or to exit run as actors instead, as in the scenarios.
 
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
@@ -46,7 +47,10 @@ async function until(what: string, condition: () => unknown, ms = 45_000): Promi
   }
 }
 
-/** Resolves to the string `resolved`, to the error's code, or to `still pending` if the call outlasts the default timeout. */
+/**
+ * Resolves to the string `resolved`, to the error's code, or to `still pending` if the call
+ * outlasts the default timeout.
+ */
 async function outcomeOf(call: Promise<unknown>): Promise<string> {
   const settled = call.then(
     () => 'resolved',
@@ -74,7 +78,10 @@ class Stage {
   async client({ isDirect = false, identity = '', isOffline = false } = {}): Promise<Client> {
     const proxy = await FlakyProxy.before(this.cluster.edges[0]!.port)
     if (isOffline) proxy.refuse()
-    const [url, options] = [`${proxy.url}/edge`, identity ? { identity, directory: this.cluster.folder } : {}]
+    const [url, options] = [
+      `${proxy.url}/edge`,
+      identity ? { identity, directory: this.cluster.folder } : {},
+    ]
     const waypost = await (isDirect
       ? connectInNode(url, { ...options, webrtc: false })
       : connectByRelay(url, options))
@@ -99,7 +106,8 @@ class Stage {
     )
     for (const { room, chat, received, events } of all) {
       chat.on('message', (message) => void received.push(message))
-      for (const event of ['join', 'update', 'leave'] as const) room.on(event, () => events.push(event))
+      for (const event of ['join', 'update', 'leave'] as const)
+        room.on(event, () => events.push(event))
     }
     return all as [Member, Member, ...Member[]]
   }
@@ -112,7 +120,11 @@ class Stage {
     return { ...client, topic, received }
   }
 
-  async actor(name: string, transport: 'relay' | 'tcp', activities: readonly Activity[]): Promise<Actor> {
+  async actor(
+    name: string,
+    transport: 'relay' | 'tcp',
+    activities: readonly Activity[],
+  ): Promise<Actor> {
     const actor = await this.cluster.add({ name, transport, activities, identity: false })
     await this.cluster.open(actor)
     return actor
@@ -124,8 +136,15 @@ class Stage {
   }
 }
 
-/** Three peers open a document in turn and connect directly. Some of them are then frozen until their links are considered dead. */
-async function sleepWithDocument(stage: Stage, activities: readonly Activity[], sleepers: readonly number[]) {
+/**
+ * Three peers open a document in turn and connect directly. Some of them are then frozen until
+ * their links are considered dead.
+ */
+async function sleepWithDocument(
+  stage: Stage,
+  activities: readonly Activity[],
+  sleepers: readonly number[],
+) {
   const actors: Actor[] = []
   for (const name of ['ada', 'bob', 'cyd']) {
     actors.push(await stage.actor(name, 'tcp', activities))
@@ -150,7 +169,10 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
   'sleep-freezes-without-room': (stage) => sleepWithDocument(stage, ['edit'], [2]),
   'sleep-of-others-freezes': (stage) => sleepWithDocument(stage, ['presence', 'edit'], [0, 1]),
 
-  /** Bob's socket is down for a second, and he sends a message during that time. Ada must still see his presence. */
+  /**
+   * Bob's socket is down for a second, and he sends a message during that time. Ada must still see
+   * his presence.
+   */
   async 'presence-after-reconnect'(stage) {
     const [ada, bob] = await stage.members(2)
     await Promise.all([cutFor(1_000, bob), sleep(900).then(() => bob.chat.send('Am I back?'))])
@@ -158,7 +180,10 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     assert.deepEqual(ada.room.peers[0]?.presence, { name: 'peer 1' })
   },
 
-  /** A reconnect must only change the peer's state to `reconnecting` and back. It must never appear as a leave followed by a join. */
+  /**
+   * A reconnect must only change the peer's state to `reconnecting` and back. It must never appear
+   * as a leave followed by a join.
+   */
   async 'join-after-reconnect'(stage) {
     const [ada, bob] = await stage.members(2)
     bob.proxy.refuse()
@@ -186,11 +211,15 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     const [ada] = await stage.members(2, { isDirect: true })
     ada.proxy.refuse()
     await sleep(1_000)
-    assert.equal(await outcomeOf(ada.chat.request('question', { to: ada.room.peers[0]! })), 'resolved')
+    assert.equal(
+      await outcomeOf(ada.chat.request('question', { to: ada.room.peers[0]! })),
+      'resolved',
+    )
   },
 
   /**
-   * Ada is disconnected from the edge for longer than the grace period. Bob must receive everything that she sends over the direct link.
+   * Ada is disconnected from the edge for longer than the grace period. Bob must receive everything
+   * that she sends over the direct link.
    */
   async 'direct-lost'(stage) {
     const [ada, bob] = await stage.members(2, { isDirect: true })
@@ -203,7 +232,9 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
 
   async 'direct-stream'(stage) {
     const [ada, bob] = await stage.members(2, { isDirect: true })
-    bob.chat.on('stream', async ({ readable }) => bob.received.push(await new Response(readable).text()))
+    bob.chat.on('stream', async ({ readable }) =>
+      bob.received.push(await new Response(readable).text()),
+    )
     ada.proxy.refuse()
     await sleep(1_000)
     const { writable } = await ada.chat.open({ to: ada.room.peers[0]! })
@@ -211,10 +242,16 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     await until('Bob has read the stream', () => bob.received.includes('hello'), 15_000)
   },
 
-  /** Bob's socket breaks twice while he moves his cursor, and then he closes. No event may follow his leave. */
+  /**
+   * Bob's socket breaks twice while he moves his cursor, and then he closes. No event may follow
+   * his leave.
+   */
   async ghost(stage) {
     const [ada, bob] = await stage.members(2, { isDirect: true })
-    await Promise.all([cutFor(1_000, bob), sleep(500).then(() => bob.room.updatePresence({ x: 1 }))])
+    await Promise.all([
+      cutFor(1_000, bob),
+      sleep(500).then(() => bob.room.updatePresence({ x: 1 })),
+    ])
     await until('Bob is back', () => bob.room.state === 'connected')
     bob.proxy.refuse()
     await sleep(500)
@@ -230,12 +267,16 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
   async 'large-room-order'(stage) {
     const [ada, bob] = await stage.members(11)
     const numbers = Array.from({ length: 40 }, (_, number) => number)
-    for (const number of numbers) await ada.chat.send(number, number % 2 === 0 ? {} : { to: bob.waypost.id })
+    for (const number of numbers)
+      await ada.chat.send(number, number % 2 === 0 ? {} : { to: bob.waypost.id })
     await until('all messages arrive', () => bob.received.length >= numbers.length)
     assert.deepEqual(bob.received, numbers)
   },
 
-  /** While Ada is offline, her broadcasts must fail, both before and after Bob has been removed from her list of peers. */
+  /**
+   * While Ada is offline, her broadcasts must fail, both before and after Bob has been removed from
+   * her list of peers.
+   */
   async 'offline-send'(stage) {
     const [ada] = await stage.members(2)
     ada.proxy.refuse()
@@ -243,17 +284,24 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     const early = outcomeOf(ada.chat.send('early'))
     await until('Bob has left', () => ada.room.peers.length === 0, 60_000)
     const late = outcomeOf(ada.chat.send('late', { timeoutMs: 3_000 }))
-    for (const outcome of [await early, await late]) assert.match(outcome, /^(timeout|peer-unreachable)$/)
+    for (const outcome of [await early, await late])
+      assert.match(outcome, /^(timeout|peer-unreachable)$/)
   },
 
   async 'large-room-send'(stage) {
     const [ada, ...others] = await stage.members(11)
     ada.proxy.refuse()
     const sending = outcomeOf(ada.chat.send('hello'))
-    assert.equal(await within(1_000, sending), 'late', 'the send settled while the sender was offline')
+    assert.equal(
+      await within(1_000, sending),
+      'late',
+      'the send settled while the sender was offline',
+    )
     ada.proxy.recover()
     assert.equal(await sending, 'resolved')
-    await until('everyone has the message', () => others.every(({ received }) => received.length === 1))
+    await until('everyone has the message', () =>
+      others.every(({ received }) => received.length === 1),
+    )
   },
 
   async 'missed-broadcast'(stage) {
@@ -266,7 +314,10 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     assert.deepEqual(bob.received, ['before', 'meanwhile', 'after'])
   },
 
-  /** Peers with a direct link must stay in the room while the edge is unreachable, however long the outage lasts. */
+  /**
+   * Peers with a direct link must stay in the room while the edge is unreachable, however long the
+   * outage lasts.
+   */
   async 'direct-peers'(stage) {
     const [ada, bob] = await stage.members(2, { isDirect: true })
     for (const { proxy } of [ada, bob]) proxy.refuse()
@@ -277,22 +328,33 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     await until('both messages arrive', () => bob.received.length === 2, 5_000)
   },
 
-  /** Eve accepts a file and goes offline after the first bytes. The result must say so, even though Bob received the file. */
+  /**
+   * Eve accepts a file and goes offline after the first bytes. The result must say so, even though
+   * Bob received the file.
+   */
   async 'file-to-all'(stage) {
     const [ada, bob, eve] = await stage.members(3)
     bob.chat.on('file', (file) => outcomeOf(file.accept()))
-    eve!.chat.on('file', (file) => outcomeOf(file.accept({ onProgress: () => eve!.proxy.refuse() })))
-    const results = await ada.chat.sendFile(new Blob([new Uint8Array(4_000_000)]), { timeoutMs: 10_000 })
+    eve!.chat.on('file', (file) =>
+      outcomeOf(file.accept({ onProgress: () => eve!.proxy.refuse() })),
+    )
+    const results = await ada.chat.sendFile(new Blob([new Uint8Array(4_000_000)]), {
+      timeoutMs: 10_000,
+    })
     assert.deepEqual(results.map(({ state }) => state).sort(), ['failed', 'received'])
   },
 
-  /** Ada and Bob send each other a file, and Bob is offline until both have left the other's room and given up their streams. */
+  /**
+   * Ada and Bob send each other a file, and Bob is offline until both have left the other's room
+   * and given up their streams.
+   */
   async 'file-outage'(stage) {
     const [ada, bob] = await stage.members(2)
     const bytes = randomBytes(4_000_000)
     const started = new Set<Member>()
     const transfers = [ada, bob].map(async (member) => {
-      const onProgress = () => started.size < 2 && started.add(member).size === 2 && bob.proxy.refuse()
+      const onProgress = () =>
+        started.size < 2 && started.add(member).size === 2 && bob.proxy.refuse()
       const receiving = new Promise<File>((resolve) =>
         member.chat.on('file', (file) => resolve(file.accept({ onProgress }))),
       )
@@ -321,7 +383,9 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
       const onProgress = (fraction: number) => {
         if (fraction > 0.3 && !isFrozen) isFrozen = bob.kill('SIGSTOP')
       }
-      const sending = room.channel('chat').sendFile(new Blob([bytes]), { to: room.peers[0]!, onProgress })
+      const sending = room
+        .channel('chat')
+        .sendFile(new Blob([bytes]), { to: room.peers[0]!, onProgress })
       assert.equal(await within(3 * RECONNECT_GRACE_MS, sending), 'late')
       assert.deepEqual(room.peers, [])
       bob.kill('SIGCONT')
@@ -332,7 +396,10 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     }
   },
 
-  /** Bob adds his listener late. Each of Ada's messages must either be buffered for him, or make her send fail. */
+  /**
+   * Bob adds his listener late. Each of Ada's messages must either be buffered for him, or make her
+   * send fail.
+   */
   async 'first-listener'(stage) {
     const [ada, bob] = await stage.members(2)
     const send = (number: number) =>
@@ -340,15 +407,21 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     const sending = Promise.all(Array.from({ length: 150 }, (_, number) => send(number)))
     await within(3_000, sending)
     bob.room.channel('late').on('message', (number) => void bob.received.push(number))
-    const acknowledged = (await sending).flatMap((outcome, number) => (outcome === 'resolved' ? number : []))
-    await until('Bob has all acknowledged messages', () => bob.received.length >= acknowledged.length, 5_000)
+    const acknowledged = (await sending).flatMap((outcome, number) =>
+      outcome === 'resolved' ? number : [],
+    )
+    await until(
+      'Bob has all acknowledged messages',
+      () => bob.received.length >= acknowledged.length,
+      5_000,
+    )
     assert.deepEqual(bob.received, acknowledged)
     assert.ok(acknowledged.length >= 100)
   },
 
   /**
-   * After a short outage, a subscriber must receive the message that it missed. During a longer outage the relay hibernates and forgets the
-   * message, so a `missed` event is acceptable instead.
+   * After a short outage, a subscriber must receive the message that it missed. During a longer
+   * outage the relay hibernates and forgets the message, so a `missed` event is acceptable instead.
    */
   async 'topic-replay'(stage) {
     const [ada, bob] = [await stage.subscriber(), await stage.subscriber()]
@@ -359,7 +432,10 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     assert.match(bob.received.join(), /^short,(long|missed)/)
   },
 
-  /** Bob's connection stalls while he is requesting the key of a publisher that he has not seen before. */
+  /**
+   * Bob's connection stalls while he is requesting the key of a publisher that he has not seen
+   * before.
+   */
   async 'topic-new-sender'(stage) {
     const ada = await stage.subscriber()
     await ada.topic.send('before Bob')
@@ -377,15 +453,18 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
   },
 
   /**
-   * While the relay is unreachable, a message can reach only one of three subscribers. Either the send must fail, or the other two must
-   * later get the message or a `missed` event.
+   * While the relay is unreachable, a message can reach only one of three subscribers. Either the
+   * send must fail, or the other two must later get the message or a `missed` event.
    */
   async 'topic-confirmations'(stage) {
     const all: Subscriber[] = []
-    for (const isDirect of [true, true, false, false]) all.push(await stage.subscriber({ isDirect }))
+    for (const isDirect of [true, true, false, false])
+      all.push(await stage.subscriber({ isDirect }))
     const [ada, ...others] = all as [Subscriber, ...Subscriber[]]
     await ada.topic.send('hello')
-    await until('Ada has a direct link', () => ada.waypost.status().links.some(({ via }) => via === 'direct'))
+    await until('Ada has a direct link', () =>
+      ada.waypost.status().links.some(({ via }) => via === 'direct'),
+    )
     await sleep(5_000)
     for (const { proxy } of all) proxy.refuse()
     await sleep(3_000)
@@ -436,7 +515,11 @@ export async function reproduce(name: string): Promise<void> {
   await using cluster = await Cluster.start(name, 0)
   const stage = new Stage(cluster)
   try {
-    assert.notEqual(await within(150_000, REPRODUCTIONS[name]!(stage)), 'late', 'the reproduction hangs')
+    assert.notEqual(
+      await within(150_000, REPRODUCTIONS[name]!(stage)),
+      'late',
+      'the reproduction hangs',
+    )
   } finally {
     await stage.close()
   }

@@ -2,11 +2,13 @@
 //
 // 1. The actors start, and wait until they see each other.
 // 2. They work, while the scenario injects its faults.
-// 3. They stop working. All calls must settle, all acknowledged messages must arrive, and all views must converge.
+// 3. They stop working. All calls must settle, all acknowledged messages must arrive, and all views
+//    must converge.
 // 4. Each client performs each activity once more, and no call may fail.
 // 5. The clients close, and their processes must exit.
 //
-// Then the history is checked. Steps 3 to 5 end as soon as their condition holds, so only a failing run waits for a deadline.
+// Then the history is checked. Steps 3 to 5 end as soon as their condition holds, so only a failing
+// run waits for a deadline.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ActorOptions } from './actor.ts'
@@ -26,19 +28,27 @@ export interface Scenario extends ClusterOptions {
 
 export interface ScenarioResult {
   readonly violations: readonly Violation[]
-  /** The number of events of each kind. Tests check these counts, so that a run in which nothing happened cannot pass. */
+  /**
+   * The number of events of each kind. Tests check these counts, so that a run in which nothing
+   * happened cannot pass.
+   */
   readonly counts: Readonly<Record<string, number>>
   readonly history: string
 }
 
 /**
- * A problem that remains this long after the last fault is considered permanent. The limit allows for the slowest kind of recovery, in
- * which a client returns to an edge that has failed repeatedly.
+ * A problem that remains this long after the last fault is considered permanent. The limit allows
+ * for the slowest kind of recovery, in which a client returns to an edge that has failed
+ * repeatedly.
  */
 const CONVERGENCE_MS = 150_000
 const EXIT_MS = 20_000
 
-export async function runScenario(name: string, scenario: Scenario, seed: number): Promise<ScenarioResult> {
+export async function runScenario(
+  name: string,
+  scenario: Scenario,
+  seed: number,
+): Promise<ScenarioResult> {
   await using cluster = await Cluster.start(name, seed, scenario)
   try {
     await play(cluster, scenario, new Nemesis(cluster, `${name} ${seed}`))
@@ -66,15 +76,21 @@ async function play(cluster: Cluster, scenario: Scenario, nemesis: Nemesis): Pro
   if (!(await converge(cluster, (snapshots) => atOtherEdges(cluster, snapshots)))) return
 
   await cluster.commandAll('probe')
-  // Make only one proposal, because each proposal involves all members. Several would queue up, and could time out on a busy machine.
+  // Make only one proposal, because each proposal involves all members. Several would queue up, and
+  // could time out on a busy machine.
   const [firstActor, firstClient] = cluster.clients[0]!
   await within(CONVERGENCE_MS, firstActor.command(firstClient, 'perform', 'vote'))
   if (!(await converge(cluster))) return
-  await Promise.all(cluster.clients.map(([actor, client]) => actor.command(client, 'recordContent', 'end')))
+  await Promise.all(
+    cluster.clients.map(([actor, client]) => actor.command(client, 'recordContent', 'end')),
+  )
   await closeAll(cluster)
 }
 
-/** Resolves to true once no problems remain. At the deadline, it records the remaining problems and resolves to false. */
+/**
+ * Resolves to true once no problems remain. At the deadline, it records the remaining problems and
+ * resolves to false.
+ */
 async function converge(
   cluster: Cluster,
   more: (snapshots: Snapshot[]) => Violation[] = () => [],
@@ -86,13 +102,17 @@ async function converge(
     const wrong = [...divergences(snapshots), ...more(snapshots)]
     if (wrong.length === 0 || isLate) wrong.push(...undelivered(readHistory(cluster.history)))
     if (wrong.length === 0) cluster.record({ type: 'converged' })
-    else if (isLate) for (const violation of wrong) cluster.record({ type: 'violation', ...violation })
+    else if (isLate)
+      for (const violation of wrong) cluster.record({ type: 'violation', ...violation })
     if (wrong.length === 0 || isLate) return wrong.length === 0
     await sleep(pauseMs)
   }
 }
 
-/** Reports clients that have no direct link yet. Faults on direct links would test nothing until those links exist. */
+/**
+ * Reports clients that have no direct link yet. Faults on direct links would test nothing until
+ * those links exist.
+ */
 function withoutDirectLinks(cluster: Cluster, snapshots: readonly Snapshot[]): Violation[] {
   const able = cluster.clients
     .filter(([{ options }]) => options.transport !== 'relay')
@@ -102,7 +122,10 @@ function withoutDirectLinks(cluster: Cluster, snapshots: readonly Snapshot[]): V
     .map(({ name }) => ({ rule: 'stuck-direct-link', text: `${name} has no direct link` }))
 }
 
-/** Reports clients that are not using the first edge. After a failover, all clients must return to it. */
+/**
+ * Reports clients that are not using the first edge. After a failover, all clients must return to
+ * it.
+ */
 function atOtherEdges(cluster: Cluster, snapshots: readonly Snapshot[]): Violation[] {
   const first = cluster.actors.map(({ edges }) => edges[0])
   return snapshots
@@ -112,7 +135,9 @@ function atOtherEdges(cluster: Cluster, snapshots: readonly Snapshot[]): Violati
 
 async function closeAll(cluster: Cluster): Promise<void> {
   const closing = cluster.actors.map(async (actor) => {
-    const exit = Promise.all(actor.clients.map((client) => actor.close(client))).then(() => actor.release())
+    const exit = Promise.all(actor.clients.map((client) => actor.close(client))).then(() =>
+      actor.release(),
+    )
     if ((await within(EXIT_MS, exit)) === 'late')
       cluster.record({
         type: 'violation',
@@ -134,12 +159,16 @@ function countsOf(events: readonly Recorded[]): Record<string, number> {
     receipts: count(({ type }) => type === 'receipt'),
     direct: count((event) => event.type === 'received' && event.via === 'direct'),
     missed: count(
-      (event) => event.type === 'topic-missed' || (event.type === 'peer' && event.event === 'missed'),
+      (event) =>
+        event.type === 'topic-missed' || (event.type === 'peer' && event.event === 'missed'),
     ),
   }
 }
 
-/** Returns how long messages, requests and mail took to be acknowledged or to fail. Unless only servers fail, this includes clients' outages. */
+/**
+ * Returns how long messages, requests and mail took to be acknowledged or to fail. Unless only
+ * servers fail, this includes clients' outages.
+ */
 function waitsOf(events: readonly Recorded[]): Record<string, number> {
   const waits = [...new Timeline(events).calls.values()]
     .filter(({ kind }) => ['unicast', 'request', 'mail'].includes(kind))

@@ -1,4 +1,5 @@
-// The cluster's interface to the two runtimes in which clients run: a Node process, and a Chromium instance with one tab per client.
+// The cluster's interface to the two runtimes in which clients run: a Node process, and a Chromium
+// instance with one tab per client.
 
 import { type ChildProcess, fork } from 'node:child_process'
 import { createHash } from 'node:crypto'
@@ -16,9 +17,15 @@ import { machineMs, record } from './history.ts'
 import type { Host } from './host.ts'
 
 export interface Runtime {
-  /** Calls a method of the client's host. The promise stays pending while the host is frozen, and rejects if the host is killed. */
+  /**
+   * Calls a method of the client's host. The promise stays pending while the host is frozen, and
+   * rejects if the host is killed.
+   */
   call(client: ClientName, method: keyof Host, ...args: unknown[]): Promise<unknown>
-  /** Suspends all execution, as closing a laptop's lid would. Resolves to a function that resumes execution. */
+  /**
+   * Suspends all execution, as closing a laptop's lid would. Resolves to a function that resumes
+   * execution.
+   */
   freeze(): Promise<() => void>
   /** Kills all clients immediately, without letting them run any cleanup code. */
   kill(): Promise<void>
@@ -29,7 +36,10 @@ export interface Runtime {
 
 let program: Promise<string> | undefined
 
-/** Returns the path of the bundled node-host.ts. A bundle starts several times faster than the sources, and scenarios start it often. */
+/**
+ * Returns the path of the bundled node-host.ts. A bundle starts several times faster than the
+ * sources, and scenarios start it often.
+ */
 async function buildProgram(): Promise<string> {
   const files = await bundled({
     entryPoints: ['test/faults/node-host.ts'],
@@ -66,16 +76,24 @@ export class NodeRuntime implements Runtime {
     this.#child = child
     this.#exited = new Promise((resolve) => child.once('exit', resolve)).then(() => {
       process.off('exit', killChild)
-      for (const { reject } of this.#answers.values()) reject(new Error('the client process has ended'))
+      for (const { reject } of this.#answers.values())
+        reject(new Error('the client process has ended'))
     })
-    child.on('message', ({ id, result, error }: { id: number; result?: unknown; error?: string }) => {
-      if (error === undefined) this.#answers.get(id)?.resolve(result)
-      else this.#answers.get(id)?.reject(new Error(error))
-      this.#answers.delete(id)
-    })
+    child.on(
+      'message',
+      ({ id, result, error }: { id: number; result?: unknown; error?: string }) => {
+        if (error === undefined) this.#answers.get(id)?.resolve(result)
+        else this.#answers.get(id)?.reject(new Error(error))
+        this.#answers.delete(id)
+      },
+    )
   }
 
-  static async start(history: string, label: string, edges: readonly string[]): Promise<NodeRuntime> {
+  static async start(
+    history: string,
+    label: string,
+    edges: readonly string[],
+  ): Promise<NodeRuntime> {
     program ??= buildProgram()
     const args = [history, label, ...edges.map((edge) => new URL(edge).port)]
     const child = fork(await program, args, { execArgv: ['--no-warnings'], silent: true })
@@ -113,7 +131,10 @@ export class NodeRuntime implements Runtime {
 export class BrowserRuntime implements Runtime {
   readonly #browser: TestBrowser
   readonly #history: string
-  /** An empty tab that keeps the browser context, and with it the stored identity, alive while the other tabs crash. */
+  /**
+   * An empty tab that keeps the browser context, and with it the stored identity, alive while the
+   * other tabs crash.
+   */
   readonly #anchor: Page
   readonly #tabs = new Map<ClientName, Promise<Page>>()
 
@@ -157,13 +178,19 @@ export class BrowserRuntime implements Runtime {
   async #openTab(client: ClientName): Promise<Page> {
     const tab = await this.#browser.tabBeside(this.#anchor)
     tab.on('pageerror', ({ stack }) =>
-      record(this.#history, { type: 'violation', rule: 'uncaught-error', text: `${client}: ${stack}` }),
+      record(this.#history, {
+        type: 'violation',
+        rule: 'uncaught-error',
+        text: `${client}: ${stack}`,
+      }),
     )
     const dateToMachineMs = machineMs() - Date.now()
     await tab.exposeFunction('recordEvent', (event: Event, dateMs: number) =>
       record(this.#history, event, dateMs + dateToMachineMs),
     )
-    await tab.evaluate(await pageScript('faults', `export { host } from './test/faults/page-host.ts'`))
+    await tab.evaluate(
+      await pageScript('faults', `export { host } from './test/faults/page-host.ts'`),
+    )
     return tab
   }
 }

@@ -1,8 +1,8 @@
 // The scenarios: who takes part, and which faults happen. All durations are in seconds.
 //
-// A scenario costs little CPU time but much waiting, so each one overlaps its faults and lasts about a minute and a half. Some outages are
-// shorter than the 30-second grace period, and some are longer. The seed chooses the affected actors, the kinds of fault and their exact
-// lengths.
+// A scenario costs little CPU time but much waiting, so each one overlaps its faults and lasts
+// about a minute and a half. Some outages are shorter than the 30-second grace period, and some are
+// longer. The seed chooses the affected actors, the kinds of fault and their exact lengths.
 
 import { TOKEN_SECRET } from '../support/tokens.ts'
 import type { Actor, ActorOptions } from './actor.ts'
@@ -15,7 +15,10 @@ const EVERYTHING: readonly Activity[] = [...MESSAGING, 'edit', 'dht', 'vote']
 
 const CLOCK_OFFSETS_MS = [10, -10, 24 * 60, -24 * 60, 0].map((minutes) => minutes * 60_000)
 
-/** Returns five actors. Two use only the relay, two have a direct link, and one joins no room, so it gets all mail through its mailbox. */
+/**
+ * Returns five actors. Two use only the relay, two have a direct link, and one joins no room, so it
+ * gets all mail through its mailbox.
+ */
 function mixed(activities = EVERYTHING, direct: 'tcp' | 'webrtc' = 'tcp'): ActorOptions[] {
   return [
     { name: 'ada', transport: 'relay', activities },
@@ -27,8 +30,10 @@ function mixed(activities = EVERYTHING, direct: 'tcp' | 'webrtc' = 'tcp'): Actor
 }
 
 /** Runs a sequence of faults for each actor, all at the same time. */
-const forEach = (actors: readonly Actor[], inject: (actor: Actor, index: number) => Promise<unknown>) =>
-  Promise.all(actors.map(inject))
+const forEach = (
+  actors: readonly Actor[],
+  inject: (actor: Actor, index: number) => Promise<unknown>,
+) => Promise.all(actors.map(inject))
 
 function briefFault(nemesis: Nemesis, actor: Actor, secondsMax = 10): Promise<void> {
   const { random } = nemesis
@@ -40,8 +45,8 @@ function briefFault(nemesis: Nemesis, actor: Actor, secondsMax = 10): Promise<vo
 }
 
 /**
- * Stalls and breaks direct links in three situations: while the edge works, while they are a peer's only connection, and while the edge is
- * unreachable too.
+ * Stalls and breaks direct links in three situations: while the edge works, while they are a peer's
+ * only connection, and while the edge is unreachable too.
  */
 function directLinkFaults(transport: 'tcp' | 'webrtc'): Scenario {
   return {
@@ -54,7 +59,11 @@ function directLinkFaults(transport: 'tcp' | 'webrtc'): Scenario {
       const { random } = nemesis
       const [offline, isolated, flaky] = random.shuffled(nemesis.actors) as [Actor, Actor, Actor]
       const breakLinks = (actor: Actor, secondsMax: number) =>
-        nemesis.directLinks(actor, random.pick(['stalled', 'cut'] as const), random.between(0.5, secondsMax))
+        nemesis.directLinks(
+          actor,
+          random.pick(['stalled', 'cut'] as const),
+          random.between(0.5, secondsMax),
+        )
       await Promise.all([
         nemesis.network(offline, random.pick(OUTAGES), 55),
         nemesis.wait(42).then(() => breakLinks(offline, 8)),
@@ -65,26 +74,41 @@ function directLinkFaults(transport: 'tcp' | 'webrtc'): Scenario {
   }
 }
 
-/** Two logged-in users with two devices each, on a closed edge. They mail each other by user id, and edit a document of which both are members. */
+/**
+ * Two logged-in users with two devices each, on a closed edge. They mail each other by user id, and
+ * edit a document of which both are members.
+ */
 const USERS = {
   vars: { TOKEN_SECRET, ACCESS_LEASE_MS: 16_000 },
   actors: ['ada', 'bob'].flatMap((identity): ActorOptions[] => {
     const user = { identity, hasLogin: true, callsPerSecond: 1.5 }
     return [
-      { ...user, name: `${identity}-laptop`, transport: 'tcp', activities: ['unicast', 'mail', 'edit'] },
+      {
+        ...user,
+        name: `${identity}-laptop`,
+        transport: 'tcp',
+        activities: ['unicast', 'mail', 'edit'],
+      },
       { ...user, name: `${identity}-phone`, transport: 'relay', activities: ['mail', 'edit'] },
     ]
   }),
 }
 
-/** The short version for CI: one outage longer than the grace period, overlapping with a few faults of every other kind. */
+/**
+ * The short version for CI: one outage longer than the grace period, overlapping with a few faults
+ * of every other kind.
+ */
 export const SHORT_SCENARIO: Scenario = {
   actors: mixed([...MESSAGING, 'edit']).map((actor) => ({ callsPerSecond: 2, ...actor })),
   async inject(nemesis) {
     const [ada, bob, cyd, dan, hermit] = nemesis.actors as [Actor, Actor, Actor, Actor, Actor]
     const others = async () => {
       await Promise.all([nemesis.network(bob, 'refuse', 1), nemesis.directLinks(dan, 'stalled', 6)])
-      await Promise.all([nemesis.network(cyd, 'refuse', 8), nemesis.crash(hermit, 2), nemesis.reload(bob)])
+      await Promise.all([
+        nemesis.network(cyd, 'refuse', 8),
+        nemesis.crash(hermit, 2),
+        nemesis.reload(bob),
+      ])
       await Promise.all([nemesis.freeze(dan, 6), nemesis.network(bob, 'stall', 4)])
       await nemesis.wait(4)
       await nemesis.killEdge(1)
@@ -94,7 +118,10 @@ export const SHORT_SCENARIO: Scenario = {
 }
 
 export const SCENARIOS: Readonly<Record<string, Scenario>> = {
-  /** Connections to the edge suffer many short faults, while rooms, topics and documents are opened and closed. */
+  /**
+   * Connections to the edge suffer many short faults, while rooms, topics and documents are opened
+   * and closed.
+   */
   'flaky-network': {
     actors: mixed([...EVERYTHING, 'churn']),
     inject: (nemesis) =>
@@ -113,7 +140,10 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
       }),
   },
 
-  /** The outages range from much shorter than the grace period to much longer, and include lengths just below and just above it. */
+  /**
+   * The outages range from much shorter than the grace period to much longer, and include lengths
+   * just below and just above it.
+   */
   outages: {
     actors: mixed(),
     inject: (nemesis) =>
@@ -136,7 +166,10 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
     },
   },
 
-  /** Several laptops go to sleep. Three of them have direct links to each other, which stay open because they share a document. */
+  /**
+   * Several laptops go to sleep. Three of them have direct links to each other, which stay open
+   * because they share a document.
+   */
   sleep: {
     actors: mixed().map((actor) => (actor.name === 'bob' ? { ...actor, transport: 'tcp' } : actor)),
     inject: (nemesis) =>
@@ -183,7 +216,9 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
       ),
   },
 
-  /** Tokens last 20 seconds. They expire during outages, and the token server also fails at times. */
+  /**
+   * Tokens last 20 seconds. They expire during outages, and the token server also fails at times.
+   */
   tokens: {
     actors: mixed(),
     vars: { TOKEN_SECRET, ACCESS_LEASE_MS: 16_000 },
@@ -223,8 +258,8 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
   },
 
   /**
-   * Rooms with more than ten members use broadcasts and store presence at the edge. The long outage temporarily shrinks this room to nine
-   * members.
+   * Rooms with more than ten members use broadcasts and store presence at the edge. The long outage
+   * temporarily shrinks this room to nine members.
    */
   'large-room': {
     actors: ['ada', 'bob', 'cyd', 'dan'].map((name) => ({
@@ -246,7 +281,10 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
   'tcp-links': directLinkFaults('tcp'),
   'webrtc-links': directLinkFaults('webrtc'),
 
-  /** Ada uses two tabs on her laptop, a second process that shares the laptop's storage, and a phone. */
+  /**
+   * Ada uses two tabs on her laptop, a second process that shares the laptop's storage, and a
+   * phone.
+   */
   devices: {
     actors: [
       {
@@ -284,13 +322,17 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
         () => nemesis.freeze(laptop, 6),
       ])
       const disturbLaptop = async () => {
-        for (const inject of onLaptop) await inject().then(() => nemesis.wait(nemesis.random.between(3, 9)))
-        // After a reload, the Node process becomes the leader for the device's mail and keeps that role until it exits, so crash it last.
+        for (const inject of onLaptop)
+          await inject().then(() => nemesis.wait(nemesis.random.between(3, 9)))
+        // After a reload, the Node process becomes the leader for the device's mail and keeps that
+        // role until it exits, so crash it last.
         await nemesis.crash(script, 1)
       }
       await Promise.all([
         disturbLaptop(),
-        nemesis.crash(phone, 6).then(() => nemesis.network(phone, nemesis.random.pick(OUTAGES), 36)),
+        nemesis
+          .crash(phone, 6)
+          .then(() => nemesis.network(phone, nemesis.random.pick(OUTAGES), 36)),
         nemesis.repeat(45, 20, () => briefFault(nemesis, bob, 6)),
       ])
     },
@@ -321,14 +363,16 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
         const { random } = nemesis
         const actor = random.pick(nemesis.actors)
         const outage = random.next() < 0.3 && nemesis.network(actor, 'refuse', 6)
-        await (random.next() < 0.35 ? nemesis.reload(actor) : nemesis.crash(actor, random.pick([0, 0, 5])))
+        await (random.next() < 0.35
+          ? nemesis.reload(actor)
+          : nemesis.crash(actor, random.pick([0, 0, 5])))
         await outage
       }),
   },
 
   /**
-   * The first of two edges fails for everyone, and later for one client only. Each edge has its own DHT and agreements, so this scenario
-   * uses neither feature.
+   * The first of two edges fails for everyone, and later for one client only. Each edge has its own
+   * DHT and agreements, so this scenario uses neither feature.
    */
   failover: {
     actors: mixed([...MESSAGING, 'edit'], 'webrtc'),
@@ -366,7 +410,8 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
         () => nemesis.reload(browser),
         () => nemesis.crash(browser, 0),
       ])
-      for (const inject of faults) await inject().then(() => nemesis.wait(nemesis.random.between(2, 6)))
+      for (const inject of faults)
+        await inject().then(() => nemesis.wait(nemesis.random.between(2, 6)))
     },
   },
 }
@@ -375,7 +420,10 @@ const NODES = 3
 /** A cluster takes over a dead node's objects when its lease of 20 seconds has expired. */
 const TAKEOVER_SECONDS = 25
 
-/** Runs a scenario on a cluster, and keeps destroying nodes while it lasts. The first node is left to `freezeEdge`. */
+/**
+ * Runs a scenario on a cluster, and keeps destroying nodes while it lasts. The first node is left
+ * to `freezeEdge`.
+ */
 export function onCluster(scenario: Scenario): Scenario {
   return {
     ...scenario,
@@ -396,8 +444,14 @@ export function onCluster(scenario: Scenario): Scenario {
   }
 }
 
-/** Returns a scenario in which only the servers have faults, one after the other, so its waits show what such a fault costs the clients. */
-function eachNode(nodes: number, inject: (nemesis: Nemesis, index: number) => Promise<void>): Scenario {
+/**
+ * Returns a scenario in which only the servers have faults, one after the other, so its waits show
+ * what such a fault costs the clients.
+ */
+function eachNode(
+  nodes: number,
+  inject: (nemesis: Nemesis, index: number) => Promise<void>,
+): Scenario {
   return {
     nodes,
     actors: mixed().map((actor) => ({ callsPerSecond: 2, ...actor })),

@@ -1,5 +1,6 @@
-// An edge that runs under `waypost serve`, for the same scenarios as any other edge. It is either one server, or a cluster of nodes on an
-// S3 bucket. This file plays the operator's other parts: a load balancer, and a supervisor that restarts a node that exits by itself.
+// An edge that runs under `waypost serve`, for the same scenarios as any other edge. It is either
+// one server, or a cluster of nodes on an S3 bucket. This file plays the operator's other parts: a
+// load balancer, and a supervisor that restarts a node that exits by itself.
 
 import { once } from 'node:events'
 import { appendFileSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
@@ -16,13 +17,19 @@ import { type EdgeVars, freePort, TEST_VARS } from '../support/local-edge.ts'
 import { type Bucket, startBucket } from '../support/seaweed.ts'
 import { ServedEdge } from '../support/served-edge.ts'
 
-/** systemd restarts a node every second for ever. We give up after this many attempts, so that a broken run ends. */
+/**
+ * systemd restarts a node every second for ever. We give up after this many attempts, so that a
+ * broken run ends.
+ */
 const STARTS_MAX = 20
 const RESTART_MS = 1_000
 
 let built: Promise<void> | undefined
 
-/** Writes an application whose own Worker is the one that the other runs use. Its node ids are as cheap as those of the clients. */
+/**
+ * Writes an application whose own Worker is the one that the other runs use. Its node ids are as
+ * cheap as those of the clients.
+ */
 async function writeApplication(folder: string): Promise<void> {
   built ??= import('../../scripts/build-edge.ts').then(({ buildEdge }) => buildEdge())
   await built
@@ -40,7 +47,10 @@ async function writeApplication(folder: string): Promise<void> {
       { type: 'durable-object', storage: 'sqlite' },
     ]),
   )
-  writeFileSync(join(folder, 'wrangler.json'), JSON.stringify({ main: 'worker.js', ...config, exports }))
+  writeFileSync(
+    join(folder, 'wrangler.json'),
+    JSON.stringify({ main: 'worker.js', ...config, exports }),
+  )
   symlinkSync(join(root, 'node_modules'), join(folder, 'node_modules'))
 }
 
@@ -80,7 +90,8 @@ class Node {
     try {
       await this.server.up()
     } catch (error) {
-      // A node exits if the bucket fails its first request. A single server depends on nothing, so it has no such excuse.
+      // A node exits if the bucket fails its first request. A single server depends on nothing, so
+      // it has no such excuse.
       if (attempt === STARTS_MAX || !this.#isInCluster) throw error
       this.#log('The supervisor restarts this node, because it failed to start.\n')
       return sleep(RESTART_MS).then(() => this.#start(attempt + 1))
@@ -106,7 +117,10 @@ export class SelfHostedEdge {
   #bucket: Bucket | undefined
   #connections = 0
 
-  /** Starts one server, or a cluster if there are several nodes. The logs are written to `logFolder`. */
+  /**
+   * Starts one server, or a cluster if there are several nodes. The logs are written to
+   * `logFolder`.
+   */
   static async start(nodes: number, vars: EdgeVars, logFolder: string): Promise<SelfHostedEdge> {
     const edge = new SelfHostedEdge()
     try {
@@ -151,7 +165,9 @@ export class SelfHostedEdge {
     const settings = { ...TEST_VARS, ADMIN_TOKEN, RATE_LIMIT_LOCAL: 'off', ...vars }
     const env = { ...settings, ...bucket?.env, WORKERD_CLUSTER_KEY: 'k'.repeat(64) }
     for (let index = 0; index < count; index++) {
-      const args = bucket ? ['--cluster', bucket.url, '--node', `127.0.0.1:${await freePort()}`] : []
+      const args = bucket
+        ? ['--cluster', bucket.url, '--node', `127.0.0.1:${await freePort()}`]
+        : []
       const onLog = (text: string) => appendFileSync(join(logFolder, `node-${index}.log`), text)
       this.nodes.push(
         new Node(

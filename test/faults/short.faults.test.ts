@@ -4,9 +4,14 @@ import { expect, it } from 'vitest'
 import { runScenario, summarize } from './run-scenario.ts'
 import { SHORT_SCENARIO } from './scenarios.ts'
 
-// A passing run takes a little over a minute. A failing one waits for convergence until its deadline.
+// A passing run takes a little over a minute. A failing one waits for convergence until its
+// deadline.
 it('upholds the delivery guarantees through outages, frozen and crashed clients, evictions and an edge restart', async () => {
-  const { violations, counts } = await runScenario('ci', { ...SHORT_SCENARIO, evictionsPerSecond: 5 }, 1)
+  const { violations, counts } = await runScenario(
+    'ci',
+    { ...SHORT_SCENARIO, evictionsPerSecond: 5 },
+    1,
+  )
   expect(summarize(violations)).toEqual([])
   expect(counts.deliveries).toBeGreaterThan(100)
   expect(counts.evictions).toBeGreaterThan(0)

@@ -28,11 +28,13 @@ export class Timeline {
       ...fault,
       healedAtMs: healed.get(fault.id) ?? Infinity,
     }))
-    for (const { connectionId, name } of this.all('peer')) if (name) this.#names.set(connectionId, name)
+    for (const { connectionId, name } of this.all('peer'))
+      if (name) this.#names.set(connectionId, name)
     for (const call of this.all('call')) this.calls.set(call.key, { ...call, deliveries: [] })
     for (const outcome of [...this.all('resolved'), ...this.all('rejected')])
       this.calls.get(outcome.key)!.outcome = outcome
-    for (const delivery of this.all('received')) this.calls.get(delivery.key)?.deliveries.push(delivery)
+    for (const delivery of this.all('received'))
+      this.calls.get(delivery.key)?.deliveries.push(delivery)
   }
 
   all<Type extends Event['type']>(type: Type): readonly Recorded<Type>[] {
@@ -40,7 +42,9 @@ export class Timeline {
   }
 
   /** The calls of these kinds that resolved. */
-  successes(...kinds: readonly Call['kind'][]): (Call & { readonly outcome: Recorded<'resolved'> })[] {
+  successes(
+    ...kinds: readonly Call['kind'][]
+  ): (Call & { readonly outcome: Recorded<'resolved'> })[] {
     const found = [...this.calls.values()].filter(
       ({ kind, outcome }) => kinds.includes(kind) && outcome?.type === 'resolved',
     )
@@ -62,7 +66,8 @@ export class Timeline {
   /** The faults that affected this client at some time in this interval. */
   faultsOf(client: ClientName, fromMs: number, toMs: number): readonly Fault[] {
     return this.faults.filter(
-      ({ clients, atMs, healedAtMs }) => clients.includes(client) && atMs <= toMs && healedAtMs >= fromMs,
+      ({ clients, atMs, healedAtMs }) =>
+        clients.includes(client) && atMs <= toMs && healedAtMs >= fromMs,
     )
   }
 
@@ -89,7 +94,9 @@ export class Timeline {
 
   /** What `observer` received from `sender`, in order. */
   deliveriesBetween(sender: ClientName, observer: ClientName): readonly Recorded<'received'>[] {
-    return this.all('received').filter(({ client, key }) => client === observer && senderOf(key) === sender)
+    return this.all('received').filter(
+      ({ client, key }) => client === observer && senderOf(key) === sender,
+    )
   }
 
   /** Returns the events about `peer` that the room of `observer` emitted, in order. */

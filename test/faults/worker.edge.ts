@@ -1,7 +1,8 @@
 // An edge that is mounted at the path /edge, as in an application's own Worker.
 //
-// Each client reaches the edge through a proxy of its own, and peers recommend their edges to each other. A client whose proxy fails would
-// escape the fault through a neighbour's proxy. Recommended URLs have no path, so mounting the edge at /edge makes them unusable.
+// Each client reaches the edge through a proxy of its own, and peers recommend their edges to each
+// other. A client whose proxy fails would escape the fault through a neighbour's proxy. Recommended
+// URLs have no path, so mounting the edge at /edge makes them unusable.
 
 import edge from '../../workers/index.ts'
 

@@ -1,6 +1,6 @@
-// One client under test. It behaves like a busy application: it uses several features at once, through the public API only, and records
-// every call, result and event. It makes no assertions, because check.ts evaluates the history afterwards. The same code runs in Node and
-// in a page.
+// One client under test. It behaves like a busy application: it uses several features at once,
+// through the public API only, and records every call, result and event. It makes no assertions,
+// because check.ts evaluates the history afterwards. The same code runs in Node and in a page.
 
 import { type Agreement, openAgreement, verifyDecision } from '../../client/agreement/index.ts'
 import { dhtOf } from '../../client/dht/index.ts'
@@ -77,11 +77,17 @@ export interface Roster {
   readonly ids: Readonly<Record<string, string>>
   /** The ids of the agreement's members. */
   readonly voters: readonly string[]
-  /** The document of which all logged-in users are members. Without logins, clients share a document by its password. */
+  /**
+   * The document of which all logged-in users are members. Without logins, clients share a document
+   * by its password.
+   */
   readonly documentUrl: string | undefined
 }
 
-/** The state of a client at one moment. The fields of features that the client does not use are undefined. */
+/**
+ * The state of a client at one moment. The fields of features that the client does not use are
+ * undefined.
+ */
 export interface Snapshot {
   readonly name: ClientName
   readonly isOnline: boolean
@@ -114,7 +120,9 @@ interface Message {
 
 const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
 
-/** `new Response(readable)` would be shorter, but Chromium replaces the stream's error with its own. */
+/**
+ * `new Response(readable)` would be shorter, but Chromium replaces the stream's error with its own.
+ */
 async function readAll({ readable }: ByteStream): Promise<Uint8Array> {
   const chunks: Uint8Array<ArrayBuffer>[] = []
   for await (const chunk of readable) chunks.push(chunk)
@@ -151,11 +159,18 @@ export class Workload {
     return this.#waypost.id
   }
 
-  /** Opens the rooms, topics and documents that the activities need, and retries after a failure, as an application would. */
+  /**
+   * Opens the rooms, topics and documents that the activities need, and retries after a failure, as
+   * an application would.
+   */
   async open({ ids, voters, documentUrl }: Roster): Promise<void> {
     this.#ids = ids
     const insist = async (kind: CallKind, open: () => Promise<undefined>) => {
-      for (let attempt = 0; attempt < OPEN_ATTEMPTS_MAX && !(await this.#call(kind, {}, open)); attempt++)
+      for (
+        let attempt = 0;
+        attempt < OPEN_ATTEMPTS_MAX && !(await this.#call(kind, {}, open));
+        attempt++
+      )
         await sleep(1_000)
     }
     await Promise.all([
@@ -177,7 +192,9 @@ export class Workload {
   /** Starts random activities at random times, until `pause`. */
   resume(): void {
     const { activities, callsPerSecond } = this.#options
-    const choices = activities.flatMap((activity) => Array<Activity>(WEIGHTS[activity]).fill(activity))
+    const choices = activities.flatMap((activity) =>
+      Array<Activity>(WEIGHTS[activity]).fill(activity),
+    )
     const tick = () => {
       this.#timer = setTimeout(tick, this.#random.between(0, 2_000 / callsPerSecond))
       if (this.#pending.size < PENDING_CALLS_MAX) void this.perform(this.#random.pick(choices))
@@ -191,8 +208,8 @@ export class Workload {
   }
 
   /**
-   * Performs each activity except voting once, and sends a message to each member. This runs after the faults have ended, so every call
-   * must succeed.
+   * Performs each activity except voting once, and sends a message to each member. This runs after
+   * the faults have ended, so every call must succeed.
    */
   async probe(): Promise<void> {
     const { name, activities } = this.#options
@@ -229,12 +246,15 @@ export class Workload {
       case 'churn':
         return this.#call('churn', {}, () => this.#churn())
       default:
-        return this.#members().length > 0 && this.#toPeer(activity, this.#random.pick(this.#members()))
+        return (
+          this.#members().length > 0 && this.#toPeer(activity, this.#random.pick(this.#members()))
+        )
     }
   }
 
   recordContent(source: 'device' | 'edge' | 'end'): void {
-    if (this.#document) this.#record({ type: 'content', source, edits: editsIn(this.#document).toArray() })
+    if (this.#document)
+      this.#record({ type: 'content', source, edits: editsIn(this.#document).toArray() })
   }
 
   snapshot(): Snapshot {
@@ -250,13 +270,16 @@ export class Workload {
       room: room && {
         state: room.state,
         version: this.#presenceVersion,
-        peers: room.peers.map(({ presence, state }) => `${presence.name} v${presence.version} ${state}`),
+        peers: room.peers.map(
+          ({ presence, state }) => `${presence.name} v${presence.version} ${state}`,
+        ),
       },
       sideRoom: this.#sideRoom?.peers.map(({ presence }) => `${presence.name}`),
       topic: topic && { state: topic.state, size: topic.size },
       document: document && {
         state:
-          document.error?.code ?? `${document.synced ? 'synced' : 'not synced'}, saved at ${document.saved}`,
+          document.error?.code ??
+          `${document.synced ? 'synced' : 'not synced'}, saved at ${document.saved}`,
         content: editsIn(document).toArray().join(),
       },
       agreement: this.#agreement?.error?.code ?? this.#agreement?.state,
@@ -272,7 +295,9 @@ export class Workload {
     return activities.some((activity) => this.#options.activities.includes(activity))
   }
 
-  /** Runs a call, and records both the call and its outcome. Resolves to true if the call succeeded. */
+  /**
+   * Runs a call, and records both the call and its outcome. Resolves to true if the call succeeded.
+   */
   async #call(
     kind: CallKind,
     details: CallDetails,
@@ -286,7 +311,8 @@ export class Workload {
       return true
     } catch (error) {
       const code = error instanceof WaypostError ? error.code : undefined
-      const message = error instanceof WaypostError ? error.message : String((error as Error)?.stack ?? error)
+      const message =
+        error instanceof WaypostError ? error.message : String((error as Error)?.stack ?? error)
       this.#record({ type: 'rejected', key, code, message })
       return false
     } finally {
@@ -294,20 +320,26 @@ export class Workload {
     }
   }
 
-  /** Creates a message. Most messages are small, but some are large enough to need several frames. */
+  /**
+   * Creates a message. Most messages are small, but some are large enough to need several frames.
+   */
   #message(kind: MessageKind, key: Key): Message {
     const size = kind !== 'topic' && this.#random.next() < 0.03 ? 40_000 : 40
     return { kind, key, size, bytes: bytesOf(key, size) }
   }
 
-  /** Records a received message. Returns its key, which serves as the reply if the message is a request. */
+  /**
+   * Records a received message. Returns its key, which serves as the reply if the message is a
+   * request.
+   */
   #received({ kind, key, size, bytes }: Message, via?: string): Key {
     this.#record({ type: 'received', kind, key, via, isIntact: isIntact(key, size, bytes) })
     return key
   }
 
   #recordState(of: string) {
-    return (state: string, error?: Error) => this.#record({ type: 'state', of, state, error: error?.message })
+    return (state: string, error?: Error) =>
+      this.#record({ type: 'state', of, state, error: error?.message })
   }
 
   #watchEdge(): void {
@@ -333,7 +365,8 @@ export class Workload {
       this.#record(peer ? { ...sighting(peer), event: 'missed' } : { type: 'missed-visitor' }),
     )
     room.on('state', this.#recordState('room'))
-    // Unicasts, broadcasts and requests share one channel, because their order is guaranteed across all three.
+    // Unicasts, broadcasts and requests share one channel, because their order is guaranteed across
+    // all three.
     const chat = room.channel<Message, Key>('chat')
     chat.on('message', (message, { via }) => this.#received(message, via))
     chat.on('stream', (stream) => this.#call('read-stream', {}, () => this.#readStream(stream)))
@@ -388,7 +421,8 @@ export class Workload {
       size: Number(size),
       bytes: all.subarray(STREAM_HEADER_BYTES),
     })
-    // Closing a failed writable throws a generic TypeError, whereas a pipe rejects with the real reason.
+    // Closing a failed writable throws a generic TypeError, whereas a pipe rejects with the real
+    // reason.
     await new Blob([]).stream().pipeTo(stream.writable)
   }
 
@@ -411,7 +445,9 @@ export class Workload {
   }
 
   #mail(): Promise<boolean> {
-    const to = this.#random.pick(Object.keys(this.#ids).filter((name) => this.#ids[name] !== this.id()))
+    const to = this.#random.pick(
+      Object.keys(this.#ids).filter((name) => this.#ids[name] !== this.id()),
+    )
     const mail = this.#waypost.channel('mail')
     const isToUser = this.#options.hasLogin
     const options = isToUser ? { to: { userId: to }, copyToSelf: true } : { to: this.#ids[to]! }
@@ -429,7 +465,11 @@ export class Workload {
   }
 
   #sendToTopic(topic: Topic<Message>): Promise<boolean> {
-    return this.#call('topic', {}, async (key) => void (await topic.send(this.#message('topic', key))))
+    return this.#call(
+      'topic',
+      {},
+      async (key) => void (await topic.send(this.#message('topic', key))),
+    )
   }
 
   async #openDocument(url: string | undefined): Promise<undefined> {
@@ -440,7 +480,9 @@ export class Workload {
     )
     this.#document = document
     this.recordContent('device')
-    document.on('status', () => this.#record({ type: 'saved', level: document.saved, edits: this.#edits }))
+    document.on('status', () =>
+      this.#record({ type: 'saved', level: document.saved, edits: this.#edits }),
+    )
   }
 
   #edit(document: SharedDocument): void {
@@ -480,7 +522,10 @@ export class Workload {
     })
   }
 
-  /** Opens a room, a topic or a document, and closes it again. The call is often aborted before it has finished opening. */
+  /**
+   * Opens a room, a topic or a document, and closes it again. The call is often aborted before it
+   * has finished opening.
+   */
   async #churn(): Promise<undefined> {
     const signal = AbortSignal.timeout(this.#random.pick([1, 30, 200, 20_000]))
     const open = this.#random.pick<() => Promise<{ close(): Promise<void> }>>([

@@ -26,7 +26,8 @@ describe('the fuzzing corpus', () => {
       })
       if (value !== undefined) withoutValidInput.delete(name)
     }
-    // A change of format makes the old inputs invalid, and the fuzzer may never find a valid one by itself.
+    // A change of format makes the old inputs invalid, and the fuzzer may never find a valid one by
+    // itself.
     expect([...withoutValidInput], 'Add an input that these decoders accept').toEqual([])
   })
 })
@@ -40,7 +41,8 @@ describe('the list of decoders', () => {
     const exempt = new Set(Object.values(NOT_FUZZED).flat())
     const forgotten = trackedFiles()
       .filter(
-        (path) => /^(?:client|durable-objects|protocol|workers)\/.*\.ts$/.test(path) && !exempt.has(path),
+        (path) =>
+          /^(?:client|durable-objects|protocol|workers)\/.*\.ts$/.test(path) && !exempt.has(path),
       )
       .flatMap((path) => {
         const [source, list = ''] = [read(path), listedIn.get(path)]
@@ -50,7 +52,9 @@ describe('the list of decoders', () => {
         const missing = names
           .filter((name) => !new RegExp(`\\b${name}\\b`).test(list))
           .map((name) => `${path}#${name}`)
-        return list === '' && READS_BYTES.test(source) ? [path] : missing.filter((name) => !exempt.has(name))
+        return list === '' && READS_BYTES.test(source)
+          ? [path]
+          : missing.filter((name) => !exempt.has(name))
       })
     expect(
       forgotten,
@@ -67,7 +71,11 @@ describe('the checks of a decoder', () => {
   })
 
   it.each([
-    ['throws another error', (bytes: Uint8Array) => new DataView(bytes.buffer).getUint32(0), RangeError],
+    [
+      'throws another error',
+      (bytes: Uint8Array) => new DataView(bytes.buffer).getUint32(0),
+      RangeError,
+    ],
     [
       'ignores the offset of a view',
       (bytes: Uint8Array) => new DataView(bytes.buffer).getUint8(0),

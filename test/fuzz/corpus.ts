@@ -1,5 +1,6 @@
-// Finds each feature's decoders, and reads and writes its committed corpus. A line of a corpus is a decoder's name and one input. The input
-// is a JSON string if it is printable, and otherwise hexadecimal, in which `00*32` stands for 32 equal bytes.
+// Finds each feature's decoders, and reads and writes its committed corpus. A line of a corpus is a
+// decoder's name and one input. The input is a JSON string if it is printable, and otherwise
+// hexadecimal, in which `00*32` stands for 32 equal bytes.
 
 import { existsSync, globSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -10,7 +11,9 @@ import type { Decoder, Decoders } from '../support/decoder.ts'
 export type Entry = readonly [decoder: string, input: Uint8Array]
 
 /** The folders under test/ that list decoders. */
-export const FEATURES: readonly string[] = globSync('{*,*/*}/decoders.ts', { cwd: join(root, 'test') })
+export const FEATURES: readonly string[] = globSync('{*,*/*}/decoders.ts', {
+  cwd: join(root, 'test'),
+})
   .map((path) => dirname(path).replaceAll('\\', '/'))
   .sort()
 
@@ -34,10 +37,13 @@ export function readCorpus(feature: string): readonly Entry[] {
 
 export function lineOf([name, input]: Entry): string {
   const bytes = Buffer.from(input)
-  if (/^[ -~\r\n]{8,}$/.test(bytes.toString('latin1'))) return `${name} ${JSON.stringify(bytes.toString())}`
+  if (/^[ -~\r\n]{8,}$/.test(bytes.toString('latin1')))
+    return `${name} ${JSON.stringify(bytes.toString())}`
   const hex = bytes
     .toString('hex')
-    .replaceAll(/(\w\w)\1*/g, (run, byte) => (run.length < 12 ? run : ` ${byte}*${run.length / 2} `))
+    .replaceAll(/(\w\w)\1*/g, (run, byte) =>
+      run.length < 12 ? run : ` ${byte}*${run.length / 2} `,
+    )
   return `${name} ${hex}`.replaceAll(/ +/g, ' ').trim()
 }
 

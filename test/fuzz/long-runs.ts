@@ -1,4 +1,5 @@
-// `npm run test:long -- fuzz [FEATURE [SECONDS]]` fuzzes decoders with Jazzer.js. README.md explains how it works.
+// `npm run test:long -- fuzz [FEATURE [SECONDS]]` fuzzes decoders with Jazzer.js. README.md
+// explains how it works.
 
 import { spawnSync } from 'node:child_process'
 import {
@@ -33,7 +34,10 @@ import { shapeOf } from './target.ts'
 
 const JAZZER = join(import.meta.dirname, 'jazzer')
 const INPUT_BYTES_MAX = 20_000 // enough for the smallest envelope of a first message
-/** The committed corpus has at most this many inputs for each decoder, apart from those that were added by hand. */
+/**
+ * The committed corpus has at most this many inputs for each decoder, apart from those that were
+ * added by hand.
+ */
 const SAVED_MAX = 12
 
 /** Installs the fuzzer if necessary, and returns the path of its command. */
@@ -42,7 +46,10 @@ function jazzerCommand(): string {
   return join(JAZZER, 'node_modules/@jazzer.js/core/dist/cli.js')
 }
 
-/** Runs Jazzer.js in `folder`, on a bundle of the feature's decoders, because it cannot instrument TypeScript modules. */
+/**
+ * Runs Jazzer.js in `folder`, on a bundle of the feature's decoders, because it cannot instrument
+ * TypeScript modules.
+ */
 function runJazzer(feature: string, folder: string, seconds: number, seed: number) {
   const contents = `import { decoders } from ${JSON.stringify(decodersPath(feature))}
     import { targetOf } from './target.ts'
@@ -77,18 +84,25 @@ function runJazzer(feature: string, folder: string, seconds: number, seed: numbe
   // libFuzzer discards output when a pipe is full, so it writes to a file.
   const logPath = join(folder, 'jazzer.log')
   const file = openSync(logPath, 'w')
-  const { status } = spawnSync(process.execPath, args, { cwd: folder, stdio: ['ignore', file, file] })
+  const { status } = spawnSync(process.execPath, args, {
+    cwd: folder,
+    stdio: ['ignore', file, file],
+  })
   closeSync(file)
   const log = readFileSync(logPath, 'utf8')
   return { status, log, executions: Number(/number_of_executed_units: (\d+)/.exec(log)?.[1]) }
 }
 
-/** Returns how many lines of a file ran, out of those in the functions that were called. Encoders that nobody calls do not count. */
+/**
+ * Returns how many lines of a file ran, out of those in the functions that were called. Encoders
+ * that nobody calls do not count.
+ */
 async function lineCoverage(session: Session, files: readonly string[]) {
   const { result } = await session.post('Profiler.takePreciseCoverage')
   return files.map((file) => {
     const source = readFileSync(join(root, file), 'utf8')
-    const { functions = [] } = result.find(({ url }) => url === pathToFileURL(join(root, file)).href) ?? {}
+    const { functions = [] } =
+      result.find(({ url }) => url === pathToFileURL(join(root, file)).href) ?? {}
     const counts = new Int8Array(source.length).fill(-1)
     for (const { ranges } of functions) {
       if (ranges[0]?.count === 0 || ranges[0]?.startOffset === 0) continue
@@ -99,7 +113,9 @@ async function lineCoverage(session: Session, files: readonly string[]) {
     const lines = [...source.matchAll(/^( *)(?![ /*}]).+$/gm)].flatMap(
       ({ 0: line, 1: indent = '', index }) => {
         const parts = counts.subarray(index + indent.length, index + line.length)
-        return parts.every((count) => count < 0) ? [] : [{ line: line.trim(), isCovered: !parts.includes(0) }]
+        return parts.every((count) => count < 0)
+          ? []
+          : [{ line: line.trim(), isCovered: !parts.includes(0) }]
       },
     )
     return {
@@ -110,8 +126,15 @@ async function lineCoverage(session: Session, files: readonly string[]) {
   })
 }
 
-/** Overwrites as much of an input with zeros as leaves its shape unchanged, so that it is short in the committed corpus. */
-async function simplified(decoder: Decoder, original: Uint8Array, shape: string): Promise<Uint8Array> {
+/**
+ * Overwrites as much of an input with zeros as leaves its shape unchanged, so that it is short in
+ * the committed corpus.
+ */
+async function simplified(
+  decoder: Decoder,
+  original: Uint8Array,
+  shape: string,
+): Promise<Uint8Array> {
   let input = original
   for (let size = 1_024; size >= 8; size /= 2)
     for (let at = 0; at < input.length; at += size) {
@@ -122,9 +145,14 @@ async function simplified(decoder: Decoder, original: Uint8Array, shape: string)
   return input
 }
 
-/** Runs the inputs, shortest first. Returns the first input for each shape of each decoder's results. */
+/**
+ * Runs the inputs, shortest first. Returns the first input for each shape of each decoder's
+ * results.
+ */
 async function examplesOf(decoders: ReadonlyMap<string, Decoder>, entries: readonly Entry[]) {
-  const examples = new Map([...decoders.keys()].map((name) => [name, new Map<string, Uint8Array>()]))
+  const examples = new Map(
+    [...decoders.keys()].map((name) => [name, new Map<string, Uint8Array>()]),
+  )
   for (const [name, input] of entries.toSorted(([, one], [, other]) => one.length - other.length)) {
     const shape = shapeOf(await checkDecoder(decoders.get(name)!, input))
     if (!examples.get(name)?.has(shape)) examples.get(name)?.set(shape, input)
@@ -213,6 +241,9 @@ async function fuzz(
 export const runs: LongRuns = Object.fromEntries(
   FEATURES.map((feature) => [
     feature,
-    { size: 60, run: (seconds: number, options: LongRunOptions) => fuzz(feature, seconds, options) },
+    {
+      size: 60,
+      run: (seconds: number, options: LongRunOptions) => fuzz(feature, seconds, options),
+    },
   ]),
 )

@@ -17,13 +17,14 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
     'protocol/mail/crypto/layout.ts',
     'protocol/mail/mailbox/machine.ts',
   ],
-  'It reads fields of fixed length and then checks a MAC or a signature, which a fuzzer cannot forge.': [
-    'protocol/core/admission/pass-issuer.ts',
-    'protocol/core/admission/pass.ts',
-    'protocol/mail/crypto/prekey-publication.ts#readBundle',
-    'protocol/private/crypto/hop-record.ts#readHopRecord',
-    'protocol/topics/crypto/signatures.ts',
-  ],
+  'It reads fields of fixed length and then checks a MAC or a signature, which a fuzzer cannot forge.':
+    [
+      'protocol/core/admission/pass-issuer.ts',
+      'protocol/core/admission/pass.ts',
+      'protocol/mail/crypto/prekey-publication.ts#readBundle',
+      'protocol/private/crypto/hop-record.ts#readHopRecord',
+      'protocol/topics/crypto/signatures.ts',
+    ],
   'It reads one integer inside a Durable Object, which the fuzzer cannot run.': [
     'durable-objects/documents/log-server.ts',
   ],

@@ -1,5 +1,5 @@
-// An attacker and honest senders share a real mailbox. The attacker fills its space, drains its prekeys, or
-// sends garbage.
+// An attacker and honest senders share a real mailbox. The attacker fills its space, drains its
+// prekeys, or sends garbage.
 
 import { evictDurableObject } from 'cloudflare:test'
 import { expect, it } from 'vitest'
@@ -13,12 +13,22 @@ import { fetchEdge, ORIGIN } from '../support/edge/request.ts'
 import { freezeClock } from '../support/frozen-clock.ts'
 import { allows, publishes } from './http.edge.ts'
 import { mailboxObject } from './mailbox-objects.edge.ts'
-import { KIB, type MailOwner, newEnvelope, newOwner, publicationOf, workProof } from './participants.ts'
+import {
+  KIB,
+  type MailOwner,
+  newEnvelope,
+  newOwner,
+  publicationOf,
+  workProof,
+} from './participants.ts'
 import { MailSocket, pathOf } from './socket.edge.ts'
 
 const from = (host: number) => ({ 'CF-Connecting-IP': `203.0.113.${host}` })
 const bytesIn = (text: unknown) => fromBase64url(text as string) as Uint8Array
-/** Returns an owner with a fixed key, so that the hashes of the senders' IP addresses never collide by chance. */
+/**
+ * Returns an owner with a fixed key, so that the hashes of the senders' IP addresses never collide
+ * by chance.
+ */
 const fixedOwner = (seed: number) => newOwner('default', new Uint8Array(32).fill(seed))
 
 async function proven(owner: MailOwner, envelope: Uint8Array) {
@@ -36,7 +46,11 @@ async function newProofOfWork(owner: MailOwner, content = new Uint8Array()): Pro
   return `&proofOfWork=${toBase64url(proof.challenge)}.${toBase64url(proof.proofOfWork)}`
 }
 
-async function getsOneTime(owner: MailOwner, headers: HeadersInit, proofOfWork = ''): Promise<boolean> {
+async function getsOneTime(
+  owner: MailOwner,
+  headers: HeadersInit,
+  proofOfWork = '',
+): Promise<boolean> {
   const { body } = await fetchEdge(pathOf(owner, '/prekeys') + proofOfWork, { headers })
   return bytesIn(body.bundle).length > HEAD_BYTES
 }
@@ -47,8 +61,9 @@ it('senders at one IP address can fill only a share of a mailbox, even across hi
     await allows(owner)
     const send = async (host: number) => {
       const body = encodePutBatch([await proven(owner, newEnvelope(16 * KIB))])
-      return (await fetchEdge(pathOf(owner, '/messages'), { method: 'POST', headers: from(host), body }))
-        .status
+      return (
+        await fetchEdge(pathOf(owner, '/messages'), { method: 'POST', headers: from(host), body })
+      ).status
     }
     for (let n = 0; n < 16; n++) await send(100)
     await evictDurableObject(mailboxObject(owner.id))
@@ -74,7 +89,10 @@ it('once the free prekeys are used up, each prekey requires a new proof of work 
     const owner = await newOwner()
     await publishes(owner, await publicationOf(owner, 24))
     for (let n = 0; n < MAILBOX_FREE_DRAWS; n++) expect(await getsOneTime(owner, {})).toBe(true)
-    const [valid, wrong] = [await newProofOfWork(owner), await newProofOfWork(owner, Uint8Array.of(1))]
+    const [valid, wrong] = [
+      await newProofOfWork(owner),
+      await newProofOfWork(owner, Uint8Array.of(1)),
+    ]
     const results: boolean[] = []
     for (const proofOfWork of ['', wrong, valid, valid])
       results.push(await getsOneTime(owner, {}, proofOfWork))

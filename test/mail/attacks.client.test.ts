@@ -1,5 +1,5 @@
-// Tests the client against malicious mailboxes and peers. Messages must arrive unchanged and at most once, and the client must limit its
-// retries and its memory use.
+// Tests the client against malicious mailboxes and peers. Messages must arrive unchanged and at
+// most once, and the client must limit its retries and its memory use.
 
 import { afterEach, describe, expect, it } from 'vitest'
 import { openSuite } from '../../client/core/identity/identity.ts'
@@ -22,12 +22,20 @@ import { MAILBOX_HELD_WINDOWS } from '../../protocol/mail/mailbox-client.ts'
 import { openClient } from '../support/clients.ts'
 import { reportOf } from '../support/report.ts'
 import type { MailPeer } from './clients.ts'
-import { type Box, type HostileEnvelope, type MailboxSocket, storedEnvelopeOf } from './hostile-edge.ts'
+import {
+  type Box,
+  type HostileEnvelope,
+  type MailboxSocket,
+  storedEnvelopeOf,
+} from './hostile-edge.ts'
 import { attacker, encodedMessage, idOf, said } from './hostile-peer.ts'
 import { anIdentity, edge, opens } from './hostile-setup.ts'
 import { newEnvelope, newOwner } from './participants.ts'
 
-/** Number of maximum-size envelopes that an honest mailbox sends before it waits for an acknowledgement. */
+/**
+ * Number of maximum-size envelopes that an honest mailbox sends before it waits for an
+ * acknowledgement.
+ */
 const WINDOW_ENVELOPES = DEFAULT_WINDOW.bytes / MAIL_ENVELOPE_BYTES_MAX
 
 const timers = new Set<ReturnType<typeof setInterval>>()
@@ -38,7 +46,10 @@ afterEach(() => {
 
 const dropsOf = ({ waypost }: MailPeer) => reportOf(waypost).drops
 
-/** Resolves when the client has acknowledged `count` envelopes. The client also acknowledges invalid envelopes. */
+/**
+ * Resolves when the client has acknowledged `count` envelopes. The client also acknowledges invalid
+ * envelopes.
+ */
 async function takes(box: Box, count: number): Promise<void> {
   await expect.poll(() => new Set(box.ownerSocket?.acked).size).toBeGreaterThanOrEqual(count)
 }
@@ -55,7 +66,10 @@ describe('a client with a malicious mailbox', () => {
     bob.box.ownerSocket?.envelopes(renamed)
     await takes(bob.box, 6)
     // Replays the envelopes again on a new socket.
-    bob.box.envelopes = [...envelopes, ...envelopes.map((item, i) => ({ ...item, id: idOf(i + 101) }))]
+    bob.box.envelopes = [
+      ...envelopes,
+      ...envelopes.map((item, i) => ({ ...item, id: idOf(i + 101) })),
+    ]
     bob.box.ownerSocket?.drop()
     await expect.poll(() => bob.box.envelopes).toEqual([])
     await alice.mail.send('four', { to: bob.id })
@@ -100,7 +114,8 @@ describe('a client with a malicious mailbox', () => {
     }
     bob.box.ownerSocket?.envelopes([...touched, item])
     await takes(bob.box, 5)
-    // The client acknowledges an envelope once it has stored the message, and delivers it afterwards.
+    // The client acknowledges an envelope once it has stored the message, and delivers it
+    // afterwards.
     await expect.poll(bob.messages).toEqual(['said 1'])
     expect(Object.values(dropsOf(bob)).reduce((sum, n) => sum + n, 0)).toBe(4)
   })
@@ -208,7 +223,8 @@ describe('a client with a malicious mailbox', () => {
     const waypost = await openClient(edge.url, anIdentity())
     await expect.poll(() => edge.homes).toBeGreaterThan(0)
     await new Promise((resolve) => setTimeout(resolve, 1_500))
-    // The backoff starts at half a second and doubles. With jitter, the attempts come after 0.25, 0.75 and 1.75 s on average.
+    // The backoff starts at half a second and doubles. With jitter, the attempts come after 0.25,
+    // 0.75 and 1.75 s on average.
     expect(edge.homes).toBeLessThan(10)
     const beganMs = performance.now()
     await waypost.close()
@@ -220,7 +236,12 @@ describe('a client that gets mail from a malicious peer', () => {
   it('uses limited memory for multi-part messages that are never completed', async () => {
     const bob = await opens()
     const seals = await attacker(bob)
-    const piece = (n: number, index: number, count: number, bytes = 20): Promise<HostileEnvelope> => {
+    const piece = (
+      n: number,
+      index: number,
+      count: number,
+      bytes = 20,
+    ): Promise<HostileEnvelope> => {
       const message = encodedMessage(n, 'x'.repeat(2 * bytes))
       const half = message.length / 2
       const part = index === 0 ? message.subarray(0, half) : message.subarray(half)
@@ -266,7 +287,12 @@ describe('a client that gets mail from a malicious peer', () => {
 })
 
 it("the client sends receipts to the sender's real mailbox even if the sender names someone else's", async () => {
-  const [alice, bob, carol, mallory] = [await opens(), await opens(), await opens(), await newOwner()]
+  const [alice, bob, carol, mallory] = [
+    await opens(),
+    await opens(),
+    await opens(),
+    await newOwner(),
+  ]
   const seals = await attacker(bob, { as: mallory, mailbox: parsePeerId(carol.id) })
   const targets = new Set<string>()
   edge.lies.put = (mailbox) => void targets.add(mailbox)

@@ -1,4 +1,5 @@
-// Tests that a client sends a burst of mail in few requests, and that each message still has its own outcome and arrives once, in order.
+// Tests that a client sends a burst of mail in few requests, and that each message still has its
+// own outcome and arrives once, in order.
 
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
 import { MailboxApi } from '../../client/mail/mailbox-api.ts'
@@ -67,7 +68,16 @@ it('delivers each message once and in order if the response to a batch is lost, 
     wasLost = true
     return { kind: 'refused', reason: 'unreachable', retryAfterMs: 0 }
   })
-  const messages = [0, 1, 2, 3, 'x'.repeat(300_000), 4, ...numbers(5).map((i) => `${i}`.repeat(50_000)), 5]
+  const messages = [
+    0,
+    1,
+    2,
+    3,
+    'x'.repeat(300_000),
+    4,
+    ...numbers(5).map((i) => `${i}`.repeat(50_000)),
+    5,
+  ]
   expect(await sendAll(messages)).toEqual(messages.map(() => 'none'))
   expect(wasLost).toBe(true)
   await expect.poll((await reopenPeer()).messages).toEqual(messages)

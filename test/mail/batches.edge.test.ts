@@ -1,4 +1,5 @@
-// Tests that a real mailbox treats each envelope of a batch as if it had arrived alone, and never stores one ahead of an earlier one.
+// Tests that a real mailbox treats each envelope of a batch as if it had arrived alone, and never
+// stores one ahead of an earlier one.
 
 import { env } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
@@ -13,7 +14,14 @@ import { askWith, deployedWith } from '../core/signaling-room/rooms.edge.ts'
 import { type Answered, fetchEdge, ORIGIN } from '../support/edge/request.ts'
 import { freezeClock } from '../support/frozen-clock.ts'
 import { allows, asOwner, put } from './http.edge.ts'
-import { contactPut, idOf, type MailOwner, newEnvelope, newOwner, workProof } from './participants.ts'
+import {
+  contactPut,
+  idOf,
+  type MailOwner,
+  newEnvelope,
+  newOwner,
+  workProof,
+} from './participants.ts'
 import { pathOf } from './socket.edge.ts'
 
 async function mailboxAndPuts(count: number) {
@@ -73,7 +81,12 @@ it('verifies only one proof of work per request, even if it is a replay', () =>
     const { owner, puts } = await mailboxAndPuts(1)
     const { challenge } = (await fetchEdge(pathOf(owner, '/prekeys'))).body
     const place = { origin: ORIGIN, network: owner.network }
-    const proof = await workProof(owner.id, fromBase64url(challenge as string)!, puts[0]!.envelope, place)
+    const proof = await workProof(
+      owner.id,
+      fromBase64url(challenge as string)!,
+      puts[0]!.envelope,
+      place,
+    )
     const replays = Array.from({ length: 5 }, () => ({ ...puts[0]!, proof }))
     expect(confirmedBy(await put(owner, ...replays))).toHaveLength(1)
     expect(confirmedBy(await put(owner, ...replays))).toHaveLength(1)
@@ -87,9 +100,14 @@ it('draws exactly the cost of a batch from the budget, and refunds the envelopes
     const before = (await ledger.status()).today.bytes
     const headers = { 'CF-Connecting-IP': '203.0.113.69' }
     for (const { owner, puts } of [first, second]) {
-      await fetchEdge(pathOf(owner, '/messages'), { method: 'POST', headers, body: encodePutBatch(puts) })
+      await fetchEdge(pathOf(owner, '/messages'), {
+        method: 'POST',
+        headers,
+        body: encodePutBatch(puts),
+      })
       expect(await storedFor(owner)).toEqual(await idsOf(puts.slice(0, 4)))
-      // Separate draws would have added advances. The refund for the first batch pays for the second.
+      // Separate draws would have added advances. The refund for the first batch pays for the
+      // second.
       expect((await ledger.status()).today.bytes - before).toBe(
         7 * envelopeCost(newEnvelope().length, 0, 0).bytes,
       )

@@ -1,4 +1,5 @@
-// Tests the circuit breakers for mailbox objects that fail or hang, and load shedding while the edge is busy.
+// Tests the circuit breakers for mailbox objects that fail or hang, and load shedding while the
+// edge is busy.
 
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { describe, expect, it, vi } from 'vitest'
@@ -17,7 +18,9 @@ import { newOwner } from './participants.ts'
 
 const reads = (owner: Awaited<ReturnType<typeof newOwner>>) => asOwner(owner, '/messages')
 
-/** Returns the owner of an open mailbox. If `broken`, the mailbox has lost its table of envelopes. */
+/**
+ * Returns the owner of an open mailbox. If `broken`, the mailbox has lost its table of envelopes.
+ */
 async function mailbox(broken = false) {
   const owner = await newOwner()
   await allows(owner)
@@ -25,7 +28,8 @@ async function mailbox(broken = false) {
   await runInDurableObject(mailboxObject(owner.id), (_, { storage }) =>
     storage.sql.exec('ALTER TABLE envelopes RENAME TO lost'),
   )
-  // The object must be evicted, because a running mailbox knows that it is empty and would not read the missing table.
+  // The object must be evicted, because a running mailbox knows that it is empty and would not read
+  // the missing table.
   await evictDurableObject(mailboxObject(owner.id))
   return owner
 }
@@ -34,18 +38,29 @@ describe('the circuit breaker for mailboxes', () => {
   it('pauses calls to the failing mailbox only, and probes it until it recovers', async () => {
     const clock = freezeClock()
     const [bad, good] = [await mailbox(true), await mailbox()]
-    for (let i = 0; i < OBJECT_CALLS_MIN; i++) expect((await reads(bad)).body.error.code).toBe('internal')
+    for (let i = 0; i < OBJECT_CALLS_MIN; i++)
+      expect((await reads(bad)).body.error.code).toBe('internal')
     const { status, headers, body } = await reads(bad)
     expect([status, body.error.code]).toEqual([503, 'unavailable'])
     expect(body.error.retryAfterMs).toBeGreaterThan(0)
-    expect(Number(headers.get('Retry-After'))).toBe(Math.ceil((body.error.retryAfterMs ?? 0) / 1_000))
+    expect(Number(headers.get('Retry-After'))).toBe(
+      Math.ceil((body.error.retryAfterMs ?? 0) / 1_000),
+    )
     for (let i = 0; i < 30; i++) expect((await reads(good)).status).toBe(200)
     const metrics = await Metrics.read()
-    expect(metrics.value('waypost_failing_objects', { class: 'RelayMailbox', state: 'open' })).toBe(1)
-    expect(metrics.value('waypost_breaker_state', { class: 'RelayMailbox', state: 'closed' })).toBe(1)
+    expect(metrics.value('waypost_failing_objects', { class: 'RelayMailbox', state: 'open' })).toBe(
+      1,
+    )
+    expect(metrics.value('waypost_breaker_state', { class: 'RelayMailbox', state: 'closed' })).toBe(
+      1,
+    )
     const calls = (outcome: string) =>
       metrics.value('waypost_object_calls_total', { class: 'RelayMailbox', outcome })
-    expect([calls('failed'), calls('open-object'), calls('open-class')]).toEqual([OBJECT_CALLS_MIN, 1, 0])
+    expect([calls('failed'), calls('open-object'), calls('open-class')]).toEqual([
+      OBJECT_CALLS_MIN,
+      1,
+      0,
+    ])
     await runInDurableObject(mailboxObject(bad.id), (_, { storage }) =>
       storage.sql.exec('ALTER TABLE lost RENAME TO envelopes'),
     )
@@ -67,7 +82,9 @@ describe('the circuit breaker for mailboxes', () => {
     hanging.mockRestore()
     expect([status, body.error.code]).toEqual([503, 'unavailable'])
     expect(Date.now() - began).toBeGreaterThanOrEqual(CALL_TIMEOUT_MS - 100)
-    expect((await Metrics.read()).value('waypost_object_calls_total', { outcome: 'timeout' })).toBe(1)
+    expect((await Metrics.read()).value('waypost_object_calls_total', { outcome: 'timeout' })).toBe(
+      1,
+    )
   })
 
   it('does not count errors caused by invalid arguments as failures', async () => {
@@ -102,10 +119,15 @@ describe('load shedding', () => {
       .mockImplementation((priority, isSlow, nowMs) => enter(priority, isSlow, nowMs, 15))
     const reading = Array.from({ length: 30 }, () => reads(owner))
     const shed = await Promise.race(reading)
-    expect([shed.status, shed.body.error]).toMatchObject([503, { code: 'overloaded', retryAfterMs: 5_000 }])
+    expect([shed.status, shed.body.error]).toMatchObject([
+      503,
+      { code: 'overloaded', retryAfterMs: 5_000 },
+    ])
     expect((await fetchEdge('/v1/bootstrap')).body.error.code).toBe('overloaded')
     // Part of the capacity is reserved for writes, and critical requests have no limit.
-    expect((await fetchEdge('/v1/passes', { method: 'POST' })).body.error.code).not.toBe('overloaded')
+    expect((await fetchEdge('/v1/passes', { method: 'POST' })).body.error.code).not.toBe(
+      'overloaded',
+    )
     for (let i = 0; i < 20; i++) expect((await fetchEdge('/health')).status).toBe(200)
     release()
     const ends = (await Promise.all(reading)).map(({ status }) => status)
@@ -115,7 +137,8 @@ describe('load shedding', () => {
     waiting.mockRestore()
     const after = await Metrics.read()
     const grown = (priority: string) =>
-      after.value('waypost_shed_total', { priority }) - before.value('waypost_shed_total', { priority })
+      after.value('waypost_shed_total', { priority }) -
+      before.value('waypost_shed_total', { priority })
     expect(grown('low')).toBeGreaterThanOrEqual(16)
     expect([grown('critical'), grown('high'), grown('normal')]).toEqual([0, 0, 0])
     expect(after.value('waypost_http_requests_in_flight')).toBe(1)

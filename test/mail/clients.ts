@@ -1,4 +1,5 @@
-// Creates clients that have a mailbox, and records what they receive on the channel 'mail'. Each client is closed when its test ends.
+// Creates clients that have a mailbox, and records what they receive on the channel 'mail'. Each
+// client is closed when its test ends.
 
 import { expect } from 'vitest'
 import type { Channel, MailReceipt, Via, Waypost } from '../../client/index.ts'
@@ -20,7 +21,10 @@ export interface MailPeer {
   status(): ReturnType<typeof reportOf>['mail']
 }
 
-/** Opens a client without waiting for its mailbox (see `hasMailbox`). Only a client with an identity gets a mailbox. */
+/**
+ * Opens a client without waiting for its mailbox (see `hasMailbox`). Only a client with an identity
+ * gets a mailbox.
+ */
 export async function openMailPeer(edge: string, options: NodeOptions): Promise<MailPeer> {
   const waypost = await openClient(edge, options)
   const mail = waypost.channel('mail')
@@ -35,7 +39,17 @@ export async function openMailPeer(edge: string, options: NodeOptions): Promise<
   mail.on('receipt', (receipt) => receipts.push(receipt))
   const messages = () => received.map(({ message }) => message)
   const status = () => reportOf(waypost).mail
-  return { id: waypost.id, waypost, mail, received, receipts, messages, stopListening, listen, status }
+  return {
+    id: waypost.id,
+    waypost,
+    mail,
+    received,
+    receipts,
+    messages,
+    stopListening,
+    listen,
+    status,
+  }
 }
 
 /** Resolves when others can send mail to this client. */

@@ -22,11 +22,15 @@ afterAll(async () => {
   rmSync(directory, { recursive: true, force: true })
 })
 
-const open = (identity: string, options = {}) => openClient(edge.url, { identity, directory, ...options })
+const open = (identity: string, options = {}) =>
+  openClient(edge.url, { identity, directory, ...options })
 const stateOf = (waypost: Waypost) => (waypost.status().report as ClientReport).mail?.state
 
 it('a closed edge accepts mail only from users whose token grants the mail right', async () => {
-  const [ada, bob] = [await open('ada', withAccess({})), await open('bob', withAccess({ rights: ['mail'] }))]
+  const [ada, bob] = [
+    await open('ada', withAccess({})),
+    await open('bob', withAccess({ rights: ['mail'] })),
+  ]
   await expect.poll(() => stateOf(bob)).toBe('open')
   const received: unknown[] = []
   bob.channel('mail').on('message', (text) => received.push(text))
@@ -44,7 +48,8 @@ it('a closed edge still delivers a message when two tokens in a row expire in fl
   const expired: ReturnType<typeof withAccess>[] = []
   const ada = await open('sender', { token: () => (expired.pop() ?? withAccess({})).token() })
   await expect.poll(() => [stateOf(ada), stateOf(bob)]).toEqual(['open', 'open'])
-  // Simulates a cached token that has expired, followed by a replacement that also expires because the connection stalls.
+  // Simulates a cached token that has expired, followed by a replacement that also expires because
+  // the connection stalls.
   vi.spyOn(Tokens.prototype, 'cached').mockImplementationOnce(function (this: Tokens) {
     expired.push(withAccessFor(-3_600_000), withAccessFor(-1_800_000))
     return this.fresh()

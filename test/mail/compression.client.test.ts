@@ -26,7 +26,9 @@ it('mails a message that fits into a mailbox only after compression, in order wi
   await expect.poll(() => reportOf(bob).mail?.state).toBe('open')
   const messages = ['first', 'All work and no play. '.repeat(50_000), 'last']
   const channel = ada.channel('notes', { compress: true })
-  const receipts = await Promise.all(messages.map((message) => channel.send(message, { to: bob.id })))
+  const receipts = await Promise.all(
+    messages.map((message) => channel.send(message, { to: bob.id })),
+  )
   expect(receipts.map(({ via }) => via)).toEqual(['mailbox', 'mailbox', 'mailbox'])
   const received: unknown[] = []
   bob.channel('notes').on('message', (message) => void received.push(message))

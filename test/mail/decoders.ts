@@ -1,6 +1,12 @@
-// The decoders of this folder's code that read bytes from a peer or the network. `npm run test:long -- fuzz` fuzzes them.
+// The decoders of this folder's code that read bytes from a peer or the network.
+// `npm run test:long -- fuzz` fuzzes them.
 
-import { ADDRESS, HEADER, INITIAL_MESSAGE, readOutside } from '../../protocol/mail/crypto/envelope.ts'
+import {
+  ADDRESS,
+  HEADER,
+  INITIAL_MESSAGE,
+  readOutside,
+} from '../../protocol/mail/crypto/envelope.ts'
 import { readHead, splitPublication } from '../../protocol/mail/crypto/prekey-publication.ts'
 import { tryDecodeContent } from '../../protocol/mail/envelope-content.ts'
 import { tryDecodeMail, tryDecodePutRequest, trySplitPutBatch } from '../../protocol/mail/frames.ts'

@@ -1,9 +1,10 @@
-// Records the messages between peers that are killed at random. The record reports a fault if a message that `send()` confirmed never
-// arrives, if a message arrives twice without a valid reason, or if it arrives out of order.
+// Records the messages between peers that are killed at random. The record reports a fault if a
+// message that `send()` confirmed never arrives, if a message arrives twice without a valid reason,
+// or if it arrives out of order.
 //
-// A message may arrive again after a restart if the peer was killed while the handler ran, or before the handler's completion was stored.
-// The message must not arrive again if the peer has since received a later message from the same sender, or if the sender got a `read`
-// receipt.
+// A message may arrive again after a restart if the peer was killed while the handler ran, or
+// before the handler's completion was stored. The message must not arrive again if the peer has
+// since received a later message from the same sender, or if the sender got a `read` receipt.
 
 import type { PersonSays } from './person.ts'
 
@@ -25,7 +26,14 @@ class Conversation {
 
 export class MailRecord {
   readonly faults: string[] = []
-  readonly counts = { sending: 0, sent: 0, heard: 0, again: 0, againThoughHandled: 0, longestToNoteMs: 0 }
+  readonly counts = {
+    sending: 0,
+    sent: 0,
+    heard: 0,
+    again: 0,
+    againThoughHandled: 0,
+    longestToNoteMs: 0,
+  }
   readonly #conversations = new Map<string, Conversation>()
   /** The times at which each client's processes ended. */
   readonly #endsMs = new Map<string, number[]>()
@@ -87,7 +95,11 @@ export class MailRecord {
     return known
   }
 
-  #hear(person: string, life: number, said: Extract<PersonSays, { kind: 'heard' | 'handled' }>): void {
+  #hear(
+    person: string,
+    life: number,
+    said: Extract<PersonSays, { kind: 'heard' | 'handled' }>,
+  ): void {
     const { peer, n } = said
     const talk = this.#of(peer, person)
     const what = `${n} of ${peer.slice(0, 6)} to ${person.slice(0, 6)}, received in run ${life},`
@@ -99,7 +111,8 @@ export class MailRecord {
       talk.last = Math.max(talk.last, n)
     } else {
       this.#again(talk, before, life, said, `${what} and earlier in run ${before.life},`)
-      if (before.handledAtMs !== undefined) this.#againThoughHandled(person, before.life, before.handledAtMs)
+      if (before.handledAtMs !== undefined)
+        this.#againThoughHandled(person, before.life, before.handledAtMs)
     }
     const last = talk.lastIn.get(life) ?? -1
     if (n <= last) this.faults.push(`${what} came after ${last} in the same run`)

@@ -18,7 +18,8 @@ it('a device gets no mail if it was last seen more than 30 days before the most 
 
 it("a user's fifth device takes only the slot of a removed device, or of one that has been idle for 30 days", () => {
   const devices = seenAt(5, 3, 4, 6)
-  const slotAt = (nowMs: number, list = devices) => slotFor(list, 'new', { issuedAtMs: nowMs }, nowMs)
+  const slotAt = (nowMs: number, list = devices) =>
+    slotFor(list, 'new', { issuedAtMs: nowMs }, nowMs)
   expect(slotAt(3 + MAIL_DEVICE_IDLE_MS)).toBe('too-many-devices')
   expect(slotAt(4 + MAIL_DEVICE_IDLE_MS)).toBe(1)
   expect(
@@ -31,7 +32,8 @@ it("a user's fifth device takes only the slot of a removed device, or of one tha
 
 it('a new device needs a token from after the last removal, even if the Worker has not heard of the removal yet', () => {
   const removals = { ids: ['gone'], tokensFromMs: 100 }
-  const slotWith = (id: string, issuedAtMs: number) => slotFor(seenAt(5), id, { issuedAtMs }, 101, removals)
+  const slotWith = (id: string, issuedAtMs: number) =>
+    slotFor(seenAt(5), id, { issuedAtMs }, 101, removals)
   expect([slotWith('new', 99), slotWith('new', 100), slotWith('gone', 100)]).toEqual([
     'token-stale',
     1,
@@ -49,4 +51,6 @@ it.each([
     'Safari on iOS',
   ],
   ['<b>Your own laptop</b>', 'Unknown device'],
-])('names a device after its user agent: %s', (userAgent, name) => expect(deviceName(userAgent)).toBe(name))
+])('names a device after its user agent: %s', (userAgent, name) =>
+  expect(deviceName(userAgent)).toBe(name),
+)

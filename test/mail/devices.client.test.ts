@@ -1,4 +1,5 @@
-// Tests mail for an identity on several devices, through a real edge. Each device is represented by a directory.
+// Tests mail for an identity on several devices, through a real edge. Each device is represented by
+// a directory.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -96,7 +97,8 @@ it('a message reaches each device once through the mailbox, even if the peer is 
   expect((await alice.mail.send('by link', { to: phone.id })).via).toBe('mailbox')
   await expect.poll(() => desk.received).toMatchObject([{ message: 'by link', via: 'mailbox' }])
   await (await open('carol')).mail.send('the last', { to: phone.id })
-  for (const device of [phone, desk]) await expect.poll(device.messages).toEqual(['by link', 'the last'])
+  for (const device of [phone, desk])
+    await expect.poll(device.messages).toEqual(['by link', 'the last'])
 })
 
 it('a reply by mail needs no proof of work if the recipient has written over a link, whichever tabs the link connected', async () => {
@@ -109,7 +111,8 @@ it('a reply by mail needs no proof of work if the recipient has written over a l
     await link(from, to)
     expect((await from.mail.send('hi', { to: to.id })).via).toBe('relay')
   }
-  // Each access key is sent after the first message on its link, so it has arrived once a second message has.
+  // Each access key is sent after the first message on its link, so it has arrived once a second
+  // message has.
   for (const { mail } of [phone, deskTab]) await mail.send('bye', { to: alice.id })
   await expect.poll(() => leader.received.length).toBe(4)
   await Promise.all([alice.waypost.close(), leader.waypost.close()])
@@ -127,7 +130,8 @@ it.for(['mailbox', 'link'])(
   async (path) => {
     const [alice, phone] = [await open('alice'), await open('phone')]
     if (path === 'link') await link(alice, phone)
-    const send = () => Promise.all(['a', 'b', 'c'].map((text) => alice.mail.send(text, { to: phone.id })))
+    const send = () =>
+      Promise.all(['a', 'b', 'c'].map((text) => alice.mail.send(text, { to: phone.id })))
     phone.stopListening()
     if (path === 'mailbox') {
       await send()
@@ -152,7 +156,8 @@ it('each device gets messages in order even if the link to one of the devices cl
   await first[0]
   await room.close()
   await Promise.all([...first, alice.mail.send('d', { to: phone.id })])
-  for (const device of [phone, desk]) await expect.poll(device.messages).toEqual(['a', 'b', 'c', 'd'])
+  for (const device of [phone, desk])
+    await expect.poll(device.messages).toEqual(['a', 'b', 'c', 'd'])
 })
 
 it('a fifth device evicts the first, which gets mail again after it reconnects', {
@@ -215,7 +220,9 @@ it('an identity has a separate inbox and outbox in each network', async () => {
   const offline = vi.spyOn(globalThis, 'fetch').mockRejectedValue(new TypeError('offline'))
   onTestFinished(() => offline.mockRestore())
   const unsent = codeOf(alice.mail.send('unsent', { to: bob.id }))
-  await expect.poll(() => offline.mock.calls.some(([url]) => String(url).includes(bob.id))).toBe(true)
+  await expect
+    .poll(() => offline.mock.calls.some(([url]) => String(url).includes(bob.id)))
+    .toBe(true)
   await Promise.all([alice.waypost.close(), bob.waypost.close()])
   expect(await unsent).toBe('closed')
   offline.mockRestore()
@@ -238,7 +245,9 @@ it('the sender pays for a one-time prekey with a proof of work after an attacker
   const observer = vi.spyOn(globalThis, 'fetch').mockImplementation(async (url, init) => {
     const response = await realFetch(url, init)
     if (String(url).includes(`${bob.id}/prekeys`))
-      proofsNeeded.push(((await response.clone().json()) as { proofOfWorkNeeded: boolean }).proofOfWorkNeeded)
+      proofsNeeded.push(
+        ((await response.clone().json()) as { proofOfWorkNeeded: boolean }).proofOfWorkNeeded,
+      )
     return response
   })
   onTestFinished(() => observer.mockRestore())

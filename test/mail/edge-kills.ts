@@ -1,6 +1,7 @@
-// Clients that are configured with two edges send messages over links and by mail while the first edge is killed and restarted.
-// `npm test -- --all` does this once with a few clients (failover.faults.test.ts), and `npm run test:long -- mail
-// --edges 400` does it with the given number of clients.
+// Clients that are configured with two edges send messages over links and by mail while the first
+// edge is killed and restarted. `npm test -- --all` does this once with a few clients
+// (failover.faults.test.ts), and `npm run test:long -- mail --edges 400` does it with the given
+// number of clients.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -21,14 +22,15 @@ export interface EdgeTerms {
 const PER_ROOM = 8
 const AT_ONCE = 8
 /**
- * The intervals between messages over links and between mailed messages, chosen so that one process can keep
- * up.
+ * The intervals between messages over links and between mailed messages, chosen so that one process
+ * can keep up.
  */
 const messageMs = (clients: number) => Math.max(400, clients * 20)
 const mailMs = (clients: number) => Math.max(1_500, clients * 100)
 /**
- * Maximum number of mailed messages that a client has waiting for confirmation. Without this limit, a busy machine builds up a backlog in
- * which every `send()` times out, and those messages would not be checked.
+ * Maximum number of mailed messages that a client has waiting for confirmation. Without this limit,
+ * a busy machine builds up a backlog in which every `send()` times out, and those messages would
+ * not be checked.
  */
 const UNCONFIRMED_MAIL_MAX = 2
 const MAIL_MS_MAX = 90_000
@@ -98,8 +100,10 @@ export async function killEdges({ clients, kills, print = () => {} }: EdgeTerms)
   }
   await talk.end()
   const { lost, twice } = await talk.verify()
-  if (lost.length > 0) faults.push(`${lost.length} acknowledged messages were lost, such as ${lost[0]}`)
-  if (twice.length > 0) faults.push(`${twice.length} messages were received twice, such as ${twice[0]}`)
+  if (lost.length > 0)
+    faults.push(`${lost.length} acknowledged messages were lost, such as ${lost[0]}`)
+  if (twice.length > 0)
+    faults.push(`${twice.length} messages were received twice, such as ${twice[0]}`)
   await Promise.all(people.map(({ waypost }) => waypost.close()))
   rmSync(directory, { recursive: true, force: true })
   await first.stop()
@@ -125,7 +129,10 @@ class Talk {
   byLink = 0
   byMailbox = 0
   failed = 0
-  /** A sender counts as reconnected only once a message that it sent after this time is acknowledged. */
+  /**
+   * A sender counts as reconnected only once a message that it sent after this time is
+   * acknowledged.
+   */
   sinceMs = 0
   readonly #people: readonly Person[]
   readonly #sent: Sent[] = []
@@ -189,14 +196,20 @@ class Talk {
     return this.#confirms(this.#mailedAtMs, MAIL_MS_MAX)
   }
 
-  /** Resolves to true once every client has sent a new message that a link confirmed, so no sender is stuck behind its mail. */
+  /**
+   * Resolves to true once every client has sent a new message that a link confirmed, so no sender
+   * is stuck behind its mail.
+   */
   confirmsLinks(): Promise<boolean> {
     return this.#confirms(this.#linkedAtMs, BACK_MS_MAX)
   }
 
   #confirms(sentAtMs: ReadonlyMap<Person, number>, withinMs: number): Promise<boolean> {
     const sinceMs = performance.now()
-    return until(() => this.#people.every((person) => (sentAtMs.get(person) ?? 0) > sinceMs), withinMs)
+    return until(
+      () => this.#people.every((person) => (sentAtMs.get(person) ?? 0) > sinceMs),
+      withinMs,
+    )
   }
 
   async end(): Promise<void> {
@@ -215,7 +228,11 @@ class Talk {
   }
 }
 
-async function arrive(edges: readonly string[], clients: number, directory: string): Promise<Person[]> {
+async function arrive(
+  edges: readonly string[],
+  clients: number,
+  directory: string,
+): Promise<Person[]> {
   const people: Person[] = []
   for (let from = 0; from < clients; from += AT_ONCE) {
     const some = Array.from({ length: Math.min(AT_ONCE, clients - from) }, async (_, i) => {
@@ -235,7 +252,8 @@ async function arrive(edges: readonly string[], clients: number, directory: stri
   const isOpen = ({ waypost }: Person) =>
     reportOf(waypost).mail?.state === 'open' &&
     reportOf(waypost).edges?.every(({ state }) => state === 'healthy')
-  if (!(await until(() => people.every(isOpen), OPEN_MS_MAX))) throw new Error('not all mailboxes are open')
+  if (!(await until(() => people.every(isOpen), OPEN_MS_MAX)))
+    throw new Error('not all mailboxes are open')
   return people
 }
 

@@ -1,4 +1,5 @@
-// Tests the encoding and decoding of envelope content, including size calculations and the handling of arbitrary input.
+// Tests the encoding and decoding of envelope content, including size calculations and the handling
+// of arbitrary input.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -17,7 +18,10 @@ const part = fc
   })
   .map(({ more, ...rest }) => ({ ...rest, count: Math.min(0xffff, rest.index + 1 + more) }))
 const receipts = fc.array(
-  fc.record({ id: bytes(16), state: fc.constantFrom<content.ReceiptState>('delivered', 'read', 'failed') }),
+  fc.record({
+    id: bytes(16),
+    state: fc.constantFrom<content.ReceiptState>('delivered', 'read', 'failed'),
+  }),
   { minLength: 1, maxLength: 5 },
 )
 const some = fc.record({ receipts, accessKey: bytes(32) }, { requiredKeys: [] })
@@ -51,7 +55,9 @@ describe('envelope content', () => {
   it('may contain unknown sections from a later version, which are skipped', () => {
     const accessKey = new Uint8Array(32).fill(7)
     const later = Uint8Array.of(99, 0, 0, 0, 3, 1, 2, 3)
-    const read = content.tryDecodeContent(new Uint8Array([...later, ...content.encodeContent({ accessKey })]))
+    const read = content.tryDecodeContent(
+      new Uint8Array([...later, ...content.encodeContent({ accessKey })]),
+    )
     expect(read).toEqual({ accessKey })
   })
 
@@ -61,11 +67,15 @@ describe('envelope content', () => {
     expect(content.tryDecodeContent(new Uint8Array([...one, ...one]))).toBeUndefined()
     for (let length = 1; length < one.length; length++)
       expect(content.tryDecodeContent(one.subarray(0, length))).toBeUndefined()
-    const beyond = content.encodeContent({ part: { id, sentAtMs: 1, index: 2, count: 2, bytes: id } })
+    const beyond = content.encodeContent({
+      part: { id, sentAtMs: 1, index: 2, count: 2, bytes: id },
+    })
     expect(content.tryDecodeContent(beyond)).toBeUndefined()
   })
 
   it('is decoded without throwing, whatever the input', () => {
-    fc.assert(fc.property(fc.uint8Array({ maxLength: 200 }), (any) => void content.tryDecodeContent(any)))
+    fc.assert(
+      fc.property(fc.uint8Array({ maxLength: 200 }), (any) => void content.tryDecodeContent(any)),
+    )
   })
 })

@@ -1,4 +1,5 @@
-// Tests senders against a malicious edge that returns false responses when they request prekeys or store envelopes.
+// Tests senders against a malicious edge that returns false responses when they request prekeys or
+// store envelopes.
 
 import { describe, expect, it } from 'vitest'
 import { openSuite } from '../../client/core/identity/identity.ts'
@@ -27,7 +28,10 @@ describe('a sender that gets a false response to a put', () => {
       'has the name of an Object method as its error code',
       { status: 400, body: { error: { code: 'toString' } } },
     ],
-    ['confirms a different envelope', { status: 201, body: { stored: [{ id: 'AAAAAAAAAAAAAAAAAAAAAA' }] } }],
+    [
+      'confirms a different envelope',
+      { status: 201, body: { stored: [{ id: 'AAAAAAAAAAAAAAAAAAAAAA' }] } },
+    ],
     ['is a page', { status: 200, body: '<html>Welcome to our Wi-Fi</html>' }],
     ['is empty', { status: 200 }],
     ['never comes', 'never'],
@@ -40,7 +44,10 @@ describe('a sender that gets a false response to a put', () => {
       ({ code }) => code as string,
     )
     await expect.poll(() => edge.puts).toBeGreaterThan(0)
-    const outcome = await Promise.race([sending, new Promise((resolve) => setTimeout(resolve, 700))])
+    const outcome = await Promise.race([
+      sending,
+      new Promise((resolve) => setTimeout(resolve, 700)),
+    ])
     expect(outcome).not.toBe('mailbox')
     expect(edge.puts).toBeLessThan(3)
     if (outcome !== undefined) return // A refusal is final.

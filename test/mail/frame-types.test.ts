@@ -1,4 +1,5 @@
-// The type numbers in mail's wire format must never change their meaning, so these lists may only grow.
+// The type numbers in mail's wire format must never change their meaning, so these lists may only
+// grow.
 
 import { expect, it } from 'vitest'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'

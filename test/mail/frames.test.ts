@@ -1,8 +1,7 @@
-// Tests the frames of a mailbox socket. Each frame has exactly one encoding, which the README shows, and any other bytes
-// cause a WireError.
+// Tests the frames of a mailbox socket. Each frame has exactly one encoding, which the README
+// shows, and any other bytes cause a WireError.
 
 import { readFileSync } from 'node:fs'
-import { cases } from '../support/cases.ts'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { WireError } from '../../protocol/core/base/bytes.ts'
@@ -19,6 +18,7 @@ import {
 } from '../../protocol/mail/frames.ts'
 import { MAILBOX_ACK_IDS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { annotated, type Block, blocksOf, toHex } from '../core/wire/notation.ts'
+import { cases } from '../support/cases.ts'
 import { decodeMail } from './decode.ts'
 
 type MailFrameKind = MailFrame['kind']
@@ -31,7 +31,10 @@ const rest = fc.uint8Array({ maxLength: 40 })
 const priority = fc.constantFrom(...PRIORITIES)
 
 const proof: fc.Arbitrary<Proof> = fc.oneof(
-  fc.record({ kind: fc.constant('access' as const), day: u32, mac: exactly(16) }, { noNullPrototype: true }),
+  fc.record(
+    { kind: fc.constant('access' as const), day: u32, mac: exactly(16) },
+    { noNullPrototype: true },
+  ),
   fc.record(
     { kind: fc.constant('proofOfWork' as const), challenge: exactly(32), proofOfWork: exactly(64) },
     { noNullPrototype: true },
@@ -50,7 +53,10 @@ const FIELDS: Readonly<Record<MailFrameKind, Readonly<Record<string, fc.Arbitrar
 const KINDS = Object.keys(MAIL_FRAME) as MailFrameKind[]
 
 function framesOf(kind: MailFrameKind): fc.Arbitrary<MailFrame> {
-  const record: unknown = fc.record({ kind: fc.constant(kind), ...FIELDS[kind] }, { noNullPrototype: true })
+  const record: unknown = fc.record(
+    { kind: fc.constant(kind), ...FIELDS[kind] },
+    { noNullPrototype: true },
+  )
   return record as fc.Arbitrary<MailFrame>
 }
 const anyFrame = fc.oneof(...KINDS.map(framesOf))
@@ -61,7 +67,10 @@ const frameLike = fc.oneof(
     .map(([type, rest]) => Uint8Array.from([type, ...rest])),
 )
 
-/** Returns the decoded frame, or the `problem` code if decoding throws a WireError. Any other error fails the test. */
+/**
+ * Returns the decoded frame, or the `problem` code if decoding throws a WireError. Any other error
+ * fails the test.
+ */
 function read(bytes: Uint8Array): MailFrame | string {
   try {
     return decodeMail(bytes)
@@ -74,7 +83,8 @@ function read(bytes: Uint8Array): MailFrame | string {
 function expectRefusedOrCanonical(bytes: Uint8Array): void {
   const frame = read(bytes)
   expect(tryDecodeMail(bytes)).toEqual(typeof frame === 'string' ? undefined : frame)
-  if (typeof frame === 'string' || frame.kind === 'ready') return // A `ready` frame may have unknown trailing bytes.
+  // A `ready` frame may have unknown trailing bytes.
+  if (typeof frame === 'string' || frame.kind === 'ready') return
   expect(toHex(encodeMail(frame))).toBe(toHex(bytes))
 }
 
@@ -179,7 +189,10 @@ describe('a put request over HTTP', () => {
 })
 
 describe('the mailbox README', () => {
-  const page = readFileSync(new URL('../../protocol/mail/mailbox/README.md', import.meta.url), 'utf8')
+  const page = readFileSync(
+    new URL('../../protocol/mail/mailbox/README.md', import.meta.url),
+    'utf8',
+  )
   const blocks = blocksOf(page).filter(({ words }) => words[1] === 'frame')
 
   it.each(blocks.map((block) => [block.line, block] as const))(

@@ -1,11 +1,17 @@
-// Sends random bytes from a fixed seed to a mailbox, as frames, bodies and headers. Every invalid request must be refused with an error
-// code. The mailbox must keep working and must not lose its envelopes.
+// Sends random bytes from a fixed seed to a mailbox, as frames, bodies and headers. Every invalid
+// request must be refused with an error code. The mailbox must keep working and must not lose its
+// envelopes.
 
 import { describe, expect, it } from 'vitest'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'
-import { encodeMail, encodePutBatch, MAIL_FRAME, type MailFrame } from '../../protocol/mail/frames.ts'
+import {
+  encodeMail,
+  encodePutBatch,
+  MAIL_FRAME,
+  type MailFrame,
+} from '../../protocol/mail/frames.ts'
 import { MAILBOX_FRAME_BYTES_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { Random } from '../sim/random.ts'
 import { mutatedFrame } from '../support/edge/mutated-frame.ts'
@@ -36,7 +42,8 @@ describe('a mailbox that receives random socket messages', () => {
     const random = new Random('waypost mailbox 2026-11')
     const good = await goodFrames()
     const refused = new Set<string>()
-    // Each round uses a new owner, because an owner would be banned for sending more than one round of garbage.
+    // Each round uses a new owner, because an owner would be banned for sending more than one round
+    // of garbage.
     for (let round = 0; round < 25; round++) {
       const owner = await newOwner()
       await allows(owner)
@@ -44,10 +51,13 @@ describe('a mailbox that receives random socket messages', () => {
       await put(owner, kept)
       const socket = await MailSocket.owner(owner)
       for (let i = 0; i < 15; i++) {
-        if (random.chance(0.02)) socket.sendBytes(random.pick(['', 'ping ', '\u0000', 'x'.repeat(2_000)]))
+        if (random.chance(0.02))
+          socket.sendBytes(random.pick(['', 'ping ', '\u0000', 'x'.repeat(2_000)]))
         else
           socket.sendBytes(
-            random.chance(0.2) ? random.bytes(random.below(400)) : mutated(random, random.pick(good)),
+            random.chance(0.2)
+              ? random.bytes(random.below(400))
+              : mutated(random, random.pick(good)),
           )
       }
       await socket.settled()
@@ -90,7 +100,9 @@ describe('a mailbox that receives random requests', () => {
       const { status, body: answered } = await random.pick([
         () => post(owner, body),
         () =>
-          fetchEdge(`${pathOf(owner, '/messages')}&cursor=${envelopes()}&limit=${envelopes()}`, { headers }),
+          fetchEdge(`${pathOf(owner, '/messages')}&cursor=${envelopes()}&limit=${envelopes()}`, {
+            headers,
+          }),
         () =>
           fetchEdge(pathOf(owner, `/messages/${envelopes() || 'x'},${envelopes()}`), {
             method: 'DELETE',
@@ -103,7 +115,10 @@ describe('a mailbox that receives random requests', () => {
             headers: { ...headers, 'Content-Type': 'application/json' },
             body,
           }),
-        () => fetchEdge(`/v1/mailboxes/${encodeURIComponent(envelopes() || 'x')}/messages`, { headers }),
+        () =>
+          fetchEdge(`/v1/mailboxes/${encodeURIComponent(envelopes() || 'x')}/messages`, {
+            headers,
+          }),
       ])()
       // Some mutated requests are still valid.
       if (status < 300) continue
@@ -114,7 +129,13 @@ describe('a mailbox that receives random requests', () => {
       codes.add(code)
     }
     expect([...codes]).toEqual(
-      expect.arrayContaining(['malformed', 'bad-access', 'pass-malformed', 'pass-missing', 'bad-name']),
+      expect.arrayContaining([
+        'malformed',
+        'bad-access',
+        'pass-malformed',
+        'pass-missing',
+        'bad-name',
+      ]),
     )
     expect((await put(owner, await contactPut(owner))).status).toBe(201)
   })

@@ -1,5 +1,6 @@
-// Tests the delivery guarantees of mail when something goes wrong: races between a link and the mailbox, wrong clocks, a tab that loses its
-// lock without noticing, and an edge that refuses prekeys.
+// Tests the delivery guarantees of mail when something goes wrong: races between a link and the
+// mailbox, wrong clocks, a tab that loses its lock without noticing, and an edge that refuses
+// prekeys.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
@@ -47,7 +48,11 @@ describe('mail and links', () => {
   function stallLinks(): () => void {
     const { promise, resolve } = Promise.withResolvers<void>()
     const { send } = PeerLink.prototype
-    vi.spyOn(PeerLink.prototype, 'send').mockImplementation(async function (this: PeerLink, lane, ...rest) {
+    vi.spyOn(PeerLink.prototype, 'send').mockImplementation(async function (
+      this: PeerLink,
+      lane,
+      ...rest
+    ) {
       if (lane === 'control') await promise
       return send.call(this, lane, ...rest)
     })
@@ -77,7 +82,8 @@ describe('mail and links', () => {
       }
       await meet(alice, bob)
       const second = alice.mail.send('second', { to: bob.id })
-      // A message with another priority is not held back. Its round trip gives the second message a chance to overtake the first.
+      // A message with another priority is not held back. Its round trip gives the second message a
+      // chance to overtake the first.
       await alice.mail.send('low', { to: bob.id, priority: 'low' })
       arrive()
       await second
@@ -129,7 +135,11 @@ describe('mail and links', () => {
     // The link delivers the message, but loses its acknowledgement. The mailed copy is slow.
     const { promise: isLost, resolve: lose } = Promise.withResolvers<void>()
     const { send } = PeerLink.prototype
-    vi.spyOn(PeerLink.prototype, 'send').mockImplementation(async function (this: PeerLink, lane, ...rest) {
+    vi.spyOn(PeerLink.prototype, 'send').mockImplementation(async function (
+      this: PeerLink,
+      lane,
+      ...rest
+    ) {
       const via = await send.call(this, lane, ...rest)
       if (lane !== 'control') return via
       await isLost
@@ -154,7 +164,11 @@ describe('mail and links', () => {
     await meet(alice, bob)
     // The link delivers the message, but its acknowledgement is lost.
     const { send } = PeerLink.prototype
-    vi.spyOn(PeerLink.prototype, 'send').mockImplementation(async function (this: PeerLink, lane, ...rest) {
+    vi.spyOn(PeerLink.prototype, 'send').mockImplementation(async function (
+      this: PeerLink,
+      lane,
+      ...rest
+    ) {
       const via = await send.call(this, lane, ...rest)
       if (lane === 'control') throw new WaypostError('peer-unreachable', 'the peer left')
       return via
@@ -224,7 +238,9 @@ describe('wrong clocks', () => {
     const correctClock = shiftClock(3 * DAY_MS)
     await alice.mail.send('from the future', { to: bob.id })
     correctClock()
-    await expect.poll((await openMailPeer(edge.url, identity)).messages).toEqual(['from the future'])
+    await expect
+      .poll((await openMailPeer(edge.url, identity)).messages)
+      .toEqual(['from the future'])
   })
 
   it.each([-3, 40])(
@@ -252,7 +268,9 @@ describe('a tab that was replaced as the leader without noticing', () => {
     const bob = await opens()
     const { ownerSocket } = bob.box
     await hostOf(bob.waypost, 'mail').storage.fence('tab', () => {})
-    ownerSocket?.envelopes([{ id: new Uint8Array(16), priority: 'normal', envelope: new Uint8Array(4_096) }])
+    ownerSocket?.envelopes([
+      { id: new Uint8Array(16), priority: 'normal', envelope: new Uint8Array(4_096) },
+    ])
     await expect.poll(() => ownerSocket?.closed).toBe(true)
     expect(ownerSocket?.acked).toEqual([])
   })

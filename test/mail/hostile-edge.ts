@@ -1,5 +1,5 @@
-// A malicious edge. It issues passes and stores mail like an honest edge, except where a test makes it lie. It validates nothing that
-// clients send, and can send arbitrary bytes on a mailbox socket.
+// A malicious edge. It issues passes and stores mail like an honest edge, except where a test makes
+// it lie. It validates nothing that clients send, and can send arbitrary bytes on a mailbox socket.
 
 import { createHash } from 'node:crypto'
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
@@ -41,8 +41,8 @@ export interface Answer {
 }
 
 /**
- * Overrides for honest responses. If a function returns undefined, the edge responds honestly. If it returns `never`, the edge does not
- * respond at all.
+ * Overrides for honest responses. If a function returns undefined, the edge responds honestly. If
+ * it returns `never`, the edge does not respond at all.
  */
 export interface Lies {
   put?(mailbox: string, request: PutRequest): Answer | 'never' | undefined
@@ -77,7 +77,10 @@ const hash = nativeHash(crypto.subtle as unknown as Subtle)
 
 export class HostileEdge {
   readonly boxes = new Map<string, Box>()
-  /** All envelopes that were stored, in order. The `puts` counter below also includes refused envelopes. */
+  /**
+   * All envelopes that were stored, in order. The `puts` counter below also includes refused
+   * envelopes.
+   */
   readonly put: (HostileEnvelope & { readonly mailbox: string })[] = []
   puts = 0
   homes = 0
@@ -118,7 +121,11 @@ export class HostileEdge {
     const chunks: Buffer[] = []
     for await (const chunk of request) chunks.push(chunk as Buffer)
     const url = new URL(request.url ?? '/', 'http://edge')
-    const answer = await this.#handle(request.method ?? 'GET', url, new Uint8Array(Buffer.concat(chunks)))
+    const answer = await this.#handle(
+      request.method ?? 'GET',
+      url,
+      new Uint8Array(Buffer.concat(chunks)),
+    )
     if (answer === 'never') return
     const { status, body } = answer
     if (body === ENDLESS) return this.#talks(response)
@@ -131,7 +138,9 @@ export class HostileEdge {
     const [, , what, id = '', rest] = url.pathname.split('/')
     if (what === 'bootstrap') return { status: 200, body: this.#bootstrap() }
     if (what === 'passes') {
-      const key = body.subarray(CHALLENGE_BYTES + PROOF_OF_WORK_BYTES).subarray(0, SIZES.signaturePublicKey)
+      const key = body
+        .subarray(CHALLENGE_BYTES + PROOF_OF_WORK_BYTES)
+        .subarray(0, SIZES.signaturePublicKey)
       return { status: 200, body: { pass: await passFor(await peerIdOf(hash, key)) } }
     }
     if (what !== 'mailboxes') return { status: 404 }
@@ -159,7 +168,10 @@ export class HostileEdge {
     return { version, network: 'default', iceServers: [], challenge, limits: {} }
   }
 
-  /** A lie about the first envelope becomes the response. A lie about a later one ends the batch, as a refusal would. */
+  /**
+   * A lie about the first envelope becomes the response. A lie about a later one ends the batch, as
+   * a refusal would.
+   */
   async #putBatch(box: Box, body: Uint8Array): Promise<Answer | 'never'> {
     const stored: { id: string }[] = []
     for (const request of trySplitPutBatch(body) ?? []) {
@@ -192,12 +204,17 @@ export class HostileEdge {
     const lie = this.lies.draw?.(box.id, query)
     if (lie !== undefined) return lie
     if (box.head === undefined) return { status: 404, body: { error: { code: 'no-such-mailbox' } } }
-    return this.drawn(query.has('challenge') ? undefined : joinBundle(box.head, box.oneTime.shift()))
+    return this.drawn(
+      query.has('challenge') ? undefined : joinBundle(box.head, box.oneTime.shift()),
+    )
   }
 
   drawn(bundle: Uint8Array | undefined): Answer {
     const challenge = toBase64url(challengeOf(SCOPE.mail, this.lies.bits ?? 1))
-    return { status: 200, body: { bundle: bundle === undefined ? null : toBase64url(bundle), challenge } }
+    return {
+      status: 200,
+      body: { bundle: bundle === undefined ? null : toBase64url(bundle), challenge },
+    }
   }
 
   #upgrade(request: IncomingMessage, socket: Duplex): void {
@@ -258,7 +275,14 @@ export class MailboxSocket {
 
   envelopes(envelopes: readonly HostileEnvelope[]): void {
     for (const { id, priority, envelope } of envelopes)
-      this.says({ kind: 'envelope', id, priority, hour: 1, cursor: new Uint8Array(CURSOR_BYTES), envelope })
+      this.says({
+        kind: 'envelope',
+        id,
+        priority,
+        hour: 1,
+        cursor: new Uint8Array(CURSOR_BYTES),
+        envelope,
+      })
   }
 
   says(frame: MailFrame): void {
@@ -289,7 +313,10 @@ export class MailboxSocket {
     this.#socket.destroy()
   }
 
-  /** Returns the received messages. Clients mask their frames, and do not fragment messages this small. */
+  /**
+   * Returns the received messages. Clients mask their frames, and do not fragment messages this
+   * small.
+   */
   *#messages(): Generator<Uint8Array> {
     for (;;) {
       const data = this.#received

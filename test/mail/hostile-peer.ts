@@ -9,7 +9,10 @@ import { type Content, encodeContent } from '../../protocol/mail/envelope-conten
 import { type HostileEnvelope, storedEnvelopeOf } from './hostile-edge.ts'
 import { type MailOwner, newOwner } from './participants.ts'
 
-/** Returns a function that seals arbitrary content for the victim. `mailbox` is the reply address that the attacker claims. */
+/**
+ * Returns a function that seals arbitrary content for the victim. `mailbox` is the reply address
+ * that the attacker claims.
+ */
 export async function attacker(
   victim: {
     readonly id: string

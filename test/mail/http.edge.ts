@@ -9,7 +9,10 @@ import { pathOf } from './socket.edge.ts'
 
 export const OCTETS = { 'Content-Type': 'application/octet-stream' }
 
-export function post(owner: Pick<MailOwner, 'text' | 'network'>, body: Uint8Array): Promise<Answered> {
+export function post(
+  owner: Pick<MailOwner, 'text' | 'network'>,
+  body: Uint8Array,
+): Promise<Answered> {
   return fetchEdge(pathOf(owner, '/messages'), { method: 'POST', headers: OCTETS, body })
 }
 
@@ -29,12 +32,23 @@ export async function asOwner(
   const text = await passFor(owner.id, { network: owner.network, ...pass })
   const [path, query] = rest.split('?')
   const whole = pathOf(owner, path) + (query === undefined ? '' : `&${query}`)
-  return fetchEdge(whole, { ...init, headers: { Authorization: `Bearer ${text}`, ...init.headers } })
+  return fetchEdge(whole, {
+    ...init,
+    headers: { Authorization: `Bearer ${text}`, ...init.headers },
+  })
 }
 
-export function allows(owner: MailOwner, keys = [owner.accessKey], strangers = true): Promise<Answered> {
+export function allows(
+  owner: MailOwner,
+  keys = [owner.accessKey],
+  strangers = true,
+): Promise<Answered> {
   const body = JSON.stringify({ keys: keys.map(toBase64url), strangers })
-  return asOwner(owner, '/access', { method: 'PUT', body, headers: { 'Content-Type': 'application/json' } })
+  return asOwner(owner, '/access', {
+    method: 'PUT',
+    body,
+    headers: { 'Content-Type': 'application/json' },
+  })
 }
 
 export function publishes(owner: MailOwner, publication: Uint8Array): Promise<Answered> {

@@ -6,9 +6,19 @@ import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 
 it('the inbox delivers by priority, and in order of arrival within each priority', async () => {
   const inbox = new Inbox()
-  const priorities: readonly Priority[] = ['low', 'normal', 'critical', 'low', 'high', 'critical', 'normal']
+  const priorities: readonly Priority[] = [
+    'low',
+    'normal',
+    'critical',
+    'low',
+    'high',
+    'critical',
+    'normal',
+  ]
   inbox.add(
-    priorities.map((priority, order) => ({ priority, order, data: new Uint8Array(1) }) as InboxMessage),
+    priorities.map(
+      (priority, order) => ({ priority, order, data: new Uint8Array(1) }) as InboxMessage,
+    ),
   )
   const delivered: number[] = []
   inbox.drain(

@@ -1,5 +1,6 @@
-// Processes with persistent identities send each other mail while they and the edge are killed at random.
-// `npm test -- --all` performs a few kills, and `npm run test:long -- mail --clients 100` performs a hundred.
+// Processes with persistent identities send each other mail while they and the edge are killed at
+// random. `npm test -- --all` performs a few kills, and `npm run test:long -- mail --clients 100`
+// performs a hundred.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'

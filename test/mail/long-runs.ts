@@ -1,4 +1,5 @@
-// The long runs for mail, in which messages must survive edge crashes, client crashes and broken connections.
+// The long runs for mail, in which messages must survive edge crashes, client crashes and broken
+// connections.
 
 import type { LongRuns } from '../support/long-run.ts'
 import { killEdges } from './edge-kills.ts'
@@ -9,18 +10,28 @@ const CUTS_PER_KILL = 5
 
 export const runs: LongRuns = {
   /** Kills the edge while senders and owners are using its mailboxes. */
-  kills: { size: 200, run: (kills, options) => killAgainAndAgain({ ...options, kills, cutsPerKill: 0 }) },
+  kills: {
+    size: 200,
+    run: (kills, options) => killAgainAndAgain({ ...options, kills, cutsPerKill: 0 }),
+  },
   /** Also breaks every connection in the middle of a frame, several times between two kills. */
   cuts: {
     size: 200,
     run: (cuts, options) =>
-      killAgainAndAgain({ ...options, kills: Math.ceil(cuts / CUTS_PER_KILL), cutsPerKill: CUTS_PER_KILL }),
+      killAgainAndAgain({
+        ...options,
+        kills: Math.ceil(cuts / CUTS_PER_KILL),
+        cutsPerKill: CUTS_PER_KILL,
+      }),
   },
   /** Kills clients that send each other mail, and sometimes the edge. */
   clients: {
     size: 200,
     run: (kills, options) => killPeople({ ...options, kills, edgeShare: 0.25, cutShare: 0.5 }),
   },
-  /** Kills one of two edges while clients send messages over links and by mail. The size is the number of clients. */
+  /**
+   * Kills one of two edges while clients send messages over links and by mail. The size is the
+   * number of clients.
+   */
   edges: { size: 200, run: (clients, { print }) => killEdges({ clients, kills: 1, print }) },
 }

@@ -1,5 +1,5 @@
-// Tests mail between browsers. Tabs close while they send, reload while they receive, crash, go offline, and share an identity with another
-// device.
+// Tests mail between browsers. Tabs close while they send, reload while they receive, crash, go
+// offline, and share an identity with another device.
 
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
@@ -30,7 +30,9 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-/** Connects the page using the identity 'me' that is stored in its browser, and returns the peer id. */
+/**
+ * Connects the page using the identity 'me' that is stored in its browser, and returns the peer id.
+ */
 function arrives(page: Page, room = ''): Promise<string> {
   return page.evaluate(
     async ([url, room]) => {
@@ -50,7 +52,8 @@ function arrives(page: Page, room = ''): Promise<string> {
 const leaves = (page: Page) => page.evaluate(() => mailed.waypost.close())
 const heardBy = (page: Page) => page.evaluate(() => mailed.heard)
 const textsOf = async (page: Page) => (await heardBy(page)).map(([message]) => message)
-const statusOf = (page: Page) => page.evaluate(() => (mailed.waypost.status().report as Report).mail)
+const statusOf = (page: Page) =>
+  page.evaluate(() => (mailed.waypost.status().report as Report).mail)
 
 /** Resolves when others can send mail to the page. */
 async function isOpen(page: Page): Promise<void> {
@@ -99,13 +102,19 @@ async function withMailbox(): Promise<{ page: Page; id: string }> {
   return { page, id }
 }
 
-/** Waits until messages to the peer take the route `way`. If `way` is undefined, waits until the page reports no link to the peer. */
+/**
+ * Waits until messages to the peer take the route `way`. If `way` is undefined, waits until the
+ * page reports no link to the peer.
+ */
 async function has(page: Page, way: Via | undefined, id: string): Promise<void> {
   const wayTo = (id: string) => mailed.waypost.status().links.find(({ peer }) => peer === id)?.via
   await expect.poll(() => page.evaluate(wayTo, id)).toBe(way)
 }
 
-/** Reconnects and expects exactly these messages. A final marker message shows that no others follow. */
+/**
+ * Reconnects and expects exactly these messages. A final marker message shows that no others
+ * follow.
+ */
 async function hears(page: Page, from: Page, id: string, texts: readonly unknown[]): Promise<void> {
   await arrives(page)
   await sends(from, id, 'the last')
@@ -155,16 +164,20 @@ describe('mail in three tabs of one identity', () => {
 describe('mail while the leading tab is suspended', () => {
   /** Each function suspends the page, and returns a function that resumes it. */
   const suspensions: Record<string, (page: Page) => Promise<() => Promise<unknown>>> = {
-    // Playwright keeps its pages visible, and Chromium does not freeze visible pages. The test therefore dispatches the event and pauses
-    // the page separately.
+    // Playwright keeps its pages visible, and Chromium does not freeze visible pages. The test
+    // therefore dispatches the event and pauses the page separately.
     'frozen by the browser': async (page) => {
       await page.evaluate(() => document.dispatchEvent(new Event('freeze')))
       const resume = await pauses(page)
-      return () => resume().then(() => page.evaluate(() => document.dispatchEvent(new Event('resume'))))
+      return () =>
+        resume().then(() => page.evaluate(() => document.dispatchEvent(new Event('resume'))))
     },
     'in the back/forward cache': async (page) => {
       const dispatch = (type: string) =>
-        page.evaluate((type) => dispatchEvent(new PageTransitionEvent(type, { persisted: true })), type)
+        page.evaluate(
+          (type) => dispatchEvent(new PageTransitionEvent(type, { persisted: true })),
+          type,
+        )
       await dispatch('pagehide')
       const resume = await pauses(page)
       return () => resume().then(() => dispatch('pageshow'))
@@ -213,7 +226,9 @@ describe('mail while the leading tab is suspended', () => {
       const heard = await textsOf(first)
       expect(heard).toEqual(texts.filter((text) => heard.includes(text)))
       for (const page of [first, bob])
-        expect(await page.evaluate(() => (mailed.waypost.status().report as Report).drops)).toEqual({})
+        expect(await page.evaluate(() => (mailed.waypost.status().report as Report).drops)).toEqual(
+          {},
+        )
     },
   )
 })
@@ -252,7 +267,10 @@ describe('mail written offline', () => {
 })
 
 describe('mail from a page that starts offline', () => {
-  /** Simulates a page served by a service worker: it is loaded first, and then calls connect() without a network. */
+  /**
+   * Simulates a page served by a service worker: it is loaded first, and then calls connect()
+   * without a network.
+   */
   async function startsOffline(
     text: string,
   ): Promise<{ tab: Page; bob: Awaited<ReturnType<typeof withMailbox>> }> {
@@ -296,7 +314,8 @@ describe('mail for a page that reloads', () => {
         const waypost = await sdk.connect(url, { identity: 'me' })
         const { tell } = globalThis as unknown as { tell(text: unknown): Promise<void> }
         let last: Promise<void> = Promise.resolve()
-        // Messages are handled one at a time, and each counts as handled once the test has recorded it.
+        // Messages are handled one at a time, and each counts as handled once the test has recorded
+        // it.
         waypost.channel('mail').on('message', (text) => {
           last = last.then(() => tell(text))
           return last
@@ -321,16 +340,21 @@ describe('mail for a peer with a link', () => {
     const [alice, bob] = [await browser.page(), await withMailbox()]
     await arrives(alice, 'crash')
     await arrives(bob.page, 'crash')
-    await alice.waitForFunction((id) => mailed.waypost.status().links.some(({ peer }) => peer === id), bob.id)
+    await alice.waitForFunction(
+      (id) => mailed.waypost.status().links.some(({ peer }) => peer === id),
+      bob.id,
+    )
     expect((await sends(alice, bob.id, 'by link')).via).not.toBe('mailbox')
     expect(await textsOf(bob.page)).toEqual(['by link'])
     await reloads(bob.page)
-    // This message goes through the mailbox. A message sent over a link could be redelivered if the tab crashed right afterwards.
+    // This message goes through the mailbox. A message sent over a link could be redelivered if the
+    // tab crashed right afterwards.
     await has(alice, undefined, bob.id)
     await begins(alice, bob.id, 'to nobody')
     await arrives(bob.page, 'crash')
     await expect.poll(() => heardBy(bob.page)).toEqual([['to nobody', 'mailbox']])
-    // A message is redelivered if the tab crashes before the message has been removed from the inbox.
+    // A message is redelivered if the tab crashes before the message has been removed from the
+    // inbox.
     await bob.page.waitForFunction('mailed.waypost.status().report.mail.inbox === 0')
     await browser.killPage(bob.page)
     await begins(alice, bob.id, 'to a dead tab')
@@ -344,7 +368,8 @@ describe('mail for a peer with a link', () => {
     await arrives(bob.page, 'direct')
     await has(alice, 'direct', bob.id)
     await browser.killPage(bob.page)
-    // The sender has not detected the crash yet, so these two messages go to the dead link. Later messages must not overtake them.
+    // The sender has not detected the crash yet, so these two messages go to the dead link. Later
+    // messages must not overtake them.
     await begins(alice, bob.id, 'to a dead tab')
     await begins(alice, bob.id, 'and another')
     await has(alice, undefined, bob.id)
@@ -364,6 +389,7 @@ describe('mail on a second device', () => {
     await isOpen(desk)
     await arrives(alice)
     await sends(alice, id, 'to both')
-    for (const device of [phone, desk]) await expect.poll(() => textsOf(device)).toEqual(['to both'])
+    for (const device of [phone, desk])
+      await expect.poll(() => textsOf(device)).toEqual(['to both'])
   })
 })

@@ -1,4 +1,5 @@
-// Tests mail between Node clients through a real edge. Each message must reach an offline peer once, even if clients close in between.
+// Tests mail between Node clients through a real edge. Each message must reach an offline peer
+// once, even if clients close in between.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -149,7 +150,9 @@ describe('mail', () => {
       .flatMap(([, batch]) => batch)
       .map(({ ttlS }) => Math.round((ttlS * 1_000) / DAY_MS))
     expect(days).toEqual([7, 30])
-    await expect(alice.mail.send('for ever', { to, ttlMs: 31 * DAY_MS })).rejects.toThrow(RangeError)
+    await expect(alice.mail.send('for ever', { to, ttlMs: 31 * DAY_MS })).rejects.toThrow(
+      RangeError,
+    )
   })
 
   it('is still delivered after send() has timed out, and its receipt matches the messageId of the error', async () => {
@@ -158,14 +161,20 @@ describe('mail', () => {
     const error = await alice.mail.send('late', { to, timeoutMs: 1 }).catch((error) => error)
     expect(error.code).toBe('timeout')
     const bob = await open('bob')
-    await expect.poll(() => alice.receipts.at(-1)).toEqual({ id: error.messageId, to, state: 'read' })
+    await expect
+      .poll(() => alice.receipts.at(-1))
+      .toEqual({ id: error.messageId, to, state: 'read' })
     expect(bob.messages()).toEqual(['late'])
   })
 
   it('gets a `failed` receipt if it fails after send() has timed out', async () => {
     const [alice, carol] = [await open('alice'), await openClient(edge.url)]
-    const error = await alice.mail.send('hello', { to: carol.id, timeoutMs: 1 }).catch((error) => error)
-    await expect.poll(() => alice.receipts).toEqual([{ id: error.messageId, to: carol.id, state: 'failed' }])
+    const error = await alice.mail
+      .send('hello', { to: carol.id, timeoutMs: 1 })
+      .catch((error) => error)
+    await expect
+      .poll(() => alice.receipts)
+      .toEqual([{ id: error.messageId, to: carol.id, state: 'failed' }])
   })
 
   it('does not arrive if it was aborted', async () => {
@@ -185,7 +194,9 @@ describe('mail', () => {
     const alice = await open('alice')
 
     // The message stays in the outbox, because the request for the recipient's prekey hangs.
-    const getPrekeys = vi.spyOn(MailboxApi.prototype, 'getPrekeys').mockReturnValueOnce(new Promise(() => {}))
+    const getPrekeys = vi
+      .spyOn(MailboxApi.prototype, 'getPrekeys')
+      .mockReturnValueOnce(new Promise(() => {}))
     const sending = codeOf(alice.mail.send('soon', { to }))
     await expect.poll(() => getPrekeys).toHaveBeenCalled()
     expect(alice.status()?.outbox).toBe(1)
@@ -232,7 +243,9 @@ describe('mail', () => {
     const second = await alice.mail.send('by mail', { to: bob.id })
     expect(second.via).toBe('mailbox')
     const again = await open('bob')
-    await expect.poll(() => again.received).toEqual([{ message: 'by mail', from: alice.id, ...second }])
+    await expect
+      .poll(() => again.received)
+      .toEqual([{ message: 'by mail', from: alice.id, ...second }])
   })
 
   it('reaches all tabs of an identity, and can be sent from any of them', async () => {

@@ -1,5 +1,6 @@
-// Clients that exchange mail are killed at random, and so is the edge. Each message must arrive once and in order, except that a message
-// may be redelivered if its client was killed while handling it.
+// Clients that exchange mail are killed at random, and so is the edge. Each message must arrive
+// once and in order, except that a message may be redelivered if its client was killed while
+// handling it.
 
 import { expect, it } from 'vitest'
 import { killPeople } from './kills.ts'

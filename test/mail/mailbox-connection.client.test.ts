@@ -1,5 +1,5 @@
-// Tests the mailbox socket against a real edge. Each envelope arrives once and is deleted when acknowledged, and
-// the newest connection takes over the mailbox.
+// Tests the mailbox socket against a real edge. Each envelope arrives once and is deleted when
+// acknowledged, and the newest connection takes over the mailbox.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { Failures } from '../../client/core/base/failures.ts'

@@ -1,4 +1,5 @@
-// Tests that abandoned mailboxes are deleted along with their metrics, and that mailboxes in use are not.
+// Tests that abandoned mailboxes are deleted along with their metrics, and that mailboxes in use
+// are not.
 
 import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from 'cloudflare:test'
 import { expect, it } from 'vitest'
@@ -11,7 +12,10 @@ import { MailSocket } from './socket.edge.ts'
 
 const WAIT = { timeout: 10_000 }
 
-/** Makes the mailbox look abandoned. A test cannot move an object's clock, so this changes the stored time. */
+/**
+ * Makes the mailbox look abandoned. A test cannot move an object's clock, so this changes the
+ * stored time.
+ */
 const age = (stub: DurableObjectStub) =>
   runInDurableObject(stub, (_, { storage }) => storage.kv.put('abandonedAtMs', 1))
 

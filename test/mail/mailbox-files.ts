@@ -1,5 +1,5 @@
-// Reads an edge's mailboxes from its files while the edge is not running. The files are copied first, so that the edge still has to perform
-// crash recovery when it restarts.
+// Reads an edge's mailboxes from its files while the edge is not running. The files are copied
+// first, so that the edge still has to perform crash recovery when it restarts.
 
 import { createHash } from 'node:crypto'
 import { cpSync, existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
@@ -46,13 +46,23 @@ export function readMailboxFiles(objects: string): MailboxFiles {
   return { envelopes: found, faults }
 }
 
-function readOne(path: string, mailbox: string, found: Map<string, EnvelopeOnDisk>, faults: string[]): void {
+function readOne(
+  path: string,
+  mailbox: string,
+  found: Map<string, EnvelopeOnDisk>,
+  faults: string[],
+): void {
   const database = new DatabaseSync(path)
   try {
-    const check = database.prepare('PRAGMA integrity_check').all() as { readonly integrity_check: string }[]
+    const check = database.prepare('PRAGMA integrity_check').all() as {
+      readonly integrity_check: string
+    }[]
     const said = check.map((row) => row.integrity_check).join('; ')
     if (said !== 'ok') faults.push(`${mailbox}: ${said}`)
-    if (database.prepare("SELECT 1 FROM sqlite_master WHERE name = 'envelopes'").get() === undefined) return
+    if (
+      database.prepare("SELECT 1 FROM sqlite_master WHERE name = 'envelopes'").get() === undefined
+    )
+      return
     const rows = database
       .prepare("SELECT row_id AS rowId, id, head, envelope FROM envelopes WHERE head != ''")
       .all()

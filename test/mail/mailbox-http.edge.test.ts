@@ -1,4 +1,5 @@
-// Tests the HTTP API of mailboxes: storing, reading and acknowledging envelopes, handing out prekeys, and refusing invalid requests.
+// Tests the HTTP API of mailboxes: storing, reading and acknowledging envelopes, handing out
+// prekeys, and refusing invalid requests.
 
 import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
@@ -47,13 +48,18 @@ describe('a mailbox over HTTP', () => {
     const page = await asOwner(owner, '/messages')
     expect(page.status).toBe(200)
     const hour = Math.floor(before / 3_600_000)
-    expect(page.body.messages).toEqual([{ id, priority: 'high', hour, envelope: toBase64url(envelope) }])
+    expect(page.body.messages).toEqual([
+      { id, priority: 'high', hour, envelope: toBase64url(envelope) },
+    ])
     expect(page.body.more).toBe(false)
-    expect((await asOwner(owner, '/messages')).body.messages.length).toBe(1) // reading deletes nothing
+    // reading deletes nothing
+    expect((await asOwner(owner, '/messages')).body.messages.length).toBe(1)
     expect((await onDisk(owner.id)).envelopes).toBe(1)
     const taken = await asOwner(owner, `/messages/${id}`, { method: 'DELETE' })
     expect([taken.status, taken.body]).toEqual([200, { deleted: 1 }])
-    expect((await asOwner(owner, `/messages/${id}`, { method: 'DELETE' })).body).toEqual({ deleted: 0 })
+    expect((await asOwner(owner, `/messages/${id}`, { method: 'DELETE' })).body).toEqual({
+      deleted: 0,
+    })
     expect((await asOwner(owner, '/messages')).body.messages).toEqual([])
     expect((await onDisk(owner.id)).envelopes).toBe(0)
   })
@@ -82,7 +88,9 @@ describe('a mailbox over HTTP', () => {
     expect(read.map(({ priority }) => priority).sort()).toEqual([...priorities].sort())
     expect(read[0]?.priority).toBe('critical')
     const ids = read.map(({ id }) => id).join(',')
-    expect((await asOwner(owner, `/messages/${ids}`, { method: 'DELETE' })).body).toEqual({ deleted: 5 })
+    expect((await asOwner(owner, `/messages/${ids}`, { method: 'DELETE' })).body).toEqual({
+      deleted: 5,
+    })
   })
 
   it('stores and returns an envelope of 256 KiB', async () => {
@@ -127,10 +135,17 @@ describe('a mailbox that gets an unauthorized request', () => {
     const bad = [
       await put(other, request),
       await put(owner, { ...request, envelope: newEnvelope() }),
-      await put(owner, { ...request, proof: await accessProof(owner.id, other.accessKey, envelope) }),
-      await put(owner, { ...request, proof: await accessProof(owner.id, owner.accessKey, envelope, 3) }),
+      await put(owner, {
+        ...request,
+        proof: await accessProof(owner.id, other.accessKey, envelope),
+      }),
+      await put(owner, {
+        ...request,
+        proof: await accessProof(owner.id, owner.accessKey, envelope, 3),
+      }),
     ]
-    for (const { status, body } of bad) expect([status, body.error.code]).toEqual([403, 'bad-access'])
+    for (const { status, body } of bad)
+      expect([status, body.error.code]).toEqual([403, 'bad-access'])
     expect((await onDisk(owner.id)).envelopes + (await onDisk(other.id)).envelopes).toBe(0)
   })
 
@@ -167,7 +182,8 @@ describe('a mailbox that gets an unauthorized request', () => {
     ]
     for (const [authorization, wanted, code] of passes) {
       for (const [method, rest] of requests) {
-        const headers: HeadersInit = authorization === undefined ? {} : { Authorization: authorization }
+        const headers: HeadersInit =
+          authorization === undefined ? {} : { Authorization: authorization }
         const { status, body } = await fetchEdge(pathOf(owner, rest), { method, headers })
         expect([method, rest, status, body.error.code]).toEqual([method, rest, wanted, code])
       }
@@ -180,7 +196,9 @@ describe('a mailbox that gets an unauthorized request', () => {
     const request = await contactPut(owner)
     await put(owner, request)
     const id = toBase64url(await idOf(request.envelope))
-    expect((await asOwner(other, `/messages/${id}`, { method: 'DELETE' })).body).toEqual({ deleted: 0 })
+    expect((await asOwner(other, `/messages/${id}`, { method: 'DELETE' })).body).toEqual({
+      deleted: 0,
+    })
     expect((await asOwner(owner, '/messages')).body.messages.length).toBe(1)
   })
 })
@@ -208,7 +226,14 @@ describe('the mailbox API', () => {
     const JSON_TYPE = { 'Content-Type': 'application/json' }
     const key = toBase64url(newEnvelope(32))
     const rules = (body: unknown) =>
-      ['PUT', `${at}/access`, { ...pass, ...JSON_TYPE }, JSON.stringify(body), 400, 'malformed'] as const
+      [
+        'PUT',
+        `${at}/access`,
+        { ...pass, ...JSON_TYPE },
+        JSON.stringify(body),
+        400,
+        'malformed',
+      ] as const
     type Case = readonly [string, string, HeadersInit, BodyInit | null, number, string]
     const cases: readonly Case[] = [
       ['POST', '/v1/mailboxes/abc/messages', OCTETS, good, 400, 'bad-name'],
@@ -226,7 +251,14 @@ describe('the mailbox API', () => {
       ['DELETE', `${at}/messages/abc`, pass, null, 400, 'bad-name'],
       ['PUT', `${at}/prekeys`, { ...pass, ...OCTETS }, new Uint8Array(9), 400, 'malformed'],
       ['PUT', `${at}/prekeys`, { ...pass, ...OCTETS }, new Uint8Array(98_000), 413, 'too-large'],
-      ['PUT', `${at}/prekeys`, { ...pass, ...JSON_TYPE }, new Uint8Array(9), 415, 'unsupported-media-type'],
+      [
+        'PUT',
+        `${at}/prekeys`,
+        { ...pass, ...JSON_TYPE },
+        new Uint8Array(9),
+        415,
+        'unsupported-media-type',
+      ],
       ['PUT', `${at}/access`, { ...pass, ...JSON_TYPE }, 'x'.repeat(2_000), 413, 'too-large'],
       ['PUT', `${at}/access`, { ...pass, ...JSON_TYPE }, '{', 400, 'malformed'],
       rules([]),
@@ -316,7 +348,9 @@ describe('prekeys over HTTP', () => {
   it('are not used up by a client that requests them repeatedly', async () => {
     const owner = await newOwner()
     await publishes(owner, await publicationOf(owner, 64))
-    const asked = Array.from({ length: MAILBOX_FREE_DRAWS + 8 }, () => fetchEdge(pathOf(owner, '/prekeys')))
+    const asked = Array.from({ length: MAILBOX_FREE_DRAWS + 8 }, () =>
+      fetchEdge(pathOf(owner, '/prekeys')),
+    )
     const lengths = (await Promise.all(asked)).map(({ body }) => bytesIn(body.bundle).length)
     const drawn = lengths.filter((length) => length > HEAD_BYTES).length
     expect(drawn).toBe(MAILBOX_FREE_DRAWS)

@@ -1,6 +1,6 @@
-// Sends messages to mailboxes while the edge is killed repeatedly. After each kill, the files on disk are
-// compared with the edge's responses. `npm test -- --all` performs a few kills (mailbox.faults.test.ts), and `npm run test:long -- mail --kills 200`
-// performs the given number.
+// Sends messages to mailboxes while the edge is killed repeatedly. After each kill, the files on
+// disk are compared with the edge's responses. `npm test -- --all` performs a few kills
+// (mailbox.faults.test.ts), and `npm run test:long -- mail --kills 200` performs the given number.
 
 import { FlakyProxy } from '../support/flaky-proxy.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -26,13 +26,16 @@ export interface KillReport {
 const SENDERS = 20
 const OWNERS = 5
 const PAUSE_MS = 80
-/** Upper limits for the time between two faults, and for the number of puts that are answered in that time. */
+/**
+ * Upper limits for the time between two faults, and for the number of puts that are answered in
+ * that time.
+ */
 const CALM_MS = 500
 const CALM_ENVELOPES = 60
 const CALM_ENVELOPES_MS_MAX = 5_000
 /**
- * The fraction of kills that are preceded by a pause in sending. The pause leaves the mailboxes almost empty, so sequence
- * numbers get reused.
+ * The fraction of kills that are preceded by a pause in sending. The pause leaves the mailboxes
+ * almost empty, so sequence numbers get reused.
  */
 const LULLS = 1 / 3
 const LULL_MS = 600
@@ -41,18 +44,30 @@ const STATS_MS_MAX = 20_000
 /** One in every KILLS_AT_START kills happens while the edge is starting. */
 const KILLS_AT_START = 8
 /**
- * The most interesting fault falls between the storing of an envelope and the response. A few faults can all miss that moment by chance,
- * so a run continues for up to this many kills until one has hit it.
+ * The most interesting fault falls between the storing of an envelope and the response. A few
+ * faults can all miss that moment by chance, so a run continues for up to this many kills until one
+ * has hit it.
  */
 const EXTRA_KILLS_MAX = 30
 
-export async function killAgainAndAgain({ kills, cutsPerKill, seed, print }: KillTerms): Promise<KillReport> {
+export async function killAgainAndAgain({
+  kills,
+  cutsPerKill,
+  seed,
+  print,
+}: KillTerms): Promise<KillReport> {
   const random = seeded(seed)
   const edge = await LocalEdge.start({ vars: CROWDED })
   const proxy = await FlakyProxy.before(edge.port)
   try {
     const way = overNetwork(cutsPerKill > 0 ? proxy.url : edge.url)
-    const traffic = await Traffic.begin({ way, senders: SENDERS, owners: OWNERS, seed, pauseMs: PAUSE_MS })
+    const traffic = await Traffic.begin({
+      way,
+      senders: SENDERS,
+      owners: OWNERS,
+      seed,
+      pauseMs: PAUSE_MS,
+    })
     const { ledger } = traffic
     let [envelopesOnDisk, cuts, kill] = [0, 0, 0]
     const look = () => {
@@ -93,11 +108,15 @@ export async function killAgainAndAgain({ kills, cutsPerKill, seed, print }: Kil
     await edge.kill()
     const left = look()
     for (const fault of faultsOf(metrics, ledger, left.size)) ledger.fault(fault)
-    // A put whose connection broke may be stored late, after its envelope was resent and acknowledged. The ledger tracks these cases.
+    // A put whose connection broke may be stored late, after its envelope was resent and
+    // acknowledged. The ledger tracks these cases.
     for (const id of left.keys())
       if (ledger.envelopes.get(id)?.taken !== true)
         ledger.fault(`${id} is still on disk after everything was acknowledged`)
-    return { faults: ledger.faults, counts: { kills: kill, cuts, ...ledger.counts, envelopesOnDisk } }
+    return {
+      faults: ledger.faults,
+      counts: { kills: kill, cuts, ...ledger.counts, envelopesOnDisk },
+    }
   } finally {
     await proxy.close()
     await edge.stop()
@@ -119,7 +138,10 @@ async function statsOf(url: string): Promise<Stats> {
   }
 }
 
-/** Compares the statistics with the ledger. An envelope that is stored again after its deletion counts twice. */
+/**
+ * Compares the statistics with the ledger. An envelope that is stored again after its deletion
+ * counts twice.
+ */
 function faultsOf(
   { mailboxes, total }: Stats,
   { envelopes, counts }: Ledger,
@@ -127,7 +149,8 @@ function faultsOf(
 ): readonly string[] {
   const wrong = [
     mailboxes !== OWNERS && `the statistics wrongly report ${mailboxes} mailboxes`,
-    total.depth !== left && `${total.depth} envelopes are counted as waiting, and ${left} are on disk`,
+    total.depth !== left &&
+      `${total.depth} envelopes are counted as waiting, and ${left} are on disk`,
     total.accepted !== total.acknowledged + total.expired + left &&
       'the accepted count does not equal acknowledged + expired + waiting',
     total.accepted < envelopes.size &&
@@ -139,8 +162,8 @@ function faultsOf(
 }
 
 /**
- * Waits for a random time. The wait usually depends on the number of responses, so that the edge is killed under load even on a slow
- * machine.
+ * Waits for a random time. The wait usually depends on the number of responses, so that the edge is
+ * killed under load even on a slow machine.
  */
 async function calm({ counts }: Ledger, random: () => number): Promise<void> {
   const [byTime, untilMs] = [random() < 0.3, performance.now() + CALM_ENVELOPES_MS_MAX]

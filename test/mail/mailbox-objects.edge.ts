@@ -6,9 +6,15 @@ import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { mailboxObjectName } from '../../protocol/mail/mailbox/devices.ts'
 import type { EnvelopeHead } from '../../protocol/mail/mailbox/types.ts'
 
-const bindings = env as unknown as Readonly<Record<'MAILBOXES' | 'SERVICE_OBJECTS', DurableObjectNamespace>>
+const bindings = env as unknown as Readonly<
+  Record<'MAILBOXES' | 'SERVICE_OBJECTS', DurableObjectNamespace>
+>
 
-export function mailboxObject(id: Uint8Array | PeerId, network = 'default', slot = 0): DurableObjectStub {
+export function mailboxObject(
+  id: Uint8Array | PeerId,
+  network = 'default',
+  slot = 0,
+): DurableObjectStub {
   return bindings.MAILBOXES.getByName(mailboxObjectName(network, id, slot))
 }
 
@@ -23,10 +29,13 @@ export interface OnDisk {
 
 export function onDisk(id: Uint8Array | PeerId, network?: string): Promise<OnDisk> {
   return runInDurableObject(mailboxObject(id, network), async (_, { storage }) => {
-    const names = storage.sql.exec<{ name: string }>("SELECT name FROM sqlite_master WHERE type = 'table'")
+    const names = storage.sql.exec<{ name: string }>(
+      "SELECT name FROM sqlite_master WHERE type = 'table'",
+    )
     const tables = names.toArray().map(({ name }) => name)
     const count = () =>
-      storage.sql.exec<{ n: number }>("SELECT count(*) AS n FROM envelopes WHERE head != ''").one().n
+      storage.sql.exec<{ n: number }>("SELECT count(*) AS n FROM envelopes WHERE head != ''").one()
+        .n
     return {
       bytes: storage.sql.databaseSize,
       tables: tables.filter((name) => !name.startsWith('_')),
@@ -36,7 +45,10 @@ export function onDisk(id: Uint8Array | PeerId, network?: string): Promise<OnDis
   })
 }
 
-/** Makes envelopes expire. A test cannot move an object's clock, so this changes the stored expiry times. */
+/**
+ * Makes envelopes expire. A test cannot move an object's clock, so this changes the stored expiry
+ * times.
+ */
 export function letEnd(
   id: Uint8Array | PeerId,
   network: string,
@@ -44,7 +56,9 @@ export function letEnd(
 ): Promise<void> {
   return runInDurableObject(mailboxObject(id, network), (_, { storage }) => {
     const query = "SELECT row_id AS rowId, head FROM envelopes WHERE head != ''"
-    for (const { rowId, head } of storage.sql.exec<{ rowId: number; head: string }>(query).toArray())
+    for (const { rowId, head } of storage.sql
+      .exec<{ rowId: number; head: string }>(query)
+      .toArray())
       if (which(JSON.parse(head)))
         storage.sql.exec(
           "UPDATE envelopes SET head = json_set(head, '$.expiresAtMs', 1000) WHERE row_id = ?",

@@ -1,5 +1,5 @@
-// Tests mailbox sockets. An owner receives envelopes as they arrive, up to its window, and resumes from a cursor. The object may hibernate
-// at any time.
+// Tests mailbox sockets. An owner receives envelopes as they arrive, up to its window, and resumes
+// from a cursor. The object may hibernate at any time.
 
 import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from 'cloudflare:test'
 import { describe, expect, it } from 'vitest'
@@ -33,7 +33,9 @@ const putRequests = (owner: MailOwner, count: number) =>
   Promise.all(Array.from({ length: count }, () => contactPut(owner)))
 
 const probe = (owner: MailOwner) =>
-  runInDurableObject(mailboxObject(owner.id, owner.network), (object) => (object as RelayMailbox).probe())
+  runInDurableObject(mailboxObject(owner.id, owner.network), (object) =>
+    (object as RelayMailbox).probe(),
+  )
 
 describe('a mailbox owner', () => {
   it('receives the stored envelopes, and then new ones as soon as they arrive', async () => {
@@ -42,7 +44,10 @@ describe('a mailbox owner', () => {
     const ownerSocket = await MailSocket.owner(owner)
     expect(await ownerSocket.next('ready')).toMatchObject({ version: 1, stored: 1, oneTimeLeft: 0 })
     expect((await ownerSocket.next('envelope')).priority).toBe('low')
-    const request = await contactPut(owner, { priority: 'critical', envelope: newEnvelope(64 * KIB) })
+    const request = await contactPut(owner, {
+      priority: 'critical',
+      envelope: newEnvelope(64 * KIB),
+    })
     await put(owner, request)
     const item = await ownerSocket.next('envelope')
     expect(item).toMatchObject({ priority: 'critical', id: await idOf(request.envelope) })
@@ -91,7 +96,9 @@ describe('a mailbox owner', () => {
     await again.settled()
     expect(again.of('envelope').map(({ id }) => id)).toEqual([envelopes[3]!.id])
     const afresh = await MailSocket.owner(owner)
-    expect((await afresh.all('envelope', 4)).map(({ id }) => id)).toEqual(envelopes.map(({ id }) => id))
+    expect((await afresh.all('envelope', 4)).map(({ id }) => id)).toEqual(
+      envelopes.map(({ id }) => id),
+    )
     // After the object has restarted, it ignores an old cursor and sends everything.
     afresh.close()
     await evictDurableObject(mailboxObject(owner.id), { webSockets: 'close' })
@@ -140,7 +147,10 @@ describe('a mailbox owner', () => {
     expect((await ownerSocket.next('ready')).oneTimeLeft).toBe(MAILBOX_PREKEYS_LOW + 2)
     await fetchEdge(pathOf(owner, '/prekeys'))
     await fetchEdge(pathOf(owner, '/prekeys'))
-    expect(await ownerSocket.next('prekeysLeft')).toEqual({ kind: 'prekeysLeft', left: MAILBOX_PREKEYS_LOW })
+    expect(await ownerSocket.next('prekeysLeft')).toEqual({
+      kind: 'prekeysLeft',
+      left: MAILBOX_PREKEYS_LOW,
+    })
     expect(ownerSocket.of('prekeysLeft').length).toBe(1)
   })
 
@@ -161,10 +171,15 @@ describe('a mailbox owner', () => {
       (owner: MailOwner) => MailSocket.owner(owner, {}, { expiresAtMs: 1_000 }),
       'pass-expired',
     ],
-    ['another version', (owner: MailOwner) => MailSocket.owner(owner, { version: 2 }), 'version-mismatch'],
+    [
+      'another version',
+      (owner: MailOwner) => MailSocket.owner(owner, { version: 2 }),
+      'version-mismatch',
+    ],
     [
       'no pass',
-      (owner: MailOwner) => MailSocket.offering(pathOf(owner), [SUBPROTOCOL, 'waypost.mail.YAEAAAABAAAAAQ']),
+      (owner: MailOwner) =>
+        MailSocket.offering(pathOf(owner), [SUBPROTOCOL, 'waypost.mail.YAEAAAABAAAAAQ']),
       'pass-malformed',
     ],
     [
@@ -177,7 +192,11 @@ describe('a mailbox owner', () => {
         ]),
       'bad-request',
     ],
-    ['no hello', (owner: MailOwner) => MailSocket.offering(pathOf(owner), [SUBPROTOCOL]), 'pass-malformed'],
+    [
+      'no hello',
+      (owner: MailOwner) => MailSocket.offering(pathOf(owner), [SUBPROTOCOL]),
+      'pass-malformed',
+    ],
     ['no mailbox', () => MailSocket.offering('/v1/mailboxes/none', [SUBPROTOCOL]), 'bad-request'],
   ])('with %s is refused, and nothing is stored', async (_, opens, code) => {
     const owner = await newOwner()
@@ -222,14 +241,17 @@ describe('a hibernating mailbox', () => {
     for (let time = 0; time < 8; time++) {
       await ownerSocket.next('ready')
       await evictDurableObject(object)
-      // When a page reloads, the last frame and the close of its old socket may arrive after the new socket opened.
+      // When a page reloads, the last frame and the close of its old socket may arrive after the
+      // new socket opened.
       ownerSocket.send({ kind: 'ack', ids: [] })
       ownerSocket.close()
       ownerSocket = await MailSocket.owner(owner)
       const request = await contactPut(owner)
       await put(owner, request)
       await ownerSocket.settled()
-      expect(ownerSocket.of('envelope').map(({ id }) => id)).toContainEqual(await idOf(request.envelope))
+      expect(ownerSocket.of('envelope').map(({ id }) => id)).toContainEqual(
+        await idOf(request.envelope),
+      )
     }
   })
 

@@ -1,5 +1,6 @@
-// Twenty senders and five owners use mailboxes while the edge is killed and connections break in the middle of frames. Every confirmed put
-// must be delivered, in order within its priority, and acknowledged envelopes must not be redelivered.
+// Twenty senders and five owners use mailboxes while the edge is killed and connections break in
+// the middle of frames. Every confirmed put must be delivered, in order within its priority, and
+// acknowledged envelopes must not be redelivered.
 
 import { expect, it } from 'vitest'
 import { type KillTerms, killAgainAndAgain } from './mailbox-kills.ts'
@@ -14,7 +15,8 @@ async function survives(terms: Omit<KillTerms, 'seed'>): Promise<void> {
   // One bug usually affects many envelopes, so showing the first ten faults is enough.
   expect([faults.length, ...faults.slice(0, 10)]).toEqual([0])
   expect(counts.delivered).toBe(counts.answered)
-  // Checks that the run was meaningful: many puts were confirmed, and some of them only after a retry.
+  // Checks that the run was meaningful: many puts were confirmed, and some of them only after a
+  // retry.
   expect(counts.answered).toBeGreaterThan(50)
   expect(counts.answeredKnown).toBeGreaterThan(0)
 }
@@ -23,8 +25,6 @@ it('a mailbox loses no envelopes when its edge is killed', { timeout }, () =>
   survives({ kills: 6, cutsPerKill: 0 }),
 )
 
-it(
-  'a mailbox loses no envelopes when connections break in the middle of frames',
-  { timeout },
-  () => survives({ kills: 1, cutsPerKill: 8 }),
+it('a mailbox loses no envelopes when connections break in the middle of frames', { timeout }, () =>
+  survives({ kills: 1, cutsPerKill: 8 }),
 )

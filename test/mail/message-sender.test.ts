@@ -1,4 +1,5 @@
-// Tests the sender's bookkeeping while a link takes over a backlog, at moments that real clients hit too rarely to rely on.
+// Tests the sender's bookkeeping while a link takes over a backlog, at moments that real clients
+// hit too rarely to rely on.
 
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { Storage } from '../../client/core/index.ts'
@@ -14,7 +15,10 @@ const idOf = (n: number) => toBase64url(Uint8Array.of(n))
 const messageOf = (n: number, ttlMs?: number) =>
   ({ to, id: Uint8Array.of(n), data: Uint8Array.of(n), priority: 'normal', ttlMs }) as const
 
-/** Returns a sender without an outbox, and records what it posts to other tabs and sends over the link. */
+/**
+ * Returns a sender without an outbox, and records what it posts to other tabs and sends over the
+ * link.
+ */
 function openSender() {
   vi.useFakeTimers()
   const posted: TabMessage[] = []
@@ -22,7 +26,10 @@ function openSender() {
   const sender = new MessageSender(
     { post: (message: TabMessage) => void posted.push(message) } as MailTabs,
     { list: async () => [] } as unknown as Storage,
-    { hasSeveral: async () => false, isKnownToHaveSeveral: () => false } as unknown as DeviceDirectory,
+    {
+      hasSeveral: async () => false,
+      isKnownToHaveSeveral: () => false,
+    } as unknown as DeviceDirectory,
   )
   onTestFinished(() => {
     sender.close()
@@ -44,17 +51,20 @@ function openSender() {
 it.for([
   { ttlMs: 1_000, expected: [] },
   { ttlMs: 3_000, expected: [2, 3] },
-])('two seconds after it was mailed with a ttl of $ttlMs ms, a link carries $expected', async (row) => {
-  const { sender, send, linked } = openSender()
-  send(1, false)
-  send(2, false, row.ttlMs)
-  for (const n of [1, 2]) sender.mailed(idOf(n))
-  send(3, true)
-  await vi.advanceTimersByTimeAsync(2_000)
-  sender.onReceipt({ to, id: idOf(1), state: 'read' })
-  expect(linked.map(({ n }) => n)).toEqual(row.expected)
-  if (row.expected.length > 0) expect(linked[0]?.timeoutMs).toBe(1_000)
-})
+])(
+  'two seconds after it was mailed with a ttl of $ttlMs ms, a link carries $expected',
+  async (row) => {
+    const { sender, send, linked } = openSender()
+    send(1, false)
+    send(2, false, row.ttlMs)
+    for (const n of [1, 2]) sender.mailed(idOf(n))
+    send(3, true)
+    await vi.advanceTimersByTimeAsync(2_000)
+    sender.onReceipt({ to, id: idOf(1), state: 'read' })
+    expect(linked.map(({ n }) => n)).toEqual(row.expected)
+    if (row.expected.length > 0) expect(linked[0]?.timeoutMs).toBe(1_000)
+  },
+)
 
 it('lets the link take over although several batches were mailed before the first receipt arrived', async () => {
   const { sender, send, linked } = openSender()
@@ -94,6 +104,8 @@ it("the leader forgets another tab's message when that tab cancels it", () => {
   const { sender, posted } = openSender()
   sender.sendForTab(messageOf(1))
   sender.cancelForTab(idOf(1))
-  sender.denied(new WaypostError('not-allowed', 'this fails every message that the sender still has'))
+  sender.denied(
+    new WaypostError('not-allowed', 'this fails every message that the sender still has'),
+  )
   expect(posted).toEqual([])
 })

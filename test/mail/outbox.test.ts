@@ -1,4 +1,5 @@
-// Tests when the outbox stores a message and when it sends it to a mailbox. Each message must have exactly one outcome.
+// Tests when the outbox stores a message and when it sends it to a mailbox. Each message must have
+// exactly one outcome.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -20,11 +21,17 @@ function item(id: string, to = 'bob', more: Partial<OutboxItem> = {}): OutboxIte
   return { id, to, priority: 'normal', expiresAtMs: FAR_MS, ...more }
 }
 
-/** Returns an outbox, and a function that dispatches an input to it and returns the effects as short strings. */
+/**
+ * Returns an outbox, and a function that dispatches an input to it and returns the effects as short
+ * strings.
+ */
 function outbox() {
   const machine = new OutboxMachine(() => 0.5)
   const words = (effects: readonly OutboxEffect[]) => effects.map(wordsOf)
-  return { machine, dispatch: (input: OutboxInput, nowMs = 0) => words(machine.receive(input, nowMs)) }
+  return {
+    machine,
+    dispatch: (input: OutboxInput, nowMs = 0) => words(machine.receive(input, nowMs)),
+  }
 }
 
 function wordsOf(effect: OutboxEffect): string {
@@ -102,7 +109,9 @@ describe('an outbox with several messages', () => {
     const { dispatch } = outbox()
     expect(dispatch({ kind: 'add', item: item('a') })).toContain('seal a')
     expect(dispatch({ kind: 'add', item: item('b') })).not.toContain('seal b')
-    expect(dispatch({ kind: 'add', item: item('c', 'bob', { priority: 'high' }) })).toContain('seal c')
+    expect(dispatch({ kind: 'add', item: item('c', 'bob', { priority: 'high' }) })).toContain(
+      'seal c',
+    )
     expect(dispatch({ kind: 'add', item: item('d', 'carol') })).toContain('seal d')
     expect(dispatch({ kind: 'sealed', id: 'a', envelopes: 1 })).toEqual(['put a 0'])
     expect(dispatch({ kind: 'stored', id: 'a' })).toEqual(['mailed a', 'forget a', 'seal b'])
@@ -113,7 +122,9 @@ describe('an outbox with several messages', () => {
     dispatch({ kind: 'add', item: item('a') })
     dispatch({ kind: 'sealed', id: 'a', envelopes: 1 })
     dispatch({ kind: 'add', item: item('b') })
-    expect(dispatch({ kind: 'refused', id: 'a', reason: 'rate-limited', retryAfterMs: 5_000 })).toEqual([])
+    expect(
+      dispatch({ kind: 'refused', id: 'a', reason: 'rate-limited', retryAfterMs: 5_000 }),
+    ).toEqual([])
     expect(machine.wakeAtMs).toBe(5_000)
     expect(dispatch({ kind: 'wake' }, 5_000)).toEqual(['put a 0'])
   })
@@ -128,9 +139,11 @@ describe('an outbox with several messages', () => {
     dispatch({ kind: 'add', item: item('a'), held: true })
     failsOnce('b', 'bob')
     expect(machine.wakeAtMs).toBeLessThan(FAR_MS)
-    expect(dispatch({ kind: 'release', id: 'a' })).toEqual(['persist a', 'seal a']) // a was added before b.
+    // a was added before b.
+    expect(dispatch({ kind: 'release', id: 'a' })).toEqual(['persist a', 'seal a'])
     expect(machine.wakeAtMs).toBe(FAR_MS)
-    for (let i = 0; i < MAIL_PUTS_MAX - 2; i++) dispatch({ kind: 'add', item: item(`${i}`, `peer ${i}`) })
+    for (let i = 0; i < MAIL_PUTS_MAX - 2; i++)
+      dispatch({ kind: 'add', item: item(`${i}`, `peer ${i}`) })
     failsOnce('c', 'carol')
     expect(machine.wakeAtMs).toBeLessThan(FAR_MS)
     dispatch({ kind: 'add', item: item('d', 'dave') })
@@ -157,7 +170,8 @@ describe('an outbox with a burst of messages', () => {
     expect(dispatch({ kind: 'stored', id: 'first' })).toContain(`seal ${ids[0]}`)
     const seal = (sealed: readonly string[], envelopes = 1) =>
       sealed.flatMap((id) => dispatch({ kind: 'sealed', id, envelopes }))
-    const store = (stored: readonly string[]) => stored.flatMap((id) => dispatch({ kind: 'stored', id }))
+    const store = (stored: readonly string[]) =>
+      stored.flatMap((id) => dispatch({ kind: 'stored', id }))
     return { dispatch, seal, store }
   }
 
@@ -186,7 +200,9 @@ describe('an outbox with a burst of messages', () => {
     const { dispatch, seal, store } = afterFirst(['a', 'b', 'c'])
     seal(['a', 'b', 'c'])
     expect(store(['a'])).toEqual(['mailed a', 'forget a'])
-    expect(dispatch({ kind: 'putEnded', envelope: 0, followers: ['b', 'c'] })).toEqual(['put b+c 0'])
+    expect(dispatch({ kind: 'putEnded', envelope: 0, followers: ['b', 'c'] })).toEqual([
+      'put b+c 0',
+    ])
   })
 
   it('fails only the first message of a refused batch', () => {
@@ -194,7 +210,9 @@ describe('an outbox with a burst of messages', () => {
     seal(['a', 'b', 'c'])
     const refusal = { kind: 'refused', id: 'a', reason: 'over-quota', retryAfterMs: 0 } as const
     expect(dispatch(refusal)).toEqual(['failed a: full', 'forget a'])
-    expect(dispatch({ kind: 'putEnded', envelope: 0, followers: ['b', 'c'] })).toEqual(['put b+c 0'])
+    expect(dispatch({ kind: 'putEnded', envelope: 0, followers: ['b', 'c'] })).toEqual([
+      'put b+c 0',
+    ])
   })
 
   it('starts no second request when the first message of a batch is cancelled', () => {
@@ -294,12 +312,24 @@ const anyInput: fc.Arbitrary<OutboxInput> = fc.oneof(
     }),
     held: fc.boolean(),
   }),
-  fc.record({ kind: fc.constantFrom('release' as const, 'cancel' as const, 'stored' as const), id }),
-  fc.record({ kind: fc.constant('sealed' as const), id, envelopes: fc.integer({ min: 1, max: 3 }) }),
+  fc.record({
+    kind: fc.constantFrom('release' as const, 'cancel' as const, 'stored' as const),
+    id,
+  }),
+  fc.record({
+    kind: fc.constant('sealed' as const),
+    id,
+    envelopes: fc.integer({ min: 1, max: 3 }),
+  }),
   fc.record({
     kind: fc.constant('unsealed' as const),
     id,
-    why: fc.constantFrom('no-mailbox' as const, 'refused' as const, 'later' as const, 'broken' as const),
+    why: fc.constantFrom(
+      'no-mailbox' as const,
+      'refused' as const,
+      'later' as const,
+      'broken' as const,
+    ),
   }),
   fc.record({
     kind: fc.constant('refused' as const),
@@ -307,7 +337,11 @@ const anyInput: fc.Arbitrary<OutboxInput> = fc.oneof(
     reason: fc.constantFrom(...REASONS),
     retryAfterMs: fc.integer({ min: 0, max: 10_000 }),
   }),
-  fc.record({ kind: fc.constant('putEnded' as const), envelope: fc.nat(2), followers: fc.array(id) }),
+  fc.record({
+    kind: fc.constant('putEnded' as const),
+    envelope: fc.nat(2),
+    followers: fc.array(id),
+  }),
   fc.constantFrom({ kind: 'wake' as const }, { kind: 'networkChanged' as const }),
 )
 
@@ -332,7 +366,8 @@ describe('an outbox under random events', () => {
             if (input.kind === 'add') open.add(input.item.id)
             heed(machine.receive(input, nowMs))
           }
-          // No more responses arrive. Timeouts alone must finish all messages, within a limited number of wake-ups.
+          // No more responses arrive. Timeouts alone must finish all messages, within a limited
+          // number of wake-ups.
           for (let wakes = 0; machine.wakeAtMs !== undefined; wakes++) {
             expect(wakes).toBeLessThan(200)
             nowMs = Math.max(nowMs, machine.wakeAtMs)

@@ -1,5 +1,6 @@
-// Mailbox owners and senders for tests and benchmarks of the edge. Their keys and proofs are real, but their envelopes are random bytes,
-// since these tests never decrypt one. This file runs in Node and in workerd.
+// Mailbox owners and senders for tests and benchmarks of the edge. Their keys and proofs are real,
+// but their envelopes are random bytes, since these tests never decrypt one. This file runs in Node
+// and in workerd.
 
 import { readChallenge } from '../../protocol/core/admission/challenge.ts'
 import { PROOF_OF_WORK_PUZZLES } from '../../protocol/core/admission/limits.ts'
@@ -14,8 +15,17 @@ import { peerIdOf } from '../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { SIGN_PREKEYS } from '../../protocol/mail/crypto/labels.ts'
 import { leafOf, treeOf } from '../../protocol/mail/crypto/merkle-tree.ts'
-import { coveredHead, signedHead, writeOneTime } from '../../protocol/mail/crypto/prekey-publication.ts'
-import { accessMac, dayOf, envelopeHash, mailResource } from '../../protocol/mail/crypto/put-proof.ts'
+import {
+  coveredHead,
+  signedHead,
+  writeOneTime,
+} from '../../protocol/mail/crypto/prekey-publication.ts'
+import {
+  accessMac,
+  dayOf,
+  envelopeHash,
+  mailResource,
+} from '../../protocol/mail/crypto/put-proof.ts'
 import type { Proof, PutRequest } from '../../protocol/mail/frames.ts'
 
 export const KIB = 1024
@@ -34,7 +44,10 @@ export interface MailOwner {
   readonly accessKey: Uint8Array
 }
 
-export async function newOwner(network = 'default', seed = random(SIZES.signatureSeed)): Promise<MailOwner> {
+export async function newOwner(
+  network = 'default',
+  seed = random(SIZES.signatureSeed),
+): Promise<MailOwner> {
   const key = await nativeSignatures(subtle).signingKey(seed)
   const id = await peerIdOf(hash, key.publicKey)
   return { key, id, text: peerIdText(id), network, accessKey: random(32) }
@@ -43,7 +56,8 @@ export async function newOwner(network = 'default', seed = random(SIZES.signatur
 /** Returns random bytes whose length is one of the four envelope sizes. */
 export function newEnvelope(bytes = 4 * KIB): Uint8Array {
   const envelope = new Uint8Array(bytes)
-  for (let at = 0; at < bytes; at += 65_536) crypto.getRandomValues(envelope.subarray(at, at + 65_536))
+  for (let at = 0; at < bytes; at += 65_536)
+    crypto.getRandomValues(envelope.subarray(at, at + 65_536))
   return envelope
 }
 
@@ -86,7 +100,10 @@ export async function contactPut(
   return { priority, ttlS, proof: await accessProof(owner.id, owner.accessKey, envelope), envelope }
 }
 
-/** Returns a publication with a valid signature. Its keys are random, since no test encrypts to them. */
+/**
+ * Returns a publication with a valid signature. Its keys are random, since no test encrypts to
+ * them.
+ */
 export async function publicationOf({ key, id }: MailOwner, count: number): Promise<Uint8Array> {
   const oneTime = Array.from({ length: count }, () => ({
     id: random(8),

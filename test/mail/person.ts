@@ -1,5 +1,5 @@
-// A client process that may be killed at any moment. It mails numbers to its peers, and prints a line before
-// and after each step.
+// A client process that may be killed at any moment. It mails numbers to its peers, and prints a
+// line before and after each step.
 //
 //   node test/mail/person.ts <url> <directory> <name> <{ peer id: first number }>
 
@@ -9,7 +9,12 @@ import { reportOf } from '../support/report.ts'
 
 export type PersonSays =
   | { readonly kind: 'open'; readonly id: string }
-  | { readonly kind: 'sending' | 'failed'; readonly peer: string; readonly n: number; readonly code?: string }
+  | {
+      readonly kind: 'sending' | 'failed'
+      readonly peer: string
+      readonly n: number
+      readonly code?: string
+    }
   | {
       readonly kind: 'sent'
       readonly peer: string
@@ -33,7 +38,8 @@ const STATUS_MS = 100
 
 const [url = '', directory = '', name = '', peers = '{}'] = process.argv.slice(2)
 const say = (what: PersonSays) => writeSync(1, `${JSON.stringify(what)}\n`)
-const pause = (most: number) => new Promise<void>((resolve) => setTimeout(resolve, Math.random() * most))
+const pause = (most: number) =>
+  new Promise<void>((resolve) => setTimeout(resolve, Math.random() * most))
 
 /** Most messages are short. Some fill an envelope, and some need several. */
 function padding(): string {
@@ -85,7 +91,8 @@ async function count(peer: string, from: number): Promise<void> {
   }
 }
 
-for (const [peer, from] of Object.entries(JSON.parse(peers) as Record<string, number>)) void count(peer, from)
+for (const [peer, from] of Object.entries(JSON.parse(peers) as Record<string, number>))
+  void count(peer, from)
 
 let opened = false
 setInterval(() => {

@@ -1,5 +1,5 @@
-// Tests Web Push from a real edge to a local push service. A browser cannot subscribe without its vendor's service, so the test gives the
-// client a fake registration.
+// Tests Web Push from a real edge to a local push service. A browser cannot subscribe without its
+// vendor's service, so the test gives the client a fake registration.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -23,7 +23,9 @@ let applicationKey = ''
 
 beforeAll(async () => {
   service = await Webhook.start()
-  edge = await LocalEdge.start({ vars: { PUSH_SECRET: 'A'.repeat(43), PUSH_SERVICES: service.url } })
+  edge = await LocalEdge.start({
+    vars: { PUSH_SECRET: 'A'.repeat(43), PUSH_SERVICES: service.url },
+  })
 })
 afterAll(async () => {
   service?.stop()
@@ -85,14 +87,18 @@ it("the edge sends an offline owner a single empty push, which is signed with th
 
 it('enablePush() refuses an unlisted push service, the mailbox of another peer, and a client without an identity', async () => {
   const [mallory, bob] = [await person('mallory'), await person('bob')]
-  await expect(enablePush(mallory.waypost, registration(`${edge.url}/health`))).rejects.toMatchObject({
+  await expect(
+    enablePush(mallory.waypost, registration(`${edge.url}/health`)),
+  ).rejects.toMatchObject({
     hint: expect.stringContaining('PUSH_SERVICES'),
   })
   const init = { method: 'PUT', body: JSON.stringify({ endpoint: `${service.url}/mallory` }) }
-  expect((await hostOf(mallory.waypost, 'test').edge.fetch(`v1/mailboxes/${bob.id}/push`, init)).status).toBe(
-    403,
+  expect(
+    (await hostOf(mallory.waypost, 'test').edge.fetch(`v1/mailboxes/${bob.id}/push`, init)).status,
+  ).toBe(403)
+  await expect(enablePush(await openClient(edge.url), registration(''))).rejects.toThrow(
+    '`identity`',
   )
-  await expect(enablePush(await openClient(edge.url), registration(''))).rejects.toThrow('`identity`')
 })
 
 it('a wildcard in the list of push services matches only subdomains', () => {
@@ -115,9 +121,9 @@ it('changing the endpoint does not reset the quiet period between pushes', async
     'Content-Type': 'application/json',
   }
   const change = async (method: string, body: string | null = null) =>
-    expect((await fetch(`${edge.url}/v1/mailboxes/${dan.id}/push`, { method, headers, body })).status).toBe(
-      204,
-    )
+    expect(
+      (await fetch(`${edge.url}/v1/mailboxes/${dan.id}/push`, { method, headers, body })).status,
+    ).toBe(204)
   await Promise.all([dan.waypost.close(), fay.waypost.close()])
   await ada.mail.send('first', { to: dan.id })
   await expect.poll(() => pushes('dan')).toHaveLength(1)

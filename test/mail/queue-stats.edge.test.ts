@@ -1,5 +1,5 @@
-// Tests the statistics of a network's mailboxes: how many envelopes are waiting, and what happened to the others. Mailboxes report these
-// numbers to the metrics service.
+// Tests the statistics of a network's mailboxes: how many envelopes are waiting, and what happened
+// to the others. Mailboxes report these numbers to the metrics service.
 
 import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
@@ -17,7 +17,8 @@ import { letEnd, mailboxObject, metricsObject } from './mailbox-objects.edge.ts'
 import { contactPut, idOf, type MailOwner, newOwner } from './participants.ts'
 import { MailSocket } from './socket.edge.ts'
 
-const stats = async (network: string) => (await fetchEdge(`/network/queue/stats?network=${network}`)).body
+const stats = async (network: string) =>
+  (await fetchEdge(`/network/queue/stats?network=${network}`)).body
 
 const mailboxOf = ({ id, network }: MailOwner) => mailboxObject(id, network)
 
@@ -86,8 +87,12 @@ describe('GET /network/queue/stats', () => {
       refused: { 'bad-access': 1, 'over-quota': 0 },
       staleMsMax: 15_000,
     })
-    // The messages are seconds old. Mailboxes know only the hour of arrival, which must not make them look older.
-    const { oldestAgeMs, oldestAgeMsMax } = body.total as { oldestAgeMs: number; oldestAgeMsMax: number }
+    // The messages are seconds old. Mailboxes know only the hour of arrival, which must not make
+    // them look older.
+    const { oldestAgeMs, oldestAgeMsMax } = body.total as {
+      oldestAgeMs: number
+      oldestAgeMsMax: number
+    }
     expect(oldestAgeMs).toBeLessThan(60_000)
     expect(oldestAgeMsMax).toBeLessThan(2 * 3_600_000)
     expect(await stats('elsewhere')).toMatchObject({ mailboxes: 0 })
@@ -124,7 +129,9 @@ describe('GET /network/queue/stats', () => {
     )
     for (let step = 0; step < 40; step++) {
       const owner = owners[Math.floor(random() * owners.length)] as MailOwner
-      const priority = PRIORITIES[Math.floor(random() * PRIORITIES.length)] as (typeof PRIORITIES)[number]
+      const priority = PRIORITIES[
+        Math.floor(random() * PRIORITIES.length)
+      ] as (typeof PRIORITIES)[number]
       if (waiting.length > 0 && random() < 0.5) {
         const at = Math.floor(random() * waiting.length)
         const [item] = waiting.splice(at, 1) as [(typeof waiting)[number]]

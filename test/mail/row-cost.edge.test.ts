@@ -1,5 +1,5 @@
-// Counts the rows that a real object writes when an envelope is stored, delivered and acknowledged. Cloudflare bills the rows that each
-// statement writes, plus one row for each alarm that is set.
+// Counts the rows that a real object writes when an envelope is stored, delivered and acknowledged.
+// Cloudflare bills the rows that each statement writes, plus one row for each alarm that is set.
 
 import { evictDurableObject, runDurableObjectAlarm } from 'cloudflare:test'
 import { describe, expect, it } from 'vitest'
@@ -23,7 +23,9 @@ const MAILBOX_BYTES = 120_000
 /** The maximum size on disk of a small envelope, including its row. */
 const ENVELOPE_BYTES = 4_700
 
-/** Counts the rows that a mailbox writes. queue-stats.edge.test.ts counts the rows for its metrics. */
+/**
+ * Counts the rows that a mailbox writes. queue-stats.edge.test.ts counts the rows for its metrics.
+ */
 const meter = (owner: MailOwner) => meterOf(mailboxObject(owner.id, owner.network))
 
 async function opened(): Promise<MailOwner> {
@@ -33,13 +35,15 @@ async function opened(): Promise<MailOwner> {
 }
 
 /**
- * Makes the mailbox set an early alarm, so that later envelopes do not need to set one. In practice, the first envelope of a month sets
- * this alarm.
+ * Makes the mailbox set an early alarm, so that later envelopes do not need to set one. In
+ * practice, the first envelope of a month sets this alarm.
  */
 async function aged(owner: MailOwner): Promise<void> {
   const request = await contactPut(owner, { ttlS: 600 })
   await put(owner, request)
-  await asOwner(owner, `/messages/${toBase64url(await idOf(request.envelope))}`, { method: 'DELETE' })
+  await asOwner(owner, `/messages/${toBase64url(await idOf(request.envelope))}`, {
+    method: 'DELETE',
+  })
 }
 
 describe('mailbox rows: envelopes', () => {
@@ -126,7 +130,8 @@ describe('the mailbox alarm', () => {
   it('is set again for each envelope that expires before the pending alarm', async () => {
     const owner = await opened()
     const rows = await meter(owner)
-    for (const ttlS of [2_592_000, 86_400 * 2, 3_600]) await put(owner, await contactPut(owner, { ttlS }))
+    for (const ttlS of [2_592_000, 86_400 * 2, 3_600])
+      await put(owner, await contactPut(owner, { ttlS }))
     expect(await rows()).toEqual({ statements: 3, alarms: 3 })
   })
 

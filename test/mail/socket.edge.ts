@@ -22,7 +22,14 @@ export const pathOf = ({ text, network }: Pick<MailOwner, 'text' | 'network'>, r
   `/v1/mailboxes/${text}${rest}?network=${network}`
 
 export function helloOf(fields: Partial<HelloFrame> = {}): HelloFrame {
-  return { kind: 'hello', version: 1, envelopes: 64, bytes: 2 ** 20, cursor: new Uint8Array(), ...fields }
+  return {
+    kind: 'hello',
+    version: 1,
+    envelopes: 64,
+    bytes: 2 ** 20,
+    cursor: new Uint8Array(),
+    ...fields,
+  }
 }
 
 export class MailSocket {
@@ -41,7 +48,8 @@ export class MailSocket {
       if (typeof data === 'string') this.pongs++
       else {
         this.messages++
-        for (const bytes of framesOf(new Uint8Array(data as ArrayBuffer))) this.frames.push(frameOf(bytes))
+        for (const bytes of framesOf(new Uint8Array(data as ArrayBuffer)))
+          this.frames.push(frameOf(bytes))
       }
       this.#changed()
     })
@@ -89,7 +97,10 @@ export class MailSocket {
     }
   }
 
-  async all<Kind extends HeardKind>(kind: Kind, count: number): Promise<Extract<Heard, { kind: Kind }>[]> {
+  async all<Kind extends HeardKind>(
+    kind: Kind,
+    count: number,
+  ): Promise<Extract<Heard, { kind: Kind }>[]> {
     const frames: Extract<Heard, { kind: Kind }>[] = []
     while (frames.length < count) frames.push(await this.next(kind))
     return frames
@@ -105,8 +116,8 @@ export class MailSocket {
   }
 
   /**
-   * Resolves when the object has processed everything that was sent before. To detect this, it sends an unexpected frame and waits for the
-   * refusal.
+   * Resolves when the object has processed everything that was sent before. To detect this, it
+   * sends an unexpected frame and waits for the refusal.
    */
   async settled(): Promise<void> {
     const wanted = this.of('refusal').length + 1

@@ -31,8 +31,13 @@ it('erases expired prekeys and the keys of missing messages, even if the peer ne
     vi.setSystemTime(NOW + days * DAY)
     await state.eraseExpiredKeys()
     const { prekeys, sessionRecords } = await open()
-    const chains = sessionRecords.flatMap(({ sessions }) => sessions.flatMap(({ receiving }) => receiving))
-    return { signed: prekeys.signed.length, skipped: chains.flatMap(({ skipped }) => skipped).length }
+    const chains = sessionRecords.flatMap(({ sessions }) =>
+      sessions.flatMap(({ receiving }) => receiving),
+    )
+    return {
+      signed: prekeys.signed.length,
+      skipped: chains.flatMap(({ skipped }) => skipped).length,
+    }
   }
   expect(await storedKeysAfter(29)).toEqual({ signed: 1, skipped: 1 })
   expect(await storedKeysAfter(31)).toEqual({ signed: 1, skipped: 0 })

@@ -1,4 +1,5 @@
-// Steals everything that a sender has on its disk after the edge has acknowledged its mail, while the client is still running.
+// Steals everything that a sender has on its disk after the edge has acknowledged its mail, while
+// the client is still running.
 
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -26,7 +27,10 @@ afterAll(async () => {
 
 const open = (identity: string) => openMailPeer(edge.url, { identity, directory })
 
-/** Returns the rows that SQLite was told to replace or delete, and of which a piece is still in the sender's files. */
+/**
+ * Returns the rows that SQLite was told to replace or delete, and of which a piece is still in the
+ * sender's files.
+ */
 function remnants(statements: readonly (readonly unknown[])[]): Uint8Array[] {
   const live = new Map(statements.map(([rowKey, bytes]) => [rowKey, bytes]))
   const files = readdirSync(directory).filter((file) => /^alice\.sqlite(-wal)?$/.test(file))
@@ -64,13 +68,16 @@ it("a thief of the sender's files reads none of its unanswered mail, from any ta
   await expect.poll(() => state.storage.list(OUT)).toEqual([])
   const stolen = (await state.storage.list('')).map(([, bytes]) => bytes)
   expect(Buffer.concat(stolen).includes('secret')).toBe(false)
-  // The key to the rows is in the same file, so a deleted row would give away an old chain key or the outbox's plaintext.
+  // The key to the rows is in the same file, so a deleted row would give away an old chain key or
+  // the outbox's plaintext.
   expect(statements.mock.calls.length).toBeGreaterThan(texts.length)
   await expect.poll(() => remnants(statements.mock.calls).length).toBe(0)
 
   // The thief does get the rest of the turn, which shows that its attack works.
   await leader.mail.send('after the theft', { to: offline.id })
-  const envelopes = new Set(puts.mock.calls.flatMap(([, batch]) => batch.map(({ envelope }) => envelope)))
+  const envelopes = new Set(
+    puts.mock.calls.flatMap(([, batch]) => batch.map(({ envelope }) => envelope)),
+  )
   expect(thief.reads(stolen, [...envelopes])).toEqual([false, false, false, true])
   await expect.poll((await open('bob')).messages).toEqual([...texts, 'after the theft'])
 })

@@ -41,7 +41,9 @@ function inStorage<T>(work: (storage: DurableObjectStorage) => T | Promise<T>): 
   return runInDurableObject(mailboxObject(newPeer()), (_, { storage }) => work(storage))
 }
 
-storeCompliance('SQLite', (test) => inStorage((storage) => test(storesOver(storage))), { guardsIds: false })
+storeCompliance('SQLite', (test) => inStorage((storage) => test(storesOver(storage))), {
+  guardsIds: false,
+})
 
 /** Returns the number of rows that `work` writes and reads, which is what Cloudflare bills. */
 function rowsOf(storage: DurableObjectStorage, work: (storage: DurableObjectStorage) => void) {
@@ -60,7 +62,8 @@ function rowsOf(storage: DurableObjectStorage, work: (storage: DurableObjectStor
     },
   })
   work(counting)
-  const sum = (of: 'rowsWritten' | 'rowsRead') => cursors.reduce((total, cursor) => total + cursor[of], 0)
+  const sum = (of: 'rowsWritten' | 'rowsRead') =>
+    cursors.reduce((total, cursor) => total + cursor[of], 0)
   return { written: sum('rowsWritten'), read: sum('rowsRead') }
 }
 
@@ -94,14 +97,23 @@ describe('the SQLite mailbox store', () => {
         const envelopes = Array.from({ length: count }, () =>
           storedEnvelopeOf(++seq, { envelope: noise(seq, 256 * 1_024) }),
         )
-        const put = rowsOf(storage, (counted) => insertAll(storesOver(counted).envelopes, envelopes))
-        const taken = envelopes.map((item) =>
-          rowsOf(storage, (counted) => storesOver(counted).envelopes.remove([item], { known: ++known })),
+        const put = rowsOf(storage, (counted) =>
+          insertAll(storesOver(counted).envelopes, envelopes),
         )
-        expect([put, ...taken].map(({ written }) => written)).toEqual([count, ...taken.map(() => 1)])
+        const taken = envelopes.map((item) =>
+          rowsOf(storage, (counted) =>
+            storesOver(counted).envelopes.remove([item], { known: ++known }),
+          ),
+        )
+        expect([put, ...taken].map(({ written }) => written)).toEqual([
+          count,
+          ...taken.map(() => 1),
+        ])
         expect(storesOver(storage).envelopes.counts()?.known).toBe(known)
       }
-      expect(storage.sql.exec('SELECT row_id FROM envelopes').toArray().length).toBe(Math.max(...together))
+      expect(storage.sql.exec('SELECT row_id FROM envelopes').toArray().length).toBe(
+        Math.max(...together),
+      )
       const envelopes = storage.sql.exec<{ bytes: number }>(
         'SELECT total(length(envelope)) AS bytes FROM envelopes',
       )
@@ -163,7 +175,9 @@ describe('a mailbox store that restarts', () => {
           const isSame = found === wanted || (found && wanted && equalBytes(found, wanted))
           expect(isSame, `seed ${seed}, step ${step}, envelope ${item.seq}`).toBe(true)
         }
-        expect([...storesOver(storage).envelopes.heads()], `seed ${seed}`).toEqual([...memory.heads()])
+        expect([...storesOver(storage).envelopes.heads()], `seed ${seed}`).toEqual([
+          ...memory.heads(),
+        ])
         expect(envelopes.counts(), `seed ${seed}`).toEqual(memory.counts())
       }
     })
@@ -176,7 +190,10 @@ describe('mailbox store migrations', () => {
       storesOver(storage).owner.open()
       for (const table of Object.values(schema)) {
         const { name, columns } = getTableConfig(table)
-        const made = storage.sql.exec('SELECT name, type, "notnull", pk FROM pragma_table_info(?)', name)
+        const made = storage.sql.exec(
+          'SELECT name, type, "notnull", pk FROM pragma_table_info(?)',
+          name,
+        )
         const wanted = columns.map((column) => ({
           name: toSnakeCase(column.name),
           type: column.getSQLType().toUpperCase(),
@@ -185,7 +202,9 @@ describe('mailbox store migrations', () => {
         }))
         expect(made.toArray()).toEqual(wanted)
       }
-      const tables = storage.sql.exec("SELECT count(*) AS n FROM sqlite_master WHERE type = 'table'")
+      const tables = storage.sql.exec(
+        "SELECT count(*) AS n FROM sqlite_master WHERE type = 'table'",
+      )
       expect(tables.one().n).toBeGreaterThanOrEqual(Object.values(schema).length)
       const indexes = storage.sql.exec(
         "SELECT name FROM sqlite_master WHERE type = 'index' AND name NOT LIKE '\\_%' ESCAPE '\\'",
@@ -224,7 +243,9 @@ describe('an unused mailbox', () => {
       expect(asked.length).toBe(7)
       expect(storage.sql.databaseSize).toBe(size)
       expect(
-        storage.sql.exec("SELECT name FROM sqlite_master WHERE name NOT LIKE '\\_%' ESCAPE '\\'").toArray(),
+        storage.sql
+          .exec("SELECT name FROM sqlite_master WHERE name NOT LIKE '\\_%' ESCAPE '\\'")
+          .toArray(),
       ).toEqual([])
     })
   })

@@ -1,5 +1,6 @@
-// Runs the traffic of mailbox.faults.test.ts inside workerd, while mailbox objects are evicted. Depending on the test, their sockets stay
-// open or are closed. Every confirmed put must be delivered in order, and stay on disk until then.
+// Runs the traffic of mailbox.faults.test.ts inside workerd, while mailbox objects are evicted.
+// Depending on the test, their sockets stay open or are closed. Every confirmed put must be
+// delivered in order, and stay on disk until then.
 
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { exports } from 'cloudflare:workers'
@@ -44,7 +45,9 @@ const here: Transport = {
 
 function idsOnDisk({ id }: MailOwner): Promise<ReadonlySet<string>> {
   return runInDurableObject(mailboxObject(id), (_, { storage }) => {
-    const rows = storage.sql.exec<{ id: ArrayBuffer }>("SELECT id FROM envelopes WHERE head != ''").toArray()
+    const rows = storage.sql
+      .exec<{ id: ArrayBuffer }>("SELECT id FROM envelopes WHERE head != ''")
+      .toArray()
     return new Set(rows.map((row) => toBase64url(new Uint8Array(row.id))))
   })
 }
@@ -74,7 +77,9 @@ async function survives(webSockets: 'hibernate' | 'close', times: number): Promi
       () => 0,
     )
     traffic.pause(false)
-    const answered = [...ledger.envelopes.values()].filter((item) => item.owner === at && item.answered)
+    const answered = [...ledger.envelopes.values()].filter(
+      (item) => item.owner === at && item.answered,
+    )
     const onDisk = await idsOnDisk(owner)
     for (const { id, line, sequence, ackedInRun } of answered)
       if (ackedInRun === undefined && !onDisk.has(id))
@@ -84,7 +89,8 @@ async function survives(webSockets: 'hibernate' | 'close', times: number): Promi
   await traffic.rest()
   expect(ledger.faults).toEqual([])
   expect(ledger.counts.delivered).toBe(ledger.counts.answered)
-  // Checks that the run was meaningful: there was enough traffic, and most evictions hit a running object.
+  // Checks that the run was meaningful: there was enough traffic, and most evictions hit a running
+  // object.
   expect(wasMuch()).toBe(true)
   expect(evictions).toBeGreaterThan(ledger.run / 2)
   for (const owner of mailboxes) expect((await idsOnDisk(owner)).size).toBe(0)

@@ -1,4 +1,5 @@
-// Tests mail between logged-in users, and that it behaves the same over a link, through a mailbox, in another tab and on another device.
+// Tests mail between logged-in users, and that it behaves the same over a link, through a mailbox,
+// in another tab and on another device.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { hostOf } from '../../client/core/index.ts'
@@ -82,7 +83,14 @@ it.for(['relay', 'mailbox'])(
     const { id } = sending
     expect([await sending, ada.receipts]).toEqual([{ id, via }, []])
     const expected = [
-      { text: 'Hi', from: ada.contact, id, via, sentAt: expect.any(Date), signal: expect.any(AbortSignal) },
+      {
+        text: 'Hi',
+        from: ada.contact,
+        id,
+        via,
+        sentAt: expect.any(Date),
+        signal: expect.any(AbortSignal),
+      },
     ]
     await expect.poll(() => [bob.received, second.received]).toEqual([expected, expected])
     expect(bob.received[0]!.sentAt.getTime()).toBeGreaterThanOrEqual(beforeMs)
@@ -125,7 +133,9 @@ it.for([
     const dm = (await openUser(edge.url, userId, 1, options)).channel('dm')
     await expect(dm.send('Hi', { to: { userId: 'bob' }, timeoutMs })).rejects.toMatchObject({
       code: 'edge-unreachable',
-      message: expect.stringContaining(`not sent, because the user 'bob' could not be looked up (${cause}`),
+      message: expect.stringContaining(
+        `not sent, because the user 'bob' could not be looked up (${cause}`,
+      ),
       hint: expect.stringContaining('findUser'),
     })
   },
@@ -134,7 +144,9 @@ it.for([
 it('a message to one tab gets receipts, and so does one whose send() has timed out', async () => {
   const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
   const [room] = await meet(ada, bob)
-  const error = await ada.dm.send('late', { to: bob.waypost.id, timeoutMs: 1 }).catch((error) => error)
+  const error = await ada.dm
+    .send('late', { to: bob.waypost.id, timeoutMs: 1 })
+    .catch((error) => error)
   const { id } = await ada.dm.send('to a tab', { to: room!.peers[0]! })
   await expect
     .poll(() => [ada.states(error.messageId), ada.states(id)].join())
@@ -163,7 +175,8 @@ it('all devices of both users see a conversation, and receipts reach the device 
   await expect
     .poll(() => laptop.received)
     .toMatchObject([{ text: 'four', from: laptop.contact, to: bob.contact }])
-  for (const { id } of sent) await expect.poll(() => laptop.states(id)).toEqual(['delivered', 'read'])
+  for (const { id } of sent)
+    await expect.poll(() => laptop.states(id)).toEqual(['delivered', 'read'])
   expect(laptop.receipts.every(({ to }) => to === bob.waypost.id)).toBe(true)
 })
 
@@ -183,7 +196,9 @@ it('mail to a known user is queued while the sender is offline, and survives a r
   await ada.waypost.close()
   proxy.refuse()
   const offline = await openTab(ada.user.userId, 1, proxy.url)
-  expect(await codeOf(offline.dm.send('Hi', { to: { userId: newUser() } }))).toBe('edge-unreachable')
+  expect(await codeOf(offline.dm.send('Hi', { to: { userId: newUser() } }))).toBe(
+    'edge-unreachable',
+  )
   const { messageId } = await offline.dm
     .send('offline', { to: bob.user, timeoutMs: 500 })
     .catch((error) => error)
@@ -203,7 +218,10 @@ it.for(['still listed', 'signed out'])(
     const { id: first } = await ada.dm.send('before', { to: old.user })
     await expect.poll(() => ada.states(first)).toContain('read')
     if (device === 'signed out') await old.waypost.signOut()
-    const bob = await openUser(edge.url, old.user.userId, 2, { version: 2, replace: { identity: true } })
+    const bob = await openUser(edge.url, old.user.userId, 2, {
+      version: 2,
+      replace: { identity: true },
+    })
     const received: unknown[] = []
     bob.channel('dm').on('message', (text) => received.push(text))
     const late = await ada.dm.send('after', { to: old.user, timeoutMs: 5 }).catch((error) => error)
@@ -215,15 +233,25 @@ it.for(['still listed', 'signed out'])(
 
 it('rooms, requests and streams find the connected peers of a user, even without a persistent identity', async () => {
   const [adaId, bobId] = [newUser('ada'), newUser('bob')]
-  const connect = async (userId: string) => ({ waypost: await openClient(edge.url, withAccess({ userId })) })
-  const tabs = await Promise.all([connect(adaId), connect(bobId), connect(bobId), connect(newUser())])
+  const connect = async (userId: string) => ({
+    waypost: await openClient(edge.url, withAccess({ userId })),
+  })
+  const tabs = await Promise.all([
+    connect(adaId),
+    connect(bobId),
+    connect(bobId),
+    connect(newUser()),
+  ])
   const rooms = await meet(...tabs)
   const to = { userId: bobId }
   const heard: string[] = []
   for (const [index, room] of rooms.entries()) {
     room
       .channel('chat')
-      .on('message', (text, { sentAt }) => void heard.push(`${index} ${text} ${sentAt > new Date(0)}`))
+      .on(
+        'message',
+        (text, { sentAt }) => void heard.push(`${index} ${text} ${sentAt > new Date(0)}`),
+      )
     tabs[index]!.waypost.channel('who').on('message', () => index)
   }
   const chat = rooms[0]!.channel('chat')
@@ -242,7 +270,10 @@ it('the id of a message from a link is stored by the time that its `read` receip
   await meet(ada, bob)
   const { id, via } = await ada.dm.send('Hi', { to: bob.user })
   await expect.poll(() => ada.states(id), { interval: 5 }).toContain('read')
-  expect([via, (await hostOf(bob.waypost, 'mail').storage.list('ids/')).length]).toEqual(['relay', 1])
+  expect([via, (await hostOf(bob.waypost, 'mail').storage.list('ids/')).length]).toEqual([
+    'relay',
+    1,
+  ])
 })
 
 it('a first message gets no 401 from a closed edge', async () => {
@@ -252,12 +283,15 @@ it('a first message gets no 401 from a closed edge', async () => {
   const responses = spy.mock.settledResults.flatMap(({ type, value }) =>
     type === 'fulfilled' ? [value] : [],
   )
-  expect(responses.filter(({ url, status }) => status === 401 && url.includes('/mailboxes/'))).toEqual([])
+  expect(
+    responses.filter(({ url, status }) => status === 401 && url.includes('/mailboxes/')),
+  ).toEqual([])
 })
 
 it('mail to yourself is refused with a code', async () => {
   const { dm, user, waypost } = await openTab(newUser('ada'))
-  for (const to of [user, waypost.id]) expect(await codeOf(dm.send('Hi', { to }))).toBe('not-allowed')
+  for (const to of [user, waypost.id])
+    expect(await codeOf(dm.send('Hi', { to }))).toBe('not-allowed')
 })
 
 it('mail to a mailbox that does not list its device yet waits, and is then encrypted for that device', async () => {
@@ -269,7 +303,9 @@ it('mail to a mailbox that does not list its device yet waits, and is then encry
   await bob.dm.send('two', { to: ada.user })
   await expect.poll(ada.texts).toEqual(['two'])
   await ada.dm.send('three', { to: bob.user })
-  const messages = put.mock.calls.flatMap(([, puts]) => puts).filter(({ priority }) => priority === 'normal')
+  const messages = put.mock.calls
+    .flatMap(([, puts]) => puts)
+    .filter(({ priority }) => priority === 'normal')
   expect(messages.map(({ proof }) => proof.kind)).toEqual(['proofOfWork', 'access', 'access'])
 })
 
@@ -294,10 +330,14 @@ describe('when a user signs out', () => {
       hint: expect.stringContaining('keepForNextLogin'),
     })
     const texts = ['one', 'x'.repeat(300_000), 'three']
-    await Promise.all(texts.map((text) => ada.dm.send(text, { to: bob.user, keepForNextLogin: true })))
+    await Promise.all(
+      texts.map((text) => ada.dm.send(text, { to: bob.user, keepForNextLogin: true })),
+    )
     await ada.waypost.signOut()
     const next = await open(bob.user.userId, 3)
-    await expect.poll(() => next.received).toMatchObject(texts.map((text) => ({ text, from: ada.contact })))
+    await expect
+      .poll(() => next.received)
+      .toMatchObject(texts.map((text) => ({ text, from: ada.contact })))
   })
 
   it('mail for the next login survives a reload of its sender, and gets receipts', async () => {
@@ -332,9 +372,13 @@ describe('when a user signs out', () => {
     const opened = await Promise.all(
       envelopes.map((each) => openWithSealingKey(hostOf(bob.waypost, 'mail'), each)),
     )
-    expect(opened.map(({ kind }) => kind)).toEqual(envelopes.map((_, i) => (i === 0 ? 'opened' : 'drop')))
+    expect(opened.map(({ kind }) => kind)).toEqual(
+      envelopes.map((_, i) => (i === 0 ? 'opened' : 'drop')),
+    )
     // Neither side may continue the session that began with the long-term key.
-    const [weak] = opened.flatMap((each) => (each.kind === 'opened' ? each.sessionRecord.sessions : []))
+    const [weak] = opened.flatMap((each) =>
+      each.kind === 'opened' ? each.sessionRecord.sessions : [],
+    )
     for (const { waypost } of [ada, bob])
       for (const [, bytes] of await hostOf(waypost, 'mail').storage.list('peer/'))
         expect(Buffer.from(bytes).includes(Buffer.from(weak!.id))).toBe(false)

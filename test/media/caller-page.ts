@@ -1,4 +1,5 @@
-// One participant of a call, running in a page during the long runs. Received media is measured with the browser's own statistics.
+// One participant of a call, running in a page during the long runs. Received media is measured
+// with the browser's own statistics.
 
 import type { ConnectOptions, Room, Waypost } from '../../client/index.ts'
 import type { CallStatus } from '../../client/media/call.ts'
@@ -15,8 +16,14 @@ globalThis.RTCPeerConnection = class extends RTCPeerConnection {
     connections.push(this)
   }
 
-  /** A description can contain the first candidates. They are also signalled separately, so removing them here only makes them late. */
-  override async setRemoteDescription({ type, sdp = '' }: RTCSessionDescriptionInit): Promise<void> {
+  /**
+   * A description can contain the first candidates. They are also signalled separately, so removing
+   * them here only makes them late.
+   */
+  override async setRemoteDescription({
+    type,
+    sdp = '',
+  }: RTCSessionDescriptionInit): Promise<void> {
     if (candidateDelayMs === 0) return super.setRemoteDescription({ type, sdp })
     await new Promise((resolve) => setTimeout(resolve, candidateDelayMs / 4))
     return super.setRemoteDescription({
@@ -37,7 +44,8 @@ const withMedia = () => open().filter((connection) => connection.getReceivers().
 
 async function statsOf(connection: RTCPeerConnection) {
   const all = [...(await connection.getStats()).values()]
-  const inbound = (kind: string) => all.find((entry) => entry.type === 'inbound-rtp' && entry.kind === kind)
+  const inbound = (kind: string) =>
+    all.find((entry) => entry.type === 'inbound-rtp' && entry.kind === kind)
   const [video, audio] = [inbound('video'), inbound('audio')]
   return {
     atMs: performance.now(),
@@ -65,7 +73,10 @@ export const actions = {
     room.addMedia(await navigator.mediaDevices.getUserMedia({ audio: true, video }))
   },
   restartIce: () => withMedia()[0]?.restartIce(),
-  /** Makes the peer's ICE candidates arrive after its session descriptions, and those after its connectivity checks. */
+  /**
+   * Makes the peer's ICE candidates arrive after its session descriptions, and those after its
+   * connectivity checks.
+   */
   delayCandidates(delayMs: number) {
     candidateDelayMs = delayMs
   },
@@ -79,7 +90,10 @@ export const actions = {
   calls: () => (waypost.status().report as { media?: CallStatus[] }).media ?? [],
   /** Returns the totals of received audio and video for each call. */
   received: () => Promise.all(withMedia().map(statsOf)),
-  /** Returns, for each connection, the algorithm of each fingerprint line in the local session description. */
+  /**
+   * Returns, for each connection, the algorithm of each fingerprint line in the local session
+   * description.
+   */
   fingerprints: () =>
     open().map(({ localDescription }) => localDescription?.sdp.match(/(?<=a=fingerprint:)\S+/g)),
 }

@@ -14,7 +14,8 @@ export type Caller = <Name extends keyof Actions>(
 export async function callerIn(page: ScriptedPage): Promise<Caller> {
   const script = await pageScript('caller', `export { actions } from './test/media/caller-page.ts'`)
   await page.evaluate(`${script};0`)
-  return ((name, ...args) => page.evaluate(`caller.actions.${name}(...${JSON.stringify(args)})`)) as Caller
+  return ((name, ...args) =>
+    page.evaluate(`caller.actions.${name}(...${JSON.stringify(args)})`)) as Caller
 }
 
 export async function eventually(what: string, isTrue: () => Promise<boolean>): Promise<void> {
@@ -25,7 +26,10 @@ export async function eventually(what: string, isTrue: () => Promise<boolean>): 
   }
 }
 
-/** Waits for ten more video frames and half a second of audio from each sender. Silence does not count. */
+/**
+ * Waits for ten more video frames and half a second of audio from each sender. Silence does not
+ * count.
+ */
 export async function flowsTo(caller: Caller, senders = 1): Promise<void> {
   await eventually('the calls', async () => (await caller('received')).length === senders)
   const before = await caller('received')

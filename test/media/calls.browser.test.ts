@@ -1,4 +1,5 @@
-// Tests calls between pages in Chromium, using its fake camera and microphone. Audio and video are measured at the receiver.
+// Tests calls between pages in Chromium, using its fake camera and microphone. Audio and video are
+// measured at the receiver.
 
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
@@ -45,7 +46,9 @@ async function join(name: string, room: string, relayOnly = false): Promise<Page
         const video = document.createElement('video')
         document.body.append(Object.assign(video, { srcObject: stream, autoplay: true }))
         const sound = audio.createAnalyser()
-        sound.fftSize = 32_768 // The analyser holds two thirds of a second of audio. The fake microphone beeps once per second.
+        // The analyser holds two thirds of a second of audio. The fake microphone beeps once per
+        // second.
+        sound.fftSize = 32_768
         audio.createMediaStreamSource(stream).connect(sound)
         const entry = {
           from: String(from.presence.name),
@@ -177,7 +180,8 @@ describe('a call', () => {
     // The second stream has the same tracks as the first.
     const metadata = { kind: 'screen', since: new Date(0) }
     await stream.evaluate(
-      (stream, metadata) => void globalThis.call.room.addMedia(new MediaStream(stream), { metadata }),
+      (stream, metadata) =>
+        void globalThis.call.room.addMedia(new MediaStream(stream), { metadata }),
       metadata,
     )
     await expect.poll(seen).toMatchObject([{ metadata: undefined }, { colour: 'blue', metadata }])
@@ -193,7 +197,11 @@ describe('a call', () => {
 
   it('does not send media that is meant for one peer to the others', async () => {
     const room = newRoom()
-    const [ada, bob, eve] = [await join('Ada', room), await join('Bob', room), await join('Eve', room)]
+    const [ada, bob, eve] = [
+      await join('Ada', room),
+      await join('Bob', room),
+      await join('Eve', room),
+    ]
     await ada.waitForFunction(() => globalThis.call.room.peers.length === 2)
     await share(ada, 'Bob')
     await sees(bob, ['Ada'])
@@ -205,7 +213,10 @@ describe('a call', () => {
   it("does not answer a linked peer until that peer is in one of the application's rooms", async () => {
     const [hidden, room] = [newRoom(), newRoom()]
     const [eve, bob] = [await join('Eve', newRoom()), await join('Bob', room)]
-    await bob.evaluate((name) => void sdk.hostOf(globalThis.call.waypost, 'probe').rooms.join(name), hidden)
+    await bob.evaluate(
+      (name) => void sdk.hostOf(globalThis.call.waypost, 'probe').rooms.join(name),
+      hidden,
+    )
     await eve.evaluate(async (name) => {
       const host = sdk.hostOf(globalThis.call.waypost, 'media')
       const linked = new Promise<Endpoint>((resolve) => host.onPeer(resolve))

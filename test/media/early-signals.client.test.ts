@@ -1,4 +1,5 @@
-// Linked peers outside the application's rooms can make us hold their signals, but must not be able to freeze the page or enter a call with them.
+// Linked peers outside the application's rooms can make us hold their signals, but must not be able
+// to freeze the page or enter a call with them.
 
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { Endpoint, FeatureHost } from '../../client/core/index.ts'
@@ -15,7 +16,10 @@ it('does not compare all held signals with each other when a signal arrives or t
   })
   const signals = 300
   for (let count = 0; count < signals; count++)
-    calls.receive({ id: `${count % 3}`, connectionId: `${count % 3}` } as Endpoint, new Uint8Array(1))
+    calls.receive(
+      { id: `${count % 3}`, connectionId: `${count % 3}` } as Endpoint,
+      new Uint8Array(1),
+    )
   calls.membersChanged()
   expect(host.dropped).not.toHaveBeenCalled()
   // Each check of a signal's age reads the clock.
@@ -23,7 +27,10 @@ it('does not compare all held signals with each other when a signal arrives or t
 })
 
 it("does not treat a stranger's signals as those of a member whose connection id it has claimed", () => {
-  const [bob, eve] = ['bob', 'eve'].map((id) => ({ id, connectionId: 'shared' })) as [Endpoint, Endpoint]
+  const [bob, eve] = ['bob', 'eve'].map((id) => ({ id, connectionId: 'shared' })) as [
+    Endpoint,
+    Endpoint,
+  ]
   const members: Endpoint[] = []
   const calls = new Calls({
     showStatus: vi.fn(),

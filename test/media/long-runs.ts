@@ -1,4 +1,5 @@
-// Runs calls behind NATs, in Firefox, and in groups of increasing size. docs/measurements.md has the results.
+// Runs calls behind NATs, in Firefox, and in groups of increasing size. docs/measurements.md has
+// the results.
 
 import { execFileSync } from 'node:child_process'
 import { availableParallelism, loadavg } from 'node:os'
@@ -9,17 +10,29 @@ import { TestBrowser } from '../support/browser.ts'
 import { FIREFOX, firefoxPage } from '../support/firefox.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import type { LongRun, LongRuns } from '../support/long-run.ts'
-import { asksForTurn, type Caller, callerIn, chatsBy, eventually, flowsTo, videoAt } from './caller.ts'
+import {
+  asksForTurn,
+  type Caller,
+  callerIn,
+  chatsBy,
+  eventually,
+  flowsTo,
+  videoAt,
+} from './caller.ts'
 import { callOnSlowLine, callWithoutTurn, callWithTurn } from './nat-calls.ts'
 
-/** Minimum frame rate at which video looks smooth. The fake camera produces 20 frames per second. */
+/**
+ * Minimum frame rate at which video looks smooth. The fake camera produces 20 frames per second.
+ */
 const FLUENT_PER_SECOND = 15
 
 /** Starts an edge and a browser. Disposing the returned stack closes both. */
 async function start() {
   const stack = new AsyncDisposableStack()
   const edge = stack.adopt(await LocalEdge.start(), (edge) => edge.stop())
-  const browser = stack.adopt(await TestBrowser.launch({ asPublished: true }), (browser) => browser.close())
+  const browser = stack.adopt(await TestBrowser.launch({ asPublished: true }), (browser) =>
+    browser.close(),
+  )
   return { stack, edge, browser }
 }
 
@@ -40,14 +53,19 @@ const firefox: LongRun = {
   async run(_size, { print }) {
     print(execFileSync(FIREFOX, ['--version'], { encoding: 'utf8' }).trim())
     const { stack, edge, browser } = await start()
-    const newFirefox = async () => stack.adopt(await firefoxPage(browser.url), (page) => page.close())
+    const newFirefox = async () =>
+      stack.adopt(await firefoxPage(browser.url), (page) => page.close())
     try {
       const ada = await callerIn(await newFirefox())
       for (const other of ['Chromium', 'Firefox']) {
-        const pair = [ada, await callerIn(await (other === 'Firefox' ? newFirefox() : browser.page()))]
+        const pair = [
+          ada,
+          await callerIn(await (other === 'Firefox' ? newFirefox() : browser.page())),
+        ]
         for (const via of ['direct', 'relay'] as const) {
           const relayOnly = via === 'relay'
-          for (const caller of pair) await caller('join', edge.url, `${other}-${via}`, { relayOnly })
+          for (const caller of pair)
+            await caller('join', edge.url, `${other}-${via}`, { relayOnly })
           await chatsBy(via, pair)
           print(`Firefox with ${other}, ${via}: chat works`)
           await Promise.all(pair.map((caller) => caller('share')))
@@ -72,21 +90,26 @@ const firefox: LongRun = {
 const CANDIDATE_DELAY_MS = 1_000
 const SMALL_VIDEO = { width: 160, height: 120, frameRate: 10 }
 
-/** Forces an ICE restart, and checks that audio and video still flow in both directions once the delayed candidates have arrived. */
+/**
+ * Forces an ICE restart, and checks that audio and video still flow in both directions once the
+ * delayed candidates have arrived.
+ */
 async function survivesRestart(pair: readonly Caller[], restarting: Caller): Promise<void> {
   const before = await Promise.all(pair.map((caller) => caller('iceUser')))
   await restarting('restartIce')
   for (const [i, caller] of pair.entries())
     await eventually('new ICE credentials', async () => (await caller('iceUser')) !== before[i])
-  // The old path carries media until the new one is chosen, so an earlier measurement would prove nothing.
+  // The old path carries media until the new one is chosen, so an earlier measurement would prove
+  // nothing.
   await sleep(2 * CANDIDATE_DELAY_MS)
   await Promise.all(pair.map((caller) => flowsTo(caller)))
 }
 
 /**
- * Restarts ICE in calls between Firefox and Chromium, from each side in turn. The browser that starts a call is its controlling ICE agent,
- * so there is one call for each. Chromium always gets its candidates late, which is what used to stall calls (decision 60). In every
- * second pair of restarts, Firefox does too.
+ * Restarts ICE in calls between Firefox and Chromium, from each side in turn. The browser that
+ * starts a call is its controlling ICE agent, so there is one call for each. Chromium always gets
+ * its candidates late, which is what used to stall calls (decision 60). In every second pair of
+ * restarts, Firefox does too.
  */
 const restarts: LongRun = {
   size: 20,
@@ -95,9 +118,12 @@ const restarts: LongRun = {
     const faults: string[] = []
     const counts: Record<string, number> = {}
     try {
-      const Firefox = await callerIn(stack.adopt(await firefoxPage(browser.url), (page) => page.close()))
+      const Firefox = await callerIn(
+        stack.adopt(await firefoxPage(browser.url), (page) => page.close()),
+      )
       const page = await browser.page()
-      // Without a real permission, Chromium hides its addresses behind mDNS names. Firefox's checks then never overtake its candidates.
+      // Without a real permission, Chromium hides its addresses behind mDNS names. Firefox's checks
+      // then never overtake its candidates.
       await page.context().grantPermissions(['camera', 'microphone'])
       const Chromium = await callerIn(page)
       for (const [name, first, second] of [
@@ -136,7 +162,11 @@ const people: LongRun = {
   size: 6,
   async run(size, { print }) {
     const { stack, edge, browser } = await start()
-    const counts = { cores: availableParallelism(), 'load before': loadavg()[0], 'fluent people': 0 }
+    const counts = {
+      cores: availableParallelism(),
+      'load before': loadavg()[0],
+      'fluent people': 0,
+    }
     const callers: Caller[] = []
     try {
       while (callers.length < size) {
@@ -154,7 +184,10 @@ const people: LongRun = {
         if (videos.some(({ perSecond }) => perSecond < FLUENT_PER_SECOND)) break
         counts['fluent people'] = callers.length
       }
-      return { faults: counts['fluent people'] === 0 ? ['a call of two people is jerky'] : [], counts }
+      return {
+        faults: counts['fluent people'] === 0 ? ['a call of two people is jerky'] : [],
+        counts,
+      }
     } finally {
       await stack.disposeAsync()
     }

@@ -1,8 +1,17 @@
-// Calls between Chromium instances behind emulated NATs, with network changes, TURN and a slow connection.
+// Calls between Chromium instances behind emulated NATs, with network changes, TURN and a slow
+// connection.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { edge, type Lab, natlab } from '../nat/lab.ts'
-import { asksForTurn, type Caller, callerIn, chatsBy, eventually, flowsTo, videoAt } from './caller.ts'
+import {
+  asksForTurn,
+  type Caller,
+  callerIn,
+  chatsBy,
+  eventually,
+  flowsTo,
+  videoAt,
+} from './caller.ts'
 
 type Print = (line: string) => void
 
@@ -17,7 +26,9 @@ async function enter(lab: Lab, client: string): Promise<Caller> {
 async function timeFlow(event: string, pair: readonly Caller[], print: Print): Promise<void> {
   const startedMs = performance.now()
   await Promise.all(pair.map((caller) => flowsTo(caller)))
-  print(`${event}: sound and pictures flow both ways after ${Math.round(performance.now() - startedMs)} ms`)
+  print(
+    `${event}: sound and pictures flow both ways after ${Math.round(performance.now() - startedMs)} ms`,
+  )
 }
 
 /** Moves a client behind a new NAT. */
@@ -49,7 +60,10 @@ export async function callWithoutTurn(lab: Lab, print: Print): Promise<string[]>
   await move('bob', 'full-cone')
   await timeFlow('Bob moves to a full-cone NAT', pair, print)
   for (const caller of pair)
-    await eventually('a connected call', async () => (await caller('calls'))[0]?.state === 'connected')
+    await eventually(
+      'a connected call',
+      async () => (await caller('calls'))[0]?.state === 'connected',
+    )
   return []
 }
 
@@ -59,7 +73,11 @@ const ADAPT_MS = 20_000
 
 /** Ada sends to Bob and Eve. Only Eve's connection is slow. */
 export async function callOnSlowLine(lab: Lab, print: Print): Promise<string[]> {
-  const [ada, bob, eve] = await Promise.all([enter(lab, 'ada'), enter(lab, 'bob'), enter(lab, 'eve')])
+  const [ada, bob, eve] = await Promise.all([
+    enter(lab, 'ada'),
+    enter(lab, 'bob'),
+    enter(lab, 'eve'),
+  ])
   await natlab('netem', 'eve', `rate=${SLOW_KBITS}`)
   await ada('share')
   await Promise.all([flowsTo(bob), flowsTo(eve)])

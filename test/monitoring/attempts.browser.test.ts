@@ -1,4 +1,5 @@
-// Tests that pages report their direct connection attempts to a real edge, and skip attempts that the edge expects to fail.
+// Tests that pages report their direct connection attempts to a real edge, and skip attempts that
+// the edge expects to fail.
 
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import type { AttemptInfo } from '../../protocol/core/edge/bootstrap.ts'
@@ -32,11 +33,19 @@ async function reportFailure(i: number): Promise<void> {
     Authorization: `Bearer ${await passFor(new Uint8Array(32).fill(i))}`,
   }
   const body = JSON.stringify({ nat: 'unknown', peer, opened: false })
-  expect((await fetch(new URL('/v1/attempts', edge.url), { method: 'POST', headers, body })).status).toBe(204)
+  expect(
+    (await fetch(new URL('/v1/attempts', edge.url), { method: 'POST', headers, body })).status,
+  ).toBe(204)
 }
 
-/** Joins two pages to a room. `chance` fixes their random numbers: below 1/20, a page makes an attempt that it would otherwise skip. */
-async function meet(chance: number, reports: unknown[] = []): Promise<readonly [PageClient, PageClient]> {
+/**
+ * Joins two pages to a room. `chance` fixes their random numbers: below 1/20, a page makes an
+ * attempt that it would otherwise skip.
+ */
+async function meet(
+  chance: number,
+  reports: unknown[] = [],
+): Promise<readonly [PageClient, PageClient]> {
   const room = newRoom()
   const peers = await Promise.all([PageClient.open(browser), PageClient.open(browser)])
   for (const [at, peer] of peers.entries()) {
@@ -49,7 +58,8 @@ async function meet(chance: number, reports: unknown[] = []): Promise<readonly [
     await peer.page.evaluate((chance) => {
       const { random } = Math
       Math.random = () => chance + random() / 100
-      // Delay the ICE candidates, so that each peer learns the other's network details before the connection opens.
+      // Delay the ICE candidates, so that each peer learns the other's network details before the
+      // connection opens.
       const { addIceCandidate } = RTCPeerConnection.prototype
       RTCPeerConnection.prototype.addIceCandidate = async function (
         this: RTCPeerConnection,

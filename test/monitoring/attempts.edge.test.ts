@@ -1,5 +1,5 @@
-// Tests reports of direct connection attempts in workerd. A report goes from the route to the metrics service, and its effect appears in
-// the bootstrap response.
+// Tests reports of direct connection attempts in workerd. A report goes from the route to the
+// metrics service, and its effect appears in the bootstrap response.
 
 import { evictDurableObject } from 'cloudflare:test'
 import { describe, expect, it } from 'vitest'
@@ -30,7 +30,11 @@ let peers = 0
 async function report({ asn, address }: Caller, peer: object, opened = false): Promise<number> {
   const pass = await passFor(new Uint8Array(32).fill(++peers))
   const headers = { 'CF-Connecting-IP': address, Authorization: `Bearer ${pass}` }
-  const body = JSON.stringify({ nat: 'cone', peer: { tab: 'peer', nat: 'symmetric', ...peer }, opened })
+  const body = JSON.stringify({
+    nat: 'cone',
+    peer: { tab: 'peer', nat: 'symmetric', ...peer },
+    opened,
+  })
   const init = { method: 'POST', headers, body, cf: { asn } }
   return (await askWith(SETTINGS, 'https://edge.example/v1/attempts', init)).status
 }
@@ -72,7 +76,9 @@ describe('direct connection attempts', () => {
 
   it('issues no ticket when reports are disabled, but still returns the site id', async () => {
     const off = { REPORT_EVERY_MS: 0 }
-    const [one, same, other] = await Promise.all([1, 1, 2].map((host) => bootstrap(caller(7, 1, host), off)))
+    const [one, same, other] = await Promise.all(
+      [1, 1, 2].map((host) => bootstrap(caller(7, 1, host), off)),
+    )
     expect(one?.attempts).toBeUndefined()
     expect(one?.paths.site).toBe(same?.paths.site)
     expect(one?.paths.site).not.toBe(other?.paths.site)

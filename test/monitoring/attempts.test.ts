@@ -1,5 +1,5 @@
-// Tests the rules that mark direct connections between two internet providers as rarely working, and how much a dishonest client can
-// influence the result.
+// Tests the rules that mark direct connections between two internet providers as rarely working,
+// and how much a dishonest client can influence the result.
 
 import { describe, expect, it } from 'vitest'
 import {
@@ -20,7 +20,8 @@ const attempt = (one: string, other: string, opened = false): Attempt => ({
   ],
   opened,
 })
-const many = (length: number, make: (i: number) => Attempt) => Array.from({ length }, (_, i) => make(i))
+const many = (length: number, make: (i: number) => Attempt) =>
+  Array.from({ length }, (_, i) => make(i))
 const failures = (count: number) => many(count, (i) => attempt(`a${i}`, `b${i}`))
 const successes = (count: number) => many(count, (i) => attempt(`c${i}`, `d${i}`, true))
 const votesOf = (attempts: readonly Attempt[]) =>
@@ -36,7 +37,9 @@ describe('direct connection attempts', () => {
   })
 
   it('halves the weight of a vote each hour', () => {
-    expect(rarelyWorkingUntilMs(votesOf(failures(80)), NOW_MS)).toBe(NOW_MS + 2 * ATTEMPT_HALF_LIFE_MS)
+    expect(rarelyWorkingUntilMs(votesOf(failures(80)), NOW_MS)).toBe(
+      NOW_MS + 2 * ATTEMPT_HALF_LIFE_MS,
+    )
     expect(rarelyWorkingUntilMs(votesOf(failures(39)), NOW_MS + ATTEMPT_HALF_LIFE_MS)).toBe(0)
   })
 

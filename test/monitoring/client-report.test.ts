@@ -1,4 +1,5 @@
-// Tests the encoding of client reports: decoding reverses encoding, the length is limited, and malformed reports are rejected.
+// Tests the encoding of client reports: decoding reverses encoding, the length is limited, and
+// malformed reports are rejected.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -39,7 +40,12 @@ describe('client report', () => {
 
   it('takes at most 369 bytes without the client’s counters', () => {
     const full = { address: 1, direct: true, roundTripMs: 1 }
-    const said = { native: true, delivered: 1, failed: 1, links: Array(REPORT_LINKS_MAX).fill(full) }
+    const said = {
+      native: true,
+      delivered: 1,
+      failed: 1,
+      links: Array(REPORT_LINKS_MAX).fill(full),
+    }
     expect(encodeReport(said)).toHaveLength(369)
     expect(() => encodeReport({ ...said, links: [...said.links, full] })).toThrow(RangeError)
   })
@@ -89,9 +95,12 @@ describe('a client with more links than fit in a report', () => {
       const rank = (at: number) => pairRank(own, peers[at] as Uint8Array)
       return new Set(others.sort((a, b) => rank(a) - rank(b)).slice(0, REPORT_LINKS_MAX))
     })
-    const pairs = chosen.flatMap((others, self) => [...others].map((other) => [self, other] as const))
+    const pairs = chosen.flatMap((others, self) =>
+      [...others].map((other) => [self, other] as const),
+    )
     const agreed = pairs.filter(([self, other]) => chosen[other]?.has(self))
-    // If each end chose its links at random, both ends would select only 24 of every 99 reported links.
+    // If each end chose its links at random, both ends would select only 24 of every 99 reported
+    // links.
     expect(agreed.length / pairs.length).toBeGreaterThan(0.75)
   })
 })

@@ -1,4 +1,5 @@
-// Tests that clients report their links, and that the edge shows them in the network's topology and health.
+// Tests that clients report their links, and that the edge shows them in the network's topology and
+// health.
 
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { clientOf } from '../../client/core/client.ts'
@@ -19,7 +20,13 @@ interface Shown {
   readonly status: string
   readonly peers: readonly { id: string; rooms: number[]; native?: boolean }[]
   readonly rooms: readonly { name: string; members: number }[]
-  readonly links: readonly { a: number; b: number; path: string; rttMs: number; oneSided?: boolean }[]
+  readonly links: readonly {
+    a: number
+    b: number
+    path: string
+    rttMs: number
+    oneSided?: boolean
+  }[]
 }
 
 async function ask(path: string): Promise<Shown> {
@@ -27,15 +34,16 @@ async function ask(path: string): Promise<Shown> {
   return (await response.json()) as Shown
 }
 
-const eventually = (look: () => Promise<void>) => vi.waitFor(look, { timeout: 30_000, interval: 300 })
+const eventually = (look: () => Promise<void>) =>
+  vi.waitFor(look, { timeout: 30_000, interval: 300 })
 
 describe('clients that send reports', () => {
   it('appear in the topology with their rooms, and have one link even if they share two rooms', async () => {
     const network = 'reported'
     const one = await openClient(edge.url, { network })
     const other = await openClient(edge.url, { network })
-    // Join the rooms one at a time. Peers that meet in both rooms at once start two handshakes, and the frames of the redundant handshake
-    // are counted as drops.
+    // Join the rooms one at a time. Peers that meet in both rooms at once start two handshakes, and
+    // the frames of the redundant handshake are counted as drops.
     for (const name of ['lobby', 'annex']) {
       const [room] = [await one.join(name), await other.join(name)]
       await expect.poll(() => room.peers.length).toBe(1)
@@ -67,9 +75,13 @@ describe('clients that send reports', () => {
     const one = await openClient(edge.url, { network })
     const other = await openClient(edge.url, { network })
     for (const each of [one, other]) await each.join('lobby')
-    await eventually(async () => expect((await ask(`topology?network=${network}`)).peers).toHaveLength(2))
+    await eventually(async () =>
+      expect((await ask(`topology?network=${network}`)).peers).toHaveLength(2),
+    )
     await Promise.all([one.close(), other.close()])
-    await eventually(async () => expect((await ask(`topology?network=${network}`)).peers).toEqual([]))
+    await eventually(async () =>
+      expect((await ask(`topology?network=${network}`)).peers).toEqual([]),
+    )
     // The status of an empty network is `healthy`, not `unknown`.
     expect((await ask(`health?network=${network}`)).status).toBe('healthy')
   })

@@ -1,5 +1,5 @@
-// Tests the accuracy and cost of the metrics under production conditions, where objects hibernate, isolates are short-lived, and settings
-// are the defaults.
+// Tests the accuracy and cost of the metrics under production conditions, where objects hibernate,
+// isolates are short-lived, and settings are the defaults.
 
 import { describe, expect, it } from 'vitest'
 import type { TestEdge } from '../../cli/test-edge.ts'
@@ -14,7 +14,10 @@ async function read(edge: TestEdge, path: string, init?: RequestInit) {
   return (await fetch(`${edge.url}/network/${path}`, init)).json()
 }
 
-/** Returns every GET route under /network/ from the OpenAPI document, so that new routes are tested automatically. */
+/**
+ * Returns every GET route under /network/ from the OpenAPI document, so that new routes are tested
+ * automatically.
+ */
 async function networkPaths(edge: TestEdge): Promise<string[]> {
   const { paths } = await (await fetch(`${edge.url}/openapi.json`)).json()
   await edge.advance(60_000)
@@ -23,7 +26,10 @@ async function networkPaths(edge: TestEdge): Promise<string[]> {
     .map((path) => path.replace('{id}', peerIdText(new Uint8Array(32))))
 }
 
-/** Sends 40 anonymous requests, half of them at once, and returns the number of Durable Object requests in the following minute. */
+/**
+ * Sends 40 anonymous requests, half of them at once, and returns the number of Durable Object
+ * requests in the following minute.
+ */
 async function costOf40(edge: TestEdge, path: string): Promise<number> {
   await edge.resetMeters()
   const request = async () => {
@@ -58,7 +64,8 @@ it('the peer count reflects each change within 60 s and survives hibernation, an
   const clients = await Promise.all(Array.from({ length: 10 }, () => openClient(edge.url)))
   await Promise.all(clients.map((client) => client.join('lobby')))
   expect((await read(edge, 'health')).peers).toBeLessThanOrEqual(10)
-  // The clients' clocks do not advance, so the edge's clock must advance by less than the timeout after which a room drops silent members.
+  // The clients' clocks do not advance, so the edge's clock must advance by less than the timeout
+  // after which a room drops silent members.
   await edge.advance(16_000)
   await edge.evict()
   await edge.replaceIsolates()
@@ -80,7 +87,8 @@ it('a Worker isolate reports its metrics even after a single request, and batche
   await using edge = await startCloudEdge({ cloud: { isolates: 1, requestsPerIsolate: 100 } })
   const reported = async (requests: number) => {
     await edge.resetMeters()
-    for (let sent = 0; sent < requests; sent++) await (await fetch(`${edge.url}/nothing-here`)).text()
+    for (let sent = 0; sent < requests; sent++)
+      await (await fetch(`${edge.url}/nothing-here`)).text()
     await edge.advance(30_000)
     const { objectRequests } = await edge.meters()
     await edge.replaceIsolates()

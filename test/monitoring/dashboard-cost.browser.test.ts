@@ -35,7 +35,8 @@ it("an administrator's dashboard tab causes at most 500 Durable Object requests 
       })
     },
   )
-  // Every response reports a different number of peers, so that the page also reloads the topology each time.
+  // Every response reports a different number of peers, so that the page also reloads the topology
+  // each time.
   let peers = 0
   await page.route('**/network/health?*', async (route) => {
     await route.fulfill({ json: { ...(await (await route.fetch()).json()), peers: ++peers } })

@@ -1,4 +1,5 @@
-// The decoders of this folder's code that read bytes from a peer or the network. `npm run test:long -- fuzz` fuzzes them.
+// The decoders of this folder's code that read bytes from a peer or the network.
+// `npm run test:long -- fuzz` fuzzes them.
 
 import { tryDecodeReport } from '../../protocol/monitoring/client-report.ts'
 import type { Decoders } from '../support/decoder.ts'

@@ -17,10 +17,13 @@ it('the deployment metrics show the links, errors and offline time of real clien
       regions: [{ availability: 1, loss: 0 }],
       pairs: [{ rttMs: expect.any(Number) }],
     })
-    expect(await codeOf(rooms[0]?.channel('chat').send(new Uint8Array(2 ** 25)) as Promise<unknown>)).toBe(
-      'too-large',
-    )
-    await soon(async () => (await metrics()).clientErrors).toContainEqual({ name: 'too-large', count: 1 })
+    expect(
+      await codeOf(rooms[0]?.channel('chat').send(new Uint8Array(2 ** 25)) as Promise<unknown>),
+    ).toBe('too-large')
+    await soon(async () => (await metrics()).clientErrors).toContainEqual({
+      name: 'too-large',
+      count: 1,
+    })
     await edge.kill()
     await expect.poll(() => clients[0]?.status().online).toBe(false)
     await edge.up()

@@ -8,7 +8,10 @@ const POLL_MS = 15_000
 
 it("stays within the Free plan's subrequests until the stream ends", async () => {
   const logged: string[] = []
-  await using edge = await startCloudEdge({ cloud: { latencyMs: 0 }, onLog: (line) => logged.push(line) })
+  await using edge = await startCloudEdge({
+    cloud: { latencyMs: 0 },
+    onLog: (line) => logged.push(line),
+  })
   const headers = { Authorization: `Bearer ${ADMIN_TOKEN}`, 'Accept-Encoding': 'identity' }
   const response = await fetch(`${edge.url}/network/events`, { headers })
 

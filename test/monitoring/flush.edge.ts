@@ -1,5 +1,6 @@
-// Setup for every edge test file. The Worker waits 20 s before it reports its metrics, which would delay the test runner at the end of each
-// file. This module therefore sends the report as soon as the file's tests have finished, and ends the wait.
+// Setup for every edge test file. The Worker waits 20 s before it reports its metrics, which would
+// delay the test runner at the end of each file. This module therefore sends the report as soon as
+// the file's tests have finished, and ends the wait.
 
 import { env } from 'cloudflare:workers'
 import { afterAll } from 'vitest'

@@ -1,4 +1,5 @@
-// Tests a deployment's metrics: client counters, room partitions, alert thresholds, and the lifecycle of alerts.
+// Tests a deployment's metrics: client counters, room partitions, alert thresholds, and the
+// lifecycle of alerts.
 
 import { describe, expect, it } from 'vitest'
 import type { Metrics } from '../../protocol/core/edge/metrics.ts'
@@ -14,7 +15,8 @@ const REPORT = { native: true, delivered: 0, failed: 0, links: [] }
 const alertsOf = (metrics: Metrics) => thresholdAlerts(metrics, [metrics]).map(({ name }) => name)
 
 function reported(times: number, report: object, metrics: Metrics = {}): Metrics {
-  for (let time = 0; time < times; time++) addClientCounts(metrics, { ...REPORT, ...report }, 'weur')
+  for (let time = 0; time < times; time++)
+    addClientCounts(metrics, { ...REPORT, ...report }, 'weur')
   return metrics
 }
 
@@ -46,7 +48,9 @@ describe('metrics', () => {
     const textOf = (metrics: Metrics) => goalsOf(metrics).find(({ name }) => name === 'loss')?.value
     const text = '1 of 50 reported messages (2 %) were not acknowledged by their recipient'
     expect(textOf({ 'delivered unknown': 49, 'undelivered unknown': 1 })).toBe(text)
-    expect(textOf(reported(1, { delivered: 49, failed: 1 }))).toBe(`${text} in the worst region, weur`)
+    expect(textOf(reported(1, { delivered: 49, failed: 1 }))).toBe(
+      `${text} in the worst region, weur`,
+    )
   })
 
   it('raises an alert for each threshold that is crossed', () => {
@@ -56,7 +60,9 @@ describe('metrics', () => {
     expect(alertsOf(reported(10, { delivered: 100, failed: 1 }))).toEqual([])
     expect(alertsOf(reported(10, { delivered: 99, failed: 1 }))).toEqual(['loss'])
     expect(alertsOf(reported(10, { counts: { watchedMs: 60_000, offlineMs: 50 } }))).toEqual([])
-    expect(alertsOf(reported(10, { counts: { watchedMs: 60_000, offlineMs: 70 } }))).toEqual(['availability'])
+    expect(alertsOf(reported(10, { counts: { watchedMs: 60_000, offlineMs: 70 } }))).toEqual([
+      'availability',
+    ])
     expect(alertsOf({ 'rooms split': 10, 'rooms whole': 90 })).toEqual(['partitions'])
   })
 
@@ -131,7 +137,11 @@ describe('alerts', () => {
   it('retries until the webhook accepts the notice, but not forever', () => {
     const alerts = new Alerts()
     alerts.raise(RAISED, 1)
-    expect([send(alerts, 1, false), send(alerts, 2), alerts.wakeAtMs(2)]).toEqual([['started'], [], 20_001])
+    expect([send(alerts, 1, false), send(alerts, 2), alerts.wakeAtMs(2)]).toEqual([
+      ['started'],
+      [],
+      20_001,
+    ])
     expect([send(alerts, 20_001), send(alerts, 120_001, false), send(alerts, 4_000_000)]).toEqual([
       ['started'],
       ['ended'],

@@ -6,7 +6,13 @@ import { type Evidence, evaluateHealth, healthOf } from '../../protocol/monitori
 import { addRoundTrip, percentileOf } from '../../protocol/monitoring/metrics.ts'
 import { summaryOf } from './summaries.ts'
 
-const GOOD: Evidence = { hasReports: true, delivered: 1_000, failed: 0, medianRttMs: 40, p95RttMs: 200 }
+const GOOD: Evidence = {
+  hasReports: true,
+  delivered: 1_000,
+  failed: 0,
+  medianRttMs: 40,
+  p95RttMs: 200,
+}
 
 describe('health of a network', () => {
   it.each([

@@ -27,7 +27,9 @@ describe('GET /metrics', () => {
     expect(metrics.value('waypost_network_messages', { network: 'busy', priority: 'high' })).toBe(1)
     expect(metrics.value('waypost_network_messages', { network: 'silence' })).toBe(0)
     expect(metrics.value('waypost_network_peers', { network: 'silence' })).toBe(0)
-    expect(metrics.value('waypost_network_health', { network: 'silence', status: 'unknown' })).toBe(1)
+    expect(metrics.value('waypost_network_health', { network: 'silence', status: 'unknown' })).toBe(
+      1,
+    )
     const many = Array.from({ length: 9 }, (_, i) => `network=n${i}`).join('&')
     await deployedWith({ NETWORK_VIEW: 'open' }, async () => {
       expect((await fetchEdge(`/metrics?${many}`)).status).toBe(400)
@@ -41,15 +43,22 @@ describe('GET /metrics', () => {
     await tell(network, summaryOf({ room: 'annex', members: [3] }))
     const owner = peerOf('gauged')
     await askShard(network, '0101', { kind: 'put', record: valueRecord(keyOf(1, '0101')), owner })
-    await vi.waitFor(async () => expect((await service.status(network)).health.dht.records).toBe(1), 20_000)
+    await vi.waitFor(
+      async () => expect((await service.status(network)).health.dht.records).toBe(1),
+      20_000,
+    )
     const calls = (of: Metrics) =>
       of.value('waypost_object_calls_total', { class: 'ServiceObject', outcome: 'succeeded' })
     const before = calls(await Metrics.read())
     const metrics = await Metrics.read(`?network=${network}`)
-    const value = (name: string, more = {}) => metrics.value(`waypost_network_${name}`, { network, ...more })
+    const value = (name: string, more = {}) =>
+      metrics.value(`waypost_network_${name}`, { network, ...more })
     expect([value('peers'), value('rooms')]).toEqual([3, 2])
     expect([value('links', { path: 'direct' }), value('links', { path: 'relay' })]).toEqual([1, 0])
-    expect([value('dht_shards', { state: 'whole' }), value('dht_shards', { state: 'split' })]).toEqual([1, 0])
+    expect([
+      value('dht_shards', { state: 'whole' }),
+      value('dht_shards', { state: 'split' }),
+    ]).toEqual([1, 0])
     expect([value('dht_records'), value('dht_bytes') > 1_000]).toEqual([1, true])
     expect(value('health', { status: 'healthy' })).toBe(1)
     expect(value('health')).toBe(1)

@@ -1,4 +1,5 @@
-// Tests that the reports of room members pass through the room and the metrics service, and appear in the /network/ routes.
+// Tests that the reports of room members pass through the room and the metrics service, and appear
+// in the /network/ routes.
 
 import { evictDurableObject } from 'cloudflare:test'
 import { exports } from 'cloudflare:workers'
@@ -26,9 +27,13 @@ import {
 } from './network.edge.ts'
 import { summaryOf } from './summaries.ts'
 
-const eventually = (look: () => Promise<void>) => vi.waitFor(look, { timeout: 30_000, interval: 250 })
+const eventually = (look: () => Promise<void>) =>
+  vi.waitFor(look, { timeout: 30_000, interval: 250 })
 
-/** Joins two members to a room. The returned `say` function makes both members report their direct link. */
+/**
+ * Joins two members to a room. The returned `say` function makes both members report their direct
+ * link.
+ */
 async function pair(network: string, room = 'lobby') {
   const [one, other] = [newPeer(), newPeer()]
   const a = await RoomSocket.join(room, one, { network })
@@ -63,7 +68,9 @@ describe('a network with reports', () => {
       })
       expect((await health(network)).traffic).toMatchObject({ messages: expect.any(Number) })
       const shown = await topology(network, '', asAdmin)
-      expect(shown.peers.map(({ id }) => id).sort()).toEqual([peerIdText(one), peerIdText(other)].sort())
+      expect(shown.peers.map(({ id }) => id).sort()).toEqual(
+        [peerIdText(one), peerIdText(other)].sort(),
+      )
       expect(shown.rooms).toMatchObject([{ id: 0, name: 'lobby', members: 2 }])
       expect(shown.links).toEqual([{ a: 0, b: 1, path: 'direct', rttMs: 40 }])
       const peer = await fetchEdge(`/network/peer/${peerIdText(one)}?network=${network}`, asAdmin)
@@ -74,7 +81,8 @@ describe('a network with reports', () => {
         blacklisted: null,
       })
       expect(
-        (await fetchEdge(`/network/peer/${peerIdText(newPeer())}?network=${network}`, asAdmin)).status,
+        (await fetchEdge(`/network/peer/${peerIdText(newPeer())}?network=${network}`, asAdmin))
+          .status,
       ).toBe(404)
     })
   })
@@ -86,7 +94,12 @@ describe('a network with reports', () => {
         const { say, a } = await pair(network)
         say()
         await a.settled()
-        expect(await health(network)).toMatchObject({ status: 'unknown', peers: 0, rooms: 0, history: [] })
+        expect(await health(network)).toMatchObject({
+          status: 'unknown',
+          peers: 0,
+          rooms: 0,
+          history: [],
+        })
         expect((await fetchEdge(`/v1/bootstrap?network=${network}`)).body.reportEveryMs).toBe(0)
       },
       { REPORT_EVERY_MS: 0 },
@@ -168,7 +181,12 @@ describe('hibernation, with the default reporting interval', () => {
     say()
     await expect.poll(() => status(network)).toMatchObject({ peers: 2, links: { direct: 1 } })
     const { history, links } = await status(network)
-    expect(history.at(-1)).toMatchObject({ peers: 2, rooms: 1, direct: 1, medianRttMs: links.medianRttMs })
+    expect(history.at(-1)).toMatchObject({
+      peers: 2,
+      rooms: 1,
+      direct: 1,
+      medianRttMs: links.medianRttMs,
+    })
   })
 
   it('preserves unreported links and counts across hibernation', async () => {
@@ -183,13 +201,16 @@ describe('hibernation, with the default reporting interval', () => {
     await sleep()
     report(b, { failed: 10, links: [linkTo(first, true, 50)] })
     await expect.poll(() => status(network)).toMatchObject({ links: { direct: 1, oneSided: 0 } })
-    // The room stores its counts with the first member's socket, so they must survive when that member leaves.
+    // The room stores its counts with the first member's socket, so they must survive when that
+    // member leaves.
     for (const member of [a, b]) {
       await sleep()
       member.close()
       await member.closing()
     }
-    await expect.poll(() => status(network)).toMatchObject({ traffic: { messages: 4, successRate: 0.75 } })
+    await expect
+      .poll(() => status(network))
+      .toMatchObject({ traffic: { messages: 4, successRate: 0.75 } })
   })
 
   it('continues to list a room that reports, and removes a silent room 21 minutes after its last report', async () => {
@@ -250,7 +271,9 @@ describe('a room with a hostile member', () => {
       const liar = await RoomSocket.join('lobby', newPeer(), { network })
       const { address } = await liar.welcomed()
       await eventually(async () => {
-        report(liar, { links: [linkTo(second, true, 1), linkTo(address, true, 1), linkTo(12_345, true, 1)] })
+        report(liar, {
+          links: [linkTo(second, true, 1), linkTo(address, true, 1), linkTo(12_345, true, 1)],
+        })
         report(b)
         report(a)
         const { links } = await topology(network, '', asAdmin)

@@ -17,16 +17,25 @@ export const EVERY_MS = 1_000
 export const ADMIN_TOKEN = 'A'.repeat(43)
 export const asAdmin = { headers: { Authorization: `Bearer ${ADMIN_TOKEN}` } }
 
-/** Runs a test with a reporting interval of one second. Only administrators see the details of the network. */
+/**
+ * Runs a test with a reporting interval of one second. Only administrators see the details of the
+ * network.
+ */
 export function watched<T>(run: () => Promise<T>, settings = {}): Promise<T> {
-  return deployedWith({ REPORT_EVERY_MS: EVERY_MS, NETWORK_VIEW: 'admin', ADMIN_TOKEN, ...settings }, run)
+  return deployedWith(
+    { REPORT_EVERY_MS: EVERY_MS, NETWORK_VIEW: 'admin', ADMIN_TOKEN, ...settings },
+    run,
+  )
 }
 
 export const metricsObject = () => SERVICE_OBJECTS.getByName(serviceObjectName('metrics', ''))
 export const service = serviceClient<MetricsService>(env as never, 'metrics')
 
 /** Reports to the metrics service as a room would. */
-export function tell(network: string, { name, detail, counts }: ReturnType<typeof summaryOf>): Promise<void> {
+export function tell(
+  network: string,
+  { name, detail, counts }: ReturnType<typeof summaryOf>,
+): Promise<void> {
   const gauges = detail.size === 0 ? undefined : { ...linkMetrics(detail), size: detail.size }
   return service.report({ kind: 'room', network, name }, { gauges, detail, counts })
 }
@@ -73,7 +82,11 @@ export interface ShownTopology {
   readonly truncated: boolean
 }
 
-export async function topology(network: string, query = '', init: RequestInit = {}): Promise<ShownTopology> {
+export async function topology(
+  network: string,
+  query = '',
+  init: RequestInit = {},
+): Promise<ShownTopology> {
   return (await fetchEdge(`/network/topology?network=${network}${query}`, init))
     .body as unknown as ShownTopology
 }

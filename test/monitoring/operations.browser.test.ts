@@ -18,8 +18,16 @@ let webhook: Webhook
 
 beforeAll(async () => {
   ;[browser, webhook] = await Promise.all([TestBrowser.launch(), Webhook.start()])
-  const vars = { ADMIN_TOKEN, ALERT_URL: webhook.url, DASHBOARD: JSON.stringify(await packedDashboard([])) }
-  edge = await LocalEdge.start({ entry: 'test/monitoring/planted-fault.edge.ts', vars, onLog: () => {} })
+  const vars = {
+    ADMIN_TOKEN,
+    ALERT_URL: webhook.url,
+    DASHBOARD: JSON.stringify(await packedDashboard([])),
+  }
+  edge = await LocalEdge.start({
+    entry: 'test/monitoring/planted-fault.edge.ts',
+    vars,
+    onLog: () => {},
+  })
 })
 afterAll(async () => {
   webhook?.stop()
@@ -40,7 +48,8 @@ it('the Operations page and the webhook name the route, object class and region 
   await page.keyboard.press('Enter')
   await page.getByRole('link', { name: 'Operations' }).click()
 
-  const cause = 'mostly at GET /v1/mailboxes/:id/devices, mostly in oc. Calls to RelayMailbox are failing'
+  const cause =
+    'mostly at GET /v1/mailboxes/:id/devices, mostly in oc. Calls to RelayMailbox are failing'
   await page.locator('#operations-alerts').getByText(cause).waitFor()
   await expect
     .poll(() => webhook.notices)

@@ -1,9 +1,14 @@
-// Tests peer status, traffic, link quality, topic meshes and message traces with real clients, real WebRTC and a real edge. The test acts
-// as the trace collector.
+// Tests peer status, traffic, link quality, topic meshes and message traces with real clients, real
+// WebRTC and a real edge. The test acts as the trace collector.
 
 import { once } from 'node:events'
 import { createServer } from 'node:http'
-import { type AddressInfo, connect as connectTo, createServer as createProxy, type Socket } from 'node:net'
+import {
+  type AddressInfo,
+  connect as connectTo,
+  createServer as createProxy,
+  type Socket,
+} from 'node:net'
 import { json } from 'node:stream/consumers'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { connect } from '../../client/node.ts'
@@ -18,7 +23,8 @@ type Span = { traceId: string; spanId: string; parentSpanId?: string; name: stri
 const spans: Span[] = []
 const collector = createServer(async (request, response) => {
   const body = (await json(request)) as { resourceSpans: { scopeSpans: { spans: Span[] }[] }[] }
-  for (const { scopeSpans } of body.resourceSpans) spans.push(...scopeSpans.flatMap((scope) => scope.spans))
+  for (const { scopeSpans } of body.resourceSpans)
+    spans.push(...scopeSpans.flatMap((scope) => scope.spans))
   response.end('{}')
 })
 let edge: LocalEdge
@@ -38,7 +44,8 @@ afterAll(async () => {
 
 const read = async <Body>(path: string, network: string) =>
   (await (await fetch(`${edge.url}/network/${path}?network=${network}`)).json()) as Body
-const peerOf = (id: string, network: string) => read<ReturnType<typeof findPeer>>(`peer/${id}`, network)
+const peerOf = (id: string, network: string) =>
+  read<ReturnType<typeof findPeer>>(`peer/${id}`, network)
 const eventually = (check: () => unknown) => vi.waitFor(check, { timeout: 40_000, interval: 300 })
 
 it('shows the links of a topic mesh in the health, the topology and each peer', async () => {
@@ -57,13 +64,17 @@ it('shows the links of a topic mesh in the health, the topology and each peer', 
     })
     const measured = { path: 'direct', jitterMs: expect.any(Number), loss: expect.any(Number) }
     expect((await read<Topology>('topology', network)).links).toMatchObject(Array(3).fill(measured))
-    for (const id of ids) expect((await peerOf(id, network)).links).toMatchObject([measured, measured])
+    for (const id of ids)
+      expect((await peerOf(id, network)).links).toMatchObject([measured, measured])
   })
 }, 90_000)
 
 it('counts a peer’s traffic, measures its link, and traces its message to the receiver', async () => {
   const network = 'traffic'
-  const [ada, bob] = [await openClient(edge.url, { network }), await openClient(edge.url, { network })]
+  const [ada, bob] = [
+    await openClient(edge.url, { network }),
+    await openClient(edge.url, { network }),
+  ]
   const [room, other] = [await ada.join('lobby'), await bob.join('lobby')]
   other.channel('photos').on('message', () => {})
   // A peer that has reported also knows the edge's sampling rate.
@@ -100,14 +111,22 @@ it('counts a peer that lost its connection as disconnected, but not one that lef
     near.pipe(far).pipe(near)
   })
   await once(proxy.listen(0, '127.0.0.1'), 'listening')
-  const lost = await openClient(`http://127.0.0.1:${(proxy.address() as AddressInfo).port}`, { network })
-  const [stays, leaves] = [await openClient(edge.url, { network }), await openClient(edge.url, { network })]
+  const lost = await openClient(`http://127.0.0.1:${(proxy.address() as AddressInfo).port}`, {
+    network,
+  })
+  const [stays, leaves] = [
+    await openClient(edge.url, { network }),
+    await openClient(edge.url, { network }),
+  ]
   for (const waypost of [stays, leaves, lost]) await waypost.join('lobby')
   await leaves.close()
   proxy.close()
   for (const socket of sockets) socket.destroy()
   await eventually(async () => {
-    expect(await read('health', network)).toMatchObject({ peers: 1, peerStatus: { disconnected: 1 } })
+    expect(await read('health', network)).toMatchObject({
+      peers: 1,
+      peerStatus: { disconnected: 1 },
+    })
     expect((await peerOf(lost.id, network)).status).toBe('disconnected')
   })
 }, 90_000)

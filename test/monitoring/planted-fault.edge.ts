@@ -1,4 +1,5 @@
-// An edge with a dashboard and an injected fault, which makes every request for a mailbox's device list fail.
+// An edge with a dashboard and an injected fault, which makes every request for a mailbox's device
+// list fail.
 
 import { RelayMailbox as Working } from '../../workers/index.ts'
 

@@ -1,4 +1,5 @@
-// Tests what a room reports to the metrics service and when, and which reports the room accepts from its members.
+// Tests what a room reports to the metrics service and when, and which reports the room accepts
+// from its members.
 
 import { describe, expect, it } from 'vitest'
 import type { ReportedLink } from '../../protocol/monitoring/client-report.ts'
@@ -33,13 +34,15 @@ function room(count: number) {
   const says = (number: number, links: readonly ReportedLink[], nowMs = 1_000) =>
     watch.receive(100 + number, 'weur', { ...SILENT, links }, nowMs)
   const links = (nowMs = 2_000) =>
-    (watch.report(members, nowMs).detail as RoomDetail).links.map(([a, b, path, rttMs, oneSided]) => ({
-      a,
-      b,
-      path,
-      rttMs,
-      oneSided,
-    }))
+    (watch.report(members, nowMs).detail as RoomDetail).links.map(
+      ([a, b, path, rttMs, oneSided]) => ({
+        a,
+        b,
+        path,
+        rttMs,
+        oneSided,
+      }),
+    )
   return { watch, members, says, links }
 }
 
@@ -50,8 +53,14 @@ describe('reports to the metrics service', () => {
     says(0, [link(1, true)])
     expect(watch.takeDue(2, EVERY_MS + 1)).toBe(false)
     says(1, [link(0, true)])
-    expect([watch.takeDue(2, EVERY_MS + 2), watch.takeDue(2, 2 * EVERY_MS + 1)]).toEqual([true, false])
-    expect([watch.takeDue(2, 2 * EVERY_MS + 2), watch.takeDue(0, 9 * EVERY_MS)]).toEqual([true, false])
+    expect([watch.takeDue(2, EVERY_MS + 2), watch.takeDue(2, 2 * EVERY_MS + 1)]).toEqual([
+      true,
+      false,
+    ])
+    expect([watch.takeDue(2, 2 * EVERY_MS + 2), watch.takeDue(0, 9 * EVERY_MS)]).toEqual([
+      true,
+      false,
+    ])
   })
 
   it("includes the room's counts once per interval, and when the room becomes empty", () => {
@@ -60,7 +69,11 @@ describe('reports to the metrics service', () => {
       watch.receive(nowMs, 'weur', { ...SILENT, delivered: 1 }, nowMs)
       return watch.report(present, nowMs).counts?.['delivered weur']
     }
-    expect([countsAt(EVERY_MS), countsAt(EVERY_MS + 1), countsAt(2 * EVERY_MS)]).toEqual([1, undefined, 2])
+    expect([countsAt(EVERY_MS), countsAt(EVERY_MS + 1), countsAt(2 * EVERY_MS)]).toEqual([
+      1,
+      undefined,
+      2,
+    ])
     expect(countsAt(2 * EVERY_MS + 1, [])).toBe(1)
     expect(watch.report([], 3 * EVERY_MS).gauges).toBeUndefined()
   })
@@ -124,7 +137,13 @@ describe('the status of peers', () => {
     lobby.says(1, [{ ...link(0, true, 20), loss: 1 }])
     lobby.says(2, [link(0, true, 900)])
     lobby.watch.receive(103, 'weur', { ...SILENT, delivered: 90, failed: 10 }, 1_000)
-    expect(statusesOf(lobby, 2_000)).toEqual(['healthy', 'degraded', 'degraded', 'degraded', 'unknown'])
+    expect(statusesOf(lobby, 2_000)).toEqual([
+      'healthy',
+      'degraded',
+      'degraded',
+      'degraded',
+      'unknown',
+    ])
     expect(statusesOf(lobby, 8 * EVERY_MS)).toEqual(Array(5).fill('unknown'))
   })
 
@@ -182,7 +201,8 @@ it('lists a UUID as the user id of every member, but bounds the size that long u
       members.map((each) => ({ ...each, userId })),
       0,
     ).detail as RoomDetail
-  const bytesWith = (userId?: string) => new TextEncoder().encode(JSON.stringify(detailWith(userId))).length
+  const bytesWith = (userId?: string) =>
+    new TextEncoder().encode(JSON.stringify(detailWith(userId))).length
   const userId = crypto.randomUUID()
   expect(detailWith(userId).members.at(-1)?.[4]).toEqual({ userId })
   expect(bytesWith('語'.repeat(160)) - bytesWith()).toBeLessThan(250_000)

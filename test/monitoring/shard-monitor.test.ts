@@ -12,7 +12,11 @@ const get: ShardRequest = { kind: 'get', key }
 const put: ShardRequest = { kind: 'put', record: valueRecord(key), owner: peerOf(1) }
 const nothing: ShardAnswer = { kind: 'nothing' }
 const stored: ShardAnswer = { kind: 'stored', expiresAtMs: 1, isNew: true }
-const refused = (reason: 'busy' | 'stale'): ShardAnswer => ({ kind: 'refused', reason, retryAfterMs: 1 })
+const refused = (reason: 'busy' | 'stale'): ShardAnswer => ({
+  kind: 'refused',
+  reason,
+  retryAfterMs: 1,
+})
 const moved: ShardAnswer = { kind: 'moved', prefix: '0101', version: 1, leaves: ['01010', '01011'] }
 
 describe('a shard', () => {
@@ -56,9 +60,18 @@ describe('a shard', () => {
         moved,
       ],
     )
-    const counts = { dhtGets: 5, dhtFound: 2, dhtPuts: 3, 'dhtRefused busy': 2, 'dhtRefused stale': 1 }
+    const counts = {
+      dhtGets: 5,
+      dhtFound: 2,
+      dhtPuts: 3,
+      'dhtRefused busy': 2,
+      'dhtRefused stale': 1,
+    }
     const gauges = { records: 1, bytes: 100, isSplit: false }
-    expect(watch.report(gauges, false)).toEqual({ gauges: { shards: 1, records: 1, bytes: 100 }, counts })
+    expect(watch.report(gauges, false)).toEqual({
+      gauges: { shards: 1, records: 1, bytes: 100 },
+      counts,
+    })
     // A replica holds the same records as the primary shard, so only its bytes are counted.
     expect(watch.report({ ...gauges, isSplit: true }, true)).toEqual({
       gauges: { splits: 1, records: 0, bytes: 100 },

@@ -1,5 +1,5 @@
-// Tests the statistics of a network's DHT shards: how they appear in /network/health, whether they survive eviction, and what happens to a
-// peer that floods a shard.
+// Tests the statistics of a network's DHT shards: how they appear in /network/health, whether they
+// survive eviction, and what happens to a peer that floods a shard.
 
 import { evictDurableObject } from 'cloudflare:test'
 import { describe, expect, it, vi } from 'vitest'
@@ -78,7 +78,9 @@ describe('DHT statistics', () => {
     const now = Date.now.bind(Date)
     const clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + READS_REPORTED_AFTER_MS)
     await askShard(network, prefix, get)
-    await eventually(async () => expect((await health(network)).dht).toMatchObject({ shards: 0, gets: 2 }))
+    await eventually(async () =>
+      expect((await health(network)).dht).toMatchObject({ shards: 0, gets: 2 }),
+    )
     clock.mockRestore()
   })
 })
@@ -91,7 +93,11 @@ describe('a peer that keeps writing to a shard above its quota', () => {
     const [prefix, peer] = ['0110', peerOf(`flooder of ${network}`)]
     for (let at = 0; at <= times; at += SHARD_CALL_REQUESTS_MAX) {
       const count = Math.min(SHARD_CALL_REQUESTS_MAX, times + 1 - at)
-      await askShard(network, prefix, ...Array.from({ length: count }, (_, i) => put(at + i, prefix, peer)))
+      await askShard(
+        network,
+        prefix,
+        ...Array.from({ length: count }, (_, i) => put(at + i, prefix, peer)),
+      )
     }
     return peer
   }

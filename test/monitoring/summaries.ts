@@ -4,12 +4,17 @@ import type { Metrics } from '../../protocol/core/edge/metrics.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import type { Path, RegionName, ReportedRoom } from '../../protocol/monitoring/topology.ts'
 
-/** Returns the id of a peer. Ids are evenly spread, as hashes are, and depend only on the number. */
+/**
+ * Returns the id of a peer. Ids are evenly spread, as hashes are, and depend only on the number.
+ */
 export function idOf(number: number): Uint8Array {
   const id = new Uint8Array(32)
   const view = new DataView(id.buffer)
   for (let at = 0; at < 32; at += 4)
-    view.setUint32(at, Math.imul(number * 32 + at + 1, 0x9e37_79b1) ^ Math.imul(number + at, 0x85eb_ca6b))
+    view.setUint32(
+      at,
+      Math.imul(number * 32 + at + 1, 0x9e37_79b1) ^ Math.imul(number + at, 0x85eb_ca6b),
+    )
   view.setUint32(28, number)
   return id
 }

@@ -7,7 +7,8 @@ import { findPeer, TOPOLOGY_LINKS_MAX, topologyOf } from '../../protocol/monitor
 import { idOf, summaryOf, type TestLink, type TestRoom } from './summaries.ts'
 
 const id = (number: number) => peerIdText(idOf(number))
-const topology = (rooms: readonly TestRoom[], limit: number) => topologyOf(() => rooms.map(summaryOf), limit)
+const topology = (rooms: readonly TestRoom[], limit: number) =>
+  topologyOf(() => rooms.map(summaryOf), limit)
 
 const ROOMS: readonly TestRoom[] = [
   { room: 'a', members: [1, 2], links: [[0, 1, { oneSided: true }]] },
@@ -29,7 +30,12 @@ describe('topology', () => {
     expect(rooms.map(({ name, members }) => `${name}${members}`)).toEqual(['a2', 'b3', 'c2'])
     expect(peers.find((peer) => peer.id === id(1))?.rooms).toEqual([0, 1, 2])
     expect(
-      new Set(links.map(({ a, b, ...link }) => ({ ends: new Set([peers[a]?.id, peers[b]?.id]), ...link }))),
+      new Set(
+        links.map(({ a, b, ...link }) => ({
+          ends: new Set([peers[a]?.id, peers[b]?.id]),
+          ...link,
+        })),
+      ),
     ).toEqual(
       new Set([
         { ends: new Set([id(1), id(2)]), path: 'relay', rttMs: 20 },

@@ -14,7 +14,10 @@ import { idOf, summaryOf, type TestLink } from './summaries.ts'
 
 const { SERVICE_OBJECTS } = env as unknown as ServiceEnv
 
-/** Returns a function that sends requests to an edge. `before` runs before each call of the metrics service. */
+/**
+ * Returns a function that sends requests to an edge. `before` runs before each call of the metrics
+ * service.
+ */
 function edgeWith(before: () => void) {
   const getByName = (name: string) => ({
     async run(method: string, args: readonly unknown[]) {
@@ -34,7 +37,12 @@ describe('without the admin token', () => {
       const text = JSON.stringify([await topology(network), await health(network)])
       for (const number of [1, 2]) expect(text).not.toContain(peerIdText(idOf(number)))
       expect(text).not.toContain('secret')
-      expect(await topology(network)).toMatchObject({ peers: [], rooms: [], links: [], restricted: true })
+      expect(await topology(network)).toMatchObject({
+        peers: [],
+        rooms: [],
+        links: [],
+        restricted: true,
+      })
       expect(await health(network)).toMatchObject({ peers: 2, rooms: 1 })
       const { peers, rooms, links } = await topology(network, '', asAdmin)
       expect([peers.length, rooms[0]?.name, links.length]).toEqual([2, 'our secret room', 1])
@@ -42,7 +50,11 @@ describe('without the admin token', () => {
       expect((await fetchEdge(path)).body.error.code).toBe('admin-missing')
       expect((await fetchEdge(path, asAdmin)).status).toBe(200)
       const wrong = { headers: { Authorization: `Bearer ${'B'.repeat(43)}` } }
-      for (const each of [path, `/network/topology?network=${network}`, `/network/events?network=${network}`])
+      for (const each of [
+        path,
+        `/network/topology?network=${network}`,
+        `/network/events?network=${network}`,
+      ])
         expect((await fetchEdge(each, wrong)).body.error.code).toBe('admin-wrong')
     })
   })
@@ -55,7 +67,9 @@ describe('without the admin token', () => {
           peers: [{ id: peerIdText(idOf(1)) }],
           rooms: [{ name: 'lobby' }],
         })
-        expect((await fetchEdge(`/network/peer/${peerIdText(idOf(1))}?network=open`)).status).toBe(200)
+        expect((await fetchEdge(`/network/peer/${peerIdText(idOf(1))}?network=open`)).status).toBe(
+          200,
+        )
       },
       { NETWORK_VIEW: 'open' },
     )
@@ -66,7 +80,8 @@ describe('the topology of a large network', () => {
   it('limits the response size, and responds within 10 s for 1,000 peers', async () => {
     await watched(async () => {
       const network = 'large'
-      // A thousand peers in ten rooms, each linked to the next 12 peers. An additional room contains all of them.
+      // A thousand peers in ten rooms, each linked to the next 12 peers. An additional room
+      // contains all of them.
       const members = Array.from({ length: 100 }, (_, at) => at)
       const links = members.flatMap((a): TestLink[] =>
         Array.from({ length: 12 }, (_, next): TestLink => {
@@ -87,10 +102,19 @@ describe('the topology of a large network', () => {
       const text = await response.text()
       const tookMs = performance.now() - fromMs
       const { peers, links: shown, rooms: named, truncated } = JSON.parse(text)
-      expect([peers.length, shown.length, named.length, truncated]).toEqual([1_000, 12_000, 11, false])
+      expect([peers.length, shown.length, named.length, truncated]).toEqual([
+        1_000,
+        12_000,
+        11,
+        false,
+      ])
       expect(text.length).toBeLessThan(1_000_000)
       expect(tookMs).toBeLessThan(10_000)
-      expect(await health(network)).toMatchObject({ peers: 1_000, rooms: 11, links: { direct: 12_000 } })
+      expect(await health(network)).toMatchObject({
+        peers: 1_000,
+        rooms: 11,
+        links: { direct: 12_000 },
+      })
       const less = await topology(network, '&limit=50', asAdmin)
       expect([less.peers.length, less.truncated]).toEqual([50, true])
       expect(less.links.every(({ a, b }) => a < 50 && b < 50)).toBe(true)
@@ -147,7 +171,8 @@ class Events {
       const block = this.#text.slice(0, Math.max(0, end))
       if (end >= 0) this.#text = this.#text.slice(end + 2)
       for (const [, each = ''] of block.matchAll(/^event: (.*)$/gm)) this.names.add(each)
-      if (block.includes(`event: ${name}\n`)) return JSON.parse(/^data: (.*)$/m.exec(block)?.[1] ?? '')
+      if (block.includes(`event: ${name}\n`))
+        return JSON.parse(/^data: (.*)$/m.exec(block)?.[1] ?? '')
       if (end >= 0) continue
       const { value, done } = await this.#reader.read()
       if (done) throw new Error(`the stream ended before a ${name} event arrived`)
@@ -166,7 +191,10 @@ describe('GET /network/events', () => {
       async () => {
         const network = 'events'
         await tell(network, summaryOf({ room: 'lobby', members: [1], regions: ['weur'] }))
-        const response = await fetchDescribed(`${ORIGIN}/network/events?network=${network}`, asAdmin)
+        const response = await fetchDescribed(
+          `${ORIGIN}/network/events?network=${network}`,
+          asAdmin,
+        )
         expect(response.headers.get('Content-Type')).toMatch(/^text\/event-stream/)
         expect(response.headers.get('Cache-Control')).toBe('no-store')
         const events = new Events(response.body as ReadableStream<Uint8Array>)
@@ -180,14 +208,20 @@ describe('GET /network/events', () => {
           counts: { 'refused flooding': 3 },
         })
         await tell(network, more)
-        expect(await events.next('peer-joined')).toEqual({ id: peerIdText(idOf(2)), region: 'apac' })
+        expect(await events.next('peer-joined')).toEqual({
+          id: peerIdText(idOf(2)),
+          region: 'apac',
+        })
         expect(await events.next('refusals')).toEqual({ flooding: 3 })
         await fetchEdge('/network/blacklist', {
           method: 'POST',
           headers: { ...asAdmin.headers, 'Content-Type': 'application/json' },
           body: JSON.stringify({ network, id: peerIdText(idOf(2)), reason: 'admin' }),
         })
-        expect(await events.next('blacklisted')).toMatchObject({ id: peerIdText(idOf(2)), source: 'admin' })
+        expect(await events.next('blacklisted')).toMatchObject({
+          id: peerIdText(idOf(2)),
+          source: 'admin',
+        })
         await tell(network, summaryOf({ room: 'annex' }))
         expect(await events.next('peer-left')).toMatchObject({ id: peerIdText(idOf(2)) })
         await events.cancel()
@@ -265,6 +299,8 @@ it('rejects anything but the exact admin token', async () => {
   await watched(async () => {
     const path = `/network/peer/${peerIdText(idOf(1))}`
     for (const token of [ADMIN_TOKEN.slice(1), `${ADMIN_TOKEN}A`, ''])
-      expect((await fetchEdge(path, { headers: { Authorization: `Bearer ${token}` } })).status).not.toBe(200)
+      expect(
+        (await fetchEdge(path, { headers: { Authorization: `Bearer ${token}` } })).status,
+      ).not.toBe(200)
   })
 })

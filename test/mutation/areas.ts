@@ -1,4 +1,5 @@
-// Lists the code that is mutated, and the tests that must notice. Those tests run in one process, without workerd or a browser.
+// Lists the code that is mutated, and the tests that must notice. Those tests run in one process,
+// without workerd or a browser.
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -9,7 +10,10 @@ export interface Area {
   readonly mutate: readonly string[]
   /** Glob patterns. Put the fastest and most sensitive tests first. */
   readonly tests: readonly string[]
-  /** Parts of the titles of tests that are left out because they take long. A survivor has to pass every test that reaches it. */
+  /**
+   * Parts of the titles of tests that are left out because they take long. A survivor has to pass
+   * every test that reaches it.
+   */
   readonly skip?: readonly string[]
 }
 
@@ -109,7 +113,9 @@ export const AREAS: Readonly<Record<string, Area>> = {
   },
   mail: {
     mutate: within('protocol/mail/crypto', 'ratchet.ts', 'decryption.ts', 'initial-message.ts'),
-    tests: ['test/mail/crypto/{golden,erasure,ratchet,decryption,messages,attacks,forgeries}.test.ts'],
+    tests: [
+      'test/mail/crypto/{golden,erasure,ratchet,decryption,messages,attacks,forgeries}.test.ts',
+    ],
     skip: [
       'arbitrary',
       'cannot fill the list',
@@ -130,7 +136,10 @@ export const AREAS: Readonly<Record<string, Area>> = {
   },
 }
 
-/** Converts an entry of `Area.mutate` to Stryker's syntax. A function ends at the first closing brace with its own indentation. */
+/**
+ * Converts an entry of `Area.mutate` to Stryker's syntax. A function ends at the first closing
+ * brace with its own indentation.
+ */
 export function rangesOf(entry: string): string[] {
   const [path = '', ...names] = entry.split(' ')
   const source = readFileSync(join(root, path), 'utf8')

@@ -1,4 +1,5 @@
-// `npm run test:long -- mutation [AREA]` tests the tests of the cryptographic and access-control code with Stryker. See README.md.
+// `npm run test:long -- mutation [AREA]` tests the tests of the cryptographic and access-control
+// code with Stryker. See README.md.
 
 import { spawnSync } from 'node:child_process'
 import { existsSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -38,7 +39,8 @@ function configOf({ mutate, tests, skip = [] }: Area, folder: string) {
     reporters: ['json', 'html', process.stdout.isTTY ? 'progress' : 'progress-append-only'],
     jsonReporter: { fileName: join(folder, 'report.json') },
     htmlReporter: { fileName: join(folder, 'report.html') },
-    // Stryker mutates a copy of the sources. The copy finds the repository's node_modules above it, and Node runs it without type checks.
+    // Stryker mutates a copy of the sources. The copy finds the repository's node_modules above it,
+    // and Node runs it without type checks.
     tempDirName: join(folder, 'sandbox'),
     ignorePatterns: ['/*', '!/client', '!/protocol', '!/workers', '!/test', '!/package.json'],
     symlinkNodeModules: false,
@@ -49,7 +51,10 @@ function configOf({ mutate, tests, skip = [] }: Area, folder: string) {
   }
 }
 
-/** Stryker would also reuse timeouts, and the survivors of tests whose helpers have changed. We let it reuse only the kills. */
+/**
+ * Stryker would also reuse timeouts, and the survivors of tests whose helpers have changed. We let
+ * it reuse only the kills.
+ */
 function keepOnlyKills(path: string): void {
   if (!existsSync(path)) return
   const report: Report = JSON.parse(readFileSync(path, 'utf8'))
@@ -58,7 +63,10 @@ function keepOnlyKills(path: string): void {
   writeFileSync(path, JSON.stringify(report))
 }
 
-/** Only a failed test is a kill. Stryker also counts a timeout as one, but a busy machine can cause that. */
+/**
+ * Only a failed test is a kill. Stryker also counts a timeout as one, but a busy machine can cause
+ * that.
+ */
 function judge(name: string, { files }: Report) {
   const unused = readExplained(name)
   const faults: string[] = []
@@ -73,7 +81,9 @@ function judge(name: string, { files }: Report) {
       else faults.push(`${file}:${each.location.start.line} (${each.status}) ${mutant}`)
     }
   for (const { file, mutant } of unused)
-    faults.push(`survivors/${name}.md explains a mutant of ${file} that is killed or gone: ${mutant}`)
+    faults.push(
+      `survivors/${name}.md explains a mutant of ${file} that is killed or gone: ${mutant}`,
+    )
   return { faults, counts }
 }
 
@@ -87,7 +97,10 @@ function testArea(name: string, area: Area): LongRunResult {
   const args = [strykerCommand(), 'run', join(folder, 'stryker.json')]
   const { status } = spawnSync(process.execPath, args, { cwd: root, stdio: 'inherit' })
   if (status !== 0) return { faults: ['Stryker failed. Its output is above.'], counts: {} }
-  const { faults, counts } = judge(name, JSON.parse(readFileSync(join(folder, 'report.json'), 'utf8')))
+  const { faults, counts } = judge(
+    name,
+    JSON.parse(readFileSync(join(folder, 'report.json'), 'utf8')),
+  )
   return { faults, counts: { ...counts, report: config.htmlReporter.fileName } }
 }
 

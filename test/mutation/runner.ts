@@ -1,9 +1,10 @@
-// The test runner that Stryker uses. Stryker's own runner for vitest starts a worker and imports the test files again for each mutant,
-// which takes far longer than the test that kills it. This one keeps the tests loaded, tries the likeliest killers first, and stops at the
-// first failure.
+// The test runner that Stryker uses. Stryker's own runner for vitest starts a worker and imports
+// the test files again for each mutant, which takes far longer than the test that kills it. This
+// one keeps the tests loaded, tries the likeliest killers first, and stops at the first failure.
 //
-// Because mutants share a process, one of them could damage a fixture and make a test fail for the next. A failure therefore counts only if
-// the same test then passes without the mutant. Otherwise the runner throws, and Stryker retries the mutant in a new process.
+// Because mutants share a process, one of them could damage a fixture and make a test fail for the
+// next. A failure therefore counts only if the same test then passes without the mutant. Otherwise
+// the runner throws, and Stryker retries the mutant in a new process.
 
 import { enableCompileCache, registerHooks } from 'node:module'
 import { resolve } from 'node:path'
@@ -11,25 +12,40 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import { pathToFileURL } from 'node:url'
 import type { Test } from './test-api.ts'
 
-/** The global object through which Stryker's instrumented code selects a mutant and reports coverage. */
+/**
+ * The global object through which Stryker's instrumented code selects a mutant and reports
+ * coverage.
+ */
 interface Instrumentation {
   activeMutant?: string | undefined
   currentTestId?: string | undefined
   hitCount?: number
-  /** Instrumented code throws when a mutant has run this often, which ends an endless loop regardless of the machine's load. */
+  /**
+   * Instrumented code throws when a mutant has run this often, which ends an endless loop
+   * regardless of the machine's load.
+   */
   hitLimit?: number | undefined
-  mutantCoverage?: { static: Record<string, number>; perTest: Record<string, Record<string, number>> }
+  mutantCoverage?: {
+    static: Record<string, number>
+    perTest: Record<string, Record<string, number>>
+  }
 }
 
 interface MutantRun {
   readonly activeMutant: { readonly id: string }
-  /** The tests that reach the mutant. Undefined if it runs only while a module loads, in which case Stryker provides a new process. */
+  /**
+   * The tests that reach the mutant. Undefined if it runs only while a module loads, in which case
+   * Stryker provides a new process.
+   */
   readonly testFilter?: readonly string[]
   readonly hitLimit?: number
 }
 
 const API = import.meta.resolve('./test-api.ts')
-/** Stryker tests mutants in source order, so the tests that killed the last few mutants are likely to kill the next. */
+/**
+ * Stryker tests mutants in source order, so the tests that killed the last few mutants are likely
+ * to kill the next.
+ */
 const RECENT_KILLERS_MAX = 3
 /** The number of cases of a property test that does not set its own `numRuns`. */
 const PROPERTY_RUNS = 25
@@ -69,7 +85,10 @@ export class Runner {
     fc.configureGlobal({ seed: 1, numRuns: PROPERTY_RUNS, endOnFailure: true })
   }
 
-  /** Runs all tests without a mutant. They run backwards, so that a test which depends on an earlier one fails here. */
+  /**
+   * Runs all tests without a mutant. They run backwards, so that a test which depends on an earlier
+   * one fails here.
+   */
   async dryRun() {
     const tests: object[] = []
     for (const file of this.#files)
@@ -81,7 +100,8 @@ export class Runner {
         const timeSpentMs = this.#durationsMs.get(id)
         tests.push({ id, name: id, fileName: resolve(file), status, failureMessage, timeSpentMs })
       }
-    // Stryker would start a new process for each mutant that ran while a file loaded. That is needed only if no test reaches the mutant.
+    // Stryker would start a new process for each mutant that ran while a file loaded. That is
+    // needed only if no test reaches the mutant.
     const { mutantCoverage } = this.#state
     for (const hits of Object.values(mutantCoverage?.perTest ?? {}))
       for (const mutant of Object.keys(hits)) delete mutantCoverage?.static[mutant]
@@ -92,12 +112,14 @@ export class Runner {
     if (this.#health === 'damaged') throw new Error('The previous mutant damaged this process.')
     const isNew = this.#health === 'new'
     this.#health = 'used'
-    // Stryker allows 100 times the usual count, to leave room for shrinking a property's counterexample. We do not shrink.
+    // Stryker allows 100 times the usual count, to leave room for shrinking a property's
+    // counterexample. We do not shrink.
     this.#state.hitLimit = hitLimit && Math.max(hitLimit / 10, 10_000)
     if (testFilter === undefined) return this.#runStatic(activeMutant.id)
     for (const id of this.#inOrder(testFilter)) {
       await this.#testsIn(fileOf(id))
-      if (isNew && (await this.#failureOf(id)) !== undefined) throw new Error(`${id} fails without a mutant.`)
+      if (isNew && (await this.#failureOf(id)) !== undefined)
+        throw new Error(`${id} fails without a mutant.`)
       this.#state.activeMutant = activeMutant.id
       const failure = await this.#failureOf(id)
       this.#state.activeMutant = undefined
@@ -141,7 +163,8 @@ export class Runner {
     const loaded = (await collect(href)).filter(
       ({ title }) => !this.#skip.some((part) => title.includes(part)),
     )
-    // Golden tests compute their transcripts while they load, so each such file is one test that loads the file again.
+    // Golden tests compute their transcripts while they load, so each such file is one test that
+    // loads the file again.
     const reload = async () => {
       for (const test of await collect(`${href}?${this.#reloads++}`)) await test.run()
     }
@@ -154,7 +177,10 @@ export class Runner {
     return tests
   }
 
-  /** Runs one test, and returns undefined if it passes. As in vitest, an unhandled rejection is a failure. */
+  /**
+   * Runs one test, and returns undefined if it passes. As in vitest, an unhandled rejection is a
+   * failure.
+   */
   async #failureOf(id: string): Promise<string | undefined> {
     const test = (await this.#testsIn(fileOf(id))).get(id)
     if (test === undefined) throw new Error(`There is no test "${id}". Its title may be random.`)

@@ -1,4 +1,5 @@
-// Names mutants by their source text, and reads the explanations of those that survive. README.md describes the format.
+// Names mutants by their source text, and reads the explanations of those that survive. README.md
+// describes the format.
 
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -23,7 +24,10 @@ function shortened(code: string): string {
 }
 
 /** Returns the mutant's line with the change marked in it, such as `if (⟦a < b → true⟧) return`. */
-export function describeMutant(source: string, { location: { start, end }, replacement }: Mutant): string {
+export function describeMutant(
+  source: string,
+  { location: { start, end }, replacement }: Mutant,
+): string {
   const lines = source.split('\n').slice(start.line - 1, end.line)
   const text = lines.join('\n')
   const endAt = text.length - lines.at(-1)!.length + end.column - 1
@@ -36,7 +40,10 @@ export interface Explained {
   readonly mutant: string
 }
 
-/** Reads an area's file in `survivors/`, in which a heading names a source file, and a paragraph explains the mutants that are indented below it. */
+/**
+ * Reads an area's file in `survivors/`, in which a heading names a source file, and a paragraph
+ * explains the mutants that are indented below it.
+ */
 export function readExplained(area: string): Explained[] {
   const path = join(import.meta.dirname, 'survivors', `${area}.md`)
   if (!existsSync(path)) return []

@@ -1,5 +1,6 @@
-// Stands in for the `vitest` module during a mutation run. It only collects the tests, so that runner.ts can run any one of them
-// repeatedly without loading its file again. Assertions and mocks are vitest's own.
+// Stands in for the `vitest` module during a mutation run. It only collects the tests, so that
+// runner.ts can run any one of them repeatedly without loading its file again. Assertions and mocks
+// are vitest's own.
 
 import { format } from 'node:util'
 import { chai, expect } from 'vitest'
@@ -12,7 +13,8 @@ const sortedKeys = (_key: string, value: unknown) =>
     : value
 const withoutLayout = (text: string) => text.replace(/[\s,]/g, '')
 
-// Vitest's own matcher needs its test runner. The golden tests take snapshots of plain data, which vitest prints like JSON.
+// Vitest's own matcher needs its test runner. The golden tests take snapshots of plain data, which
+// vitest prints like JSON.
 chai.Assertion.addMethod('toMatchInlineSnapshot', function (snapshot: string) {
   expect(withoutLayout(JSON.stringify(this._obj, sortedKeys))).toBe(withoutLayout(snapshot))
 })
@@ -48,7 +50,10 @@ const suiteOf = (kind: Suite['kind'], title: string, body: Body): Suite => ({
 let current: Suite
 let cleanups: Body[] = []
 
-/** Builds `describe` or `it`. Both take a title, a function, and optionally options before the function or a timeout after it. */
+/**
+ * Builds `describe` or `it`. Both take a title, a function, and optionally options before the
+ * function or a timeout after it.
+ */
 function declaration(kind: Suite['kind']) {
   const declare = (title: string, rest: unknown[], row: unknown[] = []) => {
     const body = rest.find((each) => typeof each === 'function') as Body

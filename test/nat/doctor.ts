@@ -1,5 +1,5 @@
-// Opens the diagnostics page (the doctor) behind each type of NAT, and prints a table of the results. Fails if the page reports the wrong
-// type of NAT.
+// Opens the diagnostics page (the doctor) behind each type of NAT, and prints a table of the
+// results. Fails if the page reports the wrong type of NAT.
 
 import { edge, type Lab } from './lab.ts'
 import { TYPES } from './pairs.ts'

@@ -1,5 +1,6 @@
-// Breaks network paths while messages are flowing, and prints how long delivery was interrupted. Fails if an interruption exceeds the limit
-// for its scenario, or if a message is lost, duplicated or reordered.
+// Breaks network paths while messages are flowing, and prints how long delivery was interrupted.
+// Fails if an interruption exceeds the limit for its scenario, or if a message is lost, duplicated
+// or reordered.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Page } from 'playwright-core'
@@ -18,14 +19,21 @@ const SCENARIOS: readonly Scenario[] = [
   { event: 'path between the peers cut', steps: ['cut a b'], silenceMs: 1_000 },
   { event: "one side's UDP blocked", steps: ['cut a udp'], silenceMs: 1_000 },
   { event: 'NAT forgets its mappings', steps: ['flush a'], silenceMs: 1_000 },
-  { event: 'path cut for 15 s, then back', steps: ['cut a b', 15, 'restore', 12], silenceMs: 1_000 },
+  {
+    event: 'path cut for 15 s, then back',
+    steps: ['cut a b', 15, 'restore', 12],
+    silenceMs: 1_000,
+  },
   { event: 'edge out of reach for 15 s', steps: ['cut a web', 15, 'restore'], silenceMs: 1_000 },
   { event: 'client moves to another NAT', steps: ['move alice elsewhere'], silenceMs: 3_000 },
   { event: 'line dead for 3 s', steps: ['cut a', 3, 'restore'], silenceMs: 6_000 },
 ]
 const BEAT_MS = 50
 
-/** Makes Alice send continuously. Returns how many messages Bob received, the longest gap between them, and the path of the last one. */
+/**
+ * Makes Alice send continuously. Returns how many messages Bob received, the longest gap between
+ * them, and the path of the last one.
+ */
 async function speak(alice: Page, bob: Page, to: string, during: () => Promise<void>) {
   await alice.evaluate(
     ([to, beatMs]) => {
@@ -51,7 +59,9 @@ async function speak(alice: Page, bob: Page, to: string, during: () => Promise<v
   await during()
   await sleep(5_000)
   const said = await alice.evaluate(() => (here as unknown as { stop(): number }).stop())
-  await bob.waitForFunction((said) => here.heard.length >= said, said, { timeout: 60_000 }).catch(() => {})
+  await bob
+    .waitForFunction((said) => here.heard.length >= said, said, { timeout: 60_000 })
+    .catch(() => {})
   return bob.evaluate((said) => {
     const { heard, fromMs } = here as typeof here & { fromMs: number }
     let silenceMs = 0
@@ -60,7 +70,13 @@ async function speak(alice: Page, bob: Page, to: string, during: () => Promise<v
       silenceMs = Math.max(silenceMs, gap)
     }
     const right = heard.length === said && heard.every(({ text }, i) => text === String(i))
-    return { said, heard: heard.length, right, silenceMs: Math.round(silenceMs), via: heard.at(-1)?.via }
+    return {
+      said,
+      heard: heard.length,
+      right,
+      silenceMs: Math.round(silenceMs),
+      via: heard.at(-1)?.via,
+    }
   }, said)
 }
 
@@ -82,7 +98,8 @@ export async function failover(lab: Lab, print: (line: string) => void): Promise
       await enter(alice, event)
       const to = await enter(bob, event)
       await alice.waitForFunction(
-        (id) => here.waypost.status().links.some((link) => link.peer === id && link.via === 'direct'),
+        (id) =>
+          here.waypost.status().links.some((link) => link.peer === id && link.via === 'direct'),
         to,
         { timeout: 30_000 },
       )
@@ -92,7 +109,9 @@ export async function failover(lab: Lab, print: (line: string) => void): Promise
           else await natlab(...step.split(' '))
         }
       })
-      print(`| ${event} | ${result.silenceMs} ms | ${result.heard} of ${result.said} | ${result.via} |`)
+      print(
+        `| ${event} | ${result.silenceMs} ms | ${result.heard} of ${result.said} | ${result.via} |`,
+      )
       if (!result.right) problems.push(`${event}: messages were lost, duplicated or reordered`)
       if (result.silenceMs > silenceMs)
         problems.push(`${event}: delivery was interrupted for ${result.silenceMs} ms`)

@@ -1,5 +1,5 @@
-// Runs real browsers behind emulated NATs, with an edge that they can all reach. The emulator is in the folder `emulator`, and README.md
-// lists what it needs.
+// Runs real browsers behind emulated NATs, with an edge that they can all reach. The emulator is in
+// the folder `emulator`, and README.md lists what it needs.
 
 import { type ChildProcess, execFile, spawn, spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -49,16 +49,21 @@ const PACKAGES = {
   python3: 'python3',
 }
 
-/** Tries the kernel features that the emulator uses, in a namespace that disappears when the command ends. */
+/**
+ * Tries the kernel features that the emulator uses, in a namespace that disappears when the command
+ * ends.
+ */
 const KERNEL_CHECK = `ip link add veth0 type veth peer name veth1 && ip link add br0 type bridge &&
   nft 'table ip check { chain out { type nat hook postrouting priority 100; masquerade; }; }'`
 
-export const isInstalled = (program: string) => spawnSync('sh', ['-c', `command -v ${program}`]).status === 0
+export const isInstalled = (program: string) =>
+  spawnSync('sh', ['-c', `command -v ${program}`]).status === 0
 
 /** Describes what this machine lacks, or resolves to undefined if the lab can run. */
 export async function missing(): Promise<string | undefined> {
   if (process.platform !== 'linux') return 'the NAT emulator needs Linux'
-  if (process.getuid?.() !== 0) return 'the NAT emulator needs root, because it creates network namespaces'
+  if (process.getuid?.() !== 0)
+    return 'the NAT emulator needs root, because it creates network namespaces'
   const absent = Object.entries(PACKAGES).filter(([program]) => !isInstalled(program))
   if (absent.length > 0)
     return (
@@ -68,11 +73,15 @@ export async function missing(): Promise<string | undefined> {
   const { status, stderr, error } = spawnSync('unshare', ['--net', 'sh', '-c', KERNEL_CHECK])
   if (status !== 0)
     return `the NAT emulator needs network namespaces, veth, bridges and nftables NAT, which a container has only if it is privileged: ${String(error ?? stderr).trim()}`
-  if ((await findBrowser()) === undefined) return 'the NAT runs need Chromium, which `npm test` installs'
+  if ((await findBrowser()) === undefined)
+    return 'the NAT runs need Chromium, which `npm test` installs'
   return undefined
 }
 
-/** Returns the command prefix that runs a program in the network namespace of a client, a NAT (`NAME-gw`) or the server (`srv`). */
+/**
+ * Returns the command prefix that runs a program in the network namespace of a client, a NAT
+ * (`NAME-gw`) or the server (`srv`).
+ */
 export const within = (name: string) => [NATLAB, 'exec', name]
 
 /** Runs a command of the emulator, and resolves to its output. */
@@ -86,7 +95,10 @@ export class Lab {
   readonly #children: ChildProcess[] = []
   readonly #contexts = new Set<BrowserContext>()
 
-  /** Each entry of `nats` has the form name=type, and creates a NAT with a client behind it. `vars` are additional edge settings. */
+  /**
+   * Each entry of `nats` has the form name=type, and creates a NAT with a client behind it. `vars`
+   * are additional edge settings.
+   */
   static async up(nats: readonly string[], vars: Readonly<Record<string, string>>): Promise<Lab> {
     await natlab('up', ...nats)
     const lab = new Lab()
@@ -112,7 +124,10 @@ export class Lab {
     if (pid !== undefined) end(pid)
   }
 
-  /** Opens a page in a separate browser inside the client's network, with the SDK in the global `sdk`. */
+  /**
+   * Opens a page in a separate browser inside the client's network, with the SDK in the global
+   * `sdk`.
+   */
   async page(client: string): Promise<Page> {
     const profile = mkdtempSync(join(this.#folder, 'profile-'))
     const context = await chromium.launchPersistentContext(profile, {
@@ -148,13 +163,16 @@ export class Lab {
   async #serve(settings: Readonly<Record<string, string>>): Promise<void> {
     writeFileSync(join(this.#folder, 'sdk.js'), await pageSdk())
     this.#inServer(process.execPath, '-e', PAGE_SERVER, this.#folder, '8788')
-    const vars = Object.entries({ FEATURES: '*', NETWORKS: '*', ...settings }).flatMap(([name, value]) => [
-      '--var',
-      `${name}:${value}`,
-    ])
+    const vars = Object.entries({ FEATURES: '*', NETWORKS: '*', ...settings }).flatMap(
+      ([name, value]) => ['--var', `${name}:${value}`],
+    )
     const wrangler = join(root, 'node_modules', 'wrangler', 'bin', 'wrangler.js')
     const flags = ['--local', '--ip', SERVER, '--port', '8787', '--inspector-port', '0']
-    const state = ['--persist-to', join(this.#folder, 'edge'), '--show-interactive-dev-session=false']
+    const state = [
+      '--persist-to',
+      join(this.#folder, 'edge'),
+      '--show-interactive-dev-session=false',
+    ]
     this.#inServer(process.execPath, wrangler, 'dev', ...flags, ...state, ...vars)
     const untilMs = Date.now() + EDGE_START_MS_MAX
     const probe = `fetch('${EDGE}/health').then((r) => process.exit(r.ok ? 0 : 1), () => process.exit(1))`

@@ -1,6 +1,7 @@
-// Connects every pair of NAT types, and prints how quickly the two clients exchange messages and over which path. There is no TURN server,
-// so the edge's relay is used whenever ICE fails. The run fails if a pair cannot communicate, uses the relay although ICE could connect it,
-// or attempts a direct connection that it should have skipped.
+// Connects every pair of NAT types, and prints how quickly the two clients exchange messages and
+// over which path. There is no TURN server, so the edge's relay is used whenever ICE fails. The run
+// fails if a pair cannot communicate, uses the relay although ICE could connect it, or attempts a
+// direct connection that it should have skipped.
 
 import type { Page } from 'playwright-core'
 import type { Room, Waypost } from '../../client/index.ts'
@@ -34,16 +35,20 @@ declare global {
   }
 }
 
-/** Time limit for finding a direct path or skipping the attempt. An attempt that is not skipped takes longer than this to fail. */
+/**
+ * Time limit for finding a direct path or skipping the attempt. An attempt that is not skipped
+ * takes longer than this to fail.
+ */
 const VERDICT_WITHIN_MS = 14_000
 
 /**
- * Returns whether STUN is enough for a direct connection. Neither side may block UDP, and one side must be able to predict the other's
- * port.
+ * Returns whether STUN is enough for a direct connection. Neither side may block UDP, and one side
+ * must be able to predict the other's port.
  */
 export function canBeDirect(a: Type, b: Type): boolean {
   if (a === 'udp-blocked' || b === 'udp-blocked') return false
-  const hard = (x: Type, y: Type) => x === 'symmetric' && (y === 'symmetric' || y === 'port-restricted')
+  const hard = (x: Type, y: Type) =>
+    x === 'symmetric' && (y === 'symmetric' || y === 'port-restricted')
   return !hard(a, b) && !hard(b, a)
 }
 
@@ -75,7 +80,10 @@ function relayReason(a: Type, b: Type): string | undefined {
   return a === 'symmetric' && b === 'symmetric' ? 'symmetric-nats' : undefined
 }
 
-/** Resolves to `direct`, to the reason for using the relay, or to undefined if the attempt is still in progress. */
+/**
+ * Resolves to `direct`, to the reason for using the relay, or to undefined if the attempt is still
+ * in progress.
+ */
 function verdictOf(page: Page, timeout: number): Promise<string | undefined> {
   const verdict = () => {
     const [link] = here.waypost.status().links
@@ -99,8 +107,8 @@ async function meet(a: Page, b: Page, room: string, waitMs = VERDICT_WITHIN_MS):
 }
 
 /**
- * Joins a new client from the second page. Resolves to the number of offers and answers that the pages accepted, each of which starts ICE
- * checks.
+ * Joins a new client from the second page. Resolves to the number of offers and answers that the
+ * pages accepted, each of which starts ICE checks.
  */
 async function checksWithNewcomer(a: Page, b: Page, room: string): Promise<number> {
   await b.evaluate(() => here.waypost.close())
@@ -114,24 +122,38 @@ async function checksWithNewcomer(a: Page, b: Page, room: string): Promise<numbe
 function countAcceptedDescriptions(): void {
   const { setRemoteDescription } = RTCPeerConnection.prototype
   const counts = Object.assign(globalThis, { accepted: 0 })
-  RTCPeerConnection.prototype.setRemoteDescription = function (this: RTCPeerConnection, ...args: unknown[]) {
+  RTCPeerConnection.prototype.setRemoteDescription = function (
+    this: RTCPeerConnection,
+    ...args: unknown[]
+  ) {
     counts.accepted++
     return Reflect.apply(setRemoteDescription, this, args)
   }
 }
 
 /** Returns this pair's table cell and any failures. */
-async function checkPair(a: Page, b: Page, typeA: Type, typeB: Type): Promise<[string, problem?: string]> {
+async function checkPair(
+  a: Page,
+  b: Page,
+  typeA: Type,
+  typeB: Type,
+): Promise<[string, problem?: string]> {
   const room = `${typeA}-${typeB}`
   const expected = canBeDirect(typeA, typeB) ? 'direct' : relayReason(typeA, typeB)
-  const { talksAfterMs, verdict, verdictAfterMs } = await meet(a, b, room, expected ? undefined : 5_000)
+  const { talksAfterMs, verdict, verdictAfterMs } = await meet(
+    a,
+    b,
+    room,
+    expected ? undefined : 5_000,
+  )
   const cell = `${talksAfterMs} ms; ${verdict === undefined ? 'tries' : `${verdict} ${verdictAfterMs} ms`}`
   if (verdict !== expected) return [cell, `ended as ${verdict}, not as ${expected}`]
   const nat = await (await a.waitForFunction(() => here.waypost.status().nat)).jsonValue()
   // A browser hides its own address from the page, so having no NAT can look like a cone NAT.
   if (nat !== DETECTED_AS[typeA] && !(typeA === 'public' && nat === 'cone'))
     return [cell, `detected the first NAT as ${nat}`]
-  // A client that knows that its UDP is blocked can refuse an offer without knowing anything about the peer.
+  // A client that knows that its UDP is blocked can refuse an offer without knowing anything about
+  // the peer.
   if (typeA === 'udp-blocked') {
     if ((await checksWithNewcomer(a, b, room)) > 0)
       return [cell, 'attempted a direct connection to a new peer although UDP is blocked']
@@ -169,7 +191,10 @@ export async function pairs(lab: Lab, print: (line: string) => void): Promise<st
   return problems
 }
 
-/** Two clients on the same LAN must connect directly, even if one of them knows that its NAT blocks connections from outside. */
+/**
+ * Two clients on the same LAN must connect directly, even if one of them knows that its NAT blocks
+ * connections from outside.
+ */
 export async function neighbours(lab: Lab, print: (line: string) => void): Promise<string[]> {
   const problems: string[] = []
   for (const type of ['symmetric', 'udp-blocked'] as const) {

@@ -1,4 +1,5 @@
-// The entry point of an agent, which is a child Node process that runs these functions at its parent's request. See agent.ts.
+// The entry point of an agent, which is a child Node process that runs these functions at its
+// parent's request. See agent.ts.
 
 import { createSocket } from 'node:dgram'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -25,7 +26,8 @@ function counter(bytes: number): (length: number) => void {
 }
 
 async function poll<Value>(read: () => Value, timeoutMs: number): Promise<Value> {
-  for (const endMs = performance.now() + timeoutMs; !read() && performance.now() < endMs; ) await sleep(10)
+  for (const endMs = performance.now() + timeoutMs; !read() && performance.now() < endMs; )
+    await sleep(10)
   return read()
 }
 
@@ -37,10 +39,14 @@ export const calls = {
     waypost.channel('chat').on('message', () => {})
     return waypost.id
   },
-  join: async (room: string) => void (await waypost.join(room)).channel('chat').on('message', () => {}),
+  join: async (room: string) =>
+    void (await waypost.join(room)).channel('chat').on('message', () => {}),
   say: async (to: string, room?: string) =>
     (await (room ? await waypost.join(room) : waypost).channel('chat').send('hello', { to })).via,
-  /** Resolves to the link's transport as soon as the link is direct, or to `relay` after the timeout. */
+  /**
+   * Resolves to the link's transport as soon as the link is direct, or to `relay` after the
+   * timeout.
+   */
   async transport(timeoutMs: number) {
     const isDirect = await poll(() => waypost.status().links[0]?.via === 'direct', timeoutMs)
     return (isDirect && nodeStatus(waypost).connections[0]?.transport) || 'relay'
@@ -64,11 +70,17 @@ export const calls = {
     step: nodeStatus(waypost).portStep,
   }),
 
-  /** Opens new UDP flows at a steady rate, as other devices in the network would. Each flow uses up one of the NAT's ports. */
+  /**
+   * Opens new UDP flows at a steady rate, as other devices in the network would. Each flow uses up
+   * one of the NAT's ports.
+   */
   makeNoise(host: string, flowsPerSecond: number) {
     const socket = createSocket('udp4')
     let flows = 0
-    setInterval(() => socket.send('noise', 10_000 + (flows++ % 50_000), host), 1_000 / flowsPerSecond)
+    setInterval(
+      () => socket.send('noise', 10_000 + (flows++ % 50_000), host),
+      1_000 / flowsPerSecond,
+    )
   },
 
   async expectStream(room: string, bytes: number) {
@@ -78,13 +90,18 @@ export const calls = {
     })
   },
   async sendStream(room: string, to: string, bytes: number) {
-    const writer = (await (await waypost.join(room)).channel('bytes').open({ to })).writable.getWriter()
+    const writer = (
+      await (await waypost.join(room)).channel('bytes').open({ to })
+    ).writable.getWriter()
     for (let sent = 0; sent < bytes; sent += CHUNK.length) await writer.write(CHUNK)
     await writer.close()
   },
   arrived: () => arrival.promise,
 
-  /** Uses node-datachannel directly, as a baseline. Resolves to an offer, or to the answer to the given offer. */
+  /**
+   * Uses node-datachannel directly, as a baseline. Resolves to an offer, or to the answer to the
+   * given offer.
+   */
   async bareDescribe(bytes: number, offer?: string) {
     const pc = new PeerConnection('bare', { iceServers: [], disableAutoNegotiation: true })
     bare = { pc, channel: pc.createDataChannel('bare', { negotiated: true, id: 0 }) }
@@ -104,7 +121,8 @@ export const calls = {
     channel.setBufferedAmountLowThreshold(262_144)
     channel.onBufferedAmountLow(() => drained())
     for (let sent = 0; sent < bytes; sent += CHUNK.length) {
-      if (channel.bufferedAmount() > 1_048_576) await new Promise<void>((resolve) => (drained = resolve))
+      if (channel.bufferedAmount() > 1_048_576)
+        await new Promise<void>((resolve) => (drained = resolve))
       channel.sendMessageBinary(CHUNK)
     }
   },

@@ -1,4 +1,5 @@
-// Starts a Node peer in a separate process, and calls its functions. Long-running tests use this to run peers inside network namespaces.
+// Starts a Node peer in a separate process, and calls its functions. Long-running tests use this to
+// run peers inside network namespaces.
 
 import { spawn } from 'node:child_process'
 import { join } from 'node:path'
@@ -19,7 +20,10 @@ export interface Agent extends Disposable {
 const PROGRAM = join(dist, 'node-agent.js')
 let isBuilt = false
 
-/** Starts an agent. `prefix` is a wrapper command to run the agent with, such as `ip netns exec NAME`. */
+/**
+ * Starts an agent. `prefix` is a wrapper command to run the agent with, such as
+ * `ip netns exec NAME`.
+ */
 export function startAgent(prefix: readonly string[] = []): Agent {
   // A bundle starts five times faster than the sources.
   const entryPoints = [join(import.meta.dirname, 'agent-calls.ts')]
@@ -44,7 +48,8 @@ export function startAgent(prefix: readonly string[] = []): Agent {
     error === undefined ? waiting[id]?.resolve(result) : waiting[id]?.reject(new Error(error)),
   )
   child.on('exit', (code, signal) => {
-    for (const { reject } of waiting) reject(new Error(`the agent process exited with ${code ?? signal}`))
+    for (const { reject } of waiting)
+      reject(new Error(`the agent process exited with ${code ?? signal}`))
   })
   const call = (name: string, ...args: unknown[]) => {
     const answer = Promise.withResolvers()

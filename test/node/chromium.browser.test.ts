@@ -19,20 +19,23 @@ beforeAll(async () => {
 afterEach(() => browser?.closePages())
 afterAll(() => Promise.all([browser?.close(), edge?.stop()]))
 
-it.each(['Node', 'the page'])('connects Node and Chromium over WebRTC when %s joins first', async (first) => {
-  const [node, page, name] = [await openNode(edge.url), await PageClient.open(browser), newRoom()]
-  if (first === 'Node') await node.join(name)
-  await page.joins(edge.url, name)
-  const chat = (await node.join(name)).channel('chat')
-  await areDirect('webrtc', node)
-  await expect.poll(async () => (await chat.send('hello')).via).toBe('direct')
-  await page.receives('hello')
-  const onAddresses = new Promise((resolve) => chat.on('message', resolve))
-  await page.sends('hello back')
-  expect(await onAddresses).toBe('hello back')
-  await page.leaves()
-  await expect.poll(() => transportsOf(node)).toEqual([])
-})
+it.each(['Node', 'the page'])(
+  'connects Node and Chromium over WebRTC when %s joins first',
+  async (first) => {
+    const [node, page, name] = [await openNode(edge.url), await PageClient.open(browser), newRoom()]
+    if (first === 'Node') await node.join(name)
+    await page.joins(edge.url, name)
+    const chat = (await node.join(name)).channel('chat')
+    await areDirect('webrtc', node)
+    await expect.poll(async () => (await chat.send('hello')).via).toBe('direct')
+    await page.receives('hello')
+    const onAddresses = new Promise((resolve) => chat.on('message', resolve))
+    await page.sends('hello back')
+    expect(await onAddresses).toBe('hello back')
+    await page.leaves()
+    await expect.poll(() => transportsOf(node)).toEqual([])
+  },
+)
 
 it('reaches Chromium through the relay when WebRTC is off, and reports why', async () => {
   const [node, page, name] = [
@@ -41,6 +44,10 @@ it('reaches Chromium through the relay when WebRTC is off, and reports why', asy
     newRoom(),
   ]
   await page.joins(edge.url, name)
-  expect(await (await node.join(name)).channel('chat').send('hello')).toMatchObject({ via: 'relay' })
-  await expect.poll(() => node.status().links).toMatchObject([{ via: 'relay', notDirect: 'no-webrtc' }])
+  expect(await (await node.join(name)).channel('chat').send('hello')).toMatchObject({
+    via: 'relay',
+  })
+  await expect
+    .poll(() => node.status().links)
+    .toMatchObject([{ via: 'relay', notDirect: 'no-webrtc' }])
 })

@@ -1,11 +1,18 @@
-// The decoders of this folder's code that read bytes from a peer or the network. `npm run test:long -- fuzz` fuzzes them.
+// The decoders of this folder's code that read bytes from a peer or the network.
+// `npm run test:long -- fuzz` fuzzes them.
 
 import { parseAddress } from '../../protocol/node/addresses.ts'
 import { FrameReader } from '../../protocol/node/frames.ts'
 import { NAT_PMP, PCP } from '../../protocol/node/port-mapping.ts'
 import { chunksOf, type Decoders, ofText, unlessEmpty } from '../support/decoder.ts'
 
-const REQUEST = { host: '192.168.1.2', port: 1, publicPort: 1, seconds: 60, nonce: new Uint8Array(12) }
+const REQUEST = {
+  host: '192.168.1.2',
+  port: 1,
+  publicPort: 1,
+  seconds: 60,
+  nonce: new Uint8Array(12),
+}
 
 export const decoders: Decoders = {
   'protocol/node/addresses.ts': { parseAddress: ofText(parseAddress) },

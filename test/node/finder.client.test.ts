@@ -41,7 +41,8 @@ async function member(
   await hostOf(waypost, 'node').allOpen // Loading the code is slow in tests.
   const finder = findPeers(waypost, name, { mdns: false, edge: false, ...options })
   const events: string[] = []
-  for (const event of ['join', 'leave'] as const) finder.on(event, ({ id }) => events.push(`${event} ${id}`))
+  for (const event of ['join', 'leave'] as const)
+    finder.on(event, ({ id }) => events.push(`${event} ${id}`))
   finder.on('problem', ({ message }, { source }) => events.push(`${source}: ${message}`))
   return { waypost, finder, events }
 }
@@ -51,7 +52,10 @@ const sourcesOf = ({ finder }: Member) =>
 
 it('finds a peer over mDNS without an edge, exchanges messages with it directly, and notices when it leaves', async () => {
   const name = randomUUID()
-  const [alice, bob] = await Promise.all([member(name, { mdns: true }), member(name, { mdns: true })])
+  const [alice, bob] = await Promise.all([
+    member(name, { mdns: true }),
+    member(name, { mdns: true }),
+  ])
   await member(randomUUID(), { mdns: true })
   await expect
     .poll(() => [alice.finder.peers.length, bob.finder.peers.length], { timeout: 60_000 })
@@ -88,7 +92,9 @@ it('reports a peer with several addresses once, and keeps using other sources wh
     .poll(() => alice.events.filter((event) => /^(join|leave)/.test(event)))
     .toEqual([`join ${bob.waypost.id}`])
   expect(alice.events).toContain('broken: out of order')
-  expect(alice.events).toContain('own: "nonsense" is not a valid address; use host:port or id@host:port')
+  expect(alice.events).toContain(
+    'own: "nonsense" is not a valid address; use host:port or id@host:port',
+  )
 })
 
 it('finds peers through DNS TXT and SRV records', async () => {
@@ -120,7 +126,9 @@ it('finds peers through DNS TXT and SRV records', async () => {
     server.destroy()
   })
   const alice = await member(name, { dns: 'example.test' })
-  await expect.poll(() => sourcesOf(alice)).toEqual({ [bob.waypost.id]: 'dns', [carol.waypost.id]: 'dns' })
+  await expect
+    .poll(() => sourcesOf(alice))
+    .toEqual({ [bob.waypost.id]: 'dns', [carol.waypost.id]: 'dns' })
 })
 
 it('finds a peer through a custom source that queries a blockchain over JSON-RPC', async () => {
@@ -154,8 +162,8 @@ it('finds peers through the edge and through the DHT, and keeps its links after 
     await member(other, { dht: true }, edge.url),
     await member(other, { dht: true }, edge.url),
   ]
-  // Carol and Dave can find each other only through the DHT. Their sources are not checked, because both report `incoming` if they dial at
-  // the same time.
+  // Carol and Dave can find each other only through the DHT. Their sources are not checked, because
+  // both report `incoming` if they dial at the same time.
   const found = () => [...carol.finder.peers, ...dave.finder.peers].map(({ id }) => id)
   await expect.poll(found, { timeout: 60_000 }).toEqual([dave.waypost.id, carol.waypost.id])
   await edge.kill()
@@ -175,7 +183,10 @@ it('refuses a peer whose id differs from the one in its address, and ids that `a
   expect([alice, bob, carol].flatMap(({ finder }) => finder.peers)).toEqual([])
 })
 
-/** Dials the victim as an attacker who has captured the group's tag. If `claimed` is given, the attacker claims that peer's id. */
+/**
+ * Dials the victim as an attacker who has captured the group's tag. If `claimed` is given, the
+ * attacker claims that peer's id.
+ */
 async function intrude(victim: Waypost, name: string, claimed?: Waypost) {
   const host = hostOf(await openNode(NO_EDGE, { webrtc: false }), 'node')
   const { bytes } = hostOf(claimed ?? victim, 'node').self
@@ -192,7 +203,10 @@ async function intrude(victim: Waypost, name: string, claimed?: Waypost) {
     owner,
   )
   onTestFinished(() => introductions.close())
-  const tab = await introductions.dial({ host: '127.0.0.1', port: nodeStatus(victim).port ?? 0 }, 'attack')
+  const tab = await introductions.dial(
+    { host: '127.0.0.1', port: nodeStatus(victim).port ?? 0 },
+    'attack',
+  )
   return { host, tab, key }
 }
 
@@ -200,7 +214,9 @@ it("does not report a peer that knows the group's tag but not its name, or that 
   const name = randomUUID()
   const alice = await member(name)
   const { host, tab, key } = await intrude(alice.waypost, name)
-  const proof = await new Promise<Uint8Array>((resolve) => host.onMessage((_, bytes) => resolve(bytes)))
+  const proof = await new Promise<Uint8Array>((resolve) =>
+    host.onMessage((_, bytes) => resolve(bytes)),
+  )
   await host.send(tab, proof)
   await host.send(tab, Buffer.concat([key.tag, Buffer.alloc(33)]))
   await expect.poll(() => reportOf(alice.waypost).drops['not-a-member']).toBe(2)
@@ -254,6 +270,8 @@ it('explains what is wrong with invalid arguments to findPeers', async () => {
   const waypost = await openNode(NO_EDGE, { webrtc: false, token: () => 'token' })
   expect(() => findPeers(waypost, 'group')).toThrow('must set `accept`')
   expect(() => findPeers(waypost, '')).toThrow('name of the group')
-  expect(() => findPeers(waypost, 'group', { list: ['no port'] })).toThrow('must be an array of addresses')
+  expect(() => findPeers(waypost, 'group', { list: ['no port'] })).toThrow(
+    'must be an array of addresses',
+  )
   expect(() => findPeers({} as Waypost, 'group')).toThrow("connect() from 'waypost/node'")
 })

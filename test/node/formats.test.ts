@@ -19,9 +19,12 @@ import { transportsBetween } from '../../protocol/node/transports.ts'
 it('reads the same frames wherever the stream is split', () => {
   const payloads = fc.array(fc.uint8Array({ maxLength: 300 }), { maxLength: 8 })
   const property = fc.property(payloads, fc.integer({ min: 1, max: 400 }), (all, size) => {
-    const stream = Buffer.concat(all.flatMap((payload) => [frameHeader('bulk', payload.length), payload]))
+    const stream = Buffer.concat(
+      all.flatMap((payload) => [frameHeader('bulk', payload.length), payload]),
+    )
     const [reader, read] = [new FrameReader(300), [] as unknown[]]
-    for (let at = 0; at < stream.length; at += size) read.push(...reader.read(stream.subarray(at, at + size)))
+    for (let at = 0; at < stream.length; at += size)
+      read.push(...reader.read(stream.subarray(at, at + size)))
     expect(read).toEqual(all.map((payload) => ['bulk', payload]))
   })
   fc.assert(property)
@@ -61,7 +64,11 @@ it('refuses to dial loopback addresses, metadata services, host names and system
     'localhost',
   ])
     expect(mayDial({ host, port: 6_379 }), host).toBe(false)
-  expect([22, 443, 4_000].map((port) => mayDial({ host: '192.168.1.2', port }))).toEqual([false, true, true])
+  expect([22, 443, 4_000].map((port) => mayDial({ host: '192.168.1.2', port }))).toEqual([
+    false,
+    true,
+    true,
+  ])
 })
 
 it('accepts mDNS senders only from the subnet of a local interface', () => {
@@ -79,7 +86,10 @@ it('tries transports in the documented order, ending with the relay', () => {
 })
 
 it.each([
-  ['Linux', 'Iface\tDestination\tGateway\ntun0\t00000000\t00000000\t0001\neth0\t00000000\t0101A8C0\t0003\n'],
+  [
+    'Linux',
+    'Iface\tDestination\tGateway\ntun0\t00000000\t00000000\t0001\neth0\t00000000\t0101A8C0\t0003\n',
+  ],
   ['macOS', 'Destination  Gateway\ndefault      link#17\ndefault      192.168.1.1   UGScg  en0\n'],
   ['Windows', '   0.0.0.0      0.0.0.0   192.168.1.1   192.168.1.20   25\r\n'],
 ])('reads the default gateway from the routing table of %s', (_system, table) => {

@@ -1,4 +1,5 @@
-// An emulated home network, used to test port mapping against miniupnpd, and peer discovery without internet access.
+// An emulated home network, used to test port mapping against miniupnpd, and peer discovery without
+// internet access.
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -26,7 +27,8 @@ const ROUTER_TABLE = `table inet router {
   chain pre { type nat hook prerouting priority -100; jump in; }
   chain post { type nat hook postrouting priority 99; jump out; }
 }`
-// miniupnpd refuses the reserved addresses of the emulated network, so it is given a different one. Nothing is sent to that address.
+// miniupnpd refuses the reserved addresses of the emulated network, so it is given a different one.
+// Nothing is sent to that address.
 const ROUTER_CONFIG = `ext_ifname=wan
 ext_ip=128.66.0.1
 listening_ip=lan
@@ -40,8 +42,15 @@ upnp_nat_chain=in
 upnp_nat_postrouting_chain=out
 allow 1024-65535 192.168.0.0/16 1024-65535
 `
-/** For each protocol, a firewall rule that makes the router ignore the protocols that the client would try first. */
-const PROTOCOLS = { pcp: undefined, 'nat-pmp': 'udp dport 5351 @th,64,8 2 drop', upnp: 'udp dport 5351 drop' }
+/**
+ * For each protocol, a firewall rule that makes the router ignore the protocols that the client
+ * would try first.
+ */
+const PROTOCOLS = {
+  pcp: undefined,
+  'nat-pmp': 'udp dport 5351 @th,64,8 2 drop',
+  upnp: 'udp dport 5351 drop',
+}
 
 const nft = (command: string) => natlab('exec', 'home-gw', 'nft', command)
 
@@ -55,7 +64,15 @@ async function mapping(print: Print): Promise<string[]> {
   using folder = mkdtempDisposableSync(join(tmpdir(), 'waypost-router-'))
   writeFileSync(join(folder.path, 'config'), ROUTER_CONFIG)
   await nft(ROUTER_TABLE)
-  const [command = '', ...words] = [...within('home-gw'), 'miniupnpd', '-d', '-f', 'config', '-P', 'pid']
+  const [command = '', ...words] = [
+    ...within('home-gw'),
+    'miniupnpd',
+    '-d',
+    '-f',
+    'config',
+    '-P',
+    'pid',
+  ]
   using router = spawn(command, words, { cwd: folder.path, stdio: ['ignore', 'ignore', 'pipe'] })
   await once(router.stderr, 'data')
   router.stderr.resume()
@@ -69,7 +86,8 @@ async function mapping(print: Print): Promise<string[]> {
     const portMapping = protocol !== 'none'
     const id = await home('connect', edge, { port: PORT, portMapping })
     if (portMapping) await home('mapping', 0)
-    // Move the clock forward to fire the renewal timer. Then move it back, because the edge would reject requests with the wrong date.
+    // Move the clock forward to fire the renewal timer. Then move it back, because the edge would
+    // reject requests with the wrong date.
     await home('jump', LEASE_SECONDS * 500)
     const lease = portMapping ? await home('mapping', 1) : undefined
     await home('jump', -LEASE_SECONDS * 500)
@@ -80,8 +98,11 @@ async function mapping(print: Print): Promise<string[]> {
     const during = await isMapped()
     await Promise.all([home('close'), far('close')])
     const after = await isMapped()
-    print(`${protocol}: ${transport}; rule during ${during}, after ${after}; ${JSON.stringify(lease)}`)
-    const isRenewed = lease?.state === 'mapped' && lease.protocol === protocol && lease.renewals === 1
+    print(
+      `${protocol}: ${transport}; rule during ${during}, after ${after}; ${JSON.stringify(lease)}`,
+    )
+    const isRenewed =
+      lease?.state === 'mapped' && lease.protocol === protocol && lease.renewals === 1
     if (portMapping ? !isRenewed || transport !== 'tcp' || !during || after : transport !== 'relay')
       faults.push(`mapping by ${protocol} did not work as expected`)
   }
@@ -95,7 +116,8 @@ async function offline(lab: Lab, print: Print): Promise<string[]> {
   const faults: string[] = []
   for (const state of ['the internet cut', 'no default route']) {
     if (state === 'no default route')
-      for (const name of ['home', 'laptop']) await natlab('exec', name, 'ip', 'route', 'del', 'default')
+      for (const name of ['home', 'laptop'])
+        await natlab('exec', name, 'ip', 'route', 'del', 'default')
     using one = startAgent(within('home'))
     using other = startAgent(within('laptop'))
     const ids = await Promise.all([one('connect', edge), other('connect', edge)])

@@ -1,5 +1,5 @@
-// Long runs that test Node peers behind emulated NATs and measure their throughput. test/nat/README.md lists what the NAT runs
-// need; `home` also needs miniupnpd.
+// Long runs that test Node peers behind emulated NATs and measure their throughput.
+// test/nat/README.md lists what the NAT runs need; `home` also needs miniupnpd.
 
 import { behind } from '../nat/long-runs.ts'
 import { TYPES } from '../nat/pairs.ts'
@@ -17,7 +17,10 @@ export const runs: LongRuns = {
   prediction: {
     size: 10,
     run: (rounds, options) =>
-      behind(PREDICTION_NATS, (lab, print) => portPrediction(lab, print, rounds)).run(rounds, options),
+      behind(PREDICTION_NATS, (lab, print) => portPrediction(lab, print, rounds)).run(
+        rounds,
+        options,
+      ),
   },
   home: behind(HOME_NATS, homeNetwork),
   speed: { size: 100, run: speed },

@@ -1,5 +1,5 @@
-// Connects peers behind every ordered pair of NAT types without TURN, both from Node to Node and between Node and Chromium. Six pairs are
-// tested in parallel.
+// Connects peers behind every ordered pair of NAT types without TURN, both from Node to Node and
+// between Node and Chromium. Six pairs are tested in parallel.
 
 import type { Page } from 'playwright-core'
 import type { Transport } from '../../client/node.ts'
@@ -22,13 +22,16 @@ interface Matrix {
   meet(first: Type, second: Type, room: string, waitMs: number): Promise<Outcome>
 }
 
-/** Timeout for a pair to connect directly. A pair that cannot connect directly is observed only for WATCHED_MS. */
+/**
+ * Timeout for a pair to connect directly. A pair that cannot connect directly is observed only for
+ * WATCHED_MS.
+ */
 const DIRECT_WITHIN_MS = 14_000
 const WATCHED_MS = 4_000
 
 /**
- * Returns the transport that two Node peers should use. The emulated cone NATs accept incoming TCP only from addresses to which the host
- * has already sent packets.
+ * Returns the transport that two Node peers should use. The emulated cone NATs accept incoming TCP
+ * only from addresses to which the host has already sent packets.
  */
 function betweenNodes(one: Type, other: Type): Transport {
   if (one === 'public' || other === 'public') return 'tcp'
@@ -47,7 +50,9 @@ export async function nodePairs(lab: Lab, print: Print): Promise<string[]> {
   const agent = (type: Type, end: string) => agents.get(`${type}-${end}`) as Agent
   // The measured times must not include process startup.
   await Promise.all(
-    [...agents.values()].map((each) => enterNode(each, crypto.randomUUID()).then(() => each('close'))),
+    [...agents.values()].map((each) =>
+      enterNode(each, crypto.randomUUID()).then(() => each('close')),
+    ),
   )
   const detected = new Map<Type, string | undefined>()
   const faults = await play(print, {
@@ -128,14 +133,19 @@ async function play(print: Print, { title, expected, meet }: Matrix): Promise<st
         `${first} ${second}`,
         transport === 'relay' ? `${talk}; relay` : `${talk}; ${transport} ${direct}`,
       )
-      // A TCP simultaneous open can finish before the ordinary connection to a public peer does, so accept either transport.
+      // A TCP simultaneous open can finish before the ordinary connection to a public peer does, so
+      // accept either transport.
       if (transport !== wanted && !(wanted === 'tcp' && transport === 'tcp-punched'))
         faults.push(`${room}: ${transport}, not ${wanted}`)
     })
     await Promise.all(meetings)
   }
-  print(`\n${title}\n\n| joins ↓ was there → | ${TYPES.join(' | ')} |\n|${' --- |'.repeat(TYPES.length + 1)}`)
+  print(
+    `\n${title}\n\n| joins ↓ was there → | ${TYPES.join(' | ')} |\n|${' --- |'.repeat(TYPES.length + 1)}`,
+  )
   for (const second of TYPES)
-    print(`| **${second}** | ${TYPES.map((first) => cells.get(`${first} ${second}`)).join(' | ')} |`)
+    print(
+      `| **${second}** | ${TYPES.map((first) => cells.get(`${first} ${second}`)).join(' | ')} |`,
+    )
   return faults
 }

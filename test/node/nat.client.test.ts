@@ -1,5 +1,6 @@
-// Tests how Node peers detect their NAT, and how many ports another peer can make them check. The STUN servers on loopback imitate each
-// type of NAT. port-prediction.ts connects peers through real ones.
+// Tests how Node peers detect their NAT, and how many ports another peer can make them check. The
+// STUN servers on loopback imitate each type of NAT. port-prediction.ts connects peers through real
+// ones.
 
 import { PeerConnection } from 'node-datachannel'
 import { expect, it, onTestFinished, vi } from 'vitest'
@@ -13,7 +14,10 @@ import { areDirect, openNode } from './peers.ts'
 
 const at = (port: number): Mapping => ({ address: '198.51.100.1', port })
 const OWN: Mapping = { address: interfaceHosts()[0] ?? '', port: 4_000 }
-/** A device with a public IPv6 address may be reachable whatever its IPv4 NAT does, so the NAT is then reported as unknown. */
+/**
+ * A device with a public IPv6 address may be reachable whatever its IPv4 NAT does, so the NAT is
+ * then reported as unknown.
+ */
 const unlessIpv6 = (nat: string) =>
   interfaceHosts().some((host) => /^[23]\w{3}:/.test(host)) ? 'unknown' : nat
 
@@ -70,13 +74,19 @@ it('checks at most 16 ports of an address that a peer claims, however the peer s
   }
   const listener = { candidate() {}, opened() {}, received() {}, closed() {} }
   const attacker = new RtcConnection(PeerConnection, [], listener)
-  const peer = new RtcConnection(RecordingConnection as unknown as typeof PeerConnection, [], listener)
+  const peer = new RtcConnection(
+    RecordingConnection as unknown as typeof PeerConnection,
+    [],
+    listener,
+  )
   onTestFinished(() => [attacker, peer].forEach((each) => void each.close()))
   peer.accept('offer', attacker.describe('offer'))
   const candidate = (host: string, port: number) => `candidate:1 1 UDP 1 ${host} ${port} typ srflx`
   for (let port = 2_000; port < 2_100; port++)
     peer.addCandidates(
-      ['203.0.113.1', '::ffff:203.0.113.1', '::FFFF:cb00:7101'].map((host) => candidate(host, port)),
+      ['203.0.113.1', '::ffff:203.0.113.1', '::FFFF:cb00:7101'].map((host) =>
+        candidate(host, port),
+      ),
     )
   expect(checked).toHaveLength(16)
   peer.addCandidates([candidate('203.0.113.2', 2_000)])

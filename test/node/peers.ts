@@ -17,7 +17,10 @@ export const transportsOf = (waypost: Waypost) =>
   nodeStatus(waypost).connections.map(({ transport }) => transport)
 
 /** Resolves when each client has exactly one link, and that link uses the given transport. */
-export async function areDirect(transport: Transport, ...clients: readonly Waypost[]): Promise<void> {
+export async function areDirect(
+  transport: Transport,
+  ...clients: readonly Waypost[]
+): Promise<void> {
   for (const waypost of clients) {
     const state = () => [waypost.status().links.map(({ via }) => via), transportsOf(waypost)]
     await expect.poll(state, { timeout: 60_000 }).toEqual([['direct'], [transport]])

@@ -1,4 +1,5 @@
-// Tests port mapping leases against a fake router on a real UDP socket, with a manually advanced clock.
+// Tests port mapping leases against a fake router on a real UDP socket, with a manually advanced
+// clock.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
@@ -6,7 +7,9 @@ import { PortMapping } from '../../client/node/port-mapping.ts'
 import { NAT_PMP, PCP } from '../../protocol/node/port-mapping.ts'
 import { TestRouter } from './router.ts'
 
-beforeEach(() => void vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'Date', 'performance'] }))
+beforeEach(
+  () => void vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'Date', 'performance'] }),
+)
 afterEach(() => void vi.useRealTimers())
 
 async function renewalsReach(mapping: PortMapping, renewals: number): Promise<void> {
@@ -23,7 +26,11 @@ it.each(['pcp', 'nat-pmp'] as const)(
       vi.advanceTimersByTime(1_800_000)
       await renewalsReach(mapping, renewals)
     }
-    expect(mapping.status).toMatchObject({ protocol, publicPort: 5_000, expiresAt: Date.now() + 3_600_000 })
+    expect(mapping.status).toMatchObject({
+      protocol,
+      publicPort: 5_000,
+      expiresAt: Date.now() + 3_600_000,
+    })
     await mapping.close()
     expect(router.requests.map(({ seconds }) => seconds)).toEqual([...Array(49).fill(3_600), 0])
     expect(vi.getTimerCount()).toBe(0)
@@ -46,7 +53,12 @@ it('ignores short datagrams, echoes of our own request, and responses with anoth
   }
   const answer = PCP.encode(request).with(1, 0x81)
   expect(PCP.decode(answer, request)).toEqual({ publicPort: 4_000, seconds: 60 })
-  for (const datagram of [answer.with(24, 1), answer.subarray(0, 59), PCP.encode(request), new Uint8Array()])
+  for (const datagram of [
+    answer.with(24, 1),
+    answer.subarray(0, 59),
+    PCP.encode(request),
+    new Uint8Array(),
+  ])
     expect(PCP.decode(datagram, request)).toBeUndefined()
   expect(NAT_PMP.decode(Uint8Array.of(0, 130, 0, 0), request)).toBeUndefined()
   expect(NAT_PMP.decode(Uint8Array.of(0, 130, 0, 2), request)).toBe('refused')

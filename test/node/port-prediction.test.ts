@@ -1,11 +1,17 @@
 // Tests which ports a peer predicts, and that the checks of two predicting peers meet.
 
 import { expect, it } from 'vitest'
-import { PREDICTED_PORTS, portStepOf, predictedCandidates } from '../../protocol/node/port-prediction.ts'
+import {
+  PREDICTED_PORTS,
+  portStepOf,
+  predictedCandidates,
+} from '../../protocol/node/port-prediction.ts'
 
 const seenAt = (...ports: number[]) => ports.map((port) => ({ host: '203.0.113.1', port }))
 const portsAfter = (ports: number[], isOfferer: boolean) =>
-  predictedCandidates(seenAt(...ports), isOfferer).map((candidate) => Number(candidate.split(' ')[5]))
+  predictedCandidates(seenAt(...ports), isOfferer).map((candidate) =>
+    Number(candidate.split(' ')[5]),
+  )
 
 it.each([
   ['counts upwards', seenAt(4_000, 4_001), 1],

@@ -1,6 +1,7 @@
-// Connects real peers through symmetric NATs, with and without port prediction, and prints how often the first attempt finds a direct path.
-// There is no TURN server, and TCP hole punching fails at these NATs, so only a prediction can make a link direct. Each case has its own
-// NATs, and all cases run in parallel. Every round uses new clients with default settings.
+// Connects real peers through symmetric NATs, with and without port prediction, and prints how
+// often the first attempt finds a direct path. There is no TURN server, and TCP hole punching fails
+// at these NATs, so only a prediction can make a link direct. Each case has its own NATs, and all
+// cases run in parallel. Every round uses new clients with default settings.
 
 import { edge, type Lab, within } from '../nat/lab.ts'
 import { enter } from '../nat/pairs.ts'
@@ -30,7 +31,10 @@ const CASES: readonly Case[] = [
   { first: 'symmetric', second: 'port-restricted', direct: 'never' },
 ]
 
-export const PREDICTION_NATS = CASES.flatMap(({ first, second }, i) => [`a${i}=${first}`, `b${i}=${second}`])
+export const PREDICTION_NATS = CASES.flatMap(({ first, second }, i) => [
+  `a${i}=${first}`,
+  `b${i}=${second}`,
+])
 
 /** This is shorter than the time after which a failed attempt is repeated. */
 const DIRECT_WITHIN_MS = 10_000
@@ -64,7 +68,10 @@ async function measure(
   const name = `${first}${noise ? `, ${noise} other flows per second` : ''} | ${page ? 'Chromium' : 'Node'} behind ${second}`
   const faults: string[] = []
 
-  /** Resolves to the time from the second peer's `connect()` until the link is direct, for each round in which it became direct. */
+  /**
+   * Resolves to the time from the second peer's `connect()` until the link is direct, for each
+   * round in which it became direct.
+   */
   async function meet(options: { portPrediction?: false }): Promise<number[]> {
     const timesMs: number[] = []
     for (let round = 0; round < rounds; round++) {
@@ -72,14 +79,20 @@ async function measure(
       await node('connect', edge, options)
       await node('join', room)
       const startMs = Date.now()
-      await (page ? enter(page, room) : other('connect', edge, options).then(() => other('join', room)))
-      if ((await node('transport', DIRECT_WITHIN_MS)) !== 'relay') timesMs.push(Date.now() - startMs)
+      await (page
+        ? enter(page, room)
+        : other('connect', edge, options).then(() => other('join', room)))
+      if ((await node('transport', DIRECT_WITHIN_MS)) !== 'relay')
+        timesMs.push(Date.now() - startMs)
       const { type, step } = await node('nat')
       if (type !== 'symmetric' || (STEPS[first] && !noise && step !== STEPS[first]))
         faults.push(
           `${name}: the NAT was detected as ${type} with step ${step} in round ${round} of ${JSON.stringify(options)}`,
         )
-      await Promise.all([node('close'), page ? page.evaluate(() => here.waypost.close()) : other('close')])
+      await Promise.all([
+        node('close'),
+        page ? page.evaluate(() => here.waypost.close()) : other('close'),
+      ])
     }
     return timesMs.sort((one, other) => one - other)
   }

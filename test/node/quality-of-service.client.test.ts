@@ -1,4 +1,5 @@
-// Tests the options that need real direct links: confirmations in topics, critical messages on two paths, and numbered datagrams.
+// Tests the options that need real direct links: confirmations in topics, critical messages on two
+// paths, and numbered datagrams.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { openTopic } from '../../client/topics/index.ts'
@@ -22,24 +23,33 @@ it('resolves a topic message once three subscribers have confirmed it, and times
   const waypost = await open()
   const publisher = await openTopic(waypost, name)
   const inboxes: unknown[][] = [[], [], []]
-  for (const inbox of inboxes) (await openTopic(await open(), name)).on('message', (text) => inbox.push(text))
-  // Only neighbours can confirm. On a loaded machine, a first attempt to link can fail, and the next one follows a backoff.
+  for (const inbox of inboxes)
+    (await openTopic(await open(), name)).on('message', (text) => inbox.push(text))
+  // Only neighbours can confirm. On a loaded machine, a first attempt to link can fail, and the
+  // next one follows a backoff.
   const neighbours = () => waypost.status().links.filter(({ via }) => via === 'direct').length
   await expect.poll(neighbours, { timeout: 120_000 }).toBe(3)
   await publisher.send('block 1', { confirmations: 3 })
   expect(inboxes).toEqual(Array(3).fill(['block 1']))
-  await expect(publisher.send('block 2', { confirmations: 4, timeoutMs: 1_500 })).rejects.toMatchObject({
+  await expect(
+    publisher.send('block 2', { confirmations: 4, timeoutMs: 1_500 }),
+  ).rejects.toMatchObject({
     code: 'timeout',
   })
   await publisher.send('block 3', { confirmations: 3 })
   expect(inboxes).toEqual(Array(3).fill(['block 1', 'block 2', 'block 3']))
   await expect(publisher.send('', { confirmations: 1.5 })).rejects.toThrow('must be a whole number')
-  await expect(publisher.send('', { confirmations: 1, reliable: false })).rejects.toThrow('unreliable')
+  await expect(publisher.send('', { confirmations: 1, reliable: false })).rejects.toThrow(
+    'unreliable',
+  )
 })
 
 it('sends a critical message over both paths and delivers it once, and delivers datagrams on the direct path', async () => {
   const [name, ada, bob] = [newRoom(), await open(), await open()]
-  const [from, to] = [(await ada.join(name)).channel('alarm'), (await bob.join(name)).channel('alarm')]
+  const [from, to] = [
+    (await ada.join(name)).channel('alarm'),
+    (await bob.join(name)).channel('alarm'),
+  ]
   const received: unknown[] = []
   to.on('message', (text) => void received.push(text))
   await areDirect('tcp', ada, bob)

@@ -1,4 +1,5 @@
-// A fake router that answers PCP or NAT-PMP on a loopback port. The long-running test in home-network.ts uses miniupnpd instead.
+// A fake router that answers PCP or NAT-PMP on a loopback port. The long-running test in
+// home-network.ts uses miniupnpd instead.
 
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
@@ -30,7 +31,9 @@ export class TestRouter {
     if (request[0] !== (isPcp ? 2 : 0)) return Buffer.of(isPcp ? 2 : 0, 0x81, 0, 1, 0, 0, 0, 0)
     const seconds = request.readUInt32BE(isPcp ? 4 : 8)
     this.requests.push({ seconds, atMs: Date.now() })
-    const answer = isPcp ? Buffer.from(request).fill(0, 8, 24) : Buffer.concat([Buffer.alloc(4), request])
+    const answer = isPcp
+      ? Buffer.from(request).fill(0, 8, 24)
+      : Buffer.concat([Buffer.alloc(4), request])
     answer[1] = 0x80 + (request[1] as number)
     answer.writeUInt16BE(publicPort, isPcp ? 42 : 10)
     return answer

@@ -1,5 +1,5 @@
-// Measures stream throughput from a Node process to a second Node process and to Chromium, with plain node-datachannel as the baseline. The
-// receiver measures the time.
+// Measures stream throughput from a Node process to a second Node process and to Chromium, with
+// plain node-datachannel as the baseline. The receiver measures the time.
 
 import type { Page } from 'playwright-core'
 import type { NodeOptions } from '../../client/node.ts'
@@ -11,7 +11,9 @@ import { type Agent, startAgent } from './agent.ts'
 const RATIO_MIN = 0.8
 
 declare global {
-  /** Set in the receiving page. Resolves to the milliseconds between the first byte and the last. */
+  /**
+   * Set in the receiving page. Resolves to the milliseconds between the first byte and the last.
+   */
   var arrived: Promise<number>
 }
 
@@ -33,7 +35,9 @@ export const speed: LongRun['run'] = async (megabytes, { print }) => {
     'Node, WebRTC': () => toNode(from, to, edge.url, bytes, { tcp: false }),
     'Chromium, bare': async () => {
       const answer = await from('bareDescribe', bytes, await page.evaluate(offerInPage, bytes))
-      await page.evaluate(`bare.setRemoteDescription(${JSON.stringify({ type: 'answer', sdp: answer })})`)
+      await page.evaluate(
+        `bare.setRemoteDescription(${JSON.stringify({ type: 'answer', sdp: answer })})`,
+      )
       return sendBare(
         from,
         bytes,
@@ -62,7 +66,13 @@ async function sendBare(from: Agent, bytes: number, arrival: Promise<number>): P
   return arrival.finally(() => from('bareClose'))
 }
 
-async function send(from: Agent, edge: string, room: string, to: string, bytes: number): Promise<void> {
+async function send(
+  from: Agent,
+  edge: string,
+  room: string,
+  to: string,
+  bytes: number,
+): Promise<void> {
   await from('connect', edge)
   await from('join', room)
   if ((await from('transport', 20_000)) === 'relay') throw new Error('the link is not direct')

@@ -1,4 +1,5 @@
-// Tests direct links between Node peers in the same room, over TCP and WebRTC, and the fallback to the relay.
+// Tests direct links between Node peers in the same room, over TCP and WebRTC, and the fallback to
+// the relay.
 
 import { createHash, randomBytes } from 'node:crypto'
 import { once } from 'node:events'
@@ -34,7 +35,10 @@ async function meet(
   return [await open(first), await open(second)]
 }
 
-/** Returns a live list of the sockets that this process accepts from now on. With `refuses`, they are closed immediately. */
+/**
+ * Returns a live list of the sockets that this process accepts from now on. With `refuses`, they
+ * are closed immediately.
+ */
 function watchAccepted(refuses = false): Socket[] {
   const sockets: Socket[] = []
   const { emit } = Server.prototype as { emit(...args: unknown[]): boolean }
@@ -54,7 +58,12 @@ it('keeps an idle link quiet for pingIntervalMs, and applies a shorter interval 
   const [ada, bob] = await meet({}, {})
   await areDirect('tcp', ada, bob)
   // These are the values of the PolyTorus design.
-  const settings = { pingIntervalMs: 30_000, suspectMs: 60_000, failMs: 120_000, connectTimeoutMs: 30_000 }
+  const settings = {
+    pingIntervalMs: 30_000,
+    suspectMs: 60_000,
+    failMs: 120_000,
+    connectTimeoutMs: 30_000,
+  }
   for (const waypost of [ada, bob]) await configure(waypost, settings)
   const { links } = hostOf(ada, 'test')
   const silentMs = () => nowMs() - (links.all[0]?.receivedAtMs ?? Number.NaN)
@@ -95,18 +104,24 @@ it('falls back to WebRTC if no TCP connection opens', async () => {
 it('uses the relay when there is no common transport, and reports why', async () => {
   const [alice, bob] = await meet({ webrtc: false }, { tcp: false })
   expect(await viaBetween(bob, alice)).toBe('relay')
-  await expect.poll(() => bob.status().links).toMatchObject([{ via: 'relay', notDirect: 'no-webrtc' }])
+  await expect
+    .poll(() => bob.status().links)
+    .toMatchObject([{ via: 'relay', notDirect: 'no-webrtc' }])
   expect(alice.status().report).toMatchObject({ node: { webrtc: 'off', connections: [] } })
 })
 
 it('uses the relay to reach a plain `waypost` client, which has no WebRTC in Node', async () => {
   const [, bob] = await meet(await openClient(edge.url), {})
-  await expect.poll(() => bob.status().links).toMatchObject([{ via: 'relay', notDirect: 'no-webrtc' }])
+  await expect
+    .poll(() => bob.status().links)
+    .toMatchObject([{ via: 'relay', notDirect: 'no-webrtc' }])
 })
 
 it('opens no port and declines direct connections when relayOnly is set', async () => {
   const [alice, bob] = await meet({ relayOnly: true }, {})
-  await expect.poll(() => bob.status().links).toMatchObject([{ via: 'relay', notDirect: 'relay-only' }])
+  await expect
+    .poll(() => bob.status().links)
+    .toMatchObject([{ via: 'relay', notDirect: 'relay-only' }])
   expect(nodeStatus(alice)).toMatchObject({ port: undefined, addresses: [] })
 })
 
@@ -117,7 +132,8 @@ it('encrypts TCP traffic, loses nothing when the socket is reset, and reconnects
   const wire: Buffer[] = []
   for (const socket of sockets) socket.on('data', (chunk: Buffer) => wire.push(chunk))
   const onAddresses: unknown[] = []
-  for (const each of [alice, bob]) each.channel('chat').on('message', (text) => void onAddresses.push(text))
+  for (const each of [alice, bob])
+    each.channel('chat').on('message', (text) => void onAddresses.push(text))
   const secret = 'a secret '.repeat(100)
   await alice.channel('chat').send(secret, { to: bob.id })
   await bob.channel('chat').send(secret, { to: alice.id })
@@ -161,9 +177,13 @@ it('learns its public address from the edge', async () => {
 
 it('explains what is wrong with invalid options to connect', async () => {
   const { port = 0 } = nodeStatus(await openNode(edge.url))
-  await expect(connect(edge.url, { port })).rejects.toThrow(`cannot listen on port ${port}: it is in use`)
+  await expect(connect(edge.url, { port })).rejects.toThrow(
+    `cannot listen on port ${port}: it is in use`,
+  )
   await expect(connect(edge.url, { port: 70_000 })).rejects.toThrow(RangeError)
   await expect(connect(edge.url, { prot: 1 } as NodeOptions)).rejects.toThrow("Did you mean 'port'")
-  await expect(connect(edge.url, { relayOnly: true, portMapping: true })).rejects.toThrow('need TCP')
+  await expect(connect(edge.url, { relayOnly: true, portMapping: true })).rejects.toThrow(
+    'need TCP',
+  )
   await expect(connect('/edge')).rejects.toThrow('must be an absolute URL')
 })

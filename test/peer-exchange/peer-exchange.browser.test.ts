@@ -1,5 +1,5 @@
-// Tests peer exchange between browsers whose only edge is killed. Carol recommends a second edge to Bob, who passes it on to
-// Alice over their direct link.
+// Tests peer exchange between browsers whose only edge is killed. Carol recommends a second edge to
+// Bob, who passes it on to Alice over their direct link.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -35,7 +35,8 @@ it('learns of another edge over a direct link after its own edge fails', async (
     await PageClient.open(browser),
     await PageClient.open(browser),
   ]
-  // Alice and Bob connect before either knows of a second edge. Carol then meets Bob in another room.
+  // Alice and Bob connect before either knows of a second edge. Carol then meets Bob in another
+  // room.
   await Promise.all([alice.joins(first.url, 'both'), bob.joins(first.url, 'both')])
   await alice.reaches(bob, 'direct')
   await bob.reaches(alice, 'direct')
@@ -46,9 +47,15 @@ it('learns of another edge over a direct link after its own edge fails', async (
 
   await first.kill()
   for (const peer of [bob, alice])
-    await expect.poll(async () => (await peer.report()).edge, { timeout: 80_000 }).toBe(`${second.url}/`)
+    await expect
+      .poll(async () => (await peer.report()).edge, { timeout: 80_000 })
+      .toBe(`${second.url}/`)
   expect(await told(alice)).toEqual([`${second.url}/`])
-  await expect.poll(() => alice.page.evaluate(() => tab.room.state), { timeout: 30_000 }).toBe('connected')
+  await expect
+    .poll(() => alice.page.evaluate(() => tab.room.state), { timeout: 30_000 })
+    .toBe('connected')
   await carol.page.evaluate(async () => void (await tab.waypost.join('both')))
-  await expect.poll(() => alice.page.evaluate(() => tab.room.peers.length), { timeout: 30_000 }).toBe(2)
+  await expect
+    .poll(() => alice.page.evaluate(() => tab.room.peers.length), { timeout: 30_000 })
+    .toBe(2)
 }, 180_000)

@@ -1,5 +1,5 @@
-// Tests that clients learn about edges and peers from each other. A client that was configured with only one edge can therefore switch to a
-// second edge when the first fails.
+// Tests that clients learn about edges and peers from each other. A client that was configured with
+// only one edge can therefore switch to a second edge when the first fails.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -58,7 +58,9 @@ describe('a client that is configured with one edge', () => {
       expect(again.id).toBe(alice.id)
       await uses(again, second)
       const [here] = await Promise.all([again.join(room), uses(bob, second)])
-      await expect.poll(() => here.peers.some(({ id }) => id === bob.id), { timeout: 30_000 }).toBe(true)
+      await expect
+        .poll(() => here.peers.some(({ id }) => id === bob.id), { timeout: 30_000 })
+        .toBe(true)
       const heard: unknown[] = []
       bob.channel('chat').on('message', (text) => heard.push(text))
       await again.channel('chat').send('by the other edge', { to: bob.id })
@@ -100,7 +102,10 @@ describe('peers()', () => {
     await Promise.all([bob.waypost.join(room), carol.waypost.join(room)])
     // Carol sends Bob her own announcement.
     await expect
-      .poll(async () => (await bob.dht.peers()).map(({ peer }) => peer), { timeout: 45_000, interval: 1_000 })
+      .poll(async () => (await bob.dht.peers()).map(({ peer }) => peer), {
+        timeout: 45_000,
+        interval: 1_000,
+      })
       .toContain(carol.id)
     const real = globalThis.fetch
     globalThis.fetch = (input, init) =>
@@ -110,7 +115,9 @@ describe('peers()', () => {
     try {
       await alice.waypost.join(room)
       await expect
-        .poll(async () => (await alice.dht.peers()).map(({ peer }) => peer).sort(), { timeout: 20_000 })
+        .poll(async () => (await alice.dht.peers()).map(({ peer }) => peer).sort(), {
+          timeout: 20_000,
+        })
         .toEqual([bob.id, carol.id].sort())
     } finally {
       globalThis.fetch = real

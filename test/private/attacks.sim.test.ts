@@ -1,5 +1,5 @@
-// Each attack must fail against the real code, and succeed against a copy with one defence removed. This shows
-// that the attacks are real, and which line stops each of them.
+// Each attack must fail against the real code, and succeed against a copy with one defence removed.
+// This shows that the attacks are real, and which line stops each of them.
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -19,7 +19,8 @@ const [HOP, SENDER, LOOPS] = [
 const DEFENCES: Record<keyof typeof ATTACKS, Removal> = {
   replay: [HOP, 'batch.seen.has(beginning)', 'false'],
   wrongTick: ['private/crypto/boxes.ts', '.u32(tick)', ''],
-  // The simulator's cipher does not hide the plaintext, so this replacement can read it without checking the authentication tag.
+  // The simulator's cipher does not hide the plaintext, so this replacement can read it without
+  // checking the authentication tag.
   tagging: [
     'core/crypto/hpke.ts',
     'return key.open(',
@@ -52,7 +53,9 @@ const DEFENCES: Record<keyof typeof ATTACKS, Removal> = {
 async function attacksWithout([file, defence, replacement]: Removal): Promise<typeof ATTACKS> {
   const path = join(root, 'protocol', file)
   const source = readFileSync(path, 'utf8')
-  expect(source.split(defence), `${file} must contain this exactly once: ${defence}`).toHaveLength(2)
+  expect(source.split(defence), `${file} must contain this exactly once: ${defence}`).toHaveLength(
+    2,
+  )
   const changed = { contents: source.replace(defence, replacement), loader: 'ts' } as const
   const { outputFiles } = await build({
     entryPoints: [join(import.meta.dirname, 'simulation/attacks.ts')],
@@ -70,7 +73,9 @@ async function attacksWithout([file, defence, replacement]: Removal): Promise<ty
     ],
   })
   return (
-    await import(`data:text/javascript;base64,${Buffer.from(outputFiles[0]?.text ?? '').toString('base64')}`)
+    await import(
+      `data:text/javascript;base64,${Buffer.from(outputFiles[0]?.text ?? '').toString('base64')}`
+    )
   ).ATTACKS
 }
 

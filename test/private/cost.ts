@@ -1,4 +1,5 @@
-// Measures what private routes cost a page: the CPU time for a hop's cryptography, and the size of the code.
+// Measures what private routes cost a page: the CPU time for a hop's cryptography, and the size of
+// the code.
 
 import { gzipSync } from 'node:zlib'
 import { build } from 'esbuild'
@@ -6,7 +7,10 @@ import { root } from '../../scripts/paths.ts'
 import { TestBrowser } from '../support/browser.ts'
 import { pageScript } from '../support/page-script.ts'
 
-/** The work of a middle hop: it decrypts each cell from the incoming link, opens its box, and encrypts the result for the next link. */
+/**
+ * The work of a middle hop: it decrypts each cell from the incoming link, opens its box, and
+ * encrypts the result for the next link.
+ */
 const HOP_WORK = `
 import { openSuite } from './client/core/index.ts'
 import { pureAead } from './protocol/core/crypto/noble.ts'
@@ -32,7 +36,10 @@ export async function tickMs(cells, isNative) {
   return times.sort((a, b) => a - b)[3]
 }`
 
-/** Returns the percentage of one core that is needed to forward `cells` cells in each five-second tick. */
+/**
+ * Returns the percentage of one core that is needed to forward `cells` cells in each five-second
+ * tick.
+ */
 export async function hopPercent(cells: number): Promise<{ native: number; noble: number }> {
   const browser = await TestBrowser.launch()
   try {
@@ -46,7 +53,10 @@ export async function hopPercent(cells: number): Promise<{ native: number; noble
   }
 }
 
-/** Returns the compressed size of the code in this feature's folders, excluding the code that only hops load. */
+/**
+ * Returns the compressed size of the code in this feature's folders, excluding the code that only
+ * hops load.
+ */
 export async function userBytes(): Promise<number> {
   const { outputFiles } = await build({
     absWorkingDir: root,

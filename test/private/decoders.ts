@@ -1,4 +1,5 @@
-// The decoders of this folder's code that read bytes from a peer or the network. `npm run test:long -- fuzz` fuzzes them.
+// The decoders of this folder's code that read bytes from a peer or the network.
+// `npm run test:long -- fuzz` fuzzes them.
 
 import { extensible } from '../../protocol/core/base/codec.ts'
 import { tryDecodeAddress } from '../../protocol/private/address.ts'
@@ -10,7 +11,10 @@ import { type Decoders, ofCodec } from '../support/decoder.ts'
 
 export const decoders: Decoders = {
   'protocol/private/address.ts': { tryDecodeAddress },
-  'protocol/private/crypto/boxes.ts': { payload: ofCodec(extensible(PAYLOAD)), forward: ofCodec(FORWARD) },
+  'protocol/private/crypto/boxes.ts': {
+    payload: ofCodec(extensible(PAYLOAD)),
+    forward: ofCodec(FORWARD),
+  },
   'protocol/private/crypto/envelope.ts': { body: ofCodec(extensible(BODY)) },
   'protocol/private/crypto/hop-record.ts': { hopRecord: ofCodec(RECORD) },
   'protocol/private/frames.ts': { tryDecodeRouteFrame },

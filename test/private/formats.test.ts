@@ -1,4 +1,5 @@
-// Tests the wire formats of private routes with real cryptography. If a golden value changes, the protocol has changed.
+// Tests the wire formats of private routes with real cryptography. If a golden value changes, the
+// protocol has changed.
 
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
@@ -11,7 +12,11 @@ import { openBox, type Payload, sealBoxes } from '../../protocol/private/crypto/
 import { openPrivateEnvelope, sealPrivateEnvelope } from '../../protocol/private/crypto/envelope.ts'
 import { readHopRecord, signHopRecord } from '../../protocol/private/crypto/hop-record.ts'
 import { privateMailboxId } from '../../protocol/private/crypto/mailbox-id.ts'
-import { encodeRouteFrame, type RouteFrame, tryDecodeRouteFrame } from '../../protocol/private/frames.ts'
+import {
+  encodeRouteFrame,
+  type RouteFrame,
+  tryDecodeRouteFrame,
+} from '../../protocol/private/frames.ts'
 import { digest, fixedSuite } from '../core/crypto/golden.ts'
 
 const filled = (byte: number, length = 32) => new Uint8Array(length).fill(byte)
@@ -32,7 +37,12 @@ async function peerOf(number: number) {
   }
   return { id, key, pair, address }
 }
-const [ada, bob, middle, delivery] = [await peerOf(1), await peerOf(2), await peerOf(3), await peerOf(4)]
+const [ada, bob, middle, delivery] = [
+  await peerOf(1),
+  await peerOf(2),
+  await peerOf(3),
+  await peerOf(4),
+]
 const tick = 360_000_000
 const route = {
   tick,
@@ -69,7 +79,9 @@ it('matches the golden bytes of cells, boxes, envelopes, hop records and address
     record,
     address: encodeAddress(ada.address),
   }
-  expect(Object.entries(all).map(([name, bytes]) => `${name} ${digest(bytes)}`)).toMatchInlineSnapshot(`
+  expect(
+    Object.entries(all).map(([name, bytes]) => `${name} ${digest(bytes)}`),
+  ).toMatchInlineSnapshot(`
     [
       "firstCell 18784 da94eb511de7c6011ebd7824979c9598fcaa417db9bc86cde561f8e85dedce2b 0115752a004907afbe80f2b472cf4bf2..467a53debfa124c8",
       "thirdCell 18784 65bde8a912ee232b74054165d9be5d43e7900e1ea5c6b8d4a133cf7f78b27074 0115752a000000000000000000000000..0000000000000000",
@@ -85,11 +97,17 @@ it('matches the golden bytes of cells, boxes, envelopes, hop records and address
 it('seals cover traffic, messages and mail into boxes of the same size, which the delivery hop can open', async () => {
   const proof = { kind: 'access', day: 1, mac: filled(1, 16) } as const
   const put = encodePutRequest({ priority: 'normal', ttlS: 60, proof, envelope }).slice()
-  const payloads: Payload[] = [{ kind: 'cover' }, payload, { kind: 'mailbox', mailbox: payload.mailbox, put }]
+  const payloads: Payload[] = [
+    { kind: 'cover' },
+    payload,
+    { kind: 'mailbox', mailbox: payload.mailbox, put },
+  ]
   for (const each of payloads) {
     const sealed = (await sealBoxes(suite, route, each)) as Uint8Array
     expect(sealed.length).toBe(18_747)
-    const cell = tryDecodeRouteFrame(encodeRouteFrame({ kind: 'cell', tick, box: await innerOf(sealed) }))
+    const cell = tryDecodeRouteFrame(
+      encodeRouteFrame({ kind: 'cell', tick, box: await innerOf(sealed) }),
+    )
     expect(
       await openBox(suite, delivery.pair, 'delivery', cell as { tick: number; box: Uint8Array }),
     ).toEqual(each)
@@ -97,10 +115,12 @@ it('seals cover traffic, messages and mail into boxes of the same size, which th
 })
 
 it('does not open a box with a flipped bit, or with the wrong tick, layer or key', async () => {
-  // The five offsets fall in the ML-KEM ciphertext, the top byte of the X25519 key, the id of the next hop, the inner box and the
-  // authentication tag.
+  // The five offsets fall in the ML-KEM ciphertext, the top byte of the X25519 key, the id of the
+  // next hop, the inner box and the authentication tag.
   for (const at of [0, 1_119, 1_120, 9_000, box.length - 1])
-    expect(await openBox(suite, middle.pair, 'middle', { tick, box: flipped(box, at) })).toBeUndefined()
+    expect(
+      await openBox(suite, middle.pair, 'middle', { tick, box: flipped(box, at) }),
+    ).toBeUndefined()
   expect(await openBox(suite, middle.pair, 'middle', { tick: tick + 1, box })).toBeUndefined()
   expect(await openBox(suite, middle.pair, 'delivery', { tick, box })).toBeUndefined()
   expect(await openBox(suite, delivery.pair, 'middle', { tick, box })).toBeUndefined()
@@ -113,10 +133,17 @@ it('opens an envelope with any retained prekey, and authenticates its sender to 
   expect(await open(flipped(envelope, 8_000))).toBeUndefined()
   const withForeignId = await sealPrivateEnvelope(suite, middle.key, bob.address, body)
   expect(await open(withForeignId)).toBeUndefined()
-  const signedForAnother = await sealPrivateEnvelope(suite, ada.key, { ...bob.address, id: middle.id }, body)
+  const signedForAnother = await sealPrivateEnvelope(
+    suite,
+    ada.key,
+    { ...bob.address, id: middle.id },
+    body,
+  )
   expect(await open(signedForAnother)).toBeUndefined()
   expect(
-    await open(await sealPrivateEnvelope(suite, ada.key, bob.address, { ...body, data: filled(1, 7_001) })),
+    await open(
+      await sealPrivateEnvelope(suite, ada.key, bob.address, { ...body, data: filled(1, 7_001) }),
+    ),
   ).toBeUndefined()
 })
 

@@ -14,7 +14,12 @@ const hop = (id: string, asn = 0, country = ''): Hop => ({
 })
 const ids = (...all: string[]) => all as PeerId[]
 
-function choose(hops: readonly Hop[], ports: Partial<ChoicePorts> = {}, entry?: Hop, avoided: string[] = []) {
+function choose(
+  hops: readonly Hop[],
+  ports: Partial<ChoicePorts> = {},
+  entry?: Hop,
+  avoided: string[] = [],
+) {
   const choice = new HopChoice({
     self: 'self' as PeerId,
     random: Math.random,
@@ -29,11 +34,11 @@ function choose(hops: readonly Hop[], ports: Partial<ChoicePorts> = {}, entry?: 
 
 it('prefers a trusted hop, then the hop that has been known longest, and otherwise picks one at random', () => {
   const hops = [hop('new'), hop('c'), hop('b')]
-  expect([choose(hops, { trusted: ids('new') }), choose(hops), choose(hops, {}, undefined, ['b'])]).toEqual([
-    'new',
-    'b',
-    'c',
-  ])
+  expect([
+    choose(hops, { trusted: ids('new') }),
+    choose(hops),
+    choose(hops, {}, undefined, ['b']),
+  ]).toEqual(['new', 'b', 'c'])
   expect(new Set(Array.from({ length: 200 }, () => choose(hops, { ranking: [] }))).size).toBe(3)
 })
 

@@ -1,5 +1,5 @@
-// Runs private routes at sizes that would take too long for `npm test`. protocol/private/README.md has the
-// latest results.
+// Runs private routes at sizes that would take too long for `npm test`. protocol/private/README.md
+// has the latest results.
 
 import type { LongRunResult, LongRuns } from '../support/long-run.ts'
 import { hopPercent, userBytes } from './cost.ts'
@@ -9,8 +9,12 @@ import { tabsAsHops } from './tabs.ts'
 
 function resultOf(counts: object, goals: Readonly<Record<string, boolean>>): LongRunResult {
   return {
-    faults: Object.entries(goals).flatMap(([goal, isMet]) => (isMet ? [] : [`missed the goal: ${goal}`])),
-    counts: Object.fromEntries(Object.entries(counts).map(([name, value]) => [name, JSON.stringify(value)])),
+    faults: Object.entries(goals).flatMap(([goal, isMet]) =>
+      isMet ? [] : [`missed the goal: ${goal}`],
+    ),
+    counts: Object.fromEntries(
+      Object.entries(counts).map(([name, value]) => [name, JSON.stringify(value)]),
+    ),
   }
 }
 
@@ -37,14 +41,18 @@ export const runs: LongRuns = {
     run(size, { seed }) {
       const found = correlationAttack({ ...CROWD, seed }, size)
       const withoutCover = correlationAttack({ ...CROWD, seed }, Math.min(size, 100), true)
-      // Over 50 pairs, random guessing finds 0.5 senders on average. Its mean rank is 0.5, with a standard deviation of 0.04.
+      // Over 50 pairs, random guessing finds 0.5 senders on average. Its mean rank is 0.5, with a
+      // standard deviation of 0.04.
       const isChance = [found.atRecipient, found.atHop].every(
         ({ hits, meanRank }) => hits <= 3 && meanRank > 0.38,
       )
       return resultOf({ ...found, withoutCover }, { 'no better than chance': isChance })
     },
   },
-  /** This run measures a known limitation, so it has no pass threshold. The size is the number of trials. */
+  /**
+   * This run measures a known limitation, so it has no pass threshold. The size is the number of
+   * trials.
+   */
   probing: {
     size: 50,
     run(size, { seed }) {

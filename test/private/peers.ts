@@ -1,4 +1,5 @@
-// Opens users and hops of private routes in the test's own process, and connects them to a real edge.
+// Opens users and hops of private routes in the test's own process, and connects them to a real
+// edge.
 
 import { openSuite } from '../../client/core/identity/identity.ts'
 import { type ConnectOptions, connect, type Waypost } from '../../client/index.ts'
@@ -45,8 +46,9 @@ export function persistedIn(directory: string, name: string): ConnectOptions {
 }
 
 /**
- * Replaces encryption in this process with the simulator's fake cipher, and returns a function that restores the real one. Signatures stay
- * real. With real encryption, twenty users in one process would miss their ticks on a busy machine.
+ * Replaces encryption in this process with the simulator's fake cipher, and returns a function that
+ * restores the real one. Signatures stay real. With real encryption, twenty users in one process
+ * would miss their ticks on a busy machine.
  */
 export async function replaceEncryption(): Promise<() => void> {
   const suite = await openSuite()

@@ -1,5 +1,6 @@
-// Tests `waypost/private` in Node against a real edge, with nine hops that are also users, and thirteen more users. The tests share this
-// network and run concurrently, because each one waits for many ticks.
+// Tests `waypost/private` in Node against a real edge, with nine hops that are also users, and
+// thirteen more users. The tests share this network and run concurrently, because each one waits
+// for many ticks.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -14,7 +15,8 @@ import { openPeer, type PrivatePeer, persistedIn, replaceEncryption } from './pe
 
 /** The timeout is long because a busy machine misses ticks, which causes messages to be resent. */
 const PATIENT = { timeoutMs: 200_000 }
-const until = (check: () => void) => vi.waitFor(check, { timeout: PATIENT.timeoutMs, interval: 200 })
+const until = (check: () => void) =>
+  vi.waitFor(check, { timeout: PATIENT.timeoutMs, interval: 200 })
 const folder = mkdtempSync(join(tmpdir(), 'waypost-private-'))
 const peers: PrivatePeer[] = []
 let edge: LocalEdge
@@ -46,10 +48,14 @@ it('refuses to send when there are too few users, instead of taking a less priva
 }, async () => {
   const [ada, bob] = peers as [PrivatePeer, PrivatePeer]
   const to = await bob.routes.address(PATIENT)
-  await until(() => expect(ada.routes.status()).toMatchObject({ hops: 9, users: 9, isReady: false }))
+  await until(() =>
+    expect(ada.routes.status()).toMatchObject({ hops: 9, users: 9, isReady: false }),
+  )
   await expect(ada.tips.send('too early', { to, timeoutMs: 4_000 })).rejects.toMatchObject({
     code: 'too-few-peers',
-    message: expect.stringMatching(/^Private routes need 9 hops and 20 users, but the network has 9 and \d$/),
+    message: expect.stringMatching(
+      /^Private routes need 9 hops and 20 users, but the network has 9 and \d$/,
+    ),
     hint: 'Set `hop: true` on computers that stay online.',
   })
   expect(bob.received).toEqual([])
@@ -101,7 +107,9 @@ describe('private routes with enough peers', { concurrent: true, timeout: 400_00
     await until(() => expect(rooms[0]?.peers).toHaveLength(1))
     await rooms[0]?.channel('hello').send('hello', { to: bob.waypost.id })
     await until(() =>
-      expect(codeOf(ada.tips.send('by id', { to: bob.waypost.id, ...PATIENT }))).resolves.toBe('none'),
+      expect(codeOf(ada.tips.send('by id', { to: bob.waypost.id, ...PATIENT }))).resolves.toBe(
+        'none',
+      ),
     )
     await until(() => expect(bob.received).toMatchObject([{ text: 'by id' }]))
     const accessKey = async () =>
@@ -128,7 +136,9 @@ describe('private routes with enough peers', { concurrent: true, timeout: 400_00
     )
     const alone = await open({ hop: false }, { network: 'empty' })
     const waiting = codeOf(alone.tips.send('hi', { to }))
-    await expect(alone.routes.address({ timeoutMs: 100 })).rejects.toThrow(/but the network has 0 and 0/)
+    await expect(alone.routes.address({ timeoutMs: 100 })).rejects.toThrow(
+      /but the network has 0 and 0/,
+    )
     await alone.routes.close()
     expect(await waiting).toBe('closed')
     await (await openPrivateRoutes(alone.waypost, { hop: false })).close()

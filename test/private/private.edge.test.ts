@@ -36,7 +36,8 @@ const list = async (network: string, since = 0) =>
 
 it('fills the layers evenly, and lists at most 24 hops', async () => {
   const layers: unknown[] = []
-  for (let i = 0; i < 25; i++) layers.push((await post('even', 'hops', newPeer(), APPLICATION)).body.layer)
+  for (let i = 0; i < 25; i++)
+    layers.push((await post('even', 'hops', newPeer(), APPLICATION)).body.layer)
   expect(layers).toEqual([...Array(8).fill(['entry', 'middle', 'delivery']).flat(), undefined])
 })
 
@@ -100,7 +101,13 @@ it('returns the same hop list to everyone during a round, even if a hop changes 
 it('refuses callers without a pass, and invalid bodies', async () => {
   expect((await fetchEdge('/v1/private/hops', { method: 'POST', body: '{}' })).status).toBe(401)
   expect((await fetchEdge('/network/private')).status).toBeGreaterThan(400)
-  const invalid = [{ users: -1 }, { users: 251 }, { records: [] }, { records: ['AAAA'] }, { layer: 'exit' }]
+  const invalid = [
+    { users: -1 },
+    { users: 251 },
+    { records: [] },
+    { records: ['AAAA'] },
+    { layer: 'exit' },
+  ]
   for (const change of invalid)
     expect((await post('bad', 'hops', newPeer(), { ...APPLICATION, ...change })).status).toBe(400)
   const visit = { salt: toBase64url(new Uint8Array(16)), handled: [] }
@@ -112,14 +119,20 @@ it('refuses callers without a pass, and invalid bodies', async () => {
     { cursor: 'AA' },
   ])
     expect((await post('bad', 'mailbox', newPeer(), { ...visit, ...change })).status).toBe(400)
-  expect((await post('bad', `mailboxes/${peerIdText(newPeer())}`, newPeer(), new Uint8Array(9))).status).toBe(
-    400,
-  )
+  expect(
+    (await post('bad', `mailboxes/${peerIdText(newPeer())}`, newPeer(), new Uint8Array(9))).status,
+  ).toBe(400)
 })
 
 it("accepts envelopes only with the mailbox's current access key, and shows them only to its owner", async () => {
   freezeClock()
-  const [owner, hop, oldKey, newKey, salt] = [newPeer(), newPeer(), newPeer(), newPeer(), newPeer().slice(16)]
+  const [owner, hop, oldKey, newKey, salt] = [
+    newPeer(),
+    newPeer(),
+    newPeer(),
+    newPeer(),
+    newPeer().slice(16),
+  ]
   const mailbox = await privateMailboxId(hash, owner, salt)
   const visit = async (more: object, peer = owner) =>
     (await post('mail', 'mailbox', peer, { salt: toBase64url(salt), handled: [], ...more })).body
@@ -130,7 +143,13 @@ it("accepts envelopes only with the mailbox's current access key, and shows them
     envelope = crypto.getRandomValues(new Uint8Array(16_384)),
   ) => {
     const day = dayOf(Date.now())
-    const mac = await accessMac(hash, key, parsePeerId(mailbox), day, await envelopeHash(hash, envelope))
+    const mac = await accessMac(
+      hash,
+      key,
+      parsePeerId(mailbox),
+      day,
+      await envelopeHash(hash, envelope),
+    )
     const body = encodePutRequest({
       priority: 'normal',
       ttlS,
@@ -153,7 +172,11 @@ it("accepts envelopes only with the mailbox's current access key, and shows them
   expect([ids.length, (await list('mail')).stored]).toEqual([2, confirmed])
   expect(await visit({ handled: ids }, hop)).toEqual([])
   expect(await visit({ handled: ids.slice(1) })).toMatchObject([{ id: ids[0] }])
-  // A hop that shortens an envelope's time to live gets no confirmation, even if it repeats the request with the correct value.
+  // A hop that shortens an envelope's time to live gets no confirmation, even if it repeats the
+  // request with the correct value.
   const envelope = new Uint8Array(16_384).fill(7)
-  expect([await put(newKey, 60, envelope), await put(newKey, 604_800, envelope)]).toEqual([false, false])
+  expect([await put(newKey, 60, envelope), await put(newKey, 604_800, envelope)]).toEqual([
+    false,
+    false,
+  ])
 })

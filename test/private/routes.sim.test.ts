@@ -1,5 +1,5 @@
-// Tests private routes in the simulator: what an observer learns, and how failures affect messages. long-runs.ts runs the same scenarios at
-// full size.
+// Tests private routes in the simulator: what an observer learns, and how failures affect messages.
+// long-runs.ts runs the same scenarios at full size.
 
 import { expect, it } from 'vitest'
 import { LAYERS } from '../../protocol/private/directory.ts'
@@ -8,7 +8,8 @@ import { type SimHop, SimNetwork, type SimUser, TICK_MS } from './simulation/net
 import { probing } from './simulation/probing.ts'
 import { correlationAttack, deliveries, possibleSenders } from './simulation/scenarios.ts'
 
-const usersOf = (network: SimNetwork) => [...network.users.values()] as [SimUser, SimUser, ...SimUser[]]
+const usersOf = (network: SimNetwork) =>
+  [...network.users.values()] as [SimUser, SimUser, ...SimUser[]]
 
 it("shows an observer the same traffic on every user's link, whether or not the user sends messages", () => {
   const network = new SimNetwork({ seed: 1, users: 24 }).warmUp()
@@ -41,7 +42,8 @@ it('makes traffic correlation no better than guessing, although the same attack 
   expect(correlationAttack(setup, 50, true).atRecipient.hits).toBe(20)
 })
 
-// If this test fails, the limitation may have been fixed. In that case, update the guide and docs/threat-model.md.
+// If this test fails, the limitation may have been fixed. In that case, update the guide and
+// docs/threat-model.md.
 it.each(['receipts', 'mail'] as const)(
   "lets a peer that knows a user's address infer from %s that the user is sending (a known limitation)",
   (signal) => {
@@ -52,18 +54,25 @@ it.each(['receipts', 'mail'] as const)(
 it('delivers a message in about 18 s, and returns its receipt after about 34 s in total', () => {
   const { oneWay, untilResolved, rejected, byMailbox } = deliveries({ seed: 1, users: 30 }, 200)
   expect([rejected, byMailbox]).toEqual([0, 0])
-  expect([oneWay[0], untilResolved[0]]).toEqual([expect.closeTo(18, -0.5), expect.closeTo(34, -0.5)])
+  expect([oneWay[0], untilResolved[0]]).toEqual([
+    expect.closeTo(18, -0.5),
+    expect.closeTo(34, -0.5),
+  ])
 })
 
 it.each(['closes', 'crashes'])('delivers all messages when one hop of each layer %s', (how) => {
   const network = new SimNetwork({ seed: 1, users: 40, hopsOfLayer: 4 }).warmUp()
   const users = usersOf(network)
-  const sendAll = () => users.map((from, at) => network.send(from, users[(at + 1) % users.length] as SimUser))
+  const sendAll = () =>
+    users.map((from, at) => network.send(from, users[(at + 1) % users.length] as SimUser))
   for (let i = 0; i < 3; i++) network.run(1, sendAll)
-  for (const layer of LAYERS) network.closeHop(network.living(layer)[0] as SimHop, how === 'crashes')
+  for (const layer of LAYERS)
+    network.closeHop(network.living(layer)[0] as SimHop, how === 'crashes')
   network.run(50)
   expect(
-    network.messages.filter(({ arrivedAtMs, outcome = 'failed' }) => !arrivedAtMs || outcome === 'failed'),
+    network.messages.filter(
+      ({ arrivedAtMs, outcome = 'failed' }) => !arrivedAtMs || outcome === 'failed',
+    ),
   ).toHaveLength(0)
 
   network.run(30)

@@ -1,5 +1,5 @@
-// Runs twelve Chromium tabs as hops and twenty users in Node, with real encryption and the real tick interval. One hop in each layer is
-// closed while messages are in flight.
+// Runs twelve Chromium tabs as hops and twenty users in Node, with real encryption and the real
+// tick interval. One hop in each layer is closed while messages are in flight.
 
 import { setTimeout as pause } from 'node:timers/promises'
 import type { Page } from 'playwright-core'
@@ -39,7 +39,13 @@ function writeAround(
         ({ via }) => via,
         () => 'rejected',
       )
-      return { text, via, sentAtMs, resolvedMs: Date.now() - sentAtMs, recipient: users[next] as PrivatePeer }
+      return {
+        text,
+        via,
+        sentAtMs,
+        resolvedMs: Date.now() - sentAtMs,
+        recipient: users[next] as PrivatePeer,
+      }
     }),
   )
 }
@@ -58,7 +64,10 @@ function summaryOf(sent: Sent): string {
   return `${sent.length} sent, ${mailed} by mailbox; one way ${seconds(oneWay)}; resolved ${seconds(sent.map(({ resolvedMs }) => resolvedMs))}`
 }
 
-export async function tabsAsHops(tickMs: number, { print }: LongRunOptions): Promise<LongRunResult> {
+export async function tabsAsHops(
+  tickMs: number,
+  { print }: LongRunOptions,
+): Promise<LongRunResult> {
   const [edge, browser] = await Promise.all([
     LocalEdge.start({ vars: { PRIVATE_TICK_MS: tickMs } }),
     TestBrowser.launch(),
@@ -70,8 +79,13 @@ export async function tabsAsHops(tickMs: number, { print }: LongRunOptions): Pro
   try {
     const pages = await openHops(browser, edge.url)
     while (users.length < 20) users.push(await openPeer(edge.url, { hop: false }))
-    await until(() => users.every(({ routes }) => routes.status().isReady && routes.status().hops === 12), 60)
-    const layers = await Promise.all(pages.map((page) => page.evaluate(() => hopRoutes.status().layer)))
+    await until(
+      () => users.every(({ routes }) => routes.status().isReady && routes.status().hops === 12),
+      60,
+    )
+    const layers = await Promise.all(
+      pages.map((page) => page.evaluate(() => hopRoutes.status().layer)),
+    )
     print(`layers: ${layers.toSorted().join(' ')}; ${JSON.stringify(users[0]?.routes.status())}`)
     const addresses = await Promise.all(users.map(({ routes }) => routes.address()))
     const calm = await writeAround(users, addresses, 'calm', 3 * tickMs)
@@ -87,7 +101,10 @@ export async function tabsAsHops(tickMs: number, { print }: LongRunOptions): Pro
         ? [`'${each.text}' had the outcome ${each.via}, and arrived ${copiesOf(each).length} times`]
         : [],
     )
-    return { faults, counts: { 'all hops up': summaryOf(calm), 'three hops closed': summaryOf(closing) } }
+    return {
+      faults,
+      counts: { 'all hops up': summaryOf(calm), 'three hops closed': summaryOf(closing) },
+    }
   } finally {
     await Promise.all(users.map(({ waypost }) => waypost.close()))
     await browser.close()

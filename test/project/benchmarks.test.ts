@@ -1,4 +1,5 @@
-// Checks the arithmetic behind the published benchmark results, and that the results page shows exactly what was recorded.
+// Checks the arithmetic behind the published benchmark results, and that the results page shows
+// exactly what was recorded.
 
 import { describe, expect, it } from 'vitest'
 import { inTurns } from '../../bench/benchmark.ts'
@@ -34,7 +35,9 @@ describe('the benchmarks', () => {
     const { files, shown } = renderPage(page, [result, { ...result, name: 'mailbox' }])
     expect(shown).toEqual([result])
     expect(files.get(PAGE)).toContain('at most 1.5 × Other: **missed**<br>at most 9 ms: met')
-    expect(files.get(PAGE)).toMatch(/^Before\n.*on 2026-01-02 at commit abc1234, using a laptop.*\nAfter\n$/s)
+    expect(files.get(PAGE)).toMatch(
+      /^Before\n.*on 2026-01-02 at commit abc1234, using a laptop.*\nAfter\n$/s,
+    )
     expect(files.get(PAGE)).not.toContain('old')
     expect(files.get('docs/images/benchmarks/edge.svg')).toContain('9.00 ms')
   })

@@ -1,5 +1,5 @@
-// Attacks in which an anonymous client at a single IP address makes the edge store data. Each attack makes one round of writes, and
-// resolves to false if the edge refuses a write with `quota`.
+// Attacks in which an anonymous client at a single IP address makes the edge store data. Each
+// attack makes one round of writes, and resolves to false if the edge refuses a write with `quota`.
 
 import { once } from 'node:events'
 import { CID } from 'multiformats/cid'
@@ -13,7 +13,13 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { signProvided } from '../../protocol/dht/crypto/provider-list.ts'
 import { encodePutBatch } from '../../protocol/mail/frames.ts'
-import { contactPut, type MailOwner, newEnvelope, newOwner, publicationOf } from '../mail/participants.ts'
+import {
+  contactPut,
+  type MailOwner,
+  newEnvelope,
+  newOwner,
+  publicationOf,
+} from '../mail/participants.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { offerOf, passFor } from '../support/passes.ts'
 
@@ -21,13 +27,22 @@ export type Attack = (url: string) => Promise<boolean>
 
 const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
 
-export async function request(url: string, as: MailOwner, method: string, body?: Uint8Array | object) {
+export async function request(
+  url: string,
+  as: MailOwner,
+  method: string,
+  body?: Uint8Array | object,
+) {
   const isBytes = body instanceof Uint8Array
   const headers = {
     Authorization: `Bearer ${await passFor(as.id)}`,
     'Content-Type': isBytes ? 'application/octet-stream' : 'application/json',
   }
-  const response = await fetch(url, { method, headers, body: isBytes ? body.slice() : JSON.stringify(body) })
+  const response = await fetch(url, {
+    method,
+    headers,
+    body: isBytes ? body.slice() : JSON.stringify(body),
+  })
   const text = await response.text()
   return { status: response.status, body: text === '' ? {} : JSON.parse(text) }
 }
@@ -46,7 +61,12 @@ export const openMailbox = (url: string, owner: MailOwner) =>
 
 export const putEnvelope = async (url: string, owner: MailOwner, bytes?: number, ttlS?: number) => {
   const put = await contactPut(owner, { envelope: newEnvelope(bytes), ...(ttlS && { ttlS }) })
-  return isStored(`${url}/v1/mailboxes/${owner.text}/messages`, owner, 'POST', encodePutBatch([put]))
+  return isStored(
+    `${url}/v1/mailboxes/${owner.text}/messages`,
+    owner,
+    'POST',
+    encodePutBatch([put]),
+  )
 }
 
 const providers =
@@ -54,11 +74,17 @@ const providers =
   async (url) => {
     const peer = await newOwner()
     const keys = Array.from({ length: count }, () => random(32))
-    const list = await signProvided(peer, keys, { ttlSeconds: 3_600, region: 'weur', createdMs: Date.now() })
+    const list = await signProvided(peer, keys, {
+      ttlSeconds: 3_600,
+      region: 'weur',
+      createdMs: Date.now(),
+    })
     return isStored(`${url}/v1/dht/providers`, peer, 'POST', list)
   }
 
-/** Each envelope expires earlier than the previous one, which forces the mailbox to reset its alarm. */
+/**
+ * Each envelope expires earlier than the previous one, which forces the mailbox to reset its alarm.
+ */
 const envelopes =
   (bytes: number): Attack =>
   async (url) => {
@@ -74,11 +100,14 @@ const yWebsocket =
   (url) => {
     const doc = new Doc()
     doc.getText().insert(0, 'a'.repeat(length))
-    const socket = new WebSocket(`${url.replace('http', 'ws')}/compat/y-websocket/${crypto.randomUUID()}`)
+    const socket = new WebSocket(
+      `${url.replace('http', 'ws')}/compat/y-websocket/${crypto.randomUUID()}`,
+    )
     socket.binaryType = 'arraybuffer'
     socket.onopen = () => socket.send(syncFrame('update', encodeStateAsUpdate(doc)).slice())
     return new Promise<boolean>((resolve, reject) => {
-      socket.onmessage = ({ data }) => parseYjsFrame(new Uint8Array(data))?.kind === 'update' && resolve(true)
+      socket.onmessage = ({ data }) =>
+        parseYjsFrame(new Uint8Array(data))?.kind === 'update' && resolve(true)
       socket.onclose = ({ reason }) =>
         reason.startsWith('quota') ? resolve(false) : reject(new Error(reason))
     }).finally(() => socket.close())
@@ -118,13 +147,17 @@ export const ATTACKS = {
     await using waypost = await openClient(url)
     const document = await openDocument(waypost, crypto.randomUUID())
     document.doc.getText().insert(0, 'a')
-    await expect.poll(() => document.saved === 'edge' || document.error?.code === 'quota').toBe(true)
+    await expect
+      .poll(() => document.saved === 'edge' || document.error?.code === 'quota')
+      .toBe(true)
     return document.saved === 'edge'
   },
   agreements: async (url) => {
     await using waypost = await openClient(url)
     const room = await waypost.join(newRoom())
-    const code = await codeOf(openAgreement(room).then((agreement) => agreement.propose('key', 'value')))
+    const code = await codeOf(
+      openAgreement(room).then((agreement) => agreement.propose('key', 'value')),
+    )
     expect(['none', 'quota']).toContain(code)
     return code === 'none'
   },
@@ -146,14 +179,18 @@ export async function openSocket(url: string, path: string): Promise<WebSocket> 
   return socket
 }
 
-const connectOnce = (kind: 'rooms' | 'topics', act?: (socket: WebSocket) => void) => async (url: string) => {
-  const socket = await openSocket(url, `/v1/${kind}/${crypto.randomUUID()}`)
-  act?.(socket)
-  socket.close()
-  await once(socket, 'close')
-}
+const connectOnce =
+  (kind: 'rooms' | 'topics', act?: (socket: WebSocket) => void) => async (url: string) => {
+    const socket = await openSocket(url, `/v1/${kind}/${crypto.randomUUID()}`)
+    act?.(socket)
+    socket.close()
+    await once(socket, 'close')
+  }
 
-/** Actions that a client can still perform after the budget of its IP address is exhausted. None of them is refused with `quota`. */
+/**
+ * Actions that a client can still perform after the budget of its IP address is exhausted. None of
+ * them is refused with `quota`.
+ */
 export const NUISANCES = {
   'joining rooms': connectOnce('rooms'),
   'subscribing to topics': connectOnce('topics'),

@@ -1,4 +1,5 @@
-// Checks that budgets charge neither more nor less than what is actually stored. Each test repeats an attack from the security review.
+// Checks that budgets charge neither more nor less than what is actually stored. Each test repeats
+// an attack from the security review.
 
 import { CID } from 'multiformats/cid'
 import { sha256 } from 'multiformats/hashes/sha2'
@@ -31,7 +32,8 @@ it('charges nothing for republishing the same prekeys, and no additional bytes f
   const [url, owner] = [edge.url, await newOwner()]
   const publish = async (publication: Uint8Array) =>
     expect(
-      (await request(`${url}/v1/mailboxes/${owner.text}/prekeys`, owner, 'PUT', publication)).status,
+      (await request(`${url}/v1/mailboxes/${owner.text}/prekeys`, owner, 'PUT', publication))
+        .status,
     ).toBe(200)
   const [first, second] = [await publicationOf(owner, 64), await publicationOf(owner, 64)]
   for (const publication of [first, second]) await publish(publication)
@@ -92,7 +94,12 @@ it('limits how many objects a client can wake by polling many documents, and rep
   const [url, peer] = [edge.url, await newOwner()]
   await edge.resetMeters()
   for (let round = 0; round < 10; round++) {
-    const answer = await request(`${url}/v1/documents/sync`, peer, 'POST', random(50 * SYNC_ITEM_BYTES))
+    const answer = await request(
+      `${url}/v1/documents/sync`,
+      peer,
+      'POST',
+      random(50 * SYNC_ITEM_BYTES),
+    )
     expect(answer.body).toEqual(Array(50).fill(true))
   }
   expect((await edge.meters()).objectRequests).toBeLessThan(220)
@@ -101,16 +108,24 @@ it('limits how many objects a client can wake by polling many documents, and rep
 it('charges for a replayed list of provider records, because it wakes many shards', async () => {
   const [url, peer] = [edge.url, await newOwner()]
   const keys = Array.from({ length: 64 }, () => random(32))
-  const list = await signProvided(peer, keys, { ttlSeconds: 3_600, region: 'weur', createdMs: Date.now() })
+  const list = await signProvided(peer, keys, {
+    ttlSeconds: 3_600,
+    region: 'weur',
+    createdMs: Date.now(),
+  })
   const before = await ledger()
   await edge.resetMeters()
-  for (let round = 0; round < 30; round++) await request(`${url}/v1/dht/providers`, peer, 'POST', list)
+  for (let round = 0; round < 30; round++)
+    await request(`${url}/v1/dht/providers`, peer, 'POST', list)
   const { objectRequests } = await edge.meters()
   expect((await ledger()).rowsToday - before.rowsToday).toBeGreaterThan(5 * objectRequests)
 })
 
 it('does not write a row per refused message once the metrics allowance of an IP address is used up', async () => {
-  await using scarce = await startCloudEdge({ vars: { BUDGET_SCALE: '0.01' }, cloud: { latencyMs: 0 } })
+  await using scarce = await startCloudEdge({
+    vars: { BUDGET_SCALE: '0.01' },
+    cloud: { latencyMs: 0 },
+  })
 
   // The test advances the clock by three minutes, and midnight would renew the allowance.
   const untilMidnightMs = untilTomorrowMs(Date.now())
@@ -146,10 +161,15 @@ it('charges infrequent DHT writes for every row that they cause, including the m
   }
   // Warm up, so that the shards create their tables.
   const keys = Array.from({ length: 128 }, () => random(32))
-  const list = await signProvided(peer, keys, { ttlSeconds: 86_400, region: 'weur', createdMs: Date.now() })
+  const list = await signProvided(peer, keys, {
+    ttlSeconds: 86_400,
+    region: 'weur',
+    createdMs: Date.now(),
+  })
   await request(`${url}/v1/dht/providers`, peer, 'POST', list)
   await quiet.advance(60_000)
-  // The clock advances by more than two hours and may cross midnight UTC, which resets `rowsToday`. So we add up the increases.
+  // The clock advances by more than two hours and may cross midnight UTC, which resets `rowsToday`.
+  // So we add up the increases.
   let [charged, last] = [0, (await ledger(quiet)).rowsToday]
   const addCharges = async () => {
     const { rowsToday } = await ledger(quiet)
@@ -167,8 +187,11 @@ it('charges infrequent DHT writes for every row that they cause, including the m
   await quiet.advance(7_200_000)
   await addCharges()
   const written = (await quiet.meters()).by.rowsWritten
-  // Other metrics rows, such as the history, are bounded separately. The audit and status rows come from this test's own ledger reads.
-  const own = Object.entries(written).filter(([label]) => !/#(metrics\.|audit\.|budget\.status)/.test(label))
+  // Other metrics rows, such as the history, are bounded separately. The audit and status rows come
+  // from this test's own ledger reads.
+  const own = Object.entries(written).filter(
+    ([label]) => !/#(metrics\.|audit\.|budget\.status)/.test(label),
+  )
   const rows = own.reduce((sum, [, each]) => sum + each, count)
   expect(rows, JSON.stringify(written)).toBeLessThanOrEqual(charged)
 })

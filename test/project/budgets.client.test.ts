@@ -1,4 +1,5 @@
-// Tests the storage budgets and the `quota` error. The tests use the production-like mode, which counts rows as Cloudflare does.
+// Tests the storage budgets and the `quota` error. The tests use the production-like mode, which
+// counts rows as Cloudflare does.
 
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -68,12 +69,10 @@ describe('cost estimates for each kind of write', () => {
   afterAll(() => edge.close())
 
   for (const [name, attack] of Object.entries(ATTACKS))
-    it(
-      `cover at least what is actually written: ${name}`,
-      () => expectPaid(attack),
-    )
+    it(`cover at least what is actually written: ${name}`, () => expectPaid(attack))
 
-  // Metrics are saved on timers, so their rows can be written during any later attack. They are therefore checked in the total.
+  // Metrics are saved on timers, so their rows can be written during any later attack. They are
+  // therefore checked in the total.
   it('cover, in total, the rows that the metrics add as well', async () => {
     const { rowsWritten, rowsToday } = await used()
     expect(rowsWritten).toBeLessThanOrEqual(rowsToday)
@@ -96,14 +95,18 @@ describe('cost estimates for each kind of write', () => {
     const url = edge.url
     for (let round = 0; round < 2; round++) expect(await attack(url)).toBe(true)
     const after = await used()
-    const growth = (meter: 'rowsToday' | 'rowsWritten' | 'metricsRows' | 'bytesToday' | 'storedBytes') =>
-      after[meter] - before[meter]
+    const growth = (
+      meter: 'rowsToday' | 'rowsWritten' | 'metricsRows' | 'bytesToday' | 'storedBytes',
+    ) => after[meter] - before[meter]
     expect(growth('rowsWritten') - growth('metricsRows')).toBeLessThanOrEqual(growth('rowsToday'))
     expect(growth('storedBytes')).toBeLessThanOrEqual(1.5 * growth('bytesToday') + 65_536)
   }
 })
 
-/** Budgets are reset at midnight UTC. If that is near, this moves the clocks of the edge and of this process past it. */
+/**
+ * Budgets are reset at midnight UTC. If that is near, this moves the clocks of the edge and of this
+ * process past it.
+ */
 async function avoidMidnight(edge: TestEdge): Promise<void> {
   const untilMidnightMs = DAY_MS - (Date.now() % DAY_MS)
   if (untilMidnightMs > 70 * 60_000) return
@@ -113,8 +116,16 @@ async function avoidMidnight(edge: TestEdge): Promise<void> {
   onTestFinished(() => clock.mockRestore())
 }
 
-/** Performs each nuisance action `times` times per minute, for the given number of minutes. Returns the number of rows written. */
-async function pester(edge: TestEdge, url: string, minutes: number, times: number): Promise<number> {
+/**
+ * Performs each nuisance action `times` times per minute, for the given number of minutes. Returns
+ * the number of rows written.
+ */
+async function pester(
+  edge: TestEdge,
+  url: string,
+  minutes: number,
+  times: number,
+): Promise<number> {
   const before = (await edge.meters()).rowsWritten
   for (let minute = 0; minute < minutes; minute++) {
     for (let time = 0; time < times; time++)
@@ -159,9 +170,13 @@ it('writes about one row per minute while a client keeps joining rooms, and stil
   }
   const early = await openSocket(url, '/v1/rooms/early')
   await pester(edge, url, 1, 20)
-  // Within three minutes, the edge may save its metrics four times, add two rows of history, and write one hourly rollup.
+  // Within three minutes, the edge may save its metrics four times, add two rows of history, and
+  // write one hourly rollup.
   expect(await pester(edge, url, 3, 5)).toBeLessThanOrEqual(8)
-  const late = [await openSocket(url, '/v1/rooms/late'), await openSocket(edge.url, '/v1/rooms/honest')]
+  const late = [
+    await openSocket(url, '/v1/rooms/late'),
+    await openSocket(edge.url, '/v1/rooms/honest'),
+  ]
   expect(await peers()).toBe(3)
   for (const socket of [early, ...late]) {
     socket.close()
@@ -213,7 +228,10 @@ it('refuses writes from an IP address that has exhausted its budget, but still a
 })
 
 it('gives each user of a closed edge one budget, regardless of the addresses that they use', async () => {
-  await using edge = await startCloudEdge({ vars: { ...CLOSED, BUDGET_SCALE: '0.002' }, cloud: FAST })
+  await using edge = await startCloudEdge({
+    vars: { ...CLOSED, BUDGET_SCALE: '0.002' },
+    cloud: FAST,
+  })
   const put = async (userId: string, address: string) => {
     const waypost = await openClient(edge.urlFrom(address), withAccess({ userId }))
     return codeOf((await openDht(waypost)).put(crypto.getRandomValues(new Uint8Array(10))))
@@ -227,7 +245,10 @@ it('reports an exhausted deployment budget in /health and in the doctor until th
   await using edge = await startCloudEdge({ vars: { BUDGET_SCALE: '0.002' }, cloud: FAST })
   for (let address = 0; address < 6; address++)
     await ATTACKS['DHT values'](edge.url).then(() => ATTACKS['single provider records'](edge.url))
-  expect(await healthOf(edge)).toMatchObject({ status: 'quota', reason: expect.stringContaining('daily') })
+  expect(await healthOf(edge)).toMatchObject({
+    status: 'quota',
+    reason: expect.stringContaining('daily'),
+  })
   await expect(doctor(edge.url)).rejects.toThrow('out of quota')
   await edge.advance(DAY_MS)
   expect((await healthOf(edge)).status).toBe('ok')
@@ -269,19 +290,26 @@ it('lets an administrator read but not write while the Cloudflare limit on row w
     withRetries(new URL(edge.url), () => fetch(edge.url + path, { method, headers }))
   await edge.setLimits({ rowsWritten: 0 })
   expect(await admin('GET', '/v1/backup/objects')).toEqual({ objects: [] })
-  await expect(admin('DELETE', '/v1/backup/storage?binding=SHARDS&name=a')).rejects.toThrow('out of quota')
+  await expect(admin('DELETE', '/v1/backup/storage?binding=SHARDS&name=a')).rejects.toThrow(
+    'out of quota',
+  )
 })
 
 it('does not query every shard again for each anonymous peer search', async () => {
-  await using edge = await startCloudEdge({ cloud: { ...FAST, isolates: 1, requestsPerIsolate: 1_000 } })
+  await using edge = await startCloudEdge({
+    cloud: { ...FAST, isolates: 1, requestsPerIsolate: 1_000 },
+  })
   const { id } = await openClient(edge.url)
-  const search = async () => expect((await fetch(`${edge.url}/v1/dht/peers/${id}`)).status).toBe(200)
+  const search = async () =>
+    expect((await fetch(`${edge.url}/v1/dht/peers/${id}`)).status).toBe(200)
   await Promise.all(Array.from({ length: 40 }, search))
   expect((await edge.meters()).objectRequests).toBeLessThanOrEqual(20)
 })
 
 it('answers 40 anonymous health requests with at most 8 object requests', async () => {
   await using edge = await startCloudEdge()
-  await Promise.all(Array.from({ length: 40 }, async () => expect((await healthOf(edge)).status).toBe('ok')))
+  await Promise.all(
+    Array.from({ length: 40 }, async () => expect((await healthOf(edge)).status).toBe('ok')),
+  )
   expect((await edge.meters()).objectRequests).toBeLessThanOrEqual(8)
 })

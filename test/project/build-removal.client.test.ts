@@ -1,13 +1,14 @@
-// Runs the real build in a copy of the repository with all features removed. The test fails if a build script, the CLI or the dashboard
-// depends on a feature. architecture.test.ts checks which features may import each other.
+// Runs the real build in a copy of the repository with all features removed. The test fails if a
+// build script, the CLI or the dashboard depends on a feature. architecture.test.ts checks which
+// features may import each other.
 
 import { execFile, spawnSync } from 'node:child_process'
-import { LocalEdge } from '../support/local-edge.ts'
 import { cpSync, existsSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, it, onTestFinished } from 'vitest'
 import { root } from '../../scripts/paths.ts'
+import { LocalEdge } from '../support/local-edge.ts'
 import { copyWithout, featuresOf } from './copy-without.ts'
 
 const LAYERS = ['cli', 'client', 'workers', 'durable-objects']

@@ -1,4 +1,5 @@
-// Tests that cached bundles are rebuilt when a source file changes, so that tests never run stale code.
+// Tests that cached bundles are rebuilt when a source file changes, so that tests never run stale
+// code.
 
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'

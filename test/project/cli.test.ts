@@ -8,15 +8,18 @@ import { runCli } from '../support/cli.ts'
 // `wrangler` passes all its arguments on.
 const names = Object.keys(COMMANDS).filter((name) => name !== 'wrangler')
 
-it.each(names)('`waypost %s` has its own help page, and rejects an unknown option', async (name) => {
-  expect(await runCli([name, '--help'])).toEqual({
-    code: 0,
-    output: expect.stringContaining(`Usage: npx waypost ${name} `),
-  })
-  const { code, output } = await runCli([name, '--colour'])
-  expect([code, output]).toEqual([1, expect.stringContaining("Unknown option '--colour'")])
-  expect(output).toContain(`npx waypost ${name} --help`)
-})
+it.each(names)(
+  '`waypost %s` has its own help page, and rejects an unknown option',
+  async (name) => {
+    expect(await runCli([name, '--help'])).toEqual({
+      code: 0,
+      output: expect.stringContaining(`Usage: npx waypost ${name} `),
+    })
+    const { code, output } = await runCli([name, '--colour'])
+    expect([code, output]).toEqual([1, expect.stringContaining("Unknown option '--colour'")])
+    expect(output).toContain(`npx waypost ${name} --help`)
+  },
+)
 
 it.each([
   [['doctor', '--undo'], "Unknown option '--undo'"],

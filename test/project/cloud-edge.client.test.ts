@@ -1,4 +1,5 @@
-// Tests the production-like mode itself, using a small Worker whose costs are known (cloud-fixture.edge.ts).
+// Tests the production-like mode itself, using a small Worker whose costs are known
+// (cloud-fixture.edge.ts).
 
 import { expect, it } from 'vitest'
 import { type EdgeOptions, startEdge, type TestEdge } from '../../cli/test-edge.ts'
@@ -52,7 +53,8 @@ it('meters calls, messages, pings, rows, stored bytes, alarms and awake time', a
   await edge.resetMeters()
   await get(edge, 'write')
   const { roundTrip } = await openSocket(edge)
-  for (const text of ['ping', 'x'.repeat(200), 'ping', 'x'.repeat(70_000), 'ping']) await roundTrip(text)
+  for (const text of ['ping', 'x'.repeat(200), 'ping', 'x'.repeat(70_000), 'ping'])
+    await roundTrip(text)
   await get(edge, 'remind')
   await get(edge, 'linger')
   await edge.advance(DAY_MS)
@@ -113,7 +115,9 @@ it("fails with Cloudflare's errors from the moment that a daily limit is reached
   await using edge = await startFixture()
   await edge.setLimits({ rowsWritten: 1, objectRequests: 3, workerRequests: 4 })
   expect(await get(edge, 'write')).toBe('3')
-  expect(await get(edge, 'write')).toBe('Error: Exceeded allowed rows written in Durable Objects free tier.')
+  expect(await get(edge, 'write')).toBe(
+    'Error: Exceeded allowed rows written in Durable Objects free tier.',
+  )
   expect(await get(edge, 'read')).toBe('3')
   expect(await get(edge, 'read')).toBe(
     'Error: Exceeded allowed volume of requests in Durable Objects free tier.',
@@ -158,7 +162,9 @@ it('forwards tail events, redacted as in production', async () => {
   await fetch(`${edge.url}/who`, { headers: { Authorization: 'secret', Other: 'visible' } })
   await expect
     .poll(() => events)
-    .toMatchObject([{ event: { request: { headers: { authorization: 'REDACTED', other: 'visible' } } } }])
+    .toMatchObject([
+      { event: { request: { headers: { authorization: 'REDACTED', other: 'visible' } } } },
+    ])
 })
 
 it('runs the real edge, where room members can still exchange messages after a deploy', async () => {

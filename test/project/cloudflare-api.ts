@@ -1,4 +1,5 @@
-// A fake api.cloudflare.com that implements just enough of the API for the real wrangler to deploy one Worker.
+// A fake api.cloudflare.com that implements just enough of the API for the real wrangler to deploy
+// one Worker.
 
 import { once } from 'node:events'
 import { createServer, type IncomingMessage } from 'node:http'
@@ -18,7 +19,9 @@ interface Metadata {
   readonly compatibility_date: string
   readonly compatibility_flags: string[]
   readonly bindings: readonly Binding[]
-  readonly exports?: Readonly<Record<string, { readonly state?: string; readonly storage?: string }>>
+  readonly exports?: Readonly<
+    Record<string, { readonly state?: string; readonly storage?: string }>
+  >
   readonly observability: unknown
 }
 
@@ -33,7 +36,12 @@ export interface Upload extends Metadata {
 
 type Reply =
   | { readonly result: unknown }
-  | { readonly status: number; readonly code: number; readonly message: string; readonly meta?: object }
+  | {
+      readonly status: number
+      readonly code: number
+      readonly message: string
+      readonly meta?: object
+    }
 
 export const TEMPORARY_ACCOUNT = 'e'.repeat(32)
 
@@ -71,7 +79,9 @@ export class CloudflareApi implements Disposable {
     const reply = await this.#reply(request)
     const success = 'result' in reply
     response.writeHead(success ? 200 : reply.status, { 'Content-Type': 'application/json' })
-    response.end(JSON.stringify({ success, errors: success ? [] : [reply], messages: [], ...reply }))
+    response.end(
+      JSON.stringify({ success, errors: success ? [] : [reply], messages: [], ...reply }),
+    )
   })
 
   /** Resolves to the environment variables that point wrangler at this server. */
@@ -93,7 +103,8 @@ export class CloudflareApi implements Disposable {
   async #reply(request: IncomingMessage): Promise<Reply> {
     const [path = ''] = request.url?.split('?') ?? []
     const body = await buffer(request)
-    if (this.refused?.test(path)) return { status: 409, code: 100_117, message: 'The stand-in refuses this' }
+    if (this.refused?.test(path))
+      return { status: 409, code: 100_117, message: 'The stand-in refuses this' }
     if (path.startsWith('/user')) return { result: { status: 'active', email: 'ada@example.test' } }
     if (path === '/accounts') return { result: this.accounts }
     if (path === '/memberships') return { result: this.accounts.map((account) => ({ account })) }
@@ -115,8 +126,10 @@ export class CloudflareApi implements Disposable {
       this.secrets[name] = text
       return { result: { name } }
     }
-    if (this.uploads.length === 0) return { status: 404, code: 10_007, message: 'This Worker does not exist' }
-    if (path.endsWith('/secrets')) return { result: Object.keys(this.secrets).map((name) => ({ name })) }
+    if (this.uploads.length === 0)
+      return { status: 404, code: 10_007, message: 'This Worker does not exist' }
+    if (path.endsWith('/secrets'))
+      return { result: Object.keys(this.secrets).map((name) => ({ name })) }
     const script = { tag: 'tag', tags: [], last_deployed_from: 'wrangler' }
     const subdomain = { enabled: true, previews_enabled: false, url: 'https://app.ada.workers.dev' }
     return { result: { default_environment: { script }, deployments: [], subdomain, ...subdomain } }
@@ -131,12 +144,15 @@ export class CloudflareApi implements Disposable {
       return orphanRefusal(orphans)
     }
 
-    for (const { type, name, text = '' } of bindings) if (type === 'secret_text') this.secrets[name] = text
+    for (const { type, name, text = '' } of bindings)
+      if (type === 'secret_text') this.secrets[name] = text
     const script = await (form.get(metadata.main_module) as File).text()
     const modules = [...form.values()].filter((part) => typeof part !== 'string')
     const classes = Object.keys(exports).filter((name) => exports[name]?.state !== 'deleted')
     this.uploads.push({ ...metadata, account, script, modules, classes })
 
-    return { result: { id: 'app', etag: 'etag', deployment_id: 'c'.repeat(32), startup_time_ms: 1 } }
+    return {
+      result: { id: 'app', etag: 'etag', deployment_id: 'c'.repeat(32), startup_time_ms: 1 },
+    }
   }
 }

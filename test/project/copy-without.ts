@@ -29,7 +29,8 @@ export function featuresOf(layers: readonly string[]): readonly string[] {
 }
 
 /**
- * Copies the given layers and the protocol, leaving out the given features and those that depend on them. The caller must delete the copy.
+ * Copies the given layers and the protocol, leaving out the given features and those that depend on
+ * them. The caller must delete the copy.
  */
 export function copyWithout(features: readonly string[], layers: readonly string[]): string {
   const copy = mkdtempSync(join(tmpdir(), 'waypost-without-'))
@@ -39,7 +40,8 @@ export function copyWithout(features: readonly string[], layers: readonly string
   for (const feature of features.flatMap((each) => withDependents(each)))
     for (const layer of [...layers, 'protocol']) {
       rmSync(join(copy, layer, feature), { recursive: true, force: true })
-      rmSync(join(copy, layer, `${feature}.ts`), { force: true }) // The feature's own entry point, if it has one.
+      // The feature's own entry point, if it has one.
+      rmSync(join(copy, layer, `${feature}.ts`), { force: true })
       removeExports(join(copy, layer), feature)
     }
   removeEntryPoints(copy)
@@ -50,7 +52,9 @@ export function copyWithout(features: readonly string[], layers: readonly string
 function removeEntryPoints(copy: string): void {
   const path = join(copy, 'package.json')
   const manifest = JSON.parse(readFileSync(path, 'utf8'))
-  const deleted = featuresOf(['client']).filter((feature) => !existsSync(join(copy, 'client', feature)))
+  const deleted = featuresOf(['client']).filter(
+    (feature) => !existsSync(join(copy, 'client', feature)),
+  )
   for (const [entry, target] of Object.entries<{ default?: string }>(manifest.exports))
     if (deleted.includes(target.default?.split(/[/.]+/)[3] ?? '')) delete manifest.exports[entry]
   writeFileSync(path, JSON.stringify(manifest))
@@ -66,9 +70,15 @@ function removeObjectClasses(copy: string): void {
   writeFileSync(path, left)
 }
 
-/** Removes the lines that re-export a feature from a layer's top-level files. Nothing else in those files refers to features. */
+/**
+ * Removes the lines that re-export a feature from a layer's top-level files. Nothing else in those
+ * files refers to features.
+ */
 function removeExports(folder: string, feature: string): void {
-  const exports = new RegExp(`^export (?:type )?\\{[^}]*\\} from '\\.[^']*/${feature}/[^']*'\\n`, 'gm')
+  const exports = new RegExp(
+    `^export (?:type )?\\{[^}]*\\} from '\\.[^']*/${feature}/[^']*'\\n`,
+    'gm',
+  )
   for (const name of readdirSync(folder).filter((file) => file.endsWith('.ts'))) {
     const path = join(folder, name)
     const source = readFileSync(path, 'utf8')

@@ -1,4 +1,5 @@
-// Tests `npx waypost deploy` with the real wrangler against a fake Cloudflare API, and checks what the uploaded Worker contains.
+// Tests `npx waypost deploy` with the real wrangler against a fake Cloudflare API, and checks what
+// the uploaded Worker contains.
 
 import { execFile } from 'node:child_process'
 import { readFileSync, rmSync } from 'node:fs'
@@ -39,7 +40,10 @@ it('prints the admin token even if the deploy fails after the upload, and keeps 
   app.write('wrangler.toml', 'routes = [{ pattern = "app.example.test", custom_domain = true }]\n')
   api.refused = /\/domains\/records/
   const failed = await deploy()
-  expect(failed).toMatchObject({ ok: false, output: expect.stringContaining('The stand-in refuses this') })
+  expect(failed).toMatchObject({
+    ok: false,
+    output: expect.stringContaining('The stand-in refuses this'),
+  })
   const secrets = { ...api.secrets }
   expect(Object.keys(secrets).sort()).toEqual(['ADMIN_TOKEN', 'PASS_SECRET'])
   expect(failed.output).toContain(`Your admin token is ${secrets.ADMIN_TOKEN}`)
@@ -86,7 +90,9 @@ it('requires `account_id` if the user has two accounts, and creates no admin tok
   expect(ok, output).toBe(true)
   expect(output).toContain('npx waypost wrangler secret put ADMIN_TOKEN --name chat')
   expect(Object.keys(api.secrets)).toEqual(['PASS_SECRET'])
-  expect(api.uploads.map((upload) => [upload.account, featuresIn(upload)])).toEqual([[work.id, ['peerjs']]])
+  expect(api.uploads.map((upload) => [upload.account, featuresIn(upload)])).toEqual([
+    [work.id, ['peerjs']],
+  ])
 })
 
 it('keeps the class of a feature that is switched off, unless it is marked as deleted', async () => {
@@ -107,7 +113,10 @@ it('keeps the class of a feature that is switched off, unless it is marked as de
   // The stand-in does refuse the same Worker without that class.
   const path = '.waypost/deploy/wrangler.json'
   const config = JSON.parse(readFileSync(join(app.folder, path), 'utf8'))
-  app.write(path, JSON.stringify({ ...config, exports: { ...config.exports, PeerjsShard: undefined } }))
+  app.write(
+    path,
+    JSON.stringify({ ...config, exports: { ...config.exports, PeerjsShard: undefined } }),
+  )
   const refused = await app.runWith(variables, 'wrangler', 'deploy', '--config', path)
   expect(refused.output).toContain("[orphaned_provisioned_namespace] class 'PeerjsShard'")
 })

@@ -1,4 +1,5 @@
-// Tests the settings file of a local edge. Its secrets are generated once, reused afterwards, and readable only by the file's owner.
+// Tests the settings file of a local edge. Its secrets are generated once, reused afterwards, and
+// readable only by the file's owner.
 
 import { chmodSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -57,7 +58,12 @@ it('generates settings that the edge accepts', () => {
   const vars = Object.fromEntries(
     [...text().matchAll(/^(\w+)=(.*)$/gm)].map(([, name, value]) => [name, value]),
   )
-  expect(Object.keys(vars).sort()).toEqual(['ADMIN_TOKEN', 'NETWORK_VIEW', 'PASS_SECRET', 'REPORT_EVERY_MS'])
+  expect(Object.keys(vars).sort()).toEqual([
+    'ADMIN_TOKEN',
+    'NETWORK_VIEW',
+    'PASS_SECRET',
+    'REPORT_EVERY_MS',
+  ])
   expect(problemsIn(SETTINGS, vars)).toEqual([])
 })
 

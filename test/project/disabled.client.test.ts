@@ -1,4 +1,5 @@
-// Checks that when an SDK call needs something that is disabled by default, the error names the setting that enables it.
+// Checks that when an SDK call needs something that is disabled by default, the error names the
+// setting that enables it.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -30,7 +31,9 @@ it('refuses an unlisted network, and shows the setting that would allow it', asy
   await expect.soft(waypost.join('lobby')).rejects.toMatchObject(refusal)
   await expect.soft((await openDht(waypost)).put(new Uint8Array(1))).rejects.toMatchObject(refusal)
   await using other = await connect(edge.url)
-  await expect.soft(waypost.channel('mail').send('hello', { to: other.id })).rejects.toMatchObject(refusal)
+  await expect
+    .soft(waypost.channel('mail').send('hello', { to: other.id }))
+    .rejects.toMatchObject(refusal)
   await expect.soft(openTopic(waypost, 'news')).rejects.toMatchObject(refusal)
   // A document opens without the edge, and reports the refusal later.
   const document = await openDocument(waypost, 'notes', { password: 'a long password' })

@@ -1,5 +1,5 @@
-// Type-checks the code examples in the README, in docs/ and in the doc comments of the public API against the client.
-// readme.browser.test.ts also runs some of them.
+// Type-checks the code examples in the README, in docs/ and in the doc comments of the public API
+// against the client. readme.browser.test.ts also runs some of them.
 
 import { spawnSync } from 'node:child_process'
 import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -19,7 +19,10 @@ declare global {
 }
 `
 
-/** An `@example` shows only the call, so it may also use these names, and any export of the package without importing it. */
+/**
+ * An `@example` shows only the call, so it may also use these names, and any export of the package
+ * without importing it.
+ */
 const KNOWN_TO_EXAMPLES = `import type { Channel, Peer, RoomChannel } from 'waypost'
 import type { Agreement, Decision } from 'waypost/agreement'
 import type { Dag, FinalVertex } from 'waypost/dag'
@@ -45,24 +48,30 @@ declare global {
 }
 `
 
-const generated = Object.keys(ENTRY_POINTS).map((entryPoint) => join('docs', 'reference', fileOf(entryPoint)))
-// test/recipes/types.recipes.test.ts checks the recipes, whose libraries are installed separately.
-const pages = ['README.md', ...globSync('docs/**/*.md', { cwd: root, exclude: ['docs/recipes/*'] })].filter(
-  (it) => !generated.includes(it),
+const generated = Object.keys(ENTRY_POINTS).map((entryPoint) =>
+  join('docs', 'reference', fileOf(entryPoint)),
 )
+// test/recipes/types.recipes.test.ts checks the recipes, whose libraries are installed separately.
+const pages = [
+  'README.md',
+  ...globSync('docs/**/*.md', { cwd: root, exclude: ['docs/recipes/*'] }),
+].filter((it) => !generated.includes(it))
 
 /** Returns the code blocks of a page, each named after the page and its starting line. */
 function codeOf(page: string): [name: string, code: string][] {
   const text = readFileSync(join(root, page), 'utf8')
-  return [...text.matchAll(/^```(?:jsx?|tsx?)\n([\s\S]*?)^```$/gm)].map(({ 1: code = '', index }) => {
-    const line = text.slice(0, index).split('\n').length
-    return [`${page.replace(/\W/g, '_')}_line_${line}.tsx`, `${code}\nexport {}\n`]
-  })
+  return [...text.matchAll(/^```(?:jsx?|tsx?)\n([\s\S]*?)^```$/gm)].map(
+    ({ 1: code = '', index }) => {
+      const line = text.slice(0, index).split('\n').length
+      return [`${page.replace(/\W/g, '_')}_line_${line}.tsx`, `${code}\nexport {}\n`]
+    },
+  )
 }
 
 /**
- * Assembles the files of the tutorial, whose blocks begin with a comment such as `// main.ts` or `// main.ts, continued`. Each version of a
- * file is checked on its own, and the last one is also written under the file's real name, so that the others can import it.
+ * Assembles the files of the tutorial, whose blocks begin with a comment such as `// main.ts` or
+ * `// main.ts, continued`. Each version of a file is checked on its own, and the last one is also
+ * written under the file's real name, so that the others can import it.
  */
 function withFilesAssembled(blocks: readonly [string, string][]): [name: string, code: string][] {
   const files = new Map<string, string>()
@@ -89,7 +98,8 @@ function examples(): [name: string, code: string][] {
   return documented
     .flatMap(({ name, comment }) => comment.examples.map((code) => ({ name, code })))
     .map(({ name, code }, index) => {
-      // In the examples of `waypost/test`, `edge` is a running edge and not the function from `waypost/edge`.
+      // In the examples of `waypost/test`, `edge` is a running edge and not the function from
+      // `waypost/edge`.
       const hasEdge = /^(?:TestEdge|Controls)_/.test(name)
       const lines = new Map(imports)
       if (hasEdge) lines.set('edge', "declare const edge: import('waypost/test').TestEdge\n")
@@ -102,15 +112,22 @@ function examples(): [name: string, code: string][] {
     })
 }
 
-/** Returns the compiler's complaints about the given files, which may use the global names that `known` declares. */
-function problemsIn(blocks: readonly [name: string, code: string][], known: readonly string[]): string[] {
+/**
+ * Returns the compiler's complaints about the given files, which may use the global names that
+ * `known` declares.
+ */
+function problemsIn(
+  blocks: readonly [name: string, code: string][],
+  known: readonly string[],
+): string[] {
   // The guides import editors, which resolve only below this folder.
   const parent = join(root, 'test', 'documents', 'editors', 'dist')
   mkdirSync(parent, { recursive: true })
   const folder = mkdtempSync(join(parent, 'docs-'))
   try {
     for (const [name, code] of blocks) writeFileSync(join(folder, name), code)
-    for (const [index, code] of known.entries()) writeFileSync(join(folder, `known_line_${index}.ts`), code)
+    for (const [index, code] of known.entries())
+      writeFileSync(join(folder, `known_line_${index}.ts`), code)
     const compilerOptions = {
       target: 'ES2024',
       lib: ['ES2024', 'ESNext.Disposable', 'DOM', 'DOM.Iterable', 'DOM.AsyncIterable'],

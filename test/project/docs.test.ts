@@ -1,4 +1,5 @@
-// Checks the documentation against the repository: links, file names, settings, examples and versions.
+// Checks the documentation against the repository: links, file names, settings, examples and
+// versions.
 
 import { existsSync, globSync, readFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
@@ -16,12 +17,17 @@ import { readModel } from '../proofs/models.ts'
 import { trackedFiles } from './repository-files.ts'
 
 const read = (path: string) => readFileSync(join(root, path), 'utf8')
-/** Returns the file and folder names that a Markdown file or a source file's comments mention. Code blocks and link targets are ignored. */
+/**
+ * Returns the file and folder names that a Markdown file or a source file's comments mention. Code
+ * blocks and link targets are ignored.
+ */
 function pathsNamedIn(path: string): readonly string[] {
   const text = read(path)
   const prose = path.endsWith('.md')
     ? text.replaceAll(/```[\s\S]*?```|\]\(.*?\)/g, '')
-    : [...text.matchAll(/(?:^\s*(?:\/\/|\/?\*+|#)|\s\/\/ )(.*)$/gm)].map(([, comment]) => comment).join('\n')
+    : [...text.matchAll(/(?:^\s*(?:\/\/|\/?\*+|#)|\s\/\/ )(.*)$/gm)]
+        .map(([, comment]) => comment)
+        .join('\n')
   const names = prose.matchAll(
     /(?<![\w:/.*<@-])(?:[\w-][\w./-]*\.(?:ts|mjs|md|toml)\b|(?:bench|client|durable-objects|protocol|test|workers)\/[\w/-]*\/(?!\w))/g,
   )
@@ -35,11 +41,15 @@ const documents = globSync('**/*.md', {
 
 describe('documents', () => {
   it('finds the Markdown documents', () => {
-    expect(documents).toEqual(expect.arrayContaining(['README.md', 'SECURITY.md', 'docs/operations.md']))
+    expect(documents).toEqual(
+      expect.arrayContaining(['README.md', 'SECURITY.md', 'docs/operations.md']),
+    )
   })
 
   it.each(documents)('%s links only to files that exist', (document) => {
-    const links = [...read(document).matchAll(/\]\(([^)\s]+)\)/g)].map((match) => match[1] as string)
+    const links = [...read(document).matchAll(/\]\(([^)\s]+)\)/g)].map(
+      (match) => match[1] as string,
+    )
     const local = links.filter((link) => !/^[a-z]+:/.test(link) && !link.startsWith('#'))
     const missing = local.filter(
       (link) => !existsSync(join(root, dirname(document), link.replace(/#.*$/, ''))),
@@ -51,7 +61,9 @@ describe('documents', () => {
     const files = trackedFiles()
     const paths = files.map((path) => `/${path}\n`).join('')
     const exists = (name: string) => paths.includes(name.endsWith('/') ? `/${name}` : `/${name}\n`)
-    const prose = files.filter((path) => /\.(ts|mjs|md|toml)$/.test(path) && path !== 'CHANGELOG.md')
+    const prose = files.filter(
+      (path) => /\.(ts|mjs|md|toml)$/.test(path) && path !== 'CHANGELOG.md',
+    )
     const missing = prose.flatMap((path) =>
       pathsNamedIn(path).flatMap((name) => (exists(name) ? [] : [`${path}: ${name}`])),
     )
@@ -84,7 +96,8 @@ describe('documents', () => {
   })
 
   it('has a full-sentence hint for every error code', () => {
-    for (const hint of Object.values({ ...HINTS, ...IDENTITY_HINTS })) expect(hint).toMatch(/^[A-Z].+[.?]$/)
+    for (const hint of Object.values({ ...HINTS, ...IDENTITY_HINTS }))
+      expect(hint).toMatch(/^[A-Z].+[.?]$/)
   })
 })
 
@@ -118,7 +131,10 @@ describe('the documentation site', () => {
 
 describe('the security pages', () => {
   const PAGES = ['SECURITY.md', 'docs/threat-model.md']
-  /** The local links that lead from or to these pages, with their targets relative to the repository. */
+  /**
+   * The local links that lead from or to these pages, with their targets relative to the
+   * repository.
+   */
   const links = documents
     .flatMap((from) =>
       [...read(from).matchAll(/\[([^[\]]*)\]\((?![a-z]+:)([^)#\s]*)(?:#([^)\s]+))?\)/g)].map(
@@ -149,14 +165,17 @@ describe('the security pages', () => {
       const [, model, kind] = /^(.+)\.(pv|variants)$/.exec(basename(to)) ?? []
       if (model === undefined) return false
       const [original, ...variants] = readModel(model).cases
-      const names = kind === 'pv' ? Object.keys(original?.expected ?? {}) : variants.map(({ name }) => name)
+      const names =
+        kind === 'pv' ? Object.keys(original?.expected ?? {}) : variants.map(({ name }) => name)
       return !names.some((name) => text === `\`${model}: ${name}\``)
     })
     expect(unknown).toEqual([])
   })
 
   it('give a query or a test as evidence for each guarantee in the threat model', () => {
-    const tables = read('docs/threat-model.md').matchAll(/^\| guarantee \| evidence \|\n.*\n((?:\|.*\n)+)/gm)
+    const tables = read('docs/threat-model.md').matchAll(
+      /^\| guarantee \| evidence \|\n.*\n((?:\|.*\n)+)/gm,
+    )
     const rows = [...tables].flatMap(([, body = '']) => body.trim().split('\n'))
     expect(rows).not.toEqual([])
     expect(rows.filter((row) => !/\.(pv|test\.ts)\)\. \|$/.test(row))).toEqual([])

@@ -1,10 +1,10 @@
 // Tests what `npx waypost doctor` reports about edges and networks.
 
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
-import { needs } from '../support/requirements.ts'
 import { doctor, type Venue } from '../../cli/doctor.ts'
 import { createToken } from '../../client/token.ts'
 import { freePort, LocalEdge } from '../support/local-edge.ts'
+import { needs } from '../support/requirements.ts'
 import { type Mapping, StunServer } from '../support/stun-server.ts'
 import { TURN_SECRET, TurnServer } from '../support/turn-server.ts'
 
@@ -13,7 +13,10 @@ const BEHIND_NAT: Mapping = { address: '198.51.100.1', port: 4000 }
 let edge: LocalEdge
 const servers: StunServer[] = []
 beforeAll(async () => {
-  servers.push(await StunServer.start(BEHIND_NAT), await StunServer.start({ ...BEHIND_NAT, port: 5000 }))
+  servers.push(
+    await StunServer.start(BEHIND_NAT),
+    await StunServer.start({ ...BEHIND_NAT, port: 5000 }),
+  )
   edge = await LocalEdge.start({
     vars: { ICE_SERVERS: JSON.stringify([{ urls: servers.map(({ url }) => url) }]) },
   })
@@ -62,7 +65,9 @@ it('the doctor works on a closed edge, and never blames the network for a refusa
   await edge.restart({ TOKEN_SECRET, ICE_SERVERS: '[]' })
   onTestFinished(() => void vi.unstubAllEnvs())
   const withoutToken = await examine(edge.url)
-  expect(withoutToken).toContain('The edge is reachable from here, but messages and TURN were not tested')
+  expect(withoutToken).toContain(
+    'The edge is reachable from here, but messages and TURN were not tested',
+  )
   expect(withoutToken).toContain('WAYPOST_TOKEN')
 
   vi.stubEnv('TOKEN_SECRET', TOKEN_SECRET)

@@ -1,4 +1,5 @@
-// Provokes each common cause of failure through each feature, and checks that the error names that cause and keeps its advice in `hint`.
+// Provokes each common cause of failure through each feature, and checks that the error names that
+// cause and keeps its advice in `hint`.
 
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -19,7 +20,12 @@ import { CLOSED, TOKEN_SECRET } from '../support/tokens.ts'
 
 const limit = { timeoutMs: 2_000 }
 
-async function expectCause(url: string, cause: RegExp, hint = /./, mailCause = cause): Promise<void> {
+async function expectCause(
+  url: string,
+  cause: RegExp,
+  hint = /./,
+  mailCause = cause,
+): Promise<void> {
   const directory = mkdtempSync(join(tmpdir(), 'waypost-errors-'))
   onTestFinished(() => rmSync(directory, { recursive: true }))
   await using waypost = await openClient(url, { identity: 'ada', directory })
@@ -27,7 +33,8 @@ async function expectCause(url: string, cause: RegExp, hint = /./, mailCause = c
   const calls = {
     join: () => waypost.join('lobby', limit),
     topic: () => openTopic(waypost, 'news', limit),
-    document: async () => (await openDocument(waypost, 'notes', limit)).members.invite('read', limit),
+    document: async () =>
+      (await openDocument(waypost, 'notes', limit)).members.invite('read', limit),
     mail: () => waypost.channel('mail').send('hello', { to, ...limit }),
     dht: async () => (await openDht(waypost)).put(new Uint8Array(10), limit),
   }
@@ -47,7 +54,9 @@ async function expectCause(url: string, cause: RegExp, hint = /./, mailCause = c
   )
 }
 
-/** Senders of mail need no pass, so they get as far as learning that the recipient does not exist. */
+/**
+ * Senders of mail need no pass, so they get as far as learning that the recipient does not exist.
+ */
 const NO_MAILBOX = /has no mailbox/
 const slow = { timeout: 120_000 }
 

@@ -1,5 +1,5 @@
-// Declares each feature's bases, which are the features that it depends on. A feature may import only its bases, and must be deleted if one
-// of them is.
+// Declares each feature's bases, which are the features that it depends on. A feature may import
+// only its bases, and must be deleted if one of them is.
 
 /** Features that are not listed here depend only on the core. */
 export const BASES: Readonly<Record<string, readonly string[]>> = {
@@ -21,7 +21,10 @@ export const BASES: Readonly<Record<string, readonly string[]>> = {
   topics: ['connections'],
 }
 
-/** These folders are not features themselves. Each folder inside them is one, such as `compat/peerjs`. */
+/**
+ * These folders are not features themselves. Each folder inside them is one, such as
+ * `compat/peerjs`.
+ */
 export const GROUPS: readonly string[] = ['admin', 'compat']
 
 /** Returns a feature and all features that are built on it. Throws if `BASES` contains a cycle. */
@@ -29,5 +32,8 @@ export function withDependents(feature: string, below: readonly string[] = []): 
   if (below.includes(feature))
     throw new Error(`these features depend on each other in a cycle: ${below.join(', ')}`)
   const dependents = Object.keys(BASES).filter((other) => BASES[other]?.includes(feature))
-  return [feature, ...dependents.flatMap((dependent) => withDependents(dependent, [...below, feature]))]
+  return [
+    feature,
+    ...dependents.flatMap((dependent) => withDependents(dependent, [...below, feature])),
+  ]
 }

@@ -1,4 +1,5 @@
-// Follows a new user's first steps: starting from an empty folder, three commands must lead to two tabs that can chat.
+// Follows a new user's first steps: starting from an empty folder, three commands must lead to two
+// tabs that can chat.
 
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
 import { appendFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -16,7 +17,9 @@ const TIMEOUT_MS = 480_000
 const app = mkdtempSync(join(tmpdir(), 'waypost-first-app-'))
 const cache = mkdtempSync(join(tmpdir(), 'waypost-tools-'))
 /** The search path omits this repository's tools, because a new user would not have them. */
-const PATH = (process.env.PATH ?? '').split(delimiter).filter((entry) => !entry.includes('node_modules'))
+const PATH = (process.env.PATH ?? '')
+  .split(delimiter)
+  .filter((entry) => !entry.includes('node_modules'))
 const env = {
   ...process.env,
   PATH: PATH.join(delimiter),
@@ -26,9 +29,17 @@ const env = {
 }
 
 const run = (command: string, ...args: string[]) =>
-  execFileSync(command, args, { cwd: app, env, stdio: ['ignore', 'pipe', 'pipe'], encoding: 'utf8' })
+  execFileSync(command, args, {
+    cwd: app,
+    env,
+    stdio: ['ignore', 'pipe', 'pipe'],
+    encoding: 'utf8',
+  })
 
-/** Creates an app in the previous app's folder, so that the installed packages are reused. Installation takes most of a test's time. */
+/**
+ * Creates an app in the previous app's folder, so that the installed packages are reused.
+ * Installation takes most of a test's time.
+ */
 function init(...options: string[]): void {
   for (const example of EXAMPLES)
     for (const name of filesOf(example).keys()) rmSync(join(app, name), { force: true })
@@ -37,7 +48,10 @@ function init(...options: string[]): void {
 
 let browser: Browser
 beforeAll(async () => {
-  browser = await chromium.launch({ executablePath: (await findBrowser()) ?? '', args: ['--no-sandbox'] })
+  browser = await chromium.launch({
+    executablePath: (await findBrowser()) ?? '',
+    args: ['--no-sandbox'],
+  })
 }, TIMEOUT_MS)
 afterAll(async () => {
   await browser?.close()
@@ -57,7 +71,8 @@ it(
       const dashboard = await newPage()
       await dashboard.goto(`${url}edge/`)
       await dashboard.locator('#room-pill', { hasText: 'Joined' }).waitFor()
-      // A page without a bundler loads the client from the edge. The code is a string, because vitest would rewrite the import.
+      // A page without a bundler loads the client from the edge. The code is a string, because
+      // vitest would rewrite the import.
       const joined = `import('/edge/waypost.js').then(async ({ connect }) => {
       const waypost = await connect('/edge')
       return (await waypost.join('lobby')).name
@@ -131,7 +146,10 @@ it(
   TIMEOUT_MS,
 )
 
-/** Vite bundles the package when the first page loads. That takes more than the usual 30 s on a busy machine. */
+/**
+ * Vite bundles the package when the first page loads. That takes more than the usual 30 s on a busy
+ * machine.
+ */
 async function newPage(): Promise<Page> {
   const page = await browser.newPage()
   page.setDefaultTimeout(120_000)

@@ -1,5 +1,6 @@
-// Follows docs/tutorial.md as a reader would, with the packed package and a real browser. It runs the page's own commands and code blocks,
-// checks each "Try it", and stops before the steps that need a Cloudflare account. Run it with `npm run test:long -- project --tutorial`.
+// Follows docs/tutorial.md as a reader would, with the packed package and a real browser. It runs
+// the page's own commands and code blocks, checks each "Try it", and stops before the steps that
+// need a Cloudflare account. Run it with `npm run test:long -- project --tutorial`.
 
 import { execFileSync, execSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -16,7 +17,9 @@ import { packPackage } from '../support/built-package.ts'
 const PAGE_TIMEOUT_MS = 120_000
 
 /** The search path omits this repository's tools, because a reader would not have them. */
-const PATH = (process.env.PATH ?? '').split(delimiter).filter((entry) => !entry.includes('node_modules'))
+const PATH = (process.env.PATH ?? '')
+  .split(delimiter)
+  .filter((entry) => !entry.includes('node_modules'))
 const env = { ...process.env, PATH: PATH.join(delimiter), CLOUDFLARE_CF_FETCH_ENABLED: 'false' }
 
 /** Returns the code blocks of one language in a numbered step of the tutorial. */
@@ -40,12 +43,17 @@ async function open(context: BrowserContext, url: string): Promise<Page> {
 }
 
 async function submit(page: Page, form: string, fields: Record<string, string>): Promise<void> {
-  for (const [name, value] of Object.entries(fields)) await page.fill(`#${form} [name=${name}]`, value)
+  for (const [name, value] of Object.entries(fields))
+    await page.fill(`#${form} [name=${name}]`, value)
   await page.click(`#${form} button`)
 }
 
 /** Changes main.ts, and waits until Vite has reloaded the pages. */
-async function editMain(app: string, pages: readonly Page[], edit: (code: string) => string): Promise<void> {
+async function editMain(
+  app: string,
+  pages: readonly Page[],
+  edit: (code: string) => string,
+): Promise<void> {
   const reloads = pages.map((page) => page.waitForEvent('load'))
   writeFileSync(join(app, 'main.ts'), edit(readFileSync(join(app, 'main.ts'), 'utf8')))
   await Promise.all(reloads)
@@ -56,7 +64,11 @@ async function withDev<Result>(
   browser: Browser,
   use: (url: string) => Promise<Result>,
 ): Promise<Result> {
-  const dev = spawn('npx', ['waypost', 'dev'], { cwd: app, env, stdio: ['ignore', 'pipe', 'inherit'] })
+  const dev = spawn('npx', ['waypost', 'dev'], {
+    cwd: app,
+    env,
+    stdio: ['ignore', 'pipe', 'inherit'],
+  })
   const closed = once(dev, 'close')
   try {
     const url = await new Promise<string>((resolve, reject) => {
@@ -64,7 +76,10 @@ async function withDev<Result>(
         const [, url] = /your app +(\S+)/.exec(line) ?? []
         if (url !== undefined) resolve(url)
       })
-      closed.then(() => reject(new Error('npx waypost dev ended before it printed an address')), reject)
+      closed.then(
+        () => reject(new Error('npx waypost dev ended before it printed an address')),
+        reject,
+      )
     })
     return await use(url)
   } finally {
@@ -139,7 +154,10 @@ async function seeLoggedOut(page: Page): Promise<void> {
   if (status !== 401) throw new Error(`the login form is shown, but /api/token answers ${status}`)
 }
 
-/** A user whose name is not a valid identity name logs in on five devices, and then returns to the one that had to make room. */
+/**
+ * A user whose name is not a valid identity name logs in on five devices, and then returns to the
+ * one that had to make room.
+ */
 async function onFiveDevices(browser: Browser, listUrl: string): Promise<void> {
   const logIn = (page: Page) => submit(page, 'login', { user: 'Zoë Lee', password: 'zoe-password' })
   const pages: Page[] = []
@@ -151,7 +169,8 @@ async function onFiveDevices(browser: Browser, listUrl: string): Promise<void> {
     pages.push(page)
   }
   const fifth = await open(await browser.newContext(), listUrl)
-  await Promise.all([fifth.waitForEvent('load'), logIn(fifth)]) // Playwright declines the question, which leads back to the form.
+  // Playwright declines the question, which leads back to the form.
+  await Promise.all([fifth.waitForEvent('load'), logIn(fifth)])
   await seeLoggedOut(fifth)
   for (const page of [fifth, ...pages.slice(0, 1)]) {
     page.on('dialog', (dialog) => dialog.accept())
@@ -181,7 +200,10 @@ export async function followTutorial(): Promise<void> {
     const list = await withDev(app, browser, (url) => asGuests(app, browser, url))
 
     run(blocks(5, 'sh')[0], app)
-    appendFileSync(join(app, '.dev.vars'), blocks(5, 'ini')[0].replace('}', ',"Zoë Lee":"zoe-password"}'))
+    appendFileSync(
+      join(app, '.dev.vars'),
+      blocks(5, 'ini')[0].replace('}', ',"Zoë Lee":"zoe-password"}'),
+    )
     write('functions.ts', blocks(5, 'ts')[0])
     write('client.ts', blocks(6, 'ts')[0])
     await withDev(app, browser, async (url) => {

@@ -1,4 +1,5 @@
-// Runs the same checks against every kind of handle, on a real edge. A new kind of handle belongs in the table below.
+// Runs the same checks against every kind of handle, on a real edge. A new kind of handle belongs
+// in the table below.
 
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import * as Y from 'yjs'
@@ -15,7 +16,9 @@ import { LocalEdge } from '../support/local-edge.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {
-  edge = await LocalEdge.start({ vars: { AGREEMENT_ROOMS: 'room *', AGREEMENT_PASSWORD_ROOMS: 'room *' } })
+  edge = await LocalEdge.start({
+    vars: { AGREEMENT_ROOMS: 'room *', AGREEMENT_PASSWORD_ROOMS: 'room *' },
+  })
 })
 afterAll(() => edge.stop())
 
@@ -96,7 +99,11 @@ describe.each(Object.entries(KINDS))('a handle on a %s', (_, { open, use, confli
     expect(await codeOf(use(first))).toBe('closed')
     await use(second)
     expect([ofFirst.mock.calls, ofSecond.mock.calls]).toEqual([[['closed', undefined]], []])
-    expect([second.state, second.error, second.signal.aborted]).toEqual(['connected', undefined, false])
+    expect([second.state, second.error, second.signal.aborted]).toEqual([
+      'connected',
+      undefined,
+      false,
+    ])
   })
 
   it('is released by the last close, and can be opened again while it is closing', async () => {
@@ -131,7 +138,10 @@ describe.each(Object.entries(KINDS))('a handle on a %s', (_, { open, use, confli
     first.on('state', listener)
     const closing = waypost.close()
     expect([first.state, second.state, first.error]).toEqual(['closed', 'closed', undefined])
-    expect([await codeOf(use(first)), await codeOf(open(waypost, name))]).toEqual(['closed', 'closed'])
+    expect([await codeOf(use(first)), await codeOf(open(waypost, name))]).toEqual([
+      'closed',
+      'closed',
+    ])
     await closing
     expect(listener.mock.calls).toEqual([['closed', undefined]])
   })
@@ -178,7 +188,9 @@ describe('handles on a room', () => {
     second.on('presence', listener)
     first.updatePresence({ x: 1 })
     await first.close()
-    expect(() => first.updatePresence({ x: 2 })).toThrow(expect.objectContaining({ code: 'closed' }))
+    expect(() => first.updatePresence({ x: 2 })).toThrow(
+      expect.objectContaining({ code: 'closed' }),
+    )
     expect([second.presence, listener.mock.calls]).toEqual([{ x: 1 }, [[{ x: 1 }]]])
   })
 
@@ -203,13 +215,20 @@ describe('handles on an agreement', () => {
     const room = await (await openClient(edge.url)).join(newRoom())
     const wrong = () => codeOf(openAgreement(room, { id: 'A'.repeat(43) }))
     const [code, agreement] = await Promise.all([wrong(), openAgreement(room)])
-    expect([code, await wrong(), agreement.state]).toEqual(['unverified', 'unverified', 'connected'])
+    expect([code, await wrong(), agreement.state]).toEqual([
+      'unverified',
+      'unverified',
+      'connected',
+    ])
   })
 
   it('pass an open question on to the next approver, and never approve it by default', async () => {
     const { clients, rooms } = await openRoom(edge.url, [{}, {}])
     const [[ada, bob], members] = [rooms as [Room, Room], clients.map(({ id }) => id)]
-    const [proposer] = await Promise.all([openAgreement(ada, { members }), openAgreement(bob, { members })])
+    const [proposer] = await Promise.all([
+      openAgreement(ada, { members }),
+      openAgreement(bob, { members }),
+    ])
     const asked: OpenProposal[] = []
     const dialog = await openAgreement(bob, {
       approve: (question) => new Promise(() => asked.push(question)),
@@ -228,12 +247,17 @@ describe('handles on a document', () => {
     const waypost = await openClient(edge.url)
     const first = await openDocument(waypost, 'notes')
     const initial = (doc: Y.Doc) => doc.getText().insert(0, 'Hello')
-    const others = [await openDocument(waypost, first.url), await openDocument(waypost, 'notes', { initial })]
+    const others = [
+      await openDocument(waypost, first.url),
+      await openDocument(waypost, 'notes', { initial }),
+    ]
     expect([others.map(({ doc }) => doc === first.doc), `${first.doc.getText()}`]).toEqual([
       [true, true],
       'Hello',
     ])
-    await expect(openDocument(waypost, 'notes', { doc: new Y.Doc() })).rejects.toThrow('another `doc`')
+    await expect(openDocument(waypost, 'notes', { doc: new Y.Doc() })).rejects.toThrow(
+      'another `doc`',
+    )
   })
 
   it('report an edit that comes too late to be saved', async () => {
@@ -243,7 +267,10 @@ describe('handles on a document', () => {
     const document = await openDocument(await openClient(edge.url), 'notes')
     await document.close()
     for (const text of 'ab') document.doc.getText().insert(0, text)
-    expect([document.saved, reportError.mock.calls]).toMatchObject(['memory', [[{ code: 'closed' }]]])
+    expect([document.saved, reportError.mock.calls]).toMatchObject([
+      'memory',
+      [[{ code: 'closed' }]],
+    ])
   })
 
   it('close with the reason when the member is removed', async () => {
@@ -257,7 +284,10 @@ describe('handles on a document', () => {
     await ada.members.remove(waypost.id)
     await expect.poll(() => listener.mock.lastCall).toMatchObject(['closed', { code: 'removed' }])
     expect(bob.members.list().map(({ id }) => id)).not.toContain(waypost.id)
-    await expect(bob.members.invite('read')).rejects.toMatchObject({ code: 'closed', cause: bob.error })
+    await expect(bob.members.invite('read')).rejects.toMatchObject({
+      code: 'closed',
+      cause: bob.error,
+    })
     const again = await openDocument(waypost, await ada.members.invite('write'))
     await expect.poll(() => [again.state, again.role]).toEqual(['connected', 'write'])
   })

@@ -1,5 +1,5 @@
-// Some features offer peers the same services over links that the edge offers. On a closed edge, these features must ignore peers that lack
-// the required right.
+// Some features offer peers the same services over links that the edge offers. On a closed edge,
+// these features must ignore peers that lack the required right.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
@@ -11,7 +11,12 @@ import { newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { TOKEN_SECRET, withAccess } from '../support/tokens.ts'
 
-const RIGHT_OF_FEATURE = { dht: 'dht', mesh: 'dht', 'peer-exchange': 'dht', private: 'mail' } as const
+const RIGHT_OF_FEATURE = {
+  dht: 'dht',
+  mesh: 'dht',
+  'peer-exchange': 'dht',
+  private: 'mail',
+} as const
 
 let edge: LocalEdge
 beforeAll(async () => {
@@ -23,7 +28,8 @@ it.each([
   ['a room of the application', (waypost: Waypost, name: string) => waypost.join(name)],
   [
     'a hidden room',
-    (waypost: Waypost, name: string) => hostOf(waypost, 'test').rooms.join(`waypost/group/${name}`).wait(),
+    (waypost: Waypost, name: string) =>
+      hostOf(waypost, 'test').rooms.join(`waypost/group/${name}`).wait(),
   ],
 ])(
   'features ignore the messages and streams of a peer that lacks the required right and is linked through %s',

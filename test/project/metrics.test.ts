@@ -23,7 +23,9 @@ it('lists exactly the existing metrics in docs/operations.md', () => {
 })
 
 it('uses only existing metrics in docs/alerts.yml', () => {
-  const named = [...namesIn(read('docs/alerts.yml'))].map((name) => name.replace(/_(bucket|sum|count)$/, ''))
+  const named = [...namesIn(read('docs/alerts.yml'))].map((name) =>
+    name.replace(/_(bucket|sum|count)$/, ''),
+  )
   expect(named.length).toBeGreaterThan(4)
   expect(named.filter((name) => !written.has(name))).toEqual([])
 })

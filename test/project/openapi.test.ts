@@ -1,5 +1,5 @@
-// Checks /openapi.json itself: it is valid and complete, and describes every route. test/support/edge/openapi-response.ts compares the
-// edge's actual responses with it.
+// Checks /openapi.json itself: it is valid and complete, and describes every route.
+// test/support/edge/openapi-response.ts compares the edge's actual responses with it.
 
 import { Validator } from '@seriousme/openapi-schema-validator'
 import { describe, expect, it } from 'vitest'
@@ -38,7 +38,9 @@ describe('/openapi.json', () => {
 
   it('defines exactly the schemas that it references', () => {
     const text = JSON.stringify(document)
-    const referred = new Set([...text.matchAll(/#\/components\/schemas\/(\w+)/g)].map(([, name]) => name))
+    const referred = new Set(
+      [...text.matchAll(/#\/components\/schemas\/(\w+)/g)].map(([, name]) => name),
+    )
     expect([...referred].sort()).toEqual(Object.keys(document.components.schemas).sort())
     expect(text).not.toMatch(/"\$(schema|id)"/)
   })
@@ -47,7 +49,9 @@ describe('/openapi.json', () => {
     const ids = operations.map(({ operationId }) => operationId)
     expect(new Set(ids).size).toBe(ids.length)
     for (const { path, parameters = [], summary } of operations) {
-      const inPath = parameters.filter((parameter) => parameter.in === 'path').map(({ name }) => name)
+      const inPath = parameters
+        .filter((parameter) => parameter.in === 'path')
+        .map(({ name }) => name)
       expect(inPath).toEqual([...path.matchAll(/\{(\w+)\}/g)].map(([, name]) => name))
       expect(summary.length).toBeGreaterThan(5)
     }

@@ -1,4 +1,5 @@
-// Runs the commands in docs/operations.md against a real edge, exactly as written and in their order.
+// Runs the commands in docs/operations.md against a real edge, exactly as written and in their
+// order.
 
 import { spawn } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
@@ -29,10 +30,12 @@ afterAll(async () => {
 })
 
 const page = readFileSync(join(root, 'docs', 'operations.md'), 'utf8')
-const blocks = [...page.matchAll(/^```(\w*)\n([\s\S]*?)^```$/gm)].map(([, language, text = '']) => ({
-  language,
-  text,
-}))
+const blocks = [...page.matchAll(/^```(\w*)\n([\s\S]*?)^```$/gm)].map(
+  ([, language, text = '']) => ({
+    language,
+    text,
+  }),
+)
 const commandsOf = (needsMore: boolean) =>
   blocks
     .filter(({ language, text }) => language === 'sh' && text.startsWith(NEEDS_MORE) === needsMore)

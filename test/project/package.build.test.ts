@@ -1,4 +1,5 @@
-// Tests the package as applications install it from npm: its files, types and dependencies, and how well it tree-shakes.
+// Tests the package as applications install it from npm: its files, types and dependencies, and how
+// well it tree-shakes.
 
 import { execFileSync, spawnSync } from 'node:child_process'
 import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -59,7 +60,10 @@ describe('the package', () => {
     // Copy the dependencies that npm would install.
     for (const name of [...DEPENDENCIES, ...BROUGHT]) {
       const installed = join('node_modules', name)
-      cpSync(join(root, installed), join(consumer, installed), { recursive: true, dereference: true })
+      cpSync(join(root, installed), join(consumer, installed), {
+        recursive: true,
+        dereference: true,
+      })
     }
   })
 
@@ -88,16 +92,22 @@ describe('the package', () => {
       /^(?:package\.json|README\.md|LICENSE|CHANGELOG\.md|SECURITY\.md)$/,
     ]
     expect(files.filter((path) => !expected.some((pattern) => pattern.test(path)))).toEqual([])
-    for (const path of ['dist/client/index.js', 'dist/client/index.d.ts', 'docs/README.md', 'LICENSE']) {
+    for (const path of [
+      'dist/client/index.js',
+      'dist/client/index.d.ts',
+      'docs/README.md',
+      'LICENSE',
+    ]) {
       expect(files).toContain(path)
     }
   })
 
   it('contains a file for every export', () => {
-    const targets = Object.values<string | object>(readJson('package.json').exports).flatMap((target) =>
-      typeof target === 'string' ? [target] : Object.values<string>({ ...target }),
+    const targets = Object.values<string | object>(readJson('package.json').exports).flatMap(
+      (target) => (typeof target === 'string' ? [target] : Object.values<string>({ ...target })),
     )
-    for (const target of targets) expect(files).toContain(target.replace('./', '').replace('*', 'peerjs'))
+    for (const target of targets)
+      expect(files).toContain(target.replace('./', '').replace('*', 'peerjs'))
   })
 
   it('imports only its declared dependencies, and none of them in the first file that a page loads', () => {
@@ -112,7 +122,9 @@ describe('the package', () => {
         .filter(({ specifier }) => !/^(?:\.{1,2}\/|node:)/.test(specifier))
         .map(({ specifier }) => ({ path: source.path, name: packageOf(specifier) })),
     )
-    expect([...new Set(foreign.map(({ name }) => name))].sort()).toEqual([...DEPENDENCIES, ...PEERS].sort())
+    expect([...new Set(foreign.map(({ name }) => name))].sort()).toEqual(
+      [...DEPENDENCIES, ...PEERS].sort(),
+    )
     expect(foreign.map(({ path }) => path)).not.toContain('dist/chunks/core.ts')
   })
 
@@ -127,7 +139,10 @@ describe('the package', () => {
   it('can be bundled by Vite into a page with a Web Worker', async () => {
     const app = new ExampleApp('chat')
     onTestFinished(() => app.remove())
-    app.write('tasks.ts', `import { serve } from 'waypost/compute/worker'\nserve({ double: (n) => 2 * n })`)
+    app.write(
+      'tasks.ts',
+      `import { serve } from 'waypost/compute/worker'\nserve({ double: (n) => 2 * n })`,
+    )
     app.write(
       'main.ts',
       `import { connect } from 'waypost'
@@ -150,7 +165,9 @@ describe('the package', () => {
     const code = `import { connect } from 'waypost/node'
       console.log((await connect('http://127.0.0.1:9')).status().report.node.webrtc)`
     const options = { cwd: consumer, encoding: 'utf8' } as const
-    expect(spawnSync(process.execPath, ['--input-type=module', '-e', code], options).stdout).toBe('missing\n')
+    expect(spawnSync(process.execPath, ['--input-type=module', '-e', code], options).stdout).toBe(
+      'missing\n',
+    )
   })
 
   it('an application can mount the edge in its own Worker, alongside its own routes', async () => {
@@ -173,7 +190,9 @@ export default {
     const config = { ...readJson('dist/edge/wrangler.json'), name: 'own-worker', main: 'worker.ts' }
     writeFileSync(join(consumer, 'wrangler.json'), JSON.stringify(config))
     const harness = createTestHarness({
-      workers: [{ configPath: join(consumer, 'wrangler.json'), secrets: { PASS_SECRET: TEST_SECRET } }],
+      workers: [
+        { configPath: join(consumer, 'wrangler.json'), secrets: { PASS_SECRET: TEST_SECRET } },
+      ],
     })
     try {
       await harness.listen()
@@ -197,11 +216,14 @@ export default {
         [200, 'text/javascript'],
       ])
       const etag = (await harness.fetch('/p2p/waypost.js')).headers.get('ETag') ?? ''
-      expect((await harness.fetch('/p2p/waypost.js', { headers: { 'If-None-Match': etag } })).status).toBe(
-        304,
-      )
-      expect((await harness.fetch('/p2p/main.js', { headers: { 'If-None-Match': etag } })).status).toBe(200)
-      // IPFS routing is exported above, so its handler runs and rejects this CID. PeerJS is not exported.
+      expect(
+        (await harness.fetch('/p2p/waypost.js', { headers: { 'If-None-Match': etag } })).status,
+      ).toBe(304)
+      expect(
+        (await harness.fetch('/p2p/main.js', { headers: { 'If-None-Match': etag } })).status,
+      ).toBe(200)
+      // IPFS routing is exported above, so its handler runs and rejects this CID. PeerJS is not
+      // exported.
       expect((await harness.fetch('/p2p/routing/v1/providers/no-cid')).status).toBe(422)
       expect(await (await harness.fetch('/p2p/compat/peerjs')).text()).toContain(
         "export * from 'waypost/edge/peerjs'",
@@ -212,7 +234,9 @@ export default {
   })
 
   it('adds almost nothing to the bundle of an application that does not use `connect`', async () => {
-    const whole = await bundledLength(`import { connect } from 'waypost'; globalThis.kept = connect`)
+    const whole = await bundledLength(
+      `import { connect } from 'waypost'; globalThis.kept = connect`,
+    )
     const small = await bundledLength(
       `import { identities, WaypostError } from 'waypost'; globalThis.kept = [identities, WaypostError]`,
     )

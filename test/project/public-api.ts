@@ -1,5 +1,6 @@
-// Finds the public API in the source: what each entry point of package.json exports, the types that those exports mention, and their doc
-// comments. The project has no wildcard exports, so following a name through imports and exports needs only the syntax trees.
+// Finds the public API in the source: what each entry point of package.json exports, the types that
+// those exports mention, and their doc comments. The project has no wildcard exports, so following
+// a name through imports and exports needs only the syntax trees.
 
 import { posix } from 'node:path'
 import type { Node } from 'typescript/unstable/ast'
@@ -33,13 +34,19 @@ export interface Declaration {
   readonly mentions: Declaration[]
 }
 
-/** The source file of each entry point. `waypost/edge/objects` and `waypost/edge/*` export only classes that applications never call. */
+/**
+ * The source file of each entry point. `waypost/edge/objects` and `waypost/edge/*` export only
+ * classes that applications never call.
+ */
 export const ENTRY_POINTS: Readonly<Record<string, string>> = Object.fromEntries(
-  Object.entries<{ types?: string }>(readJson('package.json').exports).flatMap(([path, { types }]) => {
-    if (types === undefined || path.startsWith('./edge/')) return []
-    const source = path === './edge' ? 'scripts/edge-api.d.ts' : types.replace(/^.\/dist\/(.+)\.d/, '$1')
-    return [[posix.join('waypost', path), source]]
-  }),
+  Object.entries<{ types?: string }>(readJson('package.json').exports).flatMap(
+    ([path, { types }]) => {
+      if (types === undefined || path.startsWith('./edge/')) return []
+      const source =
+        path === './edge' ? 'scripts/edge-api.d.ts' : types.replace(/^.\/dist\/(.+)\.d/, '$1')
+      return [[posix.join('waypost', path), source]]
+    },
+  ),
 )
 
 const sources = new Map<string, Source>()
@@ -52,13 +59,18 @@ function sourceAt(path: string): Source {
 }
 
 /** A name that a file imports, exports or declares. */
-type Binding = { name: string; isExported: boolean } & ({ node: Node } | { path: string; original: string })
+type Binding = { name: string; isExported: boolean } & (
+  | { node: Node }
+  | { path: string; original: string }
+)
 
 function bindingsOf({ path: here, tree }: Source): readonly Binding[] {
   return tree.statements.flatMap((node): Binding[] => {
     if (is.isImportDeclaration(node) || is.isExportDeclaration(node)) {
       const from = node.moduleSpecifier?.getText(tree).slice(1, -1)
-      const list = is.isImportDeclaration(node) ? node.importClause?.namedBindings : node.exportClause
+      const list = is.isImportDeclaration(node)
+        ? node.importClause?.namedBindings
+        : node.exportClause
       const isNamed = list !== undefined && (is.isNamedImports(list) || is.isNamedExports(list))
       if (!isNamed || from?.startsWith('.') === false) return []
       return [...list.elements].map(({ name, propertyName = name }) => ({
@@ -74,14 +86,19 @@ function bindingsOf({ path: here, tree }: Source): readonly Binding[] {
   })
 }
 
-/** Returns the declaration that a name refers to in a file, unless it belongs to the platform or to another package. */
+/**
+ * Returns the declaration that a name refers to in a file, unless it belongs to the platform or to
+ * another package.
+ */
 function lookUp(path: string, name: string): Declaration | undefined {
   const source = sourceAt(path)
   const binding = bindingsOf(source).find(
     (it) => it.name === name && ('node' in it || it.path !== path || it.original !== name),
   )
   if (binding === undefined) return undefined
-  return 'node' in binding ? declare(source, binding.node, name) : lookUp(binding.path, binding.original)
+  return 'node' in binding
+    ? declare(source, binding.node, name)
+    : lookUp(binding.path, binding.original)
 }
 
 function leadingComment({ text, tree }: Source, node: Node): string {
@@ -121,7 +138,9 @@ function mentionsOf(source: Source, node: Node, end: number): Declaration[] {
     if ('typeParameters' in scope)
       for (const { name } of (scope.typeParameters ?? []) as { name: { text: string } }[])
         names.delete(name.text)
-  return [...names].flatMap((name) => lookUp(source.path, name) ?? []).filter((it) => !isHidden(it.comment))
+  return [...names]
+    .flatMap((name) => lookUp(source.path, name) ?? [])
+    .filter((it) => !isHidden(it.comment))
 }
 
 /** Returns the kind of a declaration, the position at which its signature ends, and its members. */
@@ -137,7 +156,10 @@ function shapeOf(node: Node): [kind: Declaration['kind'], end: number, members?:
   return ['constant', type?.end ?? node.end]
 }
 
-/** Returns the properties of the objects from which a file derives types with `typeof`, such as a table of defaults. */
+/**
+ * Returns the properties of the objects from which a file derives types with `typeof`, such as a
+ * table of defaults.
+ */
 function propertiesOfTables(source: Source): readonly Node[] {
   const properties: Node[] = []
   const types = source.tree.statements.filter(
@@ -153,11 +175,15 @@ function propertiesOfTables(source: Source): readonly Node[] {
 
 function laterOverloads({ tree }: Source, first: Node, name: string): readonly Node[] {
   return [...tree.statements].filter(
-    (node) => node !== first && is.isFunctionDeclaration(node) && node.name?.text === name && !node.body,
+    (node) =>
+      node !== first && is.isFunctionDeclaration(node) && node.name?.text === name && !node.body,
   )
 }
 
-/** `@hidden` marks what is reachable from an entry point, but meant only for Waypost's own code. `@internal` also removes it from the package's types. */
+/**
+ * `@hidden` marks what is reachable from an entry point, but meant only for Waypost's own code.
+ * `@internal` also removes it from the package's types.
+ */
 const isHidden = ({ text }: Comment) => /@hidden|@internal/.test(text)
 
 function declare(source: Source, node: Node, name: string): Declaration {
@@ -165,7 +191,8 @@ function declare(source: Source, node: Node, name: string): Declaration {
   if (known) return known
   const [kind, end, members = []] = shapeOf(node)
   const comment = commentOf(source, node)
-  // The definition of a type that is derived from a value would tell a reader nothing, so its comment has to describe it.
+  // The definition of a type that is derived from a value would tell a reader nothing, so its
+  // comment has to describe it.
   const isDerived = kind !== 'function' && /\btypeof\b/.test(codeOf(source, node, end))
   const parts = isDerived || isHidden(comment) ? [] : [node, ...laterOverloads(source, node, name)]
   const endOf = (part: Node) => (part === node ? end : part.end)
@@ -173,7 +200,9 @@ function declare(source: Source, node: Node, name: string): Declaration {
   const declaration: Declaration = { name, kind, code, comment, members: [], mentions: [] }
   // Types can refer to each other, so this one is registered before its mentions are followed.
   declarations.set(node, declaration)
-  declaration.mentions.push(...new Set(parts.flatMap((part) => mentionsOf(source, part, endOf(part)))))
+  declaration.mentions.push(
+    ...new Set(parts.flatMap((part) => mentionsOf(source, part, endOf(part)))),
+  )
   const inherited = isDerived && kind === 'interface' ? propertiesOfTables(source) : []
   for (const member of isHidden(comment) ? [] : [...inherited, ...members]) {
     if (isHidden(commentOf(source, member))) continue
@@ -192,16 +221,22 @@ function declare(source: Source, node: Node, name: string): Declaration {
 /** Returns what an entry point exports, by the exported name. */
 export function exportsOf(entryPoint: string): ReadonlyMap<string, Declaration> {
   const path = ENTRY_POINTS[entryPoint]!
-  const names = bindingsOf(sourceAt(path)).flatMap(({ name, isExported }) => (isExported ? name : []))
+  const names = bindingsOf(sourceAt(path)).flatMap(({ name, isExported }) =>
+    isExported ? name : [],
+  )
   const found = names.map((name) => {
     const declaration = lookUp(path, name)
-    if (declaration === undefined) throw new Error(`${entryPoint} exports ${name}, which was not found`)
+    if (declaration === undefined)
+      throw new Error(`${entryPoint} exports ${name}, which was not found`)
     return [name, declaration] as const
   })
   return new Map(found.filter(([, { comment }]) => !isHidden(comment)))
 }
 
-/** Returns the given declarations, followed by all the types that they mention directly or indirectly. */
+/**
+ * Returns the given declarations, followed by all the types that they mention directly or
+ * indirectly.
+ */
 export function withMentions(roots: Iterable<Declaration>): ReadonlySet<Declaration> {
   const all = new Set(roots)
   for (const { mentions, members } of all)
@@ -211,5 +246,7 @@ export function withMentions(roots: Iterable<Declaration>): ReadonlySet<Declarat
 
 /** Returns everything that the reference documents. */
 export function publicApi(): ReadonlySet<Declaration> {
-  return withMentions(Object.keys(ENTRY_POINTS).flatMap((entryPoint) => [...exportsOf(entryPoint).values()]))
+  return withMentions(
+    Object.keys(ENTRY_POINTS).flatMap((entryPoint) => [...exportsOf(entryPoint).values()]),
+  )
 }

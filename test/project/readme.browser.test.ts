@@ -1,4 +1,5 @@
-// Runs examples from the README and the guides in real browsers. Only the address of the edge is changed.
+// Runs examples from the README and the guides in real browsers. Only the address of the edge is
+// changed.
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -34,10 +35,14 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-/** Returns the first code example under a heading, with its imports rewritten to read from the global `api`. */
+/**
+ * Returns the first code example under a heading, with its imports rewritten to read from the
+ * global `api`.
+ */
 function example(path: string, heading: string): string {
   const text = readFileSync(join(root, path), 'utf8')
-  const [, code] = new RegExp(`## ${heading}\n[\\s\\S]*?\`\`\`js\n([\\s\\S]*?)\`\`\``).exec(text) ?? []
+  const [, code] =
+    new RegExp(`## ${heading}\n[\\s\\S]*?\`\`\`js\n([\\s\\S]*?)\`\`\``).exec(text) ?? []
   if (code === undefined) throw new Error(`${path} has no example under '${heading}'`)
   return code
     .replace(/^import (\{.*\}) from 'waypost(?:\/dht)?'$/gm, 'const $1 = api')
@@ -50,7 +55,10 @@ async function openPage(): Promise<Page> {
   return page
 }
 
-/** Runs the code as a module in the page. Returns a live list of its log lines, which ends with `the end` once the code has finished. */
+/**
+ * Runs the code as a module in the page. Returns a live list of its log lines, which ends with
+ * `the end` once the code has finished.
+ */
 async function run(page: Page, code: string): Promise<string[]> {
   const lines: string[] = []
   page.on('console', (message) => message.type() === 'log' && lines.push(message.text()))
@@ -58,7 +66,8 @@ async function run(page: Page, code: string): Promise<string[]> {
   return lines
 }
 
-const logs = (lines: string[], line: string) => expect.poll(() => lines, { timeout: 20_000 }).toContain(line)
+const logs = (lines: string[], line: string) =>
+  expect.poll(() => lines, { timeout: 20_000 }).toContain(line)
 
 it("the README's chat example lets two pages exchange messages", async () => {
   const first = await run(await openPage(), example('README.md', 'A chat'))
@@ -73,16 +82,13 @@ it.each([
   ['peerjs', 'Replace connections with a room', 'Hello', 'Welcome'],
   ['trystero', 'Replace actions with channels', 'Ada says Hello', 'Ada says Hello'],
   ['partykit', 'Replace broadcasts with a channel', 'Hello', 'the end'],
-])(
-  'the migration guide for %s connects two pages',
-  async (name, heading, toFirst, toSecond) => {
-    const code = example(`docs/coming-from/${name}.md`, heading)
-    const first = await run(await openPage(), code)
-    await logs(first, 'the end')
-    const second = await run(await openPage(), code)
-    await Promise.all([logs(first, toFirst), logs(second, toSecond)])
-  },
-)
+])('the migration guide for %s connects two pages', async (name, heading, toFirst, toSecond) => {
+  const code = example(`docs/coming-from/${name}.md`, heading)
+  const first = await run(await openPage(), code)
+  await logs(first, 'the end')
+  const second = await run(await openPage(), code)
+  await Promise.all([logs(first, toFirst), logs(second, toSecond)])
+})
 
 it("the files guide's example sends a file to the other page", async () => {
   const enter = `const room = await (await api.connect('${edge.url}')).join('files')\n`
@@ -113,7 +119,8 @@ it("the mail guide's example reaches an offline peer, even from a page that was 
   const [alice, bob] = [await openPage(), await openPage()]
   const id = await bob.evaluate(async (url) => {
     const waypost = await api.connect(url, { identity: 'bob' })
-    const isOpen = () => (waypost.status().report as { mail?: { state: string } }).mail?.state === 'open'
+    const isOpen = () =>
+      (waypost.status().report as { mail?: { state: string } }).mail?.state === 'open'
     while (!isOpen()) await new Promise((resolve) => setTimeout(resolve, 50))
     await waypost.close()
     return waypost.id
@@ -142,6 +149,9 @@ it("the mail guide's example reaches an offline peer, even from a page that was 
 })
 
 it("the DHT guide's example finds published data", async () => {
-  const lines = await run(await openPage(), example('docs/guides/dht.md', 'Publish content under a name'))
+  const lines = await run(
+    await openPage(),
+    example('docs/guides/dht.md', 'Publish content under a name'),
+  )
   await expect.poll(() => lines, { timeout: 20_000 }).toEqual(['hello, reader', 'the end'])
 })

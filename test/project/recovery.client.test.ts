@@ -1,4 +1,5 @@
-// Tests all features together while the token endpoint is failing, and checks that a process can close them while its connection is dead.
+// Tests all features together while the token endpoint is failing, and checks that a process can
+// close them while its connection is dead.
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -45,7 +46,10 @@ async function errorsWith(endpoint: TokenEndpoint, timeoutMs: number) {
     openAgreement(waypost, { timeoutMs }),
     waypost.channel('mail').send('hello', { to, timeoutMs }),
   ]
-  return { waypost, errors: await Promise.all(calls.map((call) => call.catch((error: unknown) => error))) }
+  return {
+    waypost,
+    errors: await Promise.all(calls.map((call) => call.catch((error: unknown) => error))),
+  }
 }
 
 it('reports a failing token endpoint as the cause when topics, agreements and mail time out, and recovers afterwards', async () => {
@@ -66,7 +70,8 @@ it('rejects topic, agreement and mail calls when the token endpoint refuses, and
   expect(errors).toMatchObject(
     Array(3).fill({ code: 'not-allowed', message: expect.stringContaining('403') }),
   )
-  // One token is requested to enrol the device in connect(), one for the topic, and one that names no room.
+  // One token is requested to enrol the device in connect(), one for the topic, and one that names
+  // no room.
   expect(endpoint.requests).toBe(3)
 })
 
@@ -76,7 +81,10 @@ it('stops requesting tokens in the background when the edge rejects them, and re
   const waypost = await openClient(edge.url, { token, identity: 'carol', directory })
   await expect.poll(() => reportOf(waypost).mail?.state).toMatch(/closed|refused|ended|failed/)
   const host = hostOf(waypost, 'documents')
-  /** Triggers each kind of background work once, as its timer would. Resolves to the number of token() calls that each kind caused. */
+  /**
+   * Triggers each kind of background work once, as its timer would. Resolves to the number of
+   * token() calls that each kind caused.
+   */
   const attempt = async () => {
     const calls: number[] = []
     for (const work of [
@@ -97,7 +105,9 @@ it('stops requesting tokens in the background when the edge rejects them, and re
   secret = TOKEN_SECRET
   await waypost.join(newRoom())
   await host.rooms.join('waypost/test/again').wait()
-  expect((await host.edge.fetch('v1/turn', { withPass: true, isBackground: true })).status).toBe(200)
+  expect((await host.edge.fetch('v1/turn', { withPass: true, isBackground: true })).status).toBe(
+    200,
+  )
 })
 
 it.each(['websocket', 'http'])(
@@ -105,7 +115,9 @@ it.each(['websocket', 'http'])(
   async (transport) => {
     const office = await HttpOnlyProxy.before(edge.port)
     onTestFinished(() => office.close())
-    const proxy = await FlakyProxy.before(transport === 'http' ? Number(new URL(office.url).port) : edge.port)
+    const proxy = await FlakyProxy.before(
+      transport === 'http' ? Number(new URL(office.url).port) : edge.port,
+    )
     onTestFinished(() => proxy.close())
     const source = `import { once } from 'node:events'
     import { openAgreement } from './client/agreement/index.ts'
@@ -132,7 +144,15 @@ it.each(['websocket', 'http'])(
     const closingAtMs = performance.now()
     process.on('exit', () => console.log(Math.round(performance.now() - closingAtMs)))
     await waypost.close()`
-    const args = ['--no-warnings', '--input-type=module', '-e', source, proxy.url, directory, newRoom()]
+    const args = [
+      '--no-warnings',
+      '--input-type=module',
+      '-e',
+      source,
+      proxy.url,
+      directory,
+      newRoom(),
+    ]
     const child = spawn(process.execPath, args, { cwd: root, stdio: ['pipe', 'pipe', 'pipe'] })
     logStreams(child.stderr)
     onTestFinished(() => void child.kill())
@@ -141,7 +161,8 @@ it.each(['websocket', 'http'])(
     child.stdin.end()
     const [[exitMs], [code]] = await Promise.all([once(child.stdout, 'data'), once(child, 'close')])
     expect(code).toBe(0)
-    // If close() left something pending, the process would keep running until a timeout fired, which takes at least ten seconds.
+    // If close() left something pending, the process would keep running until a timeout fired,
+    // which takes at least ten seconds.
     expect(Number(String(exitMs))).toBeLessThan(9_000)
   },
 )

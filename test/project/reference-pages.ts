@@ -1,14 +1,24 @@
-// Writes the API reference: one Markdown page for each entry point. A type is documented on the first page that exports it, or else on the
-// first page that mentions it, and other pages link there.
+// Writes the API reference: one Markdown page for each entry point. A type is documented on the
+// first page that exports it, or else on the first page that mentions it, and other pages link
+// there.
 
 import { anchorsOf, codeBlock, slugOf } from '../../scripts/docs/markdown.ts'
 import { formatMarkdown } from '../../scripts/format/markdown.ts'
 import { OPTIONAL_FEATURES } from '../../workers/core/optional-features.ts'
-import { type Comment, type Declaration, exportsOf, type Member, withMentions } from './public-api.ts'
+import {
+  type Comment,
+  type Declaration,
+  exportsOf,
+  type Member,
+  withMentions,
+} from './public-api.ts'
 
 const guide = (name: string) => `[The guide](../guides/${name}.md) shows how to use it.`
 
-/** The introduction of each page, and the exports that a reader needs first. The other exports follow in alphabetical order. */
+/**
+ * The introduction of each page, and the exports that a reader needs first. The other exports
+ * follow in alphabetical order.
+ */
 export const PAGES: Readonly<Record<string, { intro: string; first: string }>> = {
   waypost: {
     intro: 'The core API: clients, rooms, channels, files, media and identities.',
@@ -94,7 +104,8 @@ Two more kinds of entry point belong to it. You do not call anything in them, bu
   },
 }
 
-export const fileOf = (entryPoint: string) => `${entryPoint.replace('waypost/', '').replace('/', '-')}.md`
+export const fileOf = (entryPoint: string) =>
+  `${entryPoint.replace('waypost/', '').replace('/', '-')}.md`
 
 interface Place {
   readonly entryPoint: string
@@ -113,7 +124,11 @@ for (const isExported of [true, false])
       if (!places.has(declaration)) {
         // Signatures show a type under the name with which it was declared.
         const shown = isType(declaration) ? declaration.name : name
-        places.set(declaration, { entryPoint, name: shown, exportedAs: isExported ? name : undefined })
+        places.set(declaration, {
+          entryPoint,
+          name: shown,
+          exportedAs: isExported ? name : undefined,
+        })
       }
   }
 
@@ -121,7 +136,9 @@ for (const isExported of [true, false])
 function declarationsOn(entryPoint: string): readonly (readonly [Declaration, Place])[] {
   const first = PAGES[entryPoint]!.first.split(' ')
   const rank = ([{ kind }, { name, exportedAs }]: readonly [Declaration, Place]) =>
-    first.includes(name) ? first.indexOf(name) : first.length + (kind === 'function' ? 0 : exportedAs ? 1 : 2)
+    first.includes(name)
+      ? first.indexOf(name)
+      : first.length + (kind === 'function' ? 0 : exportedAs ? 1 : 2)
   return [...places]
     .filter(([, place]) => place.entryPoint === entryPoint)
     .sort((a, b) => rank(a) - rank(b) || a[1].name.localeCompare(b[1].name, 'en'))
@@ -130,13 +147,19 @@ function declarationsOn(entryPoint: string): readonly (readonly [Declaration, Pl
 function linkTo(declaration: Declaration, from: string): string {
   const { entryPoint, name } = places.get(declaration)!
   // Names that differ only in case, such as `identities` and `Identities`, get numbered anchors.
-  const namesakes = declarationsOn(entryPoint).filter(([, place]) => slugOf(place.name) === slugOf(name))
+  const namesakes = declarationsOn(entryPoint).filter(
+    ([, place]) => slugOf(place.name) === slugOf(name),
+  )
   const anchors = [...anchorsOf(namesakes.map(() => `# ${name}`).join('\n'))]
   const anchor = anchors[namesakes.findIndex(([it]) => it === declaration)]
   return `[\`${name}\`](${entryPoint === from ? '' : fileOf(entryPoint)}#${anchor})`
 }
 
-function seeAlso(mentions: readonly Declaration[], from: string, owner: Declaration): readonly string[] {
+function seeAlso(
+  mentions: readonly Declaration[],
+  from: string,
+  owner: Declaration,
+): readonly string[] {
   const links = mentions.filter((type) => type !== owner).map((type) => linkTo(type, from))
   return links.length === 0 ? [] : [`See ${new Intl.ListFormat('en-GB').format(links)}.`]
 }
@@ -163,14 +186,22 @@ function property({ code, comment, mentions }: Member, from: string, owner: Decl
   const [text = '', ...rest] = paragraphsOf(comment)
   const head = `**\`${isShort ? signature : signature.split(':')[0]}\`**`
   const description = [text, ...seeAlso(mentions, from, owner)].join(' ').trim()
-  const blocks = [head, ...(isShort ? [] : [codeBlock('typescript', signature)]), description, ...rest]
+  const blocks = [
+    head,
+    ...(isShort ? [] : [codeBlock('typescript', signature)]),
+    description,
+    ...rest,
+  ]
   return `- ${blocks
     .filter(Boolean)
     .join('\n\n')
     .replaceAll(/\n(?=.)/g, '\n  ')}`
 }
 
-function section(declaration: Declaration, { entryPoint, name, exportedAs }: Place): readonly string[] {
+function section(
+  declaration: Declaration,
+  { entryPoint, name, exportedAs }: Place,
+): readonly string[] {
   const { code, comment, members, mentions } = declaration
   const method = (member: Member, index: number, all: readonly Member[]) => [
     // Overloads share a heading.
@@ -189,7 +220,9 @@ function section(declaration: Declaration, { entryPoint, name, exportedAs }: Pla
       ? []
       : [exportedAs ? `Import it as \`${exportedAs}\`.` : 'This type is not exported.']),
     ...seeAlso(mentions, entryPoint, declaration),
-    ...members.filter(({ isMethod }) => !isMethod).map((it) => property(it, entryPoint, declaration)),
+    ...members
+      .filter(({ isMethod }) => !isMethod)
+      .map((it) => property(it, entryPoint, declaration)),
     ...members.filter(({ isMethod }) => isMethod).flatMap(method),
   ]
 }

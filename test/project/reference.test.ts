@@ -1,5 +1,6 @@
-// Checks that the public API is documented, and that docs/reference/ matches the source. All of its pages except the list of errors are
-// generated: `npx vitest run test/project/reference.test.ts -u` updates them.
+// Checks that the public API is documented, and that docs/reference/ matches the source. All of its
+// pages except the list of errors are generated: `npx vitest run test/project/reference.test.ts -u`
+// updates them.
 
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
@@ -18,9 +19,13 @@ describe('the public API', () => {
   const api = [...publicApi()]
 
   it('has a doc comment on every export and every method', () => {
-    const exported = Object.keys(ENTRY_POINTS).flatMap((entryPoint) => [...exportsOf(entryPoint).values()])
+    const exported = Object.keys(ENTRY_POINTS).flatMap((entryPoint) => [
+      ...exportsOf(entryPoint).values(),
+    ])
     const methods = api.flatMap(({ name, members }) =>
-      members.filter(({ isMethod }) => isMethod).map((it) => ({ ...it, name: `${name}.${it.name}` })),
+      members
+        .filter(({ isMethod }) => isMethod)
+        .map((it) => ({ ...it, name: `${name}.${it.name}` })),
     )
     const bare = [...exported, ...methods].filter(({ comment }) => comment.text === '')
     expect(bare.map(({ name }) => name)).toEqual([])
@@ -58,7 +63,9 @@ describe('the reference', () => {
   it('gives the cause and the remedy of every error code', () => {
     const source = read('protocol/core/base/errors.ts').split('export type ErrorCode')[0] ?? ''
     const code = source.replaceAll(/^ *(?:\/\/|\/?\*).*$/gm, '')
-    const codes = [...code.matchAll(/^ {2}'?([a-z-]+)'?:|[=|] '([a-z-]+)'/gm)].map(([, a, b]) => a ?? b)
+    const codes = [...code.matchAll(/^ {2}'?([a-z-]+)'?:|[=|] '([a-z-]+)'/gm)].map(
+      ([, a, b]) => a ?? b,
+    )
     const entries = read('docs/reference/errors.md').matchAll(
       /^### `(.+)`\n\n(?:.+\n)+\n\*\*What to do:\*\*/gm,
     )
@@ -89,7 +96,14 @@ function settingsPage(): string {
   const all = withCore(features).flatMap(({ name: feature, settings = {} }) =>
     Object.entries(settings).map(([name, setting]) => ({ ...setting, name, feature })),
   )
-  const entryOf = ({ name, description, default: value, min, max, isSecret }: (typeof all)[number]) => {
+  const entryOf = ({
+    name,
+    description,
+    default: value,
+    min,
+    max,
+    isSecret,
+  }: (typeof all)[number]) => {
     const range = min === undefined ? '' : ` Range: ${min} to ${max}.`
     // The links in descriptions are relative to docs/.
     const text = mapLinks(description, (target) => `../${target}`)
@@ -97,7 +111,8 @@ function settingsPage(): string {
   }
   const groups = Map.groupBy(
     all.filter(({ isSecret }) => !isSecret),
-    ({ feature }) => TITLES[feature] ?? feature.replace(/^[a-z](?!-)/, (letter) => letter.toUpperCase()),
+    ({ feature }) =>
+      TITLES[feature] ?? feature.replace(/^[a-z](?!-)/, (letter) => letter.toUpperCase()),
   )
   const blocks = [
     '# Settings',

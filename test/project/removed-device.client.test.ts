@@ -1,4 +1,5 @@
-// Tests that the edge closes every kind of socket of a removed device, even if its client ignores the removal.
+// Tests that the edge closes every kind of socket of a removed device, even if its client ignores
+// the removal.
 
 import { expect, it, onTestFinished } from 'vitest'
 import { openDocument } from '../../client/documents/index.ts'

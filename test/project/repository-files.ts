@@ -1,5 +1,5 @@
-// Lists the repository's files for the project tests: everything that git tracks or would add, which excludes node_modules and build
-// output.
+// Lists the repository's files for the project tests: everything that git tracks or would add,
+// which excludes node_modules and build output.
 
 import { spawnSync } from 'node:child_process'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'

@@ -1,7 +1,8 @@
 // Tests every route and socket with every kind of caller, against a table of expected access.
 //
-// The routes come from their definitions, so a new route fails here until it has a line in POLICY. The expectations are written by hand,
-// from docs/guides/access.md and docs/threat-model.md. They must never be derived from `Route.access`.
+// The routes come from their definitions, so a new route fails here until it has a line in POLICY.
+// The expectations are written by hand, from docs/guides/access.md and docs/threat-model.md. They
+// must never be derived from `Route.access`.
 
 import { describe, expect, it } from 'vitest'
 import { type Access, createToken } from '../../client/token.ts'
@@ -34,7 +35,12 @@ const POLICY = {
     'POST /v1/tunnels',
     'POST /v1/tunnels/events',
   ],
-  totals: ['GET /network/events', 'GET /network/health', 'GET /network/queue/stats', 'GET /network/topology'],
+  totals: [
+    'GET /network/events',
+    'GET /network/health',
+    'GET /network/queue/stats',
+    'GET /network/topology',
+  ],
   viewer: [
     'GET /metrics',
     'GET /network/metrics',
@@ -124,8 +130,17 @@ const POLICY = {
 } satisfies Record<string, readonly string[]>
 type Policy = keyof typeof POLICY
 
-/** The room names that a token's `rooms` or `readOnly` must list to cover all requests in this table. */
-const NAMES = ['stage', 'compat/y-webrtc', 'compat/tracker', 'compat/peerjs/ada', 'parties/chat/stage']
+/**
+ * The room names that a token's `rooms` or `readOnly` must list to cover all requests in this
+ * table.
+ */
+const NAMES = [
+  'stage',
+  'compat/y-webrtc',
+  'compat/tracker',
+  'compat/peerjs/ada',
+  'parties/chat/stage',
+]
 const PEER = newPeer()
 
 interface Caller {
@@ -149,7 +164,8 @@ const OF_PEERS: readonly Policy[] = [
 ]
 const OF_USERS: readonly Policy[] = [...PUBLIC, ...OF_PEERS, 'compat']
 const OF_ANYONE: readonly Policy[] = [...PUBLIC, 'totals', 'mailSender', 'dhtReader', 'compat']
-const except = (...policies: readonly Policy[]) => OF_USERS.filter((policy) => !policies.includes(policy))
+const except = (...policies: readonly Policy[]) =>
+  OF_USERS.filter((policy) => !policies.includes(policy))
 const user = (access: Access): Caller => ({ pass: [PEER], access })
 
 type Row = readonly [title: string, caller: Caller, admitted: readonly Policy[]]
@@ -166,7 +182,11 @@ const CLOSED_EDGE: readonly Row[] = [
   ['a token for another network', user({ networks: ['other'] }), PUBLIC],
   ['a token for this network', user({ networks: ['def*'] }), OF_USERS],
   ['a token for these rooms', user({ rooms: NAMES }), OF_USERS],
-  ['a token for other rooms', user({ rooms: ['stag', 'stage/*', 'other-*'] }), except('room', 'compat')],
+  [
+    'a token for other rooms',
+    user({ rooms: ['stag', 'stage/*', 'other-*'] }),
+    except('room', 'compat'),
+  ],
   ['a token that only reads these rooms', user({ readOnly: NAMES }), except('compat')],
   ['a token that only reads other rooms', user({ readOnly: ['other'] }), OF_USERS],
   ['no rights', user({ rights: [] }), PUBLIC],
@@ -182,7 +202,11 @@ const CLOSED_EDGE: readonly Row[] = [
     user({ rights: ['join', 'send', 'presence', 'dht'] }),
     except('mailboxOwner', 'mailSender', 'mail'),
   ],
-  ['all rights but dht', user({ rights: ['join', 'send', 'presence', 'mail'] }), except('dhtReader', 'dht')],
+  [
+    'all rights but dht',
+    user({ rights: ['join', 'send', 'presence', 'mail'] }),
+    except('dhtReader', 'dht'),
+  ],
   ['only the right join', user({ rights: ['join'] }), [...PUBLIC, 'anyRight', 'room', 'join']],
   [
     'only the right mail',
@@ -210,7 +234,8 @@ async function requestBy(
 ) {
   const token = access && (await createToken(secret, access))
   const shown =
-    (pass ? await passFor(pass[0], { network: pass[1] }) : '') + (token ? `.${toBase64url(utf8(token))}` : '')
+    (pass ? await passFor(pass[0], { network: pass[1] }) : '') +
+    (token ? `.${toBase64url(utf8(token))}` : '')
   const offered = at.includes('mailboxes')
     ? mailSubprotocols(helloOf(), shown)
     : joinSubprotocols(joinOf(pass?.[0]), shown)
@@ -229,11 +254,18 @@ async function requestBy(
 /** Request bodies are validated after the caller is checked, and are tested separately. */
 const changes = { body: { description: 'Not checked here' } }
 const edgeWith = (vars: object, authorize?: () => Access) =>
-  probeEdge({ ADMIN_TOKEN, NETWORK_VIEW: 'admin', ...vars }, { changes, ...(authorize && { authorize }) })
+  probeEdge(
+    { ADMIN_TOKEN, NETWORK_VIEW: 'admin', ...vars },
+    { changes, ...(authorize && { authorize }) },
+  )
 const closedEdge = edgeWith({ TOKEN_SECRET, TOKENS_REVOKED: 'revoked' })
 const REFUSALS = /^(not-allowed|token-expired|pass-\w+|admin-missing|admin-wrong)$/
 
-async function expectAdmitted(probe: typeof closedEdge, caller: Caller, admitted: readonly Policy[]) {
+async function expectAdmitted(
+  probe: typeof closedEdge,
+  caller: Caller,
+  admitted: readonly Policy[],
+) {
   const wrong: string[] = []
   for (const [policy, routes] of Object.entries(POLICY))
     for (const at of routes) {
@@ -312,6 +344,10 @@ it.each([
       closedEdge(await requestBy('GET /v1/rooms/:room', user({ rooms: [], rights: [right] }), room))
     expect((await enter(other)).code).toBe('not-allowed')
     const { code, denied = 0 } = await enter(needed)
-    expect([code, denied & DENIED.send, denied & DENIED.mail]).toEqual(['reached', DENIED.send, DENIED.mail])
+    expect([code, denied & DENIED.send, denied & DENIED.mail]).toEqual([
+      'reached',
+      DENIED.send,
+      DENIED.mail,
+    ])
   },
 )

@@ -1,5 +1,5 @@
-// An edge with the real routes and checks, but with handlers that only report being reached. This lets the table-driven tests call every
-// route, including those that erase data.
+// An edge with the real routes and checks, but with handlers that only report being reached. This
+// lets the table-driven tests call every route, including those that erase data.
 
 import { createExecutionContext } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
@@ -9,23 +9,36 @@ import { withCore } from '../../workers/core/index.ts'
 import { socketRefusalOf } from '../../workers/core/refusal.ts'
 import * as features from '../../workers/features.ts'
 
-const all = withCore({ ...features, parties: features.parties.configure?.({ Chat: {} }) ?? features.parties })
+const all = withCore({
+  ...features,
+  parties: features.parties.configure?.({ Chat: {} }) ?? features.parties,
+})
 
 /** All routes, keyed by method and path. */
-export const ROUTES: Readonly<Record<string, Route>> = Object.assign({}, ...all.map(({ routes }) => routes))
+export const ROUTES: Readonly<Record<string, Route>> = Object.assign(
+  {},
+  ...all.map(({ routes }) => routes),
+)
 
 export const isSocket = (route: Route) => 101 in route.responses && !(200 in route.responses)
 
 export interface Outcome {
-  /** The string `reached` if the handler ran, or else the error code with which the request was refused. */
+  /**
+   * The string `reached` if the handler ran, or else the error code with which the request was
+   * refused.
+   */
   readonly code: string
   /** The rights that the caller's lease denies. */
   readonly denied?: number | undefined
 }
 
-export function probeEdge(vars: object, options: { changes?: Partial<Route>; authorize?: Authorize } = {}) {
+export function probeEdge(
+  vars: object,
+  options: { changes?: Partial<Route>; authorize?: Authorize } = {},
+) {
   const handler = (c: EdgeContext) => c.json({ code: 'reached', denied: c.get('lease')?.denied })
-  // A tunnel's key is not part of the access policy. test/core/routes/tunnel.edge.test.ts covers it.
+  // A tunnel's key is not part of the access policy. test/core/routes/tunnel.edge.test.ts covers
+  // it.
   const authenticate = async () => undefined
   const probed = all.map((feature) => {
     const routes = Object.entries(feature.routes ?? {})

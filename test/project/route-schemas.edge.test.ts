@@ -1,5 +1,5 @@
-// Tries a range of values for every parameter and JSON field of every route. The edge must accept exactly the values that an independent
-// JSON Schema validator accepts.
+// Tries a range of values for every parameter and JSON field of every route. The edge must accept
+// exactly the values that an independent JSON Schema validator accepts.
 
 import { Validator } from '@cfworker/json-schema'
 import { expect, it } from 'vitest'
@@ -15,11 +15,22 @@ const isValid = (schema: Schema, value: unknown) =>
 const ID = 'A'.repeat(22)
 const PEER = peerIdText(new Uint8Array(32))
 const TEXTS = [
-  ...['name', ID, PEER, `${'A'.repeat(43)}.${'A'.repeat(86)}`, `/${ID.slice(1)}`, `${ID}\n`, `${PEER}#1`],
+  ...[
+    'name',
+    ID,
+    PEER,
+    `${'A'.repeat(43)}.${'A'.repeat(86)}`,
+    `/${ID.slice(1)}`,
+    `${ID}\n`,
+    `${PEER}#1`,
+  ],
   ...['', 'a/b', 'waypost/x', 'é', 'x'.repeat(5_000)],
 ]
 
-/** Returns valid and invalid values for a schema. The first valid value is used as the schema's example. */
+/**
+ * Returns valid and invalid values for a schema. The first valid value is used as the schema's
+ * example.
+ */
 function valuesFor(schema: Schema): readonly unknown[] {
   const { type, items, properties, anyOf, minimum = 0, maximum = 2 ** 40, maxLength = 0 } = schema
   if (anyOf !== undefined) return (anyOf as Schema[]).flatMap(valuesFor)
@@ -29,14 +40,27 @@ function valuesFor(schema: Schema): readonly unknown[] {
   if (type === 'array') {
     const item = exampleOf(items as Schema)
     const longest = Array(Number(schema.maxItems ?? 2)).fill(item)
-    return [[], longest, [...longest, item], ...valuesFor(items as Schema).map((each) => [each]), 'x']
+    return [
+      [],
+      longest,
+      [...longest, item],
+      ...valuesFor(items as Schema).map((each) => [each]),
+      'x',
+    ]
   }
   if (type === 'object') {
     const example = examplesOf(properties as Fields)
     const changed = Object.entries(properties as Fields).flatMap(([name, field]) =>
       [undefined, ...valuesFor(field)].map((value) => ({ ...example, [name]: value })),
     )
-    return [example, ...changed, { ...example, unknown: 1 }, { ...example, constructor: 1 }, [], null]
+    return [
+      example,
+      ...changed,
+      { ...example, unknown: 1 },
+      { ...example, constructor: 1 },
+      [],
+      null,
+    ]
   }
   const length = Number(/\{(\d+)\}/.exec(`${schema.pattern}`)?.[1] ?? maxLength)
   const sized = [length, length + 1, length + 2].map((count) => 'A'.repeat(count))
@@ -44,13 +68,19 @@ function valuesFor(schema: Schema): readonly unknown[] {
 }
 
 type Fields = Readonly<Record<string, Schema>>
-const exampleOf = (schema: Schema) => valuesFor(schema).find((value) => isValid(schema, asJson(value)))
+const exampleOf = (schema: Schema) =>
+  valuesFor(schema).find((value) => isValid(schema, asJson(value)))
 const examplesOf = (fields: Fields = {}) =>
   Object.fromEntries(Object.entries(fields).map(([name, schema]) => [name, exampleOf(schema)]))
 const asJson = (value: unknown): unknown => JSON.parse(JSON.stringify(value))
 
-/** Returns requests that each differ from a valid one in a single value, together with whether the schema allows that value. */
-function* variantsOf(at: string): Generator<readonly [what: string, parts: Parts, isAllowed: boolean]> {
+/**
+ * Returns requests that each differ from a valid one in a single value, together with whether the
+ * schema allows that value.
+ */
+function* variantsOf(
+  at: string,
+): Generator<readonly [what: string, parts: Parts, isAllowed: boolean]> {
   const route = ROUTES[at] as (typeof ROUTES)[string]
   const bodySchema = route.body?.content?.[JSON_TYPE]
   const path = examplesOf(route.path) as Record<string, string>
@@ -60,13 +90,15 @@ function* variantsOf(at: string): Generator<readonly [what: string, parts: Parts
       const schema = whole.type === 'array' ? (whole.items as Schema) : whole
       for (const value of valuesFor(schema).map(String)) {
         // An empty segment would change the path, and some characters are not allowed in headers.
-        if (location === 'path' ? value === '' : location === 'headers' && !/^[ -~]*$/.test(value)) continue
+        if (location === 'path' ? value === '' : location === 'headers' && !/^[ -~]*$/.test(value))
+          continue
         const typed = schema.type === 'integer' && value !== 'x' ? Number(value) : value
         const parts = { ...valid, [location]: { ...(location === 'path' && path), [name]: value } }
         yield [`${name}=${value.slice(0, 60)}`, parts, isValid(schema, typed)]
       }
       const twice = Array(2).fill([name, exampleOf(schema)])
-      if (location === 'query') yield [`${name} twice`, { ...valid, query: twice }, whole.type === 'array']
+      if (location === 'query')
+        yield [`${name} twice`, { ...valid, query: twice }, whole.type === 'array']
     }
   if (bodySchema === undefined) return
   yield ['no JSON', { path, body: '{' }, false]
@@ -91,19 +123,45 @@ it('every route accepts exactly the parameters and JSON bodies that its schemas 
 
 it('every route has a schema for each path parameter', () => {
   for (const [at, { path = {} }] of Object.entries(ROUTES))
-    expect([at, ...Object.keys(path)]).toEqual([at, ...[...at.matchAll(/:(\w+)/g)].map(([, name]) => name)])
+    expect([at, ...Object.keys(path)]).toEqual([
+      at,
+      ...[...at.matchAll(/:(\w+)/g)].map(([, name]) => name),
+    ])
 })
 
 it('request schemas use no keyword that the edge would ignore', () => {
-  const checked = ['type', 'const', 'enum', 'anyOf', 'minimum', 'maximum', 'pattern', 'maxLength', 'items']
-  const known = [...checked, 'minItems', 'maxItems', 'properties', 'required', 'additionalProperties']
+  const checked = [
+    'type',
+    'const',
+    'enum',
+    'anyOf',
+    'minimum',
+    'maximum',
+    'pattern',
+    'maxLength',
+    'items',
+  ]
+  const known = [
+    ...checked,
+    'minItems',
+    'maxItems',
+    'properties',
+    'required',
+    'additionalProperties',
+  ]
   const keywordsOf = (schema: Schema): string[] => {
-    const inner = [schema.items ?? [], schema.anyOf ?? [], Object.values(schema.properties ?? {})].flat()
+    const inner = [
+      schema.items ?? [],
+      schema.anyOf ?? [],
+      Object.values(schema.properties ?? {}),
+    ].flat()
     return [...Object.keys(schema), ...(inner as Schema[]).flatMap(keywordsOf)]
   }
   const used = Object.values(ROUTES)
     .flatMap(({ path, query, headers, body }) => [path, query, headers, body?.content])
-    .flatMap((schemas) => Object.values(schemas ?? {}).flatMap((schema) => keywordsOf(schema ?? {})))
+    .flatMap((schemas) =>
+      Object.values(schemas ?? {}).flatMap((schema) => keywordsOf(schema ?? {})),
+    )
   const annotations = ['title', 'description', 'default', '$comment']
   expect(used.filter((keyword) => ![...known, ...annotations].includes(keyword))).toEqual([])
 })

@@ -1,8 +1,8 @@
-// Tests the built `waypost serve` from the outside: its first start, a crash, the client's address, and moving data to and from it. Two tests
-// run the documented configurations, and are skipped without Caddy, coturn and SeaweedFS. test/faults has the long runs.
+// Tests the built `waypost serve` from the outside: its first start, a crash, the client's address,
+// and moving data to and from it. Two tests run the documented configurations, and are skipped
+// without Caddy, coturn and SeaweedFS. test/faults has the long runs.
 
 import { execFile, spawn } from 'node:child_process'
-import { needs } from '../support/requirements.ts'
 import { once } from 'node:events'
 import {
   closeSync,
@@ -33,6 +33,7 @@ import { openClient, openRoom } from '../support/clients.ts'
 import { freePort, LocalEdge } from '../support/local-edge.ts'
 import { TEST_SECRET } from '../support/passes.ts'
 import { findProgram } from '../support/platforms/programs.ts'
+import { needs } from '../support/requirements.ts'
 import { startBucket } from '../support/seaweed.ts'
 import { ServedEdge } from '../support/served-edge.ts'
 
@@ -56,7 +57,10 @@ const serve = (args: readonly string[] = [], env = {}, { folder } = app) =>
 const person = (url: string, identity: string) =>
   openMailPeer(url, { identity, directory: join(app.folder, 'identities') })
 
-/** Stores a mail for an offline user, and a document. Resolves to a function that checks that the edge at some URL has both. */
+/**
+ * Stores a mail for an offline user, and a document. Resolves to a function that checks that the
+ * edge at some URL has both.
+ */
 async function store(url: string, text: string): Promise<(url: string) => Promise<void>> {
   const [ada, bob] = [await person(url, `ada-${text}`), await person(url, `bob-${text}`)]
   await hasMailbox(bob)
@@ -103,55 +107,51 @@ it('serves the site, keeps its secrets and data when it is killed, and stops cle
   await expect(fetch(edge.url)).rejects.toThrow()
 })
 
-it(
-  'removes empty databases, but none that is open or has data',
-  needs('Linux'),
-  async () => {
-    await using edge = await serve()
-    const isStoredAt = await store(edge.url, 'sweep')
-    await openRoom(edge.url, [{}])
-    // After this, the data is only in write-ahead logs, beside databases that look empty.
-    await edge.kill()
-    const folder = join(edge.data, 'state/waypost-SignalingRoom')
-    const files = () =>
-      globSync(`${'?'.repeat(64)}.sqlite`, { cwd: folder }).map((name) => join(folder, name))
-    const [room = ''] = files()
-    /** Opening this many rooms would take too long, so we copy the file that one has left behind. */
-    const litter = () => {
-      for (let index = 0; index < 1_200; index++)
-        copyFileSync(room, join(folder, `${`${index}`.padStart(64, '0')}.sqlite`))
-    }
+it('removes empty databases, but none that is open or has data', needs('Linux'), async () => {
+  await using edge = await serve()
+  const isStoredAt = await store(edge.url, 'sweep')
+  await openRoom(edge.url, [{}])
+  // After this, the data is only in write-ahead logs, beside databases that look empty.
+  await edge.kill()
+  const folder = join(edge.data, 'state/waypost-SignalingRoom')
+  const files = () =>
+    globSync(`${'?'.repeat(64)}.sqlite`, { cwd: folder }).map((name) => join(folder, name))
+  const [room = ''] = files()
+  /**
+   * Opening this many rooms would take too long, so we copy the file that one has left behind.
+   */
+  const litter = () => {
+    for (let index = 0; index < 1_200; index++)
+      copyFileSync(room, join(folder, `${`${index}`.padStart(64, '0')}.sqlite`))
+  }
 
-    litter()
-    const descriptor = openSync(room, 'r')
-    const holder = spawn('cat', { stdio: ['pipe', 'ignore', 'ignore', descriptor] })
-    closeSync(descriptor)
-    onTestFinished(() => void holder.kill('SIGKILL'))
-    await removeEmptyDatabases(join(edge.data, 'state'), holder)
-    expect(files()).toContain(room)
-    expect(files().length).toBeLessThan(500)
-    // The process can exit only if it was resumed.
-    holder.stdin?.end()
-    await once(holder, 'exit')
+  litter()
+  const descriptor = openSync(room, 'r')
+  const holder = spawn('cat', { stdio: ['pipe', 'ignore', 'ignore', descriptor] })
+  closeSync(descriptor)
+  onTestFinished(() => void holder.kill('SIGKILL'))
+  await removeEmptyDatabases(join(edge.data, 'state'), holder)
+  expect(files()).toContain(room)
+  expect(files().length).toBeLessThan(500)
+  // The process can exit only if it was resumed.
+  holder.stdin?.end()
+  await once(holder, 'exit')
 
-    litter()
-    await edge.up()
-    await expect.poll(() => files().length, { timeout: 60_000 }).toBeLessThan(500)
-    await isStoredAt(edge.url)
-  },
-)
+  litter()
+  await edge.up()
+  await expect.poll(() => files().length, { timeout: 60_000 }).toBeLessThan(500)
+  await isStoredAt(edge.url)
+})
 
-it(
-  'refuses to start beside the workerd of a command that was killed',
-  needs('Linux'),
-  async () => {
-    await using edge = await serve()
-    process.kill(edge.pid, 'SIGKILL')
-    const start = async () =>
-      (await app.runWith({}, 'serve', '--data', edge.data, '--listen', '127.0.0.1:0')).output
-    await expect.poll(start, { timeout: 60_000 }).toMatch(/earlier server is still using.*kill -9 \d+/s)
-  },
-)
+it('refuses to start beside the workerd of a command that was killed', needs('Linux'), async () => {
+  await using edge = await serve()
+  process.kill(edge.pid, 'SIGKILL')
+  const start = async () =>
+    (await app.runWith({}, 'serve', '--data', edge.data, '--listen', '127.0.0.1:0')).output
+  await expect
+    .poll(start, { timeout: 60_000 })
+    .toMatch(/earlier server is still using.*kill -9 \d+/s)
+})
 
 it('passes the named variables to functions, and drops a refused socket that keeps sending', async () => {
   const env = {
@@ -195,7 +195,10 @@ it('limits clients by their real address, and believes forwarding headers only f
       'X-Forwarded-Proto': 'https',
       'CF-Connecting-IP': '192.0.2.66',
     }
-    const { address, url } = (await getJson(`${edge.origin}/api/me`, headers)).body as Record<string, string>
+    const { address, url } = (await getJson(`${edge.origin}/api/me`, headers)).body as Record<
+      string,
+      string
+    >
     return `${address} ${url?.split(':')[0]}`
   }
   expect(await seenAs(direct, '192.0.2.1')).toBe('127.0.0.1 http')
@@ -220,7 +223,11 @@ it('limits clients by their real address, and believes forwarding headers only f
 })
 
 it('restores backups in both directions between itself and the imitation of Cloudflare', async () => {
-  const cloud = await LocalEdge.start({ vars: { ADMIN_TOKEN }, cloud: { plan: 'paid' }, onLog: () => {} })
+  const cloud = await LocalEdge.start({
+    vars: { ADMIN_TOKEN },
+    cloud: { plan: 'paid' },
+    onLog: () => {},
+  })
   onTestFinished(() => cloud.stop())
   await using edge = await serve([], { ADMIN_TOKEN })
   const file = join(app.folder, 'backup.gz')
@@ -250,7 +257,11 @@ it.each([
   [['--proxy', 'caddy'], {}, '"caddy" is not a list of IP addresses'],
   [['--listen', '8080'], {}, 'is not an address with a port'],
   [['--cluster', 's3://bucket'], {}, '--cluster and --node must be used together'],
-  [['--cluster', 's3://bucket', '--node', '127.0.0.1:0', '--data', 'node'], {}, 'need the same PASS_SECRET'],
+  [
+    ['--cluster', 's3://bucket', '--node', '127.0.0.1:0', '--data', 'node'],
+    {},
+    'need the same PASS_SECRET',
+  ],
   [[], { ROOM_PEERS_MAX: 'many' }, 'ROOM_PEERS_MAX'],
   [['--data', 'functions.js'], {}, 'functions.js cannot be written'],
   [[], { ALERT_URL: 'http://10.0.0.5/hook' }, 'ALERT_URL is a private address'],
@@ -283,7 +294,10 @@ const blockOf = (page: string, language: string, index = 0) =>
     .split(`\`\`\`${language}\n`)
     [index + 1]?.split('```')[0] ?? ''
 
-/** Makes Caddy sign its own certificates, stay on loopback, and leave the machine's trust store alone. */
+/**
+ * Makes Caddy sign its own certificates, stay on loopback, and leave the machine's trust store
+ * alone.
+ */
 const CADDY_OPTIONS =
   '{\nadmin off\nlocal_certs\nskip_install_trust\nauto_https disable_redirects\ndefault_bind 127.0.0.1\n}\n'
 
@@ -316,9 +330,15 @@ it(
         .split('\n')
         .map((line) => line.split('=')),
     )
-    await using edge = await serve(['site', '--proxy', '127.0.0.1'], { ...env, EDGE_ORIGINS: origin })
+    await using edge = await serve(['site', '--proxy', '127.0.0.1'], {
+      ...env,
+      EDGE_ORIGINS: origin,
+    })
 
-    const turn = blockOf('operations.md', 'conf').replace(/^(tls-listening-port|cert|pkey)=.*$/gm, '')
+    const turn = blockOf('operations.md', 'conf').replace(
+      /^(tls-listening-port|cert|pkey)=.*$/gm,
+      '',
+    )
     app.write('turnserver.conf', turn.replace('3478', `${turnPort}`))
     const local = [
       '--listening-ip=127.0.0.1',
@@ -330,7 +350,10 @@ it(
     runUntilTestEnds('turnserver', '-c', join(app.folder, 'turnserver.conf'), ...local)
     // `doctor` calls Caddy as localhost, because it cannot be told where another name leads.
     const site = blockOf('guides/self-hosting.md', 'caddyfile').replace('8787', `${edge.port}`)
-    app.write('Caddyfile', CADDY_OPTIONS + site.replace('app.example.org', `${origin}, localhost:${tlsPort}`))
+    app.write(
+      'Caddyfile',
+      CADDY_OPTIONS + site.replace('app.example.org', `${origin}, localhost:${tlsPort}`),
+    )
     runUntilTestEnds('caddy', 'run')
 
     const authority = join(app.folder, '.local/share/caddy/pki/authorities/local/root.crt')
@@ -365,41 +388,47 @@ it(
   },
 )
 
-it(
-  'moves into a cluster behind Caddy, and out again after a node and its disk are lost',
-  { ...needs('Caddy', 'SeaweedFS'), timeout: 300_000 },
-  async () => {
-    const bucket = await startBucket(join(app.folder, 'bucket.log'))
-    onTestFinished(bucket.stop)
-    await using single = await serve([], { ADMIN_TOKEN })
-    const env = { ...bucket.env, ADMIN_TOKEN, PASS_SECRET: TEST_SECRET, WORKERD_CLUSTER_KEY: TEST_SECRET }
-    const startNode = () =>
-      serve(['--cluster', bucket.url, '--node', '127.0.0.1:0', '--proxy', '127.0.0.1'], env)
-    await using first = await startNode()
-    const file = join(app.folder, 'cluster.gz')
-    const isStoredAt = await store(single.url, 'cluster')
-    expect((await runCli(['backup', single.url, file])).output).toMatch(/^Saved/)
-    expect((await runCli(['restore', first.url, file])).output).toMatch(/^Restored [1-9]/)
+it('moves into a cluster behind Caddy, and out again after a node and its disk are lost', {
+  ...needs('Caddy', 'SeaweedFS'),
+  timeout: 300_000,
+}, async () => {
+  const bucket = await startBucket(join(app.folder, 'bucket.log'))
+  onTestFinished(bucket.stop)
+  await using single = await serve([], { ADMIN_TOKEN })
+  const env = {
+    ...bucket.env,
+    ADMIN_TOKEN,
+    PASS_SECRET: TEST_SECRET,
+    WORKERD_CLUSTER_KEY: TEST_SECRET,
+  }
+  const startNode = () =>
+    serve(['--cluster', bucket.url, '--node', '127.0.0.1:0', '--proxy', '127.0.0.1'], env)
+  await using first = await startNode()
+  const file = join(app.folder, 'cluster.gz')
+  const isStoredAt = await store(single.url, 'cluster')
+  expect((await runCli(['backup', single.url, file])).output).toMatch(/^Saved/)
+  expect((await runCli(['restore', first.url, file])).output).toMatch(/^Restored [1-9]/)
 
-    // The first node has run every object, so the second can get them only from the bucket.
-    await using second = await startNode()
-    await first[Symbol.asyncDispose]()
-    const origin = `http://127.0.0.1:${await freePort()}`
-    const ports = [first.port, second.port, await freePort()]
-    const site = blockOf('guides/self-hosting.md', 'caddyfile', 1).replace(
-      /10\.0\.0\.(\d):8787/g,
-      (_, node) => `127.0.0.1:${ports[node - 1]}`,
-    )
-    app.write('Caddyfile', CADDY_OPTIONS + site.replace('app.example.org', origin))
-    runUntilTestEnds('caddy', 'run')
-    await expect
-      .poll(async () => (await runCli(['backup', `${origin}/edge`, file])).output, { timeout: 120_000 })
-      .toMatch(/^Saved/)
-    await openRoom(`${origin}/edge`, [{}, {}])
+  // The first node has run every object, so the second can get them only from the bucket.
+  await using second = await startNode()
+  await first[Symbol.asyncDispose]()
+  const origin = `http://127.0.0.1:${await freePort()}`
+  const ports = [first.port, second.port, await freePort()]
+  const site = blockOf('guides/self-hosting.md', 'caddyfile', 1).replace(
+    /10\.0\.0\.(\d):8787/g,
+    (_, node) => `127.0.0.1:${ports[node - 1]}`,
+  )
+  app.write('Caddyfile', CADDY_OPTIONS + site.replace('app.example.org', origin))
+  runUntilTestEnds('caddy', 'run')
+  await expect
+    .poll(async () => (await runCli(['backup', `${origin}/edge`, file])).output, {
+      timeout: 120_000,
+    })
+    .toMatch(/^Saved/)
+  await openRoom(`${origin}/edge`, [{}, {}])
 
-    await using last = await serve([], { ADMIN_TOKEN })
-    expect((await runCli(['restore', last.url, file])).output).toMatch(/^Restored [1-9]/)
-    await isStoredAt(last.url)
-    expect(await second.terminate()).toBe(0)
-  },
-)
+  await using last = await serve([], { ADMIN_TOKEN })
+  expect((await runCli(['restore', last.url, file])).output).toMatch(/^Restored [1-9]/)
+  await isStoredAt(last.url)
+  expect(await second.terminate()).toBe(0)
+})

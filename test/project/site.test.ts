@@ -17,19 +17,37 @@ function prepared(files: Readonly<Record<string, string>>): Record<string, strin
     writeFileSync(join(folder, 'dist', name), text)
   }
   prepareSite(join(folder, 'dist'), join(folder, 'site'))
-  const top = readdirSync(join(folder, 'site'), { withFileTypes: true }).filter((entry) => entry.isFile())
-  return Object.fromEntries(top.map(({ name }) => [name, readFileSync(join(folder, 'site', name), 'utf8')]))
+  const top = readdirSync(join(folder, 'site'), { withFileTypes: true }).filter((entry) =>
+    entry.isFile(),
+  )
+  return Object.fromEntries(
+    top.map(({ name }) => [name, readFileSync(join(folder, 'site', name), 'utf8')]),
+  )
 }
 
 it.each([
-  [['/assets/index-B4x_9Qz1.js', '/assets/index-B4x_9Qz1.js.map', '/assets/a-kqzvhrtw.css'], ['/assets/']],
+  [
+    ['/assets/index-B4x_9Qz1.js', '/assets/index-B4x_9Qz1.js.map', '/assets/a-kqzvhrtw.css'],
+    ['/assets/'],
+  ],
   [['/static/js/main.3f2a9c1b7d.chunk.js', '/static/media/logo.svg'], ['/static/js/']],
   [['/assets/index-B4x_9Qz1.js', '/assets/logo.svg'], []],
   [['/index-B4x_9Qz1.js'], []],
-  [['/a/icon-facebook.svg', '/b/Inter-SemiBold.woff2', '/c/photo-20260101.jpg', '/d/og-1200x630.png'], []],
-])('given the files %j, identifies %j as the folders with only content-hashed files', (files, folders) => {
-  expect(hashedFolders(files)).toEqual(folders)
-})
+  [
+    [
+      '/a/icon-facebook.svg',
+      '/b/Inter-SemiBold.woff2',
+      '/c/photo-20260101.jpg',
+      '/d/og-1200x630.png',
+    ],
+    [],
+  ],
+])(
+  'given the files %j, identifies %j as the folders with only content-hashed files',
+  (files, folders) => {
+    expect(hashedFolders(files)).toEqual(folders)
+  },
+)
 
 it('uses the folder name for an application that has no name', () => {
   expect(new Project(join(tmpdir(), 'My_Shop 2')).name).toBe('my-shop-2')
@@ -82,19 +100,29 @@ it.each([
 ])('if the server gives %s, sw.js serves pages and scripts from the %s', async (status, source) => {
   const origin = 'https://app.example'
   const listeners: Record<string, (event: object) => void> = {}
-  runInNewContext(prepared({ 'index.html': '<script src="a.js"></script>', 'a.js': '' })['sw.js'] ?? '', {
-    URL,
-    location: { origin },
-    addEventListener: (name: string, listener: () => void) => Object.assign(listeners, { [name]: listener }),
-    caches: { match: async () => new Response('cache') },
-    fetch: async () =>
-      typeof status === 'number'
-        ? new Response('network', { status })
-        : Promise.reject(new TypeError(status)),
-  })
+  runInNewContext(
+    prepared({ 'index.html': '<script src="a.js"></script>', 'a.js': '' })['sw.js'] ?? '',
+    {
+      URL,
+      location: { origin },
+      addEventListener: (name: string, listener: () => void) =>
+        Object.assign(listeners, { [name]: listener }),
+      caches: { match: async () => new Response('cache') },
+      fetch: async () =>
+        typeof status === 'number'
+          ? new Response('network', { status })
+          : Promise.reject(new TypeError(status)),
+    },
+  )
   for (const path of ['/', '/rooms/7', '/a.js']) {
-    const request = { method: 'GET', url: origin + path, mode: path === '/a.js' ? 'no-cors' : 'navigate' }
-    const response = await new Promise<Response>((respondWith) => listeners.fetch?.({ request, respondWith }))
+    const request = {
+      method: 'GET',
+      url: origin + path,
+      mode: path === '/a.js' ? 'no-cors' : 'navigate',
+    }
+    const response = await new Promise<Response>((respondWith) =>
+      listeners.fetch?.({ request, respondWith }),
+    )
     expect(await response.text()).toBe(source)
   }
 })

@@ -1,6 +1,7 @@
-// Complements the access table in route-access.edge.test.ts by testing what a user may do on each socket after it has opened. The clients
-// skip their local permission checks, as a modified client would. The sockets come from /openapi.json, so a new socket route fails this
-// test until it is listed here.
+// Complements the access table in route-access.edge.test.ts by testing what a user may do on each
+// socket after it has opened. The clients skip their local permission checks, as a modified client
+// would. The sockets come from /openapi.json, so a new socket route fails this test until it is
+// listed here.
 
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { openAgreement } from '../../client/agreement/index.ts'
@@ -14,7 +15,10 @@ import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { TOKEN_SECRET, withAccess } from '../support/tokens.ts'
 
-/** Performs an action as `user`, and resolves to true if it had an effect. `other` is a second user who has all rights. */
+/**
+ * Performs an action as `user`, and resolves to true if it had an effect. `other` is a second user
+ * who has all rights.
+ */
 type Action = (user: Waypost, other: Waypost, name: string) => Promise<boolean>
 
 async function isAccepted(call: Promise<unknown>): Promise<boolean> {
@@ -54,7 +58,8 @@ const ACTIONS = {
     async showCursor(user, other, name) {
       const [own, theirs] = await shareDocument(user, other, name)
       own.awareness.setLocalStateField('name', 'Eve')
-      // The edge stores an edit 0.3 seconds after it was made, which is long after it has relayed the awareness update.
+      // The edge stores an edit 0.3 seconds after it was made, which is long after it has relayed
+      // the awareness update.
       body(theirs).insert(0, 'later')
       await Promise.all([saved(theirs), shows(own, 'later')])
       return theirs.awareness.getStates().get(own.doc.clientID)?.name === 'Eve'
@@ -82,7 +87,9 @@ afterAll(() => edge.stop())
 describe('rights on open sockets', () => {
   it('covers every socket route of the edge', async () => {
     const response = await fetch(`${edge.url}/openapi.json`)
-    const { paths } = (await response.json()) as { paths: Record<string, { get?: { responses: object } }> }
+    const { paths } = (await response.json()) as {
+      paths: Record<string, { get?: { responses: object } }>
+    }
     const sockets = Object.keys(paths).filter((path) => 101 in (paths[path]?.get?.responses ?? {}))
     expect(sockets.sort()).toEqual(Object.keys(ACTIONS).sort())
   })
@@ -98,7 +105,9 @@ describe('rights on open sockets', () => {
     const user = await openClient(edge.url, withAccess(access))
     const other = await openClient(edge.url, withAccess({}))
     const done: string[] = []
-    for (const [name, act] of Object.values(ACTIONS).flatMap((actions) => Object.entries<Action>(actions)))
+    for (const [name, act] of Object.values(ACTIONS).flatMap((actions) =>
+      Object.entries<Action>(actions),
+    ))
       if (await act(user, other, newRoom())) done.push(name)
     expect(done).toEqual(expected)
   })

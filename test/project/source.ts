@@ -1,10 +1,14 @@
-// Parses TypeScript files into syntax trees, and provides the queries that the architecture rules need. It uses the compiler's own parser
-// on files in memory, so strings and comments cannot confuse the rules. The compiler marks this interface as unstable, so its version is
-// pinned exactly, and only this file uses it.
+// Parses TypeScript files into syntax trees, and provides the queries that the architecture rules
+// need. It uses the compiler's own parser on files in memory, so strings and comments cannot
+// confuse the rules. The compiler marks this interface as unstable, so its version is pinned
+// exactly, and only this file uses it.
 
 import { type Node, type SourceFile, SyntaxKind } from 'typescript/unstable/ast'
 import * as is from 'typescript/unstable/ast/is'
-import { forEachLeadingCommentRange, forEachTrailingCommentRange } from 'typescript/unstable/ast/scanner'
+import {
+  forEachLeadingCommentRange,
+  forEachTrailingCommentRange,
+} from 'typescript/unstable/ast/scanner'
 import { createVirtualFileSystem } from 'typescript/unstable/fs'
 import { API } from 'typescript/unstable/sync'
 
@@ -37,8 +41,8 @@ const COMPILER_OPTIONS = {
   allowImportingTsExtensions: true,
 }
 
-// All calls share one compiler instance, because starting it takes longer than parsing the whole repository. The compiler exits together
-// with the test process.
+// All calls share one compiler instance, because starting it takes longer than parsing the whole
+// repository. The compiler exits together with the test process.
 const files = createVirtualFileSystem({})
 const api = new API({ fs: files })
 let programs = 0
@@ -79,7 +83,10 @@ function lineAt(source: Source, position: number): number {
   return source.tree.getLineAndCharacterOfPosition(position).line + 1
 }
 
-/** Returns all modules that a file refers to in imports, re-exports, `import()` and `import('x').Type`. */
+/**
+ * Returns all modules that a file refers to in imports, re-exports, `import()` and
+ * `import('x').Type`.
+ */
 export function importsOf(source: Source): readonly Import[] {
   const found: Import[] = []
   const add = (node: Node, specifier: Node | undefined): void => {
@@ -88,7 +95,8 @@ export function importsOf(source: Source): readonly Import[] {
     }
   }
   walk(source.tree, (node) => {
-    if (is.isImportDeclaration(node) || is.isExportDeclaration(node)) add(node, node.moduleSpecifier)
+    if (is.isImportDeclaration(node) || is.isExportDeclaration(node))
+      add(node, node.moduleSpecifier)
     else if (is.isCallExpression(node) && node.expression.kind === SyntaxKind.ImportKeyword) {
       add(node, node.arguments[0])
     } else if (is.isImportTypeNode(node) && is.isLiteralTypeNode(node.argument))
@@ -157,7 +165,8 @@ export function functionsOf(source: Source): readonly FunctionSpan[] {
 /** Returns `describe` for `describe(…)`, `describe.each(…)(…)` and similar calls. */
 function rootName(node: Node): string | undefined {
   if (is.isIdentifier(node)) return node.text
-  if (is.isPropertyAccessExpression(node) || is.isCallExpression(node)) return rootName(node.expression)
+  if (is.isPropertyAccessExpression(node) || is.isCallExpression(node))
+    return rootName(node.expression)
   return undefined
 }
 
@@ -168,7 +177,10 @@ function nameOf(node: Node | undefined): string | undefined {
   return name !== undefined && 'text' in name ? String(name.text) : undefined
 }
 
-/** Returns true if an identifier refers to a value. Names of properties, keys and declarations do not. */
+/**
+ * Returns true if an identifier refers to a value. Names of properties, keys and declarations do
+ * not.
+ */
 export function isValueReference(node: Node, parent: Node | undefined): boolean {
   if (!is.isIdentifier(node) || parent === undefined) return false
   if (is.isPropertyAccessExpression(parent)) return parent.expression === node

@@ -1,6 +1,7 @@
-// Hibernated sockets survive a deployment. If the deployment turns on access control or rotates a secret, sockets of every kind must stop
-// working at once, and honest clients must reconnect without losing anything. This runs in the production-like mode, where sockets stay
-// open across deployments.
+// Hibernated sockets survive a deployment. If the deployment turns on access control or rotates a
+// secret, sockets of every kind must stop working at once, and honest clients must reconnect
+// without losing anything. This runs in the production-like mode, where sockets stay open across
+// deployments.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -49,7 +50,10 @@ async function startFullEdge(vars: Record<string, string> = {}): Promise<TestEdg
   return startEdge({ cloud: true, build, vars: settings })
 }
 
-/** Records every WebSocket that this process opens, and counts the messages that each one receives, except pongs and refusals. */
+/**
+ * Records every WebSocket that this process opens, and counts the messages that each one receives,
+ * except pongs and refusals.
+ */
 function recordSockets() {
   const all: RecordedSocket[] = []
   class RecordedSocket extends WebSocket {
@@ -100,7 +104,10 @@ async function sendMail(edge: TestEdge, options: NodeOptions, recipients: readon
   for (const to of recipients) await carol.channel('mail').send('mail', { to })
 }
 
-/** Opens two sockets to each compatibility server. Returns a function that sends messages between the sockets of each pair. */
+/**
+ * Opens two sockets to each compatibility server. Returns a function that sends messages between
+ * the sockets of each pair.
+ */
 async function openCompatSockets(edge: TestEdge, token: string): Promise<() => void> {
   const open = async (path: string, greeting?: string) => {
     const url = new URL(edge.url.replace('http', 'ws') + path)
@@ -125,13 +132,17 @@ async function openCompatSockets(edge: TestEdge, token: string): Promise<() => v
   }
 }
 
-/** Deploys while the edge is idle. Returns a function that checks the sockets that were open during the deployment. */
+/**
+ * Deploys while the edge is idle. Returns a function that checks the sockets that were open during
+ * the deployment.
+ */
 async function deploy(
   edge: TestEdge,
   sockets: ReturnType<typeof recordSockets>,
   vars: Record<string, string>,
 ) {
-  // An object that is busy during a deployment keeps its old settings until it is idle, so wait for a moment without traffic.
+  // An object that is busy during a deployment keeps its old settings until it is idle, so wait for
+  // a moment without traffic.
   const traffic = async () =>
     (await edge.meters()).socketMessages + sockets.reduce((sum, each) => sum + each.received, 0)
   let before = -1
@@ -147,12 +158,16 @@ async function deploy(
   const kindOf = ({ url }: WebSocket) => /\/(?:v1|compat|parties)\/([\w-]+)/.exec(url)?.[1]
   expect(new Set(old.map(kindOf))).toEqual(
     new Set(
-      'rooms mailboxes topics documents agreements y-websocket peerjs tracker y-webrtc chat'.split(' '),
+      'rooms mailboxes topics documents agreements y-websocket peerjs tracker y-webrtc chat'.split(
+        ' ',
+      ),
     ),
   )
   return async () => {
     const working = () =>
-      old.filter((each) => each.readyState === WebSocket.OPEN && !each.url.includes('rooms/waypost'))
+      old.filter(
+        (each) => each.readyState === WebSocket.OPEN && !each.url.includes('rooms/waypost'),
+      )
     await expect.poll(() => working().map(kindOf)).toEqual([])
     expect(old.filter(({ received }) => received > 0).map(kindOf)).toEqual([])
   }
@@ -202,7 +217,10 @@ it('stops an already connected client without a token from sending or receiving 
 
   sendOnCompatSockets()
   body(eve.document).insert(0, 'spam')
-  const attempts = await Promise.allSettled([eve.room.channel('chat').send('spam'), eve.topic.send('spam')])
+  const attempts = await Promise.allSettled([
+    eve.room.channel('chat').send('spam'),
+    eve.topic.send('spam'),
+  ])
   expect(attempts.map(({ status }) => status)).toEqual(['rejected', 'rejected'])
 
   // Ada reloads the page, which now has a token.
@@ -217,7 +235,11 @@ it('stops an already connected client without a token from sending or receiving 
     saved(ada.document),
   ])
   await expectOldSocketsClosed()
-  expect([eve.received, text(eve.document), eve.agreement.get('colour')]).toEqual([[], 'spam', undefined])
+  expect([eve.received, text(eve.document), eve.agreement.get('colour')]).toEqual([
+    [],
+    'spam',
+    undefined,
+  ])
   expect([[...founder.received, ...ada.received].includes('spam'), text(ada.document)]).toEqual([
     false,
     'secret',
@@ -235,9 +257,11 @@ it("closes a banned peer's open topic, agreement and document", async () => {
     body: JSON.stringify({ id: eve.waypost.id, reason: 'admin' }),
   })
   await edge.advance(COPY_FRESH_MS + 1_000)
-  // A new connection makes an object refresh the blacklist, and the next message makes it enforce the list.
+  // A new connection makes an object refresh the blacklist, and the next message makes it enforce
+  // the list.
   await (await openEverything(edge, 'ada', {})).topic.send('hello')
-  // The ban takes effect in the room immediately, so the client closes the agreement's socket itself, without a close reason.
+  // The ban takes effect in the room immediately, so the client closes the agreement's socket
+  // itself, without a close reason.
   await expect
     .poll(() => open.map(({ closeReason }) => closeReason))
     .toEqual(['blacklisted', '', 'blacklisted'])
@@ -252,7 +276,9 @@ it('neither idle sockets nor offers to offline PeerJS peers keep an object awake
   await edge.advance(60_000)
   await edge.resetMeters()
   for (let n = 0; n < 32; n++)
-    caller?.send(JSON.stringify({ type: 'OFFER', dst: `absent${n}`, payload: { connectionId: 'c' } }))
+    caller?.send(
+      JSON.stringify({ type: 'OFFER', dst: `absent${n}`, payload: { connectionId: 'c' } }),
+    )
   await expect.poll(async () => (await edge.meters()).socketMessages).toBeGreaterThanOrEqual(32)
   const { awakeMs } = await edge.meters()
   await edge.advance(60_000)

@@ -4,7 +4,12 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { dist, repositoryPath } from '../../scripts/paths.ts'
-import { describeSkips, type FileResult, failedFiles, failUndeclaredSkips } from '../../scripts/test/results.ts'
+import {
+  describeSkips,
+  type FileResult,
+  failedFiles,
+  failUndeclaredSkips,
+} from '../../scripts/test/results.ts'
 import { runVitest } from '../../scripts/test/run-vitest.ts'
 
 const FIXTURES = {
@@ -24,11 +29,15 @@ const folder = mkdtempSync(join(dist, 'runner-'))
 const pathOf = (name: string) => join(folder, `${name}.test.js`)
 
 const results: FileResult[] = []
-const resultsOf = (name: keyof typeof FIXTURES) => results.filter(({ file }) => file === repositoryPath(pathOf(name)))
+const resultsOf = (name: keyof typeof FIXTURES) =>
+  results.filter(({ file }) => file === repositoryPath(pathOf(name)))
 
 beforeAll(async () => {
   const config = join(folder, 'vitest.config.js')
-  writeFileSync(config, `export default ${JSON.stringify({ test: { dir: folder, globals: true } })}`)
+  writeFileSync(
+    config,
+    `export default ${JSON.stringify({ test: { dir: folder, globals: true } })}`,
+  )
   for (const [name, source] of Object.entries(FIXTURES)) {
     writeFileSync(pathOf(name), source)
   }
@@ -45,7 +54,9 @@ afterAll(() => rmSync(folder, { recursive: true }))
 
 it('keeps the output of a file only if it failed', () => {
   expect(resultsOf('passing')).toMatchObject([{ passed: 1, failures: [], output: '' }])
-  expect(resultsOf('failing')).toMatchObject([{ failures: [{ title: 'fails' }], output: 'a clue\n' }])
+  expect(resultsOf('failing')).toMatchObject([
+    { failures: [{ title: 'fails' }], output: 'a clue\n' },
+  ])
 })
 
 it('reports a failed hook as a failure, and not its tests as skipped', () => {
@@ -59,11 +70,16 @@ it('repeats the files that failed, crashed or left an error unhandled', () => {
 })
 
 it('names each skipped test and its reason', () => {
-  expect(describeSkips(results).join('\n')).toMatch(/without a reason.*unexplained.*SeaweedFS.*optional.*coturn.*TURN > relays/s)
+  expect(describeSkips(results).join('\n')).toMatch(
+    /without a reason.*unexplained.*SeaweedFS.*optional.*coturn.*TURN > relays/s,
+  )
 })
 
 it('fails every skip in strict mode, except those that are declared optional', () => {
   expect(resultsOf('skipping').map(failUndeclaredSkips)).toMatchObject([
-    { failures: [{ title: 'unexplained' }, { title: 'TURN > relays' }], skips: [{ title: 'optional' }] },
+    {
+      failures: [{ title: 'unexplained' }, { title: 'TURN > relays' }],
+      skips: [{ title: 'optional' }],
+    },
   ])
 })

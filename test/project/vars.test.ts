@@ -1,4 +1,5 @@
-// Tests the checks that stop a deployment: invalid values, unknown setting names, and secrets in a configuration file.
+// Tests the checks that stop a deployment: invalid values, unknown setting names, and secrets in a
+// configuration file.
 
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -11,7 +12,9 @@ import { read } from './repository-files.ts'
 
 describe('the vars of a configuration file', () => {
   it('accepts valid settings', () => {
-    expect(problemsInVars({ ROOM_PEERS_MAX: 1_000, NETWORK_VIEW: 'open', DHT_REGIONS: '' })).toEqual([])
+    expect(
+      problemsInVars({ ROOM_PEERS_MAX: 1_000, NETWORK_VIEW: 'open', DHT_REGIONS: '' }),
+    ).toEqual([])
   })
 
   it('lists every invalid setting together with its valid values', () => {
@@ -44,7 +47,10 @@ describe('the vars of a configuration file', () => {
     for (const good of [
       { urls: 'stun:stun.example' },
       { urls: ['stun:[::1]:3478', 'stuns:stun.example:5349'] },
-      { urls: ['turn:turn.example:3478?transport=tcp', 'turns:turn.example', 'stun:turn.example'], ...turn },
+      {
+        urls: ['turn:turn.example:3478?transport=tcp', 'turns:turn.example', 'stun:turn.example'],
+        ...turn,
+      },
     ])
       expect(problems(good), JSON.stringify(good)).toBe(0)
     for (const bad of [
@@ -69,7 +75,10 @@ describe('the vars of a configuration file', () => {
     const folder = mkdtempSync(join(tmpdir(), 'waypost-toml-'))
     try {
       const wrong = join(folder, 'wrangler.toml')
-      writeFileSync(wrong, 'name = "w"\ncompatibility_date = "2026-10-23"\n[vars]\nPROOF_OF_WORK_BITS = 99\n')
+      writeFileSync(
+        wrong,
+        'name = "w"\ncompatibility_date = "2026-10-23"\n[vars]\nPROOF_OF_WORK_BITS = 99\n',
+      )
       const check = [join(root, 'scripts', 'check-settings.ts'), wrong]
       const { status, stderr } = spawnSync(process.execPath, check, { encoding: 'utf8' })
       expect([status, stderr]).toEqual([

@@ -1,4 +1,5 @@
-// A Worker that creates edges in global scope and in a request, and responds with the outcomes of their rehearsals and with its counts.
+// A Worker that creates edges in global scope and in a request, and responds with the outcomes of
+// their rehearsals and with its counts.
 
 import { createEdge } from '../../workers/core/edge.ts'
 import type { EdgeFeature } from '../../workers/core/feature.ts'

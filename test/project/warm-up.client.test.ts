@@ -1,5 +1,6 @@
-// Tests the join that the Worker rehearses at startup. The Worker only logs a failed rehearsal, so no other test would notice if the code of
-// a join started to use something that workerd forbids in global scope.
+// Tests the join that the Worker rehearses at startup. The Worker only logs a failed rehearsal, so
+// no other test would notice if the code of a join started to use something that workerd forbids in
+// global scope.
 
 import { expect, it, onTestFinished } from 'vitest'
 import { ADMIN_TOKEN } from '../support/cloud-edge.ts'

@@ -29,7 +29,9 @@ async function deployCheckout(): Promise<Upload> {
   symlinkSync(join(root, 'node_modules'), join(checkout, 'node_modules'), 'junction')
 
   // A user's shell has the host's Node, and none of the folders that npm has added for this test.
-  const hostFolders = process.env.PATH?.split(delimiter).filter((each) => !each.includes('node_modules'))
+  const hostFolders = process.env.PATH?.split(delimiter).filter(
+    (each) => !each.includes('node_modules'),
+  )
   using api = new CloudflareApi()
   const env = {
     ...(await api.listen()),
@@ -46,7 +48,9 @@ async function deployCheckout(): Promise<Upload> {
   return api.uploads[0] as Upload
 }
 
-/** Starts the uploaded Worker, or restarts it with its storage. `secrets` are added to the upload. */
+/**
+ * Starts the uploaded Worker, or restarts it with its storage. `secrets` are added to the upload.
+ */
 async function start(secrets: Record<string, string> = {}): Promise<void> {
   const options = { bindings: { ...secrets }, durableObjects: {} }
   for (const { type, name, text, json, class_name: className = '' } of upload.bindings) {
@@ -115,7 +119,9 @@ it('generates one secret for concurrent first requests, and keeps it after a res
 it('is healthy, serves the dashboard, and keeps administration closed', async () => {
   expect(await (await fetch(`${url}/health`)).json()).toMatchObject({ status: 'ok' })
   expect(await (await fetch(url)).text()).toContain('<title>')
-  expect(await (await fetch(`${url}/network/audit`)).json()).toMatchObject({ error: { code: 'admin-off' } })
+  expect(await (await fetch(`${url}/network/audit`)).json()).toMatchObject({
+    error: { code: 'admin-off' },
+  })
 })
 
 it('carries a message in a room and in a topic', async () => {
@@ -133,7 +139,8 @@ it('carries a message in a room and in a topic', async () => {
 })
 
 it('stores a mail for a client that is offline', async () => {
-  const person = (identity: string) => openMailPeer(url, { identity, directory: join(folder, 'identities') })
+  const person = (identity: string) =>
+    openMailPeer(url, { identity, directory: join(folder, 'identities') })
   const [ada, bob] = [await person('ada'), await person('bob')]
   await hasMailbox(bob)
   await bob.waypost.close()

@@ -1,5 +1,5 @@
-// `npm run test:long -- proofs [NAME]` checks the models in proofs/ with ProVerif, and records the results beside them.
-// proofs/README.md lists the environment variables that it reads.
+// `npm run test:long -- proofs [NAME]` checks the models in proofs/ with ProVerif, and records the
+// results beside them. proofs/README.md lists the environment variables that it reads.
 
 import { spawnSync } from 'node:child_process'
 import { mkdirSync, writeFileSync } from 'node:fs'
@@ -29,7 +29,10 @@ function installedVersion(): string | undefined {
   return /proverif (\d[\w.]*\w)/i.exec(stdout ?? '')?.[1]
 }
 
-/** Runs one case, and keeps its input and output at `path`. Throws if ProVerif does not answer every query. */
+/**
+ * Runs one case, and keeps its input and output at `path`. Throws if ProVerif does not answer every
+ * query.
+ */
 function verify({ source, digest, expected }: Case, path: string, proverif: string): CaseResult {
   writeFileSync(`${path}.pv`, source)
   const startedMs = performance.now()
@@ -46,7 +49,9 @@ function verify({ source, digest, expected }: Case, path: string, proverif: stri
   const queries = Object.keys(expected)
   if (status !== 0 || answers.length !== queries.length) {
     const cause = error?.message ?? (stdout + stderr).trim().split('\n').slice(-4).join('\n')
-    throw new Error(`ProVerif gave ${answers.length} answers to ${queries.length} queries: ${cause}`)
+    throw new Error(
+      `ProVerif gave ${answers.length} answers to ${queries.length} queries: ${cause}`,
+    )
   }
   const verdicts = queries.map((query, at) => [query, (answers[at]?.[1] ?? 'unknown') as Verdict])
   const seconds = Math.round((performance.now() - startedMs) / 100) / 10
@@ -89,7 +94,10 @@ const runOf = (name: string): LongRun => ({
       }
     }
     const faults = problemsOf(model, readResults(name))
-    return { faults, counts: { 'cases checked': chosen.length, 'inputs and traces': relative(root, output) } }
+    return {
+      faults,
+      counts: { 'cases checked': chosen.length, 'inputs and traces': relative(root, output) },
+    }
   },
 })
 

@@ -1,16 +1,27 @@
-// Keeps the ProVerif models, their recorded results and the code's golden transcripts in step, without running ProVerif.
+// Keeps the ProVerif models, their recorded results and the code's golden transcripts in step,
+// without running ProVerif.
 
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { root } from '../../scripts/paths.ts'
-import { modelNames, parseModel, problemsOf, readModel, readResults, transcriptDigest } from './models.ts'
+import {
+  modelNames,
+  parseModel,
+  problemsOf,
+  readModel,
+  readResults,
+  transcriptDigest,
+} from './models.ts'
 
 describe.each(modelNames())('the model %s', (name) => {
   const model = readModel(name)
 
   it('has current results with the expected verdicts', () => {
-    expect(problemsOf(model, readResults(name)), `Run \`npm run test:long -- proofs ${name}\``).toEqual([])
+    expect(
+      problemsOf(model, readResults(name)),
+      `Run \`npm run test:long -- proofs ${name}\``,
+    ).toEqual([])
   })
 
   it('was written for the current golden transcripts', () => {
@@ -23,7 +34,9 @@ describe.each(modelNames())('the model %s', (name) => {
   it('shows that honest runs complete, and that each property fails in a broken variant', () => {
     expect(model.text).toContain('(* @reachable ')
     const [original, ...variants] = model.cases
-    const properties = Object.entries(original?.expected ?? {}).filter(([, verdict]) => verdict === 'true')
+    const properties = Object.entries(original?.expected ?? {}).filter(
+      ([, verdict]) => verdict === 'true',
+    )
     const neverFailing = properties.filter(
       ([query]) => !variants.some(({ expected }) => expected[query] === 'false'),
     )
@@ -62,7 +75,9 @@ process out(net, hash(s)); event Done`
   })
 
   it('ignores comments and white space', () => {
-    expect(problemsOf(parseModel('library', `(* A note. *)\n\n${text}`, variants), results)).toEqual([])
+    expect(
+      problemsOf(parseModel('library', `(* A note. *)\n\n${text}`, variants), results),
+    ).toEqual([])
   })
 
   it.each([
@@ -74,11 +89,14 @@ process out(net, hash(s)); event Done`
     expect(problemsOf(parseModel(...files), results)).not.toEqual([])
   })
 
-  it.each(['true', 'unknown'] as const)('rejects a broken variant whose verdict is %s', (secrecy) => {
-    expect(problemsOf(model, { ...results, leak: { ...results.leak!, verdicts: { secrecy } } })).toHaveLength(
-      1,
-    )
-  })
+  it.each(['true', 'unknown'] as const)(
+    'rejects a broken variant whose verdict is %s',
+    (secrecy) => {
+      expect(
+        problemsOf(model, { ...results, leak: { ...results.leak!, verdicts: { secrecy } } }),
+      ).toHaveLength(1)
+    },
+  )
 
   it('rejects a query without an annotation, and a patch that does not apply', () => {
     expect(() => parseModel('', `query attacker(t).\n${text}`, '')).toThrow('annotation')

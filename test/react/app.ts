@@ -3,7 +3,13 @@
 import { Activity, type ActivityProps, createElement as h, StrictMode, useState } from 'react'
 import { createRoot, type Root } from 'react-dom/client'
 import { connect } from '../../client/index.ts'
-import { useChannel, useListener, usePeers, usePresence, useRoom } from '../../client/react/index.ts'
+import {
+  useChannel,
+  useListener,
+  usePeers,
+  usePresence,
+  useRoom,
+} from '../../client/react/index.ts'
 
 interface Cursor {
   readonly name: string
@@ -21,7 +27,10 @@ export interface AppOptions {
 
 let root: Root | undefined
 
-/** A new key replaces the components. Hiding and showing them runs their effects again but keeps their state, as a hot reload does. */
+/**
+ * A new key replaces the components. Hiding and showing them runs their effects again but keeps
+ * their state, as a hot reload does.
+ */
 export let rerender: (key: string, mode?: 'visible' | 'hidden') => void
 
 /** Mounts the app in StrictMode, which mounts each component twice. */
@@ -53,21 +62,31 @@ export function mount({ edge, room, name }: AppOptions): void {
       ),
       h('button', { id: 'ask', type: 'button', onClick: ask }, 'Ask'),
       h('p', { id: 'me' }, `${presence.name} ${presence.x ?? 0}`),
-      h('p', { id: 'peers' }, peers.map((peer) => `${peer.presence.name} ${peer.presence.x ?? 0}`).join()),
+      h(
+        'p',
+        { id: 'peers' },
+        peers.map((peer) => `${peer.presence.name} ${peer.presence.x ?? 0}`).join(),
+      ),
       h('p', { id: 'heard' }, heard.join()),
     )
   }
 
   function Names() {
     renders.names++
-    const names = usePeers(useRoom<Cursor>(waypost, room)[0], ({ presence }) => ({ name: presence.name }))
+    const names = usePeers(useRoom<Cursor>(waypost, room)[0], ({ presence }) => ({
+      name: presence.name,
+    }))
     return h('p', { id: 'names' }, names.map(({ name }) => name).join())
   }
 
   root = createRoot(document.body)
   rerender = (key, mode = 'visible') =>
     root?.render(
-      h(StrictMode, null, h(Activity, { key, mode } as object as ActivityProps, h(Cursors), h(Names))),
+      h(
+        StrictMode,
+        null,
+        h(Activity, { key, mode } as object as ActivityProps, h(Cursors), h(Names)),
+      ),
     )
   rerender('first')
 }
@@ -78,9 +97,13 @@ export function mountWithPassword({ edge, room, name }: AppOptions): void {
 
   function Protected() {
     const [password, setPassword] = useState('first')
-    const [joined, { state, error, retry }] = useRoom<Cursor>(waypost, room, { password, presence: { name } })
+    const [joined, { state, error, retry }] = useRoom<Cursor>(waypost, room, {
+      password,
+      presence: { name },
+    })
     const names = usePeers(joined, (peer) => peer.presence.name)
-    const onChange = ({ target }: { readonly target: HTMLInputElement }) => setPassword(target.value)
+    const onChange = ({ target }: { readonly target: HTMLInputElement }) =>
+      setPassword(target.value)
     return h(
       'main',
       null,
@@ -104,7 +127,8 @@ export function mountWithoutName({ edge, room }: AppOptions): void {
   function Later() {
     const [name, setName] = useState<string | null>(null)
     const [, { state }] = useRoom(waypost, name)
-    const [other] = useRoom(waypost, `${room}-other`) // By the time that this is joined, an invalid name would have failed.
+    // By the time that this is joined, an invalid name would have failed.
+    const [other] = useRoom(waypost, `${room}-other`)
     const [channel, { error }] = useChannel(other, name)
     const text = `${state} ${channel !== undefined} ${error}`
     return other && h('button', { id: 'later', type: 'button', onClick: () => setName(room) }, text)

@@ -1,4 +1,5 @@
-// A page whose components use the hooks of the optional features, for tests in Chromium. Each component prints what its hooks return.
+// A page whose components use the hooks of the optional features, for tests in Chromium. Each
+// component prints what its hooks return.
 
 import { createElement as h, StrictMode, useState } from 'react'
 import { createRoot } from 'react-dom/client'
@@ -19,7 +20,8 @@ function clientFor(edge: string): Promise<Waypost> {
   return shared
 }
 
-const button = (text: string, onClick: () => unknown) => h('button', { type: 'button', onClick }, text)
+const button = (text: string, onClick: () => unknown) =>
+  h('button', { type: 'button', onClick }, text)
 
 function Notes({ edge, name }: Props) {
   const [notes, { saved, state }] = hooks.useDocument(clientFor(edge), name, {
@@ -91,7 +93,9 @@ function Devices({ edge, name = '' }: Props) {
   })
   const [isOnline] = hooks.useStatus(waypost, ({ online }) => online)
   const [devices, list] = hooks.useDevices(waypost)
-  const text = waypost ? `${isOnline} ${list.error ? 'failed' : devices?.length}` : `${state} ${error?.code}`
+  const text = waypost
+    ? `${isOnline} ${list.error ? 'failed' : devices?.length}`
+    : `${state} ${error?.code}`
   Object.assign(globalThis, { signOut })
   return button(text, () => signOut({ discardUnsent: true }).then(retry))
 }
@@ -110,6 +114,8 @@ const COMPONENTS = { Notes, Board, News, Owner, Failing, Account, Devices, Login
 
 /** Renders a component `count` times. */
 export function render(component: keyof typeof COMPONENTS, props: Props, count = 1): void {
-  const copies = Array.from({ length: count }, (_, key) => h(COMPONENTS[component], { ...props, key }))
+  const copies = Array.from({ length: count }, (_, key) =>
+    h(COMPONENTS[component], { ...props, key }),
+  )
   root.render(h(StrictMode, null, copies))
 }

@@ -1,5 +1,6 @@
-// Tests the hooks of the optional features in Chromium, with React's StrictMode enabled. test/examples/workspace.build.test.ts covers mail,
-// files, members and the lists of documents and devices.
+// Tests the hooks of the optional features in Chromium, with React's StrictMode enabled.
+// test/examples/workspace.build.test.ts covers mail, files, members and the lists of documents and
+// devices.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { openDocument } from '../../client/documents/index.ts'
@@ -117,7 +118,9 @@ describe('a component', () => {
     const ada = await page.evaluate('waypost.id')
     await render('Account', 'bob')
     await expect.poll(async () => (await page.evaluate('waypost?.id')) ?? ada).not.toBe(ada)
-    expect(await page.evaluate('signOutWithoutEdge().catch(({ code }) => code)')).toBe('unsent-work')
+    expect(await page.evaluate('signOutWithoutEdge().catch(({ code }) => code)')).toBe(
+      'unsent-work',
+    )
     await page.click('button')
     await shows('closed signed-out')
     expect(await page.evaluate('signOut()')).toBeUndefined()
@@ -143,7 +146,10 @@ describe('a component', () => {
     await page.context().setOffline(false)
     await shows('true 2')
 
-    await removeDevice(laptop, (await listDevices(laptop)).find(({ isCurrent }) => !isCurrent)?.id ?? '')
+    await removeDevice(
+      laptop,
+      (await listDevices(laptop)).find(({ isCurrent }) => !isCurrent)?.id ?? '',
+    )
     await shows('closed device-removed')
     await render('Devices', userId, 0)
     await shows()

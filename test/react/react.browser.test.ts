@@ -70,7 +70,11 @@ describe('components in a room', () => {
     const room = newRoom()
     const ada = await browser.page()
     await ada.addScriptTag({ content: script })
-    await ada.evaluate((options) => app.mountWithPassword(options), { edge: edge.url, room, name: 'Ada' })
+    await ada.evaluate((options) => app.mountWithPassword(options), {
+      edge: edge.url,
+      room,
+      name: 'Ada',
+    })
     await ada.getByText('connected,first').waitFor()
     await ada.fill('input', 'second')
     await ada.getByText('connected,second').waitFor()
@@ -133,8 +137,13 @@ describe('components in a room', () => {
     let sockets = 0
     page.on('websocket', () => sockets++)
     await page.addScriptTag({ content: script })
-    await page.evaluate((options) => app.mount(options), { edge: proxy.url, room: newRoom(), name: 'Ada' })
-    // The first join times out before its socket does, so a second socket shows that the hook has started another join.
+    await page.evaluate((options) => app.mount(options), {
+      edge: proxy.url,
+      room: newRoom(),
+      name: 'Ada',
+    })
+    // The first join times out before its socket does, so a second socket shows that the hook has
+    // started another join.
     await expect.poll(() => sockets).toBeGreaterThan(1)
     await shows(page, 'joining', 'connecting edge-unreachable')
     proxy.speak()

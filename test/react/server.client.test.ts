@@ -10,7 +10,15 @@ import { connect, type Waypost } from '../../client/index.ts'
 import * as hooks from '../../client/react.ts'
 import { createIdentitySecret } from '../../client/token.ts'
 
-function App({ waypost, edge, options }: { waypost: Promise<Waypost>; edge: string; options: object }) {
+function App({
+  waypost,
+  edge,
+  options,
+}: {
+  waypost: Promise<Waypost>
+  edge: string
+  options: object
+}) {
   const [room, roomStatus] = hooks.useRoom(waypost, 'lobby')
   const [notes, notesStatus] = hooks.useDocument(waypost, 'notes')
   const [agreement, agreementStatus] = hooks.useAgreement(waypost)
@@ -39,7 +47,9 @@ function App({ waypost, edge, options }: { waypost: Promise<Waypost>; edge: stri
 function newUser() {
   const directory = mkdtempSync(join(tmpdir(), 'waypost-ssr-'))
   onTestFinished(() => rmSync(directory, { recursive: true, force: true }))
-  const secret = vi.fn(() => createIdentitySecret('a secret of at least 32 characters', { userId: 'ada' }))
+  const secret = vi.fn(() =>
+    createIdentitySecret('a secret of at least 32 characters', { userId: 'ada' }),
+  )
   return { directory, secret, options: { identity: { name: 'ada', directory, secret } } }
 }
 
@@ -49,10 +59,13 @@ it.each(['/edge', 'http://127.0.0.1:1/edge'])(
     const { directory, secret, options } = newUser()
     const token = vi.fn(() => 'token')
     const waypost = connect(edge, { ...options, token })
-    const html = renderToString(createElement(App, { waypost, edge, options: { ...options, token } }))
+    const html = renderToString(
+      createElement(App, { waypost, edge, options: { ...options, token } }),
+    )
     expect(html).toBe('connecting [{},[],[],null,null,null,null,null]')
 
-    // A program that awaits `connect()` does write its keys. It started later, so an eager first call would have written them by now.
+    // A program that awaits `connect()` does write its keys. It started later, so an eager first
+    // call would have written them by now.
     const program = newUser()
     await (await connect('http://127.0.0.1:1/edge', program.options)).close()
     expect(readdirSync(program.directory)).not.toEqual([])

@@ -1,4 +1,5 @@
-// Tests the Automerge adapter against a real edge: with Automerge's own acceptance suite, and with hostile peers, outages and large documents.
+// Tests the Automerge adapter against a real edge: with Automerge's own acceptance suite, and with
+// hostile peers, outages and large documents.
 
 import { createHash, randomBytes } from 'node:crypto'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -134,7 +135,8 @@ describe('the Automerge adapter', () => {
     const proxy = await FlakyProxy.before(edge.port)
     onTestFinished(() => proxy.close())
     const ada = await enter(newRoom(), proxy.url)
-    // Both use the proxy, because Ada would otherwise learn the edge's other address from Bob, and fail over to it.
+    // Both use the proxy, because Ada would otherwise learn the edge's other address from Bob, and
+    // fail over to it.
     const { edit, merges } = await share(ada, await enter(ada.room.name, proxy.url))
     proxy.refuse()
     await expect.poll(() => ada.room.state).toBe('reconnecting')

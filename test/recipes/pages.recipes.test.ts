@@ -1,4 +1,5 @@
-// Runs the Vue and Svelte components, and the sample pages for Automerge and TinyBase, in Chromium against a real edge.
+// Runs the Vue and Svelte components, and the sample pages for Automerge and TinyBase, in Chromium
+// against a real edge.
 
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
@@ -12,7 +13,10 @@ import { FlakyProxy } from '../support/flaky-proxy.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { buildForServer, serveRecipe, serveRecipeUnbuilt } from './vite-app.ts'
 
-/** Each page defines `mountChat(roomName)`, whose result can change that prop and unmount the component. */
+/**
+ * Each page defines `mountChat(roomName)`, whose result can change that prop and unmount the
+ * component.
+ */
 const FRAMEWORKS = [
   {
     recipe: 'vue',
@@ -69,7 +73,10 @@ afterAll(() => Promise.all([browser?.close(), proxy?.close(), edge?.stop()]))
 async function open(url: string): Promise<Page> {
   const page = await browser.emptyPage()
   page.on('pageerror', (error) => problems.push(error.message))
-  page.on('console', (line) => /\[(Vue warn|svelte)\]/.test(line.text()) && problems.push(line.text()))
+  page.on(
+    'console',
+    (line) => /\[(Vue warn|svelte)\]/.test(line.text()) && problems.push(line.text()),
+  )
   await page.addInitScript(`globalThis.edgeUrl = '${proxy.url}'`)
   await page.clock.install()
   await page.goto(url)
@@ -133,7 +140,8 @@ describe.each(FRAMEWORKS)('the $recipe component', ({ recipe, ...scripts }) => {
   })
 
   it('shows an outage, delivers the messages of both sides afterwards, and reports a failed one', async () => {
-    // Both use the proxy, because Ada would otherwise learn the edge's other address from Bob, and fail over to it.
+    // Both use the proxy, because Ada would otherwise learn the edge's other address from Bob, and
+    // fail over to it.
     const bob = await roomOf('Bob', undefined, proxy.url)
     const page = await mount(bob.room.name)
     await Promise.all([bob.sees('Ada'), shows(page, 'li', 'Bob (connected)')])
@@ -163,7 +171,12 @@ describe.each(FRAMEWORKS)('the $recipe component', ({ recipe, ...scripts }) => {
     await page.evaluate(`mountChat('${bob.room.name}'); client.then(() => {})`)
     await shows(page, STATUS, 'connecting', 'connecting')
     await page.clock.fastForward(10_000)
-    await shows(page, STATUS, expect.stringContaining('no answer'), expect.stringContaining('no answer'))
+    await shows(
+      page,
+      STATUS,
+      expect.stringContaining('no answer'),
+      expect.stringContaining('no answer'),
+    )
     // The first component unmounts between two attempts, and the third one during an attempt.
     await page.evaluate(`chat.unmount(); globalThis.third = mountChat('${eve.room.name}')`)
     await page.evaluate('third.unmount()')
@@ -189,7 +202,11 @@ describe.each(FRAMEWORKS)('the $recipe component', ({ recipe, ...scripts }) => {
     const script = `globalThis.edgeUrl = '${edge.url}'
       globalThis.fetch = globalThis.WebSocket = function () { process.exit(1) }
       await import('${await buildForServer(recipe, scripts.server)}')`
-    const { stdout } = await promisify(execFile)(process.execPath, ['--input-type=module', '-e', script])
+    const { stdout } = await promisify(execFile)(process.execPath, [
+      '--input-type=module',
+      '-e',
+      script,
+    ])
     expect(stdout).toContain('>connecting<')
   })
 })
@@ -236,10 +253,12 @@ it('the Vue login accepts any user name, and recovers from a fifth device', asyn
     const create = route.request().url().endsWith('token') ? createToken : createIdentitySecret
     await route.fulfill({ body: await create(secret, { userId: 'Zoë Lee' }) })
   })
-  const logIn = () => page.evaluate("connectAs('Zoë Lee').then(() => 'connected', (error) => error.code)")
+  const logIn = () =>
+    page.evaluate("connectAs('Zoë Lee').then(() => 'connected', (error) => error.code)")
   for (let count = 0; count < 4; count++) {
     expect(await logIn()).toBe('connected')
-    await page.evaluate("identities.forget(encodeURIComponent('Zoë Lee'))") // The edge still lists the device.
+    // The edge still lists the device.
+    await page.evaluate("identities.forget(encodeURIComponent('Zoë Lee'))")
   }
   expect(await logIn()).toBe('too-many-devices') // Playwright declines the question.
   page.on('dialog', (dialog) => dialog.accept())
@@ -265,7 +284,8 @@ describe('the Automerge page', () => {
     const eve = await open(url)
     await shows(eve, 'p', 'connected', expect.stringContaining('Waiting'))
     proxy.refuse()
-    // The clock must not jump before the join has derived its key from the password, or the error would name that step.
+    // The clock must not jump before the join has derived its key from the password, or the error
+    // would name that step.
     await Promise.all([ada.waitForEvent('websocket'), ada.goto(url)])
     // Automerge delays saving, so the last clicks may not have been stored yet.
     await shows(ada, 'button', expect.stringMatching(/^Clicks: [123]$/))

@@ -1,5 +1,6 @@
-// Prepares the Vitest project `recipes`: installs the libraries, and turns each page in docs/recipes into a folder of source files, so that the
-// tests run exactly what the pages show. Every code block begins with a comment that names its file.
+// Prepares the Vitest project `recipes`: installs the libraries, and turns each page in
+// docs/recipes into a folder of source files, so that the tests run exactly what the pages show.
+// Every code block begins with a comment that names its file.
 
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
@@ -32,7 +33,9 @@ export default function setup(): void {
     const folder = join(GENERATED, basename(page, '.md'))
     mkdirSync(folder, { recursive: true })
     writeFileSync(join(folder, 'tsconfig.json'), JSON.stringify({ compilerOptions }))
-    const blocks = readFileSync(join(PAGES, page), 'utf8').matchAll(/^```(?!sh)\w+\n([\s\S]*?)^```$/gm)
+    const blocks = readFileSync(join(PAGES, page), 'utf8').matchAll(
+      /^```(?!sh)\w+\n([\s\S]*?)^```$/gm,
+    )
     for (const [, code = ''] of blocks) {
       const [, name] = /^(?:\/\/|<!--) ([\w.-]+)(?: -->)?\n/.exec(code) ?? []
       if (name === undefined) throw new Error(`a code block in ${page} does not name its file`)

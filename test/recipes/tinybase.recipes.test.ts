@@ -1,4 +1,5 @@
-// Tests how the TinyBase binding merges edits. pages.recipes.test.ts runs it with a real edge and a browser's storage.
+// Tests how the TinyBase binding merges edits. pages.recipes.test.ts runs it with a real edge and a
+// browser's storage.
 
 import { createStore, type Store } from 'tinybase'
 import { createYjsPersister } from 'tinybase/persisters/persister-yjs'
@@ -29,7 +30,8 @@ describe.each([
       sync(ada, bob)
       const reloaded = device(adaId, create(), ada.doc)
       reloaded.unbind()
-      for (const { store } of [ada, bob, reloaded]) expect(store.getContent()).toEqual([tables, values])
+      for (const { store } of [ada, bob, reloaded])
+        expect(store.getContent()).toEqual([tables, values])
     }
     return { ada, bob, mergeTo }
   }
@@ -102,7 +104,10 @@ describe.each([
 
 it("TinyBase's own Yjs persister loses rows to a new device, as the recipe warns", async () => {
   const [ada, bob] = [{ doc: docOf(1) }, { doc: docOf(2) }]
-  await createYjsPersister(createStore().setCell('pets', 'cat', 'legs', 4), ada.doc).startAutoPersisting()
+  await createYjsPersister(
+    createStore().setCell('pets', 'cat', 'legs', 4),
+    ada.doc,
+  ).startAutoPersisting()
   await createYjsPersister(createStore(), bob.doc).startAutoPersisting()
   expect(JSON.stringify(ada.doc)).toContain('cat')
   sync(ada, bob)

@@ -1,4 +1,5 @@
-// Type-checks the recipes, including the components' templates, and their tests. The checkers of Vue and Svelte need TypeScript 6.
+// Type-checks the recipes, including the components' templates, and their tests. The checkers of
+// Vue and Svelte need TypeScript 6.
 
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
@@ -12,14 +13,22 @@ function run(...args: string[]): void {
 }
 
 describe('the compiler', () => {
-  beforeAll(() => run(TSC, '-p', '../../tsconfig.build.json', '--noCheck', '--outDir', 'generated/types'))
+  beforeAll(() =>
+    run(TSC, '-p', '../../tsconfig.build.json', '--noCheck', '--outDir', 'generated/types'),
+  )
 
   it.each(['vue', 'tinybase'])('accepts the %s recipe', (name) =>
     run('node_modules/vue-tsc/bin/vue-tsc.js', '-p', join('generated', name)),
   )
 
   it('accepts the Svelte recipe', () => {
-    const options = ['--workspace', 'generated/svelte', '--tsconfig', 'tsconfig.json', '--fail-on-warnings']
+    const options = [
+      '--workspace',
+      'generated/svelte',
+      '--tsconfig',
+      'tsconfig.json',
+      '--fail-on-warnings',
+    ]
     run('node_modules/svelte-check/bin/svelte-check', ...options)
   })
 

@@ -1,4 +1,5 @@
-// Builds a recipe with Vite, as its users would. The only change to its code is that the edge's address comes from the global `edgeUrl`.
+// Builds a recipe with Vite, as its users would. The only change to its code is that the edge's
+// address comes from the global `edgeUrl`.
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -14,7 +15,9 @@ const configOf = (recipe: string): InlineConfig => ({
   root: join(GENERATED, recipe),
   configFile: false,
   logLevel: 'error',
-  resolve: { alias: [{ find: /^waypost(\/\w+)?$/, replacement: join(root, 'client$1', 'index.ts') }] },
+  resolve: {
+    alias: [{ find: /^waypost(\/\w+)?$/, replacement: join(root, 'client$1', 'index.ts') }],
+  },
   plugins: [
     vue(),
     recipe === 'svelte' && svelte({ configFile: false }),

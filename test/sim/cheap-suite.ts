@@ -1,12 +1,15 @@
-// A fake crypto suite that is even cheaper than toy-suite.ts, whose SHA-256 calls take a third of a schedule's running time. A single
-// 64-bit checksum replaces hashes, tags and signatures. It detects wrong keys and corrupted bytes, but offers no protection against
-// forgery.
+// A fake crypto suite that is even cheaper than toy-suite.ts, whose SHA-256 calls take a third of a
+// schedule's running time. A single 64-bit checksum replaces hashes, tags and signatures. It
+// detects wrong keys and corrupted bytes, but offers no protection against forgery.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { type AeadKey, SIZES, type Suite } from '../../protocol/core/crypto/suite.ts'
 import { toySuite } from './toy-suite.ts'
 
-/** Returns the checksum of the concatenated parts. If `length` exceeds 32 bytes, the result is padded with zeros. */
+/**
+ * Returns the checksum of the concatenated parts. If `length` exceeds 32 bytes, the result is
+ * padded with zeros.
+ */
 export function checksum(parts: readonly Uint8Array[], length: number = SIZES.hash): Uint8Array {
   let a = 1
   let b = 2
@@ -85,7 +88,8 @@ export function cheapSuite(random: (length: number) => Uint8Array, sizes: KeySiz
         const publicKey = checksum([seed], sizes.signaturePublicKey)
         return {
           publicKey,
-          sign: async (context, message) => checksum([nameOf(publicKey), context, message], sizes.signature),
+          sign: async (context, message) =>
+            checksum([nameOf(publicKey), context, message], sizes.signature),
         }
       },
       verify: async (publicKey, context, message, signature) =>

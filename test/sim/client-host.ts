@@ -1,5 +1,6 @@
-// A client in the simulation: the unchanged membership machine, and a link machine for each peer, wired together as in client/. Direct
-// connections are created by the scenario (direct-connection.ts), because WebRTC negotiation is not simulated.
+// A client in the simulation: the unchanged membership machine, and a link machine for each peer,
+// wired together as in client/. Direct connections are created by the scenario
+// (direct-connection.ts), because WebRTC negotiation is not simulated.
 
 import { concat } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -44,7 +45,10 @@ export class Client {
   readonly present = new Set<string>()
   ended: string | undefined
   connection: Connection | undefined
-  /** Callbacks that run when the client ends. They close its connections, as a browser does when a page is closed. */
+  /**
+   * Callbacks that run when the client ends. They close its connections, as a browser does when a
+   * page is closed.
+   */
   readonly whenGone: (() => void)[] = []
   readonly #edge: EdgeNode
   readonly #room: string
@@ -59,7 +63,10 @@ export class Client {
   #lastEpoch = 0
   #gone = false
 
-  /** `generation` counts the peer's sessions. Reloading a page keeps the peer id but starts a new session. */
+  /**
+   * `generation` counts the peer's sessions. Reloading a page keeps the peer id but starts a new
+   * session.
+   */
   constructor(
     edge: EdgeNode,
     room: string,
@@ -86,7 +93,8 @@ export class Client {
       metadata: new Uint8Array(),
       random: () => random.unit(),
       firstJoinWithinMs: Number.POSITIVE_INFINITY,
-      // These simulations check only what the edge reports. The simulation in ./clients covers the client's reconnect grace period.
+      // These simulations check only what the edge reports. The simulation in ./clients covers the
+      // client's reconnect grace period.
       dropsLostMembers: true,
     })
     this.#host = new MachineHost(world, name, this.machine, (effect) => this.#perform(effect))
@@ -138,7 +146,8 @@ export class Client {
 
   #dispatch(input: RoomClientInput): void {
     this.#host.dispatch(input)
-    const collects = input.kind === 'relay' || input.kind === 'broadcast' || input.kind === 'describe'
+    const collects =
+      input.kind === 'relay' || input.kind === 'broadcast' || input.kind === 'describe'
     if (!collects || this.#turnEnds) return
     this.#turnEnds = true
     this.#world.after(0, () => {
@@ -202,7 +211,8 @@ export class Client {
     end.events = {
       message: (data) => {
         if (this.#gone || this.#socket?.id !== socket) return
-        if (typeof data === 'string') return this.#dispatch({ kind: 'socketText', socket, text: data })
+        if (typeof data === 'string')
+          return this.#dispatch({ kind: 'socketText', socket, text: data })
         for (const frame of framesOf(data)) view.receive(decode(frame))
         this.#dispatch({ kind: 'socketMessage', socket, bytes: data })
       },
@@ -215,7 +225,8 @@ export class Client {
   #arrived(member: KnownMember): void {
     const id = member.connectionId
     this.#world.trace(this.name, `arrived ${id.slice(-8)}`)
-    if (this.present.has(id)) throw new Error(`${this.name}: a member that was already present arrived again`)
+    if (this.present.has(id))
+      throw new Error(`${this.name}: a member that was already present arrived again`)
     this.present.add(id)
     this.#lingering.get(id)?.cancel()
     const link = this.links.get(id) ?? this.#newLink(member)
@@ -224,7 +235,8 @@ export class Client {
 
   #departed({ connectionId: id }: KnownMember): void {
     this.#world.trace(this.name, `departed ${id.slice(-8)}`)
-    if (!this.present.delete(id)) throw new Error(`${this.name}: a member that was not present departed`)
+    if (!this.present.delete(id))
+      throw new Error(`${this.name}: a member that was not present departed`)
     this.#listener.departed(this, id)
     const link = this.links.get(id)
     link?.reachChanged()
@@ -256,7 +268,8 @@ export class Client {
       relay: (payload) => this.#dispatch({ kind: 'relay', to: id, payload: withFront(payload) }),
       canRelay: () => this.machine.canReach(id),
       newEpoch: () => {
-        // The epoch is the time in seconds. A second link within the same second gets the next number.
+        // The epoch is the time in seconds. A second link within the same second gets the next
+        // number.
         this.#lastEpoch = Math.max(this.#lastEpoch + 1, Math.floor(this.#world.nowMs / 1_000))
         return this.#lastEpoch
       },
@@ -265,13 +278,20 @@ export class Client {
     const link =
       this.#keys === undefined
         ? new LinkHost(this.#world, name, listener)
-        : keyedLink(this, { world: this.#world, name, member, room: this.#room, keys: this.#keys }, listener)
+        : keyedLink(
+            this,
+            { world: this.#world, name, member, room: this.#room, keys: this.#keys },
+            listener,
+          )
     this.links.set(id, link)
     return link
   }
 }
 
-/** Returns the payload in a buffer with free space before it, where the machine writes the frame header. */
+/**
+ * Returns the payload in a buffer with free space before it, where the machine writes the frame
+ * header.
+ */
 function withFront(payload: Uint8Array): Uint8Array {
   return concat([new Uint8Array(PAYLOAD_AT), payload]).subarray(PAYLOAD_AT)
 }

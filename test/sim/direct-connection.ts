@@ -1,5 +1,6 @@
-// A direct connection between two clients, which the scenario creates without negotiation. It delivers individual packets, so links see
-// more loss and reordering than they would on a data channel.
+// A direct connection between two clients, which the scenario creates without negotiation. It
+// delivers individual packets, so links see more loss and reordering than they would on a data
+// channel.
 
 import type { Client } from './client-host.ts'
 import { LinkHost } from './link-host.ts'

@@ -26,8 +26,15 @@ export class EdgeNode {
     return known
   }
 
-  /** Sends an upgrade request. If the edge is up and reachable, the request arrives after the TCP and TLS handshakes. */
-  connect(from: string, room: string, join: JoinFrame): { connection: Connection; end: ConnectionEnd } {
+  /**
+   * Sends an upgrade request. If the edge is up and reachable, the request arrives after the TCP
+   * and TLS handshakes.
+   */
+  connect(
+    from: string,
+    room: string,
+    join: JoinFrame,
+  ): { connection: Connection; end: ConnectionEnd } {
     const { world } = this.network
     const connection = new Connection(this.network, from, EDGE)
     const arrivesMs = 5 * this.network.delayMs(from, EDGE)
@@ -45,7 +52,10 @@ export class EdgeNode {
     for (const room of this.#rooms.values()) room.evict()
   }
 
-  /** Kills the edge, which breaks all connections. After `downMs`, the edge is up again and its rooms are empty. */
+  /**
+   * Kills the edge, which breaks all connections. After `downMs`, the edge is up again and its
+   * rooms are empty.
+   */
   restarts(downMs: number): void {
     this.#up = false
     for (const room of this.#rooms.values()) {

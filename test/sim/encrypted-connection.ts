@@ -1,5 +1,5 @@
-// A browser-like direct connection between two clients, created by the scenario. It has two ordered channels, one unordered channel and a
-// certificate at each end. One end opens before the other.
+// A browser-like direct connection between two clients, created by the scenario. It has two ordered
+// channels, one unordered channel and a certificate at each end. One end opens before the other.
 
 import { bothEnds } from '../../client/core/base/path.ts'
 import type { ChannelName } from '../../protocol/core/link/machine.ts'
@@ -28,7 +28,10 @@ export class EncryptedConnection {
   #buffered: (() => void)[] = []
   over = false
 
-  /** If `swapped` is true, a man in the middle has replaced the certificates, so neither end sees the other's real certificate. */
+  /**
+   * If `swapped` is true, a man in the middle has replaced the certificates, so neither end sees
+   * the other's real certificate.
+   */
   private constructor(network: Network, a: Linked, b: Linked, swapped: boolean) {
     this.#network = network
     const random = network.world.random(`line ${network.world.ran}`)
@@ -41,8 +44,15 @@ export class EncryptedConnection {
       network.world.after(random.below(200), () => this.over || end.link.directUp(end))
   }
 
-  /** Returns undefined if either client does not know the other, or already has a direct connection. */
-  static between(network: Network, a: Client, b: Client, swapped = false): EncryptedConnection | undefined {
+  /**
+   * Returns undefined if either client does not know the other, or already has a direct connection.
+   */
+  static between(
+    network: Network,
+    a: Client,
+    b: Client,
+    swapped = false,
+  ): EncryptedConnection | undefined {
     const [atA, atB] = [a.links.get(b.id), b.links.get(a.id)]
     if (!(atA instanceof EncryptedLink) || !(atB instanceof EncryptedLink)) return undefined
     const connection = EncryptedConnection.of(
@@ -55,8 +65,15 @@ export class EncryptedConnection {
     return connection
   }
 
-  static of(network: Network, a: Linked, b: Linked, swapped: boolean): EncryptedConnection | undefined {
-    return a.link.hasDirect || b.link.hasDirect ? undefined : new EncryptedConnection(network, a, b, swapped)
+  static of(
+    network: Network,
+    a: Linked,
+    b: Linked,
+    swapped: boolean,
+  ): EncryptedConnection | undefined {
+    return a.link.hasDirect || b.link.hasDirect
+      ? undefined
+      : new EncryptedConnection(network, a, b, swapped)
   }
 
   /** Stops delivering data, while both ends still believe that the connection is open. */

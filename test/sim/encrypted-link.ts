@@ -1,5 +1,5 @@
-// A simulated client's encrypted link. It replaces client/core/link/peer-link.ts, but omits WebRTC negotiation. The link machine, the
-// handshakes and the encryption are the client's own code.
+// A simulated client's encrypted link. It replaces client/core/link/peer-link.ts, but omits WebRTC
+// negotiation. The link machine, the handshakes and the encryption are the client's own code.
 
 import { bothEnds, type Path } from '../../client/core/base/path.ts'
 import { SecureLink, type SecureLinkOptions } from '../../client/core/link/secure-link.ts'
@@ -61,10 +61,13 @@ export class EncryptedLink {
     this.secure = new SecureLink(
       { ...keys, time },
       {
-        frame: (path, bytes) => this.#guarded(() => this.#host.dispatch({ kind: 'frame', path, bytes })),
+        frame: (path, bytes) =>
+          this.#guarded(() => this.#host.dispatch({ kind: 'frame', path, bytes })),
         pathUp: (path) =>
           this.#host.dispatch(
-            path === 'relay' ? { kind: 'pathUp', path } : { kind: 'pathUp', path, health: new PathHealth() },
+            path === 'relay'
+              ? { kind: 'pathUp', path }
+              : { kind: 'pathUp', path, health: new PathHealth() },
           ),
         pathDown: (path) => this.#host.dispatch({ kind: 'pathDown', path }),
         dropped: (reason) => this.#dropped(reason),
@@ -132,7 +135,12 @@ export class EncryptedLink {
   #relayPath({ room, ours, theirs }: Seen): Path {
     return {
       via: 'relay',
-      binding: (role) => ({ kind: 'relay', network: 'town', room, ...bothEnds(role, ours, theirs) }),
+      binding: (role) => ({
+        kind: 'relay',
+        network: 'town',
+        room,
+        ...bothEnds(role, ours, theirs),
+      }),
       send: (_, bytes) => this.#stopped || this.#listener.relay(bytes, room),
       giveUp: () => {},
     }

@@ -1,4 +1,5 @@
-// The keys of simulated clients: an identity for each name, and a fast replacement for cryptography.
+// The keys of simulated clients: an identity for each name, and a fast replacement for
+// cryptography.
 
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { type Identity, identityFromSeed } from '../../protocol/core/identity/keys.ts'
@@ -12,7 +13,10 @@ import { toySuite } from './toy-suite.ts'
 export interface ClientKeys {
   readonly suite: Suite
   readonly identity: Identity
-  /** Delivers a relayed message as an unreliable room might: the message can be duplicated, delayed or lost. */
+  /**
+   * Delivers a relayed message as an unreliable room might: the message can be duplicated, delayed
+   * or lost.
+   */
   readonly carried: (arrive: () => void) => void
   readonly onLink: (link: EncryptedLink) => void
 }
@@ -25,7 +29,10 @@ export interface RoomConditions {
 
 const LATE_MS = 800
 
-/** Holds an identity for each name. They are created before the simulation starts, because key generation is asynchronous. */
+/**
+ * Holds an identity for each name. They are created before the simulation starts, because key
+ * generation is asynchronous.
+ */
 export class Keyring {
   readonly room: RoomConditions = { lossShare: 0, duplicateShare: 0, lateShare: 0 }
   /** The links of all clients, including closed links. */
@@ -44,7 +51,10 @@ export class Keyring {
     const suite = toySuite(world.random('suite').bytes)
     const identities = new Map<string, Identity>()
     for (const name of names)
-      identities.set(name, await identityFromSeed(suite, world.random(`${name} identity`).bytes(32)))
+      identities.set(
+        name,
+        await identityFromSeed(suite, world.random(`${name} identity`).bytes(32)),
+      )
     return new Keyring(world, suite, identities)
   }
 
@@ -102,11 +112,15 @@ export function keyedLink(client: Client, linked: Linked, listener: LinkListener
   return link
 }
 
-/** Returns the addresses of both peers if both are in the room, as client/core/room/room-connection.ts does. */
+/**
+ * Returns the addresses of both peers if both are in the room, as
+ * client/core/room/room-connection.ts does.
+ */
 function see(client: Client, room: string, id: string): readonly Seen[] | undefined {
   const { address } = client.machine
   const member = client.machine.roster.of(id)
-  if (address === undefined || member === undefined || !client.machine.canReach(id)) return undefined
+  if (address === undefined || member === undefined || !client.machine.canReach(id))
+    return undefined
   const ours = { address, session: client.session }
   const theirs = { address: member.address, session: member.session }
   return [{ room, ours, theirs }]

@@ -5,8 +5,8 @@ import { roomsSchedule } from './rooms-schedule.ts'
 import { schedule } from './schedule.ts'
 
 /**
- * `links` tests encrypted links in one room while faults are injected, `rooms` tests encrypted links in several rooms, and `streams` tests
- * streams over links.
+ * `links` tests encrypted links in one room while faults are injected, `rooms` tests encrypted
+ * links in several rooms, and `streams` tests streams over links.
  */
 export const KINDS = ['links', 'rooms', 'streams'] as const
 export type Kind = (typeof KINDS)[number]

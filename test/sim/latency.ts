@@ -1,5 +1,6 @@
-// Models the latency between nodes. By default, a seed places the nodes on a map fitted to PlanetLab measurements (round trips of 32 ms at
-// p10, 135 ms at p50 and 291 ms at p90), so results are the same on every machine. `measuredLatency` uses the raw measurements instead, if
+// Models the latency between nodes. By default, a seed places the nodes on a map fitted to
+// PlanetLab measurements (round trips of 32 ms at p10, 135 ms at p50 and 291 ms at p90), so results
+// are the same on every machine. `measuredLatency` uses the raw measurements instead, if
 // WAYPOST_PLANETLAB names their file (see README.md).
 
 import { existsSync, readFileSync } from 'node:fs'
@@ -19,7 +20,8 @@ export interface Position {
 }
 
 /**
- * The centres of the regions on the map, where distance is round-trip time in milliseconds. `weight` is the region's percentage of hosts.
+ * The centres of the regions on the map, where distance is round-trip time in milliseconds.
+ * `weight` is the region's percentage of hosts.
  */
 const REGIONS = [
   { region: 'enam', x: 0, y: 0, weight: 33 },
@@ -43,7 +45,10 @@ export function seededLatency(random: Random): Latency {
   return (from, to) => oneWayMs(positionOf(from), positionOf(to))
 }
 
-/** Returns a function that gives each host's region. For the same `random`, it matches the positions that `seededLatency` uses. */
+/**
+ * Returns a function that gives each host's region. For the same `random`, it matches the positions
+ * that `seededLatency` uses.
+ */
 export function seededRegion(random: Random): (name: string) => Region {
   return (name) => drawn(random.fork(name)).region
 }
@@ -68,7 +73,8 @@ export function centreOf(name: Region): Position {
 }
 
 export function oneWayMs(a: Position, b: Position): number {
-  if (a.measured && b.measured) return Math.max(1, a.measured.roundTripsMs[b.measured.host] as number) / 2
+  if (a.measured && b.measured)
+    return Math.max(1, a.measured.roundTripsMs[b.measured.host] as number) / 2
   return (Math.hypot(a.x - b.x, a.y - b.y) + a.accessMs + b.accessMs) / 2
 }
 
@@ -86,8 +92,9 @@ export function randomPosition(random: Random): Position {
 const MEASURED = process.env.WAYPOST_PLANETLAB ?? ''
 
 /**
- * Returns the round trips between all pairs of PlanetLab hosts, or undefined if the file does not exist. The file holds either the published
- * square matrix, of which we take the smaller direction, or only its lower triangle.
+ * Returns the round trips between all pairs of PlanetLab hosts, or undefined if the file does not
+ * exist. The file holds either the published square matrix, of which we take the smaller direction,
+ * or only its lower triangle.
  */
 export function measuredRoundTrips(): number[][] | undefined {
   if (!existsSync(MEASURED)) return undefined
@@ -101,7 +108,9 @@ export function measuredRoundTrips(): number[][] | undefined {
         .map(Number),
     )
   const from = (a: number, b: number) => rows[a]?.[b] ?? Number.POSITIVE_INFINITY
-  return rows.map((_, a) => rows.map((_, b) => (a === b ? 0 : Math.round(Math.min(from(a, b), from(b, a))))))
+  return rows.map((_, a) =>
+    rows.map((_, b) => (a === b ? 0 : Math.round(Math.min(from(a, b), from(b, a))))),
+  )
 }
 
 /** Returns undefined if the file with the measurements does not exist. */

@@ -1,5 +1,6 @@
-// A simulated client's link, without encryption. It has the link machine, a relay through the room, and a direct connection if the scenario
-// creates one. It replaces client/core/link/peer-link.ts, but omits WebRTC negotiation.
+// A simulated client's link, without encryption. It has the link machine, a relay through the room,
+// and a direct connection if the scenario creates one. It replaces client/core/link/peer-link.ts,
+// but omits WebRTC negotiation.
 
 import { concat } from '../../protocol/core/base/bytes.ts'
 import { type LinkEffect, type LinkInput, LinkMachine } from '../../protocol/core/link/machine.ts'
@@ -37,7 +38,10 @@ export class LinkHost {
     this.#host.dispatch(input)
   }
 
-  /** Restarts the relay path even if it was already up, because messages in flight may have been lost. */
+  /**
+   * Restarts the relay path even if it was already up, because messages in flight may have been
+   * lost.
+   */
   reachChanged(): void {
     const up = this.#listener.canRelay()
     if (!this.#relayUp && !up) return

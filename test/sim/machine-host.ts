@@ -1,5 +1,5 @@
-// Runs a machine in virtual time, as client/core/base/machine-runner.ts does in a page. Throws if the machine keeps waking without time
-// advancing.
+// Runs a machine in virtual time, as client/core/base/machine-runner.ts does in a page. Throws if
+// the machine keeps waking without time advancing.
 
 import type { Machine } from '../../protocol/core/base/machine-interface.ts'
 import type { ScheduledEvent, World } from './simulator.ts'

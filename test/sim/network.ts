@@ -1,6 +1,7 @@
-// The simulated network, which can delay, lose, duplicate and reorder packets, and can be partitioned. A `Connection` behaves like a
-// WebSocket: it is ordered and reliable until it breaks, which may happen without a close event. `packet` behaves like an unreliable data
-// channel, on which each packet is independent.
+// The simulated network, which can delay, lose, duplicate and reorder packets, and can be
+// partitioned. A `Connection` behaves like a WebSocket: it is ordered and reliable until it breaks,
+// which may happen without a close event. `packet` behaves like an unreliable data channel, on
+// which each packet is independent.
 
 import type { Latency } from './latency.ts'
 import type { Random } from './random.ts'
@@ -10,7 +11,9 @@ export interface Conditions {
   /** Fraction of packets that are lost. Connections retransmit them after a delay. */
   readonly lossShare: number
   readonly duplicateShare: number
-  /** Maximum random delay that is added to each packet's latency. It causes packets to be reordered. */
+  /**
+   * Maximum random delay that is added to each packet's latency. It causes packets to be reordered.
+   */
   readonly jitterMs: number
 }
 
@@ -36,9 +39,14 @@ export class Network {
     this.#random = world.random('network')
   }
 
-  /** Partitions the network, so that only nodes in the same island can reach each other. Unlisted nodes form one more island. */
+  /**
+   * Partitions the network, so that only nodes in the same island can reach each other. Unlisted
+   * nodes form one more island.
+   */
   partition(...islands: readonly (readonly string[])[]): void {
-    this.#islands = new Map(islands.flatMap((names, i) => names.map((name) => [name, i + 1] as const)))
+    this.#islands = new Map(
+      islands.flatMap((names, i) => names.map((name) => [name, i + 1] as const)),
+    )
   }
 
   heal(): void {
@@ -79,7 +87,9 @@ export interface ConnectionEvents {
   closed(code: number, reason: string, clean: boolean): void
 }
 
-type Parcel = { readonly data: Uint8Array | string } | { readonly code: number; readonly reason: string }
+type Parcel =
+  | { readonly data: Uint8Array | string }
+  | { readonly code: number; readonly reason: string }
 
 const ABNORMAL = 1006
 
@@ -130,7 +140,8 @@ export class ConnectionEnd {
   }
 
   send(data: Uint8Array | string): void {
-    // Copy the data, because a room modifies relayed messages in place and shares one array among a broadcast's recipients.
+    // Copy the data, because a room modifies relayed messages in place and shares one array among a
+    // broadcast's recipients.
     if (!this.#over) this.#put({ data: typeof data === 'string' ? data : data.slice() })
   }
 

@@ -1,5 +1,5 @@
-// Runs random schedules of one kind with consecutive seeds. The seeds that fail are written to failing-seeds.json, and `npm test` replays
-// them. Commit that file together with the fix.
+// Runs random schedules of one kind with consecutive seeds. The seeds that fail are written to
+// failing-seeds.json, and `npm test` replays them. Commit that file together with the fix.
 
 import { readFileSync, writeFileSync } from 'node:fs'
 import type { LongRunOptions, LongRunResult } from '../support/long-run.ts'

@@ -1,5 +1,5 @@
-// Reproducible random number streams, derived from a seed and a name (sfc32, seeded with FNV-1a). Each simulated node has its own stream,
-// so an extra draw in one node does not affect the others.
+// Reproducible random number streams, derived from a seed and a name (sfc32, seeded with FNV-1a).
+// Each simulated node has its own stream, so an extra draw in one node does not affect the others.
 
 export class Random {
   readonly #name: string

@@ -1,5 +1,5 @@
-// Runs the unchanged room machine in memory, with plain values in place of a Durable Object's sockets and attachments. Both the simulator
-// and the room's tests use this host.
+// Runs the unchanged room machine in memory, with plain values in place of a Durable Object's
+// sockets and attachments. Both the simulator and the room's tests use this host.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { DropCounts } from '../../protocol/core/base/drops.ts'
@@ -12,11 +12,18 @@ import {
   RoomMachine,
 } from '../../protocol/core/room/server/machine.ts'
 import { type Member, packMember, unpackMember } from '../../protocol/core/room/server/member.ts'
-import { CLOSE_CODE_BASE, REFUSAL, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
+import {
+  CLOSE_CODE_BASE,
+  REFUSAL,
+  type RefusalCode,
+} from '../../protocol/core/wire/frame-registry.ts'
 import { encode, type JoinFrame } from '../../protocol/core/wire/frames.ts'
 import { slotOf } from '../../protocol/core/wire/member-address.ts'
 
-/** The room's end of a socket. The receiver must copy each message, because a broadcast sends the same array to all. */
+/**
+ * The room's end of a socket. The receiver must copy each message, because a broadcast sends the
+ * same array to all.
+ */
 export interface RoomSocketPort {
   send(message: Uint8Array): void
   close(code: number, reason: string): void
@@ -70,7 +77,9 @@ export class RoomHost implements Members {
     if (member !== undefined) this.#receive({ kind: 'disconnect', member, clean }, nowMs)
   }
 
-  /** Evicts the object from memory and restores it, using only the serialized state of its members. */
+  /**
+   * Evicts the object from memory and restores it, using only the serialized state of its members.
+   */
   evict(): void {
     for (const connection of this.#connections.values()) {
       const member = unpackMember(packMember(connection.member).slice())
@@ -80,7 +89,10 @@ export class RoomHost implements Members {
     this.#machine = new RoomMachine(this, this.#config)
   }
 
-  /** Simulates a crash of the object. Every socket breaks without a close frame, and the room becomes empty. */
+  /**
+   * Simulates a crash of the object. Every socket breaks without a close frame, and the room
+   * becomes empty.
+   */
   crash(): RoomSocketPort[] {
     const broken = [...this.#connections.keys()]
     this.#connections.clear()
@@ -138,7 +150,8 @@ export class RoomHost implements Members {
       case 'sendAll':
         for (const connection of [...this.#connections.values()]) {
           if (connection.member === effect.except) continue
-          if (effect.lossy && connection.unreadBytes + effect.frame.length > UNREAD_BYTES_MAX) continue
+          if (effect.lossy && connection.unreadBytes + effect.frame.length > UNREAD_BYTES_MAX)
+            continue
           this.#send(connection, effect.frame, nowMs)
         }
         return

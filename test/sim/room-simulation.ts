@@ -1,5 +1,5 @@
-// Simulates clients around one edge, and records all messages. It checks that each message arrives once and in order, and measures how long
-// clients keep seeing a peer that has left.
+// Simulates clients around one edge, and records all messages. It checks that each message arrives
+// once and in order, and measures how long clients keep seeing a peer that has left.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import type { Lane } from '../../protocol/core/wire/frames.ts'
@@ -64,7 +64,14 @@ export class RoomSimulation {
   joins(name: string): Client {
     const generation = (this.#generations.get(name) ?? 0) + 1
     this.#generations.set(name, generation)
-    const client = new Client(this.edge, ROOM, name, generation, this.#listener, this.#keysOf?.(name))
+    const client = new Client(
+      this.edge,
+      ROOM,
+      name,
+      generation,
+      this.#listener,
+      this.#keysOf?.(name),
+    )
     this.#goneAtMs.delete(client.id)
     this.alive.set(name, client)
     this.world.trace(name, `starts generation ${generation}`)
@@ -87,7 +94,10 @@ export class RoomSimulation {
     this.world.after(300, () => this.alive.has(name) || this.joins(name))
   }
 
-  /** Disconnects a client from the network for `ms`. Afterwards its device reports a network change, as browsers do. */
+  /**
+   * Disconnects a client from the network for `ms`. Afterwards its device reports a network change,
+   * as browsers do.
+   */
   cutsOff(client: Client, ms: number): void {
     this.#cutOff.set(client.name, (this.#cutOff.get(client.name) ?? 0) + 1)
     this.network.partition(...[...this.#cutOff.keys()].map((name) => [name]))
@@ -117,7 +127,8 @@ export class RoomSimulation {
     delivered: (to, from, lane, data) => this.#delivered(to, from, lane, data),
     settled: (by, token, outcome) => {
       const sent = this.sent[token]
-      if (sent?.by !== by) throw new Error(`message ${token} settled at ${by.name}, which never sent it`)
+      if (sent?.by !== by)
+        throw new Error(`message ${token} settled at ${by.name}, which never sent it`)
       if (sent.outcome !== undefined) throw new Error(`message ${token} settled twice`)
       if (outcome === 'acknowledged' && sent.deliveries === 0)
         throw new Error(`message ${token} was acknowledged but never delivered`)
@@ -142,7 +153,8 @@ export class RoomSimulation {
       throw new Error(`${to.name} received a message that was never sent: ${text}`)
     if (sent.by.id !== from || sent.to !== to.id)
       throw new Error(`message ${token} reached ${to.name} with the wrong sender or recipient`)
-    // Tokens are sequential, so they must increase on each lane of each link. That proves that messages arrive once and in order.
+    // Tokens are sequential, so they must increase on each lane of each link. That proves that
+    // messages arrive once and in order.
     const lane0 = `${from} ${to.id} ${lane}`
     const before = this.#order.get(lane0) ?? -1
     if (token <= before) throw new Error(`${to.name} received ${token} after ${before}`)

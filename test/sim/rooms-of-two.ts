@@ -1,5 +1,6 @@
-// Two peers that share several rooms. Rooms can report joins late, drop messages, or give wrong addresses. Only links and key exchange are
-// simulated, without the room machine, so these rooms can misbehave more than real ones.
+// Two peers that share several rooms. Rooms can report joins late, drop messages, or give wrong
+// addresses. Only links and key exchange are simulated, without the room machine, so these rooms
+// can misbehave more than real ones.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
@@ -68,7 +69,12 @@ export class RoomsOfTwo {
   connection: EncryptedConnection | undefined
   #addresses = 1
 
-  constructor(world: World, network: Network, suite: Suite, identities: readonly [Identity, Identity]) {
+  constructor(
+    world: World,
+    network: Network,
+    suite: Suite,
+    identities: readonly [Identity, Identity],
+  ) {
     this.world = world
     this.network = network
     this.random = world.random('scenario')
@@ -83,7 +89,9 @@ export class RoomsOfTwo {
     return this.people[0] === person ? this.people[1] : this.people[0]
   }
 
-  /** Reloads a peer's page, which starts a new session. Both peers replace their link to the other. */
+  /**
+   * Reloads a peer's page, which starts a new session. Both peers replace their link to the other.
+   */
   begins(person: Person): void {
     person.generation++
     person.session = this.world.random(`${person.name} ${person.generation}`).bytes(16)
@@ -122,7 +130,10 @@ export class RoomsOfTwo {
     person.link = link
   }
 
-  /** Adds the peer to the room at a new address. Each of the two peers learns of the join after a separate delay. */
+  /**
+   * Adds the peer to the room at a new address. Each of the two peers learns of the join after a
+   * separate delay.
+   */
   enters(person: Person, room: Room): void {
     room.truth.set(person.name, { address: this.#addresses++, session: person.session })
     this.notifies(room)
@@ -137,11 +148,14 @@ export class RoomsOfTwo {
   notifies(room: Room): void {
     for (const person of this.people) {
       const { generation } = person
-      this.world.after(this.network.delayMs(room.name, person.name) + this.random.below(300), () => {
-        if (person.generation !== generation) return
-        room.known.set(person.name, new Map(room.truth))
-        person.link.reachChanged()
-      })
+      this.world.after(
+        this.network.delayMs(room.name, person.name) + this.random.below(300),
+        () => {
+          if (person.generation !== generation) return
+          room.known.set(person.name, new Map(room.truth))
+          person.link.reachChanged()
+        },
+      )
     }
   }
 
@@ -155,7 +169,13 @@ export class RoomsOfTwo {
     const token = this.messages.length
     const text = `${token} ${'.'.repeat(bytes)}`
     this.messages.push({ by, lane, text, outcome: undefined, deliveries: 0 })
-    by.link.dispatch({ kind: 'send', token, lane, data: utf8(text), deadlineMs: this.world.nowMs + 600_000 })
+    by.link.dispatch({
+      kind: 'send',
+      token,
+      lane,
+      data: utf8(text),
+      deadlineMs: this.world.nowMs + 600_000,
+    })
   }
 
   /** Messages that have no outcome yet, excluding those of ended sessions. */
@@ -169,7 +189,8 @@ export class RoomsOfTwo {
 
   abandonMessagesOf(person: Person): void {
     for (const message of this.messages)
-      if (message.by === person && message.outcome === undefined) this.#abandoned.set(message, 'over')
+      if (message.by === person && message.outcome === undefined)
+        this.#abandoned.set(message, 'over')
   }
 
   #settled(token: number, outcome: string): void {
@@ -203,20 +224,29 @@ export class RoomsOfTwo {
       if (ours === undefined || theirs === undefined) return []
       // The room still has an earlier session of this peer.
       if (ours.session !== person.session) return []
-      if (theirs.session !== them.session) return [] // The room still has an earlier session of the other peer.
+      // The room still has an earlier session of the other peer.
+      if (theirs.session !== them.session) return []
       const address = theirs.address + (room.lies ? 10_000 : 0)
       return [{ room: room.name, ours, theirs: { ...theirs, address } }]
     })
   }
 
-  /** Relays a message as a real room does, which requires that the sender is in the room and the recipient's address is still valid. */
+  /**
+   * Relays a message as a real room does, which requires that the sender is in the room and the
+   * recipient's address is still valid.
+   */
   #carries(from: Person, name: string, bytes: Uint8Array): void {
     const room = this.rooms.find((each) => each.name === name) as Room
     const to = this.other(from)
     const named = room.known.get(from.name)?.get(to.name)?.address
     const { generation } = from
     this.network.packet(from.name, to.name, () => {
-      if (room.silent || from.generation !== generation || room.truth.get(to.name)?.address !== named) return
+      if (
+        room.silent ||
+        from.generation !== generation ||
+        room.truth.get(to.name)?.address !== named
+      )
+        return
       if (room.truth.get(from.name)?.session !== from.session) return
       to.link.receive('relay', bytes.slice(), name)
     })

@@ -1,5 +1,5 @@
-// A random schedule of two peers in several rooms. At the end, one room is made reliable. All messages must then have arrived exactly once
-// and in order, and new ones must arrive promptly.
+// A random schedule of two peers in several rooms. At the end, one room is made reliable. All
+// messages must then have arrived exactly once and in order, and new ones must arrive promptly.
 
 import { identityFromSeed } from '../../protocol/core/identity/keys.ts'
 import type { Lane } from '../../protocol/core/wire/frames.ts'
@@ -25,7 +25,9 @@ export async function roomsSchedule(seed: number | string): Promise<Outcome> {
   try {
     return await play(seed)
   } catch (error) {
-    throw new Error(`rooms seed ${seed}: ${error instanceof Error ? error.message : error}`, { cause: error })
+    throw new Error(`rooms seed ${seed}: ${error instanceof Error ? error.message : error}`, {
+      cause: error,
+    })
   }
 }
 
@@ -34,7 +36,10 @@ async function play(seed: number | string): Promise<Outcome> {
   const suite = toySuite(world.random('suite').bytes)
   const identity = (name: string) => identityFromSeed(suite, world.random(name).bytes(32))
   const network = new Network(world, GOOD_NETWORK, seededLatency(world.random('map')))
-  const two = new RoomsOfTwo(world, network, suite, [await identity('anna'), await identity('bert')])
+  const two = new RoomsOfTwo(world, network, suite, [
+    await identity('anna'),
+    await identity('bert'),
+  ])
   const { random } = two
   for (const person of two.people) two.enters(person, random.pick(two.rooms))
   network.conditions = random.pick([GOOD_NETWORK, POOR_NETWORK, BAD_NETWORK])
@@ -55,10 +60,16 @@ async function play(seed: number | string): Promise<Outcome> {
   injectFaults()
   await passes(two, untilMs - world.nowMs)
   endFaults(two)
-  const settledMs = await until(two, 'all acknowledged', () => two.unsettled.length === 0, SETTLED_MS)
+  const settledMs = await until(
+    two,
+    'all acknowledged',
+    () => two.unsettled.length === 0,
+    SETTLED_MS,
+  )
   const last = two.messages.length
   for (const person of two.people) for (const lane of LANES) two.sends(person, lane, 0)
-  const acknowledged = () => two.messages.slice(last).every(({ outcome }) => outcome === 'acknowledged')
+  const acknowledged = () =>
+    two.messages.slice(last).every(({ outcome }) => outcome === 'acknowledged')
   const pathMs = await until(two, 'a path', acknowledged, PATH_MS)
   return { hash: world.hash, messages: two.messages.length, settledMs, pathMs }
 }
@@ -101,7 +112,10 @@ function reloads(two: RoomsOfTwo, person: Person): void {
   two.begins(person)
 }
 
-/** Repairs one room, with both peers in it. The other rooms stay as they are, and do not change any more. */
+/**
+ * Repairs one room, with both peers in it. The other rooms stay as they are, and do not change any
+ * more.
+ */
 function endFaults(two: RoomsOfTwo): void {
   two.network.conditions = GOOD_NETWORK
   two.connection?.resumes()

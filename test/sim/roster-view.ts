@@ -1,6 +1,7 @@
-// Reconstructs a member's view of a room purely from the frames that it received. It throws if the room announces a member twice, or
-// removes one that was not there (invariant 3 of protocol/core/room/server/machine.ts). It uses no platform API, so tests in Node, in
-// workerd and in the simulator can share it.
+// Reconstructs a member's view of a room purely from the frames that it received. It throws if the
+// room announces a member twice, or removes one that was not there (invariant 3 of
+// protocol/core/room/server/machine.ts). It uses no platform API, so tests in Node, in workerd and
+// in the simulator can share it.
 
 import { isOwnEntry } from '../../protocol/core/room/origin.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../protocol/core/webrtc/negotiation/limits.ts'
@@ -20,7 +21,9 @@ export class RosterView {
         return this.#begin(frame.address, frame.resumed)
       case 'roster':
         if (this.address === undefined || this.complete)
-          throw new Error('a roster frame arrived before the welcome or after the last roster frame')
+          throw new Error(
+            'a roster frame arrived before the welcome or after the last roster frame',
+          )
         for (const member of frame.members) this.#add(member)
         this.complete = frame.last
         return
@@ -40,7 +43,10 @@ export class RosterView {
     }
   }
 
-  /** Returns all other members as sorted text, for comparison with other views and with the room's actual state. */
+  /**
+   * Returns all other members as sorted text, for comparison with other views and with the room's
+   * actual state.
+   */
   peers(): string[] {
     return [...this.members.values()].map(describeMember).sort()
   }
@@ -63,10 +69,12 @@ export class RosterView {
   }
 
   #add(member: RosterMember): void {
-    if (this.address === undefined) throw new Error('a member was announced before the welcome frame arrived')
+    if (this.address === undefined)
+      throw new Error('a member was announced before the welcome frame arrived')
     if (isOwnEntry(member) && member.address === this.address) return
     if (member.address === this.address) throw new Error('a member was announced to itself')
-    if (this.members.has(member.address)) throw new Error(`address ${member.address} was announced twice`)
+    if (this.members.has(member.address))
+      throw new Error(`address ${member.address} was announced twice`)
     const connection = connectionOf(member)
     if (this.#connections.has(connection)) throw new Error('a connection was announced twice')
     this.#connections.add(connection)
@@ -75,7 +83,8 @@ export class RosterView {
 
   #remove({ address, reason }: FrameOf<'left'>): void {
     const member = this.members.get(address)
-    if (member === undefined) throw new Error(`address ${address} left (${reason}) but was not in the room`)
+    if (member === undefined)
+      throw new Error(`address ${address} left (${reason}) but was not in the room`)
     this.members.delete(address)
     this.#connections.delete(connectionOf(member))
   }

@@ -1,5 +1,6 @@
-// Runs one random schedule: a few clients with encrypted links share a room through about a minute of faults, followed by a fault-free
-// period. Throws if a check fails. The same seed gives the same events.
+// Runs one random schedule: a few clients with encrypted links share a room through about a minute
+// of faults, followed by a fault-free period. Throws if a check fails. The same seed gives the same
+// events.
 
 import type { Lane } from '../../protocol/core/wire/frames.ts'
 import type { Client } from './client-host.ts'
@@ -19,13 +20,13 @@ const ROOMS: readonly RoomConditions[] = [
   { lossShare: 0.4, duplicateShare: 0, lateShare: 0.1 },
 ]
 /**
- * After the faults end, every member must see all others within this time. The value is derived from the limits in
- * protocol/core/room/client/.
+ * After the faults end, every member must see all others within this time. The value is derived
+ * from the limits in protocol/core/room/client/.
  */
 const SETTLES_MS = 90_000
 /**
- * After the faults end, all earlier messages must settle within this time. The worst case is a dead direct connection, followed by the
- * longest retransmission interval and a new handshake.
+ * After the faults end, all earlier messages must settle within this time. The worst case is a dead
+ * direct connection, followed by the longest retransmission interval and a new handshake.
  */
 const ACKNOWLEDGED_MS = 60_000
 /** Without faults, new messages are acknowledged within this time. */
@@ -38,12 +39,15 @@ export interface ScheduleResult {
   readonly events: number
   readonly virtualMs: number
   /**
-   * `settledMs` is the time from the end of the faults until all earlier messages settled. `pathMs` is the time that new messages then
-   * took.
+   * `settledMs` is the time from the end of the faults until all earlier messages settled. `pathMs`
+   * is the time that new messages then took.
    */
   readonly settledMs: number
   readonly pathMs: number
-  /** The number of links, the number of switches to a direct connection, and the number of dropped messages by reason. */
+  /**
+   * The number of links, the number of switches to a direct connection, and the number of dropped
+   * messages by reason.
+   */
   readonly links: number
   readonly direct: number
   readonly drops: Readonly<Record<string, number>>
@@ -156,7 +160,10 @@ class Scenario {
     this.sim.reloads(name)
   }
 
-  /** Reloads a page while it receives long messages. Its new session must ignore the remaining parts of those messages. */
+  /**
+   * Reloads a page while it receives long messages. Its new session must ignore the remaining parts
+   * of those messages.
+   */
   #reloadsWhileReceiving(a: Client, b: Client): void {
     const { sim } = this
     for (const lane of LANES) sim.sends(b, a, lane, 20_000 + sim.random.below(200_000))
@@ -179,7 +186,9 @@ export async function schedule(seed: number | string): Promise<ScheduleResult> {
   try {
     return await play(seed)
   } catch (error) {
-    throw new Error(`seed ${seed}: ${error instanceof Error ? error.message : error}`, { cause: error })
+    throw new Error(`seed ${seed}: ${error instanceof Error ? error.message : error}`, {
+      cause: error,
+    })
   }
 }
 
@@ -190,11 +199,13 @@ interface Pace {
 }
 
 /**
- * Most schedules last about a minute. Some last an hour, to test key and secret rotation, and a few last a day, to test signature renewal.
+ * Most schedules last about a minute. Some last an hour, to test key and secret rotation, and a few
+ * last a day, to test signature renewal.
  */
 function paceOf(random: Random): Pace {
   const chance = random.unit()
-  if (chance < 0.001) return { lengthMs: 90_000_000, messageEveryMs: 600_000, faultEveryMs: 14_400_000 }
+  if (chance < 0.001)
+    return { lengthMs: 90_000_000, messageEveryMs: 600_000, faultEveryMs: 14_400_000 }
   if (chance < 0.015) return { lengthMs: 3_600_000, messageEveryMs: 30_000, faultEveryMs: 600_000 }
   const faultEveryMs = random.pick([1_000, 4_000, 10_000])
   return { lengthMs: 5_000 + random.below(60_000), messageEveryMs: 1_500, faultEveryMs }
@@ -247,7 +258,10 @@ async function play(seed: number | string): Promise<ScheduleResult> {
   }
 }
 
-/** Checks that all clients see each other, that no message is unsettled, and that new messages arrive soon. */
+/**
+ * Checks that all clients see each other, that no message is unsettled, and that new messages
+ * arrive soon.
+ */
 async function checkRecovery(scenario: Scenario): Promise<{ settledMs: number; pathMs: number }> {
   const { sim } = scenario
   const faultsEndedAtMs = sim.world.nowMs
@@ -264,7 +278,8 @@ async function checkRecovery(scenario: Scenario): Promise<{ settledMs: number; p
   for (const from of all)
     for (const to of all)
       for (const lane of LANES)
-        if (from !== to && !sim.sends(from, to, lane)) throw new Error(`${from.name} does not see ${to.name}`)
+        if (from !== to && !sim.sends(from, to, lane))
+          throw new Error(`${from.name} does not see ${to.name}`)
   const pathMs = await scenario.until(
     'a path',
     () => sim.sent.slice(last).every(({ outcome }) => outcome !== undefined),
@@ -276,7 +291,8 @@ async function checkRecovery(scenario: Scenario): Promise<{ settledMs: number; p
     if (outcome === 'acknowledged' && deliveries === 0)
       throw new Error(`${who} was acknowledged but never delivered`)
     const abandoned = outcome === 'abandoned' && scenario.reloaded.has(to)
-    if (hasSurvived && outcome !== 'acknowledged' && !abandoned) throw new Error(`${who}: ${outcome}`)
+    if (hasSurvived && outcome !== 'acknowledged' && !abandoned)
+      throw new Error(`${who}: ${outcome}`)
   }
   await flushPromises()
   return { settledMs, pathMs }

@@ -1,5 +1,5 @@
-// Provides virtual time to the client's real machine runner, so that page code runs unchanged in the simulation. Reports an error if a
-// machine keeps waking without time advancing.
+// Provides virtual time to the client's real machine runner, so that page code runs unchanged in
+// the simulation. Reports an error if a machine keeps waking without time advancing.
 
 import type { Time } from '../../client/core/base/clock.ts'
 import type { World } from './simulator.ts'

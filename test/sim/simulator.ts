@@ -1,5 +1,5 @@
-// Virtual time, implemented as a queue of scheduled events. The same seed gives the same events in the same order, which tests verify by
-// comparing trace hashes.
+// Virtual time, implemented as a queue of scheduled events. The same seed gives the same events in
+// the same order, which tests verify by comparing trace hashes.
 
 import { fnv1a, Random } from './random.ts'
 
@@ -57,7 +57,10 @@ export class World {
     this.#hash = fnv1a(`${this.passedMs.toFixed(3)} ${who} ${what}\n`, this.#hash)
   }
 
-  /** Schedules an event. If the time is in the past, the event runs now, after those that are already due. */
+  /**
+   * Schedules an event. If the time is in the past, the event runs now, after those that are
+   * already due.
+   */
   at(atMs: number, run: () => void): ScheduledEvent {
     const event: Event = {
       atMs: Math.max(atMs, this.#nowMs),
@@ -82,7 +85,11 @@ export class World {
 
   /** Runs the next event. If none is due by `untilMs`, advances to that time and returns false. */
   step(untilMs: number): boolean {
-    for (let next = this.#heap[0]; next !== undefined && next.atMs <= untilMs; next = this.#heap[0]) {
+    for (
+      let next = this.#heap[0];
+      next !== undefined && next.atMs <= untilMs;
+      next = this.#heap[0]
+    ) {
       this.#pop()
       if (next.run === undefined) continue
       this.#nowMs = next.atMs
@@ -105,7 +112,9 @@ export class World {
     const sinceMs = this.#nowMs
     while (!condition()) {
       if (this.#nowMs - sinceMs >= withinMs) {
-        throw new Error(`seed ${this.seed}: the condition "${what}" did not hold within ${withinMs} ms`)
+        throw new Error(
+          `seed ${this.seed}: the condition "${what}" did not hold within ${withinMs} ms`,
+        )
       }
       this.runs(everyMs)
     }

@@ -1,6 +1,7 @@
-// An insecure replacement for cryptography. It has every function of a suite, with the right sizes, but uses a single hash. It hides
-// nothing, and anyone can forge its signatures. It is fast enough to run a hundred thousand schedules with real handshakes. Those schedules
-// are also reproducible, because the suite does all its work synchronously. Only simulations may import it.
+// An insecure replacement for cryptography. It has every function of a suite, with the right sizes,
+// but uses a single hash. It hides nothing, and anyone can forge its signatures. It is fast enough
+// to run a hundred thousand schedules with real handshakes. Those schedules are also reproducible,
+// because the suite does all its work synchronously. Only simulations may import it.
 
 import { hash } from 'node:crypto'
 import { concat, equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
@@ -64,7 +65,10 @@ function signed(publicKey: Uint8Array, context: Uint8Array, message: Uint8Array)
   return padded(sha256([SIGN, publicKey, context, message]), SIZES.signature)
 }
 
-/** Leaves the plaintext readable, and appends a tag. Opening fails if the key, the nonce or any data differs. */
+/**
+ * Leaves the plaintext readable, and appends a tag. Opening fails if the key, the nonce or any data
+ * differs.
+ */
 function aeadKey(key: Uint8Array): AeadKey {
   const tag = (nonce: Uint8Array, aad: Uint8Array, text: Uint8Array) =>
     sha256([SEAL, key, nonce, Uint8Array.of(aad.length), aad, text]).subarray(0, SIZES.tag)
@@ -78,7 +82,9 @@ function aeadKey(key: Uint8Array): AeadKey {
     open: async (nonce, aad, sealed) => {
       if (sealed.length < SIZES.tag) return undefined
       const plaintext = sealed.slice(0, sealed.length - SIZES.tag)
-      return equalBytes(tag(nonce, aad, plaintext), sealed.subarray(plaintext.length)) ? plaintext : undefined
+      return equalBytes(tag(nonce, aad, plaintext), sealed.subarray(plaintext.length))
+        ? plaintext
+        : undefined
     },
   }
 }

@@ -1,4 +1,5 @@
-// Opens real Chromium pages with the SDK loaded. Each peer gets a separate browser context and renderer process, as different users would.
+// Opens real Chromium pages with the SDK loaded. Each peer gets a separate browser context and
+// renderer process, as different users would.
 
 import { globSync } from 'node:fs'
 import { createServer, type Server } from 'node:http'
@@ -24,9 +25,10 @@ const PAGE = pageOf('sdk.js')
 const PUBLISHED_PAGE = pageOf('waypost.js')
 
 /**
- * Chromium features that are disabled because they only slow tests down. In newer versions, the address bar consists of several web pages,
- * which take a second of CPU time to start. Chromium also starts a spare renderer process, which adds a tenth to the cost of opening a
- * page. This list overrides Playwright's list, so it repeats the entries that matter on loopback.
+ * Chromium features that are disabled because they only slow tests down. In newer versions, the
+ * address bar consists of several web pages, which take a second of CPU time to start. Chromium
+ * also starts a spare renderer process, which adds a tenth to the cost of opening a page. This list
+ * overrides Playwright's list, so it repeats the entries that matter on loopback.
  */
 const FEATURES_OFF = [
   'WebUIOmniboxPopup',
@@ -43,11 +45,17 @@ const FEATURES_OFF = [
 ]
 
 export interface BrowserOptions {
-  /** Restricts WebRTC to TURN servers without configuring any, so that no direct connection can open, as on a restrictive network. */
+  /**
+   * Restricts WebRTC to TURN servers without configuring any, so that no direct connection can
+   * open, as on a restrictive network.
+   */
   readonly webrtcBlocked?: boolean
   /** Loads the client bundle that an edge serves, instead of the test bundle. */
   readonly asPublished?: boolean
-  /** Reduces the proof of work for mesh node ids to almost nothing. Otherwise it takes a second per page. */
+  /**
+   * Reduces the proof of work for mesh node ids to almost nothing. Otherwise it takes a second per
+   * page.
+   */
   readonly cheapNodeIds?: boolean
   /** Starts a separate Chromium instead of sharing one with other tests. */
   readonly ownProcess?: boolean
@@ -73,7 +81,8 @@ async function launchOptions() {
       '--use-fake-device-for-media-stream',
       '--use-fake-ui-for-media-stream',
       '--autoplay-policy=no-user-gesture-required',
-      // This flag enables the post-quantum algorithms in WebCrypto. Chromium 156 has them by default.
+      // This flag enables the post-quantum algorithms in WebCrypto. Chromium 156 has them by
+      // default.
       '--enable-features=WebCryptoPQC',
     ],
   }
@@ -95,9 +104,11 @@ export class TestBrowser {
 
   static async launch(options: BrowserOptions = {}): Promise<TestBrowser> {
     const { server, url } = await serveSdk(options)
-    // Vitest kills its child processes on exit, but a benchmark would hang forever if Chromium stayed open.
+    // Vitest kills its child processes on exit, but a benchmark would hang forever if Chromium
+    // stayed open.
     const { ownProcess = process.env.VITEST === undefined } = options
-    if (ownProcess) return new TestBrowser(await startChromium(), server, url, { ...options, ownProcess })
+    if (ownProcess)
+      return new TestBrowser(await startChromium(), server, url, { ...options, ownProcess })
     globalThis.chromiumOfTests ??= startChromium()
     return new TestBrowser(await globalThis.chromiumOfTests, server, url, options)
   }
@@ -107,9 +118,14 @@ export class TestBrowser {
     return this.#open(await this.#context())
   }
 
-  /** Opens a page in a separate Chromium with a profile on disk. All other pages are private windows, whose storage is in memory. */
+  /**
+   * Opens a page in a separate Chromium with a profile on disk. All other pages are private
+   * windows, whose storage is in memory.
+   */
   async pageOnDisk(): Promise<Page> {
-    return this.#open(await this.#adopt(await chromium.launchPersistentContext('', await launchOptions())))
+    return this.#open(
+      await this.#adopt(await chromium.launchPersistentContext('', await launchOptions())),
+    )
   }
 
   /** Opens an empty page in a renderer process of its own. */
@@ -153,7 +169,10 @@ export class TestBrowser {
     await crashed
   }
 
-  /** Suspends all browser processes, as closing a laptop's lid would. Returns a function that resumes them. */
+  /**
+   * Suspends all browser processes, as closing a laptop's lid would. Returns a function that
+   * resumes them.
+   */
   async sleep(): Promise<() => void> {
     const processes = await this.#processes()
     for (const { id } of processes) process.kill(id, 'SIGSTOP')
@@ -167,13 +186,14 @@ export class TestBrowser {
   }
 
   /**
-   * Closes all pages. Call this between independent tests, because leftover pages keep pinging, reconnecting and painting, which slows down
-   * later tests considerably.
+   * Closes all pages. Call this between independent tests, because leftover pages keep pinging,
+   * reconnecting and painting, which slows down later tests considerably.
    */
   async closePages(): Promise<void> {
     await Promise.all(
       [...this.#contexts].map(async (context) => {
-        // Discard requests that are still waiting for a test's route handler. This call fails if the page has crashed.
+        // Discard requests that are still waiting for a test's route handler. This call fails if
+        // the page has crashed.
         const pages = context
           .pages()
           .map((page) => page.unrouteAll({ behavior: 'ignoreErrors' }).catch(() => {}))
@@ -196,8 +216,8 @@ export class TestBrowser {
 }
 
 /**
- * Takes a page offline. Waits until requests actually fail, because Chromium reports success before its network process has applied the
- * change.
+ * Takes a page offline. Waits until requests actually fail, because Chromium reports success before
+ * its network process has applied the change.
  */
 export async function goesOffline(page: Page): Promise<void> {
   await page.context().setOffline(true)
@@ -209,18 +229,26 @@ export async function goesOffline(page: Page): Promise<void> {
   )
 }
 
-/** Loads the page again as a phone would from a laptop: over plain HTTP, where there is no `crypto.subtle`. */
+/**
+ * Loads the page again as a phone would from a laptop: over plain HTTP, where there is no
+ * `crypto.subtle`.
+ */
 export async function onPlainHttp(page: Page): Promise<Page> {
   await page.goto(page.url().replace('127.0.0.1', INSECURE_HOST))
   await page.waitForFunction('globalThis.ready === true && !isSecureContext')
   return page
 }
 
-/** Takes a Web Lock away from the page, as WebKit does when it caches a page. Waits until the page holds a lock whose name contains `part`. */
+/**
+ * Takes a Web Lock away from the page, as WebKit does when it caches a page. Waits until the page
+ * holds a lock whose name contains `part`.
+ */
 export async function losesLock(page: Page, part: string): Promise<void> {
   await page.evaluate(async (part) => {
     for (let tries = 0; tries < 200; tries++) {
-      const name = (await navigator.locks.query()).held?.find(({ name }) => name?.includes(part))?.name
+      const name = (await navigator.locks.query()).held?.find(({ name }) =>
+        name?.includes(part),
+      )?.name
       if (name !== undefined) return navigator.locks.request(name, { steal: true }, () => {})
       await new Promise((resolve) => setTimeout(resolve, 100))
     }
@@ -241,7 +269,10 @@ async function published(): Promise<ReadonlyMap<string, string>> {
   return new Map((await bundlePageClient()).map(({ fileName, code }) => [fileName, code]))
 }
 
-/** Returns the script that defines the global `sdk`, which contains the client and each feature's additions. */
+/**
+ * Returns the script that defines the global `sdk`, which contains the client and each feature's
+ * additions.
+ */
 export async function pageSdk(cheapNodeIds = false): Promise<string> {
   const parts = globSync('test/*/page-sdk.ts', { cwd: root }).map(withForwardSlashes).sort()
   const contents = parts.map((path) => `export * from ${JSON.stringify(`./${path}`)}`).join('\n')
@@ -257,7 +288,9 @@ export async function pageSdk(cheapNodeIds = false): Promise<string> {
 
 async function serveSdk(options: BrowserOptions): Promise<{ server: Server; url: string }> {
   const { asPublished = false, cheapNodeIds = false } = options
-  const scripts = asPublished ? await published() : new Map([['sdk.js', await pageSdk(cheapNodeIds)]])
+  const scripts = asPublished
+    ? await published()
+    : new Map([['sdk.js', await pageSdk(cheapNodeIds)]])
   const server = createServer((request, response) => {
     const script = scripts.get((request.url ?? '').slice(1))
     response.setHeader('Content-Type', script === undefined ? 'text/html' : 'text/javascript')

@@ -1,5 +1,5 @@
-// Builds and packs the package once, before the first test file of the Vitest project `build` runs (see vitest.config.ts). The tests in
-// that project install the resulting tarball.
+// Builds and packs the package once, before the first test file of the Vitest project `build` runs
+// (see vitest.config.ts). The tests in that project install the resulting tarball.
 
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -30,7 +30,9 @@ function run(command: string, ...args: string[]): string {
   return stdout
 }
 
-/** Builds the package, and packs it into a temporary folder that is deleted when this process exits. */
+/**
+ * Builds the package, and packs it into a temporary folder that is deleted when this process exits.
+ */
 export function packPackage(): PackedPackage {
   const folder = mkdtempSync(join(tmpdir(), 'waypost-package-'))
   process.once('exit', () => rmSync(folder, { recursive: true, force: true }))

@@ -18,7 +18,10 @@ const FOLDER = join(dist, 'test-bundles')
 const digest = (content: string | Uint8Array) => createHash('sha256').update(content).digest('hex')
 
 /** Returns the output of esbuild for these options: the text of each file, by name. */
-export async function bundled(options: BuildOptions, folder = FOLDER): Promise<ReadonlyMap<string, string>> {
+export async function bundled(
+  options: BuildOptions,
+  folder = FOLDER,
+): Promise<ReadonlyMap<string, string>> {
   const path = join(folder, `${digest(JSON.stringify([version, options]))}.json`)
   const { files } = readCached(path) ?? (await buildAndCache(options, path))
   return new Map(Object.entries(files))

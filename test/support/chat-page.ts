@@ -1,4 +1,5 @@
-// Builds a small chat application with Vite and our package, as a user would, and measures the scripts that its pages load.
+// Builds a small chat application with Vite and our package, as a user would, and measures the
+// scripts that its pages load.
 
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer, type Server } from 'node:http'
@@ -10,7 +11,10 @@ import { bundleClient } from '../../scripts/client-bundle.ts'
 import { dist } from '../../scripts/paths.ts'
 import type { TestBrowser } from './browser.ts'
 
-/** The page reads the edge's address from its URL fragment. It tries twice to connect. The second page sends a message to the first. */
+/**
+ * The page reads the edge's address from its URL fragment. It tries twice to connect. The second
+ * page sends a message to the first.
+ */
 const SOURCE = `import { connect } from 'waypost'
 const open = () => connect(location.hash.slice(1))
 const waypost = await open().catch(open)
@@ -50,7 +54,10 @@ export class ChatPage {
       const server = createServer((request, response) => {
         const path = request.url === '/' ? 'index.html' : (request.url ?? '').slice(1)
         const type = path.endsWith('.js') ? 'text/javascript' : 'text/html'
-        response.writeHead(files.has(path) ? 200 : 404, { 'Content-Type': type, 'Content-Encoding': 'gzip' })
+        response.writeHead(files.has(path) ? 200 : 404, {
+          'Content-Type': type,
+          'Content-Encoding': 'gzip',
+        })
         response.end(files.get(path))
       })
       await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
@@ -61,7 +68,10 @@ export class ChatPage {
     }
   }
 
-  /** Opens two pages, and resolves when the first has received a message from the second. `prepare` runs before each page loads. */
+  /**
+   * Opens two pages, and resolves when the first has received a message from the second. `prepare`
+   * runs before each page loads.
+   */
   async openPair(browser: TestBrowser, edge: string, prepare?: (page: Page) => Promise<unknown>) {
     const pages = [await browser.emptyPage(), await browser.emptyPage()] as const
     for (const page of pages) {
@@ -72,11 +82,15 @@ export class ChatPage {
       await page.goto(`${this.url}#${edge}`, { waitUntil: 'commit' })
       await page.waitForFunction('globalThis.room', undefined, POLLING)
     }
-    for (const page of pages) await page.waitForFunction('globalThis.hasChatted', undefined, POLLING)
+    for (const page of pages)
+      await page.waitForFunction('globalThis.hasChatted', undefined, POLLING)
     return pages
   }
 
-  /** Returns the scripts that the page has finished loading. Their names are listed without the hash that Vite appends. */
+  /**
+   * Returns the scripts that the page has finished loading. Their names are listed without the hash
+   * that Vite appends.
+   */
   scriptsOf(page: Page): LoadedScripts {
     const paths = [...(this.#loaded.get(page) ?? [])].filter((path) => path.endsWith('.js'))
     return {
@@ -109,7 +123,10 @@ async function bundle(folder: string): Promise<ReadonlyMap<string, Uint8Array>> 
     JSON.stringify({ type: 'module', exports: './index.js', sideEffects: false }),
   )
   write('package.json', JSON.stringify({ name: 'chat', type: 'module' }))
-  write('index.html', '<!doctype html><title>Chat</title><script type="module" src="main.js"></script>')
+  write(
+    'index.html',
+    '<!doctype html><title>Chat</title><script type="module" src="main.js"></script>',
+  )
   write('main.js', SOURCE)
   const result = await build({
     root: folder,
@@ -119,6 +136,9 @@ async function bundle(folder: string): Promise<ReadonlyMap<string, Uint8Array>> 
   })
   const outputs = [result].flat().flatMap((each) => ('output' in each ? each.output : []))
   return new Map(
-    outputs.map((file) => [file.fileName, gzipSync(file.type === 'chunk' ? file.code : file.source)]),
+    outputs.map((file) => [
+      file.fileName,
+      gzipSync(file.type === 'chunk' ? file.code : file.source),
+    ]),
   )
 }

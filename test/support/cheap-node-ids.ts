@@ -1,7 +1,8 @@
-// Makes the proof of work for mesh node ids almost free in tests. Otherwise it takes a second of CPU time for each client that uses the
-// DHT. The difficulty is not a setting, because a whole network must agree on it, so these plugins change the constant in the source.
-// test/dht/mesh/node-id.test.ts tests the real difficulty. Pages also use the real difficulty, unless a test sets `cheapNodeIds` (see
-// browser.ts).
+// Makes the proof of work for mesh node ids almost free in tests. Otherwise it takes a second of
+// CPU time for each client that uses the DHT. The difficulty is not a setting, because a whole
+// network must agree on it, so these plugins change the constant in the source.
+// test/dht/mesh/node-id.test.ts tests the real difficulty. Pages also use the real difficulty,
+// unless a test sets `cheapNodeIds` (see browser.ts).
 
 import { readFileSync } from 'node:fs'
 import type { RegisterHooksOptions } from 'node:module'
@@ -18,7 +19,10 @@ function cheapened(code: string): string {
   return cheap
 }
 
-/** The plugin for edge and page bundles. An edge built with it still accepts node ids of the real difficulty. */
+/**
+ * The plugin for edge and page bundles. An edge built with it still accepts node ids of the real
+ * difficulty.
+ */
 export const cheapNodeIdsBundled: BundlerPlugin = {
   name: NAME,
   setup({ onLoad }) {

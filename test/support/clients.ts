@@ -1,7 +1,13 @@
 // Creates clients in the test process, and closes them when the test ends.
 
 import { afterEach, expect } from 'vitest'
-import { type ErrorCode, type Fields, type Room, type Waypost, WaypostError } from '../../client/index.ts'
+import {
+  type ErrorCode,
+  type Fields,
+  type Room,
+  type Waypost,
+  WaypostError,
+} from '../../client/index.ts'
 import { connect, type NodeOptions } from './relay-client.ts'
 
 const clients: Waypost[] = []
@@ -10,13 +16,19 @@ afterEach(async () => {
   await Promise.all(clients.splice(0).map((waypost) => waypost.close()))
 })
 
-export async function openClient(edge: string | readonly string[], options?: NodeOptions): Promise<Waypost> {
+export async function openClient(
+  edge: string | readonly string[],
+  options?: NodeOptions,
+): Promise<Waypost> {
   const waypost = await connect(edge, options)
   clients.push(waypost)
   return waypost
 }
 
-/** Connects the clients and joins them to a new room in the given order. Resolves when they all see each other. */
+/**
+ * Connects the clients and joins them to a new room in the given order. Resolves when they all see
+ * each other.
+ */
 export async function openRoom<Presence extends object = Fields>(
   edge: string,
   presences: readonly Partial<Presence>[],

@@ -1,4 +1,5 @@
-// The production-like mode of `waypost/test`, built from this repository's sources instead of dist/edge.
+// The production-like mode of `waypost/test`, built from this repository's sources instead of
+// dist/edge.
 
 import { type EdgeOptions, startEdge, type TestEdge } from '../../cli/test-edge.ts'
 import { buildFromSource } from './local-edge.ts'
@@ -7,18 +8,26 @@ import { TEST_SECRET } from './passes.ts'
 export const ADMIN_TOKEN = 'b-secret-of-no-deployment-used-in-tests-only'
 
 export interface CloudEdgeOptions extends EdgeOptions {
-  /** The Worker entry file to use instead of workers/index.ts. The Durable Object classes stay the same. */
+  /**
+   * The Worker entry file to use instead of workers/index.ts. The Durable Object classes stay the
+   * same.
+   */
   readonly entry?: string
 }
 
 /**
- * Starts the edge with the settings of wrangler.toml, the tests' secrets, and almost no proof of work.
+ * Starts the edge with the settings of wrangler.toml, the tests' secrets, and almost no proof of
+ * work.
  *
  * @example
  * await using edge = await startCloudEdge()
  * const ada = await openClient(edge.urlFrom('203.0.113.7'))
  */
-export async function startCloudEdge({ entry, vars, ...options }: CloudEdgeOptions = {}): Promise<TestEdge> {
+export async function startCloudEdge({
+  entry,
+  vars,
+  ...options
+}: CloudEdgeOptions = {}): Promise<TestEdge> {
   const build = await buildFromSource(entry)
   return startEdge({
     cloud: true,

@@ -1,10 +1,14 @@
-// Describes the decoders that are fuzzed, and checks what must be true of each of them for any input. test/fuzz/README.md has an overview.
+// Describes the decoders that are fuzzed, and checks what must be true of each of them for any
+// input. test/fuzz/README.md has an overview.
 
 import { isDeepStrictEqual } from 'node:util'
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { type Codec, decode, encode } from '../../protocol/core/base/codec.ts'
 
-/** Returns the decoded value. It rejects an input by returning undefined or by throwing a WireError. Any other error is a bug. */
+/**
+ * Returns the decoded value. It rejects an input by returning undefined or by throwing a WireError.
+ * Any other error is a bug.
+ */
 export type Decoder = (bytes: Uint8Array) => unknown
 
 /** A feature's decoders, by source file and name. The names are unique within the feature. */
@@ -23,8 +27,9 @@ async function outcome(decoder: Decoder, bytes: Uint8Array): Promise<unknown> {
 }
 
 /**
- * Resolves to the decoded value, or to undefined if the input is rejected. It fails if the decoder throws an unexpected error, modifies its
- * input, or gives another result when the input is a view into a larger buffer. Calls must not overlap.
+ * Resolves to the decoded value, or to undefined if the input is rejected. It fails if the decoder
+ * throws an unexpected error, modifies its input, or gives another result when the input is a view
+ * into a larger buffer. Calls must not overlap.
  */
 export async function checkDecoder(decoder: Decoder, input: Uint8Array): Promise<unknown> {
   const alone = new Uint8Array(input)
@@ -89,7 +94,9 @@ export const ofJson = (read: (value: unknown) => unknown): Decoder =>
 export function chunksOf(bytes: Uint8Array): Uint8Array[] {
   const size = 1 + (bytes[0] ?? 0)
   const count = Math.ceil((bytes.length - 1) / size)
-  return Array.from({ length: count }, (_, at) => bytes.subarray(1 + at * size, 1 + (at + 1) * size))
+  return Array.from({ length: count }, (_, at) =>
+    bytes.subarray(1 + at * size, 1 + (at + 1) * size),
+  )
 }
 
 /** Treats a decoder's documented error as a rejection of the input. */

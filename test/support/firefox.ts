@@ -18,7 +18,8 @@ const PREFERENCES = {
   'media.autoplay.default': 0,
   'media.peerconnection.ice.loopback': true,
   'media.peerconnection.ice.obfuscate_host_addresses': false,
-  // Configuring a nonexistent proxy stops Firefox's background requests from leaving this machine. Loopback traffic bypasses it.
+  // Configuring a nonexistent proxy stops Firefox's background requests from leaving this machine.
+  // Loopback traffic bypasses it.
   'network.proxy.type': 1,
   'network.proxy.socks': '127.0.0.1',
   'network.proxy.socks_port': 9,
@@ -35,8 +36,13 @@ for (let result = {}; ; ) {
 }
 </script>`
 
-/** Opens a page in Firefox that loads the published client from `sdkUrl`. The page runs one script at a time. */
-export async function firefoxPage(sdkUrl: string): Promise<ScriptedPage & { close(): Promise<void> }> {
+/**
+ * Opens a page in Firefox that loads the published client from `sdkUrl`. The page runs one script
+ * at a time.
+ */
+export async function firefoxPage(
+  sdkUrl: string,
+): Promise<ScriptedPage & { close(): Promise<void> }> {
   const events = new EventEmitter()
   const nextResult = () => once(events, 'result', { signal: AbortSignal.timeout(90_000) })
   let waiting: ServerResponse | undefined

@@ -14,7 +14,10 @@ export interface Slowness {
 export class FlakyProxy {
   readonly #server: Server
   readonly #sockets = new Set<Socket>()
-  /** Callbacks that close the other end of each connection that was closed while the proxy was silent. */
+  /**
+   * Callbacks that close the other end of each connection that was closed while the proxy was
+   * silent.
+   */
   readonly #hungUp: (() => void)[] = []
   /** Connections that will never forward anything again, not even a close. */
   readonly #lost = new WeakSet<Socket>()
@@ -46,8 +49,8 @@ export class FlakyProxy {
   }
 
   /**
-   * Stops forwarding on all current and new connections, but keeps them open. `speak` later delivers the buffered data and any pending
-   * close events, as TCP retransmission would.
+   * Stops forwarding on all current and new connections, but keeps them open. `speak` later
+   * delivers the buffered data and any pending close events, as TCP retransmission would.
    */
   goSilent(): void {
     this.#silent = true
@@ -76,7 +79,10 @@ export class FlakyProxy {
     this.#slowness = slowness
   }
 
-  /** Drops the open connections without notifying either end, as when a phone changes networks. New connections still work. */
+  /**
+   * Drops the open connections without notifying either end, as when a phone changes networks. New
+   * connections still work.
+   */
   loseConnections(): void {
     for (const socket of this.#sockets) this.#lost.add(socket)
     this.#hungUp.length = 0
@@ -89,7 +95,9 @@ export class FlakyProxy {
     this.speak()
   }
 
-  /** Like `cut`, but breaks the connections after forwarding only the first half of the next chunk. */
+  /**
+   * Like `cut`, but breaks the connections after forwarding only the first half of the next chunk.
+   */
   cutMidway(): void {
     this.#cutsNext = true
   }
@@ -107,8 +115,8 @@ export class FlakyProxy {
     ] as const) {
       this.#sockets.add(from)
       if (this.#silent) from.pause()
-      // More data can arrive while the first half of the cut chunk is being written. Drop that data, because a TCP stream can end early but
-      // never has gaps.
+      // More data can arrive while the first half of the cut chunk is being written. Drop that
+      // data, because a TCP stream can end early but never has gaps.
       let broken = false
       const inOrder = this.#delayLine()
       from.on('data', (chunk) => {
@@ -129,7 +137,10 @@ export class FlakyProxy {
     }
   }
 
-  /** Returns a function that runs actions in order, each when its bytes would have crossed the network. */
+  /**
+   * Returns a function that runs actions in order, each when its bytes would have crossed the
+   * network.
+   */
   #delayLine(): (bytes: number, action: () => void) => void {
     let waiting = 0
     let previous = Promise.resolve()

@@ -1,4 +1,5 @@
-// Measures how much work a page does per animation frame. It counts CPU time, so other processes on the machine do not affect the result.
+// Measures how much work a page does per animation frame. It counts CPU time, so other processes on
+// the machine do not affect the result.
 
 import type { Page } from 'playwright-core'
 
@@ -14,7 +15,9 @@ interface TraceEvent {
 
 export interface Work {
   readonly frames: number
-  /** CPU time per frame on the page's main thread, in milliseconds: in total, and for scripts alone. */
+  /**
+   * CPU time per frame on the page's main thread, in milliseconds: in total, and for scripts alone.
+   */
   readonly perFrameMs: number
   readonly scriptPerFrameMs: number
   /** CPU time of the longest task on the page's thread. */
@@ -26,7 +29,9 @@ export async function workDuring(page: Page, act: () => Promise<void>): Promise<
   const session = await page.context().newCDPSession(page)
   await session.send('Performance.enable', { timeDomain: 'threadTicks' })
   const events: TraceEvent[] = []
-  session.on('Tracing.dataCollected', ({ value }) => events.push(...(value as unknown as TraceEvent[])))
+  session.on('Tracing.dataCollected', ({ value }) =>
+    events.push(...(value as unknown as TraceEvent[])),
+  )
   const metric = async (name: string) => {
     const { metrics } = await session.send('Performance.getMetrics')
     return (metrics.find((each) => each.name === name)?.value ?? 0) * 1_000
@@ -67,7 +72,8 @@ export interface Drawn {
 }
 
 /**
- * Counts the drawing operations on the graph in pages opened after this call. Unlike timings, these counts are the same on every machine.
+ * Counts the drawing operations on the graph in pages opened after this call. Unlike timings, these
+ * counts are the same on every machine.
  */
 export async function countDrawing(page: Page): Promise<() => Promise<Drawn>> {
   await page.addInitScript(() => {
@@ -75,7 +81,10 @@ export async function countDrawing(page: Page): Promise<() => Promise<Drawn>> {
     Object.assign(window, { drawn })
     const counts = (method: 'fillRect' | 'stroke', what: keyof typeof drawn) => {
       const { prototype } = CanvasRenderingContext2D
-      const original = prototype[method] as (this: CanvasRenderingContext2D, ...args: unknown[]) => void
+      const original = prototype[method] as (
+        this: CanvasRenderingContext2D,
+        ...args: unknown[]
+      ) => void
       prototype[method] = function (this: CanvasRenderingContext2D, ...args: unknown[]) {
         if (this.canvas.classList.contains('graph')) drawn[what]++
         return original.apply(this, args)

@@ -5,7 +5,10 @@ import type { AddressInfo } from 'node:net'
 import type { Duplex } from 'node:stream'
 
 export class HttpOnlyProxy {
-  /** `refuses` responds to each upgrade with 403, `ignores` never responds, and `allows` forwards upgrades. */
+  /**
+   * `refuses` responds to each upgrade with 403, `ignores` never responds, and `allows` forwards
+   * upgrades.
+   */
   upgrades: 'refuses' | 'ignores' | 'allows' = 'refuses'
   readonly #server: Server
   readonly #sockets = new Set<Duplex>()
@@ -20,12 +23,17 @@ export class HttpOnlyProxy {
       response.on('close', () => response.writableFinished || forwarded.destroy())
     })
     this.#server.on('connection', (socket) => {
-      this.#sockets.add(socket.on('error', () => {}).on('close', () => this.#sockets.delete(socket)))
+      this.#sockets.add(
+        socket.on('error', () => {}).on('close', () => this.#sockets.delete(socket)),
+      )
     })
     this.#server.on('upgrade', ({ url: path, headers }, near: Duplex) => {
-      if (this.upgrades === 'refuses') near.end('HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n')
+      if (this.upgrades === 'refuses')
+        near.end('HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n')
       if (this.upgrades !== 'allows') return
-      const forwarded = request({ host: '127.0.0.1', port, path, headers }).on('error', () => near.destroy())
+      const forwarded = request({ host: '127.0.0.1', port, path, headers }).on('error', () =>
+        near.destroy(),
+      )
       forwarded.end().on('upgrade', (answer, far, head) => {
         const lines = Object.entries(answer.headers).map(([name, value]) => `${name}: ${value}\r\n`)
         near.write(`HTTP/1.1 101 Switching Protocols\r\n${lines.join('')}\r\n`)

@@ -1,6 +1,12 @@
-// A clock for a whole process that runs at normal speed, and can jump ahead. Timers that are due after a jump fire at once.
+// A clock for a whole process that runs at normal speed, and can jump ahead. Timers that are due
+// after a jump fire at once.
 
-const real = { now: Date.now, monotonicNow: performance.now.bind(performance), setTimeout, clearTimeout }
+const real = {
+  now: Date.now,
+  monotonicNow: performance.now.bind(performance),
+  setTimeout,
+  clearTimeout,
+}
 const pending = new Set<Timer>()
 let aheadMs = 0
 
@@ -28,7 +34,8 @@ class Timer {
   }
 
   clear(): void {
-    // When an unref'd timer is cleared, Node keeps the internal list for its duration until that time has really elapsed.
+    // When an unref'd timer is cleared, Node keeps the internal list for its duration until that
+    // time has really elapsed.
     real.clearTimeout(this.#real?.ref())
     pending.delete(this)
   }

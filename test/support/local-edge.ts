@@ -1,6 +1,7 @@
-// Runs a real edge in a child process, which tests can call over the network, kill and restart. The built Worker runs directly in workerd
-// with the settings of wrangler.toml, and stores its objects in a temporary folder. It starts in 0.2 seconds, so a test can kill it
-// hundreds of times. To serve the dashboard as well, use edge-with-dashboard.ts.
+// Runs a real edge in a child process, which tests can call over the network, kill and restart. The
+// built Worker runs directly in workerd with the settings of wrangler.toml, and stores its objects
+// in a temporary folder. It starts in 0.2 seconds, so a test can kill it hundreds of times. To
+// serve the dashboard as well, use edge-with-dashboard.ts.
 
 import { randomInt } from 'node:crypto'
 import { once } from 'node:events'
@@ -20,7 +21,10 @@ import { TEST_SECRET } from './passes.ts'
 
 export type EdgeVars = Readonly<Record<string, string | number>>
 
-/** These settings use a test-only secret and require almost no proof of work, since most tests are about what happens after admission. */
+/**
+ * These settings use a test-only secret and require almost no proof of work, since most tests are
+ * about what happens after admission.
+ */
 export const TEST_VARS: EdgeVars = {
   PASS_SECRET: TEST_SECRET,
   PROOF_OF_WORK_BITS: 4,
@@ -28,7 +32,10 @@ export const TEST_VARS: EdgeVars = {
   NETWORKS: '*',
 }
 
-/** Returns headers that make a request appear to come from this IP address, at a fixed provider in eastern North America. */
+/**
+ * Returns headers that make a request appear to come from this IP address, at a fixed provider in
+ * eastern North America.
+ */
 export function comingFrom(address: string): Record<string, string> {
   return {
     'CF-Connecting-IP': address,
@@ -47,7 +54,10 @@ export interface EdgeOptions {
   readonly classes?: readonly string[]
   /** Receives the edge's log output, which otherwise goes to `console.log`. */
   readonly onLog?: (text: string) => void
-  /** Runs the edge inside the simulated platform of `waypost/test`, for tests that also kill or freeze it. Clients keep their loopback address. */
+  /**
+   * Runs the edge inside the simulated platform of `waypost/test`, for tests that also kill or
+   * freeze it. Clients keep their loopback address.
+   */
   readonly cloud?: CloudOptions
 }
 
@@ -64,7 +74,11 @@ export class LocalEdge {
   /** How many objects the platform has evicted at random. */
   evictions = 0
 
-  private constructor(port: number, worker: BuiltWorker, { vars = {}, onLog = logText }: EdgeOptions) {
+  private constructor(
+    port: number,
+    worker: BuiltWorker,
+    { vars = {}, onLog = logText }: EdgeOptions,
+  ) {
     this.port = port
     this.#config = worker.config
     this.#modules = worker.modules
@@ -97,12 +111,17 @@ export class LocalEdge {
     return pid
   }
 
-  /** Starts the edge on the same port and with the same objects as before. Resolves once it accepts connections. */
+  /**
+   * Starts the edge on the same port and with the same objects as before. Resolves once it accepts
+   * connections.
+   */
   async up(): Promise<void> {
     await this.spawn().listening
   }
 
-  /** Starts the process without waiting for it to listen, so that a test can kill it during startup. */
+  /**
+   * Starts the process without waiting for it to listen, so that a test can kill it during startup.
+   */
   spawn(): Workerd {
     this.#workerd = launchWorker({
       project: root,
@@ -212,16 +231,17 @@ export async function buildFromSource(
 }
 
 /**
- * The OS assigns ports from 32768 upwards to outgoing sockets. Stay below that range, or such a socket could take our port before we listen
- * or during a restart.
+ * The OS assigns ports from 32768 upwards to outgoing sockets. Stay below that range, or such a
+ * socket could take our port before we listen or during a restart.
  */
 const FIRST_PORT = 20_000
 const PORTS = 6_000
 
 /**
- * Returns a free port, and reserves it so that no other test gets it while this process runs. A test can leave it unused to simulate an
- * edge that is down, or restart an edge on it. The reservation is a listener on a companion port, which the operating system releases when
- * the process exits.
+ * Returns a free port, and reserves it so that no other test gets it while this process runs. A
+ * test can leave it unused to simulate an edge that is down, or restart an edge on it. The
+ * reservation is a listener on a companion port, which the operating system releases when the
+ * process exits.
  */
 export async function freePort(): Promise<number> {
   const port = FIRST_PORT + randomInt(PORTS)
@@ -244,7 +264,10 @@ async function listenOn(port: number): Promise<Server | undefined> {
   }
 }
 
-/** Returns a module that re-exports `entry`, and adds any object classes that `entry` does not export. */
+/**
+ * Returns a module that re-exports `entry`, and adds any object classes that `entry` does not
+ * export.
+ */
 function entryOf(classes: readonly string[], entry = 'workers/index.ts'): string {
   return `import * as own from ${JSON.stringify(`./${entry}`)}
 import * as all from './workers/index.ts'

@@ -1,9 +1,16 @@
-// The interface for long-running randomized tests. `npm run test:long` finds them in the file long-runs.ts of each feature's tests.
+// The interface for long-running randomized tests. `npm run test:long` finds them in the file
+// long-runs.ts of each feature's tests.
 
 export interface LongRun {
-  /** The default size of the run, such as a number of schedules. The command line can override it. Undefined if the size is fixed. */
+  /**
+   * The default size of the run, such as a number of schedules. The command line can override it.
+   * Undefined if the size is fixed.
+   */
   readonly size?: number
-  /** True if another run includes this run. In that case, it is executed separately only when the command line names it. */
+  /**
+   * True if another run includes this run. In that case, it is executed separately only when the
+   * command line names it.
+   */
   readonly isPartOfAnother?: boolean
   /** Why this machine cannot do the run. It is then skipped, unless the command line names it. */
   readonly skipReason?: string

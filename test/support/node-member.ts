@@ -1,4 +1,5 @@
-// A member of a room on a real edge. It sends and receives frames over any WebSocket that implements the browser API.
+// A member of a room on a real edge. It sends and receives frames over any WebSocket that
+// implements the browser API.
 
 import { framesOf } from '../../protocol/core/wire/batch.ts'
 import { type FrameKind, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
@@ -41,7 +42,8 @@ export class NodeMember {
     this.socket = socket
     socket.binaryType = 'arraybuffer'
     socket.addEventListener('message', ({ data }) => {
-      if (data instanceof ArrayBuffer) this.frames.push(...framesOf(new Uint8Array(data)).map(decode))
+      if (data instanceof ArrayBuffer)
+        this.frames.push(...framesOf(new Uint8Array(data)).map(decode))
       this.#changed()
     })
     socket.addEventListener('close', ({ code, reason }) => {

@@ -17,7 +17,10 @@ import type { Report } from './report.ts'
 
 export interface Received {
   readonly from: string
-  /** Large byte arrays are recorded only by their length, so that they do not distort memory measurements. */
+  /**
+   * Large byte arrays are recorded only by their length, so that they do not distort memory
+   * measurements.
+   */
   readonly message: unknown
   readonly via: Via
 }
@@ -36,7 +39,8 @@ declare global {
 }
 
 /**
- * Polling interval in milliseconds. By default, Playwright polls on each animation frame, which keeps the page painting while a test waits.
+ * Polling interval in milliseconds. By default, Playwright polls on each animation frame, which
+ * keeps the page painting while a test waits.
  */
 const polling = 50
 
@@ -74,13 +78,20 @@ export class PageClient {
     this.id = await this.page.evaluate(
       async ([edge, name, options, presence, joinOptions]) => {
         const waypost = await sdk.connect(edge, options as ConnectOptions)
-        const room = await waypost.join(name, { ...joinOptions, presence: JSON.parse(presence) as Fields })
+        const room = await waypost.join(name, {
+          ...joinOptions,
+          presence: JSON.parse(presence) as Fields,
+        })
         const received: Received[] = []
         const events: string[] = []
         globalThis.tab = { waypost, room, received, events }
         room.channel('chat').on('message', (message, { from, via }) => {
           const isLong = message instanceof Uint8Array && message.length > 1024
-          received.push({ from: from.id, message: isLong ? { bytes: message.length } : message, via })
+          received.push({
+            from: from.id,
+            message: isLong ? { bytes: message.length } : message,
+            via,
+          })
         })
         for (const event of ['join', 'leave', 'update'] as const)
           room.on(event, ({ id }) => events.push(`${event} ${id}`))
@@ -91,11 +102,15 @@ export class PageClient {
     return this
   }
 
-  /** Sends on the channel 'chat', to everyone unless `to` is given. Returns the path that the message took. */
+  /**
+   * Sends on the channel 'chat', to everyone unless `to` is given. Returns the path that the
+   * message took.
+   */
   sends(message: Plain, { to, ...options }: SendOptions & { to?: PageClient } = {}): Promise<Via> {
     // Pass the message as JSON, because Playwright's types do not accept nested values.
     return this.page.evaluate(
-      async ([message, options]) => (await tab.room.channel('chat').send(JSON.parse(message), options)).via,
+      async ([message, options]) =>
+        (await tab.room.channel('chat').send(JSON.parse(message), options)).via,
       [JSON.stringify(message), { ...options, ...(to !== undefined && { to: to.id }) }] as const,
     )
   }

@@ -1,4 +1,5 @@
-// Loads code from this repository into a page. The code is bundled and minified like the published client.
+// Loads code from this repository into a page. The code is bundled and minified like the published
+// client.
 
 import { browserBundle } from '../../scripts/bundle.ts'
 import { bundled } from './bundles.ts'
@@ -9,15 +10,19 @@ export interface ScriptedPage {
 }
 
 /**
- * Returns a script that puts the exports of `source` into a global. Paths in `source` are relative to the repository root. `alias` maps
- * packages to replacements.
+ * Returns a script that puts the exports of `source` into a global. Paths in `source` are relative
+ * to the repository root. `alias` maps packages to replacements.
  */
 export async function pageScript(
   globalName: string,
   source: string,
   alias: Record<string, string> = {},
 ): Promise<string> {
-  const stdin = { contents: source, resolveDir: browserBundle.absWorkingDir ?? '.', loader: 'ts' as const }
+  const stdin = {
+    contents: source,
+    resolveDir: browserBundle.absWorkingDir ?? '.',
+    loader: 'ts' as const,
+  }
   const files = await bundled({
     ...browserBundle,
     stdin,

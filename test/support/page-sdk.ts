@@ -1,4 +1,5 @@
-// The global `sdk` of test pages: the public API. A feature adds to it in test/<feature>/page-sdk.ts.
+// The global `sdk` of test pages: the public API. A feature adds to it in
+// test/<feature>/page-sdk.ts.
 
 export { hostOf } from '../../client/core/host/feature-registry.ts'
 export { connect, identities, WaypostError } from '../../client/index.ts'

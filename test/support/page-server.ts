@@ -1,4 +1,5 @@
-// Serves a page that runs one of this repository's modules, with the same code splitting and caching as in a deployment.
+// Serves a page that runs one of this repository's modules, with the same code splitting and
+// caching as in a deployment.
 
 import { once } from 'node:events'
 import { createServer } from 'node:http'

@@ -1,5 +1,6 @@
-// Creates passes for peers in tests and benchmarks. They are signed with the secret of the test edges, so they need no proof of work. This
-// module also builds the subprotocols of raw sockets. It runs in Node and in workerd.
+// Creates passes for peers in tests and benchmarks. They are signed with the secret of the test
+// edges, so they need no proof of work. This module also builds the subprotocols of raw sockets. It
+// runs in Node and in workerd.
 
 import { type EdgeKeys, edgeKeys, parseSecret } from '../../protocol/core/admission/keys.ts'
 import { PASS_LIFETIME_MS } from '../../protocol/core/admission/limits.ts'
@@ -49,7 +50,12 @@ export async function offerOf(join: JoinFrame, options?: TestPass): Promise<stri
 }
 
 /** Returns the audience and the subject of a pass, and the input for its proof of work. */
-export async function bidForPass(hash: Hash, origin: string, network: string, publicKey: Uint8Array) {
+export async function bidForPass(
+  hash: Hash,
+  origin: string,
+  network: string,
+  publicKey: Uint8Array,
+) {
   const [audience, subject] = await Promise.all([
     audienceOf(hash, origin, network),
     peerIdOf(hash, publicKey),

@@ -33,7 +33,11 @@ export class RawSocket {
     })
   }
 
-  static async open(url: string, protocols: readonly string[], address?: string): Promise<RawSocket> {
+  static async open(
+    url: string,
+    protocols: readonly string[],
+    address?: string,
+  ): Promise<RawSocket> {
     const { hostname, port, pathname, search, host } = new URL(url)
     const tcp = connect({ host: hostname, port: Number(port), noDelay: true })
     const socket = new RawSocket(tcp)
@@ -54,7 +58,10 @@ export class RawSocket {
     return socket
   }
 
-  /** Stops reading. From now on, data fills the buffers of the sender, of proxies and of the operating systems. */
+  /**
+   * Stops reading. From now on, data fills the buffers of the sender, of proxies and of the
+   * operating systems.
+   */
   stopsReading(): void {
     this.#tcp.pause()
   }
@@ -92,7 +99,8 @@ export class RawSocket {
       const end = this.#received.indexOf('\r\n\r\n')
       if (end < 0) return
       const status = this.#received.subarray(0, 12).toString()
-      if (status !== 'HTTP/1.1 101') throw new Error(`the request was not upgraded to a WebSocket: ${status}`)
+      if (status !== 'HTTP/1.1 101')
+        throw new Error(`the request was not upgraded to a WebSocket: ${status}`)
       this.#received = this.#received.subarray(end + 4)
       this.#open = true
     }
@@ -113,9 +121,16 @@ export class RawSocket {
     const head = short === 127 ? 10 : short === 126 ? 4 : 2
     if (bytes.length < head) return undefined
     const length =
-      short === 127 ? Number(bytes.readBigUInt64BE(2)) : short === 126 ? bytes.readUInt16BE(2) : short
+      short === 127
+        ? Number(bytes.readBigUInt64BE(2))
+        : short === 126
+          ? bytes.readUInt16BE(2)
+          : short
     if (bytes.length < head + length) return undefined
     this.#received = bytes.subarray(head + length)
-    return { opcode: bytes[0]! & 0x0f, payload: new Uint8Array(bytes.subarray(head, head + length)) }
+    return {
+      opcode: bytes[0]! & 0x0f,
+      payload: new Uint8Array(bytes.subarray(head, head + length)),
+    }
   }
 }

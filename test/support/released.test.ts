@@ -14,7 +14,8 @@ class Lane {
 
 it.each([1, -1, Number.NaN])('reports a nested private counter that is left at %d', (bytes) => {
   const lane = new Lane()
-  const check = () => expectReleased({ lanes: new Set([lane]) }, [{ 'lanes.*': ['#bytes'] }], 'link')
+  const check = () =>
+    expectReleased({ lanes: new Set([lane]) }, [{ 'lanes.*': ['#bytes'] }], 'link')
   check()
 
   lane.add(bytes)

@@ -8,8 +8,9 @@
 import { type Runtime, Session } from 'node:inspector'
 
 /**
- * Lists the fields that must be zero or empty once an object has no work left. A field's name checks
- * that field. An object descends into fields, where `*` stands for all values of a collection.
+ * Lists the fields that must be zero or empty once an object has no work left. A field's name
+ * checks that field. An object descends into fields, where `*` stands for all values of a
+ * collection.
  *
  * @example
  * const LINK: Resources = ['#owed', { '#sending.*': ['#bytesInFlight', 'inFlight'] }]
@@ -17,7 +18,11 @@ import { type Runtime, Session } from 'node:inspector'
 export type Resources = readonly (string | { readonly [path: string]: Resources })[]
 
 /** Throws if the object still holds one of the resources. */
-export function expectReleased(owner: object, resources: Resources, name = owner.constructor.name): void {
+export function expectReleased(
+  owner: object,
+  resources: Resources,
+  name = owner.constructor.name,
+): void {
   const held = stillHeld(owner, resources, name)
   if (held.length > 0) {
     throw new Error(`not released: ${held.join(', ')}`)
@@ -125,7 +130,10 @@ function privateFieldsOf(owner: object): object {
 
   try {
     const { objectId } = inspect('Runtime.evaluate', { expression: EXCHANGE, objectGroup }).result
-    const { privateProperties = [] } = inspect('Runtime.getProperties', { objectId, ownProperties: true })
+    const { privateProperties = [] } = inspect('Runtime.getProperties', {
+      objectId,
+      ownProperties: true,
+    })
     const fields = privateProperties.filter(({ value }) => value !== undefined)
 
     inspect('Runtime.callFunctionOn', {

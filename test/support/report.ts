@@ -7,7 +7,11 @@ export interface LinkReport {
   readonly connectionId: string
   readonly via?: 'direct' | 'relay'
   /** `reason` explains why there is no direct connection. */
-  readonly direct: { readonly state: string; readonly reason?: string; readonly turnServer?: string }
+  readonly direct: {
+    readonly state: string
+    readonly reason?: string
+    readonly turnServer?: string
+  }
   readonly roundTripMs: { readonly direct?: number; readonly relay?: number }
   readonly waitingMessages: number
   readonly unacknowledgedBytes: number
@@ -28,7 +32,11 @@ export interface Report {
     readonly inUse: boolean
     readonly discovered: boolean
   }[]
-  readonly rooms: readonly { readonly name: string; readonly state: string; readonly peers: number }[]
+  readonly rooms: readonly {
+    readonly name: string
+    readonly state: string
+    readonly peers: number
+  }[]
   readonly links: readonly LinkReport[]
   readonly turn?: {
     readonly state: string

@@ -1,5 +1,6 @@
-// Runs SeaweedFS on loopback, as the S3 server of a self-hosted cluster. It checks signatures and supports conditional writes, which
-// workerd's leases depend on. conda-forge has it: `micromamba create -p DIR -c conda-forge seaweedfs`, then add DIR/bin to the PATH.
+// Runs SeaweedFS on loopback, as the S3 server of a self-hosted cluster. It checks signatures and
+// supports conditional writes, which workerd's leases depend on. conda-forge has it:
+// `micromamba create -p DIR -c conda-forge seaweedfs`, then add DIR/bin to the PATH.
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -49,8 +50,13 @@ export async function startBucket(logFile: string): Promise<Bucket> {
     for (const port of ['port', 'port.grpc']) options[`${part}.${port}`] = await freePort()
   const log = openSync(logFile, 'a')
   const args = Object.entries(options).map(([name, value]) => `-${name}=${value}`)
-  // Linux shares the CPU out by session. In the session of the clients, the bucket would starve first, and the nodes would lose their leases.
-  const child = spawn(weed, ['server', ...args], { cwd: folder, stdio: ['ignore', log, log], detached: true })
+  // Linux shares the CPU out by session. In the session of the clients, the bucket would starve
+  // first, and the nodes would lose their leases.
+  const child = spawn(weed, ['server', ...args], {
+    cwd: folder,
+    stdio: ['ignore', log, log],
+    detached: true,
+  })
   const exited = once(child, 'exit')
   const kill = () => child.kill('SIGKILL')
   process.once('exit', kill)
@@ -61,13 +67,18 @@ export async function startBucket(logFile: string): Promise<Bucket> {
     rmSync(folder, { recursive: true, force: true })
   }
   const endpoint = `http://127.0.0.1:${options['s3.port']}`
-  // A bucket is a folder of the filer, so writing a file there creates it. The S3 gateway listens before it can reach the filer and the
-  // volume server, so only a write through the gateway shows that it is ready.
+  // A bucket is a folder of the filer, so writing a file there creates it. The S3 gateway listens
+  // before it can reach the filer and the volume server, so only a write through the gateway shows
+  // that it is ready.
   const write = async (url: string) => (await fetch(url, { method: 'PUT', body: 'yes' })).ok
   const isReady = async () =>
     (await write(`http://127.0.0.1:${options['filer.port']}/buckets/waypost/ready`)) &&
     (await write(`${endpoint}/waypost/probe/ready`))
-  for (const endMs = performance.now() + START_MS; !(await isReady().catch(() => false)); await sleep(250))
+  for (
+    const endMs = performance.now() + START_MS;
+    !(await isReady().catch(() => false));
+    await sleep(250)
+  )
     if (performance.now() > endMs || child.exitCode !== null) {
       await stop()
       throw new Error(`SeaweedFS did not start; see ${logFile}`)

@@ -1,5 +1,6 @@
-// Runs `waypost serve` as an operator would, with a port and a data folder that stay the same across restarts. The command and its workerd
-// get a process group of their own, so that a test can kill both at once, as a crash of the machine would.
+// Runs `waypost serve` as an operator would, with a port and a data folder that stay the same
+// across restarts. The command and its workerd get a process group of their own, so that a test can
+// kill both at once, as a crash of the machine would.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -11,9 +12,14 @@ import { CLI } from './cli.ts'
 import { freePort } from './local-edge.ts'
 
 export interface ServedOptions {
-  /** The application's folder. wrangler must be installed in it, or the command would download it. */
+  /**
+   * The application's folder. wrangler must be installed in it, or the command would download it.
+   */
   readonly folder: string
-  /** The script of the `waypost` command. By default it runs from the sources, but it still needs dist/edge. */
+  /**
+   * The script of the `waypost` command. By default it runs from the sources, but it still needs
+   * dist/edge.
+   */
   readonly cli?: string
   readonly args?: readonly string[]
   readonly env?: object
@@ -67,7 +73,10 @@ export class ServedEdge implements AsyncDisposable {
     return parseEnv(readFileSync(join(this.data, 'settings.env'), 'utf8'))
   }
 
-  /** Resolves when the command says that it is running. Rejects with its output if it exits before that. */
+  /**
+   * Resolves when the command says that it is running. Rejects with its output if it exits before
+   * that.
+   */
   up(): Promise<void> {
     const { folder, cli = CLI, args = [], env, onLog } = this.#options
     const all = [cli, 'serve', '--listen', `127.0.0.1:${this.port}`, '--data', this.data, ...args]

@@ -1,5 +1,5 @@
-// A local STUN server for tests. It answers binding requests (RFC 5389) with the sender's address, or with a configured address to imitate
-// a NAT. It can also stay silent to imitate a firewall.
+// A local STUN server for tests. It answers binding requests (RFC 5389) with the sender's address,
+// or with a configured address to imitate a NAT. It can also stay silent to imitate a firewall.
 
 import { createSocket, type Socket } from 'node:dgram'
 
@@ -28,7 +28,9 @@ export class StunServer {
     })
   }
 
-  /** `mapping` is the address to report in every response. It defaults to the sender's real address. */
+  /**
+   * `mapping` is the address to report in every response. It defaults to the sender's real address.
+   */
   static async start(mapping?: Mapping | 'silent'): Promise<StunServer> {
     const socket = createSocket('udp4')
     await new Promise<void>((resolve) => socket.bind(0, '127.0.0.1', resolve))

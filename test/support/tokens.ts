@@ -3,7 +3,10 @@
 import { type Access, createToken } from '../../client/token.ts'
 
 export const TOKEN_SECRET = 'a secret of tests that no deployment has'
-/** The lease is short, so that tests see several renewals. A client has half of this time to renew its lease. */
+/**
+ * The lease is short, so that tests see several renewals. A client has half of this time to renew
+ * its lease.
+ */
 export const ACCESS_LEASE_MS = 6_000
 export const CLOSED = { TOKEN_SECRET, ACCESS_LEASE_MS }
 
@@ -25,6 +28,8 @@ export class TokenEndpoint {
     this.requests++
     if (status === 'throws') throw new TypeError('Failed to fetch')
     if (status === 'hangs') return new Promise(() => {})
-    return new Response(status === 200 ? await createToken(TOKEN_SECRET, {}) : 'an error page', { status })
+    return new Response(status === 200 ? await createToken(TOKEN_SECRET, {}) : 'an error page', {
+      status,
+    })
   }
 }

@@ -1,13 +1,13 @@
-// Runs a local coturn that accepts the shared-secret credentials which the edge issues. coturn keeps sessions alive after their credentials
-// expire, so `endExpired` imitates stricter servers.
+// Runs a local coturn that accepts the shared-secret credentials which the edge issues. coturn
+// keeps sessions alive after their credentials expire, so `endExpired` imitates stricter servers.
 
 import { type ChildProcess, spawn } from 'node:child_process'
-import { findProgram } from './platforms/programs.ts'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { freePort } from './local-edge.ts'
+import { findProgram } from './platforms/programs.ts'
 
 export const TURN_SECRET = 'of-no-deployment'
 const PASSWORD = 'on-this-machine'
@@ -40,7 +40,14 @@ export class TurnServer {
       pidfile: join(this.#folder, 'pid'),
       'log-file': 'stdout',
     }
-    const flags = ['use-auth-secret', 'allow-loopback-peers', 'no-tls', 'no-dtls', 'simple-log', 'verbose']
+    const flags = [
+      'use-auth-secret',
+      'allow-loopback-peers',
+      'no-tls',
+      'no-dtls',
+      'simple-log',
+      'verbose',
+    ]
     const args = [
       '-n',
       ...flags.map((flag) => `--${flag}`),
@@ -82,7 +89,10 @@ export class TurnServer {
 
   async sessions(): Promise<TurnSession[]> {
     const output = await this.#commands('ps')
-    return [...output.matchAll(/id=(\d+), user <([^>]*)>/g)].map(([, id = '', user = '']) => ({ id, user }))
+    return [...output.matchAll(/id=(\d+), user <([^>]*)>/g)].map(([, id = '', user = '']) => ({
+      id,
+      user,
+    }))
   }
 
   /** Ends the sessions with expired credentials. Returns their users. */

@@ -1,4 +1,5 @@
-// Connects logged-in users to a closed edge (`LocalEdge.start({ vars: CLOSED })`), the way an application with logins does.
+// Connects logged-in users to a closed edge (`LocalEdge.start({ vars: CLOSED })`), the way an
+// application with logins does.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -33,8 +34,8 @@ export interface UserOptions extends NodeOptions {
 }
 
 /**
- * Connects a user on one of its devices, and closes the client when the test ends. Connecting the same device again is a second tab, or a
- * reload if the first client has been closed.
+ * Connects a user on one of its devices, and closes the client when the test ends. Connecting the
+ * same device again is a second tab, or a reload if the first client has been closed.
  *
  * @example
  * const ada = newUser('ada')
@@ -54,7 +55,9 @@ export function openUser(
   })
 }
 
-/** Options for a client that cannot reach a closed edge, because the server of its tokens is down. */
+/**
+ * Options for a client that cannot reach a closed edge, because the server of its tokens is down.
+ */
 export const withOutage = { token: () => Promise.reject(new TypeError('Failed to fetch')) }
 
 /** Resolves to the code of the error with which the client closes. */

@@ -1,4 +1,5 @@
-// Tests topics on a closed edge, with honest clients and with an attacker who crafts its own frames.
+// Tests topics on a closed edge, with honest clients and with an attacker who crafts its own
+// frames.
 
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { openEd25519 } from '../../client/core/base/ed25519.ts'
@@ -18,7 +19,9 @@ import { subscribe } from './subscribers.ts'
 const TOKEN_SECRET = 'a-token-secret-of-tests-and-of-nothing-else'
 let edge: LocalEdge
 beforeAll(async () => {
-  edge = await LocalEdge.start({ vars: { TOKEN_SECRET, ACCESS_LEASE_MS: 4_000, TOPIC_SOCKETS_MAX: 2 } })
+  edge = await LocalEdge.start({
+    vars: { TOKEN_SECRET, ACCESS_LEASE_MS: 4_000, TOPIC_SOCKETS_MAX: 2 },
+  })
 })
 afterAll(() => edge.stop())
 
@@ -53,7 +56,11 @@ it('tells subscribers which user published a message, and refuses messages from 
   expect(await codeOf(viewer.topic.send('boo'))).toBe('not-allowed')
   await host.topic.send('Welcome')
   await viewer.has('Welcome')
-  expect(viewer.infos[0]?.from).toEqual({ id: host.waypost.id, userId: 'ada', claims: { role: 'host' } })
+  expect(viewer.infos[0]?.from).toEqual({
+    id: host.waypost.id,
+    userId: 'ada',
+    claims: { role: 'host' },
+  })
   expect(host.messages).toEqual([])
   expect(await codeOf(subscribe(edge.url, name, {}, as({ rooms: ['other'] })))).toBe('not-allowed')
 })
@@ -77,7 +84,10 @@ it('closes the socket that sent a forged message, and does not forward the messa
   const { relay, state, publisherKey, message } = await attacker(name, {})
   relay.send([
     { kind: 'publisherKey', publisherKey },
-    { kind: 'message', message: parseMessage(message.bytes.with(partsOf(message).header.length, 0)) },
+    {
+      kind: 'message',
+      message: parseMessage(message.bytes.with(partsOf(message).header.length, 0)),
+    },
   ])
   await expect.poll(() => state.losses).toBe(1)
   expect(bob.frames.map(({ kind }) => kind)).not.toContain('message')
@@ -112,10 +122,15 @@ it('refuses a tag that would redirect a subscription from an allowed topic to a 
   const seen: string[] = []
   const relay = new RelaySocket(
     host,
-    // Without validation, this name and tag would address the same object as the public topic `acme/chat`.
+    // Without validation, this name and tag would address the same object as the public topic
+    // `acme/chat`.
     'chat',
     '/acme',
-    { received: ([frame]) => seen.push(`${frame?.kind}`), lost: () => {}, ended: () => seen.push('refused') },
+    {
+      received: ([frame]) => seen.push(`${frame?.kind}`),
+      lost: () => {},
+      ended: () => seen.push('refused'),
+    },
   )
   onTestFinished(() => relay.close())
   relay.socket.start()

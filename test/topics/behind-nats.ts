@@ -1,4 +1,5 @@
-// Runs twelve Chromium pages behind four kinds of NAT, and kills the edge while they exchange messages.
+// Runs twelve Chromium pages behind four kinds of NAT, and kills the edge while they exchange
+// messages.
 
 import type { Page } from 'playwright-core'
 import { edge } from '../nat/lab.ts'
@@ -8,7 +9,8 @@ import { converse, hasNeighbours, subscribeIn } from './pages.ts'
 const NATS = ['full-cone', 'restricted', 'port-restricted', 'symmetric']
 const PAGES_EACH = 3
 /**
- * The pages send only one message per second in total, because without the edge each message causes about a hundred sends on this machine.
+ * The pages send only one message per second in total, because without the edge each message causes
+ * about a hundred sends on this machine.
  */
 const ROUNDS = 3
 const ROUND_MS = 12_000

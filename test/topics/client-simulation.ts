@@ -1,6 +1,6 @@
-// The topics workload for the whole-client simulation (test/sim/clients). Subscribers join, leave and publish
-// while faults are injected. Each subscriber must receive every message exactly once, or be told that it may
-// have missed some.
+// The topics workload for the whole-client simulation (test/sim/clients). Subscribers join, leave
+// and publish while faults are injected. Each subscriber must receive every message exactly once,
+// or be told that it may have missed some.
 
 import type { Waypost } from '../../client/core/api.ts'
 import type { openTopic, Topic } from '../../client/topics/index.ts'
@@ -54,7 +54,10 @@ class TopicWorkload implements FeatureWorkload {
 
   connected(client: Client): void {
     const subscriber: Subscriber = { client, topic: undefined, missedAtMs: 0, received: new Set() }
-    const options = { timeoutMs: OPEN_TIMEOUT_MS, ...(this.#password && { password: this.#password }) }
+    const options = {
+      timeoutMs: OPEN_TIMEOUT_MS,
+      ...(this.#password && { password: this.#password }),
+    }
     this.#subscribers.set(client, subscriber)
     client.call(
       'openTopic()',
@@ -85,7 +88,10 @@ class TopicWorkload implements FeatureWorkload {
   unmet(): Unmet | undefined {
     for (const subscriber of this.#subscribers.values())
       if (this.#isSubscribed(subscriber) && subscriber.topic?.state !== 'connected')
-        return ['no recovery', `the topic at ${subscriber.client.page.name} is ${subscriber.topic?.state}`]
+        return [
+          'no recovery',
+          `the topic at ${subscriber.client.page.name} is ${subscriber.topic?.state}`,
+        ]
     for (const [number, { from, call, audience }] of this.#publications.entries()) {
       const { page } = from.client
       const { error, settledAtMs, startedAtMs } = call
@@ -100,7 +106,8 @@ class TopicWorkload implements FeatureWorkload {
         ]
       if (error !== undefined || settledAtMs === NEVER) continue
       const loser = audience.find(
-        (each) => this.#isSubscribed(each) && !each.received.has(number) && each.missedAtMs < startedAtMs,
+        (each) =>
+          this.#isSubscribed(each) && !each.received.has(number) && each.missedAtMs < startedAtMs,
       )
       if (loser !== undefined)
         return [
@@ -150,6 +157,11 @@ export const feature: SimulatedFeature = {
   `,
   begin: (product, stage, faults, random) =>
     random.chance(SHARE)
-      ? new TopicWorkload((product as { openTopic: typeof openTopic }).openTopic, stage, faults, random)
+      ? new TopicWorkload(
+          (product as { openTopic: typeof openTopic }).openTopic,
+          stage,
+          faults,
+          random,
+        )
       : undefined,
 }

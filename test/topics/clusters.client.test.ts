@@ -1,4 +1,5 @@
-// Latency clusters among real subscribers, which measure their links and exchange placements through a real edge.
+// Latency clusters among real subscribers, which measure their links and exchange placements
+// through a real edge.
 
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { configure } from '../../client/connections/index.ts'
@@ -31,6 +32,7 @@ it('five subscribers agree on one cluster and its two hubs', {
   await vi.waitFor(() => {
     const hubs = clients.filter((_, i) => overlays()[i]?.role === 'hub').map(({ id }) => id)
     expect(hubs).toHaveLength(2)
-    for (const overlay of overlays()) expect(overlay?.cluster?.hubs.toSorted()).toEqual(hubs.toSorted())
+    for (const overlay of overlays())
+      expect(overlay?.cluster?.hubs.toSorted()).toEqual(hubs.toSorted())
   }, 20_000)
 })

@@ -18,6 +18,12 @@ it('lists a topic with its size, rate and topology, and renders its name as plai
   const tab = await OperatorPage.open(browser, edge.url, '#network')
   await expect
     .poll(() => tab.find('#topic-rows tr > *').allTextContents(), { timeout: 60_000 })
-    .toEqual([name, '3', expect.stringMatching(/[1-9]/), 'Tree of 2 relays', expect.stringMatching(/ago$/)])
+    .toEqual([
+      name,
+      '3',
+      expect.stringMatching(/[1-9]/),
+      'Tree of 2 relays',
+      expect.stringMatching(/ago$/),
+    ])
   expect([await seriousFindings(tab.page), tab.errors]).toEqual([[], []])
 })

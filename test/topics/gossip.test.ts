@@ -14,7 +14,10 @@ import {
 import { START_TIME_MS } from '../sim/simulator.ts'
 import { isForged, type ToyOptions, toyMessage, toyPeer, toyPublisherKey } from './toy-messages.ts'
 
-/** Creates a subscriber that already knows the publisher key and has the neighbours a, b and c. Only b has requested full messages. */
+/**
+ * Creates a subscriber that already knows the publisher key and has the neighbours a, b and c. Only
+ * b has requested full messages.
+ */
 function subscriber(verdict: Verdict = 'valid') {
   const machine = new Gossip({ settings: GOSSIP_DEFAULTS, random: () => 0.5 })
   const clock = { nowMs: START_TIME_MS }
@@ -31,7 +34,8 @@ function subscriber(verdict: Verdict = 'valid') {
       })
     }
   }
-  const receive = (from: string, ...frames: TopicFrame[]) => dispatch({ kind: 'frames', from, frames })
+  const receive = (from: string, ...frames: TopicFrame[]) =>
+    dispatch({ kind: 'frames', from, frames })
   const wait = (ms: number) => {
     const untilMs = clock.nowMs + ms
     while ((machine.wakeAtMs ?? Number.POSITIVE_INFINITY) <= untilMs) {
@@ -53,10 +57,19 @@ function subscriber(verdict: Verdict = 'valid') {
   effects.length = 0
   return {
     ...{ machine, publisherKey, clock, dispatch, receive, wait },
-    /** Simulates a reconnect after which the edge's clock shows `edgeMs` and the relay replays these frames. */
+    /**
+     * Simulates a reconnect after which the edge's clock shows `edgeMs` and the relay replays these
+     * frames.
+     */
     reconnect: (edgeMs: number, ...replay: TopicFrame[]) => {
       dispatch({ kind: 'relayLost' })
-      receive(RELAY, { kind: 'welcome', nowMs: edgeMs, node: '', edgeKey: new Uint8Array(), pass: '' })
+      receive(RELAY, {
+        kind: 'welcome',
+        nowMs: edgeMs,
+        node: '',
+        edgeKey: new Uint8Array(),
+        pass: '',
+      })
       receive(RELAY, ...replay, { kind: 'replayed' })
     },
     next: (options?: ToyOptions) =>
@@ -78,7 +91,10 @@ it('sends the full message to neighbours that requested full messages, and only 
 
 it('drops a forged message, penalizes the neighbour that sent it, and still delivers the genuine message', () => {
   const { publisherKey, receive, of, sent } = subscriber()
-  receive('a', { kind: 'message', message: toyMessage(publisherKey, START_TIME_MS, { isForged: true }) })
+  receive('a', {
+    kind: 'message',
+    message: toyMessage(publisherKey, START_TIME_MS, { isForged: true }),
+  })
   expect([of('conduct'), of('deliver'), sent()]).toMatchObject([
     [{ neighbour: 'a', conduct: 'forged' }],
     [],
@@ -268,7 +284,9 @@ it('neither duplicates nor loses messages when the clock jumps a day ahead', () 
     to: RELAY,
     frames: [{ kind: 'resume', sinceMs: START_TIME_MS }],
   })
-  expect(of('deliver')).toMatchObject([before, after].map(({ message }) => ({ publisherKey, message })))
+  expect(of('deliver')).toMatchObject(
+    [before, after].map(({ message }) => ({ publisherKey, message })),
+  )
   expect(of('missed')).toEqual([])
 })
 

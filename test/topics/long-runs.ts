@@ -1,9 +1,16 @@
-// Runs topics at sizes that would take too long for `npm test`. protocol/topics/README.md has the latest
-// results.
+// Runs topics at sizes that would take too long for `npm test`. protocol/topics/README.md has the
+// latest results.
 
 import type { LongRun, LongRuns } from '../support/long-run.ts'
 import { compareClusters } from './simulation/planetlab.ts'
-import { churn, edgeLost, hostile, meshOnly, silentRelays, withTree } from './simulation/scenarios.ts'
+import {
+  churn,
+  edgeLost,
+  hostile,
+  meshOnly,
+  silentRelays,
+  withTree,
+} from './simulation/scenarios.ts'
 import type { TopicSetup } from './simulation/topic.ts'
 
 type Goals = Readonly<Record<string, boolean>>

@@ -1,5 +1,5 @@
-// A topic's messages also travel over its mesh. On a closed edge, the mesh must therefore accept only subscribers that the edge has
-// admitted.
+// A topic's messages also travel over its mesh. On a closed edge, the mesh must therefore accept
+// only subscribers that the edge has admitted.
 
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import type { FeatureStatus } from '../../client/core/base/types.ts'
@@ -26,10 +26,18 @@ async function enterLobby(access: Access) {
 }
 
 it('refuses a peer as a mesh neighbour if it shares a room with a subscriber but may not open the topic', async () => {
-  const [ada, bob, eve] = [await enterLobby({}), await enterLobby({}), await enterLobby({ rooms: ['lobby'] })]
+  const [ada, bob, eve] = [
+    await enterLobby({}),
+    await enterLobby({}),
+    await enterLobby({ rooms: ['lobby'] }),
+  ]
   await Promise.all([ada, bob].map((waypost) => openTopic(waypost, 'plans')))
-  await expect.poll(() => (ada.status().report as FeatureStatus).connections?.overlays[0]?.neighbours).toBe(1)
-  await expect.poll(() => eve.status().links.find(({ peer }) => peer === ada.id)?.via).toBe('direct')
+  await expect
+    .poll(() => (ada.status().report as FeatureStatus).connections?.overlays[0]?.neighbours)
+    .toBe(1)
+  await expect
+    .poll(() => eve.status().links.find(({ peer }) => peer === ada.id)?.via)
+    .toBe('direct')
 
   const host = hostOf(eve, 'connections')
   const answers: string[] = []
@@ -39,9 +47,15 @@ it('refuses a peer as a mesh neighbour if it shares a room with a subscriber but
   })
   // Eve knows only the topic's name. Frames identify an overlay by the FNV-1a hash of its name.
   const overlay =
-    utf8('topics//plans').reduce((hash, byte) => Math.imul(hash ^ byte, 0x0100_0193), 0x811c_9dc5) >>> 0
+    utf8('topics//plans').reduce(
+      (hash, byte) => Math.imul(hash ^ byte, 0x0100_0193),
+      0x811c_9dc5,
+    ) >>> 0
   const message = { kind: 'graft', slot: 'random', isUnderconnected: true } as const
-  await host.send(hostOf(ada, 'connections').self.id, encodeFrame({ kind: 'topology', overlay, message }))
+  await host.send(
+    hostOf(ada, 'connections').self.id,
+    encodeFrame({ kind: 'topology', overlay, message }),
+  )
   await expect.poll(() => answers[0]).toBeDefined()
   expect(answers[0]).toBe('prune')
 })

@@ -19,12 +19,18 @@ declare global {
   }
 }
 
-export function subscribeIn(page: Page, edge: string, name: string, relayOnly = false): Promise<void> {
+export function subscribeIn(
+  page: Page,
+  edge: string,
+  name: string,
+  relayOnly = false,
+): Promise<void> {
   return page.evaluate(
     async ([edge, name, relayOnly]) => {
       const waypost = await sdk.connect(edge, { relayOnly })
       const topic = await sdk.openTopic<string>(waypost, name)
-      const report = () => waypost.status().report as { connections?: { overlays: { neighbours: number }[] } }
+      const report = () =>
+        waypost.status().report as { connections?: { overlays: { neighbours: number }[] } }
       globalThis.subscriber = {
         waypost,
         topic,
@@ -41,7 +47,10 @@ export function subscribeIn(page: Page, edge: string, name: string, relayOnly = 
 }
 
 export async function hasNeighbours(page: Page, count: number, timeout = 60_000): Promise<void> {
-  await page.waitForFunction((count) => subscriber.neighbours() >= count, count, { timeout, polling: 200 })
+  await page.waitForFunction((count) => subscriber.neighbours() >= count, count, {
+    timeout,
+    polling: 200,
+  })
 }
 
 /** Makes each page send one message per round. `halfway` runs while messages are in flight. */
@@ -82,7 +91,8 @@ export async function converse(
   const outcomes = await Promise.all(pages.map((page) => page.evaluate(() => subscriber.outcomes)))
   return {
     // Without the relay, a `send` waits until it times out.
-    rejected: outcomes.flat().filter((outcome) => outcome !== 'sent' && outcome !== 'timeout').length,
+    rejected: outcomes.flat().filter((outcome) => outcome !== 'sent' && outcome !== 'timeout')
+      .length,
     expected: each * pages.length,
     missed: each * pages.length - distinct,
     doubled: all.length - distinct,

@@ -18,8 +18,12 @@ it('derives a tag and an independent key, which authenticates the whole header',
     password: 'secret',
   })
   const root = oneRoundKey('secret', 'waypost/1 topic password["demo","news"]')
-  expect(cipher.tag).toBe(toBase64url(await suite.hash.expand(root, utf8('waypost/1 topic tag'), 16)))
-  const key = await suite.aead.key(await suite.hash.expand(root, utf8('waypost/1 topic bodies'), 32))
+  expect(cipher.tag).toBe(
+    toBase64url(await suite.hash.expand(root, utf8('waypost/1 topic tag'), 16)),
+  )
+  const key = await suite.aead.key(
+    await suite.hash.expand(root, utf8('waypost/1 topic bodies'), 32),
+  )
   const sealed = await cipher.seal(header, body)
   expect(sealed).toEqual(await key.seal(header.slice(0, ID_BYTES), header, body))
   expect(await cipher.open(header, sealed)).toEqual(body)

@@ -17,7 +17,10 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-/** Makes the page refuse Ed25519 keys: all of them, or the seeds that begin with a zero byte, in which case it draws only those. */
+/**
+ * Makes the page refuse Ed25519 keys: all of them, or the seeds that begin with a zero byte, in
+ * which case it draws only those.
+ */
 const refuseKeys = (page: Page, which: 'all' | 'zero') =>
   page.evaluate((which) => {
     const { importKey } = SubtleCrypto.prototype
@@ -40,7 +43,8 @@ it.each<[string, (page: Page) => Promise<unknown>]>([
   const pages = [await browser.page(), await browser.page()] as const
   await restrict(pages[0])
   for (const page of pages) await subscribeIn(page, edge.url, name)
-  for (const [i, page] of pages.entries()) await page.evaluate((i) => subscriber.topic.send(`from ${i}`), i)
+  for (const [i, page] of pages.entries())
+    await page.evaluate((i) => subscriber.topic.send(`from ${i}`), i)
   for (const [i, page] of pages.entries())
     await expect
       .poll(() => page.evaluate(() => subscriber.received.map(({ text }) => text)))
@@ -50,7 +54,8 @@ it.each<[string, (page: Page) => Promise<unknown>]>([
 it('a page on plain HTTP is told why it cannot use a password', async () => {
   const page = await onPlainHttp(await browser.page())
   const opening = page.evaluate(
-    async (url) => void (await sdk.openTopic(await sdk.connect(url), 'news', { password: 'secret' })),
+    async (url) =>
+      void (await sdk.openTopic(await sdk.connect(url), 'news', { password: 'secret' })),
     edge.url,
   )
   await expect(opening).rejects.toThrow('topic passwords need crypto.subtle')

@@ -23,14 +23,21 @@ const FLAGS = { priority: 'normal', isReliable: true, isCompressed: false } as c
 const { TOPIC_RELAYS } = env as unknown as { TOPIC_RELAYS: DurableObjectNamespace }
 
 async function subscriber(name: string, continent: string, peer = newPeer()) {
-  const headers = { Upgrade: 'websocket', 'Sec-WebSocket-Protocol': (await offerOf(joinOf(peer))).join(', ') }
-  const request = new Request(`${ORIGIN}/v1/topics/${name}`, { headers, cf: { continent, longitude: '0' } })
+  const headers = {
+    Upgrade: 'websocket',
+    'Sec-WebSocket-Protocol': (await offerOf(joinOf(peer))).join(', '),
+  }
+  const request = new Request(`${ORIGIN}/v1/topics/${name}`, {
+    headers,
+    cf: { continent, longitude: '0' },
+  })
   const socket = (await exports.default.fetch(request)).webSocket as WebSocket
   const got = { frames: [] as TopicFrame[], closed: '' }
   socket.binaryType = 'arraybuffer'
   socket.addEventListener(
     'message',
-    ({ data }) => void got.frames.push(...(decodeFrames(new Uint8Array(data as ArrayBuffer)) ?? [])),
+    ({ data }) =>
+      void got.frames.push(...(decodeFrames(new Uint8Array(data as ArrayBuffer)) ?? [])),
   )
   socket.addEventListener('close', ({ reason }) => void Object.assign(got, { closed: reason }))
   socket.accept()
@@ -65,14 +72,18 @@ it('creates regional objects that still forward messages and publisher keys afte
       message: await sign(messageHeader(publisherKey.session, Date.now(), FLAGS), bytes),
     } as const
     publisher.send(...before, frame)
-    await expect.poll(() => others.map(({ last }) => last('message'))).toEqual(others.map(() => frame))
+    await expect
+      .poll(() => others.map(({ last }) => last('message')))
+      .toEqual(others.map(() => frame))
   }
   await publish({ kind: 'publisherKey', publisherKey })
   for (const node of ['weur', 'oc', ''])
     await evictDurableObject(TOPIC_RELAYS.getByName(relayObjectName(topic, node)))
   await publish()
   oceania[0]?.send({ kind: 'wantPublisherKey', session: publisherKey.session })
-  await expect.poll(() => oceania[0]?.last('publisherKey')).toEqual({ kind: 'publisherKey', publisherKey })
+  await expect
+    .poll(() => oceania[0]?.last('publisherKey'))
+    .toEqual({ kind: 'publisherKey', publisherKey })
   expect(home[0]?.last('size')).toMatchObject({ size: 12 })
 })
 
@@ -103,7 +114,8 @@ it('keeps the replay log through hibernation, even if the socket whose attachmen
   const oldest = await subscriber(topic.name, 'NA')
   const publisher = await subscriber(topic.name, 'NA', bytes)
   const sinceMs = Date.now()
-  // The publisher's socket attachment will have to hold both its publisher key and a full replay log.
+  // The publisher's socket attachment will have to hold both its publisher key and a full replay
+  // log.
   const body = new Uint8Array(HIBERNATED_LOG_BYTES_MAX - 200)
   const frame = {
     kind: 'message',
@@ -126,53 +138,60 @@ it.each([
   ['before hibernation', false, 100],
   ['during hibernation', true, 100],
   ['after filling the log', false, HIBERNATED_LOG_BYTES_MAX - 200],
-])("keeps a publisher's key for replays if the publisher has left %s", async (_, leavesAsleep, bodyBytes) => {
-  const topic = { network: 'default', name: crypto.randomUUID(), tag: '' }
-  const hibernate = () => evictDurableObject(TOPIC_RELAYS.getByName(relayObjectName(topic, '')))
-  const signatures = new TopicSignatures(nativeEd25519(subtle), suite, topic)
-  const publisher = async () => {
-    const { id: bytes, key } = await identityFromSeed(suite, newPeer())
-    const made = await signatures.makePublisherKey(
-      { bytes, key },
-      newPeer(),
-      Date.now() + PUBLISHER_KEY_LIFETIME_MS / 2,
+])(
+  "keeps a publisher's key for replays if the publisher has left %s",
+  async (_, leavesAsleep, bodyBytes) => {
+    const topic = { network: 'default', name: crypto.randomUUID(), tag: '' }
+    const hibernate = () => evictDurableObject(TOPIC_RELAYS.getByName(relayObjectName(topic, '')))
+    const signatures = new TopicSignatures(nativeEd25519(subtle), suite, topic)
+    const publisher = async () => {
+      const { id: bytes, key } = await identityFromSeed(suite, newPeer())
+      const made = await signatures.makePublisherKey(
+        { bytes, key },
+        newPeer(),
+        Date.now() + PUBLISHER_KEY_LIFETIME_MS / 2,
+      )
+      return { ...made, ...(await subscriber(topic.name, 'NA', bytes)) }
+    }
+    const [staying, visitor] = [await publisher(), await publisher()]
+    const { publisherKey } = visitor
+    const message = await visitor.sign(
+      messageHeader(publisherKey.session, Date.now(), FLAGS),
+      new Uint8Array(bodyBytes),
     )
-    return { ...made, ...(await subscriber(topic.name, 'NA', bytes)) }
-  }
-  const [staying, visitor] = [await publisher(), await publisher()]
-  const { publisherKey } = visitor
-  const message = await visitor.sign(
-    messageHeader(publisherKey.session, Date.now(), FLAGS),
-    new Uint8Array(bodyBytes),
-  )
-  visitor.send({ kind: 'publisherKey', publisherKey }, { kind: 'message', message })
-  await expect.poll(() => staying.last('message')).toBeDefined()
-  if (leavesAsleep) await hibernate()
-  visitor.socket.close(1000)
-  await expect.poll(() => staying.last('size')).toMatchObject({ size: 1 })
-  await hibernate()
-  const back = await subscriber(topic.name, 'NA')
-  back.send(
-    { kind: 'wantPublisherKey', session: publisherKey.session },
-    { kind: 'resume', sinceMs: Date.now() },
-  )
-  await expect.poll(() => back.last('replayed')).toBeDefined()
-  expect(back.last('publisherKey')?.kind).toBe('publisherKey')
-  // The socket attachment that holds the replay log must still have room for the publisher key of that socket's subscriber.
-  const own = await staying.sign(
-    messageHeader(staying.publisherKey.session, Date.now(), FLAGS),
-    new Uint8Array(1),
-  )
-  staying.send(
-    { kind: 'publisherKey', publisherKey: staying.publisherKey },
-    { kind: 'message', message: own },
-  )
-  await expect.poll(() => back.last('message')).toEqual({ kind: 'message', message: own })
-})
+    visitor.send({ kind: 'publisherKey', publisherKey }, { kind: 'message', message })
+    await expect.poll(() => staying.last('message')).toBeDefined()
+    if (leavesAsleep) await hibernate()
+    visitor.socket.close(1000)
+    await expect.poll(() => staying.last('size')).toMatchObject({ size: 1 })
+    await hibernate()
+    const back = await subscriber(topic.name, 'NA')
+    back.send(
+      { kind: 'wantPublisherKey', session: publisherKey.session },
+      { kind: 'resume', sinceMs: Date.now() },
+    )
+    await expect.poll(() => back.last('replayed')).toBeDefined()
+    expect(back.last('publisherKey')?.kind).toBe('publisherKey')
+    // The socket attachment that holds the replay log must still have room for the publisher key of
+    // that socket's subscriber.
+    const own = await staying.sign(
+      messageHeader(staying.publisherKey.session, Date.now(), FLAGS),
+      new Uint8Array(1),
+    )
+    staying.send(
+      { kind: 'publisherKey', publisherKey: staying.publisherKey },
+      { kind: 'message', message: own },
+    )
+    await expect.poll(() => back.last('message')).toEqual({ kind: 'message', message: own })
+  },
+)
 
 it.each([
   ['a crash is reported to the other objects when the object next runs its alarm', true],
-  ['hibernation is not mistaken for a crash if the last socket closes while the object hibernates', false],
+  [
+    'hibernation is not mistaken for a crash if the last socket closes while the object hibernates',
+    false,
+  ],
 ])('in a regional object, %s', async (_, doesCrash) => {
   const topic = { network: 'default', name: `crash-${doesCrash}`, tag: '' }
   const home = await subscriber(topic.name, 'NA')

@@ -10,7 +10,10 @@ import { Relay, type RelayInput } from '../../protocol/topics/relay/machine.ts'
 import { START_TIME_MS } from '../sim/simulator.ts'
 import { type ToyOptions, toyMessage, toyPeer, toyPublisherKey } from './toy-messages.ts'
 
-/** Creates a relay whose sockets are identified by numbers. Socket 0 has already sent its publisher key. */
+/**
+ * Creates a relay whose sockets are identified by numbers. Socket 0 has already sent its publisher
+ * key.
+ */
 function relayOf(sockets: number) {
   const unread = new Map<number, number>()
   const machine = new Relay<number>({
@@ -25,7 +28,8 @@ function relayOf(sockets: number) {
   const publisherKey = toyPublisherKey(0, clock.nowMs)
   const dispatch = (input: RelayInput<number>) => {
     for (const effect of machine.receive(input, clock.nowMs)) {
-      if (effect.kind === 'write') for (const socket of effect.sockets) got[socket]?.push(...effect.frames)
+      if (effect.kind === 'write')
+        for (const socket of effect.sockets) got[socket]?.push(...effect.frames)
       if (effect.kind === 'close') closed.set(effect.socket, effect.code)
       if (effect.kind === 'verify') dispatch({ ...effect, kind: 'verified' })
     }
@@ -113,7 +117,8 @@ it('skips low-priority and unreliable messages for a slow reader before closing 
   const { closed, unread, publish, of } = relayOf(3)
   publish(1_000, { bodyBytes: 60_000 })
   unread.set(2, 600_000)
-  for (const options of [{ priority: 'low' }, { isReliable: false }, {}] as const) publish(1_000, options)
+  for (const options of [{ priority: 'low' }, { isReliable: false }, {}] as const)
+    publish(1_000, options)
   expect([of(1, 'message').length, of(2, 'message').length, closed.size]).toEqual([4, 2, 0])
   expect([of(1, 'missed').length, of(2, 'missed').length]).toEqual([0, 1])
   unread.set(2, 1_100_000)

@@ -3,7 +3,7 @@
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { get } from 'node:http'
-import { afterAll, beforeAll, expect, it, onTestFinished, } from 'vitest'
+import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { offerOf } from '../support/passes.ts'
@@ -27,7 +27,10 @@ it('removes a subscriber that does not read its socket', async () => {
     metadata: none,
   })
   const upgrade = { Connection: 'Upgrade', Upgrade: 'websocket', 'Sec-WebSocket-Version': '13' }
-  const key = { 'Sec-WebSocket-Key': session.toString('base64'), 'Sec-WebSocket-Protocol': offer.join(', ') }
+  const key = {
+    'Sec-WebSocket-Key': session.toString('base64'),
+    'Sec-WebSocket-Protocol': offer.join(', '),
+  }
   const [, socket] = await once(
     get(`${edge.url}/v1/topics/slow-reader`, { headers: { ...upgrade, ...key } }),
     'upgrade',
@@ -39,6 +42,7 @@ it('removes a subscriber that does not read its socket', async () => {
     await topic.send(new Uint8Array(randomBytes(60_000))).catch(() => {})
     return topic.size
   }
-  // The kernel buffers the first few megabytes. This timeout expires before the relay would remove the socket merely for being silent.
+  // The kernel buffers the first few megabytes. This timeout expires before the relay would remove
+  // the socket merely for being silent.
   await expect.poll(sizeAfterSending, { timeout: 85_000, interval: 300 }).toBe(1)
 })

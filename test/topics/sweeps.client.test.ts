@@ -1,4 +1,5 @@
-// Tests that subscribers ask an idle topic's relay to look for vanished subscribers. relay.edge.test.ts covers the relay's side.
+// Tests that subscribers ask an idle topic's relay to look for vanished subscribers.
+// relay.edge.test.ts covers the relay's side.
 
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { encodeFrames } from '../../protocol/topics/frames.ts'

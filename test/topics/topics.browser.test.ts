@@ -27,7 +27,9 @@ it('keeps delivering over links while the edge is down, and a subscriber without
   expect(result).toMatchObject({ rejected: 0, missed: 0, doubled: 0 })
   expect(result.direct).toBeGreaterThan(0)
   await edge.up()
-  await expect.poll(() => hidden.evaluate(() => subscriber.received.length), { timeout: 40_000 }).toBe(24)
+  await expect
+    .poll(() => hidden.evaluate(() => subscriber.received.length), { timeout: 40_000 })
+    .toBe(24)
   await expect.poll(() => first.evaluate(() => subscriber.outcomes)).toEqual(Array(6).fill('sent'))
 })
 

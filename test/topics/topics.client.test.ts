@@ -1,4 +1,5 @@
-// Tests `waypost/topics` in Node against a real edge. These clients have no direct links, so all messages go through the relay.
+// Tests `waypost/topics` in Node against a real edge. These clients have no direct links, so all
+// messages go through the relay.
 
 import { randomBytes } from 'node:crypto'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
@@ -17,7 +18,10 @@ afterAll(() => edge.stop())
 
 async function pair(options = {}) {
   const name = newRoom()
-  return [await subscribe(edge.url, name, options), await subscribe(edge.url, name, options)] as const
+  return [
+    await subscribe(edge.url, name, options),
+    await subscribe(edge.url, name, options),
+  ] as const
 }
 
 /** Returns a proxy in front of the edge. The proxy is closed after the test. */
@@ -51,7 +55,10 @@ it('counts subscribers as they join and leave', async () => {
   expect(await codeOf(bob.topic.send('late'))).toBe('closed')
 })
 
-/** Subscribes eight clients to a new topic, which is more than one relay object accepts on this edge. */
+/**
+ * Subscribes eight clients to a new topic, which is more than one relay object accepts on this
+ * edge.
+ */
 async function eightSubscribers() {
   const name = newRoom()
   const all: Awaited<ReturnType<typeof subscribe>>[] = []
@@ -79,8 +86,8 @@ it('lists a topic with its size and its number of relay objects, until the last 
     }
     return topics.find((topic) => topic.name === name)
   }
-  // The Worker caches the most recently used relay object for five seconds, so on a slower machine the subscribers spread over more
-  // objects.
+  // The Worker caches the most recently used relay object for five seconds, so on a slower machine
+  // the subscribers spread over more objects.
   const objects = expect.toBeOneOf([4, 5, 6, 7])
   await expect.poll(listed).toMatchObject({ size: 8, objects, hasPassword: false })
   for (const { topic } of all) await topic.close()
@@ -96,7 +103,8 @@ it('treats the same name with a different password as a different topic', async 
 })
 
 it('drops messages that fail the schema or come from a blocked peer', async () => {
-  const validate = (value: unknown) => (typeof value === 'string' ? { value: value.trim() } : { issues: [] })
+  const validate = (value: unknown) =>
+    typeof value === 'string' ? { value: value.trim() } : { issues: [] }
   const [ada, bob] = await pair({ schema: { '~standard': { validate } } })
   const eve = await subscribe(edge.url, ada.topic.name)
   await bob.waypost.block(eve.waypost.id)
@@ -179,7 +187,9 @@ it('gives each caller of openTopic its own timeout', async () => {
 it('refuses an oversized message, and a burst above the rate limit', async () => {
   const [ada] = await pair()
   expect(await codeOf(ada.topic.send(new Uint8Array(randomBytes(62_000))))).toBe('too-large')
-  const sends = Array.from({ length: 20 }, () => codeOf(ada.topic.send(new Uint8Array(randomBytes(60_000)))))
+  const sends = Array.from({ length: 20 }, () =>
+    codeOf(ada.topic.send(new Uint8Array(randomBytes(60_000)))),
+  )
   expect(new Set(await Promise.all(sends))).toEqual(new Set(['none', 'rate-limited']))
   expect(ada.topic.state).toBe('connected')
 })
@@ -187,7 +197,9 @@ it('refuses an oversized message, and a burst above the rate limit', async () =>
 it('names the invalid argument when openTopic is misused', async () => {
   const waypost = await openClient(edge.url)
   await expect(openTopic(waypost, 'waypost/x')).rejects.toThrow(/invalid name/)
-  await expect(openTopic(waypost, 'a', { password: undefined as never })).rejects.toThrow(/password must be/)
+  await expect(openTopic(waypost, 'a', { password: undefined as never })).rejects.toThrow(
+    /password must be/,
+  )
   await expect(openTopic(waypost, 'a', { gossip: { wantMs: 0 } })).rejects.toThrow(/gossip.wantMs/)
   expect(await codeOf(openTopic(waypost, 'a', { signal: AbortSignal.abort() }))).toBe('aborted')
 })

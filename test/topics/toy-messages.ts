@@ -1,5 +1,5 @@
-// Creates publisher keys and messages that have the real format but no cryptography. The last byte of a signature says whether the message
-// is forged.
+// Creates publisher keys and messages that have the real format but no cryptography. The last byte
+// of a signature says whether the message is forged.
 
 import { concat, Writer } from '../../protocol/core/base/bytes.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
@@ -47,7 +47,11 @@ export function toyMessage(
     options.previousId,
   )
   return parseMessage(
-    concat([header, new Uint8Array(bodyBytes + ED25519.signature - 1), Uint8Array.of(Number(isForged))]),
+    concat([
+      header,
+      new Uint8Array(bodyBytes + ED25519.signature - 1),
+      Uint8Array.of(Number(isForged)),
+    ]),
   )
 }
 

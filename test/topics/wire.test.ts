@@ -11,7 +11,12 @@ import { nativeHash, nativeSignatures } from '../../protocol/core/crypto/webcryp
 import { identityFromSeed } from '../../protocol/core/identity/keys.ts'
 import { relayKeys, TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
-import { messageHeader, parseMessage, parsePublisherKey, timeOf } from '../../protocol/topics/message.ts'
+import {
+  messageHeader,
+  parseMessage,
+  parsePublisherKey,
+  timeOf,
+} from '../../protocol/topics/message.ts'
 import { START_TIME_MS } from '../sim/simulator.ts'
 import { toyMessage, toyPublisherKey } from './toy-messages.ts'
 
@@ -40,11 +45,15 @@ it('decodes frames to what was encoded', () => {
 })
 
 it('never throws when decoding arbitrary frames', () => {
-  const frame = fc.tuple(fc.integer({ min: 0xbf, max: 0xd0 }), fc.uint8Array({ maxLength: 100, size: 'max' }))
+  const frame = fc.tuple(
+    fc.integer({ min: 0xbf, max: 0xd0 }),
+    fc.uint8Array({ maxLength: 100, size: 'max' }),
+  )
   fc.assert(
     fc.property(
       frame,
-      ([type, bytes]) => void decodeFrames(new Writer().u8(type).u16(bytes.length).bytes(bytes).done()),
+      ([type, bytes]) =>
+        void decodeFrames(new Writer().u8(type).u16(bytes.length).bytes(bytes).done()),
     ),
   )
 })
@@ -65,9 +74,16 @@ it("reads a message's time correctly when its 32-bit timestamp wraps around", ()
 it('rejects a modified publisher key, message or endorsement, and a key that was signed for another topic', async () => {
   const signatures = new TopicSignatures(nativeEd25519(subtle), suite, TOPIC)
   const { id: bytes, key } = await identityFromSeed(suite, seed(1))
-  const { publisherKey, sign } = await signatures.makePublisherKey({ bytes, key }, seed(2), START_TIME_MS)
+  const { publisherKey, sign } = await signatures.makePublisherKey(
+    { bytes, key },
+    seed(2),
+    START_TIME_MS,
+  )
   const flags = { priority: 'normal', isReliable: true, isCompressed: false } as const
-  const message = await sign(messageHeader(publisherKey.session, START_TIME_MS, flags), utf8('Hello'))
+  const message = await sign(
+    messageHeader(publisherKey.session, START_TIME_MS, flags),
+    utf8('Hello'),
+  )
   const { edgeKey } = await relayKeys(subtle, suite.hash, seed(3), TOPIC)
   const endorsed = await signatures.endorse(publisherKey, edgeKey, '{"userId":"ada"}')
   expect(await signatures.isPublisherKey(endorsed)).toBe(true)
@@ -104,9 +120,11 @@ it('spreads Sybil identities over all groups, and always assigns the same groups
 it('skips compression that saves little, and refuses to inflate a decompression bomb', async () => {
   expect(await compress(crypto.getRandomValues(new Uint8Array(1_000)))).toBeUndefined()
   const zeros = new Uint8Array(100_000)
-  expect((await decompress((await compress(zeros)) as Uint8Array, 100_000)).length).toBe(zeros.length)
-  const bomb = deflateRawSync(zeros)
-  await expect(decompress(new Writer().u32(bomb.length).bytes(bomb).done(), 100_000)).rejects.toThrow(
-    /exceeds its size limit/,
+  expect((await decompress((await compress(zeros)) as Uint8Array, 100_000)).length).toBe(
+    zeros.length,
   )
+  const bomb = deflateRawSync(zeros)
+  await expect(
+    decompress(new Writer().u32(bomb.length).bytes(bomb).done(), 100_000),
+  ).rejects.toThrow(/exceeds its size limit/)
 })

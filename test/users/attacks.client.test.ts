@@ -1,4 +1,5 @@
-// Tests what a thief, a restricted token, a lying edge and a wrong secret cannot do to a user. Each test reproduces an attack that worked.
+// Tests what a thief, a restricted token, a lying edge and a wrong secret cannot do to a user. Each
+// test reproduces an attack that worked.
 
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
 import { clientOf } from '../../client/core/client.ts'
@@ -26,7 +27,9 @@ const deviceOf = (waypost: Waypost) => usersOf(waypost).deviceId()
 const mailState = (waypost: Waypost) => reportOf(waypost).mail?.state
 const ignoreRefusals = () => vi.spyOn(Users.prototype, 'closeIfFatal').mockImplementation(() => {})
 
-async function open(...[userId, device, options]: [string, number?, Parameters<typeof openUser>[3]?]) {
+async function open(
+  ...[userId, device, options]: [string, number?, Parameters<typeof openUser>[3]?]
+) {
   const waypost = await openUser(edge.url, userId, device, options)
   await expect.poll(() => mailState(waypost)).toBe('open')
   return waypost
@@ -112,7 +115,10 @@ it('shows a token only as much of the directory as it needs', async () => {
     ]
   }
   const userId = newUser()
-  expect(await lookUp({ rooms: [], documents: [], rights: ['presence'] })).toEqual([undefined, 'not-allowed'])
+  expect(await lookUp({ rooms: [], documents: [], rights: ['presence'] })).toEqual([
+    undefined,
+    'not-allowed',
+  ])
   expect(await lookUp({ rights: ['join', 'send'] })).toEqual([undefined, 'not-allowed'])
   expect(await lookUp({ userId, rights: ['join'], documents: [] })).toEqual([undefined, bob.id])
   expect(await lookUp({ userId, rights: ['join'] })).toEqual([bobId, bob.id])
@@ -126,7 +132,9 @@ it('binds a user to the remembered key, whatever the edge says in a room', async
   await first.close()
   const realFetch = fetch
   vi.spyOn(globalThis, 'fetch').mockImplementation(async (url, init) =>
-    String(url).includes(`userId=${bobId}`) ? new Response('', { status: 403 }) : realFetch(url, init),
+    String(url).includes(`userId=${bobId}`)
+      ? new Response('', { status: 403 })
+      : realFetch(url, init),
   )
   const [ada, fake] = [await open(adaId), await openClient(edge.url, withAccess({ userId: bobId }))]
   const [room] = await Promise.all([ada.join(name), fake.join(name)])
@@ -150,11 +158,25 @@ it("does not take a peer for a user when the edge lists the user's key under tha
   const received = inboxOf(ada)
   eve.channel('dm').on('message', () => 'Eve has read it')
 
-  // We play the edge, and announce Bob's real key and user id in the second room, but with Eve's connection id.
+  // We play the edge, and announce Bob's real key and user id in the second room, but with Eve's
+  // connection id.
   const { machine, listener } = clientOf(ada).rooms.get(name)!.connection
-  const [{ session }, { bytes: peer }] = [clientOf(eve).parts.identity, clientOf(bob).parts.identity]
-  machine.roster.setAccess({ kind: 'access', session, denied: 0, user: JSON.stringify({ userId: bobId }) })
-  for (const { member } of machine.roster.see({ address: 99, peer, session, metadata: new Uint8Array() }))
+  const [{ session }, { bytes: peer }] = [
+    clientOf(eve).parts.identity,
+    clientOf(bob).parts.identity,
+  ]
+  machine.roster.setAccess({
+    kind: 'access',
+    session,
+    denied: 0,
+    user: JSON.stringify({ userId: bobId }),
+  })
+  for (const { member } of machine.roster.see({
+    address: 99,
+    peer,
+    session,
+    metadata: new Uint8Array(),
+  }))
     listener.arrived(member)
 
   await eve.channel('dm').send('I am Bob', { to: ada.id })

@@ -1,4 +1,5 @@
-// Tests listing and removing devices with real clients, and what a removed device can still do with its key and its token.
+// Tests listing and removing devices with real clients, and what a removed device can still do with
+// its key and its token.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { Waypost, WaypostError } from '../../client/index.ts'
@@ -27,7 +28,9 @@ const deviceOf = (waypost: Waypost) => usersOf(waypost).deviceId()
 const randomId = () => peerIdText(crypto.getRandomValues(new Uint8Array(32)))
 
 async function withMailbox(userId: string, device: number) {
-  const waypost = await openUser(edge.url, userId, device, { access: { loginId: `login ${device}` } })
+  const waypost = await openUser(edge.url, userId, device, {
+    access: { loginId: `login ${device}` },
+  })
   await expect.poll(() => reportOf(waypost).mail?.state).toBe('open')
   return waypost
 }
@@ -36,7 +39,9 @@ async function withMailbox(userId: string, device: number) {
 async function send(peer: string, token: string, method: string, path: string, body?: object) {
   const Authorization = `Bearer ${await passFor(parsePeerId(peer))}.${toBase64url(utf8(token))}`
   const headers = { Authorization, 'Content-Type': 'application/json' }
-  return (await fetch(`${edge.url}/v1/${path}`, { method, headers, body: JSON.stringify(body) })).json()
+  return (
+    await fetch(`${edge.url}/v1/${path}`, { method, headers, body: JSON.stringify(body) })
+  ).json()
 }
 
 it('closes all tabs of a removed device, keeps refusing it, and delivers mail to the remaining device', async () => {
@@ -51,7 +56,13 @@ it('closes all tabs of a removed device, keeps refusing it, and delivers mail to
   await bob.channel('dm').send('before', { to: laptop.id })
   const phoneId = await deviceOf(phone)
   expect(await listDevices(laptop)).toMatchObject([
-    { id: phoneId, name: 'Node', loginId: 'login 1', isCurrent: false, enrolledAt: expect.any(Date) },
+    {
+      id: phoneId,
+      name: 'Node',
+      loginId: 'login 1',
+      isCurrent: false,
+      enrolledAt: expect.any(Date),
+    },
     { loginId: 'login 2', isCurrent: true },
   ])
   expect(await usersOf(bob).lastDeviceOf(laptop.id)).toBe(await deviceOf(laptop))
@@ -82,13 +93,17 @@ it('refuses a device that was away during its removal, which then stays closed w
 it('deletes the mail of a removed device, and stores no more for it', async () => {
   const adaId = newUser('ada')
   const [phone, laptop] = [await withMailbox(adaId, 1), await withMailbox(adaId, 2)]
-  const [phoneId, [, key]] = [await deviceOf(phone), (await usersOf(phone).deviceQuery()).split('&')]
+  const [phoneId, [, key]] = [
+    await deviceOf(phone),
+    (await usersOf(phone).deviceQuery()).split('&'),
+  ]
   await phone.close()
   const dm = (await openUser(edge.url, newUser('bob'))).channel('dm')
   // A request that names no device reads the first slot, which was the phone's.
   const stored = async (query = key) => {
     const token = await createToken(TOKEN_SECRET, { userId: adaId })
-    return (await send(laptop.id, token, 'GET', `mailboxes/${laptop.id}/messages?${query}`)).messages.length
+    return (await send(laptop.id, token, 'GET', `mailboxes/${laptop.id}/messages?${query}`))
+      .messages.length
   }
   await dm.send('before', { to: laptop.id })
   await expect.poll(() => stored()).toBe(1)
@@ -105,19 +120,33 @@ it('deletes the mail of a removed device, and stores no more for it', async () =
 it("does not let a removed device's token enrol, remove or replace anything, nor another user remove a device", async () => {
   const adaId = newUser('ada')
   const [phone, laptop] = [await openUser(edge.url, adaId, 1), await openUser(edge.url, adaId, 2)]
-  const [stolen, laptopId] = [await createToken(TOKEN_SECRET, { userId: adaId }), await deviceOf(laptop)]
+  const [stolen, laptopId] = [
+    await createToken(TOKEN_SECRET, { userId: adaId }),
+    await deviceOf(laptop),
+  ]
   await removeDevice(laptop, await deviceOf(phone))
   const enrolment = { device: randomId(), replaces: 'any', replacesDevice: true }
   const rules = { keys: [], strangers: true }
   for (const answer of [
     await send(laptop.id, stolen, 'PUT', 'users/me', enrolment),
     await send(randomId(), stolen, 'PUT', 'users/me', enrolment),
-    await send(laptop.id, stolen, 'PUT', `mailboxes/${laptop.id}/access?device=${randomId()}`, rules),
+    await send(
+      laptop.id,
+      stolen,
+      'PUT',
+      `mailboxes/${laptop.id}/access?device=${randomId()}`,
+      rules,
+    ),
     await send(laptop.id, stolen, 'DELETE', `devices/${laptopId}`),
   ])
     expect(answer.error.code).toBe('token-expired')
-  const old = await createToken(TOKEN_SECRET, { userId: newUser(), issuedAt: new Date(Date.now() - 400_000) })
-  expect((await send(randomId(), old, 'DELETE', `devices/${laptopId}`)).error.code).toBe('token-stale')
+  const old = await createToken(TOKEN_SECRET, {
+    userId: newUser(),
+    issuedAt: new Date(Date.now() - 400_000),
+  })
+  expect((await send(randomId(), old, 'DELETE', `devices/${laptopId}`)).error.code).toBe(
+    'token-stale',
+  )
   const eve = await openUser(edge.url, newUser('eve'))
   expect(await codeOf(removeDevice(eve, laptopId))).toBe('not-found')
   expect(await listDevices(laptop)).toMatchObject([{ id: laptopId }])
@@ -139,7 +168,12 @@ it('refuses a fifth device, unless it asks to replace the one seen least recentl
   expect(await codeOf(openUser(edge.url, adaId, 5))).toBe('too-many-devices')
   const fifth = await openUser(edge.url, adaId, 5, { replace: { device: true } })
   expect((await closed)?.code).toBe('device-removed')
-  expect((await listDevices(fifth)).map(({ isCurrent }) => isCurrent)).toEqual([true, false, false, false])
+  expect((await listDevices(fifth)).map(({ isCurrent }) => isCurrent)).toEqual([
+    true,
+    false,
+    false,
+    false,
+  ])
 })
 
 it('replaces a device that is offline rather than an older one that is connected', async () => {
@@ -200,7 +234,8 @@ it('lists and removes the devices of an identity on an open edge', async () => {
   try {
     const secret = () => new Uint8Array(32).fill(7)
     const identity = { name: newUser(), secret }
-    const on = (device: number) => openClient(open.url, { identity, directory: deviceDirectory(device) })
+    const on = (device: number) =>
+      openClient(open.url, { identity, directory: deviceDirectory(device) })
     const [phone, laptop] = [await on(1), await on(2)]
     await expect.poll(async () => (await listDevices(laptop)).length).toBe(2)
     const closed = closing(phone)

@@ -1,4 +1,5 @@
-// Tests the user directory with real clients on a closed edge: enrolment, lookups and replaced identities.
+// Tests the user directory with real clients on a closed edge: enrolment, lookups and replaced
+// identities.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { Waypost, WaypostError } from '../../client/index.ts'
@@ -27,7 +28,11 @@ it('finds a user in both directions as soon as connect() has resolved, with the 
   expect(await codeOf(findUser(ada, bobId))).toBe('user-unknown')
   const bob = await openUser(edge.url, bobId)
   const found = await findUser(ada, bobId)
-  expect([ada.userId, found.id, await usersOf(bob).userIdOf(ada.id)]).toEqual([adaId, bob.id, adaId])
+  expect([ada.userId, found.id, await usersOf(bob).userIdOf(ada.id)]).toEqual([
+    adaId,
+    bob.id,
+    adaId,
+  ])
   expect(found.safetyNumber).toMatch(/^(\d{5} ){7}\d{5}$/)
   expect((await findUser(bob, adaId)).safetyNumber).toBe(found.safetyNumber)
 })
@@ -73,8 +78,12 @@ it("refuses a user's key together with anyone else's token", async () => {
   const bob = await openUser(edge.url, bobId)
   const identity = { name: eveId, secret: () => secretOf(bobId) }
   expect(await codeOf(openUser(edge.url, eveId, 2, { identity }))).toBe('identity-conflict')
-  expect(await codeOf(openUser(edge.url, eveId, 2, { identity, ...REPLACE }))).toBe('identity-conflict')
-  const guest = await openUser(edge.url, eveId, 2, { identity, ...withAccess({}) }).catch((error) => error)
+  expect(await codeOf(openUser(edge.url, eveId, 2, { identity, ...REPLACE }))).toBe(
+    'identity-conflict',
+  )
+  const guest = await openUser(edge.url, eveId, 2, { identity, ...withAccess({}) }).catch(
+    (error) => error,
+  )
   expect(guest.code).toBe('identity-conflict')
   const visitor = await openClient(edge.url, withAccess({}))
   expect(await usersOf(visitor).userIdOf(bob.id)).toBe(bobId)
@@ -141,7 +150,10 @@ it('enrols in the background, and closes a conflicting device, if an `authorize`
   const hooked = await LocalEdge.start({ entry: 'test/core/access/hook-worker.edge.ts' })
   try {
     const userId = newUser('ada')
-    await fetch(`${hooked.url}/users/anonymous`, { method: 'PUT', body: JSON.stringify({ userId }) })
+    await fetch(`${hooked.url}/users/anonymous`, {
+      method: 'PUT',
+      body: JSON.stringify({ userId }),
+    })
     const on = (device: number) =>
       openClient(`${hooked.url}/edge`, { identity: userId, directory: deviceDirectory(device) })
     const ada = await on(1)

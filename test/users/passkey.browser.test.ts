@@ -26,7 +26,8 @@ afterAll(() => browser?.close())
 
 async function openPage(hasPrf: boolean) {
   const page = await browser.emptyPage()
-  await page.goto(browser.url.replace('127.0.0.1', 'localhost')) // A passkey cannot belong to an IP address.
+  // A passkey cannot belong to an IP address.
+  await page.goto(browser.url.replace('127.0.0.1', 'localhost'))
   await page.evaluate(script)
   const session = await page.context().newCDPSession(page)
   await session.send('WebAuthn.enable')

@@ -40,7 +40,9 @@ it('refuses to delete unsent mail of any tab, unless it is told to', async () =>
   const [ada, bob] = [newUser('ada'), await openUser(edge.url, newUser('bob'))]
   await (await openUser(edge.url, ada)).close()
   const sender = await openUser(edge.url, ada, 1, withOutage)
-  expect(await codeOf(sender.channel('dm').send('Hi', { to: bob.id, timeoutMs: 300 }))).toBe('timeout')
+  expect(await codeOf(sender.channel('dm').send('Hi', { to: bob.id, timeoutMs: 300 }))).toBe(
+    'timeout',
+  )
   await expect.poll(() => hostOf(sender, 'mail').storage.list('out/')).not.toEqual([])
   const tab = await openUser(edge.url, ada, 1, withOutage)
   await expect(tab.signOut({ timeoutMs: 200 })).rejects.toMatchObject({
@@ -56,7 +58,10 @@ it('deletes the data of a device that has been removed', async () => {
   const ada = newUser('ada')
   const [laptop, phone] = [await openUser(edge.url, ada), await openUser(edge.url, ada, 2)]
   const closed = closeCodeOf(phone)
-  await removeDevice(laptop, (await listDevices(laptop)).find(({ isCurrent }) => !isCurrent)?.id ?? '')
+  await removeDevice(
+    laptop,
+    (await listDevices(laptop)).find(({ isCurrent }) => !isCurrent)?.id ?? '',
+  )
   expect(await closed).toBe('device-removed')
   await phone.signOut()
   expect(filesOf(ada, 2)).toEqual([])
@@ -100,7 +105,11 @@ it('closes an open client once its tokens are for another user, and keeps its id
   const room = await waypost.join(newRoom())
   userId = newUser('bob')
   const [code] = await Promise.all([closeCodeOf(waypost), codeOf(waypost.join(newRoom()))])
-  expect([code, room.state, room.error?.code]).toEqual(['identity-conflict', 'closed', 'identity-conflict'])
+  expect([code, room.state, room.error?.code]).toEqual([
+    'identity-conflict',
+    'closed',
+    'identity-conflict',
+  ])
   const identity = { name: ada, secret: () => Promise.reject(new Error('must not be called')) }
   await (await openUser(edge.url, ada, 1, { identity })).join(newRoom())
 })

@@ -1,4 +1,5 @@
-// Tests that mail reaches a user's honest devices, and only those, after a thief has posed as one of them or its storage was restored.
+// Tests that mail reaches a user's honest devices, and only those, after a thief has posed as one
+// of them or its storage was restored.
 
 import { cpSync, rmSync } from 'node:fs'
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
@@ -60,7 +61,9 @@ it.for(['the contact', 'the laptop', 'the thief'])(
     const [erin, before] = [await open(erinId), await open(carolId)]
     if (first === 'the contact') await erin.send('hello', carolId)
     if (first === 'the laptop') await before.send('hello', erinId)
-    await expect.poll(() => before.inbox.length + erin.inbox.length).toBe(Number(first !== 'the thief'))
+    await expect
+      .poll(() => before.inbox.length + erin.inbox.length)
+      .toBe(Number(first !== 'the thief'))
     const laptopId = await deviceOf(before.waypost)
     await before.waypost.close()
     const thief = await openImpostor(carolId, 2, laptopId)
@@ -118,7 +121,8 @@ it('lets two users who have both removed a device settle on one session', async 
     await bob.send('pong', ids[0])
     await expect.poll(() => ada.inbox.length).toBe(round)
   }
-  // An introduction does not fit into the smallest envelope, and is repeated until the peer answers in the same session.
+  // An introduction does not fit into the smallest envelope, and is repeated until the peer answers
+  // in the same session.
   expect(
     new Set(put.mock.calls.flatMap(([, batch]) => batch.map(({ envelope }) => envelope.length))),
   ).toEqual(new Set([4_096]))
@@ -142,7 +146,9 @@ it('delivers mail to an offline device after a thief has tried to publish prekey
 it("refuses the owner's requests without the key of the mailbox's device", async () => {
   const carolId = newUser('carol')
   const { waypost } = await open(carolId)
-  const token = Buffer.from(await createToken(TOKEN_SECRET, { userId: carolId })).toString('base64url')
+  const token = Buffer.from(await createToken(TOKEN_SECRET, { userId: carolId })).toString(
+    'base64url',
+  )
   const headers = { Authorization: `Bearer ${await passFor(parsePeerId(waypost.id))}.${token}` }
   const read = async (query: string) =>
     (await fetch(`${edge.url}/v1/mailboxes/${waypost.id}/messages?${query}`, { headers })).status
@@ -151,9 +157,12 @@ it("refuses the owner's requests without the key of the mailbox's device", async
     expect(await read(query)).toBe(403)
   const own = await usersOf(waypost).deviceQuery()
   expect(await read(own)).toBe(200)
-  // After a sign-out, the mailbox keeps mail for the next device. Not even a valid token lets the former device read it.
+  // After a sign-out, the mailbox keeps mail for the next device. Not even a valid token lets the
+  // former device read it.
   await waypost.signOut()
-  const fresh = Buffer.from(await createToken(TOKEN_SECRET, { userId: carolId })).toString('base64url')
+  const fresh = Buffer.from(await createToken(TOKEN_SECRET, { userId: carolId })).toString(
+    'base64url',
+  )
   headers.Authorization = headers.Authorization.replace(token, fresh)
   expect([await read(own), await read(own.replace(`${device}&`, ''))]).toEqual([404, 403])
 })
@@ -182,7 +191,9 @@ it('sends no message to a removed device that is still in a room, whoever sends 
   const [ada, laptop] = [await open(newUser('ada')), await open(bobId)]
   const thief = await open(bobId, 2, await stolenToken(bobId))
   const guest = await openClient(edge.url, withAccess({ userId: newUser('eve') }))
-  const [room] = await Promise.all([ada.waypost, guest, thief.waypost].map((each) => each.join(name)))
+  const [room] = await Promise.all(
+    [ada.waypost, guest, thief.waypost].map((each) => each.join(name)),
+  )
   const entry = () => room?.peers.find(({ userId }) => userId === bobId) ?? ''
   await expect.poll(entry).not.toBe('')
   vi.spyOn(Users.prototype, 'closeIfFatal').mockImplementation(() => {})
@@ -197,7 +208,11 @@ it.for(['a removal', 'a replacement'])(
   'sends nothing after %s to a thief who has joined with the stolen token and another key',
   async (remedy) => {
     const [bobId, name] = [newUser('bob'), newRoom()]
-    const [ada, laptop, phone] = [await open(newUser('ada')), await open(bobId), await open(bobId, 2)]
+    const [ada, laptop, phone] = [
+      await open(newUser('ada')),
+      await open(bobId),
+      await open(bobId, 2),
+    ]
     const thief = await openClient(edge.url, await stolenToken(bobId))
     const guest = await openClient(edge.url, withAccess({ userId: newUser('eve') }))
     thief.channel('dm').on('message', () => 'stolen')
@@ -228,7 +243,9 @@ it('leaves the prekeys and links of the other devices alone when one signs out',
   const guest = await openClient(edge.url, withAccess({}))
   const [room] = await Promise.all([guest.join(name), laptop.waypost.join(name)])
   await expect.poll(() => room.peers.length).toBe(1)
-  await Promise.all(['a', 'b'].map((text) => guest.channel('dm').send(text, { to: { userId: bobId } })))
+  await Promise.all(
+    ['a', 'b'].map((text) => guest.channel('dm').send(text, { to: { userId: bobId } })),
+  )
   await expect.poll(() => laptop.inbox.filter((text) => text !== 'by mail')).toEqual(['a', 'b'])
 })
 
@@ -240,7 +257,9 @@ it('does not make each message wait for an edge that has not answered the last c
   const { fetch: realFetch } = globalThis
   let lookups = 0
   vi.spyOn(globalThis, 'fetch').mockImplementation((url, init) => {
-    if (![`userId=${bobId}`, `${bob.waypost.id}/devices`].some((part) => String(url).includes(part)))
+    if (
+      ![`userId=${bobId}`, `${bob.waypost.id}/devices`].some((part) => String(url).includes(part))
+    )
       return realFetch(url, init)
     lookups++
     return new Promise(() => {})

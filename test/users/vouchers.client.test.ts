@@ -1,11 +1,15 @@
-// An established peer vouches for newcomers at a real edge, which otherwise demands a proof of work for every pass.
+// An established peer vouches for newcomers at a real edge, which otherwise demands a proof of work
+// for every pass.
 
 import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
 import { hostOf } from '../../client/core/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { listDevices, redeemVoucher, vouchFor } from '../../client/users/api.ts'
 import { CHALLENGE_BYTES, PROOF_OF_WORK_BYTES } from '../../protocol/core/admission/limits.ts'
-import { CHALLENGE_TRIES_MAX, PASS_REQUEST_BYTES } from '../../protocol/core/admission/pass-issuer.ts'
+import {
+  CHALLENGE_TRIES_MAX,
+  PASS_REQUEST_BYTES,
+} from '../../protocol/core/admission/pass-issuer.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -13,7 +17,12 @@ import { waitOutMidnight } from '../support/midnight.ts'
 import { CLOSED, withAccess } from '../support/tokens.ts'
 import { deviceDirectory, newUser, openUser } from '../support/users.ts'
 
-const VOUCHING = { FREE_PASSES_PER_HOUR: 0, VOUCHERS_PER_DAY: 2, VOUCH_AFTER_MS: 0, RATE_LIMIT_LOCAL: 'on' }
+const VOUCHING = {
+  FREE_PASSES_PER_HOUR: 0,
+  VOUCHERS_PER_DAY: 2,
+  VOUCH_AFTER_MS: 0,
+  RATE_LIMIT_LOCAL: 'on',
+}
 /** This takes far longer than the joins below may take. */
 const HARD_WORK = { PROOF_OF_WORK_BITS: 22 }
 
@@ -42,15 +51,24 @@ it('admits only the named newcomer without work, within a quota that more identi
   await edge.restart({ ...VOUCHING, ...HARD_WORK })
   const [newcomer, thief] = [await openClient(edge.url), await openClient(edge.url)]
   const voucher = await vouchFor(sponsor, newcomer.id)
-  const forged = (fromBase64url(voucher) as Uint8Array).map((byte, at) => (at === 31 ? byte ^ 1 : byte))
-  await expect(redeemVoucher(thief, voucher)).rejects.toMatchObject({ code: 'not-allowed', cause: 'foreign' })
-  await expect(redeemVoucher(newcomer, toBase64url(forged))).rejects.toMatchObject({ cause: 'forged' })
-  // A thief who also knows the newcomer's public key gets a few signature checks, and does not use up the voucher.
+  const forged = (fromBase64url(voucher) as Uint8Array).map((byte, at) =>
+    at === 31 ? byte ^ 1 : byte,
+  )
+  await expect(redeemVoucher(thief, voucher)).rejects.toMatchObject({
+    code: 'not-allowed',
+    cause: 'foreign',
+  })
+  await expect(redeemVoucher(newcomer, toBase64url(forged))).rejects.toMatchObject({
+    cause: 'forged',
+  })
+  // A thief who also knows the newcomer's public key gets a few signature checks, and does not use
+  // up the voucher.
   const body = new Uint8Array(PASS_REQUEST_BYTES)
   body.set(fromBase64url(voucher) as Uint8Array)
   body.set(hostOf(newcomer, 'test').self.key.publicKey, CHALLENGE_BYTES + PROOF_OF_WORK_BYTES)
   const headers = { 'Content-Type': 'application/octet-stream', 'CF-Connecting-IP': '203.0.113.9' }
-  const steal = async () => (await fetch(`${edge.url}/v1/passes`, { method: 'POST', body, headers })).status
+  const steal = async () =>
+    (await fetch(`${edge.url}/v1/passes`, { method: 'POST', body, headers })).status
   for (let count = 0; count < CHALLENGE_TRIES_MAX; count++) expect(await steal()).toBe(403)
   expect(await steal()).toBe(409)
   await redeemVoucher(newcomer, voucher)

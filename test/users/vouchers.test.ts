@@ -2,10 +2,18 @@
 
 import { expect, it } from 'vitest'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
-import { addVoucher, type IssuedVoucher, VOUCHERS_TOTAL_MAX } from '../../protocol/users/vouchers.ts'
+import {
+  addVoucher,
+  type IssuedVoucher,
+  VOUCHERS_TOTAL_MAX,
+} from '../../protocol/users/vouchers.ts'
 
 /** Requests 1,100 vouchers with a quota of three, and returns those that were issued. */
-function request(accountsOf: (attempt: number) => string[], before: IssuedVoucher[] = [], nowMs = 0) {
+function request(
+  accountsOf: (attempt: number) => string[],
+  before: IssuedVoucher[] = [],
+  nowMs = 0,
+) {
   let issued = before
   for (let attempt = 0; attempt < 1_100; attempt++)
     issued = addVoucher(issued, accountsOf(attempt), 3, nowMs) ?? issued

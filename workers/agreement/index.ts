@@ -1,5 +1,5 @@
-// The routes of agreements. The Worker admits a peer just as it would to the room, and connects it to the
-// room's log.
+// The routes of agreements. The Worker admits a peer just as it would to the room, and connects it
+// to the room's log.
 
 import {
   AGREEMENT_SETTINGS,
@@ -75,7 +75,8 @@ function logOf(c: EdgeContext): LogStub | undefined {
   const room = c.req.param('room') ?? ''
   const tag = c.req.query('tag') ?? ''
   const setting = settingOfRoom(env, room)
-  if (setting === undefined || (tag !== '' && setting !== 'AGREEMENT_PASSWORD_ROOMS')) return undefined
+  if (setting === undefined || (tag !== '' && setting !== 'AGREEMENT_PASSWORD_ROOMS'))
+    return undefined
   return env.AGREEMENT_LOGS.getByName(agreementObjectName(c.get('network'), room, tag))
 }
 
@@ -83,7 +84,12 @@ async function openLog(c: EdgeContext): Promise<Response> {
   const request = c.req.raw
   const log = logOf(c)
   if (log === undefined)
-    return refuseUpgrade(request, 'not-allowed', 0, c.req.query('tag') ? NOT_FOR_PASSWORDS : NOT_LISTED)
+    return refuseUpgrade(
+      request,
+      'not-allowed',
+      0,
+      c.req.query('tag') ? NOT_FOR_PASSWORDS : NOT_LISTED,
+    )
   const caller: Caller = {
     peer: peerIdText(c.get('join').peer),
     connectionId: toBase64url(c.get('join').session),

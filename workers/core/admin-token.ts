@@ -1,5 +1,6 @@
-// Checks the deployment's ADMIN_TOKEN in constant time. We do not block IP addresses after failed attempts, because a random token cannot
-// be guessed and the administrator might share an address with the attacker.
+// Checks the deployment's ADMIN_TOKEN in constant time. We do not block IP addresses after failed
+// attempts, because a random token cannot be guessed and the administrator might share an address
+// with the attacker.
 
 import { equalMacs } from '../../protocol/core/crypto/equal-macs.ts'
 import { sha256Of } from './admission-context.ts'
@@ -33,8 +34,8 @@ export async function isAdminToken(c: EdgeContext, presented: string): Promise<b
 }
 
 /**
- * True if the caller may see peers and rooms without the admin token. A development edge allows this access, except for requests from
- * public websites that the developer happens to visit.
+ * True if the caller may see peers and rooms without the admin token. A development edge allows
+ * this access, except for requests from public websites that the developer happens to visit.
  */
 export function isViewOpen(c: EdgeContext): boolean {
   return c.get('settings').NETWORK_VIEW === 'open' && !isPublicPageAtLocalEdge(c.req.raw)

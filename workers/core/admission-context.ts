@@ -1,8 +1,11 @@
-// The keys and state that the Worker needs to issue and check passes. Deriving the keys takes several hashes, so they are cached until the
-// secrets change.
+// The keys and state that the Worker needs to issue and check passes. Deriving the keys takes
+// several hashes, so they are cached until the secrets change.
 
 import type { KeyRing } from '../../protocol/core/admission/keys.ts'
-import { PASSES_PER_SECOND_CALM, PROOF_OF_WORK_BITS_MAX } from '../../protocol/core/admission/limits.ts'
+import {
+  PASSES_PER_SECOND_CALM,
+  PROOF_OF_WORK_BITS_MAX,
+} from '../../protocol/core/admission/limits.ts'
 import { type PassIssuer, ReplayCache } from '../../protocol/core/admission/pass-issuer.ts'
 import { keyRing } from '../../protocol/core/admission/pass-secret.ts'
 import { difficulty, PassLoad } from '../../protocol/core/admission/proof-of-work.ts'
@@ -19,15 +22,20 @@ export interface AdmissionContext extends PassIssuer {
   /** Returns the current proof-of-work difficulty, plus any `extra` bits for a busy address. */
   readonly bits: (nowMs: number, extra?: number) => number
   readonly load: PassLoad
-  /** Returns false while many peers are requesting passes, in which case every pass requires proof of work. */
+  /**
+   * Returns false while many peers are requesting passes, in which case every pass requires proof
+   * of work.
+   */
   readonly isCalm: (nowMs: number) => boolean
 }
 
-// This state is per isolate, so each isolate sees only its share of the load and of the spent challenges.
+// This state is per isolate, so each isolate sees only its share of the load and of the spent
+// challenges.
 const spent = new ReplayCache()
 const load = new PassLoad()
 
-// We cache values instead of promises, because in workerd a promise created by one request may never resolve for another.
+// We cache values instead of promises, because in workerd a promise created by one request may
+// never resolve for another.
 let suite: PlatformSuite | undefined
 interface CachedRing {
   readonly secret: string | undefined
@@ -37,7 +45,10 @@ interface CachedRing {
 let cached: CachedRing | undefined
 
 const subtle = crypto.subtle as unknown as Subtle
-/** This hash implementation caches two imported HMAC keys, one for the current secret and one for the previous secret. */
+/**
+ * This hash implementation caches two imported HMAC keys, one for the current secret and one for
+ * the previous secret.
+ */
 export const hash = nativeHash(subtle, cachedHmacKeys(subtle, 2))
 
 export const sha256Of = (text: string) => hash.sha256(utf8(text))

@@ -1,16 +1,26 @@
-// Authenticates peers by checking the pass that a request presents, and issues passes to peers that have none.
+// Authenticates peers by checking the pass that a request presents, and issues passes to peers that
+// have none.
 //
-// A pass always travels in a header and never in a URL, because URLs end up in logs and browser histories.
+// A pass always travels in a header and never in a URL, because URLs end up in logs and browser
+// histories.
 
 import { type AdmissionRefusal, makeChallenge } from '../../protocol/core/admission/challenge.ts'
 import { SCOPE } from '../../protocol/core/admission/limits.ts'
 import { checkPass, type Pass } from '../../protocol/core/admission/pass.ts'
-import { decidePass, type IssuedPass, PASS_REQUEST_BYTES } from '../../protocol/core/admission/pass-issuer.ts'
+import {
+  decidePass,
+  type IssuedPass,
+  PASS_REQUEST_BYTES,
+} from '../../protocol/core/admission/pass-issuer.ts'
 import { audienceOf, socketOfRoom } from '../../protocol/core/admission/pass-request.ts'
 import { proofOfWorkBinding } from '../../protocol/core/admission/proof-of-work.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { sessionOf } from '../../protocol/core/identity/keys.ts'
-import { offeredJoin, offeredPass, offersWaypost } from '../../protocol/core/room/upgrade-headers.ts'
+import {
+  offeredJoin,
+  offeredPass,
+  offersWaypost,
+} from '../../protocol/core/room/upgrade-headers.ts'
 import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { splitCredentials } from './access/authorization.ts'
 import { admissionContext, hash, passCheck } from './admission-context.ts'
@@ -19,7 +29,10 @@ import { limitedAddress } from './middleware/client-address.ts'
 import { extraBits, hasFreePass, takeFreePass } from './middleware/rate-limit.ts'
 import { BEARER, bearerOf, type HttpRefusal } from './refusal.ts'
 
-/** An authenticated peer and the access token that it presented. The token has not been verified yet. */
+/**
+ * An authenticated peer and the access token that it presented. The token has not been verified
+ * yet.
+ */
 export interface Caller {
   readonly pass: Pass
   readonly token: string | undefined
@@ -38,7 +51,10 @@ function passCode(refusal: AdmissionRefusal): (typeof PASS_CODES)[keyof typeof P
   return refusal in PASS_CODES ? PASS_CODES[refusal as keyof typeof PASS_CODES] : 'pass-malformed'
 }
 
-/** Returns a challenge for a new pass. No proof of work is required while the load is low and the address has free passes left. */
+/**
+ * Returns a challenge for a new pass. No proof of work is required while the load is low and the
+ * address has free passes left.
+ */
 export async function passChallenge(
   c: EdgeContext,
 ): Promise<{ readonly challenge: string; readonly difficulty: number }> {
@@ -55,7 +71,10 @@ export async function passChallenge(
   return { challenge: toBase64url(challenge), difficulty }
 }
 
-/** Returns a voucher, which is a challenge that needs no proof of work, and that only this peer can answer. */
+/**
+ * Returns a voucher, which is a challenge that needs no proof of work, and that only this peer can
+ * answer.
+ */
 export async function makeVoucher(c: EdgeContext, peer: Uint8Array): Promise<string> {
   const { ring, random } = await admissionContext(c.env)
   const audience = await proofOfWorkAudience(c)
@@ -63,7 +82,10 @@ export async function makeVoucher(c: EdgeContext, peer: Uint8Array): Promise<str
   return toBase64url(await makeChallenge(hash, ring.current, terms, 0, Date.now(), random))
 }
 
-/** Verifies a pass request and issues the pass. If the request arrived with a WebSocket upgrade, `socket` identifies that socket. */
+/**
+ * Verifies a pass request and issues the pass. If the request arrived with a WebSocket upgrade,
+ * `socket` identifies that socket.
+ */
 export async function issuePass(
   c: EdgeContext,
   body: Uint8Array,
@@ -79,7 +101,14 @@ export async function issuePass(
   const issued = await decidePass(
     context,
     body,
-    { origin, network: c.get('network'), socket, address, bitsMin: minProofOfWorkBits(c), takeFree },
+    {
+      origin,
+      network: c.get('network'),
+      socket,
+      address,
+      bitsMin: minProofOfWorkBits(c),
+      takeFree,
+    },
     nowMs,
   )
   if (typeof issued !== 'string') context.load.note(nowMs)
@@ -87,8 +116,9 @@ export async function issuePass(
 }
 
 /**
- * Checks the pass that a WebSocket upgrade carries in its subprotocols. For a room, the subprotocols also carry the join frame, and may
- * carry a pass request instead of a pass. This function sets `join` on the context for a room, and also sets `newPass` if it issues a pass.
+ * Checks the pass that a WebSocket upgrade carries in its subprotocols. For a room, the
+ * subprotocols also carry the join frame, and may carry a pass request instead of a pass. This
+ * function sets `join` on the context for a room, and also sets `newPass` if it issues a pass.
  */
 export async function authenticateSocket(
   c: EdgeContext,
@@ -96,7 +126,8 @@ export async function authenticateSocket(
   room: string | undefined,
 ): Promise<Caller | HttpRefusal> {
   const offered = c.req.header('Sec-WebSocket-Protocol')
-  if (!offersWaypost(offered)) return [400, 'version-mismatch', 'the client speaks another wire version']
+  if (!offersWaypost(offered))
+    return [400, 'version-mismatch', 'the client speaks another wire version']
   const { pass, token } = splitCredentials(offeredPass(offered) ?? '')
   if (room === undefined) return authenticate(c, pass, token, owner)
   const join = offeredJoin(offered)
@@ -112,7 +143,9 @@ export async function authenticateSocket(
 
 const PASS_REQUEST_LENGTH = Math.ceil((PASS_REQUEST_BYTES * 8) / 6)
 
-/** Issues a pass to a new client that sent a pass request with its upgrade, or returns the refusal. */
+/**
+ * Issues a pass to a new client that sent a pass request with its upgrade, or returns the refusal.
+ */
 async function firstPass(
   c: EdgeContext,
   presented: string,
@@ -124,7 +157,8 @@ async function firstPass(
   if (typeof issued !== 'string') return (await admitNewPeer(c)) ?? issued.pass
   const code = passCode(issued)
   if (code !== 'pass-expired' && code !== 'pass-forged') return passRefusal(code)
-  // The refusal includes a fresh challenge, so that the client can retry without another round trip.
+  // The refusal includes a fresh challenge, so that the client can retry without another round
+  // trip.
   return [401, code, PASS_ERRORS[code], { detail: (await passChallenge(c)).challenge }]
 }
 
@@ -136,10 +170,15 @@ const PASS_ERRORS = {
 } as const
 
 function passRefusal(code: keyof typeof PASS_ERRORS): HttpRefusal {
-  return code === 'pass-foreign' ? [403, code, PASS_ERRORS[code]] : [401, code, PASS_ERRORS[code], BEARER]
+  return code === 'pass-foreign'
+    ? [403, code, PASS_ERRORS[code]]
+    : [401, code, PASS_ERRORS[code], BEARER]
 }
 
-/** Checks the pass in the Authorization header. If there is an `owner`, the pass must belong to that peer. */
+/**
+ * Checks the pass in the Authorization header. If there is an `owner`, the pass must belong to that
+ * peer.
+ */
 export async function authenticateRequest(
   c: EdgeContext,
   owner: Uint8Array | undefined,
@@ -158,11 +197,20 @@ async function authenticate(
   subject: Uint8Array | undefined,
 ): Promise<Caller | HttpRefusal> {
   const { ring } = await passCheck(c.env)
-  const pass = await checkPass(hash, ring, presented, { network: c.get('network'), subject }, Date.now())
+  const pass = await checkPass(
+    hash,
+    ring,
+    presented,
+    { network: c.get('network'), subject },
+    Date.now(),
+  )
   return typeof pass === 'string' ? passRefusal(passCode(pass)) : { pass, token }
 }
 
-/** Returns the hash of this edge's origin and the request's network. A sender's proof of work must be bound to that hash. */
+/**
+ * Returns the hash of this edge's origin and the request's network. A sender's proof of work must
+ * be bound to that hash.
+ */
 export function proofOfWorkAudience(c: EdgeContext): Promise<Uint8Array> {
   return audienceOf(hash, new URL(c.req.url).origin, c.get('network'))
 }

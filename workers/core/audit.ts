@@ -1,9 +1,11 @@
 // Records each use of the admin token in the audit log, and serves that log.
 //
-// `refuseUnlessAdmin` records a request before its handler runs, so no admin route can bypass the log. An admin route fails if its audit
-// entry cannot be stored, except for a read while a quota is exhausted. Other routes that accept the token, such as the metrics, are
-// recorded in the background, because they must work during an outage. An entry contains only the parameters that its route declares.
-// Headers and bodies are never recorded whole, because they hold tokens and users' data.
+// `refuseUnlessAdmin` records a request before its handler runs, so no admin route can bypass the
+// log. An admin route fails if its audit entry cannot be stored, except for a read while a quota is
+// exhausted. Other routes that accept the token, such as the metrics, are recorded in the
+// background, because they must work during an outage. An entry contains only the parameters that
+// its route declares. Headers and bodies are never recorded whole, because they hold tokens and
+// users' data.
 
 import type { Next } from 'hono'
 import { routePath } from 'hono/route'
@@ -24,7 +26,10 @@ import * as s from './schema.ts'
 
 /** The audit entries of write requests that are still being handled. */
 const changes = new WeakMap<EdgeContext, { readonly atMs: number; details: AuditDetails }>()
-/** When each kind of read was last recorded, keyed by its audit entry. This saves an object call for every repeated read. */
+/**
+ * When each kind of read was last recorded, keyed by its audit entry. This saves an object call for
+ * every repeated read.
+ */
 const recordedReads = new BoundedMap<string, number>(256)
 
 const auditLog = (c: EdgeContext) => serviceClient<AuditService>(c.env, 'audit')
@@ -33,7 +38,11 @@ export async function recordAdminRequest(c: EdgeContext): Promise<void> {
   const { access, query = {} } = c.get('route') ?? {}
   const declared = Object.entries(c.req.query()).filter(([name]) => Object.hasOwn(query, name))
   const details = detailsOf(c, { ...c.req.param(), ...Object.fromEntries(declared) })
-  const entry = { action: `${c.req.method} ${routePath(c)}`, details, address: addressOf(c.req.raw) ?? null }
+  const entry = {
+    action: `${c.req.method} ${routePath(c)}`,
+    details,
+    address: addressOf(c.req.raw) ?? null,
+  }
   if (c.req.method !== 'GET' && c.req.method !== 'HEAD')
     return void changes.set(c, { atMs: await auditLog(c).record(entry, false), details })
   const key = JSON.stringify(entry)
@@ -41,13 +50,14 @@ export async function recordAdminRequest(c: EdgeContext): Promise<void> {
   const recorded = auditLog(c)
     .record(entry, true)
     .then((atMs) => void recordedReads.set(key, atMs))
-  if (access === 'admin') await recorded.catch((error: unknown) => logInsteadOfStoring(entry, error))
+  if (access === 'admin')
+    await recorded.catch((error: unknown) => logInsteadOfStoring(entry, error))
   else c.executionCtx.waitUntil(recorded.catch(logFailure('auditing a read')))
 }
 
 /**
- * An exhausted quota must not prevent the administrator from making a backup or reading the audit log, so in that case the entry goes to
- * the Worker's log instead.
+ * An exhausted quota must not prevent the administrator from making a backup or reading the audit
+ * log, so in that case the entry goes to the Worker's log instead.
  */
 function logInsteadOfStoring(entry: object, error: unknown): void {
   if (quotaProblemOf(error) === undefined) throw error
@@ -61,7 +71,10 @@ export function addAuditDetails(c: EdgeContext, values: object): void {
   if (change !== undefined) change.details = { ...change.details, ...detailsOf(c, values) }
 }
 
-/** Middleware that adds the response status to a write request's entry. If that fails, the entry is left without a status. */
+/**
+ * Middleware that adds the response status to a write request's entry. If that fails, the entry is
+ * left without a status.
+ */
 export async function completeAudit(c: EdgeContext, next: Next): Promise<void> {
   await next()
   const change = changes.get(c)
@@ -71,7 +84,10 @@ export async function completeAudit(c: EdgeContext, next: Next): Promise<void> {
       .catch(logFailure('completing an audit entry'))
 }
 
-/** Converts values to audit details. The admin token is redacted, in case somebody pasted it into the wrong field. */
+/**
+ * Converts values to audit details. The admin token is redacted, in case somebody pasted it into
+ * the wrong field.
+ */
 function detailsOf(c: EdgeContext, values: object): AuditDetails {
   const token = c.get('settings').ADMIN_TOKEN as string
   const cleaned = (value: unknown) =>
@@ -84,7 +100,9 @@ const AuditEntry = s.object({
   action: s.described('The method and route', s.text()),
   details: { type: 'object', additionalProperties: s.text() },
   address: s.nullable(s.text()),
-  status: s.nullable(s.described('The HTTP status of a write request, or null for a read', s.count)),
+  status: s.nullable(
+    s.described('The HTTP status of a write request, or null for a read', s.count),
+  ),
 })
 
 export const auditRoute: Route = {
@@ -99,7 +117,9 @@ export const auditRoute: Route = {
     ),
   },
   async handler(c) {
-    const entries = await auditLog(c).entries(Number(c.req.query('before') ?? Number.MAX_SAFE_INTEGER))
+    const entries = await auditLog(c).entries(
+      Number(c.req.query('before') ?? Number.MAX_SAFE_INTEGER),
+    )
     return c.json({ entries })
   },
 }

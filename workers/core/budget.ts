@@ -1,4 +1,5 @@
-// Charges the storage writes of a request to the caller's daily budget (see protocol/core/edge/budget/machine.ts).
+// Charges the storage writes of a request to the caller's daily budget (see
+// protocol/core/edge/budget/machine.ts).
 
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { PAYERS } from '../../protocol/core/edge/budget/limits.ts'
@@ -7,8 +8,9 @@ import type { EdgeContext, Env } from './feature.ts'
 import { keyedHash, limitedAddress } from './middleware/client-address.ts'
 
 /**
- * Returns the budget to charge. This is the user's budget if there is a user id, or the budget of the client's address if there is none.
- * The hash is keyed, so an attacker cannot choose a user id or address that shares someone else's budget.
+ * Returns the budget to charge. This is the user's budget if there is a user id, or the budget of
+ * the client's address if there is none. The hash is keyed, so an attacker cannot choose a user id
+ * or address that shares someone else's budget.
  */
 export function payerOf(c: EdgeContext, userId = c.get('userId')): Promise<Payer> {
   return payerOfRequest(c.req.raw, c.env, userId)
@@ -17,16 +19,25 @@ export function payerOf(c: EdgeContext, userId = c.get('userId')): Promise<Payer
 export async function payerOfRequest(request: Request, env: Env, userId?: string): Promise<Payer> {
   const address = limitedAddress(request, env)
   if (address === undefined) return undefined
-  const hash = await keyedHash(env, userId === undefined ? `payer at ${address}` : `payer named ${userId}`)
+  const hash = await keyedHash(
+    env,
+    userId === undefined ? `payer at ${address}` : `payer named ${userId}`,
+  )
   return new DataView(hash.buffer, hash.byteOffset).getUint32(0) % PAYERS
 }
 
-/** Charges a write to the caller's budget. Rejects if a quota is exhausted, which the client sees as the error `quota`. */
+/**
+ * Charges a write to the caller's budget. Rejects if a quota is exhausted, which the client sees as
+ * the error `quota`.
+ */
 export async function pay(c: EdgeContext, cost: Cost): Promise<void> {
   await new Budget(c.env, Date.now).pay(await payerOf(c), cost)
 }
 
-/** Charges a write to the caller's budget and performs it. The cost is refunded if `wrote` reports that nothing was stored. */
+/**
+ * Charges a write to the caller's budget and performs it. The cost is refunded if `wrote` reports
+ * that nothing was stored.
+ */
 export async function paidWrite<Result>(
   c: EdgeContext,
   cost: Cost,

@@ -1,7 +1,8 @@
 // Builds the Worker from a list of features.
 //
-// A request passes through early load shedding, the middleware that sets up its context and metrics, `REQUEST_CHECKS`, the in-flight limit,
-// and the checks that its route declares. Only then does the handler run. workers/README.md lists the errors of each stage.
+// A request passes through early load shedding, the middleware that sets up its context and
+// metrics, `REQUEST_CHECKS`, the in-flight limit, and the checks that its route declares. Only then
+// does the handler run. workers/README.md lists the errors of each stage.
 
 import { Hono, type MiddlewareHandler, type Next } from 'hono'
 import { requestId } from 'hono/request-id'
@@ -32,19 +33,33 @@ import { checkBody, checkParameters } from './validation.ts'
 import { isRehearsal, warmUp } from './warm-up.ts'
 
 /**
- * The checks that every request must pass, cheapest first. The first refusal ends the request. Load shedding runs before and after this
- * list (`shedEarly` and `shedLoad`), and the route's own checks come last (`checkRoute`).
+ * The checks that every request must pass, cheapest first. The first refusal ends the request. Load
+ * shedding runs before and after this list (`shedEarly` and `shedLoad`), and the route's own checks
+ * come last (`checkRoute`).
  */
-const REQUEST_CHECKS = [checkRequest, applyFeatureFilters, checkRates, refuseDisabled, refuseUnlistedNetwork]
+const REQUEST_CHECKS = [
+  checkRequest,
+  applyFeatureFilters,
+  checkRates,
+  refuseDisabled,
+  refuseUnlistedNetwork,
+]
 
 const nameHttpRequest = requestId({ headerName: 'X-Request-Id' })
-const PRIORITIES: Readonly<Record<string, Priority>> = { PUT: 'normal', POST: 'normal', DELETE: 'normal' }
+const PRIORITIES: Readonly<Record<string, Priority>> = {
+  PUT: 'normal',
+  POST: 'normal',
+  DELETE: 'normal',
+}
 
 export function createEdge(features: readonly EdgeFeature[], authorize?: Authorize) {
   if (authorize !== undefined) noteAuthorizeHook()
-  // By default hono first builds a RegExpRouter, and then discards it for this one because it cannot express our routes.
+  // By default hono first builds a RegExpRouter, and then discards it for this one because it
+  // cannot express our routes.
   const app = new Hono<Edge>({ router: new TrieRouter() })
-  const routes = Object.fromEntries(features.flatMap((feature) => Object.entries(feature.routes ?? {})))
+  const routes = Object.fromEntries(
+    features.flatMap((feature) => Object.entries(feature.routes ?? {})),
+  )
   const objects = Object.assign({}, ...features.map((feature) => feature.objects))
   for (const objectClass of Object.values<string>(objects)) breakersOf(objectClass)
   const environmentOf = meterObjects(objects)
@@ -73,7 +88,12 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
     c.set('route', route)
     c.set('fetchSelf', async (request) => {
       const context = c.executionCtx
-      return notifyFeatures({ request, response: await app.fetch(request, env, context), env, context })
+      return notifyFeatures({
+        request,
+        response: await app.fetch(request, env, context),
+        env,
+        context,
+      })
     })
     c.set('priority', route?.priority ?? PRIORITIES[method] ?? 'low')
     if (current !== undefined) c.set('settings', current)
@@ -84,7 +104,8 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
   }
   const check = async (c: EdgeContext, next: Next) => {
     const problem = problemOf(c.env)
-    // Clients show the text after the semicolon as the error's hint, in place of their advice to check the network.
+    // Clients show the text after the semicolon as the error's hint, in place of their advice to
+    // check the network.
     if (problem !== undefined)
       return refuse(c, 500, 'misconfigured', `${problem}; the edge's operator must fix this`)
     return (await firstRefusal(REQUEST_CHECKS, (each) => each(c))) ?? shedLoad(c, next)
@@ -127,7 +148,10 @@ function applyFeatureFilters(c: EdgeContext): Promise<Response | undefined> {
 function errorResponse(error: Error, c: EdgeContext): Response {
   const quota = quotaProblemOf(error)
   if (quota !== undefined)
-    return refuse(c, 429, 'quota', quota, { retryAfterMs: untilTomorrowMs(Date.now()), detail: quota })
+    return refuse(c, 429, 'quota', quota, {
+      retryAfterMs: untilTomorrowMs(Date.now()),
+      detail: quota,
+    })
   if (error instanceof Unavailable)
     return refuse(c, 503, 'unavailable', error.message, { retryAfterMs: error.retryAfterMs })
   if (error instanceof Misconfigured) return refuse(c, 500, 'misconfigured', error.message)
@@ -140,8 +164,8 @@ function errorResponse(error: Error, c: EdgeContext): Response {
 }
 
 /**
- * Assigns an id to each request. We cannot add headers to a WebSocket upgrade response, so the id of an upgrade request appears only in the
- * log.
+ * Assigns an id to each request. We cannot add headers to a WebSocket upgrade response, so the id
+ * of an upgrade request appears only in the log.
  */
 function nameRequest(c: EdgeContext, next: Next): ReturnType<MiddlewareHandler> {
   if (!isUpgrade(c.req.raw)) return nameHttpRequest(c, next)
@@ -149,7 +173,9 @@ function nameRequest(c: EdgeContext, next: Next): ReturnType<MiddlewareHandler> 
   return next()
 }
 
-/** Returns a function that validates all settings and describes the first problem, if there is one. */
+/**
+ * Returns a function that validates all settings and describes the first problem, if there is one.
+ */
 function settingsChecker(features: readonly EdgeFeature[]): (env: Env) => string | undefined {
   const table = Object.assign({}, ...features.map((feature) => feature.settings))
   return memoized(
@@ -178,7 +204,9 @@ export async function checkRoute(c: EdgeContext, route: Route): Promise<Response
       headers: { Upgrade: 'websocket' },
     })
   const network =
-    route.query?.network === networkName ? (c.req.query('network') ?? DEFAULT_NETWORK) : route.network?.(c)
+    route.query?.network === networkName
+      ? (c.req.query('network') ?? DEFAULT_NETWORK)
+      : route.network?.(c)
   if (network !== undefined) c.set('network', network)
   return (await checkAccess(c, route)) ?? (await route.authenticate?.(c)) ?? checkBody(c, route)
 }

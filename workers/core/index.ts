@@ -1,4 +1,5 @@
-// The core of the edge, packaged as a feature: rooms, passes, tunnels, TURN, and the health and metrics routes.
+// The core of the edge, packaged as a feature: rooms, passes, tunnels, TURN, and the health and
+// metrics routes.
 
 import { auditRoute } from './audit.ts'
 import type { EdgeFeature } from './feature.ts'
@@ -14,15 +15,24 @@ import * as s from './schema.ts'
 import { SETTINGS } from './settings/settings.ts'
 import { tunnelRoutes } from './tunnel/routes.ts'
 
-const OPENAPI_HEADERS = { 'Content-Type': 'application/json', 'Cache-Control': 'public, max-age=300' }
+const OPENAPI_HEADERS = {
+  'Content-Type': 'application/json',
+  'Cache-Control': 'public, max-age=300',
+}
 
 /**
- * Returns the core and the given features. The core needs the list because /health, /openapi.json and /v1/bootstrap cover every feature.
+ * Returns the core and the given features. The core needs the list because /health, /openapi.json
+ * and /v1/bootstrap cover every feature.
  */
 export function withCore(features: Readonly<Record<string, EdgeFeature>>): readonly EdgeFeature[] {
-  // The features' hooks run in this order, so we sort them by name instead of relying on how a bundler orders exports.
+  // The features' hooks run in this order, so we sort them by name instead of relying on how a
+  // bundler orders exports.
   const others = Object.values(features).sort((a, b) => (a.name < b.name ? -1 : 1))
-  const objects = { ROOMS: 'SignalingRoom', TUNNEL_INBOXES: 'TunnelInbox', SERVICE_OBJECTS: 'ServiceObject' }
+  const objects = {
+    ROOMS: 'SignalingRoom',
+    TUNNEL_INBOXES: 'TunnelInbox',
+    SERVICE_OBJECTS: 'ServiceObject',
+  }
   let text: string | undefined
   const core: EdgeFeature = {
     name: 'core',
@@ -33,7 +43,9 @@ export function withCore(features: Readonly<Record<string, EdgeFeature>>): reado
       'GET /openapi.json': {
         summary: 'Get this OpenAPI document',
         access: 'public',
-        responses: { 200: s.json('OpenAPI 3.1', { type: 'object', required: ['openapi', 'paths'] }) },
+        responses: {
+          200: s.json('OpenAPI 3.1', { type: 'object', required: ['openapi', 'paths'] }),
+        },
         handler: (c) => {
           text ??= JSON.stringify(openApiDocument([core, ...others]))
           return c.body(text, 200, OPENAPI_HEADERS)

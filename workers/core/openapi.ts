@@ -28,7 +28,11 @@ const COMMON_ERRORS: Codes = {
   500: ['misconfigured', 'internal'],
   503: ['unavailable', 'overloaded'],
 }
-export const ADMIN_ERRORS: Codes = { 401: ['admin-missing'], 403: ['admin-wrong'], 501: ['admin-off'] }
+export const ADMIN_ERRORS: Codes = {
+  401: ['admin-missing'],
+  403: ['admin-wrong'],
+  501: ['admin-off'],
+}
 const PASS_ERRORS: Codes = {
   401: ['pass-missing', 'pass-malformed', 'pass-expired', 'pass-forged'],
   403: ['pass-foreign', 'blacklisted', 'not-allowed', 'token-expired'],
@@ -56,14 +60,17 @@ const ErrorBody = s.object(
     error: s.object({
       code: s.text(),
       message: s.described('An explanation for developers', s.text()),
-      retryAfterMs: s.optional(s.described('The same request may succeed after this time', s.count)),
+      retryAfterMs: s.optional(
+        s.described('The same request may succeed after this time', s.count),
+      ),
     }),
   },
   'Error',
 )
 
 /**
- * Builds the document. Tests set `strict` to forbid undeclared fields. The published document allows them, so that we can add fields later.
+ * Builds the document. Tests set `strict` to forbid undeclared fields. The published document
+ * allows them, so that we can add fields later.
  */
 export function openApiDocument(features: readonly EdgeFeature[], { strict = false } = {}): Json {
   const paths: Record<string, Record<string, Json>> = {}
@@ -76,7 +83,10 @@ export function openApiDocument(features: readonly EdgeFeature[], { strict = fal
   const schemas: Record<string, unknown> = {}
   /** Moves each schema that has a title into `components`, and leaves a reference in its place. */
   const refer = (_: string, value: unknown): unknown => {
-    const { title, ...schema } = (value ?? {}) as { title?: unknown; additionalProperties?: unknown }
+    const { title, ...schema } = (value ?? {}) as {
+      title?: unknown
+      additionalProperties?: unknown
+    }
     if (!strict && schema.additionalProperties === false) delete schema.additionalProperties
     if (typeof title !== 'string')
       return value !== null && typeof value === 'object' && !Array.isArray(value) ? schema : value
@@ -151,7 +161,9 @@ function describeAccess(access: Route['access']): { security: readonly Json[]; e
 /** Returns `getRoomsRoom` for `GET /v1/rooms/:room`. */
 function operationId(at: string): string {
   const [method = '', ...words] = at.replace('/v1', '').match(/[A-Za-z]+/g) ?? []
-  return method.toLowerCase() + words.map((word) => `${word[0]?.toUpperCase()}${word.slice(1)}`).join('')
+  return (
+    method.toLowerCase() + words.map((word) => `${word[0]?.toUpperCase()}${word.slice(1)}`).join('')
+  )
 }
 
 function parameterOf(name: string, { description, ...schema }: s.Schema, where: string): Json {
@@ -182,7 +194,9 @@ function responsesOf(successes: Route['responses'], errors: readonly Codes[]): J
     const description = codes.map((code) => `\`${code}\``).join(', ')
     responses[status] = responseOf(
       s.json(
-        success === undefined ? description : `${successes[Number(status)]?.description}. Or ${description}`,
+        success === undefined
+          ? description
+          : `${successes[Number(status)]?.description}. Or ${description}`,
         success === undefined ? schema : { anyOf: [success, schema] },
       ),
     )

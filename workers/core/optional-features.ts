@@ -1,17 +1,22 @@
-// Optional features are served only if a deployment enables them, because each one adds ways for anonymous clients to run up the bill.
+// Optional features are served only if a deployment enables them, because each one adds ways for
+// anonymous clients to run up the bill.
 //
-// There are two ways to enable an optional feature. With `npx waypost deploy`, the FEATURES setting lists the features to bundle. An
-// application with its own Worker bundles a feature itself, with `export * from 'waypost/edge/NAME'`, and needs no setting.
+// There are two ways to enable an optional feature. With `npx waypost deploy`, the FEATURES setting
+// lists the features to bundle. An application with its own Worker bundles a feature itself, with
+// `export * from 'waypost/edge/NAME'`, and needs no setting.
 //
-// The core has to know the paths of these features, so that it can tell the developer which line to add even if the feature's code is not
-// in the bundle.
+// The core has to know the paths of these features, so that it can tell the developer which line to
+// add even if the feature's code is not in the bundle.
 
 import { text } from '../../protocol/core/edge/settings/setting-types.ts'
 import type { SocketRefusal } from './refusal.ts'
 
 interface OptionalFeature {
   readonly paths: RegExp
-  /** How to refuse a socket so that the feature's clients understand it. Default: with Waypost's refusal frame. */
+  /**
+   * How to refuse a socket so that the feature's clients understand it. Default: with Waypost's
+   * refusal frame.
+   */
   readonly socketRefusal?: SocketRefusal
 }
 

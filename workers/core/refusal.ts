@@ -1,8 +1,10 @@
-// Builds the responses with which the edge refuses a request. Over HTTP, a refusal is an error status with the body { "error": { "code",
-// "message", "retryAfterMs"? } }. Browsers cannot read the response to a failed WebSocket upgrade, so there we accept the socket, send the
-// reason in a frame, and close it.
+// Builds the responses with which the edge refuses a request. Over HTTP, a refusal is an error
+// status with the body { "error": { "code", "message", "retryAfterMs"? } }. Browsers cannot read
+// the response to a failed WebSocket upgrade, so there we accept the socket, send the reason in a
+// frame, and close it.
 //
-// Word a message as "what happened; advice". Clients show the first part to users, and put the second into the error's `hint`.
+// Word a message as "what happened; advice". Clients show the first part to users, and put the
+// second into the error's `hint`.
 
 import type { Context } from 'hono'
 import type { ClientErrorStatusCode, ServerErrorStatusCode } from 'hono/utils/http-status'
@@ -55,8 +57,9 @@ const SOCKET_CODES: Readonly<Record<string, RefusalCode>> = {
 const AMBIGUOUS: readonly RefusalCode[] = ['forbidden', 'edge-busy', 'misconfigured']
 
 /**
- * How a route refuses a third-party client's socket. `status` responds with an HTTP error. `close` accepts the socket and closes it with
- * the message. If the value is a function, it converts the message to a text frame, which is sent before the socket is closed.
+ * How a route refuses a third-party client's socket. `status` responds with an HTTP error. `close`
+ * accepts the socket and closes it with the message. If the value is a function, it converts the
+ * message to a text frame, which is sent before the socket is closed.
  */
 export type SocketRefusal = 'status' | 'close' | ((message: string) => string)
 
@@ -66,12 +69,20 @@ export function setSocketRefusal(request: Request, how: SocketRefusal): void {
   socketRefusals.set(request, how)
 }
 
-export function refuse(c: Context, ...[status, code, message, options = {}]: HttpRefusal): Response {
+export function refuse(
+  c: Context,
+  ...[status, code, message, options = {}]: HttpRefusal
+): Response {
   const { retryAfterMs = 0, headers = {}, detail } = options
   const how = socketRefusals.get(c.req.raw)
   if (isUpgrade(c.req.raw) && how !== 'status') {
     const known = SOCKET_CODES[code] ?? (code in REFUSAL ? (code as RefusalCode) : 'internal')
-    return refuseUpgrade(c.req.raw, known, retryAfterMs, how || AMBIGUOUS.includes(known) ? message : detail)
+    return refuseUpgrade(
+      c.req.raw,
+      known,
+      retryAfterMs,
+      how || AMBIGUOUS.includes(known) ? message : detail,
+    )
   }
   countRefusal(code, 'http')
   if (retryAfterMs === 0) return c.json({ error: { code, message } }, status, headers)
@@ -91,15 +102,21 @@ export function isUpgrade(request: Request): boolean {
   return request.headers.get('Upgrade')?.toLowerCase() === 'websocket'
 }
 
-/** Remembers the responses of `refuseUpgrade`, which look like successful upgrades from the outside. */
-const refusedUpgrades = new WeakMap<Response, { readonly code: RefusalCode; readonly server: WebSocket }>()
+/**
+ * Remembers the responses of `refuseUpgrade`, which look like successful upgrades from the outside.
+ */
+const refusedUpgrades = new WeakMap<
+  Response,
+  { readonly code: RefusalCode; readonly server: WebSocket }
+>()
 export const wasRefused = (response: Response) => refusedUpgrades.has(response)
 export const socketRefusalOf = (response: Response) => refusedUpgrades.get(response)?.code
 export const refusedSocketOf = (response: Response) => refusedUpgrades.get(response)?.server
 
 /**
- * Accepts the socket, sends the reason, and closes it. The response selects the first offered subprotocol, because a browser fails the
- * connection if none is selected. `detail` is appended to the code in the close reason.
+ * Accepts the socket, sends the reason, and closes it. The response selects the first offered
+ * subprotocol, because a browser fails the connection if none is selected. `detail` is appended to
+ * the code in the close reason.
  */
 export function refuseUpgrade(
   request: Request,
@@ -113,8 +130,10 @@ export function refuseUpgrade(
   const { 0: client, 1: server } = new WebSocketPair()
   server.accept()
   const how = socketRefusals.get(request)
-  if (how === undefined) server.send(encode({ kind: 'refusal', code, refusedType: 0, retryAfterMs }))
-  else if (typeof how === 'function') server.send(how(detail === undefined ? code : `${code}: ${detail}`))
+  if (how === undefined)
+    server.send(encode({ kind: 'refusal', code, refusedType: 0, retryAfterMs }))
+  else if (typeof how === 'function')
+    server.send(how(detail === undefined ? code : `${code}: ${detail}`))
   server.close(CLOSE_CODE_BASE + REFUSAL[code], closeReason(code, detail))
   const response = new Response(null, { status: 101, webSocket: client, headers })
   refusedUpgrades.set(response, { code, server })

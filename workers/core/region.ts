@@ -1,9 +1,14 @@
-// Maps a request to a Durable Object location hint. The regions are coarse enough to be shared with other peers.
+// Maps a request to a Durable Object location hint. The regions are coarse enough to be shared with
+// other peers.
 
 import type { Region } from '../../protocol/core/edge/regions.ts'
 
-/** Returns what Cloudflare knows about the client, such as its country. On a local edge, the result may be empty. */
-export const cfOf = (request: Request) => (request as { cf?: Readonly<Record<string, unknown>> }).cf ?? {}
+/**
+ * Returns what Cloudflare knows about the client, such as its country. On a local edge, the result
+ * may be empty.
+ */
+export const cfOf = (request: Request) =>
+  (request as { cf?: Readonly<Record<string, unknown>> }).cf ?? {}
 
 const CONTINENTS: Readonly<Record<string, readonly [west: Region, east: Region, from: number]>> = {
   NA: ['wnam', 'enam', -100],

@@ -1,5 +1,6 @@
-// Schemas for request parameters and bodies. Each is a plain JSON Schema, as OpenAPI 3.1 expects, that also carries its TypeScript type.
-// Building them adds nothing measurable to the Worker's startup. validation.ts checks requests against them, and tests check responses.
+// Schemas for request parameters and bodies. Each is a plain JSON Schema, as OpenAPI 3.1 expects,
+// that also carries its TypeScript type. Building them adds nothing measurable to the Worker's
+// startup. validation.ts checks requests against them, and tests check responses.
 
 import { NAME_LENGTH_MAX } from '../../protocol/core/base/names.ts'
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
@@ -25,13 +26,22 @@ export function described<S extends Schema>(description: string, schema: S): S {
   return { ...schema, description }
 }
 
-/** An object with these fields and no others. Give the schema a title if other schemas or API users need to refer to it by name. */
+/**
+ * An object with these fields and no others. Give the schema a title if other schemas or API users
+ * need to refer to it by name.
+ */
 export function object<F extends Fields>(fields: F, title?: string): Schema<ObjectOf<F>> {
   const required = Object.keys(fields).filter((name) => fields[name]?.optional !== true)
   const properties = Object.fromEntries(
     Object.entries(fields).map(([name, { optional: _, ...schema }]) => [name, schema]),
   )
-  return { ...(title && { title }), type: 'object', properties, required, additionalProperties: false }
+  return {
+    ...(title && { title }),
+    type: 'object',
+    properties,
+    required,
+    additionalProperties: false,
+  }
 }
 
 export function optional<T>(schema: Schema<T>): Schema<T> & { optional: true } {
@@ -60,9 +70,16 @@ export const oneOf = <const Word extends string>(words: readonly Word[]): Schema
 export const only = <const Value extends string | true | false>(value: Value): Schema<Value> => ({
   const: value,
 })
-/** `$comment` describes what the pattern allows. It is used to complete the error message "… must be". */
+/**
+ * `$comment` describes what the pattern allows. It is used to complete the error message "… must
+ * be".
+ */
 export const text = (
-  limits: { readonly pattern?: string; readonly maxLength?: number; readonly $comment?: string } = {},
+  limits: {
+    readonly pattern?: string
+    readonly maxLength?: number
+    readonly $comment?: string
+  } = {},
 ): Schema<string> => ({
   type: 'string',
   ...limits,
@@ -80,8 +97,8 @@ export const decimal: Schema<number> = { type: 'number', minimum: 0 }
 export const ms: Schema<number> = { type: 'number', minimum: 0 }
 export const base64url = text({ pattern: '^[\\w-]*$' })
 /**
- * A base64url string that encodes exactly `bytes` bytes. The unused bits of the last character must be zero, so that each value has only
- * one encoding.
+ * A base64url string that encodes exactly `bytes` bytes. The unused bits of the last character must
+ * be zero, so that each value has only one encoding.
  */
 export function base64urlOf(bytes: number): Schema<string> {
   const last = ['', '[AQgw]', '[AEIMQUYcgkosw048]'][bytes % 3]
@@ -125,5 +142,7 @@ export const json = (description: string, schema: Schema): Body => ({
 })
 export const bytes = (description: string, ...types: readonly string[]): Body => ({
   description,
-  content: Object.fromEntries((types.length === 0 ? [OCTETS] : types).map((type) => [type, undefined])),
+  content: Object.fromEntries(
+    (types.length === 0 ? [OCTETS] : types).map((type) => [type, undefined]),
+  ),
 })

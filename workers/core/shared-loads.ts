@@ -1,16 +1,22 @@
-// A cache of values that are expensive to load. All requests in an isolate share it, including requests that arrive while a value is
-// loading.
+// A cache of values that are expensive to load. All requests in an isolate share it, including
+// requests that arrive while a value is loading.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
 import { Unavailable } from './refusal.ts'
 
-/** Maximum time that a request waits for a value that another request is loading. It polls every `LOAD_CHECK_MS`. */
+/**
+ * Maximum time that a request waits for a value that another request is loading. It polls every
+ * `LOAD_CHECK_MS`.
+ */
 const LOAD_MS_MAX = 10_000
 const LOAD_CHECK_MS = 20
 
 export interface Loaded<T> {
-  /** The time at which the value was read from its source. It can be in the past if the value came from another cache. */
+  /**
+   * The time at which the value was read from its source. It can be in the past if the value came
+   * from another cache.
+   */
   readonly atMs: number
   readonly value: T
 }
@@ -25,13 +31,19 @@ export class SharedLoads<T> {
   readonly #entries: BoundedMap<string, Entry<T>>
   readonly #source: string
 
-  /** `source` names the origin of the values in error messages. When the cache exceeds `sizeMax` values, the oldest is evicted. */
+  /**
+   * `source` names the origin of the values in error messages. When the cache exceeds `sizeMax`
+   * values, the oldest is evicted.
+   */
   constructor(source: string, sizeMax: number) {
     this.#source = source
     this.#entries = new BoundedMap(sizeMax)
   }
 
-  /** Returns a recent result of `load`. Failures are cached too, so that a failing source is not called more often than a healthy one. */
+  /**
+   * Returns a recent result of `load`. Failures are cached too, so that a failing source is not
+   * called more often than a healthy one.
+   */
   async get(key: string, maxAgeMs: number, load: () => Promise<Loaded<T>>): Promise<T> {
     let entry = this.#entries.get(key)
     if (entry === undefined || Math.abs(Date.now() - entry.atMs) >= maxAgeMs) {
@@ -44,9 +56,11 @@ export class SharedLoads<T> {
         entry.outcome = { error }
       }
     }
-    // Requests cannot share a promise, because the runtime ties each promise to the request that created it.
+    // Requests cannot share a promise, because the runtime ties each promise to the request that
+    // created it.
     for (let waitedMs = 0; entry.outcome === undefined; waitedMs += LOAD_CHECK_MS) {
-      if (waitedMs >= LOAD_MS_MAX) throw new Unavailable(`${this.#source} did not answer in time`, maxAgeMs)
+      if (waitedMs >= LOAD_MS_MAX)
+        throw new Unavailable(`${this.#source} did not answer in time`, maxAgeMs)
       await sleep(LOAD_CHECK_MS)
     }
     if ('error' in entry.outcome) throw entry.outcome.error

@@ -1,7 +1,9 @@
-// Validates a request against the schemas of its route, so that a handler only sees values that /openapi.json allows.
+// Validates a request against the schemas of its route, so that a handler only sees values that
+// /openapi.json allows.
 //
-// Handlers build the names of Durable Objects from parameters. An unvalidated parameter could address a different object from the one that
-// the caller's token was checked for, so these checks are part of access control.
+// Handlers build the names of Durable Objects from parameters. An unvalidated parameter could
+// address a different object from the one that the caller's token was checked for, so these checks
+// are part of access control.
 
 import { type ByteStream, readStream } from '../../protocol/core/base/read-stream.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
@@ -11,7 +13,10 @@ import type { EdgeContext, Route } from './feature.ts'
 import { refuse } from './refusal.ts'
 import { JSON_TYPE, OCTETS, type Schema } from './schema.ts'
 
-/** The JSON Schema keywords that request schemas may use. A test fails if a route uses any other keyword. */
+/**
+ * The JSON Schema keywords that request schemas may use. A test fails if a route uses any other
+ * keyword.
+ */
 interface Keywords {
   readonly type?: string
   readonly const?: unknown
@@ -27,7 +32,10 @@ interface Keywords {
   readonly properties?: Readonly<Record<string, Schema>>
   readonly required?: readonly string[]
   readonly additionalProperties?: Schema | false
-  /** Describes a valid value in error messages. If it is absent, the error quotes the pattern instead. */
+  /**
+   * Describes a valid value in error messages. If it is absent, the error quotes the pattern
+   * instead.
+   */
   readonly $comment?: string
 }
 
@@ -40,7 +48,8 @@ export function checkParameters(c: EdgeContext, route: Route): Response | undefi
   }
   for (const [name, schema] of Object.entries(query)) {
     const problem = problemOfParameter(schema, c.req.queries(name) ?? [], name)
-    if (problem !== undefined) return refuse(c, 400, name === 'network' ? 'bad-name' : 'malformed', problem)
+    if (problem !== undefined)
+      return refuse(c, 400, name === 'network' ? 'bad-name' : 'malformed', problem)
   }
   for (const [name, schema] of Object.entries(headers)) {
     const value = c.req.header(name)
@@ -50,23 +59,34 @@ export function checkParameters(c: EdgeContext, route: Route): Response | undefi
   return undefined
 }
 
-/** A request without a Content-Type counts as binary, because browsers can send such a request cross-origin without a preflight. */
+/**
+ * A request without a Content-Type counts as binary, because browsers can send such a request
+ * cross-origin without a preflight.
+ */
 export const mediaTypeOf = (c: EdgeContext) =>
   c.req.header('Content-Type')?.split(';')[0]?.trim().toLowerCase() ?? OCTETS
 
 /**
- * Reads the body of a route that declares one, and refuses the request if the body's type, size or JSON schema does not match. A valid body
- * is stored on the context as `bytes`, and also as `body` if there is a schema.
+ * Reads the body of a route that declares one, and refuses the request if the body's type, size or
+ * JSON schema does not match. A valid body is stored on the context as `bytes`, and also as `body`
+ * if there is a schema.
  */
 export async function checkBody(c: EdgeContext, route: Route): Promise<Response | undefined> {
   const { body, errors = {}, bytesMax = REQUEST_BYTES_MAX } = route
   if (body?.content === undefined) return undefined
   const types = Object.keys(body.content)
-  // Routes that do not declare status 415 accept any content type, so that browsers can call them without a preflight request.
+  // Routes that do not declare status 415 accept any content type, so that browsers can call them
+  // without a preflight request.
   if (415 in errors && !types.includes(mediaTypeOf(c)))
-    return refuse(c, 415, 'unsupported-media-type', `the Content-Type must be ${types.join(' or ')}`)
+    return refuse(
+      c,
+      415,
+      'unsupported-media-type',
+      `the Content-Type must be ${types.join(' or ')}`,
+    )
   const bytes = await readStream(bodyOf(c.req.raw), bytesMax)
-  if (bytes === undefined) return refuse(c, 413, 'too-large', `the body must have at most ${bytesMax} bytes`)
+  if (bytes === undefined)
+    return refuse(c, 413, 'too-large', `the body must have at most ${bytesMax} bytes`)
   c.set('bytes', bytes)
   const schema = body.content[JSON_TYPE]
   if (schema === undefined) return undefined
@@ -87,7 +107,10 @@ type WorkerdReader = ReadableStreamBYOBReader & {
   readAtLeast(bytes: number, into: Uint8Array): Promise<{ readonly value?: Uint8Array | undefined }>
 }
 
-/** Returns the request's body. A long one is read in large chunks, because workerd's default reader makes a costly read for every few KiB. */
+/**
+ * Returns the request's body. A long one is read in large chunks, because workerd's default reader
+ * makes a costly read for every few KiB.
+ */
 function bodyOf({ body, headers }: Request): ByteStream | null {
   const isLong = Number(headers.get('Content-Length')) > CHUNK_BYTES
   // A stream that an application's own Worker has created may not support this kind of reader.
@@ -102,19 +125,31 @@ function bodyOf({ body, headers }: Request): ByteStream | null {
   return { getReader: () => ({ read, cancel: () => reader.cancel() }) }
 }
 
-function problemOfParameter(schema: Schema, values: readonly string[], name: string): string | undefined {
+function problemOfParameter(
+  schema: Schema,
+  values: readonly string[],
+  name: string,
+): string | undefined {
   const [value] = values
   if (value === undefined) return undefined
   if (schema.type === 'array') return problemOf(schema, values, name)
   // Reject repeated parameters, because parsers disagree about which value to use.
   if (values.length > 1) return `${name} must be given only once`
-  return problemOf(schema, schema.type === 'integer' && /^\d+$/.test(value) ? Number(value) : value, name)
+  return problemOf(
+    schema,
+    schema.type === 'integer' && /^\d+$/.test(value) ? Number(value) : value,
+    name,
+  )
 }
 
-/** Describes the first part of `value` that does not match the schema, or returns undefined if it is valid. */
+/**
+ * Describes the first part of `value` that does not match the schema, or returns undefined if it is
+ * valid.
+ */
 function problemOf(schema: Schema, value: unknown, name: string): string | undefined {
   const keywords = schema as Keywords
-  const must = (isValid: boolean, expected: string) => (isValid ? undefined : `${name} must be ${expected}`)
+  const must = (isValid: boolean, expected: string) =>
+    isValid ? undefined : `${name} must be ${expected}`
   const words = 'const' in keywords ? [keywords.const] : keywords.enum
   if (words !== undefined) return must(words.includes(value), words.join(' or '))
   if (keywords.anyOf !== undefined) {
@@ -138,7 +173,10 @@ function problemOf(schema: Schema, value: unknown, name: string): string | undef
       if (typeof value !== 'string') return `${name} must be a string`
       if (value.length > maxLength) return `${name} must have at most ${maxLength} characters`
       if (pattern === undefined) return undefined
-      return must(new RegExp(pattern, 'u').test(value), $comment ?? `a string that matches ${pattern}`)
+      return must(
+        new RegExp(pattern, 'u').test(value),
+        $comment ?? `a string that matches ${pattern}`,
+      )
     }
     case 'array':
       return Array.isArray(value) ? problemOfList(keywords, value, name) : `${name} must be a list`
@@ -149,11 +187,17 @@ function problemOf(schema: Schema, value: unknown, name: string): string | undef
   }
 }
 
-function problemOfList(keywords: Keywords, values: readonly unknown[], name: string): string | undefined {
+function problemOfList(
+  keywords: Keywords,
+  values: readonly unknown[],
+  name: string,
+): string | undefined {
   const { items, minItems = 0, maxItems = Number.POSITIVE_INFINITY } = keywords
   if (values.length < minItems) return `${name} must have at least ${minItems} items`
   if (values.length > maxItems) return `${name} must have at most ${maxItems} items`
-  return values.map((each, index) => items && problemOf(items, each, `${name}[${index}]`)).find(Boolean)
+  return values
+    .map((each, index) => items && problemOf(items, each, `${name}[${index}]`))
+    .find(Boolean)
 }
 
 function problemOfObject(keywords: Keywords, value: object, name: string): string | undefined {
@@ -162,7 +206,8 @@ function problemOfObject(keywords: Keywords, value: object, name: string): strin
   if (missing !== undefined) return `${name} must have the field ${missing}`
   for (const [field, each] of Object.entries(value)) {
     const schema = Object.hasOwn(properties, field) ? properties[field] : additionalProperties
-    if (schema === false) return `${name} may only have the fields ${Object.keys(properties).join(', ')}`
+    if (schema === false)
+      return `${name} may only have the fields ${Object.keys(properties).join(', ')}`
     const problem = schema && problemOf(schema, each, `${name}.${field}`)
     if (problem !== undefined) return problem
   }

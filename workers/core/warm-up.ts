@@ -1,11 +1,13 @@
 // Rehearses a new visitor's join while the isolate starts.
 //
-// V8 compiles each function on its first call, which makes an isolate's first join several times as expensive as later ones. A request on
-// the Free plan has only 10 ms of CPU, whereas startup has a second. The rehearsal moves most of that work, and the self-test of the
-// platform's cryptography, into the startup (docs/decisions/0069-edge-cpu.md).
+// V8 compiles each function on its first call, which makes an isolate's first join several times as
+// expensive as later ones. A request on the Free plan has only 10 ms of CPU, whereas startup has a
+// second. The rehearsal moves most of that work, and the self-test of the platform's cryptography,
+// into the startup (docs/decisions/0069-edge-cpu.md).
 //
-// The rehearsal takes the path of a real request, but has its own settings and network, and stand-ins for the objects. It skips the
-// application's `authorize` hook, and its counts are erased afterwards. Workers forbid I/O, timers and random numbers in global scope.
+// The rehearsal takes the path of a real request, but has its own settings and network, and
+// stand-ins for the objects. It skips the application's `authorize` hook, and its counts are erased
+// afterwards. Workers forbid I/O, timers and random numbers in global scope.
 
 import { env as deployedEnv } from 'cloudflare:workers'
 import { Context } from 'hono'
@@ -31,7 +33,10 @@ interface Worker {
 
 /** The name of the room and of its network. */
 const NAME = 'warm-up'
-/** This address is reserved for documentation. Without an address, the join would skip the code of the rate limits. */
+/**
+ * This address is reserved for documentation. Without an address, the join would skip the code of
+ * the rate limits.
+ */
 const HEADERS = { Upgrade: 'websocket', 'CF-Connecting-IP': '2001:db8::1' }
 const SETTINGS = { PASS_SECRET: 'A'.repeat(43), NETWORKS: NAME, REPORT_EVERY_MS: '0' }
 const OBJECTS = { getByName: () => ({ fetch: async () => new Response(null, { status: 204 }) }) }
@@ -43,11 +48,14 @@ export const isRehearsal = (c: EdgeContext) => c.executionCtx === CONTEXT
 
 /** Starts the rehearsal, unless the isolate has already started. */
 export function warmUp(worker: Worker, features: readonly EdgeFeature[]): void {
-  // Inside a request, a rehearsal would use up that request's CPU time and erase real counts. There is no API that tells us whether we
-  // are in one, so we try an operation that Workers allow only there.
+  // Inside a request, a rehearsal would use up that request's CPU time and erase real counts. There
+  // is no API that tells us whether we are in one, so we try an operation that Workers allow only
+  // there.
   const isInRequest = unlessThrown(() => crypto.randomUUID()) !== undefined
   if (!isInRequest)
-    rehearseJoin(worker, features).then(cacheSettings).catch(logFailure('rehearsing a join at startup'))
+    rehearseJoin(worker, features)
+      .then(cacheSettings)
+      .catch(logFailure('rehearsing a join at startup'))
 }
 
 /** Rejects unless the join reaches the room. */
@@ -59,18 +67,31 @@ async function rehearseJoin(worker: Worker, features: readonly EdgeFeature[]): P
   } as unknown as Env
   const { hash, ring } = await passCheck(env)
   const ids = { peer: zeros(32), session: zeros(SESSION_BYTES) }
-  const join = { kind: 'join', version: WIRE_VERSION, ...ids, hello: zeros(0), metadata: zeros(0) } as const
+  const join = {
+    kind: 'join',
+    version: WIRE_VERSION,
+    ...ids,
+    hello: zeros(0),
+    metadata: zeros(0),
+  } as const
   const claims = { subject: join.peer, expiresAtMs: Date.now() + PASS_LIFETIME_MS }
   const offered = joinSubprotocols(join, await mintPass(hash, ring.current, NAME, claims))
   const headers = { ...HEADERS, 'Sec-WebSocket-Protocol': offered.join() }
   const request = new Request(`http://localhost/v1/rooms/${NAME}?network=${NAME}`, { headers })
   await rehearsePassRequest(new Context<Edge>(request, { env }), features)
   const { status } = await worker.fetch(request, env, CONTEXT).finally(resetCounters)
-  if (status !== 204) throw new Error(`the join did not reach its room, and ended with status ${status}`)
+  if (status !== 204)
+    throw new Error(`the join did not reach its room, and ended with status ${status}`)
 }
 
-/** A new visitor also sends a pass request, in base64url. This one gets as far as the last check, which is that of its signature. */
-async function rehearsePassRequest(c: EdgeContext, features: readonly EdgeFeature[]): Promise<void> {
+/**
+ * A new visitor also sends a pass request, in base64url. This one gets as far as the last check,
+ * which is that of its signature.
+ */
+async function rehearsePassRequest(
+  c: EdgeContext,
+  features: readonly EdgeFeature[],
+): Promise<void> {
   c.set('features', features)
   c.set('network', NAME)
   const passRequest = fromBase64url(toBase64url(zeros(PASS_REQUEST_BYTES))) as Uint8Array
@@ -79,7 +100,10 @@ async function rehearsePassRequest(c: EdgeContext, features: readonly EdgeFeatur
   await admitNewPeer(c)
 }
 
-/** Parses the deployment's real settings and derives its keys. If a setting is invalid, each request reports that. */
+/**
+ * Parses the deployment's real settings and derives its keys. If a setting is invalid, each request
+ * reports that.
+ */
 async function cacheSettings(): Promise<void> {
   const env = deployedEnv as Env
   if (settingsIfValid(env) === undefined) return

@@ -4,7 +4,11 @@ import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { shuffled } from '../../protocol/core/base/random.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { BOOTSTRAP_PEERS_AGE_MS, BOOTSTRAP_PEERS_MAX, DHT_CLOSEST_MAX } from '../../protocol/dht/limits.ts'
+import {
+  BOOTSTRAP_PEERS_AGE_MS,
+  BOOTSTRAP_PEERS_MAX,
+  DHT_CLOSEST_MAX,
+} from '../../protocol/dht/limits.ts'
 import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
 import { readRecord } from '../../protocol/dht/records/record.ts'
 import { SITE_SETTINGS } from '../../protocol/dht/region-query.ts'
@@ -16,10 +20,14 @@ import * as s from '../core/schema.ts'
 import { dhtRoutes } from './routes.ts'
 import { queryShards } from './shard-client.ts'
 
-// The feature also adds a sample of the network's peers to /v1/bootstrap, for clients that are looking for other peers and edges.
-// The sample contains only peers that have published an announcement, drawn from as many regions as possible.
+// The feature also adds a sample of the network's peers to /v1/bootstrap, for clients that are
+// looking for other peers and edges. The sample contains only peers that have published an
+// announcement, drawn from as many regions as possible.
 
-/** Maximum number of networks whose peer samples are cached. A sample holds up to twenty announcements. */
+/**
+ * Maximum number of networks whose peer samples are cached. A sample holds up to twenty
+ * announcements.
+ */
 const BOOTSTRAP_PEERS_NETWORKS = 256
 
 const Peer = s.object({ id: s.peerId, region: s.text(), record: s.base64url })
@@ -30,14 +38,20 @@ interface Known {
   readonly peers: readonly SampledPeer[]
 }
 
-/** Cached samples by network, so that the load on the shards does not grow with the number of clients. */
+/**
+ * Cached samples by network, so that the load on the shards does not grow with the number of
+ * clients.
+ */
 const known = new BoundedMap<string, Known>(BOOTSTRAP_PEERS_NETWORKS)
 
 const peerSample: NonNullable<EdgeFeature['bootstrap']> = {
   query: { peers: s.described('Set to 1 to include a sample of announced peers', s.only('1')) },
   fields: {
     peers: s.optional(
-      s.described('A sample of announced peers. Present only with `peers=1` on an open edge', s.list(Peer)),
+      s.described(
+        'A sample of announced peers. Present only with `peers=1` on an open edge',
+        s.list(Peer),
+      ),
     ),
   },
   answer: async (c) =>
@@ -63,7 +77,8 @@ function peersIn(answer: ShardAnswer | undefined): readonly SampledPeer[] {
   if (answer?.kind !== 'closest') return []
   return answer.records.flatMap(({ key, bytes, region }) => {
     const record = readRecord(bytes)
-    const announcement = record !== undefined && 'value' in record && tryDecodeAnnouncement(record.value)
+    const announcement =
+      record !== undefined && 'value' in record && tryDecodeAnnouncement(record.value)
     return announcement
       ? [{ id: peerIdText(key), region: region ?? announcement.region, record: toBase64url(bytes) }]
       : []

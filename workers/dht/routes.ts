@@ -1,5 +1,5 @@
-// The DHT's HTTP API, for storing and fetching records, finding the peers closest to a key, and listing a key's providers.
-// Reads need no pass. Writes are verified before they reach a shard.
+// The DHT's HTTP API, for storing and fetching records, finding the peers closest to a key, and
+// listing a key's providers. Reads need no pass. Writes are verified before they reach a shard.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -11,7 +11,10 @@ import {
   DHT_TTL_SECONDS_MAX,
   DHT_VALUE_BYTES_MAX,
 } from '../../protocol/dht/limits.ts'
-import { PROVIDED_LIST_BYTES_MAX, readProvidedList } from '../../protocol/dht/records/provider-list.ts'
+import {
+  PROVIDED_LIST_BYTES_MAX,
+  readProvidedList,
+} from '../../protocol/dht/records/provider-list.ts'
 import { encodeValue, RECORD_BYTES_MAX, readValue } from '../../protocol/dht/records/record.ts'
 import type { DhtAnswer, DhtRefusal, DhtRequest } from '../../protocol/dht/types.ts'
 import { hash } from '../core/admission-context.ts'
@@ -23,7 +26,10 @@ import { mediaTypeOf } from '../core/validation.ts'
 import { type NamedKey, namedKey } from './record-keys.ts'
 import { handleRequest } from './verified-requests.ts'
 
-/** The media type of signed records (names and announcements). Plain values are sent as octet streams. */
+/**
+ * The media type of signed records (names and announcements). Plain values are sent as octet
+ * streams.
+ */
 const RECORD_TYPE = 'application/vnd.waypost.record'
 
 const Stored = s.object({ expiresAt: s.ms, isNew: s.flag }, 'Stored')
@@ -79,7 +85,11 @@ export const dhtRoutes: Routes = {
       network,
       ttl: s.described(
         'How long to store a value, in seconds',
-        s.integer({ minimum: 1, maximum: DHT_TTL_SECONDS_MAX.value, default: DHT_TTL_SECONDS_MAX.value }),
+        s.integer({
+          minimum: 1,
+          maximum: DHT_TTL_SECONDS_MAX.value,
+          default: DHT_TTL_SECONDS_MAX.value,
+        }),
       ),
     },
     body: s.bytes(
@@ -168,7 +178,10 @@ const ERRORS: Readonly<Record<DhtRefusal, readonly [ErrorStatus, string]>> = {
   internal: [500, 'the shard failed; try again'],
 }
 
-/** Turns a refusal into an error response. Any other kind of answer is unexpected here, and is reported as an internal error. */
+/**
+ * Turns a refusal into an error response. Any other kind of answer is unexpected here, and is
+ * reported as an internal error.
+ */
 function refuseAnswer(c: EdgeContext, answer: DhtAnswer): Response {
   const { reason, retryAfterMs } =
     answer.kind === 'refused' ? answer : ({ reason: 'internal', retryAfterMs: 0 } as const)
@@ -176,11 +189,19 @@ function refuseAnswer(c: EdgeContext, answer: DhtAnswer): Response {
 }
 
 /** Wraps a handler, and passes it the key that a path parameter names. */
-function withKey(handler: (c: EdgeContext, named: NamedKey) => Promise<Response>, parameter = 'key') {
+function withKey(
+  handler: (c: EdgeContext, named: NamedKey) => Promise<Response>,
+  parameter = 'key',
+) {
   return async (c: EdgeContext) => {
     const named = namedKey(c.req.param(parameter) ?? '')
     if (named !== undefined) return handler(c, named)
-    return refuse(c, 400, 'bad-name', 'invalid key; use a CID, a PeerId, or a multihash of 32 bytes')
+    return refuse(
+      c,
+      400,
+      'bad-name',
+      'invalid key; use a CID, a PeerId, or a multihash of 32 bytes',
+    )
   }
 }
 
@@ -193,15 +214,22 @@ async function putRecord(c: EdgeContext, named: NamedKey): Promise<Response> {
 }
 
 /** Returns undefined if the value is too large. */
-function valueRecord(c: EdgeContext, { hashCode }: NamedKey, value: Uint8Array): Uint8Array | undefined {
+function valueRecord(
+  c: EdgeContext,
+  { hashCode }: NamedKey,
+  value: Uint8Array,
+): Uint8Array | undefined {
   const ttlSeconds = Number(c.req.query('ttl') ?? DHT_TTL_SECONDS_MAX.value)
-  return value.length > DHT_VALUE_BYTES_MAX ? undefined : encodeValue({ code: hashCode, ttlSeconds, value })
+  return value.length > DHT_VALUE_BYTES_MAX
+    ? undefined
+    : encodeValue({ code: hashCode, ttlSeconds, value })
 }
 
 async function getRecord(c: EdgeContext, { key }: NamedKey): Promise<Response> {
   const of = c.req.query('of') as 'signed' | 'value' | undefined
   const answer = await handleRequest(c, { kind: 'get', key, ...(of && { of }) })
-  if (answer.kind === 'nothing') return refuse(c, 404, 'no-such-record', 'nothing is stored under this key')
+  if (answer.kind === 'nothing')
+    return refuse(c, 404, 'no-such-record', 'nothing is stored under this key')
   if (answer.kind !== 'record') return refuseAnswer(c, answer)
   const value = readValue(answer.bytes)?.value
   const headers = {
@@ -211,7 +239,8 @@ async function getRecord(c: EdgeContext, { key }: NamedKey): Promise<Response> {
   }
   if (isOneOf(headers.ETag, c.req.header('If-None-Match'))) return c.body(null, 304, headers)
   const type = value === undefined ? RECORD_TYPE : s.OCTETS
-  // The bytes are copied, because the body would otherwise include the view's entire underlying buffer.
+  // The bytes are copied, because the body would otherwise include the view's entire underlying
+  // buffer.
   return c.body((value ?? answer.bytes).slice(), 200, { ...headers, 'Content-Type': type })
 }
 
@@ -236,7 +265,10 @@ async function closestPeers(c: EdgeContext, { key: target }: NamedKey): Promise<
   const limit = Number(c.req.query('limit') ?? DHT_CLOSEST_MAX)
   const answer = await handleRequest(c, { kind: 'closest', target, limit })
   if (answer.kind !== 'closest') return refuseAnswer(c, answer)
-  const peers = answer.records.map(({ key, bytes }) => ({ id: peerIdText(key), record: toBase64url(bytes) }))
+  const peers = answer.records.map(({ key, bytes }) => ({
+    id: peerIdText(key),
+    record: toBase64url(bytes),
+  }))
   return c.json({ peers } satisfies s.TypeOf<typeof ClosestPeers>)
 }
 
@@ -275,5 +307,8 @@ async function store(c: EdgeContext, query: DhtRequest): Promise<Response> {
     reportOffence(c, subject, answer.reason)
   if (answer.kind !== 'stored') return refuseAnswer(c, answer)
   const { expiresAtMs, isNew } = answer
-  return c.json({ expiresAt: expiresAtMs, isNew } satisfies s.TypeOf<typeof Stored>, isNew ? 201 : 200)
+  return c.json(
+    { expiresAt: expiresAtMs, isNew } satisfies s.TypeOf<typeof Stored>,
+    isNew ? 201 : 200,
+  )
 }

@@ -1,5 +1,5 @@
-// Sends requests to a network's shards, starting with the region nearest to the caller. Each isolate caches the shard tree,
-// and learns about new splits from redirects.
+// Sends requests to a network's shards, starting with the region nearest to the caller. Each
+// isolate caches the shard tree, and learns about new splits from redirects.
 
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
@@ -9,7 +9,11 @@ import { shardObjectName } from '../../protocol/dht/key-space.ts'
 import { DHT_CLOSEST_MAX } from '../../protocol/dht/limits.ts'
 import { nearestFirst, RegionQuery, sitesOf } from '../../protocol/dht/region-query.ts'
 import { type ShardCall, ShardQuery } from '../../protocol/dht/shard-query.ts'
-import { type ShardSite, type ShardTreeCache, ShardTreeCaches } from '../../protocol/dht/shard-tree.ts'
+import {
+  type ShardSite,
+  type ShardTreeCache,
+  ShardTreeCaches,
+} from '../../protocol/dht/shard-tree.ts'
 import type { ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'
 import { paidWrite, payerOf } from '../core/budget.ts'
 import type { EdgeContext, Env, Namespace } from '../core/feature.ts'
@@ -30,14 +34,18 @@ interface Bindings extends Env {
 
 const trees = new ShardTreeCaches()
 
-/** Maximum delay before a peer that announced itself through another isolate appears in the result of `closest`. */
+/**
+ * Maximum delay before a peer that announced itself through another isolate appears in the result
+ * of `closest`.
+ */
 const PEER_LISTS_SHARED_MS = 60_000
 /** Each shard's last response to `closest`, keyed by the shard's object name. */
 const peerLists = new SharedLoads<ShardAnswer | undefined>('a shard of the DHT', 64)
 
 /**
- * Resolves to one answer per request, in order. An unreachable shard produces a refusal rather than an exception. Writes are
- * charged to the edge's budget first, and the promise rejects if a quota is exhausted.
+ * Resolves to one answer per request, in order. An unreachable shard produces a refusal rather than
+ * an exception. Writes are charged to the edge's budget first, and the promise rejects if a quota
+ * is exhausted.
  */
 export function queryShards(
   c: EdgeContext,
@@ -46,11 +54,13 @@ export function queryShards(
   const sites = nearestFirst(sitesOf(c.env as Bindings), regionOf(c.req.raw))
   const cost = costOfRequests(requests, sites.length)
   const execute = () => querySites(c, sites, requests)
-  // The budget refunds a write that stored nothing, with two exceptions. A provider list goes to many shards, some of which may
-  // have stored it. And in a deployment with several regions, the other regions may lack a record that the nearest one already
-  // had.
+  // The budget refunds a write that stored nothing, with two exceptions. A provider list goes to
+  // many shards, some of which may have stored it. And in a deployment with several regions, the
+  // other regions may lack a record that the nearest one already had.
   const wrote = (answer: ShardAnswer, index: number) =>
-    sites.length > 1 || requests[index]?.kind === 'provide' || (answer.kind === 'stored' && answer.isNew)
+    sites.length > 1 ||
+    requests[index]?.kind === 'provide' ||
+    (answer.kind === 'stored' && answer.isNew)
   return cost.rows === 0 ? execute() : paidWrite(c, cost, execute, (answers) => answers.some(wrote))
 }
 
@@ -74,15 +84,21 @@ async function querySites(
 }
 
 /**
- * Replicates writes to another region in the background. A lost write is repaired the next time its owner refreshes the
- * record.
+ * Replicates writes to another region in the background. A lost write is repaired the next time its
+ * owner refreshes the record.
  */
 async function finish(c: EdgeContext, site: ShardSite, query: ShardQuery): Promise<void> {
   while (query.answers() === undefined) await round(c, site, query)
 }
 
-async function round(c: EdgeContext, site: ShardSite, query: ShardQuery | RegionQuery): Promise<void> {
-  const calls = query.calls().map(async (call) => ({ call, answers: await callShard(c, site, call) }))
+async function round(
+  c: EdgeContext,
+  site: ShardSite,
+  query: ShardQuery | RegionQuery,
+): Promise<void> {
+  const calls = query
+    .calls()
+    .map(async (call) => ({ call, answers: await callShard(c, site, call) }))
   for (const { call, answers } of await Promise.all(calls)) query.answered(call, answers)
 }
 
@@ -109,8 +125,9 @@ async function callShard(
 }
 
 /**
- * In a small network, `closest` has to query every shard to find enough peers, so one anonymous request would cost 16 object requests.
- * However, a shard with fewer peers than the limit returns all of them for any target, so the isolate can reuse that answer.
+ * In a small network, `closest` has to query every shard to find enough peers, so one anonymous
+ * request would cost 16 object requests. However, a shard with fewer peers than the limit returns
+ * all of them for any target, so the isolate can reuse that answer.
  */
 async function queryClosest(
   name: string,

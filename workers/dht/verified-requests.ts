@@ -1,5 +1,6 @@
-// Handles DHT requests on behalf of the routes. Writes are verified and then sent to the shards. Reads try the isolate's memory, then the
-// data centre's cache, and finally the shards. Each step is about a hundred times slower than the previous step.
+// Handles DHT requests on behalf of the routes. Writes are verified and then sent to the shards.
+// Reads try the isolate's memory, then the data centre's cache, and finally the shards. Each step
+// is about a hundred times slower than the previous step.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
@@ -15,38 +16,51 @@ import { hashAddress } from '../core/middleware/client-address.ts'
 import { regionOf } from '../core/region.ts'
 import { queryShards } from './shard-client.ts'
 
-/** Size of each isolate's cache of recently read records. This is a sixteenth of the isolate's memory. */
+/**
+ * Size of each isolate's cache of recently read records. This is a sixteenth of the isolate's
+ * memory.
+ */
 const DHT_HOT_BYTES_MAX = 8 * MIB
 /** How long names and announcements stay in the isolate's cache. */
 const DHT_FRESH_MS = 5_000
 /**
- * After an error, the data centre's cache is bypassed for this long. Some deployments have no cache, and trying it on every
- * request would waste time.
+ * After an error, the data centre's cache is bypassed for this long. Some deployments have no
+ * cache, and trying it on every request would waste time.
  */
 const DHT_CACHE_ABSENT_MS = 60_000
 
 // ---- the data centre's cache
 //
-// Values are immutable, so they can be kept in Cloudflare's Cache API, which is closer than any shard. Signed records are
-// never put there, because they can be replaced.
+// Values are immutable, so they can be kept in Cloudflare's Cache API, which is closer than any
+// shard. Signed records are never put there, because they can be replaced.
 
 const EXPIRES_AT = 'X-Expires-At'
-/** If a self-hosted workerd has no cache, the Cache API throws. After such an error, the cache is bypassed until this time. */
+/**
+ * If a self-hosted workerd has no cache, the Cache API throws. After such an error, the cache is
+ * bypassed until this time.
+ */
 let absentUntilMs = 0
 
-/** Returns a value's cache URL. The host name is reserved, so it cannot collide with real responses. */
+/**
+ * Returns a value's cache URL. The host name is reserved, so it cannot collide with real responses.
+ */
 export function cacheUrlOf(network: string, key: Key): string {
   return `https://dht.waypost.invalid/${network}/${toBase64url(key)}`
 }
 
-async function cachedValue(network: string, key: Key, nowMs: number): Promise<CacheableRecord | undefined> {
+async function cachedValue(
+  network: string,
+  key: Key,
+  nowMs: number,
+): Promise<CacheableRecord | undefined> {
   if (nowMs < absentUntilMs) return undefined
   try {
     const response = await caches.default.match(cacheUrlOf(network, key))
     if (response === undefined) return undefined
     const expiresAtMs = Number(response.headers.get(EXPIRES_AT))
     const bytes = new Uint8Array(await response.arrayBuffer())
-    const isGood = expiresAtMs > nowMs && bytes[0] === VALUE_TAG && bytes.length <= VALUE_RECORD_BYTES_MAX
+    const isGood =
+      expiresAtMs > nowMs && bytes[0] === VALUE_TAG && bytes.length <= VALUE_RECORD_BYTES_MAX
     return isGood ? { kind: 'record', expiresAtMs, bytes } : undefined
   } catch {
     absentUntilMs = nowMs + DHT_CACHE_ABSENT_MS
@@ -55,8 +69,8 @@ async function cachedValue(network: string, key: Key, nowMs: number): Promise<Ca
 }
 
 /**
- * Stores a value in the cache. Returns undefined without doing anything for signed records and for values that are about to
- * expire.
+ * Stores a value in the cache. Returns undefined without doing anything for signed records and for
+ * values that are about to expire.
  */
 export function cacheValue(
   network: string,
@@ -97,12 +111,13 @@ export async function handleRequest(
 }
 
 /**
- * Attaches the writer's hashed address and region, as observed by the edge. The address is used for the quota, and the region overrides the
- * region that the writer claims.
+ * Attaches the writer's hashed address and region, as observed by the edge. The address is used for
+ * the quota, and the region overrides the region that the writer claims.
  */
 export async function withSource(c: EdgeContext, request: ShardRequest): Promise<ShardRequest> {
   const region = regionOf(c.req.raw)
-  if (request.kind === 'provide' && region !== '') return { ...request, head: { ...request.head, region } }
+  if (request.kind === 'provide' && region !== '')
+    return { ...request, head: { ...request.head, region } }
   if (request.kind !== 'put') return request
   const { kind } = request.record
   if (kind !== 'announcement' && kind !== 'ipns') return request
@@ -110,18 +125,23 @@ export async function withSource(c: EdgeContext, request: ShardRequest): Promise
   return { ...request, source: hash && encodeSource(hash, region) }
 }
 
-async function get(c: EdgeContext, query: DhtRequest & { readonly kind: 'get' }): Promise<DhtAnswer> {
+async function get(
+  c: EdgeContext,
+  query: DhtRequest & { readonly kind: 'get' },
+): Promise<DhtAnswer> {
   const network = c.get('network')
   const [name, nowMs] = [cacheKeyOf(network, query), Date.now()]
   const known = hot.get(name, nowMs)
   if (known !== undefined) return known
-  // Only a request that explicitly asks for a value can use the data centre's cache. For any other request a signed record would
-  // take precedence, and signed records are never stored in that cache.
+  // Only a request that explicitly asks for a value can use the data centre's cache. For any other
+  // request a signed record would take precedence, and signed records are never stored in that
+  // cache.
   const cached = query.of === 'value' ? await cachedValue(network, query.key, nowMs) : undefined
   const answer = cached ?? (await queryShard(c, query))
   if (answer.kind !== 'record') return answer
   hot.keep(name, answer, Date.now())
-  const caching = cached === undefined ? cacheValue(network, query.key, answer, Date.now()) : undefined
+  const caching =
+    cached === undefined ? cacheValue(network, query.key, answer, Date.now()) : undefined
   if (caching !== undefined) c.executionCtx.waitUntil(caching)
   return answer
 }

@@ -1,5 +1,6 @@
-// Routes for shared documents: opening the socket to a document's log, checking which documents have changed, and telling a user about a
-// document that they have been added to (protocol/documents/shares.ts).
+// Routes for shared documents: opening the socket to a document's log, checking which documents
+// have changed, and telling a user about a document that they have been added to
+// (protocol/documents/shares.ts).
 
 import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
@@ -33,7 +34,12 @@ import { socketRequest, socketRoute } from '../core/routes/socket.ts'
 import * as s from '../core/schema.ts'
 
 interface LogStub extends RoomStub {
-  hasChanges(read: Uint8Array, peer: Uint8Array, isOpenEdge: boolean, payer: Payer): Promise<boolean>
+  hasChanges(
+    read: Uint8Array,
+    peer: Uint8Array,
+    isOpenEdge: boolean,
+    payer: Payer,
+  ): Promise<boolean>
   mayShare(admin: Uint8Array, member: Uint8Array): Promise<boolean>
   putShare(share: Share, payer: Payer): Promise<boolean>
   deleteShares(document: string, sender: string | true): Promise<void>
@@ -47,7 +53,11 @@ const path = {
   id: s.described("The document's id", s.base64urlOf(SIZES.hash)),
 }
 const query = { network: s.networkName }
-const share = { path: { ...path, peer: s.peerId }, query, responses: { 200: s.json('Done', s.object({})) } }
+const share = {
+  path: { ...path, peer: s.peerId },
+  query,
+  responses: { 200: s.json('Done', s.object({})) },
+}
 const syncBuckets = new BucketTable(PAYERS)
 
 export const documents: EdgeFeature = {
@@ -58,7 +68,8 @@ export const documents: EdgeFeature = {
     ...socketRoute('/v1/documents/:id', {
       summary: 'Open the socket of a shared document',
       access: { right: 'join', scope: scopeOf },
-      description: 'The pass and the first frame are subprotocols: see protocol/documents/README.md.',
+      description:
+        'The pass and the first frame are subprotocols: see protocol/documents/README.md.',
       path,
       query,
       handler: openLog,
@@ -69,7 +80,9 @@ export const documents: EdgeFeature = {
       priority: 'low',
       access: { right: 'join' },
       query,
-      body: s.bytes(`For up to ${SYNC_DOCUMENTS_MAX} documents: the id, and the payload of a \`read\` frame`),
+      body: s.bytes(
+        `For up to ${SYNC_DOCUMENTS_MAX} documents: the id, and the payload of a \`read\` frame`,
+      ),
       bytesMax: SYNC_DOCUMENTS_MAX * SYNC_ITEM_BYTES,
       responses: {
         200: s.json('For each document: true if the caller should open its socket', s.list(s.flag)),
@@ -104,17 +117,24 @@ async function catalogueIdOf(peer: Uint8Array): Promise<string> {
 
 /** Every user may open their own catalogue, so it needs no scope. */
 async function scopeOf(c: EdgeContext, peer: Uint8Array): Promise<string | undefined> {
-  return c.req.param('id') === (await catalogueIdOf(peer)) ? undefined : DOCUMENT_SCOPE + c.req.param('id')
+  return c.req.param('id') === (await catalogueIdOf(peer))
+    ? undefined
+    : DOCUMENT_SCOPE + c.req.param('id')
 }
 
 /**
- * A document that the caller may not open is reported as changed, which reveals nothing about it. The client then tries to open its socket,
- * with a token that it has requested for that document.
+ * A document that the caller may not open is reported as changed, which reveals nothing about it.
+ * The client then tries to open its socket, with a token that it has requested for that document.
  */
 async function findChanged(c: EdgeContext): Promise<Response> {
   const body = c.get('bytes')
   if (body.length % SYNC_ITEM_BYTES !== 0)
-    return refuse(c, 400, 'malformed', `the body must have ${SYNC_ITEM_BYTES} bytes for each document`)
+    return refuse(
+      c,
+      400,
+      'malformed',
+      `the body must have ${SYNC_ITEM_BYTES} bytes for each document`,
+    )
   const payer = await payerOf(c)
   const lease = c.get('lease')
   const { token } = splitCredentials(c.req.header('Authorization') ?? '')
@@ -124,7 +144,12 @@ async function findChanged(c: EdgeContext): Promise<Response> {
     const document = toBase64url(item.subarray(0, SIZES.hash))
     const need = { network: c.get('network'), document, right: 'join' } as const
     if (lease && typeof (await allowedAccess(c, lease.peer, token, need)) === 'string') return true
-    return logOf(c, document).hasChanges(item.slice(SIZES.hash), c.get('pass').subject, !lease, payer)
+    return logOf(c, document).hasChanges(
+      item.slice(SIZES.hash),
+      c.get('pass').subject,
+      !lease,
+      payer,
+    )
   })
   return c.json(await Promise.all(results))
 }
@@ -143,17 +168,36 @@ async function openLog(c: EdgeContext): Promise<Response> {
 }
 
 async function putShare(c: EdgeContext): Promise<Response> {
-  const [sender, sealed, peer] = [c.get('userId'), c.get('bytes'), parsePeerId(c.req.param('peer') ?? '')]
+  const [sender, sealed, peer] = [
+    c.get('userId'),
+    c.get('bytes'),
+    parsePeerId(c.req.param('peer') ?? ''),
+  ]
   if (sealed.length === 0) return refuse(c, 400, 'malformed', 'the body is empty')
   if (sender === undefined || (c.get('lease')?.denied ?? 0) & DENIED.send)
-    return refuse(c, 403, 'not-allowed', 'sharing needs a token with a user id and the right to send')
+    return refuse(
+      c,
+      403,
+      'not-allowed',
+      'sharing needs a token with a user id and the right to send',
+    )
   if (!(await logOf(c).mayShare(c.get('pass').subject, peer)))
-    return refuse(c, 403, 'not-allowed', 'only an admin can share a document, and only with a member')
+    return refuse(
+      c,
+      403,
+      'not-allowed',
+      'only an admin can share a document, and only with a member',
+    )
   const inbox = logOf(c, await catalogueIdOf(peer))
   const document = c.req.param('id') ?? ''
   if (await inbox.putShare({ document, sender, sealed, atMs: Date.now() }, await payerOf(c)))
     return c.json({})
-  return refuse(c, 409, 'mailbox-full', 'this user has too many shared documents that they have not opened')
+  return refuse(
+    c,
+    409,
+    'mailbox-full',
+    'this user has too many shared documents that they have not opened',
+  )
 }
 
 async function deleteShare(c: EdgeContext): Promise<Response> {

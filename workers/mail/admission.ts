@@ -1,5 +1,6 @@
-// Finds the mailbox that a request addresses, and declares who may use it. An owner's pass must have the
-// mailbox id as its subject. Senders need no pass, because each envelope carries its own proof.
+// Finds the mailbox that a request addresses, and declares who may use it. An owner's pass must
+// have the mailbox id as its subject. Senders need no pass, because each envelope carries its own
+// proof.
 
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
@@ -26,7 +27,12 @@ import * as s from '../core/schema.ts'
 /** The methods of the mailbox object that the Worker calls. */
 export interface MailboxStub extends LeaseStub {
   fetch(request: Request): Promise<Response>
-  put(audience: Uint8Array, batch: Uint8Array, address: string | undefined, payer: Payer): Promise<PutResult>
+  put(
+    audience: Uint8Array,
+    batch: Uint8Array,
+    address: string | undefined,
+    payer: Payer,
+  ): Promise<PutResult>
   /** Returns undefined if the cursor is invalid. */
   page(cursor: Uint8Array | undefined, limit: number, payer: Payer): Promise<Page | undefined>
   /** Returns how many envelopes were deleted, or undefined if storage failed. */
@@ -39,7 +45,11 @@ export interface MailboxStub extends LeaseStub {
   draw(request: PrekeyDraw): Promise<PrekeyDrawResult | undefined>
   setAccess(rules: AccessRules, payer: Payer): Promise<void>
   devices(): Promise<readonly ListedDevice[]>
-  listing(): Promise<{ all: readonly ListedDevice[]; removedAtMs: number | undefined; unreadable: string[] }>
+  listing(): Promise<{
+    all: readonly ListedDevice[]
+    removedAtMs: number | undefined
+    unreadable: string[]
+  }>
   noteUnreadable(ids: readonly string[], payer: Payer): Promise<void>
   addDevice(
     id: string,
@@ -62,7 +72,10 @@ export const mailboxQuery = {
   ),
 }
 
-export const OWNER: PeerAccess = { right: 'mail', owner: (c) => parsePeerId(c.req.param('id') ?? '') }
+export const OWNER: PeerAccess = {
+  right: 'mail',
+  owner: (c) => parsePeerId(c.req.param('id') ?? ''),
+}
 export const SENDER: PeerAccess = { right: 'mail', anonymous: true }
 
 export interface Bindings extends Env {
@@ -73,10 +86,17 @@ export interface Bindings extends Env {
 export function mailboxOf(c: EdgeContext, slot = 0) {
   const network = c.get('network')
   const id = parsePeerId(c.req.param('id') ?? '')
-  return { network, id, stub: (c.env as Bindings).MAILBOXES.getByName(mailboxObjectName(network, id, slot)) }
+  return {
+    network,
+    id,
+    stub: (c.env as Bindings).MAILBOXES.getByName(mailboxObjectName(network, id, slot)),
+  }
 }
 
-/** Returns the mailbox object of the device that the request names, or undefined if the owner has no such device. */
+/**
+ * Returns the mailbox object of the device that the request names, or undefined if the owner has no
+ * such device.
+ */
 export async function deviceMailbox(c: EdgeContext): Promise<MailboxStub | undefined> {
   const { stub } = mailboxOf(c)
   const device = c.req.query('device')
@@ -86,24 +106,34 @@ export async function deviceMailbox(c: EdgeContext): Promise<MailboxStub | undef
 }
 
 /**
- * Makes a route of a mailbox's owner refuse a user who does not have the key of that mailbox's device. All of a user's devices have the
- * identity's key, so without this check a stolen device could read another's envelopes or replace its prekeys.
+ * Makes a route of a mailbox's owner refuse a user who does not have the key of that mailbox's
+ * device. All of a user's devices have the identity's key, so without this check a stolen device
+ * could read another's envelopes or replace its prekeys.
  */
 export function withDeviceCheck(route: Route): Route {
   const handler: Route['handler'] = async (c) => {
     if (c.get('userId') === undefined) return route.handler(c)
     const named = c.req.query('device')
     const [first] = named === undefined ? await mailboxOf(c).stub.devices() : []
-    // The first mailbox may hold mail for the user's next device, which its former device could decrypt.
-    if (first?.isRemoved) return refuse(c, 403, 'not-allowed', "this mailbox's device has been removed")
+    // The first mailbox may hold mail for the user's next device, which its former device could
+    // decrypt.
+    if (first?.isRemoved)
+      return refuse(c, 403, 'not-allowed', "this mailbox's device has been removed")
     const device = named ?? first?.id
     const key = fromBase64url(c.req.query('deviceKey') ?? '') ?? new Uint8Array()
     const isOwn = device === undefined || device === peerIdText(await hash.sha256(key))
-    return isOwn ? route.handler(c) : refuse(c, 403, 'not-allowed', "this needs the device's `deviceKey`")
+    return isOwn
+      ? route.handler(c)
+      : refuse(c, 403, 'not-allowed', "this needs the device's `deviceKey`")
   }
   return route.access === OWNER ? { ...route, handler } : route
 }
 
 export function refuseUnknownDevice(c: EdgeContext): Response {
-  return refuse(c, 404, 'no-such-mailbox', 'the owner has no such device; see GET /v1/mailboxes/:id/devices')
+  return refuse(
+    c,
+    404,
+    'no-such-mailbox',
+    'the owner has no such device; see GET /v1/mailboxes/:id/devices',
+  )
 }

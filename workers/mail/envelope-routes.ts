@@ -1,5 +1,5 @@
-// HTTP routes for a mailbox's envelopes. Anyone can send an envelope, but only the owner can read and delete
-// them.
+// HTTP routes for a mailbox's envelopes. Anyone can send an envelope, but only the owner can read
+// and delete them.
 
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { MailRefusal } from '../../protocol/mail/frames.ts'
@@ -14,7 +14,14 @@ import type { EdgeContext, Routes } from '../core/feature.ts'
 import { addressTag } from '../core/middleware/client-address.ts'
 import { type ErrorStatus, refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
-import { deviceMailbox, mailboxOf, mailboxQuery, OWNER, refuseUnknownDevice, SENDER } from './admission.ts'
+import {
+  deviceMailbox,
+  mailboxOf,
+  mailboxQuery,
+  OWNER,
+  refuseUnknownDevice,
+  SENDER,
+} from './admission.ts'
 
 const StoredEnvelope = s.object(
   {
@@ -46,7 +53,8 @@ const path = { id: s.peerId }
 export const envelopeRoutes: Routes = {
   'POST /v1/mailboxes/:id/messages': {
     summary: 'Put envelopes into a mailbox',
-    description: 'Send the envelopes that the response does not list again. An error refers to the first.',
+    description:
+      'Send the envelopes that the response does not list again. An error refers to the first.',
     access: SENDER,
     path,
     query: mailboxQuery,
@@ -97,9 +105,15 @@ export const envelopeRoutes: Routes = {
         }),
       ),
     },
-    query: { ...mailboxQuery, unreadable: s.described('Tell senders that decryption failed', s.only('1')) },
+    query: {
+      ...mailboxQuery,
+      unreadable: s.described('Tell senders that decryption failed', s.only('1')),
+    },
     responses: {
-      200: s.json('The number of envelopes deleted', s.object({ deleted: s.count }, 'DeletedEnvelopes')),
+      200: s.json(
+        'The number of envelopes deleted',
+        s.object({ deleted: s.count }, 'DeletedEnvelopes'),
+      ),
     },
     errors: { 404: ['no-such-mailbox'] },
     handler: deleteEnvelopes,
@@ -143,11 +157,13 @@ async function putEnvelopes(c: EdgeContext): Promise<Response> {
     const { reason, retryAfterMs } = result
     return refuse(c, PUT_ERRORS[reason][0], reason, PUT_ERRORS[reason][1], { retryAfterMs })
   }
-  const stored: s.TypeOf<typeof StoredEnvelope>[] = result.stored.map(({ id, known, expiresAtMs }) => ({
-    id: toBase64url(id),
-    known,
-    expiresAt: expiresAtMs,
-  }))
+  const stored: s.TypeOf<typeof StoredEnvelope>[] = result.stored.map(
+    ({ id, known, expiresAtMs }) => ({
+      id: toBase64url(id),
+      known,
+      expiresAt: expiresAtMs,
+    }),
+  )
   return c.json({ stored }, stored.every(({ known }) => known) ? 200 : 201)
 }
 
@@ -156,7 +172,11 @@ async function readEnvelopes(c: EdgeContext): Promise<Response> {
   const limit = Number(c.req.query('limit') ?? MAILBOX_PAGE_ENVELOPES_MAX)
   const stub = await deviceMailbox(c)
   if (stub === undefined) return refuseUnknownDevice(c)
-  const page = await stub.page(cursor === undefined ? undefined : bytesOf(cursor), limit, await payerOf(c))
+  const page = await stub.page(
+    cursor === undefined ? undefined : bytesOf(cursor),
+    limit,
+    await payerOf(c),
+  )
   if (page === undefined)
     return refuse(
       c,
@@ -171,7 +191,11 @@ async function readEnvelopes(c: EdgeContext): Promise<Response> {
     hour,
     envelope: toBase64url(envelope),
   }))
-  const body: s.TypeOf<typeof EnvelopePage> = { messages, cursor: toBase64url(page.cursor), more: page.more }
+  const body: s.TypeOf<typeof EnvelopePage> = {
+    messages,
+    cursor: toBase64url(page.cursor),
+    more: page.more,
+  }
   return c.json(body)
 }
 
@@ -195,7 +219,10 @@ async function deleteEnvelopes(c: EdgeContext): Promise<Response> {
   return c.json({ deleted })
 }
 
-/** Decodes a cursor or an id. Invalid base64url yields an empty array, which is not a valid cursor or id. */
+/**
+ * Decodes a cursor or an id. Invalid base64url yields an empty array, which is not a valid cursor
+ * or id.
+ */
 function bytesOf(text: string): Uint8Array {
   return fromBase64url(text) ?? new Uint8Array()
 }

@@ -1,4 +1,5 @@
-// The routes for a mailbox's socket, for the prekeys that its owner publishes, and for the rules that say who may send to it.
+// The routes for a mailbox's socket, for the prekeys that its owner publishes, and for the rules
+// that say who may send to it.
 
 import { leaseLifetimeMs } from '../../protocol/core/access/lease.ts'
 import { makeChallenge } from '../../protocol/core/admission/challenge.ts'
@@ -34,10 +35,20 @@ import { extraBits } from '../core/middleware/rate-limit.ts'
 import { type HttpRefusal, refuse, refuseUpgrade } from '../core/refusal.ts'
 import { socketRequest, socketRoute } from '../core/routes/socket.ts'
 import * as s from '../core/schema.ts'
-import { deviceMailbox, mailboxOf, mailboxQuery, OWNER, refuseUnknownDevice, SENDER } from './admission.ts'
+import {
+  deviceMailbox,
+  mailboxOf,
+  mailboxQuery,
+  OWNER,
+  refuseUnknownDevice,
+  SENDER,
+} from './admission.ts'
 import { registerDevice } from './devices.ts'
 
-/** Reads a sender's request for a one-time prekey. An invalid proof of work is treated as if there were none. */
+/**
+ * Reads a sender's request for a one-time prekey. An invalid proof of work is treated as if there
+ * were none.
+ */
 async function prekeyDrawOf(c: EdgeContext, keys: ProofContext): Promise<PrekeyDraw> {
   const source = await senderSource(keys.hash, keys.mailbox, await addressTag(c.req.raw, c.env))
   const [challenge, proofOfWork] = (c.req.query('proofOfWork') ?? '')
@@ -71,9 +82,17 @@ const DeviceList = s.object(
     isMailOnly: s.optional(
       s.described('A removed device may still be in rooms, so do not use links', s.flag),
     ),
-    removal: s.optional(s.described('Whether a device has ever been removed', s.oneOf(['recent', 'past']))),
-    unreadable: s.described('The latest envelopes that a device could not decrypt', s.list(s.base64url)),
-    first: s.described('The device that is used when a request does not name one', s.nullable(s.peerId)),
+    removal: s.optional(
+      s.described('Whether a device has ever been removed', s.oneOf(['recent', 'past'])),
+    ),
+    unreadable: s.described(
+      'The latest envelopes that a device could not decrypt',
+      s.list(s.base64url),
+    ),
+    first: s.described(
+      'The device that is used when a request does not name one',
+      s.nullable(s.peerId),
+    ),
   },
   'DeviceList',
 )
@@ -139,12 +158,16 @@ export const mailboxRoutes: Routes = {
   'GET /v1/mailboxes/:id/prekeys': {
     summary: 'Get prekeys for a first message, and a challenge for its proof of work',
     access: SENDER,
-    // Sending a message starts with this request, so the request gets a higher priority than other reads.
+    // Sending a message starts with this request, so the request gets a higher priority than other
+    // reads.
     priority: 'normal',
     path,
     query: {
       ...query,
-      challenge: s.described('Return only a new challenge, without using up a prekey', s.only('only')),
+      challenge: s.described(
+        'Return only a new challenge, without using up a prekey',
+        s.only('only'),
+      ),
       proofOfWork: s.described(
         '`<challenge>.<proofOfWork>` in base64url, for an empty envelope',
         s.text({ pattern: '^[A-Za-z0-9_-]{43}[.][A-Za-z0-9_-]{86}$' }),
@@ -194,8 +217,10 @@ async function listDevices(c: EdgeContext): Promise<Response> {
     first: all[0]?.id ?? null,
     unreadable,
   }
-  const sinceMs = Date.now() - leaseLifetimeMs(Infinity, c.get('settings').ACCESS_LEASE_MS) - MINUTE_MS
-  const isMailOnly = c.get('access') && all.some(({ isRemoved, seenAtMs }) => isRemoved && seenAtMs > sinceMs)
+  const sinceMs =
+    Date.now() - leaseLifetimeMs(Infinity, c.get('settings').ACCESS_LEASE_MS) - MINUTE_MS
+  const isMailOnly =
+    c.get('access') && all.some(({ isRemoved, seenAtMs }) => isRemoved && seenAtMs > sinceMs)
   const isRecent = c.get('access') && (removedAtMs ?? 0) > sinceMs
   const removal = removedAtMs === undefined ? undefined : isRecent ? 'recent' : 'past'
   return c.json({ ...body, isMailOnly: isMailOnly || isRecent || undefined, removal })
@@ -208,13 +233,22 @@ const PUBLICATION_ERRORS: Readonly<Record<PrekeyDrop, HttpRefusal>> = {
   expired: [410, 'expired', 'the publication has expired, or is valid for too long'],
   signature: [403, 'wrong-signature', 'the publication is not signed by the owner of the mailbox'],
   root: [403, 'wrong-signature', 'the one-time prekeys do not match the signed root'],
-  path: [403, 'wrong-signature', 'the Merkle path of a one-time prekey does not lead to the signed root'],
+  path: [
+    403,
+    'wrong-signature',
+    'the Merkle path of a one-time prekey does not lead to the signed root',
+  ],
   'not-a-key': [400, 'malformed', 'a prekey is not a valid key'],
 }
 
 async function publishPrekeys(c: EdgeContext): Promise<Response> {
   const body = c.get('bytes')
-  const wrong = await verifyPublication(await admissionContext(c.env), body, mailboxOf(c).id, Date.now())
+  const wrong = await verifyPublication(
+    await admissionContext(c.env),
+    body,
+    mailboxOf(c).id,
+    Date.now(),
+  )
   if (wrong !== undefined) return refuse(c, ...PUBLICATION_ERRORS[wrong])
   const stub = await deviceMailbox(c)
   if (stub === undefined) return refuseUnknownDevice(c)
@@ -233,7 +267,12 @@ async function drawPrekeys(c: EdgeContext): Promise<Response> {
     ? (await stub.opened()) && {}
     : await paidWrite(c, PREKEY_DRAW_COST, draw, (result) => result?.oneTime !== undefined)
   if (!drawn)
-    return refuse(c, 404, 'no-such-mailbox', 'this mailbox does not exist; its owner must open it first')
+    return refuse(
+      c,
+      404,
+      'no-such-mailbox',
+      'this mailbox does not exist; its owner must open it first',
+    )
   const { head, oneTime, proofOfWorkNeeded = false }: PrekeyDrawResult = drawn
 
   const nowMs = Date.now()
@@ -254,6 +293,9 @@ async function setAccess(c: EdgeContext): Promise<Response> {
   const { keys, strangers } = c.get('body') as s.TypeOf<typeof AccessRulesBody>
   const stub = await registerDevice(c)
   if (stub instanceof Response) return stub
-  await stub.setAccess({ keys: keys.flatMap((key) => fromBase64url(key) ?? []), strangers }, await payerOf(c))
+  await stub.setAccess(
+    { keys: keys.flatMap((key) => fromBase64url(key) ?? []), strangers },
+    await payerOf(c),
+  )
   return c.body(null, 204)
 }

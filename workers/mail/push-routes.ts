@@ -1,4 +1,5 @@
-// The Web Push routes, which serve the edge's public key and store the push subscription of a mailbox's owner.
+// The Web Push routes, which serve the edge's public key and store the push subscription of a
+// mailbox's owner.
 
 import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { ownerCost } from '../../protocol/mail/cost.ts'
@@ -18,7 +19,9 @@ export const pushRoutes: Routes = {
   'GET /v1/push': {
     summary: 'Get the public key with which this edge signs pushes',
     access: 'public',
-    responses: { 200: s.json("A browser's `applicationServerKey`", s.object({ key: s.base64url })) },
+    responses: {
+      200: s.json("A browser's `applicationServerKey`", s.object({ key: s.base64url })),
+    },
     errors: { 501: ['push-off'] },
     handler: publicKey,
   },
@@ -30,7 +33,9 @@ export const pushRoutes: Routes = {
       s.object({ endpoint: s.text({ maxLength: ENDPOINT_LENGTH_MAX }) }),
     ),
     bytesMax: 2 * ENDPOINT_LENGTH_MAX,
-    responses: { 204: { description: 'The subscription has replaced any earlier one for this device' } },
+    responses: {
+      204: { description: 'The subscription has replaced any earlier one for this device' },
+    },
     errors: { 404: ['no-such-mailbox'], 501: ['push-off'] },
     handler: subscribe,
   },
@@ -43,9 +48,15 @@ export const pushRoutes: Routes = {
   },
 }
 
-const settingsOf = (c: EdgeContext) => readSettings(PUSH_SETTINGS, c.env as RawValuesOf<typeof PUSH_SETTINGS>)
+const settingsOf = (c: EdgeContext) =>
+  readSettings(PUSH_SETTINGS, c.env as RawValuesOf<typeof PUSH_SETTINGS>)
 const refuseOff = (c: EdgeContext) =>
-  refuse(c, 501, 'push-off', 'push is disabled on this edge; set the secret PUSH_SECRET to enable it')
+  refuse(
+    c,
+    501,
+    'push-off',
+    'push is disabled on this edge; set the secret PUSH_SECRET to enable it',
+  )
 
 async function publicKey(c: EdgeContext): Promise<Response> {
   const { PUSH_SECRET: secret } = settingsOf(c)
@@ -66,15 +77,21 @@ async function subscribe(c: EdgeContext): Promise<Response> {
       `the body must be { endpoint }, with a URL of at most ${ENDPOINT_LENGTH_MAX} characters`,
     )
   if (!isPushService(services, url.origin))
-    return refuse(c, 400, 'malformed', `${url.origin} is not a known push service; add it to PUSH_SERVICES`)
+    return refuse(
+      c,
+      400,
+      'malformed',
+      `${url.origin} is not a known push service; add it to PUSH_SERVICES`,
+    )
   return store(c, { endpoint: url.href, contact: new URL(c.req.url).origin })
 }
 
 async function store(c: EdgeContext, subscription: Subscription | null): Promise<Response> {
   const mailbox = await deviceMailbox(c)
   if (mailbox === undefined || !(await mailbox.opened())) return refuseUnknownDevice(c)
-  // The cost of subscribing includes the cost of deleting the subscription later. The subscription's bytes are covered by the cost of the
-  // mailbox, because each subscription replaces the previous one.
+  // The cost of subscribing includes the cost of deleting the subscription later. The
+  // subscription's bytes are covered by the cost of the mailbox, because each subscription replaces
+  // the previous one.
   if (subscription !== null) await pay(c, ownerCost(3))
   await mailbox.subscribe(subscription)
   return c.body(null, 204)

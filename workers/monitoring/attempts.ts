@@ -1,10 +1,10 @@
-// Collects reports of direct connection attempts, and tells clients which attempts to skip. As part of its regular report
-// (isolate-report.ts), an isolate sends the attempts to the metrics service and receives the list of attempts to skip. No request therefore
-// waits for the service.
+// Collects reports of direct connection attempts, and tells clients which attempts to skip. As part
+// of its regular report (isolate-report.ts), an isolate sends the attempts to the metrics service
+// and receives the list of attempts to skip. No request therefore waits for the service.
 //
-// The edge gives each endpoint a signed ticket that names its provider and address prefix. A client passes its ticket to the peer, and the
-// peer includes that ticket when it reports the attempt. As a result, neither end can claim a different provider, or vote on behalf of many
-// networks.
+// The edge gives each endpoint a signed ticket that names its provider and address prefix. A client
+// passes its ticket to the peer, and the peer includes that ticket when it reports the attempt. As
+// a result, neither end can claim a different provider, or vote on behalf of many networks.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -22,7 +22,10 @@ import { cfOf } from '../core/region.ts'
 import * as s from '../core/schema.ts'
 import { directAttempts, reportPeriodMs } from './isolate-report.ts'
 
-/** Maximum number of attempts that an isolate buffers until its next report. Further attempts are dropped. */
+/**
+ * Maximum number of attempts that an isolate buffers until its next report. Further attempts are
+ * dropped.
+ */
 const ATTEMPTS_WAITING_MAX = 256
 /** Maximum size of the request body. Real reports are about 150 bytes. */
 const ATTEMPT_REPORT_BYTES_MAX = 512
@@ -56,15 +59,25 @@ async function makeTicket(
 }
 
 /** Returns undefined if the ticket is forged, has expired, or belongs to another endpoint. */
-async function readTicket(c: EdgeContext, ticket: string, tab: string): Promise<Origin | undefined> {
+async function readTicket(
+  c: EdgeContext,
+  ticket: string,
+  tab: string,
+): Promise<Origin | undefined> {
   const [, provider, prefix = '', hour] = /^(\d+)\.([\w-]+)\.(\d+)\./.exec(ticket) ?? []
   if (!(Date.now() / HOUR_MS - Number(hour) < TICKET_VALID_HOURS)) return undefined
   const origin = { provider: Number(provider), prefix }
-  return equalMacs(utf8(await makeTicket(c, origin, tab, Number(hour))), utf8(ticket)) ? origin : undefined
+  return equalMacs(utf8(await makeTicket(c, origin, tab, Number(hour))), utf8(ticket))
+    ? origin
+    : undefined
 }
 
 const nat = s.oneOf(NAT_TYPES)
-const Report = s.object({ nat, peer: s.object({ tab: s.text(), nat, ticket: s.text() }), opened: s.flag })
+const Report = s.object({
+  nat,
+  peer: s.object({ tab: s.text(), nat, ticket: s.text() }),
+  opened: s.flag,
+})
 
 export const attemptRoutes: Routes = {
   'POST /v1/attempts': {
@@ -75,7 +88,9 @@ export const attemptRoutes: Routes = {
     body: s.json("The caller's NAT, the peer, and whether the connection opened", Report),
     bytesMax: ATTEMPT_REPORT_BYTES_MAX,
     responses: {
-      204: { description: 'The report was received. It may be ignored if the caller has sent too many' },
+      204: {
+        description: 'The report was received. It may be ignored if the caller has sent too many',
+      },
     },
     errors: { 400: ['malformed'] },
     handler: report,
@@ -104,7 +119,10 @@ export async function attemptInfo(c: EdgeContext): Promise<{ readonly attempts?:
   if (tab === undefined || origin === undefined) return {}
   const ticket = await makeTicket(c, origin, tab)
   return {
-    attempts: { ticket, rarelyWorking: [...(directAttempts.rarelyWorking.get(origin.provider) ?? [])] },
+    attempts: {
+      ticket,
+      rarelyWorking: [...(directAttempts.rarelyWorking.get(origin.provider) ?? [])],
+    },
   }
 }
 
@@ -112,7 +130,12 @@ async function report(c: EdgeContext): Promise<Response> {
   const { nat, opened, peer: other } = c.get('body') as s.TypeOf<typeof Report>
   const peer = await readTicket(c, other.ticket, other.tab)
   if (!peer)
-    return refuse(c, 400, 'malformed', 'the ticket is invalid, has expired, or belongs to another peer')
+    return refuse(
+      c,
+      400,
+      'malformed',
+      'the ticket is invalid, has expired, or belongs to another peer',
+    )
   const own = await originOf(c)
   if (own !== undefined && reportPeriodMs(c.env) > 0) {
     const payer = await payerOf(c)

@@ -1,5 +1,6 @@
-// Streams the changes of a network as server-sent events. While a client is reading, the Worker takes a snapshot every few seconds and
-// sends the differences, so a watcher does not keep any Durable Object awake.
+// Streams the changes of a network as server-sent events. While a client is reading, the Worker
+// takes a snapshot every few seconds and sends the differences, so a watcher does not keep any
+// Durable Object awake.
 
 import type { Listing } from '../../protocol/admin/blacklist/machine.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
@@ -21,11 +22,15 @@ interface OpenStream {
 }
 
 /**
- * The open streams of this isolate, oldest first. Entries expire, because the platform may drop a request without cancelling its stream.
+ * The open streams of this isolate, oldest first. Entries expire, because the platform may drop a
+ * request without cancelling its stream.
  */
 const streams = new Set<OpenStream>()
 
-/** Counts a new stream against the socket limit of its address. Returns a retry delay if the address is over the limit. */
+/**
+ * Counts a new stream against the socket limit of its address. Returns a retry delay if the address
+ * is over the limit.
+ */
 function countStream(c: EdgeContext): { release(): void } | { readonly retryAfterMs: number } {
   const address = limitedAddress(c.req.raw, c.env)
   const max = c.get('settings').SOCKETS_PER_ADDRESS_MAX
@@ -125,7 +130,8 @@ function watch(watched: WatchedNetwork, release: () => void): ReadableStream<Uin
         if (cancelled.signal.aborted) return
         const chunks = changes(before, now).map(([event, data]) => formatEvent(event, data))
         before = now
-        // Send a comment even if nothing has changed, because only a write reveals that the client is gone.
+        // Send a comment even if nothing has changed, because only a write reveals that the client
+        // is gone.
         const text = chunks.length === 0 ? ': nothing new\n\n' : chunks.join('')
         controller.enqueue(encoder.encode(first ? `retry: ${RETRY_MS}\n\n${text}` : text))
       },
@@ -158,10 +164,14 @@ function changes(before: Snapshot | undefined, now: Snapshot): readonly Change[]
   const events: Change[] = was === is ? [] : [['health', now.health]]
   for (const [id, region] of now.peers)
     if (!before.peers.has(id)) events.push(['peer-joined', { id, region }])
-  for (const [id, region] of before.peers) if (!now.peers.has(id)) events.push(['peer-left', { id, region }])
-  for (const [id, listing] of now.listed) if (!before.listed.has(id)) events.push(['blacklisted', listing])
-  for (const id of before.listed.keys()) if (!now.listed.has(id)) events.push(['unblacklisted', { id }])
-  // We ignore counts that have decreased, because a decrease only means that old refusals have left the measurement window.
+  for (const [id, region] of before.peers)
+    if (!now.peers.has(id)) events.push(['peer-left', { id, region }])
+  for (const [id, listing] of now.listed)
+    if (!before.listed.has(id)) events.push(['blacklisted', listing])
+  for (const id of before.listed.keys())
+    if (!now.listed.has(id)) events.push(['unblacklisted', { id }])
+  // We ignore counts that have decreased, because a decrease only means that old refusals have left
+  // the measurement window.
   const more = Object.entries(now.health.refusals)
     .map(([code, count]) => [code, count - (before.health.refusals[code] ?? 0)] as const)
     .filter(([, count]) => count > 0)

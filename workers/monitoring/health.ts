@@ -8,7 +8,9 @@ import * as s from '../core/schema.ts'
 import { sharedForMs, statusOf } from './shared-reads.ts'
 
 export const region = s.oneOf([...REGIONS, 'unknown'])
-export const rttMs = s.nullable(s.described('Round-trip time, or null if no peer has reported it', s.count))
+export const rttMs = s.nullable(
+  s.described('Round-trip time, or null if no peer has reported it', s.count),
+)
 const refusals = s.described('Counts of the most frequent refusal codes', s.record(s.count))
 
 const Health = s.object(
@@ -61,8 +63,14 @@ const Health = s.object(
     refusals,
     dht: s.object({
       shards: s.described('Shards that have stored records', s.count),
-      splits: s.described('Shards that have split. New records go to the shards below them', s.count),
-      records: s.described('Records in the first region. Every region eventually has all records', s.count),
+      splits: s.described(
+        'Shards that have split. New records go to the shards below them',
+        s.count,
+      ),
+      records: s.described(
+        'Records in the first region. Every region eventually has all records',
+        s.count,
+      ),
       bytes: s.described('Storage in bytes, over all regions', s.count),
       gets: s.described('Reads during `traffic.windowMs`', s.count),
       found: s.described('Reads that found a record', s.count),
@@ -108,7 +116,9 @@ const QueueStats = s.object(
     total: s.object({
       ...flow,
       bytes: s.count,
-      oldestAgeMs: s.nullable(s.described('A lower bound. Mailboxes store only the hour of arrival', s.ms)),
+      oldestAgeMs: s.nullable(
+        s.described('A lower bound. Mailboxes store only the hour of arrival', s.ms),
+      ),
       oldestAgeMsMax: s.nullable(s.ms),
       known: s.count,
       refused: s.count,
@@ -120,7 +130,10 @@ const QueueStats = s.object(
         typeof s.count
       >,
     ),
-    staleMsMax: s.described('Maximum age of these totals, which grows with the number of mailboxes', s.ms),
+    staleMsMax: s.described(
+      'Maximum age of these totals, which grows with the number of mailboxes',
+      s.ms,
+    ),
   },
   'QueueStats',
 )

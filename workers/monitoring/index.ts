@@ -1,4 +1,5 @@
-// The monitoring feature: health, topology and metrics. It depends on the mail, DHT and blacklist features, whose data it includes.
+// The monitoring feature: health, topology and metrics. It depends on the mail, DHT and blacklist
+// features, whose data it includes.
 
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
 import { REPORT_SETTING } from '../../protocol/core/edge/report-period.ts'
@@ -16,12 +17,15 @@ import { ALERT_URL, operationRoutes } from './operations.ts'
 import { statusOf } from './shared-reads.ts'
 import { topologyRoutes } from './topology.ts'
 
-// The feature adds per-network metrics to GET /metrics. They are the same in every isolate, so they have no `isolate` label.
+// The feature adds per-network metrics to GET /metrics. They are the same in every isolate, so they
+// have no `isolate` label.
 
 type Values = readonly (readonly [labels: Record<string, string>, value: number])[]
 
 /** The help text and the values of each metric. */
-const GAUGES: Readonly<Record<string, readonly [string, (status: NetworkStatus) => number | Values]>> = {
+const GAUGES: Readonly<
+  Record<string, readonly [string, (status: NetworkStatus) => number | Values]>
+> = {
   waypost_network_health: [
     'Health of a network: 1 for its current status.',
     ({ health }) => STATUSES.map((status) => [{ status }, Number(status === health.status)]),
@@ -56,16 +60,28 @@ const GAUGES: Readonly<Record<string, readonly [string, (status: NetworkStatus) 
     'Records and providers in the first region of the DHT.',
     ({ health }) => health.dht.records,
   ],
-  waypost_network_dht_bytes: ['DHT storage in bytes, over all regions.', ({ health }) => health.dht.bytes],
+  waypost_network_dht_bytes: [
+    'DHT storage in bytes, over all regions.',
+    ({ health }) => health.dht.bytes,
+  ],
 }
 
-async function writeNetworks(c: EdgeContext, page: MetricsPage, names: readonly string[]): Promise<void> {
-  const networks = await Promise.all(names.map(async (name) => [name, await statusOf(c, name)] as const))
+async function writeNetworks(
+  c: EdgeContext,
+  page: MetricsPage,
+  names: readonly string[],
+): Promise<void> {
+  const networks = await Promise.all(
+    names.map(async (name) => [name, await statusOf(c, name)] as const),
+  )
   for (const [name, [help, read]] of Object.entries(GAUGES)) {
     const lines = networks.flatMap(([network, status]) => {
       const value = read(status)
       const values: Values = typeof value === 'number' ? [[{}, value]] : value
-      return values.map(([more, number]): [Labels, number] => [labels({ network, ...more }), number])
+      return values.map(([more, number]): [Labels, number] => [
+        labels({ network, ...more }),
+        number,
+      ])
     })
     page.sharedGauge(name, help, lines)
   }
@@ -76,7 +92,13 @@ export { raiseAlert, reportPeriodMs } from './isolate-report.ts'
 export const monitoring: EdgeFeature = {
   name: 'monitoring',
   settings: { REPORT_EVERY_MS: REPORT_SETTING, ALERT_URL },
-  routes: { ...healthRoutes, ...topologyRoutes, ...eventRoutes, ...attemptRoutes, ...operationRoutes },
+  routes: {
+    ...healthRoutes,
+    ...topologyRoutes,
+    ...eventRoutes,
+    ...attemptRoutes,
+    ...operationRoutes,
+  },
   onResponse: countExchange,
   async roomsOf(c, network, peer) {
     const { rooms } = await metricsService(c.env).peer(network, peerIdText(peer))
@@ -90,7 +112,10 @@ export const monitoring: EdgeFeature = {
         'How often clients should report their links, or 0 to disable reports',
         s.ms,
       ),
-      traceSample: s.described('The fraction of messages in rooms that clients should trace', s.decimal),
+      traceSample: s.described(
+        'The fraction of messages in rooms that clients should trace',
+        s.decimal,
+      ),
       attempts: attemptsField,
     },
     async answer(c) {

@@ -1,6 +1,7 @@
-// Counts the requests of this isolate by region and cause, and reports them to the metrics service together with the direct attempts that
-// clients have reported. An isolate may be evicted after any request. The first request that has something to report therefore stays alive
-// for a while through `waitUntil`, and then sends everything that has been collected. No response waits for the report.
+// Counts the requests of this isolate by region and cause, and reports them to the metrics service
+// together with the direct attempts that clients have reported. An isolate may be evicted after any
+// request. The first request that has something to report therefore stays alive for a while through
+// `waitUntil`, and then sends everything that has been collected. No response waits for the report.
 
 import { sleep } from '../../protocol/core/base/promises.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
@@ -21,11 +22,15 @@ import { wasRefused } from '../core/refusal.ts'
 import { cfOf, regionOf } from '../core/region.ts'
 
 /**
- * Maximum delay before a report is sent. Cloudflare ends `waitUntil` 30 s after the response, so this delay leaves 10 s for the call to the
- * metrics service. The delay is shorter if the reporting period is short.
+ * Maximum delay before a report is sent. Cloudflare ends `waitUntil` 30 s after the response, so
+ * this delay leaves 10 s for the call to the metrics service. The delay is shorter if the reporting
+ * period is short.
  */
 export const FLUSH_AFTER_MS = 20_000
-/** Requests to these paths are counted, but do not trigger a report. If they did, merely monitoring an idle edge would write rows. */
+/**
+ * Requests to these paths are counted, but do not trigger a report. If they did, merely monitoring
+ * an idle edge would write rows.
+ */
 const MONITORING = /^\w+:\/\/[^/]+\/(?:network\/|(?:health|metrics)(?:\?|$))/
 
 /** Shared by all requests of this isolate. */
@@ -34,10 +39,13 @@ export const directAttempts = { waiting: [] as Attempt[], rarelyWorking: kindsBy
 let flushAtMs = 0
 
 /**
- * Raises an alert on behalf of another feature. The alert is lost if the metrics service does not respond, so callers raise it again for as
- * long as the cause persists.
+ * Raises an alert on behalf of another feature. The alert is lost if the metrics service does not
+ * respond, so callers raise it again for as long as the cause persists.
  */
-export function raiseAlert({ env, context }: Pick<Exchange, 'env' | 'context'>, alert: Raised): void {
+export function raiseAlert(
+  { env, context }: Pick<Exchange, 'env' | 'context'>,
+  alert: Raised,
+): void {
   context.waitUntil(metricsService(env).raiseAlert(alert).catch(logFailure('raising an alert')))
 }
 
@@ -50,29 +58,34 @@ export function countExchange({ request, response, env, context }: Exchange): vo
     addMetric(counts, `errors ${region}`)
     addMetric(counts, `failedRoute ${failedRoute ?? 'load shedding'}`)
   }
-  // Latency is sampled from accepted sockets only, so each user counts about once and a flood of requests does not skew the result.
+  // Latency is sampled from accepted sockets only, so each user counts about once and a flood of
+  // requests does not skew the result.
   if (response.status === 101 && !wasRefused(response)) {
     addMetric(counts, `joins ${region}`)
     const { clientTcpRtt, clientQuicRtt } = cfOf(request)
     const rttMs = clientTcpRtt || clientQuicRtt
     if (typeof rttMs === 'number') addRoundTrip(counts, 'edgeRtt', region, rttMs)
   }
-  // If a flush is overdue, the platform has ended the request that scheduled it, so we schedule a new one.
+  // If a flush is overdue, the platform has ended the request that scheduled it, so we schedule a
+  // new one.
   if (Date.now() <= flushAtMs || MONITORING.test(request.url)) return
   const waitMs = Math.min(FLUSH_AFTER_MS, reportPeriodMs(env) / 3)
   if (waitMs === 0) return
   const atMs = Date.now() + waitMs
   flushAtMs = atMs
   const flush = async () => {
-    // The report is charged to the request that scheduled it. Determining that request's payer fails only if the edge's settings
-    // are invalid.
+    // The report is charged to the request that scheduled it. Determining that request's payer
+    // fails only if the edge's settings are invalid.
     const payer = await payerOfRequest(request, env).catch(() => NOBODY)
     if (flushAtMs === atMs) await flushMetrics(env, payer)
   }
   context.waitUntil(sleep(waitMs).then(flush))
 }
 
-/** Sends the report immediately. A failed report is not retried, because the service may already have stored its counts. */
+/**
+ * Sends the report immediately. A failed report is not retried, because the service may already
+ * have stored its counts.
+ */
 export async function flushMetrics(env: Env, payer?: Payer): Promise<void> {
   if (flushAtMs === 0) return
   flushAtMs = 0

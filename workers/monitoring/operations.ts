@@ -14,7 +14,8 @@ export const ALERT_URL = secret(
   "A webhook, such as Slack's, that receives each alert as JSON with a `text` field. Without it, alerts appear only in the dashboard",
   (name, given) => {
     const url = URL.canParse(given) ? new URL(given) : undefined
-    if (given === '' || (/^https?:$/.test(url?.protocol ?? '') && url?.username === '')) return given
+    if (given === '' || (/^https?:$/.test(url?.protocol ?? '') && url?.username === ''))
+      return given
     throw new RangeError(
       `${name} must be a URL like https://hooks.example/abc, without a username or password`,
     )
@@ -26,7 +27,10 @@ const rates = {
   requests: s.count,
   errors: s.described('The fraction of requests that failed', rate),
   edgeRttMs: s.described('p95 of the round trip between clients and Cloudflare', rate),
-  availability: s.described("The fraction of the clients' time during which an edge was reachable", rate),
+  availability: s.described(
+    "The fraction of the clients' time during which an edge was reachable",
+    rate,
+  ),
   loss: s.described('The fraction of messages between peers that were not acknowledged', rate),
 }
 const causes = s.list(s.object({ name: s.text(), count: s.count }))

@@ -1,6 +1,7 @@
-// Decides who may read a network's metrics, and makes sure that many readers cost no more than one. A response from the metrics service is
-// shared by all requests of an isolate, including those that arrive while it loads. Through the Cache API it is also shared with the other
-// isolates of a data centre. The Cache API has no effect on workers.dev, where each isolate makes its own call.
+// Decides who may read a network's metrics, and makes sure that many readers cost no more than one.
+// A response from the metrics service is shared by all requests of an isolate, including those that
+// arrive while it loads. Through the Cache API it is also shared with the other isolates of a data
+// centre. The Cache API has no effect on workers.dev, where each isolate makes its own call.
 
 import { metricsService, type NetworkStatus } from '../../protocol/monitoring/service.ts'
 import { isAdminToken, isViewOpen, refuseUnlessAdmin } from '../core/admin-token.ts'
@@ -12,8 +13,8 @@ import { type Loaded, SharedLoads } from '../core/shared-loads.ts'
 import { reportPeriodMs } from './isolate-report.ts'
 
 /**
- * How long a response is shared. This is longer than the 10 s after which an idle object hibernates, so that readers do not keep
- * the metrics service awake.
+ * How long a response is shared. This is longer than the 10 s after which an idle object
+ * hibernates, so that readers do not keep the metrics service awake.
  */
 export const SHARED_FOR_MS = 15_000
 /** Maximum number of responses that an isolate caches. The oldest is evicted first. */
@@ -31,14 +32,20 @@ Otherwise they see only totals, and on a closed edge nothing, and a request with
 const answers = new SharedLoads<unknown>('the metrics service', ANSWERS_MAX)
 const loadsByRequest = new WeakMap<EdgeContext, number>()
 
-/** Returns true if the caller may see individual peers, false if it may see only totals, or a refusal. */
+/**
+ * Returns true if the caller may see individual peers, false if it may see only totals, or a
+ * refusal.
+ */
 export async function maySeePeers(c: EdgeContext): Promise<boolean | Response> {
   if (isViewOpen(c)) return true
   if (c.req.header('Authorization') === undefined) return false
   return (await refuseUnlessAdmin(c)) ?? true
 }
 
-/** User ids are often names or email addresses, so they need the admin token even if NETWORK_VIEW is `open`. */
+/**
+ * User ids are often names or email addresses, so they need the admin token even if NETWORK_VIEW is
+ * `open`.
+ */
 export async function maySeeUserIds(c: EdgeContext): Promise<boolean> {
   const token = bearerOf(c.req.raw)
   if (token === undefined || !(await isAdminToken(c, token))) return false
@@ -47,7 +54,10 @@ export async function maySeeUserIds(c: EdgeContext): Promise<boolean> {
   return true
 }
 
-/** Returns the maximum age of a cached response. The maximum is lower if the reporting period is short, as in development. */
+/**
+ * Returns the maximum age of a cached response. The maximum is lower if the reporting period is
+ * short, as in development.
+ */
 export function sharedForMs(c: EdgeContext): number {
   return Math.min(SHARED_FOR_MS, Math.round(reportPeriodMs(c.env) / 12) || SHARED_FOR_MS)
 }
@@ -57,15 +67,20 @@ export function statusOf(c: EdgeContext, network: string): Promise<NetworkStatus
 }
 
 /**
- * Returns a recent result of `load`, which must be JSON. Failures are cached too, so that a failing service is not called more often than a
- * healthy one.
+ * Returns a recent result of `load`, which must be JSON. Failures are cached too, so that a failing
+ * service is not called more often than a healthy one.
  */
 export async function shared<T>(c: EdgeContext, key: string, load: () => Promise<T>): Promise<T> {
   const maxAgeMs = sharedForMs(c)
   return (await answers.get(key, maxAgeMs, () => loadThroughCache(c, key, maxAgeMs, load))) as T
 }
 
-async function loadThroughCache(c: EdgeContext, key: string, maxAgeMs: number, load: () => Promise<unknown>) {
+async function loadThroughCache(
+  c: EdgeContext,
+  key: string,
+  maxAgeMs: number,
+  load: () => Promise<unknown>,
+) {
   const loads = (loadsByRequest.get(c) ?? 0) + 1
   loadsByRequest.set(c, loads)
   if (loads > CACHED_LOADS_MAX) {
@@ -73,7 +88,8 @@ async function loadThroughCache(c: EdgeContext, key: string, maxAgeMs: number, l
   }
 
   const url = new URL(`/network/shared/${encodeURIComponent(key)}`, c.req.url)
-  // These answers contain user ids, so they stay out of the default cache, from which the zone also serves its visitors.
+  // These answers contain user ids, so they stay out of the default cache, from which the zone also
+  // serves its visitors.
   const cache = await caches.open('waypost-network')
   // The cache is only an optimization, so a cache error is treated as a miss.
   const cached = await cache
@@ -89,5 +105,6 @@ async function loadThroughCache(c: EdgeContext, key: string, maxAgeMs: number, l
 
 /** Logs a cache error, unless the edge has no cache at all, which is normal for a local edge. */
 function cacheFailure(what: string): (error: unknown) => undefined {
-  return (error) => (/No Cache was configured/.test(String(error)) ? undefined : logFailure(what)(error))
+  return (error) =>
+    /No Cache was configured/.test(String(error)) ? undefined : logFailure(what)(error)
 }

@@ -12,7 +12,8 @@ import { region, rttMs } from './health.ts'
 import { maySeePeers, maySeeUserIds, shared, WHO_SEES } from './shared-reads.ts'
 
 /**
- * Maximum `limit` of a topology request. That many peers and their links take 1.2 MB of JSON. A higher limit is refused with status 400.
+ * Maximum `limit` of a topology request. That many peers and their links take 1.2 MB of JSON. A
+ * higher limit is refused with status 400.
  */
 const TOPOLOGY_PEERS_MAX = 2_000
 const TOPOLOGY_PEERS = 500
@@ -50,7 +51,10 @@ const Topology = s.object(
       s.described('Set if the lists are empty because they require the ADMIN_TOKEN', s.only(true)),
     ),
     userIdsHidden: s.optional(
-      s.described('Set if user ids were omitted because they require the ADMIN_TOKEN', s.only(true)),
+      s.described(
+        'Set if user ids were omitted because they require the ADMIN_TOKEN',
+        s.only(true),
+      ),
     ),
     peers: s.list(
       s.object({
@@ -95,7 +99,9 @@ const Peer = s.object(
     region,
     native: s.nullable(s.described(native, s.flag)),
     rooms: s.list(s.object({ name: s.text(), sinceMs: s.ms })),
-    links: s.list(s.object({ peer: s.peerId, path: linkPath, rttMs, ...linkQuality, oneSided: s.flag })),
+    links: s.list(
+      s.object({ peer: s.peerId, path: linkPath, rttMs, ...linkQuality, oneSided: s.flag }),
+    ),
     blacklisted: s.nullable(Listing),
   },
   'NetworkPeer',
@@ -122,7 +128,9 @@ export const topologyRoutes: Routes = {
     access: 'viewer',
     path: { id: s.peerId },
     query: { network: s.networkName },
-    responses: { 200: s.json('The peer according to the latest reports, and its blacklist entry', Peer) },
+    responses: {
+      200: s.json('The peer according to the latest reports, and its blacklist entry', Peer),
+    },
     errors: { 404: ['no-such-peer'] },
     handler: networkPeer,
   },
@@ -143,7 +151,8 @@ async function networkTopology(c: EdgeContext): Promise<Response> {
   const limit = Number(c.req.query('limit') ?? TOPOLOGY_PEERS)
   const topology = maySee ? await sharedTopology(c, limit) : RESTRICTED
   const body: s.TypeOf<typeof Topology> = { network, atMs, ...topology }
-  if (body.peers.every(({ userId }) => userId === undefined) || (await maySeeUserIds(c))) return c.json(body)
+  if (body.peers.every(({ userId }) => userId === undefined) || (await maySeeUserIds(c)))
+    return c.json(body)
   return c.json({ ...body, userIdsHidden: true, peers: body.peers.map(withoutUserId) })
 }
 
@@ -151,7 +160,9 @@ const withoutUserId = (peer: object) => ({ ...peer, userId: undefined })
 
 export function sharedTopology(c: EdgeContext, limit: number) {
   const network = c.get('network')
-  return shared(c, `topology/${limit}/${network}`, () => metricsService(c.env).topology(network, limit))
+  return shared(c, `topology/${limit}/${network}`, () =>
+    metricsService(c.env).topology(network, limit),
+  )
 }
 
 async function networkPeer(c: EdgeContext): Promise<Response> {

@@ -1,4 +1,5 @@
-// Returns a Node peer's public IP address, which the peer needs for TCP hole punching. A Worker cannot see the client's port.
+// Returns a Node peer's public IP address, which the peer needs for TCP hole punching. A Worker
+// cannot see the client's port.
 
 import type { EdgeFeature } from '../core/feature.ts'
 import * as s from '../core/schema.ts'

@@ -1,7 +1,9 @@
-// Private routes at the edge: the hop directory and the mailboxes. Cells never pass through these routes.
+// Private routes at the edge: the hop directory and the mailboxes. Cells never pass through these
+// routes.
 //
-// Every peer reads the whole directory, so a request reveals nothing about whom the peer talks to. The mailboxes use mail's Durable Objects
-// under separate ids, so ordinary mail never sees a private message and never sends a receipt for one.
+// Every peer reads the whole directory, so a request reveals nothing about whom the peer talks to.
+// The mailboxes use mail's Durable Objects under separate ids, so ordinary mail never sees a
+// private message and never sends a receipt for one.
 
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
@@ -37,7 +39,9 @@ import type { MailboxStub } from '../mail/index.ts'
 /** A hop has one key for the current period, and possibly another for the next. */
 const RECORDS_MAX = 2
 const APPLICATION_BYTES_MAX = 20_000
-/** The cost of rewriting a hop's row. The number of hops is bounded, so their bytes are not charged. */
+/**
+ * The cost of rewriting a hop's row. The number of hops is bounded, so their bytes are not charged.
+ */
 const HOP_ENTRY_COST = { rows: 1, bytes: 0, retentionDays: 1 }
 
 const layer = s.oneOf(LAYERS)
@@ -57,7 +61,10 @@ const ListedHop = s.object(
   },
   'ListedHop',
 )
-const stored = s.described('Ids of envelopes that hops have put into mailboxes', s.list(s.base64url))
+const stored = s.described(
+  'Ids of envelopes that hops have put into mailboxes',
+  s.list(s.base64url),
+)
 
 function directoryOf(c: EdgeContext) {
   return serviceClient<HopDirectoryService>(c.env, 'hops', `${c.get('network')}/`)
@@ -116,7 +123,9 @@ const directoryRoutes: Routes = {
     summary: 'How many hops and users the private routes of a network have',
     access: 'viewer',
     query: { network: s.networkName },
-    responses: { 200: s.json('The number of hops and users', s.object({ hops: s.count, users: s.count })) },
+    responses: {
+      200: s.json('The number of hops and users', s.object({ hops: s.count, users: s.count })),
+    },
     async handler(c) {
       const { hops } = await directoryOf(c).list(Number.MAX_SAFE_INTEGER)
       return c.json({ hops: hops.length, users: censusOf(hops).users })
@@ -128,7 +137,9 @@ async function renewHop(c: EdgeContext): Promise<Response> {
   const application = c.get('body') as HopApplication
   // In local development, the platform reports the same made-up location for every caller.
   const located =
-    addressOf(c.req.raw) === undefined ? {} : (c.req.raw as { cf?: { asn?: unknown; country?: unknown } })
+    addressOf(c.req.raw) === undefined
+      ? {}
+      : (c.req.raw as { cf?: { asn?: unknown; country?: unknown } })
   const { asn, country } = located.cf ?? {}
   const peer = {
     id: peerIdText(c.get('pass').subject),
@@ -136,7 +147,9 @@ async function renewHop(c: EdgeContext): Promise<Response> {
     country: typeof country === 'string' ? country : '',
   }
   const renew = () => directoryOf(c).renew(peer, application)
-  return c.json({ layer: await paidWrite(c, HOP_ENTRY_COST, renew, (layer) => layer !== undefined) })
+  return c.json({
+    layer: await paidWrite(c, HOP_ENTRY_COST, renew, (layer) => layer !== undefined),
+  })
 }
 
 interface Bindings extends Env {
@@ -197,15 +210,18 @@ const privateMailRoutes: Routes = {
 }
 
 function mailboxAt(c: EdgeContext, id: string): MailboxStub {
-  return (c.env as Bindings).MAILBOXES.getByName(mailboxObjectName(c.get('network'), parsePeerId(id)))
+  return (c.env as Bindings).MAILBOXES.getByName(
+    mailboxObjectName(c.get('network'), parsePeerId(id)),
+  )
 }
 
 async function putForUser(c: EdgeContext): Promise<Response> {
   const put = c.get('bytes')
-  if (put.length !== PUT_BYTES) return refuse(c, 400, 'malformed', `the body must have ${PUT_BYTES} bytes`)
+  if (put.length !== PUT_BYTES)
+    return refuse(c, 400, 'malformed', `the body must have ${PUT_BYTES} bytes`)
   const mailbox = c.req.param('id') ?? ''
-  // The first argument, the audience, is needed only to check a proof of work. A body of this size cannot contain such a proof,
-  // so we pass zeros.
+  // The first argument, the audience, is needed only to check a proof of work. A body of this size
+  // cannot contain such a proof, so we pass zeros.
   const result = await mailboxAt(c, mailbox).put(
     new Uint8Array(SIZES.hash),
     joinPutBatch([put]),
@@ -213,12 +229,16 @@ async function putForUser(c: EdgeContext): Promise<Response> {
     await payerOf(c),
   )
   const [stored] = result.ok ? result.stored : []
-  // The sender's access proof does not cover the time to live, so we check that the hop has not shortened the envelope's lifetime.
+  // The sender's access proof does not cover the time to live, so we check that the hop has not
+  // shortened the envelope's lifetime.
   const isStored = stored !== undefined && stored.expiresAtMs > Date.now() + MAIL_TTL_MS - 60_000
   if (isStored) {
     const { hash } = await passCheck(c.env)
     await pay(c, HOP_ENTRY_COST)
-    await directoryOf(c).stored(peerIdText(c.get('pass').subject), await storedId(hash, mailbox, stored.id))
+    await directoryOf(c).stored(
+      peerIdText(c.get('pass').subject),
+      await storedId(hash, mailbox, stored.id),
+    )
   }
   return c.json({ isStored })
 }
@@ -239,7 +259,12 @@ async function syncMailbox(c: EdgeContext): Promise<Response> {
     await payerOf(c),
   )
   if (page === undefined)
-    return refuse(c, 400, 'malformed', 'invalid cursor; pass the cursor of the previous response, or none')
+    return refuse(
+      c,
+      400,
+      'malformed',
+      'invalid cursor; pass the cursor of the previous response, or none',
+    )
   const envelopes = page.envelopes.map(({ id, envelope }) => ({
     id: toBase64url(id),
     envelope: toBase64url(envelope),

@@ -1,4 +1,5 @@
-// Attributes the edge's work to the request, object and method that caused it, and tracks how long each object is awake.
+// Attributes the edge's work to the request, object and method that caused it, and tracks how long
+// each object is awake.
 
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { type Counter, Ledger, type Usage } from '../../protocol/testing/ledger.ts'
@@ -20,7 +21,11 @@ export interface Invocation {
 export const invocations = new AsyncLocalStorage<Invocation>()
 export const ledger = new Ledger()
 
-export function newInvocation(label: string, object?: ObjectRecord, calls: string[] = []): Invocation {
+export function newInvocation(
+  label: string,
+  object?: ObjectRecord,
+  calls: string[] = [],
+): Invocation {
   return { label, ...(object && { object }), calls, chain: [], objectCalls: 0, subrequests: 0 }
 }
 
@@ -38,8 +43,8 @@ export class ObjectRecord {
   /** The deployment that the running instance belongs to. Undefined while the object hibernates. */
   version: number | undefined
   /**
-   * The time of the alarm, or null if there is none. It is undefined if only workerd knows the time, because the alarm was set before a
-   * restart or is being retried.
+   * The time of the alarm, or null if there is none. It is undefined if only workerd knows the
+   * time, because the alarm was set before a restart or is being retried.
    */
   alarmAtMs: number | null | undefined
   /** The message that the runtime answers without waking the object. */
@@ -86,7 +91,8 @@ export class ObjectRecord {
   }
 }
 
-// An object cannot hibernate while it has a pending timer, or a socket that it accepted without the hibernation API.
+// An object cannot hibernate while it has a pending timer, or a socket that it accepted without the
+// hibernation API.
 clock.onTimer = () => invocations.getStore()?.object?.hold()
 const { accept } = WebSocket.prototype
 WebSocket.prototype.accept = function (...options) {

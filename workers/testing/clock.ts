@@ -1,7 +1,8 @@
-// A clock that tests can move forward. Importing this file replaces `Date.now()` and the timer functions for the whole edge.
+// A clock that tests can move forward. Importing this file replaces `Date.now()` and the timer
+// functions for the whole edge.
 //
-// workerd runs a timer's callback only in the request or object that created it, so a jump cannot fire timers directly. Instead, each
-// timer checks the clock at short intervals.
+// workerd runs a timer's callback only in the request or object that created it, so a jump cannot
+// fire timers directly. Instead, each timer checks the clock at short intervals.
 
 const POLL_MS = 10
 const JUMPS_MAX = 1_000
@@ -25,14 +26,19 @@ const jumps = [{ systemMs: 0, aheadMs: 0 }]
 
 export const clock = {
   aheadMs: 0,
-  /** The time of the clients' last assumed ping. Real clients would have kept pinging during the time that a jump skips. */
+  /**
+   * The time of the clients' last assumed ping. Real clients would have kept pinging during the
+   * time that a jump skips.
+   */
   assumedPingAtMs: 0,
   /** Called for each new timer. The function that it returns is called when the timer ends. */
   onTimer: (): (() => void) | undefined => undefined,
 
   nextTimerAtMs: () => Math.min(...Array.from(timers.values(), ({ dueAtMs }) => dueAtMs)),
 
-  /** Converts a timestamp that workerd recorded to the time that this clock showed at that moment. */
+  /**
+   * Converts a timestamp that workerd recorded to the time that this clock showed at that moment.
+   */
   fromSystem: (atMs: number) =>
     atMs + ((jumps.findLast(({ systemMs }) => systemMs <= atMs) ?? jumps[0])?.aheadMs ?? 0),
 
@@ -42,7 +48,8 @@ export const clock = {
     if (jumps.push({ systemMs: system.now(), aheadMs: clock.aheadMs }) > JUMPS_MAX) jumps.shift()
     const due = () => [...timers].filter(([, { dueAtMs }]) => dueAtMs <= atMs)
     for (let polls = 0; polls < 3 && due().length > 0; polls++) await system.sleep(POLL_MS)
-    // Any timers still due will never fire, because their request has ended or their object was reset.
+    // Any timers still due will never fire, because their request has ended or their object was
+    // reset.
     for (const [id] of due()) forget(id)
   },
 }

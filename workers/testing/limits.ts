@@ -32,7 +32,9 @@ export function limitGlobals(plan: Plan): void {
   })
 
   limitCache(caches.default, plan)
-  intercept(caches, 'open', async (open, name: string) => limitCache((await open(name)) as Cache, plan))
+  intercept(caches, 'open', async (open, name: string) =>
+    limitCache((await open(name)) as Cache, plan),
+  )
 
   for (const method of ['deriveBits', 'deriveKey']) {
     intercept(
@@ -75,7 +77,9 @@ function countSubrequest(plan: Plan): void {
 /** Throws if Cloudflare would refuse to deploy these settings and secrets. */
 export function checkVariables(vars: ReadonlyMap<string, string | number>, plan: Plan): void {
   if (vars.size > VARIABLES_MAX[plan]) {
-    throw new Error(`Cloudflare's ${plan} plan allows ${VARIABLES_MAX[plan]} variables, not ${vars.size}.`)
+    throw new Error(
+      `Cloudflare's ${plan} plan allows ${VARIABLES_MAX[plan]} variables, not ${vars.size}.`,
+    )
   }
 
   for (const [name, value] of vars) {

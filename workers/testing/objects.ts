@@ -1,6 +1,7 @@
-// An instrumentation layer between the edge and its Durable Objects. Callers get namespaces that count, delay and limit each call. workerd
-// runs host classes instead of the edge's own classes. A host creates the real object from the current deployment, and meters every event
-// that it forwards to that object.
+// An instrumentation layer between the edge and its Durable Objects. Callers get namespaces that
+// count, delay and limit each call. workerd runs host classes instead of the edge's own classes. A
+// host creates the real object from the current deployment, and meters every event that it forwards
+// to that object.
 
 import { DurableObject } from 'cloudflare:workers'
 import { parseServiceObjectName } from '../../protocol/core/edge/service-object.ts'
@@ -34,7 +35,8 @@ let lastCallId = 0
 function recordOf(className: string, binding: string, id: DurableObjectId): ObjectRecord {
   const service = className === 'ServiceObject' ? parseServiceObjectName(id.name ?? '').service : ''
   const record =
-    objects.get(`${id}`) ?? new ObjectRecord(service ? `${className}#${service}` : className, binding, id)
+    objects.get(`${id}`) ??
+    new ObjectRecord(service ? `${className}#${service}` : className, binding, id)
   objects.set(`${id}`, record)
   return record
 }
@@ -69,7 +71,11 @@ async function callObject(
     throw new Error('Too many API requests by single worker invocation.')
   checkLimits('objectRequests', 'objectGbSeconds')
   // The first argument of a ServiceObject's `run` is the name of the service method to call.
-  const callee = newInvocation(`${object.label}.${method === 'run' ? args[0] : method}`, object, caller.calls)
+  const callee = newInvocation(
+    `${object.label}.${method === 'run' ? args[0] : method}`,
+    object,
+    caller.calls,
+  )
   const callId = `${++lastCallId}`
   const chainBefore = caller.chain
   const release = caller.object?.hold()
@@ -134,7 +140,11 @@ export class ObjectHost extends DurableObject {
   }
 
   override async fetch(request: Request): Promise<Response> {
-    const response = (await this.#dispatch('fetch', [request], request.headers.get(CALL_HEADER))) as Response
+    const response = (await this.#dispatch(
+      'fetch',
+      [request],
+      request.headers.get(CALL_HEADER),
+    )) as Response
     if (response.webSocket) response.headers.set(SOCKET_HEADER, `${this.ctx.id}`)
     return response
   }
@@ -166,7 +176,10 @@ export class ObjectHost extends DurableObject {
     }
   }
 
-  /** Runs an alarm that became due because the clock jumped. workerd's own alarm is unaware of the jump, and would fire later. */
+  /**
+   * Runs an alarm that became due because the clock jumped. workerd's own alarm is unaware of the
+   * jump, and would fire later.
+   */
   async runDueAlarm(): Promise<void> {
     if ((this.#object.alarmAtMs ?? Number.POSITIVE_INFINITY) > Date.now()) return
     void this.ctx.storage.deleteAlarm()
@@ -178,9 +191,14 @@ export class ObjectHost extends DurableObject {
     this.ctx.abort('Durable Object reset because its code was updated.')
   }
 
-  async #dispatch(method: string, args: readonly unknown[], callId?: string | null): Promise<unknown> {
+  async #dispatch(
+    method: string,
+    args: readonly unknown[],
+    callId?: string | null,
+  ): Promise<unknown> {
     const object = this.#object
-    const invocation = callsInProgress.get(callId ?? '') ?? newInvocation(`${object.label}.${method}`, object)
+    const invocation =
+      callsInProgress.get(callId ?? '') ?? newInvocation(`${object.label}.${method}`, object)
     const release = object.hold()
     try {
       return await invocations.run(invocation, () => this.#instance[method]?.(...args))
@@ -200,7 +218,10 @@ function watchContext(ctx: DurableObjectState, object: ObjectRecord): void {
   })
   intercept(ctx, 'getWebSocketAutoResponseTimestamp', (get, socket: WebSocket) => {
     const pingedAt = get(socket) as Date | null
-    const atMs = Math.max(pingedAt ? clock.fromSystem(pingedAt.getTime()) : 0, clock.assumedPingAtMs)
+    const atMs = Math.max(
+      pingedAt ? clock.fromSystem(pingedAt.getTime()) : 0,
+      clock.assumedPingAtMs,
+    )
     return atMs === 0 ? null : new Date(atMs)
   })
 }

@@ -1,10 +1,12 @@
-// The simulated Cloudflare of `waypost/test` and `waypost dev --cloud`. It runs in workerd and wraps the unchanged edge.
+// The simulated Cloudflare of `waypost/test` and `waypost dev --cloud`. It runs in workerd and
+// wraps the unchanged edge.
 //
-// cli/miniflare-edge.ts passes in the edge's bundle as a function, and each call of that function evaluates all of its modules again. Each
-// such evaluation is called an "isolate" here. It has its own module state, but shares one V8 heap, one clock and one ledger with the other
-// isolates. We can therefore create any number of isolates. A deploy simply starts a new set of isolates with different settings, while
-// workerd keeps the objects' sockets open. Objects are evicted by workerd itself. Node controls all of this through requests to
-// CONTROL_PATH.
+// cli/miniflare-edge.ts passes in the edge's bundle as a function, and each call of that function
+// evaluates all of its modules again. Each such evaluation is called an "isolate" here. It has its
+// own module state, but shares one V8 heap, one clock and one ledger with the other isolates. We
+// can therefore create any number of isolates. A deploy simply starts a new set of isolates with
+// different settings, while workerd keeps the objects' sockets open. Objects are evicted by workerd
+// itself. Node controls all of this through requests to CONTROL_PATH.
 
 import unsafe from 'workerd:unsafe'
 import {
@@ -29,18 +31,23 @@ import {
 } from './objects.ts'
 
 /**
- * The idle time after which Cloudflare hibernates an object. workerd also hibernates idle objects, but it does not notice when a test moves
- * the clock.
+ * The idle time after which Cloudflare hibernates an object. workerd also hibernates idle objects,
+ * but it does not notice when a test moves the clock.
  */
 const HIBERNATE_AFTER_MS = 10_000
 /** How long Cloudflare lets a busy object run its old code after a deferred update. */
 const UPDATE_DELAY_MS = 300_000
-/** Timeout for calls to settle. A call that takes longer is blocked on something, or belongs to a cancelled request. */
+/**
+ * Timeout for calls to settle. A call that takes longer is blocked on something, or belongs to a
+ * cancelled request.
+ */
 const SETTLE_MS = 2_000
 const REQUESTS_MAX = 1_000
 
 type EdgeModule = Readonly<Record<string, unknown>> & {
-  readonly default: { fetch(request: Request, env: object, context: ExecutionContext): Promise<Response> }
+  readonly default: {
+    fetch(request: Request, env: object, context: ExecutionContext): Promise<Response>
+  }
 }
 
 interface Isolate {
@@ -56,7 +63,10 @@ export class Platform implements Controls, Housekeeping {
   #vars: Map<string, string | number>
   #workerIsolates: (Isolate | undefined)[] = []
   #objectIsolate: Isolate | undefined
-  /** The time at which each deployment was replaced. The array's length is the current version number. */
+  /**
+   * The time at which each deployment was replaced. The array's length is the current version
+   * number.
+   */
   readonly #replacedAtMs: number[] = []
   #requests: RequestRecord[] = []
   readonly #randomIsolate: () => number
@@ -100,7 +110,9 @@ export class Platform implements Controls, Housekeeping {
     const invocation = newInvocation(`${method} ${path.split('/', 3).join('/')}`)
     count('workerRequests', invocation.label)
     const { module, env } = this.#chooseIsolate()
-    const response = await invocations.run(invocation, () => module.default.fetch(request, env, context))
+    const response = await invocations.run(invocation, () =>
+      module.default.fetch(request, env, context),
+    )
     const { chain, calls } = invocation
     if (this.#requests.push({ method, path, status: response.status, chain, calls }) > REQUESTS_MAX)
       this.#requests.shift()
@@ -140,7 +152,9 @@ export class Platform implements Controls, Housekeeping {
 
   async evict(className?: string): Promise<number> {
     await settle()
-    return this.#hibernate(({ label }) => className === undefined || `${label}#`.startsWith(`${className}#`))
+    return this.#hibernate(
+      ({ label }) => className === undefined || `${label}#`.startsWith(`${className}#`),
+    )
   }
 
   async replaceIsolates(): Promise<void> {
@@ -182,7 +196,8 @@ export class Platform implements Controls, Housekeeping {
   }
 
   async #control(request: Request): Promise<Response> {
-    const [method, ...args] = await request.json<[keyof Controls | keyof Housekeeping, ...unknown[]]>()
+    const [method, ...args] =
+      await request.json<[keyof Controls | keyof Housekeeping, ...unknown[]]>()
     try {
       return Response.json({ result: await Reflect.apply(this[method], this, args) })
     } catch (error) {
@@ -204,16 +219,21 @@ export class Platform implements Controls, Housekeeping {
   #chooseIsolate(): Isolate {
     const slot = Math.floor(this.#randomIsolate() * this.#options.isolates)
     const isolate = this.#workerIsolates[slot] ?? this.#newIsolate()
-    this.#workerIsolates[slot] = ++isolate.requests < this.#options.requestsPerIsolate ? isolate : undefined
+    this.#workerIsolates[slot] =
+      ++isolate.requests < this.#options.requestsPerIsolate ? isolate : undefined
     return isolate
   }
 
-  /** Performs everything that is due according to the test's clock: hibernation, code updates and alarms. */
+  /**
+   * Performs everything that is due according to the test's clock: hibernation, code updates and
+   * alarms.
+   */
   async #catchUp(): Promise<void> {
     const outdatedSinceMs = ({ version }: ObjectRecord) =>
       this.#replacedAtMs[version ?? -1] ?? Number.POSITIVE_INFINITY
     await this.#hibernate(
-      (object) => Math.min(object.billedUntilMs + HIBERNATE_AFTER_MS, outdatedSinceMs(object)) <= Date.now(),
+      (object) =>
+        Math.min(object.billedUntilMs + HIBERNATE_AFTER_MS, outdatedSinceMs(object)) <= Date.now(),
     )
     for (const object of objects.values()) {
       if (outdatedSinceMs(object) + UPDATE_DELAY_MS <= Date.now()) {
@@ -249,8 +269,8 @@ export class Platform implements Controls, Housekeeping {
 }
 
 /**
- * An object with a call in flight is not idle. That call could start a timer during the eviction, and the eviction would then wait for the
- * timer.
+ * An object with a call in flight is not idle. That call could start a timer during the eviction,
+ * and the eviction would then wait for the timer.
  */
 function isIdle(object: ObjectRecord): boolean {
   const isCalled = [...callsInProgress.values()].some((call) => call.object === object)
@@ -264,7 +284,10 @@ async function settle(): Promise<void> {
   callsInProgress.clear()
 }
 
-/** Returns a generator of numbers in [0, 1). It is a linear congruential generator with the constants of Numerical Recipes. */
+/**
+ * Returns a generator of numbers in [0, 1). It is a linear congruential generator with the
+ * constants of Numerical Recipes.
+ */
 function seeded(seed: number): () => number {
   let state = Math.imul(seed, 0x9e3779b9)
   return () => {

@@ -1,5 +1,6 @@
-// Meters the storage of one object, enforces the plan's storage limits, and keeps the object's alarm on the test's clock.
-// SQL rows are counted by workerd itself. Key-value operations count one row per key, and `setAlarm()` counts one written row.
+// Meters the storage of one object, enforces the plan's storage limits, and keeps the object's
+// alarm on the test's clock. SQL rows are counted by workerd itself. Key-value operations count one
+// row per key, and `setAlarm()` counts one written row.
 
 import { checkLimits, count, invocations, ledger, type ObjectRecord } from './accounting.ts'
 import { clock } from './clock.ts'
@@ -8,7 +9,11 @@ type Method = (...args: unknown[]) => unknown
 type Bill = (counter: 'rowsRead' | 'rowsWritten', rows: () => number) => void
 
 /** Replaces a method of one object with a wrapper that receives the original method. */
-export function intercept(target: object, name: string, around: (call: Method, ...args: never[]) => unknown) {
+export function intercept(
+  target: object,
+  name: string,
+  around: (call: Method, ...args: never[]) => unknown,
+) {
   const methods = target as Record<string, Method>
   const original = (methods[name] as Method).bind(target)
   methods[name] = (...args) => around(original, ...(args as never[]))
@@ -37,7 +42,9 @@ export function meterStorage(storage: DurableObjectStorage, object: ObjectRecord
     object.alarmAtMs = null
     measureSize()
   })
-  intercept(storage, 'getAlarm', async (get) => (object.alarmAtMs === undefined ? get() : object.alarmAtMs))
+  intercept(storage, 'getAlarm', async (get) =>
+    object.alarmAtMs === undefined ? get() : object.alarmAtMs,
+  )
   intercept(storage, 'setAlarm', (setAlarm, at: number | Date) => {
     checkLimits('rowsWritten')
     bill('rowsWritten', () => 1)
@@ -54,7 +61,8 @@ function meterSql(storage: DurableObjectStorage, bill: Bill): void {
   intercept(storage.sql, 'exec', (exec, ...args: unknown[]) => {
     checkLimits('rowsRead')
     const run = () => exec(...args) as SqlStorageCursor<never>
-    // The only way to find out whether a statement writes is to run it. If that write exceeds a limit, the transaction rolls it back.
+    // The only way to find out whether a statement writes is to run it. If that write exceeds a
+    // limit, the transaction rolls it back.
     const runWithinLimits = () => {
       const bytesBefore = storage.sql.databaseSize
       const cursor = run()
@@ -81,7 +89,8 @@ function meterKeys(store: object, bill: Bill): void {
       checkLimits(counter, ...otherLimits)
       const result = call(keys, ...rest)
       const foundNothing = name === 'delete' && result === false
-      if (!foundNothing) bill(counter, () => (typeof keys === 'string' ? 1 : Object.keys(keys).length))
+      if (!foundNothing)
+        bill(counter, () => (typeof keys === 'string' ? 1 : Object.keys(keys).length))
       return result
     })
   intercept(store, 'list', (list, options: unknown) => {

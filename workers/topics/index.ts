@@ -1,5 +1,5 @@
-// The routes of topics. The Worker admits a subscriber just as it admits a room member, and then finds a relay
-// object with spare capacity.
+// The routes of topics. The Worker admits a subscriber just as it admits a room member, and then
+// finds a relay object with spare capacity.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -33,7 +33,10 @@ const Topic = s.object(
       minimum: 0,
     }),
     objects: s.described('Relay objects', s.count),
-    regions: s.described('Regions that have their own relay object, not counting the root', s.list(s.text())),
+    regions: s.described(
+      'Regions that have their own relay object, not counting the root',
+      s.list(s.text()),
+    ),
     reportedAtMs: s.described('Time of the last report. Idle topics do not report', s.ms),
   },
   'Topic',
@@ -51,7 +54,11 @@ const topicListRoute: Route = {
   },
   async handler(c) {
     const service = serviceClient<SourceService>(c.env, METRICS_SERVICE)
-    const { details: topics, total } = await service.largest('topic', c.get('network'), TOPICS_LISTED_MAX)
+    const { details: topics, total } = await service.largest(
+      'topic',
+      c.get('network'),
+      TOPICS_LISTED_MAX,
+    )
     return c.json({ atMs: Date.now(), total, topics })
   },
 }
@@ -60,7 +67,10 @@ interface Bindings extends Env {
   readonly TOPIC_RELAYS: Namespace<RoomStub>
 }
 
-/** The topic's path parameter is called `room`, because the `rooms` list in a token also controls access to topics. */
+/**
+ * The topic's path parameter is called `room`, because the `rooms` list in a token also controls
+ * access to topics.
+ */
 const path = {
   room: s.described('The name of the topic: any text on one line', {
     ...s.roomName,
@@ -70,7 +80,10 @@ const path = {
 }
 const query = {
   network: s.networkName,
-  tag: s.described('Derived from the password, if the topic has one', s.text({ pattern: TAG_PATTERN })),
+  tag: s.described(
+    'Derived from the password, if the topic has one',
+    s.text({ pattern: TAG_PATTERN }),
+  ),
 }
 
 export const topics: EdgeFeature = {
@@ -97,18 +110,22 @@ export const topics: EdgeFeature = {
 }
 
 /**
- * Caches the node that accepted the last subscriber of each topic and region, so that a surge of subscribers
- * bypasses the root.
+ * Caches the node that accepted the last subscriber of each topic and region, so that a surge of
+ * subscribers bypasses the root.
  */
 const lastNodes = new BoundedMap<string, { readonly node: string; readonly untilMs: number }>(1_000)
 /**
- * How long a node stays cached. After that, new subscribers start at the root again, so that they fill any capacity that has become free in
- * the tree.
+ * How long a node stays cached. After that, new subscribers start at the root again, so that they
+ * fill any capacity that has become free in the tree.
  */
 const LAST_NODE_MS = 5_000
 
 function topicOf(c: EdgeContext): TopicAddress {
-  return { network: c.get('network'), name: c.req.param('room') ?? '', tag: c.req.query('tag') ?? '' }
+  return {
+    network: c.get('network'),
+    name: c.req.param('room') ?? '',
+    tag: c.req.query('tag') ?? '',
+  }
 }
 
 function relayOf(c: EdgeContext, topic: TopicAddress, node: string): RoomStub {
@@ -130,10 +147,15 @@ function subscribe(c: EdgeContext): Promise<Response> {
 }
 
 /**
- * Follows the relay objects' redirects. The loop always ends, because each redirect leads one level down the tree. The only exception is
- * the first redirect, which may lead from a cached node back to the root.
+ * Follows the relay objects' redirects. The loop always ends, because each redirect leads one level
+ * down the tree. The only exception is the first redirect, which may lead from a cached node back
+ * to the root.
  */
-async function joinTree(c: EdgeContext, topic: TopicAddress, subscriber: NewSubscriber): Promise<Response> {
+async function joinTree(
+  c: EdgeContext,
+  topic: TopicAddress,
+  subscriber: NewSubscriber,
+): Promise<Response> {
   const key = relayObjectName(topic, subscriber.region)
   const last = lastNodes.get(key)
   let node = last !== undefined && Date.now() < last.untilMs ? last.node : ROOT

@@ -1,4 +1,5 @@
-// Reads the user directory, and refuses replaced identities and revoked tokens on every route of a closed edge.
+// Reads the user directory, and refuses replaced identities and revoked tokens on every route of a
+// closed edge.
 
 import { serviceClient } from '../../protocol/core/edge/service-object.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
@@ -24,7 +25,10 @@ const ERRORS = {
     403,
     'this needs a token that was issued (`iat`) within five minutes, and after the last removal of a device',
   ],
-  'token-expired': [403, 'the token was issued before a device was removed or the identity was replaced'],
+  'token-expired': [
+    403,
+    'the token was issued before a device was removed or the identity was replaced',
+  ],
 } as const
 
 export type UserRefusal = keyof typeof ERRORS
@@ -45,7 +49,10 @@ export async function ownerOf(c: EdgeContext, id: PeerId): Promise<UserEntry | u
   return entry?.id === id || entry?.previousIds.includes(id) ? entry : undefined
 }
 
-/** An `authorize` hook that names no time vouches for the user right now. A token without `iat` may be arbitrarily old. */
+/**
+ * An `authorize` hook that names no time vouches for the user right now. A token without `iat` may
+ * be arbitrarily old.
+ */
 export function issuedAtMs(c: EdgeContext): number {
   return c.get('access')?.issuedAt?.getTime() ?? (accessMode(c) === 'hook' ? Date.now() : 0)
 }
@@ -59,12 +66,18 @@ function cached(c: EdgeContext, key: string, load: () => Promise<UserEntry | und
   return copies.get(`${c.get('network')}/${key}`, ENTRY_CACHE_MS, loaded)
 }
 
-/** Applies a change of a user's entry to this isolate at once. Other isolates follow within `ENTRY_CACHE_MS`. */
+/**
+ * Applies a change of a user's entry to this isolate at once. Other isolates follow within
+ * `ENTRY_CACHE_MS`.
+ */
 export function entryChanged(c: EdgeContext, userId: string, ids: readonly PeerId[] = []): void {
   for (const key of [`user/${userId}`, ...ids]) copies.delete(`${c.get('network')}/${key}`)
 }
 
-/** Refuses the user's tokens that are older than the caller's. Using the issuer's clock means that clock skew cannot refuse new tokens. */
+/**
+ * Refuses the user's tokens that are older than the caller's. Using the issuer's clock means that
+ * clock skew cannot refuse new tokens.
+ */
 export async function revokeTokens(c: EdgeContext): Promise<void> {
   const userId = c.get('userId')
   if (userId === undefined) return
@@ -72,10 +85,14 @@ export async function revokeTokens(c: EdgeContext): Promise<void> {
   entryChanged(c, userId)
 }
 
-export async function admitUser(c: EdgeContext, peer: Uint8Array): Promise<HttpRefusal | undefined> {
+export async function admitUser(
+  c: EdgeContext,
+  peer: Uint8Array,
+): Promise<HttpRefusal | undefined> {
   if (c.get('access') === undefined) return undefined
   const [id, userId] = [peerIdText(peer), c.get('access')?.userId]
-  // The owner of a mailbox is checked without the cache, or a thief could reopen it just after a removal has closed it.
+  // The owner of a mailbox is checked without the cache, or a thief could reopen it just after a
+  // removal has closed it.
   if (userId !== undefined && c.req.param('id') === id) entryChanged(c, userId)
   const entry =
     userId === undefined

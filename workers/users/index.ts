@@ -1,4 +1,5 @@
-// The routes of the user directory, and those with which an identity lists and removes its devices, or vouches for a newcomer.
+// The routes of the user directory, and those with which an identity lists and removes its devices,
+// or vouches for a newcomer.
 
 import { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import { readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
@@ -44,11 +45,19 @@ const Device = s.object(
   'Device',
 )
 
-/** The one list of an identity's devices. Mail keeps it, because a device's position in the list selects its mailbox. */
+/**
+ * The one list of an identity's devices. Mail keeps it, because a device's position in the list
+ * selects its mailbox.
+ */
 export interface DeviceStore {
   list(c: EdgeContext, owner: PeerId): Promise<readonly s.TypeOf<typeof Device>[]>
   /** Adds a device, unless it is listed already. Resolves to the reason if it is refused. */
-  add(c: EdgeContext, owner: PeerId, device: string, mayReplace: boolean): Promise<UserRefusal | undefined>
+  add(
+    c: EdgeContext,
+    owner: PeerId,
+    device: string,
+    mayReplace: boolean,
+  ): Promise<UserRefusal | undefined>
   /** Removes a device, deletes its mail, and closes its mailbox's socket with `reason`. */
   remove(
     c: EdgeContext,
@@ -71,9 +80,14 @@ const mayReplace = (c: EdgeContext) => mayReplaceIdentity(c.get('access') ?? {})
 const callerOf = (c: EdgeContext) => peerIdText(c.get('pass').subject)
 
 const record = { userId: s.text(), id: s.peerId, previousIds: s.list(s.peerId) }
-const note = s.optional(s.text({ pattern: '^[\\w-]*$', maxLength: Math.ceil((NOTE_BYTES_MAX * 4) / 3) }))
+const note = s.optional(
+  s.text({ pattern: '^[\\w-]*$', maxLength: Math.ceil((NOTE_BYTES_MAX * 4) / 3) }),
+)
 const keys = s.optional(
-  s.described("An identity's signed public keys", s.text({ pattern: '^[\\w-]*$', maxLength: KEYS_LENGTH })),
+  s.described(
+    "An identity's signed public keys",
+    s.text({ pattern: '^[\\w-]*$', maxLength: KEYS_LENGTH }),
+  ),
 )
 const query = { network: s.networkName }
 
@@ -92,7 +106,11 @@ const routes: Routes = {
     responses: {
       200: s.json(
         'The user, if one has enrolled',
-        s.object({ user: s.optional(s.object(record, 'User')), keys, deviceId: s.optional(s.peerId) }),
+        s.object({
+          user: s.optional(s.object(record, 'User')),
+          keys,
+          deviceId: s.optional(s.peerId),
+        }),
       ),
     },
     handler: findUser,
@@ -129,16 +147,24 @@ const routes: Routes = {
     summary: "List the devices of the caller's identity",
     access: {},
     query,
-    responses: { 200: s.json('The devices', s.object({ devices: s.list(Device), mayReplace: s.flag })) },
+    responses: {
+      200: s.json('The devices', s.object({ devices: s.list(Device), mayReplace: s.flag })),
+    },
     handler: async (c) =>
-      c.json({ devices: (await devicesOf(c)?.list(c, callerOf(c))) ?? [], mayReplace: mayReplace(c) }),
+      c.json({
+        devices: (await devicesOf(c)?.list(c, callerOf(c))) ?? [],
+        mayReplace: mayReplace(c),
+      }),
   },
   'DELETE /v1/devices/:id': {
     summary: "Remove a device of the caller's identity, and revoke the user's earlier tokens",
     access: {},
     priority: 'high',
     path: { id: s.peerId },
-    query: { ...query, isSelf: s.described('The caller is this device, and is signing out', s.only('1')) },
+    query: {
+      ...query,
+      isSelf: s.described('The caller is this device, and is signing out', s.only('1')),
+    },
     responses: { 200: s.json('The device is no longer listed', s.object({ wasListed: s.flag })) },
     errors: { 403: ['token-stale'] },
     handler: removeDevice,
@@ -148,7 +174,9 @@ const routes: Routes = {
     access: {},
     path: { peer: s.peerId },
     query,
-    responses: { 200: s.json('A voucher that is valid for ten minutes', s.object({ voucher: s.base64url })) },
+    responses: {
+      200: s.json('A voucher that is valid for ten minutes', s.object({ voucher: s.base64url })),
+    },
     errors: { 403: ['not-allowed'], 429: ['quota'] },
     handler: vouch,
   },
@@ -158,7 +186,8 @@ async function findUser(c: EdgeContext): Promise<Response> {
   const [access, { userId = '', peer, withDevice, keysOf }] = [c.get('access'), c.req.query()]
   if (access === undefined) return c.json({})
   const { byUser, byPeer } = lookupsOf(access)
-  // A client asks for the user of every peer that it deals with. To a token that may not know, such a peer is simply a stranger.
+  // A client asks for the user of every peer that it deals with. To a token that may not know, such
+  // a peer is simply a stranger.
   if (!byUser)
     return peer
       ? c.json({})
@@ -168,8 +197,11 @@ async function findUser(c: EdgeContext): Promise<Response> {
           'not-allowed',
           "looking up users needs the right 'mail', or a `userId` with a room or document",
         )
-  if (keysOf !== undefined) return c.json({ keys: await shardOf(c, keysOf).keysOf(keysOf as PeerId) })
-  const entry = await (peer === undefined ? shardOf(c, userId).entry(userId) : ownerOf(c, peer as PeerId))
+  if (keysOf !== undefined)
+    return c.json({ keys: await shardOf(c, keysOf).keysOf(keysOf as PeerId) })
+  const entry = await (peer === undefined
+    ? shardOf(c, userId).entry(userId)
+    : ownerOf(c, peer as PeerId))
   const devices = entry && withDevice ? await devicesOf(c)?.list(c, entry.id) : undefined
   const deviceId = devices?.toSorted((a, b) => b.seenAtMs - a.seenAtMs)[0]?.id
   if (peer !== undefined && !byPeer) return c.json({ deviceId })
@@ -184,10 +216,12 @@ async function enrolCaller(c: EdgeContext): Promise<Response> {
   if (userId === undefined) return c.json({})
   const applicant = { userId, id, issuedAtMs: issuedAtMs(c), mayReplace: mayReplace(c) }
   const before = await shardOf(c, userId).entry(userId)
-  // The rules are applied here first, so that a refused enrolment writes nothing and leaves no claim on the identity.
+  // The rules are applied here first, so that a refused enrolment writes nothing and leaves no
+  // claim on the identity.
   let entry = enrol(before, applicant, request, Date.now())
   if (typeof entry !== 'string' && entry !== before) {
-    // Replacements have an account of their own, because a thief could block one by using up the user's usual budget.
+    // Replacements have an account of their own, because a thief could block one by using up the
+    // user's usual budget.
     const payer = await payerOf(c, before === undefined ? userId : `replacement of ${userId}`)
     await new Budget(c.env, Date.now).pay(payer, entryCost(c.get('bytes').length))
     if ((await shardOf(c, id).claim(id, userId, request.keys)) !== userId)
@@ -206,12 +240,18 @@ async function enrolCaller(c: EdgeContext): Promise<Response> {
 }
 
 async function removeDevice(c: EdgeContext): Promise<Response> {
-  const [userId, id, device, devices] = [c.get('userId'), callerOf(c), c.req.param('id') ?? '', devicesOf(c)]
+  const [userId, id, device, devices] = [
+    c.get('userId'),
+    callerOf(c),
+    c.req.param('id') ?? '',
+    devicesOf(c),
+  ]
   const entry = userId === undefined ? undefined : await shardOf(c, userId).entry(userId)
   if (userId !== undefined && !isFresh(issuedAtMs(c), Date.now(), entry?.tokensFromMs))
     return refuse(c, ...refusalOf('token-stale'))
   const wasListed = (await devices?.list(c, id))?.some((each) => each.id === device) ?? false
-  // Adding the device has paid for its removal, so a thief cannot prevent that by using up the user's budget.
+  // Adding the device has paid for its removal, so a thief cannot prevent that by using up the
+  // user's budget.
   if (!wasListed) await pay(c, entryCost(0))
   await revokeTokens(c)
   await devices?.remove(c, id, device, 'device-removed')
@@ -219,15 +259,36 @@ async function removeDevice(c: EdgeContext): Promise<Response> {
 }
 
 async function vouch(c: EdgeContext): Promise<Response> {
-  const { VOUCHERS_PER_DAY: quota, VOUCH_AFTER_MS: afterMs } = readSettings(VOUCHER_SETTINGS, c.env as object)
-  if (quota === 0) return refuse(c, 403, 'not-allowed', 'vouching is off, because VOUCHERS_PER_DAY is 0')
+  const { VOUCHERS_PER_DAY: quota, VOUCH_AFTER_MS: afterMs } = readSettings(
+    VOUCHER_SETTINGS,
+    c.env as object,
+  )
+  if (quota === 0)
+    return refuse(c, 403, 'not-allowed', 'vouching is off, because VOUCHERS_PER_DAY is 0')
   const devices = (await devicesOf(c)?.list(c, callerOf(c))) ?? []
   if (!devices.some(({ enrolledAtMs }) => enrolledAtMs <= Date.now() - afterMs))
-    return refuse(c, 403, 'not-allowed', `to vouch, an identity must have had a mailbox for ${afterMs} ms`)
+    return refuse(
+      c,
+      403,
+      'not-allowed',
+      `to vouch, an identity must have had a mailbox for ${afterMs} ms`,
+    )
   const accounts = [callerOf(c), `payer ${(await payerOf(c)) ?? callerOf(c)}`]
-  if (!(await paidWrite(c, VOUCHER_COST, () => shardOf(c, 'vouchers').takeVoucher(accounts, quota), Boolean)))
+  if (
+    !(await paidWrite(
+      c,
+      VOUCHER_COST,
+      () => shardOf(c, 'vouchers').takeVoucher(accounts, quota),
+      Boolean,
+    ))
+  )
     return refuse(c, 429, 'quota', "today's vouchers are used up; there are new ones at 00:00 UTC")
   return c.json({ voucher: await makeVoucher(c, parsePeerId(c.req.param('peer') ?? '')) })
 }
 
-export const users: EdgeFeature = { name: 'users', routes, settings: VOUCHER_SETTINGS, admit: admitUser }
+export const users: EdgeFeature = {
+  name: 'users',
+  routes,
+  settings: VOUCHER_SETTINGS,
+  admit: admitUser,
+}

@@ -1,5 +1,5 @@
-// A backup file is gzipped JSON Lines: a header, then the pages of each object in order, then an end marker. The gzip checksum detects
-// corruption, and the end marker detects truncation.
+// A backup file is gzipped JSON Lines: a header, then the pages of each object in order, then an
+// end marker. The gzip checksum detects corruption, and the end marker detects truncation.
 
 import { once } from 'node:events'
 import { createReadStream, createWriteStream, renameSync, rmSync } from 'node:fs'
@@ -11,12 +11,16 @@ import { CommandError } from '../../command-error.ts'
 const HEADER = '{"waypostBackup":1}'
 const END = '{"end":true}'
 /**
- * The zlib strategy that uses only Huffman coding. It removes the overhead of base64, and does not search for repeated strings, which would
- * be a waste of time because most of the data is encrypted.
+ * The zlib strategy that uses only Huffman coding. It removes the overhead of base64, and does not
+ * search for repeated strings, which would be a waste of time because most of the data is
+ * encrypted.
  */
 const HUFFMAN_ONLY = 2
 
-/** One page in a backup file. If an object changed while it was being read, its pages start again from 0. */
+/**
+ * One page in a backup file. If an object changed while it was being read, its pages start again
+ * from 0.
+ */
 export interface FilePage extends StoredObject {
   readonly page: number
   readonly last: boolean
@@ -51,11 +55,15 @@ export async function* readBackup(path: string): AsyncGenerator<FilePage> {
   try {
     for await (last of linesOf(path)) first ??= last
   } catch (error) {
-    throw new CommandError(`${path} cannot be read: ${(error as Error).message}`, 'Nothing was restored.')
+    throw new CommandError(
+      `${path} cannot be read: ${(error as Error).message}`,
+      'Nothing was restored.',
+    )
   }
   if (first !== HEADER || last !== END)
     throw new CommandError(`${path} is not a complete backup of Waypost.`, 'Nothing was restored.')
-  for await (const line of linesOf(path)) if (line !== HEADER && line !== END) yield JSON.parse(line)
+  for await (const line of linesOf(path))
+    if (line !== HEADER && line !== END) yield JSON.parse(line)
 }
 
 async function* linesOf(path: string): AsyncGenerator<string> {

@@ -1,6 +1,10 @@
 // `npx waypost backup`: copies the storage of all objects into a file, while the edge runs.
 
-import { isEmptyPage, type Page, type StoredObject } from '../../../protocol/admin/recovery/pages.ts'
+import {
+  isEmptyPage,
+  type Page,
+  type StoredObject,
+} from '../../../protocol/admin/recovery/pages.ts'
 import { AdminApi } from '../../admin-api.ts'
 import { CommandError } from '../../command-error.ts'
 import { type FilePage, writeBackup } from './backup-file.ts'
@@ -14,7 +18,10 @@ const READS_MAX = 3
 export interface BackupCounts {
   objects: number
   rows: number
-  /** Objects that changed during every attempt to read them. Their pages do not form a consistent snapshot. */
+  /**
+   * Objects that changed during every attempt to read them. Their pages do not form a consistent
+   * snapshot.
+   */
   readonly changing: string[]
 }
 
@@ -48,17 +55,27 @@ export async function backUp(
   return counts
 }
 
-export async function listObjects(api: AdminApi, network: string | undefined): Promise<StoredObject[]> {
+export async function listObjects(
+  api: AdminApi,
+  network: string | undefined,
+): Promise<StoredObject[]> {
   const all: StoredObject[] = []
   for (;;) {
     const query = { network, ...all.at(-1) }
-    const { objects } = await api.request<{ objects: StoredObject[] }>('GET', 'v1/backup/objects', query)
+    const { objects } = await api.request<{ objects: StoredObject[] }>(
+      'GET',
+      'v1/backup/objects',
+      query,
+    )
     if (objects.length === 0) return all
     all.push(...objects)
   }
 }
 
-/** Yields the pages of all objects. Most objects have only one page, so the first pages of several objects are read in parallel. */
+/**
+ * Yields the pages of all objects. Most objects have only one page, so the first pages of several
+ * objects are read in parallel.
+ */
 export async function* readObjects(
   api: AdminApi,
   network: string | undefined,

@@ -1,5 +1,6 @@
-// `npx waypost drill`: proves that backups of an edge work. It writes test data to a temporary network, then backs up, erases and restores
-// that network, and compares the result with the backup. No other network is touched.
+// `npx waypost drill`: proves that backups of an edge work. It writes test data to a temporary
+// network, then backs up, erases and restores that network, and compares the result with the
+// backup. No other network is touched.
 
 import { createHash, randomBytes } from 'node:crypto'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -25,12 +26,18 @@ import { restoreFile } from './restore.ts'
 const MESSAGE_BYTES = 4_096
 const RECORD_BYTES = 1_024
 const MAILBOXES = 10
-/** Number of concurrent writes. Messages that reach a mailbox together are stored in one transaction, which is faster. */
+/**
+ * Number of concurrent writes. Messages that reach a mailbox together are stored in one
+ * transaction, which is faster.
+ */
 const PUTS_PARALLEL = 32
 const PUT_TIMEOUT_MS = 20_000
 /** If a drill is interrupted, its messages and records expire after this time. */
 const TTL_S = 6 * 3_600
-/** The drill compares every restored row with the backup. It also reads a sample of mailboxes and records the way a user would. */
+/**
+ * The drill compares every restored row with the backup. It also reads a sample of mailboxes and
+ * records the way a user would.
+ */
 const MAILBOXES_READ = 2
 const RECORDS_READ = 100
 
@@ -44,7 +51,9 @@ interface Mailbox {
   readonly messages: Set<string>
 }
 
-/** The test data of a drill. It is written and read through the same routes that applications use. */
+/**
+ * The test data of a drill. It is written and read through the same routes that applications use.
+ */
 class DrillData {
   readonly #edge: URL
   readonly #mailboxes: Mailbox[] = []
@@ -72,8 +81,17 @@ class DrillData {
       const key = randomBytes(32)
       const body = JSON.stringify({ keys: [key.toString('base64url')], strangers: false })
       const headers = { 'Content-Type': 'application/json' }
-      await this.#request(host, `v1/mailboxes/${host.self.id}/access`, { method: 'PUT', headers, body })
-      this.#mailboxes.push({ host, edge: clientOf(client).parts.edges.current, key, messages: new Set() })
+      await this.#request(host, `v1/mailboxes/${host.self.id}/access`, {
+        method: 'PUT',
+        headers,
+        body,
+      })
+      this.#mailboxes.push({
+        host,
+        edge: clientOf(client).parts.edges.current,
+        key,
+        messages: new Set(),
+      })
     }
   }
 
@@ -97,7 +115,11 @@ class DrillData {
       const unread = new Set(messages)
       for (let query = '', more = true; more; ) {
         type Answer = { messages: { envelope: string }[]; cursor: string; more: boolean }
-        const page = await this.#request<Answer>(host, `v1/mailboxes/${host.self.id}/messages${query}`, {})
+        const page = await this.#request<Answer>(
+          host,
+          `v1/mailboxes/${host.self.id}/messages${query}`,
+          {},
+        )
         for (const { envelope } of page.messages)
           unread.delete(sha256(Buffer.from(envelope, 'base64url')).toString('hex'))
         ;[query, more] = [`?cursor=${page.cursor}`, page.more]
@@ -109,7 +131,9 @@ class DrillData {
       const read = async () => {
         const response = await host.edge.fetch(`v1/dht/records/${key}`)
         if (!response.ok && response.status !== 404) return response
-        return Response.json(peerIdText(sha256(new Uint8Array(await response.arrayBuffer()))) === key)
+        return Response.json(
+          peerIdText(sha256(new Uint8Array(await response.arrayBuffer()))) === key,
+        )
       }
       if (!(await withRetries<boolean>(this.#edge, read))) missing++
     })
@@ -141,7 +165,10 @@ class DrillData {
     this.#records.push(key)
   }
 
-  /** Uses node:http for the first attempt, because `fetch` is slow enough to make this process the bottleneck. */
+  /**
+   * Uses node:http for the first attempt, because `fetch` is slow enough to make this process the
+   * bottleneck.
+   */
   async #put(
     { host, edge }: Mailbox,
     method: string,
@@ -253,7 +280,9 @@ function check(count: number, noun: string, problem: string): void {
 }
 
 async function erase(api: AdminApi, network: string): Promise<void> {
-  await inParallel(await listObjects(api, network), (object) => api.request('DELETE', STORAGE, { ...object }))
+  await inParallel(await listObjects(api, network), (object) =>
+    api.request('DELETE', STORAGE, { ...object }),
+  )
 }
 
 /** Returns a hash of the schema and data of each object. */

@@ -6,12 +6,15 @@ export const PARALLEL = 8
 export const say = (line: string) =>
   void process.stdout.write(`${process.stdout.isTTY ? '\r\x1b[K' : ''}${line}\n`)
 
-/** Shows a progress line that the next output overwrites. Does nothing unless stdout is a terminal. */
+/**
+ * Shows a progress line that the next output overwrites. Does nothing unless stdout is a terminal.
+ */
 export function showProgress(line: string): void {
   if (process.stdout.isTTY) process.stdout.write(`\r\x1b[K${line}`)
 }
 
-export const secondsSince = (startMs: number) => `${((performance.now() - startMs) / 1_000).toFixed(1)} s`
+export const secondsSince = (startMs: number) =>
+  `${((performance.now() - startMs) / 1_000).toFixed(1)} s`
 
 export const counted = (count: number, noun: string) =>
   `${count.toLocaleString('en')} ${noun}${count === 1 ? '' : 's'}`

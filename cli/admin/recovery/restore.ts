@@ -1,4 +1,5 @@
-// `npx waypost restore`: writes a backup into an edge, or rolls all objects back to a point in time.
+// `npx waypost restore`: writes a backup into an edge, or rolls all objects back to a point in
+// time.
 
 import { type Outcome, storeOf } from '../../../protocol/admin/recovery/pages.ts'
 import { AdminApi } from '../../admin-api.ts'
@@ -13,7 +14,10 @@ const TIME = /^\d{4}-\d\d-\d\dT\d\d:\d\d(?::[\d.]+)?(?:Z|[+-]\d\d:\d\d)$/
 export interface RestoreOptions {
   readonly network?: string | undefined
   readonly replace?: boolean | undefined
-  /** Limits the restore to one store, given as a binding in wrangler.toml or as the name of a service. */
+  /**
+   * Limits the restore to one store, given as a binding in wrangler.toml or as the name of a
+   * service.
+   */
   readonly only?: string | undefined
   readonly at?: string | undefined
 }
@@ -26,7 +30,10 @@ export async function restore(
   const api = new AdminApi(edge, USAGE)
   if (options.at !== undefined && file === undefined) return rewind(api, options.at, options)
   if (options.at !== undefined || file === undefined)
-    throw new CommandError('restore needs either a file or --at.', `For example: npx waypost ${USAGE}`)
+    throw new CommandError(
+      'restore needs either a file or --at.',
+      `For example: npx waypost ${USAGE}`,
+    )
   const startMs = performance.now()
   const { restored, skipped, skippedStores } = await restoreFile(api, file, options)
   say(`Restored ${counted(restored, 'object')} in ${secondsSince(startMs)}.`)
@@ -36,7 +43,11 @@ export async function restore(
     )
 }
 
-export async function restoreFile(api: AdminApi, file: string, { network, replace, only }: RestoreOptions) {
+export async function restoreFile(
+  api: AdminApi,
+  file: string,
+  { network, replace, only }: RestoreOptions,
+) {
   const counts = { restored: 0, skipped: 0, skippedStores: new Set<string>() }
   const restore = crypto.randomUUID()
   const write = async ({ content, ...page }: FilePage) => {
@@ -51,7 +62,10 @@ export async function restoreFile(api: AdminApi, file: string, { network, replac
     if (outcome === 'skipped') counts.skippedStores.add(storeOf(page))
     showProgress(`Restored ${counted(counts.restored, 'object')}`)
   }
-  /** The pages of an object must arrive in order, so only its last page is uploaded in parallel with other requests. */
+  /**
+   * The pages of an object must arrive in order, so only its last page is uploaded in parallel with
+   * other requests.
+   */
   async function* lastPages() {
     for await (const page of readBackup(file)) {
       if (network !== undefined && !page.name.startsWith(`${network}/`)) continue
@@ -64,10 +78,17 @@ export async function restoreFile(api: AdminApi, file: string, { network, replac
   return counts
 }
 
-async function rewind(api: AdminApi, time: string, { network, only }: RestoreOptions): Promise<void> {
+async function rewind(
+  api: AdminApi,
+  time: string,
+  { network, only }: RestoreOptions,
+): Promise<void> {
   const at = TIME.test(time) ? Date.parse(time) : Number.NaN
   if (Number.isNaN(at))
-    throw new CommandError(`"${time}" is not a time with a zone.`, 'For example: --at 2026-12-24T18:30Z')
+    throw new CommandError(
+      `"${time}" is not a time with a zone.`,
+      'For example: --at 2026-12-24T18:30Z',
+    )
   const objects = (await listObjects(api, network)).filter(
     (object) => only === undefined || storeOf(object) === only,
   )
@@ -76,12 +97,14 @@ async function rewind(api: AdminApi, time: string, { network, only }: RestoreOpt
   let done = 0
   await inParallel(objects, async (object) => {
     await api.request('POST', STORAGE, { ...object, at }).catch((error: CommandError) => {
-      // If one object refuses the rollback, we record the problem and continue with the other objects.
+      // If one object refuses the rollback, we record the problem and continue with the other
+      // objects.
       if (error.code !== 'object-refused') throw error
       problems.push(`${object.binding} ${object.name}: ${error.message}`)
     })
     showProgress(`Object ${++done} of ${objects.length}`)
   })
   say(`Set ${counted(done - problems.length, 'object')} back to ${new Date(at).toISOString()}.`)
-  if (problems.length > 0) throw new CommandError(problems.join('\n'), 'These objects are unchanged.')
+  if (problems.length > 0)
+    throw new CommandError(problems.join('\n'), 'These objects are unchanged.')
 }

@@ -1,12 +1,16 @@
 // The client's clocks and their alarms.
 //
-// - `nowMs` is monotonic. Use it for every duration: timeouts, backoff, rate limits and round trips. It is not affected by changes to the
-//   system clock. On some platforms it stands still while the device sleeps, and on others it keeps running.
-// - `leaseClockMs` also counts sleep. Use it to renew anything that expires on another machine's clock, such as TURN credentials.
-// - `wallClockMs` is the device's system time. Use it for timestamps that are stored. It may be wrong, and it may jump in either direction.
-//   Features that sign or verify dates use `host.clock`, which is corrected by the edge (edge/edge-clock.ts).
+// - `nowMs` is monotonic. Use it for every duration: timeouts, backoff, rate limits and round
+//   trips. It is not affected by changes to the system clock. On some platforms it stands still
+//   while the device sleeps, and on others it keeps running.
+// - `leaseClockMs` also counts sleep. Use it to renew anything that expires on another machine's
+//   clock, such as TURN credentials.
+// - `wallClockMs` is the device's system time. Use it for timestamps that are stored. It may be
+//   wrong, and it may jump in either direction. Features that sign or verify dates use
+//   `host.clock`, which is corrected by the edge (edge/edge-clock.ts).
 //
-// Never compare readings of different clocks. `watchClock` reports when the device has slept or its date was changed.
+// Never compare readings of different clocks. `watchClock` reports when the device has slept or its
+// date was changed.
 
 export interface Alarm {
   readonly atMs: number
@@ -20,14 +24,19 @@ export interface Time {
   readonly setAlarm: (atMs: number, ring: () => void) => Alarm
 }
 
-// Starting at the current Unix time keeps the clock far from zero, which the state machines use to mean "long ago".
+// Starting at the current Unix time keeps the clock far from zero, which the state machines use to
+// mean "long ago".
 let monotonicMs = Date.now()
 let lastReadingMs = performance.now()
 
-/** Monotonic time in whole milliseconds. Only the difference between two readings in the same page or process is meaningful. */
+/**
+ * Monotonic time in whole milliseconds. Only the difference between two readings in the same page
+ * or process is meaningful.
+ */
 export function nowMs(): number {
   const readingMs = performance.now()
-  // Summing the differences between readings keeps the clock monotonic even when a test replaces `performance`.
+  // Summing the differences between readings keeps the clock monotonic even when a test replaces
+  // `performance`.
   monotonicMs += Math.max(0, readingMs - lastReadingMs)
   lastReadingMs = readingMs
   // The extra microsecond compensates for the floating-point error that the additions accumulate.
@@ -39,15 +48,19 @@ export function wallClockMs(): number {
   return Date.now()
 }
 
-/** If the wall clock and the monotonic clock drift apart by less than this, we treat it as routine time synchronization. */
+/**
+ * If the wall clock and the monotonic clock drift apart by less than this, we treat it as routine
+ * time synchronization.
+ */
 const CLOCK_JUMP_MS = 5_000
 
 let sleptMs = 0
 let dateAheadMs = 0
 
 /**
- * Monotonic time plus the time that the device has slept. Setting the system clock forward is indistinguishable from sleep and is counted
- * as sleep, so a lease may be renewed early, but never late.
+ * Monotonic time plus the time that the device has slept. Setting the system clock forward is
+ * indistinguishable from sleep and is counted as sleep, so a lease may be renewed early, but never
+ * late.
  */
 export function leaseClockMs(): number {
   const atMs = nowMs()
@@ -69,7 +82,10 @@ interface PendingAlarm extends Alarm {
 const pending = new Set<PendingAlarm>()
 let isWatching = false
 
-/** Calls `ring` when `nowMs` reaches `atMs`. Unlike a plain timer, the alarm is at most about a second late, even in a hidden page. */
+/**
+ * Calls `ring` when `nowMs` reaches `atMs`. Unlike a plain timer, the alarm is at most about a
+ * second late, even in a hidden page.
+ */
 export function setAlarm(atMs: number, ring: () => void): Alarm {
   const cancel = () => {
     clearTimeout(timer)
@@ -95,8 +111,9 @@ const HIDDEN_TICKER = 'setInterval(() => postMessage(0), 1000)'
 let ticker: Worker | undefined
 
 /**
- * Browsers throttle the timers of a hidden page to one per minute, and peers would conclude that the page has disconnected. The timers of a
- * Worker are not throttled, so a Worker drives the alarms until the page is visible again or no alarm is left.
+ * Browsers throttle the timers of a hidden page to one per minute, and peers would conclude that
+ * the page has disconnected. The timers of a Worker are not throttled, so a Worker drives the
+ * alarms until the page is visible again or no alarm is left.
  */
 function tickIfHidden(): void {
   if (!document.hidden || ticker !== undefined) return
@@ -111,7 +128,8 @@ function tickIfHidden(): void {
     }
     ticker.onerror = (event) => event.preventDefault()
   } catch {
-    // The page's content security policy forbids Workers, so we have to rely on the throttled timers.
+    // The page's content security policy forbids Workers, so we have to rely on the throttled
+    // timers.
   }
 }
 
@@ -122,9 +140,14 @@ function ringDue(): boolean {
   return pending.size > 0
 }
 
-/** How often the clocks are compared. This is also the maximum delay before a wake-up is detected. */
+/**
+ * How often the clocks are compared. This is also the maximum delay before a wake-up is detected.
+ */
 const CLOCK_CHECK_MS = 2_000
-/** If two clock checks are at least this far apart, the page or process was suspended. A busy event loop can cause shorter gaps. */
+/**
+ * If two clock checks are at least this far apart, the page or process was suspended. A busy event
+ * loop can cause shorter gaps.
+ */
 const SUSPENDED_MS = 15_000
 
 const clockWatchers = new Set<() => void>()
@@ -133,9 +156,9 @@ let checkedAtMs = 0
 let checkedAtWallMs = 0
 
 /**
- * Calls `jumped` soon after the device slept, the process was suspended, or the date was changed. On platforms where monotonic time stops
- * during sleep, sleep looks exactly like setting the date forward, so the two cases are not distinguished. Returns a function that stops
- * watching.
+ * Calls `jumped` soon after the device slept, the process was suspended, or the date was changed.
+ * On platforms where monotonic time stops during sleep, sleep looks exactly like setting the date
+ * forward, so the two cases are not distinguished. Returns a function that stops watching.
  */
 export function watchClock(jumped: () => void): () => void {
   if (clockWatchers.size === 0) {

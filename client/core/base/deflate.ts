@@ -1,4 +1,5 @@
-// Compresses messages with the platform's DEFLATE, and decompresses those of peers within strict bounds.
+// Compresses messages with the platform's DEFLATE, and decompresses those of peers within strict
+// bounds.
 //
 // A compressed body consists of the deflated length (4 bytes), the deflated data and any padding.
 
@@ -6,15 +7,18 @@ import { Reader, Writer } from '../../../protocol/core/base/bytes.ts'
 import { readStream } from '../../../protocol/core/base/read-stream.ts'
 
 /**
- * Maximum decompression ratio. The limit is needed because rate limits and flow control count compressed bytes. If a body compresses by
- * more than this ratio, the sender pads it.
+ * Maximum decompression ratio. The limit is needed because rate limits and flow control count
+ * compressed bytes. If a body compresses by more than this ratio, the sender pads it.
  */
 const INFLATION_MAX = 32
-/** A body is compressed only if that saves at least this fraction of its size, because every receiver has to decompress it. */
+/**
+ * A body is compressed only if that saves at least this fraction of its size, because every
+ * receiver has to decompress it.
+ */
 const SAVING_MIN = 0.2
 /**
- * A browser inflates each chunk of input completely before we can count the output, and DEFLATE expands by a factor of up to 1,032. Small
- * chunks keep that overshoot at about 8 MiB.
+ * A browser inflates each chunk of input completely before we can count the output, and DEFLATE
+ * expands by a factor of up to 1,032. Small chunks keep that overshoot at about 8 MiB.
  */
 const CHUNK_BYTES = 8_192
 
@@ -23,7 +27,9 @@ export async function compress(plain: Uint8Array): Promise<Uint8Array | undefine
   const bytesMax = plain.length * (1 - SAVING_MIN)
   const deflated = await transform(plain, new CompressionStream('deflate-raw'), bytesMax)
   if (deflated === undefined) return undefined
-  const padding = new Uint8Array(Math.max(0, Math.ceil(plain.length / INFLATION_MAX) - deflated.length))
+  const padding = new Uint8Array(
+    Math.max(0, Math.ceil(plain.length / INFLATION_MAX) - deflated.length),
+  )
   return new Writer().u32(deflated.length).bytes(deflated).bytes(padding).done()
 }
 
@@ -31,12 +37,20 @@ export async function compress(plain: Uint8Array): Promise<Uint8Array | undefine
 export async function decompress(body: Uint8Array, bytesMax: number): Promise<Uint8Array> {
   const reader = new Reader(body)
   const limit = Math.min(bytesMax, body.length * INFLATION_MAX)
-  const plain = await transform(reader.bytes(reader.u32()), new DecompressionStream('deflate-raw'), limit)
-  if (plain === undefined) throw new RangeError('the message body exceeds its size limit when decompressed')
+  const plain = await transform(
+    reader.bytes(reader.u32()),
+    new DecompressionStream('deflate-raw'),
+    limit,
+  )
+  if (plain === undefined)
+    throw new RangeError('the message body exceeds its size limit when decompressed')
   return plain
 }
 
-/** Pipes the bytes through the stream. Gives up and resolves to undefined as soon as the output exceeds `bytesMax`. */
+/**
+ * Pipes the bytes through the stream. Gives up and resolves to undefined as soon as the output
+ * exceeds `bytesMax`.
+ */
 function transform(
   bytes: Uint8Array,
   stream: CompressionStream | DecompressionStream,

@@ -1,18 +1,27 @@
-// Counts errors in background work, because no caller is waiting to receive them. `status().report.failures` shows the counts.
+// Counts errors in background work, because no caller is waiting to receive them.
+// `status().report.failures` shows the counts.
 
-export type FailureCounts = Readonly<Record<string, { readonly count: number; readonly last: string }>>
+export type FailureCounts = Readonly<
+  Record<string, { readonly count: number; readonly last: string }>
+>
 
 export class Failures {
-  /** The number of failures and the latest error for each activity. Undefined if nothing has failed. */
+  /**
+   * The number of failures and the latest error for each activity. Undefined if nothing has failed.
+   */
   counts: FailureCounts | undefined
-  /** Set when the client starts closing. Work that is interrupted from then on does not count as failed. */
+  /**
+   * Set when the client starts closing. Work that is interrupted from then on does not count as
+   * failed.
+   */
   isClosed = false
 
   /** Returns an error handler that counts failures under the name of this activity. */
   reporter(activity: string): (error: unknown) => undefined {
     return (error) => {
       const count = (this.counts?.[activity]?.count ?? 0) + 1
-      if (!this.isClosed) this.counts = { ...this.counts, [activity]: { count, last: String(error) } }
+      if (!this.isClosed)
+        this.counts = { ...this.counts, [activity]: { count, last: String(error) } }
     }
   }
 }

@@ -1,8 +1,11 @@
-// The life cycle of everything that an application opens: rooms, topics, documents, agreements and so on.
+// The life cycle of everything that an application opens: rooms, topics, documents, agreements and
+// so on.
 //
-// A `Shared` stands for the thing itself, of which a client has one per name. Each `join` or `open…` call adds an `OpenHandle` to it. The
-// handle owns what its caller has added (listeners and pending calls), and closing it removes only those. Closing the last handle releases
-// the thing. Rooms use these classes directly, and features use them through `openHandle` (host/open-handle.ts).
+// A `Shared` stands for the thing itself, of which a client has one per name. Each `join` or
+// `open…` call adds an `OpenHandle` to it. The handle owns what its caller has added (listeners and
+// pending calls), and closing it removes only those. Closing the last handle releases the thing.
+// Rooms use these classes directly, and features use them through `openHandle`
+// (host/open-handle.ts).
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
@@ -10,7 +13,10 @@ import type { CallOptions, Handle, HandleEvents, HandleState, On } from '../api.
 import { Listeners } from './listeners.ts'
 import { checkOptions } from './options.ts'
 
-/** How long the calls that are pending on a closed handle may take to finish, so that `send()` followed by `close()` still delivers. */
+/**
+ * How long the calls that are pending on a closed handle may take to finish, so that `send()`
+ * followed by `close()` still delivers.
+ */
 const FINISH_MS = 1_000
 
 export type HandleOf<Events> = Omit<Handle, 'on'> & { readonly on: On<Events> }
@@ -29,7 +35,11 @@ export class Shared<Events extends HandleEvents> {
   readonly events: readonly (keyof Events & string)[]
   readonly #release: (error?: WaypostError) => unknown
 
-  constructor(title: string, events: Shared<Events>['events'], release: (error?: WaypostError) => unknown) {
+  constructor(
+    title: string,
+    events: Shared<Events>['events'],
+    release: (error?: WaypostError) => unknown,
+  ) {
     this.title = title
     this.events = [...events, 'state']
     this.#release = release
@@ -49,7 +59,10 @@ export class Shared<Events extends HandleEvents> {
       handle.signal.aborted ? [] : handle.listeners.emit(event, ...args),
     )) as Listeners<Events>['emit']
 
-  /** Releases the thing and closes all handles. `error` is undefined if the application asked for this. */
+  /**
+   * Releases the thing and closes all handles. `error` is undefined if the application asked for
+   * this.
+   */
   end(error?: WaypostError): Promise<unknown> {
     if (this.released === undefined) {
       const { promise, resolve } = Promise.withResolvers()
@@ -71,7 +84,9 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
   readonly #closing = new AbortController()
   /** Aborted when the handle closes. Its reason is the `closed` error that further calls throw. */
   readonly signal = this.#closing.signal
-  /** Called shortly after a listener has been added, to emit the events that were waiting for one. */
+  /**
+   * Called shortly after a listener has been added, to emit the events that were waiting for one.
+   */
   onListener = () => {}
   readonly #shared: Shared<Events>
   readonly #cleanups = new Set<() => void>()
@@ -104,8 +119,9 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
   }
 
   /**
-   * Ties asynchronous methods to this handle, so that they reject with `closed` once it has closed. `calls` maps each method's name to the
-   * index of its `options` argument, through which the method receives a signal.
+   * Ties asynchronous methods to this handle, so that they reject with `closed` once it has closed.
+   * `calls` maps each method's name to the index of its `options` argument, through which the
+   * method receives a signal.
    */
   guard<Api extends object>(api: Api, calls: { readonly [Name in keyof Api]?: number }): Api {
     const methods = api as Record<string, Call>
@@ -114,9 +130,12 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
       methods[name] = async (...args) => {
         this.signal.throwIfAborted()
         const options = args[index] as CallOptions | undefined
-        checkOptions(name, options, Object.keys(options ?? {})) // The method itself rejects unknown options.
+        // The method itself rejects unknown options.
+        checkOptions(name, options, Object.keys(options ?? {}))
         const call = new AbortController()
-        const signal = options?.signal ? AbortSignal.any([options.signal, call.signal]) : call.signal
+        const signal = options?.signal
+          ? AbortSignal.any([options.signal, call.signal])
+          : call.signal
         args[index] = { ...options, signal }
         const result = method(...args)
         this.#pending.set(call, result)

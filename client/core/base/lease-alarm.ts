@@ -1,8 +1,12 @@
-// An alarm for renewing leases. It is separate from clock.ts because a page's first script does not need it.
+// An alarm for renewing leases. It is separate from clock.ts because a page's first script does not
+// need it.
 
 import { type Alarm, leaseClockMs, nowMs, setAlarm, watchClock } from './clock.ts'
 
-/** Calls `ring` when `leaseClockMs` reaches `atMs`. If that happens during sleep, the alarm fires soon after the device wakes. */
+/**
+ * Calls `ring` when `leaseClockMs` reaches `atMs`. If that happens during sleep, the alarm fires
+ * soon after the device wakes.
+ */
 export function setLeaseAlarm(atMs: number, ring: () => void): Alarm {
   const arm = () =>
     setAlarm(nowMs() + atMs - leaseClockMs(), () => {

@@ -1,4 +1,5 @@
-// Event listeners for the public API. A listener that throws affects neither the other listeners nor the client.
+// Event listeners for the public API. A listener that throws affects neither the other listeners
+// nor the client.
 
 import { refuseUnknown } from './options.ts'
 
@@ -58,12 +59,16 @@ export function isThenable(value: unknown): value is PromiseLike<unknown> {
   return typeof (value as { then?: unknown } | null | undefined)?.then === 'function'
 }
 
-/** The abort reasons of requests that have ended. A listener that fails with one has merely obeyed its signal. */
+/**
+ * The abort reasons of requests that have ended. A listener that fails with one has merely obeyed
+ * its signal.
+ */
 export const cancellations = new WeakSet<object>()
 
 /** Reports an error from the application's code to the platform as an uncaught error. */
 export function report(error: unknown): typeof FAILED {
-  if (cancellations.has(error as Error) || cancellations.has((error as Error)?.cause as Error)) return FAILED
+  if (cancellations.has(error as Error) || cancellations.has((error as Error)?.cause as Error))
+    return FAILED
   if (typeof reportError === 'function') reportError(error)
   else
     queueMicrotask(() => {

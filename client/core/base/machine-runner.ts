@@ -1,5 +1,5 @@
-// Runs a state machine in a page or a process: feeds it inputs one at a time, performs its effects, and wakes it at the time that it
-// requests.
+// Runs a state machine in a page or a process: feeds it inputs one at a time, performs its effects,
+// and wakes it at the time that it requests.
 
 import type { Machine } from '../../../protocol/core/base/machine-interface.ts'
 import { type Alarm, REAL_TIME, type Time } from './clock.ts'
@@ -24,8 +24,8 @@ export class MachineRunner<Input, Effect> {
   }
 
   /**
-   * Feeds an input to the machine and performs its effects synchronously. An input that an effect dispatches is queued and handled
-   * afterwards.
+   * Feeds an input to the machine and performs its effects synchronously. An input that an effect
+   * dispatches is queued and handled afterwards.
    */
   dispatch(input: Input | { readonly kind: 'wake' }): void {
     if (this.#isStopped) return
@@ -50,7 +50,8 @@ export class MachineRunner<Input, Effect> {
   }
 
   /**
-   * An existing alarm that would fire earlier than needed is left in place. Otherwise every frame would cancel one timer and set another.
+   * An existing alarm that would fire earlier than needed is left in place. Otherwise every frame
+   * would cancel one timer and set another.
    */
   #setAlarm(): void {
     const atMs = this.#isStopped ? undefined : this.#machine.wakeAtMs
@@ -63,12 +64,16 @@ export class MachineRunner<Input, Effect> {
     const rung = this.#alarm
     this.#alarm = undefined
     const atMs = this.#machine.wakeAtMs
-    if (rung !== undefined && atMs !== undefined && atMs > this.#time.nowMs()) return this.#setAlarm()
+    if (rung !== undefined && atMs !== undefined && atMs > this.#time.nowMs())
+      return this.#setAlarm()
     this.dispatch({ kind: 'wake' })
   }
 }
 
-/** Returns a function that schedules `end` in a microtask. Several calls before that microtask result in one call of `end`. */
+/**
+ * Returns a function that schedules `end` in a microtask. Several calls before that microtask
+ * result in one call of `end`.
+ */
 export function oncePerMicrotask(end: () => void): () => void {
   let isComing = false
   return () => {

@@ -1,10 +1,13 @@
-// Validates the arguments of public calls. Misuse throws at once, with an error that names the argument. Unknown options are rejected,
-// because ignoring a misspelt one would hide the mistake.
+// Validates the arguments of public calls. Misuse throws at once, with an error that names the
+// argument. Unknown options are rejected, because ignoring a misspelt one would hide the mistake.
 
 import type { CallOptions } from '../api.ts'
 import { TIMER_MAX_MS } from './clock.ts'
 
-/** Rejects unknown options, and validates `to`, `timeoutMs` and `signal`, which mean the same in all calls. */
+/**
+ * Rejects unknown options, and validates `to`, `timeoutMs` and `signal`, which mean the same in all
+ * calls.
+ */
 export function checkOptions(
   what: string,
   options: unknown,
@@ -17,7 +20,8 @@ export function checkOptions(
   for (const name of Object.keys(options))
     if (!known.includes(name)) refuseUnknown(`${what}: unknown option`, name, known)
   const { timeoutMs, signal, to } = options as CallOptions & { readonly to?: unknown }
-  // If an application looks up a peer and gets undefined, its message must not go to everyone instead.
+  // If an application looks up a peer and gets undefined, its message must not go to everyone
+  // instead.
   if ('to' in options && (to ?? undefined) === undefined)
     throw new TypeError(`${what}: \`to\` is ${to}; name a peer, or leave \`to\` out`)
   checkDuration(`${what}: timeoutMs`, timeoutMs, timeoutMaxMs)
@@ -25,7 +29,10 @@ export function checkOptions(
     throw new TypeError(`${what}: signal must be an AbortSignal`)
 }
 
-/** Throws a TypeError that lists the known words, and suggests the one that shares the longest prefix with `word`, if any does. */
+/**
+ * Throws a TypeError that lists the known words, and suggests the one that shares the longest
+ * prefix with `word`, if any does.
+ */
 export function refuseUnknown(problem: string, word: string, known: readonly string[]): never {
   const common = (other: string) => {
     let length = 0
@@ -41,9 +48,11 @@ export function checkDuration(what: string, ms: number | undefined, maxMs: numbe
   if (ms === undefined) return
   if (typeof ms !== 'number' || Number.isNaN(ms))
     throw new TypeError(`${what} must be a number of milliseconds`)
-  if (ms <= 0 || ms > maxMs) throw new RangeError(`${what} must be more than 0 and at most ${maxMs}`)
+  if (ms <= 0 || ms > maxMs)
+    throw new RangeError(`${what} must be more than 0 and at most ${maxMs}`)
 }
 
 export function checkChoice(what: string, choice: unknown, choices: readonly string[]): void {
-  if (!choices.includes(choice as string)) refuseUnknown(`${what} cannot be`, String(choice), choices)
+  if (!choices.includes(choice as string))
+    refuseUnknown(`${what} cannot be`, String(choice), choices)
 }

@@ -1,10 +1,12 @@
-// Watches for events after which sockets may be dead: a change of network, the device waking up, or the page being closed.
+// Watches for events after which sockets may be dead: a change of network, the device waking up, or
+// the page being closed.
 
 import { watchClock } from './clock.ts'
 
 /**
- * Returns a function that stops watching. Each source of events is optional, because no global implies the others: React Native has a
- * `window` without events, and a Web Worker has events but no `document`. In Node, only wake-ups are reported.
+ * Returns a function that stops watching. Each source of events is optional, because no global
+ * implies the others: React Native has a `window` without events, and a Web Worker has events but
+ * no `document`. In Node, only wake-ups are reported.
  */
 export function watchNetwork(changed: () => void): () => void {
   const stopWatchingClock = watchClock(changed)
@@ -25,7 +27,10 @@ export function watchNetwork(changed: () => void): () => void {
   }
 }
 
-/** Calls `hidden` when the page is closed, or put into the back/forward cache. Returns a function that stops watching. */
+/**
+ * Calls `hidden` when the page is closed, or put into the back/forward cache. Returns a function
+ * that stops watching.
+ */
 export function watchPageHide(hidden: () => void): () => void {
   globalThis.addEventListener?.('pagehide', hidden)
   return () => globalThis.removeEventListener?.('pagehide', hidden)

@@ -1,4 +1,5 @@
-// A path carries bytes to one endpoint of a peer: through a room, or directly. A link uses both kinds through the same interface.
+// A path carries bytes to one endpoint of a peer: through a room, or directly. A link uses both
+// kinds through the same interface.
 
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
@@ -11,30 +12,49 @@ import type { RecordChannel } from '../../../protocol/core/session/records/recor
 export interface Path {
   readonly via: PathName
   /**
-   * Returns the properties of the path that both ends can see. They are hashed into the session keys, so the handshake fails if the two
-   * ends are not on the same path.
+   * Returns the properties of the path that both ends can see. They are hashed into the session
+   * keys, so the handshake fails if the two ends are not on the same path.
    */
   binding(role: Role): Binding
   /** The first handshake message, if the peer already received it together with our join. */
   readonly sentHello?: Hello | undefined
   /** Shared by all paths through one room. */
   readonly load?: HandshakeLoad | undefined
-  /** Takes ownership of the bytes, and may overwrite the `RECORD_FRONT_BYTES` that precede them in their buffer. */
+  /**
+   * Takes ownership of the bytes, and may overwrite the `RECORD_FRONT_BYTES` that precede them in
+   * their buffer.
+   */
   send(channel: ChannelName, bytes: Uint8Array): void
-  /** Tells the path that a record is still being encrypted, so that it can wait and send several records in one batch. */
+  /**
+   * Tells the path that a record is still being encrypted, so that it can wait and send several
+   * records in one batch.
+   */
   expect?(record: Promise<unknown>): void
-  /** Called when the path turns out not to lead to the peer, or when an ordered channel has lost or reordered records. */
+  /**
+   * Called when the path turns out not to lead to the peer, or when an ordered channel has lost or
+   * reordered records.
+   */
   giveUp(): void
 }
 
-/** Labels our end and the other end of a path as initiator and responder, so that both sides compute the same binding. */
-export function bothEnds<End>(role: Role, ours: End, theirs: End): { initiator: End; responder: End } {
+/**
+ * Labels our end and the other end of a path as initiator and responder, so that both sides compute
+ * the same binding.
+ */
+export function bothEnds<End>(
+  role: Role,
+  ours: End,
+  theirs: End,
+): { initiator: End; responder: End } {
   return role === 'initiator'
     ? { initiator: ours, responder: theirs }
     : { initiator: theirs, responder: ours }
 }
 
-/** Each channel has its own keys and record numbers. A relay path has a single unordered channel, because rooms may drop frames. */
+/**
+ * Each channel has its own keys and record numbers. A relay path has a single unordered channel,
+ * because rooms may drop frames.
+ */
 const LANES: Readonly<Record<ChannelName, Omit<RecordChannel, 'path'>>> = {
   control: { lane: 0, ordered: true },
   bulk: { lane: 1, ordered: true },

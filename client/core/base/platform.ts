@@ -1,17 +1,22 @@
-// What features need to know about the platform: which kind of device it is, and what it lacks. docs/browsers.md lists the requirements.
+// What features need to know about the platform: which kind of device it is, and what it lacks.
+// docs/browsers.md lists the requirements.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 
 /**
- * Returns true in Node, Bun and Deno. The absence of a page is not enough, because Web Workers and React Native run on users' own devices.
+ * Returns true in Node, Bun and Deno. The absence of a page is not enough, because Web Workers and
+ * React Native run on users' own devices.
  */
 export function isServer(): boolean {
   const { process } = globalThis as { process?: { versions?: { node?: string } } }
   return typeof document === 'undefined' && process?.versions?.node !== undefined
 }
 
-/** Returns WebCrypto, or throws `unsupported`. `what` is the plural subject of the error message, such as 'room passwords'. */
+/**
+ * Returns WebCrypto, or throws `unsupported`. `what` is the plural subject of the error message,
+ * such as 'room passwords'.
+ */
 export function subtleFor(what: string): Subtle {
   const subtle = globalThis.crypto?.subtle as unknown as Subtle | undefined
   if (subtle !== undefined) return subtle
@@ -20,7 +25,10 @@ export function subtleFor(what: string): Subtle {
   })
 }
 
-/** The error for a handle whose lock was taken away. Another tab may have changed its stored state since. */
+/**
+ * The error for a handle whose lock was taken away. Another tab may have changed its stored state
+ * since.
+ */
 export function lockLostError(): WaypostError {
   const problem =
     'the browser suspended this page, and released the lock that keeps other tabs away from its data'

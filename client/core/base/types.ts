@@ -17,7 +17,10 @@ export interface Endpoint {
   readonly id: PeerId
   /** Unique among the endpoints of all peers. It stays the same across reconnects. */
   readonly connectionId: string
-  /** The user and rights that a closed edge has assigned to this endpoint. Undefined on an open edge. */
+  /**
+   * The user and rights that a closed edge has assigned to this endpoint. Undefined on an open
+   * edge.
+   */
   readonly access?: MemberAccess | undefined
 }
 
@@ -25,7 +28,10 @@ export function contactOf({ id, access }: Endpoint): Contact {
   return access === undefined ? { id } : { id, userId: access.userId, claims: access.claims }
 }
 
-/** Returns the fields of a recipient, in whichever form the application named it. At least one of `id` and `userId` is set. */
+/**
+ * Returns the fields of a recipient, in whichever form the application named it. At least one of
+ * `id` and `userId` is set.
+ */
 export function addressOf(to: To): Partial<Endpoint & Contact> {
   const address = (typeof to === 'string' ? { id: to } : to) as Partial<Endpoint & Contact>
   if (typeof (address?.id ?? address?.userId) !== 'string')
@@ -33,7 +39,9 @@ export function addressOf(to: To): Partial<Endpoint & Contact> {
   return address
 }
 
-/** Returns true if the endpoint belongs to the peer in `to`, or to the user if `to` names no peer. */
+/**
+ * Returns true if the endpoint belongs to the peer in `to`, or to the user if `to` names no peer.
+ */
 export function belongsTo(endpoint: Endpoint, to: To): boolean {
   const { id, userId } = addressOf(to)
   return id === undefined ? endpoint.access?.userId === userId : endpoint.id === id
@@ -42,7 +50,10 @@ export function belongsTo(endpoint: Endpoint, to: To): boolean {
 /** How messages travel on a link. Other routes need a message router (see extensions.ts). */
 export type LinkVia = Exclude<Via, 'mailbox'>
 
-/** Selects a persistent identity by its name, optionally with its passphrase. Only Node supports `directory`. */
+/**
+ * Selects a persistent identity by its name, optionally with its passphrase. Only Node supports
+ * `directory`.
+ */
 export type IdentityChoice =
   | string
   | {
@@ -64,8 +75,8 @@ export interface WaypostStream extends ByteStream {
 export type DirectStatus =
   | { readonly state: 'idle' | 'attempting' }
   /**
-   * `turnServer` is set if the connection goes through TURN. Its value is the host of the server that the peers have chosen, or `any` if
-   * they have not chosen one.
+   * `turnServer` is set if the connection goes through TURN. Its value is the host of the server
+   * that the peers have chosen, or `any` if they have not chosen one.
    */
   | { readonly state: 'open'; readonly turnServer?: string; readonly reason?: 'relay-better' }
   | { readonly state: 'failed'; readonly reason: FailureReason; readonly retryInMs: number }
@@ -91,13 +102,22 @@ export interface RoomStatus {
   readonly state: HandleState
   /** Number of other endpoints. */
   readonly peers: number
-  /** Bytes that are waiting to be sent, because of the edge's rate limits or because the socket is reconnecting. */
+  /**
+   * Bytes that are waiting to be sent, because of the edge's rate limits or because the socket is
+   * reconnecting.
+   */
   readonly waitingBytes: number
 }
 
-/** The state of our credentials for TURN servers, which relay traffic when NATs prevent a direct connection. */
+/**
+ * The state of our credentials for TURN servers, which relay traffic when NATs prevent a direct
+ * connection.
+ */
 export interface TurnStatus {
-  /** `idle`: no connection currently needs credentials. `failed`: the last request failed and will be retried. */
+  /**
+   * `idle`: no connection currently needs credentials. `failed`: the last request failed and will
+   * be retried.
+   */
   readonly state: 'idle' | 'requesting' | 'valid' | 'failed'
   readonly expiresInMs: number | undefined
   /** The number of credential requests that have succeeded, and that have failed. */
@@ -108,16 +128,22 @@ export interface TurnStatus {
 export interface EdgeStatus {
   readonly url: string
   /**
-   * `untried`: not tested yet. `suspect`: a connection failed, and a health check is in progress. `failed`: out of use, but checked
-   * periodically. `recovering`: answering again, but not back in use yet.
+   * `untried`: not tested yet. `suspect`: a connection failed, and a health check is in progress.
+   * `failed`: out of use, but checked periodically. `recovering`: answering again, but not back in
+   * use yet.
    */
   readonly state: 'untried' | 'healthy' | 'suspect' | 'failed' | 'recovering'
   readonly inUse: boolean
-  /** True if the edge was discovered through another edge or a peer, rather than configured by the application. */
+  /**
+   * True if the edge was discovered through another edge or a peer, rather than configured by the
+   * application.
+   */
   readonly discovered: boolean
 }
 
-/** The status of all features. Each feature adds its field to this interface by declaration merging. */
+/**
+ * The status of all features. Each feature adds its field to this interface by declaration merging.
+ */
 // biome-ignore lint/suspicious/noEmptyInterface: features add their fields by declaration merging
 export interface FeatureStatus {}
 
@@ -133,7 +159,10 @@ export interface ClientReport extends FeatureStatus {
   readonly turn: TurnStatus | undefined
   readonly rooms: readonly RoomStatus[]
   readonly links: readonly LinkStatus[]
-  /** How each algorithm is implemented: natively by the platform, in JavaScript, or by a mix of both. */
+  /**
+   * How each algorithm is implemented: natively by the platform, in JavaScript, or by a mix of
+   * both.
+   */
   readonly crypto: Readonly<Record<Algorithm, Backend>>
   /** Errors in background work, by activity. Undefined if nothing has failed. */
   readonly failures: FailureCounts | undefined

@@ -1,11 +1,15 @@
-// Ensures that a feature's call always settles: at its timeout, when the caller aborts it, or when the feature closes.
+// Ensures that a feature's call always settles: at its timeout, when the caller aborts it, or when
+// the feature closes.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { nowMs, setAlarm } from './clock.ts'
 
 export interface CallLimits {
-  /** Timeout for the whole call. By default, the call times out once it has made no progress for `DEFAULT_TIMEOUT_MS`. */
+  /**
+   * Timeout for the whole call. By default, the call times out once it has made no progress for
+   * `DEFAULT_TIMEOUT_MS`.
+   */
   readonly timeoutMs?: number | undefined
   readonly signal?: AbortSignal | undefined
   /** Aborted when the feature closes. The call then rejects with this signal's reason. */
@@ -16,13 +20,17 @@ export interface CallLimits {
   readonly late?: () => Error | undefined
 }
 
-/** Runs the work. When the call ends early, the work's signal fires and the call rejects at once, even if the work ignores the signal. */
+/**
+ * Runs the work. When the call ends early, the work's signal fires and the call rejects at once,
+ * even if the work ignores the signal.
+ */
 export async function within<Result>(
   what: string,
   { timeoutMs, signal, closed, progressAtMs, late }: CallLimits,
   work: (signal: AbortSignal) => Promise<Result>,
 ): Promise<Result> {
-  const abortedError = () => new WaypostError('aborted', `${what} was aborted`, { cause: signal?.reason })
+  const abortedError = () =>
+    new WaypostError('aborted', `${what} was aborted`, { cause: signal?.reason })
   closed.throwIfAborted()
   if (signal?.aborted) throw abortedError()
 

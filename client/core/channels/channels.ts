@@ -1,4 +1,5 @@
-// Named channels of one room, or of the client: typed messages, requests with replies, and messages that wait for a listener.
+// Named channels of one room, or of the client: typed messages, requests with replies, and messages
+// that wait for a listener.
 
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
@@ -46,13 +47,17 @@ interface Waiting {
 }
 
 /**
- * A cancellation does not wait for slow listeners, so it can overtake its request. We remember this many of them. A request whose
- * cancellation has been forgotten is answered as usual.
+ * A cancellation does not wait for slow listeners, so it can overtake its request. We remember this
+ * many of them. A request whose cancellation has been forgotten is answered as usual.
  */
 const EARLY_CANCELLATIONS_MAX = 1_000
 
-/** Identifies a peer's request. Without a number, the result is the prefix of all of the endpoint's keys. */
-const keyOf = ({ id, connectionId }: Endpoint, number: unknown = '') => `${id} ${connectionId} ${number}`
+/**
+ * Identifies a peer's request. Without a number, the result is the prefix of all of the endpoint's
+ * keys.
+ */
+const keyOf = ({ id, connectionId }: Endpoint, number: unknown = '') =>
+  `${id} ${connectionId} ${number}`
 
 /** Matches incoming replies to our requests, and sends our replies to the requests of peers. */
 class Requests {
@@ -76,7 +81,8 @@ class Requests {
       'Check that the peer listens on a channel with this name, or allow more time with `timeoutMs`.'
     const timeout = () =>
       reject(new WaypostError('timeout', `request: no answer within ${timeoutMs} ms`, { hint }))
-    const abort = () => reject(new WaypostError('aborted', 'request: aborted', { cause: signal?.reason }))
+    const abort = () =>
+      reject(new WaypostError('aborted', 'request: aborted', { cause: signal?.reason }))
     const alarm = setAlarm(nowMs() + timeoutMs, timeout)
     signal?.addEventListener('abort', abort)
     this.#waiting.set(number, { endpoint, resolve, reject })
@@ -84,7 +90,10 @@ class Requests {
     try {
       return await promise
     } catch (error) {
-      if (['aborted', 'timeout'].includes((error as WaypostError).code) && !this.#owner.cancelsSilently)
+      if (
+        ['aborted', 'timeout'].includes((error as WaypostError).code) &&
+        !this.#owner.cancelsSilently
+      )
         this.#send(endpoint, [null, number])
       throw error
     } finally {
@@ -97,10 +106,16 @@ class Requests {
   settle({ endpoint, values, handling }: ReceivedMessage): void {
     handling.finish()
     const request = this.#waiting.get(values[0] as number)
-    if (request?.endpoint.id !== endpoint.id || request.endpoint.connectionId !== endpoint.connectionId)
+    if (
+      request?.endpoint.id !== endpoint.id ||
+      request.endpoint.connectionId !== endpoint.connectionId
+    )
       return this.#owner.dropped('stale')
     if (values.length > 1) request.resolve(values[1])
-    else request.reject(new WaypostError('declined', 'request: the listener of the peer threw an error'))
+    else
+      request.reject(
+        new WaypostError('declined', 'request: the listener of the peer threw an error'),
+      )
   }
 
   /** Starts tracking a peer's request, and returns the signal for its listeners. */
@@ -119,7 +134,8 @@ class Requests {
   cancel({ endpoint, values, handling }: ReceivedMessage): void {
     handling.finish()
     const key = keyOf(endpoint, values[1])
-    if (this.#unanswered.has(key)) this.#abort(key, 'aborted', 'the peer has stopped waiting for an answer')
+    if (this.#unanswered.has(key))
+      this.#abort(key, 'aborted', 'the peer has stopped waiting for an answer')
     else this.#cancelledEarly.set(key, true)
   }
 
@@ -140,12 +156,16 @@ class Requests {
     try {
       this.#send(endpoint, hasFailed ? [values[3]] : [values[3], reply])
     } catch (error) {
-      this.#send(endpoint, [values[3]]) // The listener returned something that cannot be sent, so the request fails.
+      // The listener returned something that cannot be sent, so the request fails.
+      this.#send(endpoint, [values[3]])
       report(error)
     }
   }
 
-  /** Sends a reply or a cancellation. We do not know how long the peer will wait, so it gets the maximum timeout that a link allows. */
+  /**
+   * Sends a reply or a cancellation. We do not know how long the peer will wait, so it gets the
+   * maximum timeout that a link allows.
+   */
   #send(to: Endpoint, values: readonly unknown[]): void {
     const bytes = encodeCbor([this.#owner.room, ...values], 'reply')
     if (bytes.length > LINK_MESSAGE_BYTES_MAX - POSITION_BYTES_MAX)
@@ -179,20 +199,23 @@ const NAME_LENGTH_MAX = 128
 /** Channels whose names have this prefix are reserved for the client itself. */
 const RESERVED = 'waypost/'
 /**
- * A message id has ten random bytes, so that several endpoints of one sender need no coordination, and ends with the time of sending in
- * milliseconds. That way `sentAt` takes no extra space, and is the same on every path.
+ * A message id has ten random bytes, so that several endpoints of one sender need no coordination,
+ * and ends with the time of sending in milliseconds. That way `sentAt` takes no extra space, and is
+ * the same on every path.
  */
 const MESSAGE_ID_BYTES = 16
 const SENT_AT_OFFSET = 10
 /**
- * Maximum number of bytes that are buffered for channels without a listener, per peer and in total. Further messages are rejected.
- * The limit for one peer is smaller, so that a single peer cannot fill the whole buffer.
+ * Maximum number of bytes that are buffered for channels without a listener, per peer and in total.
+ * Further messages are rejected. The limit for one peer is smaller, so that a single peer cannot
+ * fill the whole buffer.
  */
 const WAITING_BYTES_OF_PEER_MAX = 20 * MIB
 const WAITING_BYTES_MAX = 64 * MIB
 /**
- * Peers can send to any channel name, and each name takes memory. For a channel that the application has not opened, we therefore charge
- * this size to the buffer limit of the peer that first used it.
+ * Peers can send to any channel name, and each name takes memory. For a channel that the
+ * application has not opened, we therefore charge this size to the buffer limit of the peer that
+ * first used it.
  */
 const CHANNEL_BYTES = 8_192
 /** Added to the size of each waiting message, to account for the memory of its bookkeeping. */
@@ -220,13 +243,22 @@ export class Channels<From extends Contact> {
   readonly #owner: ChannelOwner
   readonly byName = new Map<string, NamedChannel<From>>()
   readonly #requests: Requests
-  /** Request numbers start at a random value, so that a late reply that was meant for an earlier page load matches none of our requests. */
+  /**
+   * Request numbers start at a random value, so that a late reply that was meant for an earlier
+   * page load matches none of our requests.
+   */
   #lastRequest = Math.floor(Math.random() * 2 ** 32)
   #waitingBytes = 0
-  /** Maps each channel that the application has not opened to the peer that is charged for its memory. */
+  /**
+   * Maps each channel that the application has not opened to the peer that is charged for its
+   * memory.
+   */
   readonly #chargedTo = new Map<string, From>()
   readonly #waitingBytesOf = new Map<string, number>()
-  /** Messages whose listeners have not finished yet. They still occupy their link's flow control window. */
+  /**
+   * Messages whose listeners have not finished yet. They still occupy their link's flow control
+   * window.
+   */
   readonly #busy = new Set<Handling>()
   /** Number of the application's reliable messages whose `send()` has not settled. */
   unsent = 0
@@ -256,13 +288,15 @@ export class Channels<From extends Contact> {
     const channel = this.#channel(name)
     channel.compresses ||= compress
     if (schema !== undefined && !handle?.signal.aborted) {
-      // A message is validated once for all handles. A handle may replace its own schema, since React components make one per render.
+      // A message is validated once for all handles. A handle may replace its own schema, since
+      // React components make one per render.
       if (schema !== channel.schema && [...channel.validatesFor].some((other) => other !== handle))
         throw new TypeError(
           `the channel '${name}' is already open with another \`schema\`; pass the same one each time`,
         )
       channel.schema = schema
-      if (handle && !channel.validatesFor.has(handle)) handle.own(() => channel.validatesFor.delete(handle))
+      if (handle && !channel.validatesFor.has(handle))
+        handle.own(() => channel.validatesFor.delete(handle))
       if (handle) channel.validatesFor.add(handle)
     }
     return (handle ? channel.viewOf(handle) : channel.api) as RoomChannel<Message, Reply, From>
@@ -279,11 +313,14 @@ export class Channels<From extends Contact> {
     if (channel === null && typeof id === 'number') return this.#requests.cancel(message)
     const isRequest = typeof number === 'number'
     const isWellFormed =
-      (isRequest || number === undefined) && typeof channel === 'string' && channel.length <= NAME_LENGTH_MAX
+      (isRequest || number === undefined) &&
+      typeof channel === 'string' &&
+      channel.length <= NAME_LENGTH_MAX
     if (!isWellFormed || !(id instanceof Uint8Array) || id.length !== MESSAGE_ID_BYTES)
       return this.#reject(message, 'invalid')
     this.#owner.tracer?.traceMessage?.(channel, id, message.via)
-    if (isReservedChannel(channel) && !this.byName.has(channel)) return this.#reject(message, 'invalid')
+    if (isReservedChannel(channel) && !this.byName.has(channel))
+      return this.#reject(message, 'invalid')
     const named = this.admit(channel, message.from)
     if (named === undefined) return this.#reject(message, 'overloaded')
     if (isRequest) message.signal = this.#requests.begin(message)
@@ -296,7 +333,10 @@ export class Channels<From extends Contact> {
     if (reason === 'overloaded') this.#owner.overflowed?.(message)
   }
 
-  /** Returns the channel that a peer has named. Returns undefined if it is new, and the peer has used up its buffer limit. */
+  /**
+   * Returns the channel that a peer has named. Returns undefined if it is new, and the peer has
+   * used up its buffer limit.
+   */
   admit(name: string, from: From): NamedChannel<From> | undefined {
     if (!this.byName.has(name)) {
       if (!this.#hold(from, CHANNEL_BYTES)) return undefined
@@ -312,7 +352,8 @@ export class Channels<From extends Contact> {
 
   close(error: WaypostError): void {
     this.#requests.close(error)
-    // Release the flow control window, because other rooms use the same links and must not wait for this room's listeners.
+    // Release the flow control window, because other rooms use the same links and must not wait for
+    // this room's listeners.
     if (this.#owner.room !== '') for (const handling of this.#busy) handling.finish()
   }
 
@@ -342,21 +383,30 @@ export class Channels<From extends Contact> {
     return channel
   }
 
-  /** Reserves space for waiting messages, or releases it if `bytes` is negative. Returns false if there is not enough space. */
+  /**
+   * Reserves space for waiting messages, or releases it if `bytes` is negative. Returns false if
+   * there is not enough space.
+   */
   #hold({ id }: From, bytes: number): boolean {
     const ofPeer = (this.#waitingBytesOf.get(id) ?? 0) + bytes
-    if (ofPeer > WAITING_BYTES_OF_PEER_MAX || this.#waitingBytes + bytes > WAITING_BYTES_MAX) return false
+    if (ofPeer > WAITING_BYTES_OF_PEER_MAX || this.#waitingBytes + bytes > WAITING_BYTES_MAX)
+      return false
     this.#waitingBytes += bytes
     if (ofPeer > 0) this.#waitingBytesOf.set(id, ofPeer)
     else this.#waitingBytesOf.delete(id)
     return true
   }
 
-  /** The id is made first, so that the caller has it at once. Invalid options, even null, must reject the promise instead of throwing. */
+  /**
+   * The id is made first, so that the caller has it at once. Invalid options, even null, must
+   * reject the promise instead of throwing.
+   */
   #send(channel: string, message: unknown, options: SendOptions & { readonly to?: To } = {}) {
     const counted = Number(options?.reliable !== false && !isReservedChannel(channel))
     const isForAllEndpoints = !(options?.to as Partial<Endpoint> | undefined)?.connectionId
-    const id = newMessageId(Number(isForAllEndpoints) + (this.#owner.wantsReceipts ? 2 * counted : 0))
+    const id = newMessageId(
+      Number(isForAllEndpoints) + (this.#owner.wantsReceipts ? 2 * counted : 0),
+    )
     const idText = toBase64url(id)
     const send = async (): Promise<Receipt> => {
       checkSendOptions('send', options, this.#owner.extraSendOptions)
@@ -396,7 +446,10 @@ export class Channels<From extends Contact> {
     return this.#requests.waitForReply({ endpoint, number, sending }, options)
   }
 
-  #transmit(name: string, ...args: Parameters<ChannelOwner['send']>): ReturnType<ChannelOwner['send']> {
+  #transmit(
+    name: string,
+    ...args: Parameters<ChannelOwner['send']>
+  ): ReturnType<ChannelOwner['send']> {
     const channel = this.#channel(name)
     return channel.compresses
       ? loadCompression().then((code) => code.sendCompressed(this.#owner, channel, ...args))
@@ -416,11 +469,16 @@ interface ChannelPort<From> {
 
 interface WaitingMessage<From> {
   readonly message: ChannelMessage<From>
-  /** The schema that is validating the message, or has validated it. Null until validation begins. */
+  /**
+   * The schema that is validating the message, or has validated it. Null until validation begins.
+   */
   schema: Schema<unknown> | undefined | null
   /** The result of validation. Undefined while an asynchronous schema is still running. */
   checked?: Validation | undefined
-  /** How many bytes the message counts against the buffer limits. Undefined until it has to wait for a listener. */
+  /**
+   * How many bytes the message counts against the buffer limits. Undefined until it has to wait for
+   * a listener.
+   */
   cost?: number
 }
 
@@ -429,7 +487,10 @@ type ChannelHandle = Pick<OpenHandle, 'signal' | 'guard' | 'own'>
 class NamedChannel<From> {
   readonly api: RoomChannel<unknown, unknown, From>
   schema: Schema<unknown> | undefined
-  /** Once set, this stays set, because an uncompressed message could otherwise overtake one that is being compressed. */
+  /**
+   * Once set, this stays set, because an uncompressed message could otherwise overtake one that is
+   * being compressed.
+   */
   compresses: boolean | undefined
   /** The open handles that have asked for the schema. */
   readonly validatesFor = new Set<ChannelHandle>()
@@ -443,9 +504,14 @@ class NamedChannel<From> {
   ])
   /** Undefined until the first stream or file arrives. See waiting-streams.ts. */
   streams: { deliver(): void } | undefined
-  /** In order of arrival: messages that wait for a listener, for their schema, or for an earlier message. */
+  /**
+   * In order of arrival: messages that wait for a listener, for their schema, or for an earlier
+   * message.
+   */
   readonly #waiting = new Set<WaitingMessage<From>>()
-  /** Waiting messages that have passed validation and still occupy their link's flow control window. */
+  /**
+   * Waiting messages that have passed validation and still occupy their link's flow control window.
+   */
   readonly #inWindow = new Set<WaitingMessage<From>>()
   #isDelivering = false
 
@@ -455,9 +521,11 @@ class NamedChannel<From> {
       ...calls,
       on: (event, listener) => {
         const remove = this.listeners.add(event, listener)
-        // The site may be unreachable by the time a transfer begins. If this download fails, the transfer repeats it.
+        // The site may be unreachable by the time a transfer begins. If this download fails, the
+        // transfer repeats it.
         if (event === 'stream' || event === 'file') loadTransfers().catch(() => {})
-        // Deliver in a microtask, because the caller of `on()` may not be ready until the call has returned.
+        // Deliver in a microtask, because the caller of `on()` may not be ready until the call has
+        // returned.
         queueMicrotask(() => {
           this.streams?.deliver()
           this.#deliverMessages()
@@ -472,7 +540,10 @@ class NamedChannel<From> {
     const on: typeof this.api.on = (event, listener) =>
       // The listener is copied with `bind`, because another handle may add the same function.
       handle.own(
-        this.api.on(event, typeof listener === 'function' ? (listener.bind(undefined) as never) : listener),
+        this.api.on(
+          event,
+          typeof listener === 'function' ? (listener.bind(undefined) as never) : listener,
+        ),
       )
     const view =
       this.#views.get(handle) ??
@@ -484,7 +555,8 @@ class NamedChannel<From> {
   receive(message: ChannelMessage<From>): void {
     const waiting = { message, schema: null }
     this.#waiting.add(waiting)
-    // A transport that stores messages limits only their compressed size, so they stay compressed until a listener can take them.
+    // A transport that stores messages limits only their compressed size, so they stay compressed
+    // until a listener can take them.
     if (message.handling.isStored && message.values[4]) this.#deliverMessages()
     else this.#check(waiting)
   }
@@ -519,7 +591,9 @@ class NamedChannel<From> {
     const cost = size + WAITING_OVERHEAD_BYTES
     if (!this.#port.hold(from, cost)) return this.#reject(waiting, 'overloaded')
     waiting.cost = cost
-    handling.finish() // Otherwise, a channel without a listener would fill the link's window and block all other channels.
+    // Otherwise, a channel without a listener would fill the link's window and block all other
+    // channels.
+    handling.finish()
   }
 
   #reject(waiting: WaitingMessage<From>, reason: Rejection): void {
@@ -583,13 +657,21 @@ interface Validation {
   readonly issues?: unknown
 }
 
-/** A schema that throws is a bug in the application. It is reported, and the message counts as invalid. */
-function validate(schema: Schema<unknown> | undefined, value: unknown): Validation | Promise<Validation> {
+/**
+ * A schema that throws is a bug in the application. It is reported, and the message counts as
+ * invalid.
+ */
+function validate(
+  schema: Schema<unknown> | undefined,
+  value: unknown,
+): Validation | Promise<Validation> {
   if (schema === undefined) return { value }
   const failed = (error: unknown) => ({ issues: report(error) })
   try {
     const result = schema['~standard'].validate(value) as Validation | PromiseLike<Validation>
-    return isThenable(result) ? Promise.resolve(result as PromiseLike<Validation>).catch(failed) : result
+    return isThenable(result)
+      ? Promise.resolve(result as PromiseLike<Validation>).catch(failed)
+      : result
   } catch (error) {
     return failed(error)
   }
@@ -598,12 +680,15 @@ function validate(schema: Schema<unknown> | undefined, value: unknown): Validati
 function checkSize(what: string, { length }: Uint8Array, { reliable }: SendOptions): void {
   const max = reliable === false ? DATAGRAM_BYTES_MAX : LINK_MESSAGE_BYTES_MAX - POSITION_BYTES_MAX
   if (length > max)
-    throw new WaypostError('too-large', `${what}: the message has ${length} bytes; ${max} are allowed`)
+    throw new WaypostError(
+      'too-large',
+      `${what}: the message has ${length} bytes; ${max} are allowed`,
+    )
 }
 
 /**
- * The flags are the two lowest bits of the first byte. 1 asks the receiving endpoint to forward the message to the peer's other endpoints,
- * and 2 asks it for receipts.
+ * The flags are the two lowest bits of the first byte. 1 asks the receiving endpoint to forward the
+ * message to the peer's other endpoints, and 2 asks it for receipts.
  */
 function newMessageId(flags: number): Uint8Array {
   const id = crypto.getRandomValues(new Uint8Array(MESSAGE_ID_BYTES))
@@ -616,5 +701,6 @@ function checkSendOptions(what: string, options: SendOptions, more: readonly str
   checkOptions(what, options, ['to', 'timeoutMs', 'signal', 'priority', 'reliable', ...more])
   checkChoice(`${what}: priority`, options.priority ?? 'normal', PRIORITIES)
   const { signal } = options
-  if (signal?.aborted) throw new WaypostError('aborted', `${what}: aborted`, { cause: signal.reason })
+  if (signal?.aborted)
+    throw new WaypostError('aborted', `${what}: aborted`, { cause: signal.reason })
 }

@@ -1,8 +1,10 @@
-// The `compress` option of channels. This module is loaded when the first such message is sent or received.
+// The `compress` option of channels. This module is loaded when the first such message is sent or
+// received.
 //
-// Each message is compressed on its own, before encryption, so it can take any path, and its length reveals nothing about other messages.
-// Compression is asynchronous, so all messages of a compressing channel pass through one queue, which keeps them in order. The receiver
-// decompresses a message as part of validating it, and therefore before acknowledging it.
+// Each message is compressed on its own, before encryption, so it can take any path, and its length
+// reveals nothing about other messages. Compression is asynchronous, so all messages of a
+// compressing channel pass through one queue, which keeps them in order. The receiver decompresses
+// a message as part of validating it, and therefore before acknowledging it.
 
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
@@ -18,8 +20,8 @@ import type { ChannelOwner, ReceivedMessage } from './messages.ts'
 /** Smaller messages are sent as they are, because they rarely shrink. */
 const COMPRESS_FROM_BYTES = 256
 /**
- * Maximum size of one sender's messages that wait to be decompressed. Further ones are rejected. A link's flow control stays below this
- * limit, so it affects only a flood of unreliable messages.
+ * Maximum size of one sender's messages that wait to be decompressed. Further ones are rejected. A
+ * link's flow control stays below this limit, so it affects only a flood of unreliable messages.
  */
 const BACKLOG_BYTES_MAX = 32 * MIB
 /** Added to the size of each waiting message, to account for the memory of its bookkeeping. */
@@ -31,7 +33,10 @@ const queueOf = oncePer((): { last: Promise<unknown>; bytes: number } => ({
   bytes: 0,
 }))
 
-/** Like `owner.send`, but compresses the message first. The time that this takes counts towards the timeout. */
+/**
+ * Like `owner.send`, but compresses the message first. The time that this takes counts towards the
+ * timeout.
+ */
 export async function sendCompressed(
   owner: ChannelOwner,
   channel: object,
@@ -39,14 +44,19 @@ export async function sendCompressed(
 ): Promise<Via> {
   const { timeoutMs, signal, reliable } = options
   const startMs = nowMs()
-  const queue = queueOf(reliable === false ? {} : channel) // Unreliable messages have no order to keep.
+  // Unreliable messages have no order to keep.
+  const queue = queueOf(reliable === false ? {} : channel)
   const limits = { timeoutMs, signal, closed: new AbortController().signal }
   return within('send', limits, async (ended) => {
     const turn = queue.last.then(async () => {
       const packed = ended.aborted ? bytes : await pack(bytes)
       ended.throwIfAborted()
-      const remainingMs = Math.max(1, Math.ceil((timeoutMs ?? DEFAULT_TIMEOUT_MS) + startMs - nowMs()))
-      // The promise is wrapped, so that the next message does not wait for this one to be delivered.
+      const remainingMs = Math.max(
+        1,
+        Math.ceil((timeoutMs ?? DEFAULT_TIMEOUT_MS) + startMs - nowMs()),
+      )
+      // The promise is wrapped, so that the next message does not wait for this one to be
+      // delivered.
       return { sending: owner.send(packed, { ...options, timeoutMs: remainingMs }, ...rest) }
     })
     queue.last = turn.catch(() => {}) // The caller gets the error.
@@ -61,7 +71,10 @@ async function pack(bytes: Uint8Array): Promise<Uint8Array> {
   return body ? encodeCbor([room, channel, id, body, number, true], 'message') : bytes
 }
 
-/** Decompresses and validates a message. A sender's messages are decompressed one at a time, which bounds the memory that it can claim. */
+/**
+ * Decompresses and validates a message. A sender's messages are decompressed one at a time, which
+ * bounds the memory that it can claim.
+ */
 export async function validateCompressed<Result>(
   message: ReceivedMessage,
   validate: (value: unknown) => Result,
@@ -75,7 +88,8 @@ export async function validateCompressed<Result>(
     const plain = await decompress(body, LINK_MESSAGE_BYTES_MAX).finally(() => {
       queue.bytes -= cost
     })
-    // While the message waits for a listener, it counts against the buffer limits with its full size.
+    // While the message waits for a listener, it counts against the buffer limits with its full
+    // size.
     Object.assign(message, { size: Math.max(message.size, plain.length) })
     return decodeCbor(plain)
   })

@@ -1,4 +1,5 @@
-// The interface between channels and their owner, which is a room or the client, and the messages that pass between the two.
+// The interface between channels and their owner, which is a room or the client, and the messages
+// that pass between the two.
 
 import { unlessMalformed } from '../../../protocol/core/base/basic-codecs.ts'
 import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
@@ -26,19 +27,40 @@ export interface ChannelOwner {
   readonly wantsReceipts?: boolean
   /** True if a peer is not notified when we stop waiting for its reply. */
   readonly cancelsSilently?: boolean
-  /** Only rooms have this, because the client's own channels carry mail, which must not be traced. */
+  /**
+   * Only rooms have this, because the client's own channels carry mail, which must not be traced.
+   */
   readonly tracer?: Pick<Extensions, 'traceMessage'> | undefined
-  /** Once this is true, messages are neither delivered nor acknowledged, so a transport that stores them still has them after a restart. */
+  /**
+   * Once this is true, messages are neither delivered nor acknowledged, so a transport that stores
+   * them still has them after a restart.
+   */
   readonly isClosed?: boolean
-  /** Sends to one peer, or to everyone in the room if `to` is missing. Resolves with the route that the message took. */
-  send(bytes: Uint8Array, options: OwnerSendOptions, id?: Uint8Array, channel?: string): Promise<Via>
-  /** Returns the endpoint to which a request or a stream for this peer is sent. Throws if the peer has no endpoint. */
+  /**
+   * Sends to one peer, or to everyone in the room if `to` is missing. Resolves with the route that
+   * the message took.
+   */
+  send(
+    bytes: Uint8Array,
+    options: OwnerSendOptions,
+    id?: Uint8Array,
+    channel?: string,
+  ): Promise<Via>
+  /**
+   * Returns the endpoint to which a request or a stream for this peer is sent. Throws if the peer
+   * has no endpoint.
+   */
   endpointOf(to: To): Endpoint
   /** Throws `not-allowed` if the user may not send on these channels. */
   checkRight(to: To | undefined): void
-  /** Returns the endpoints that receive a file that is sent to everyone in a room, or undefined if they are not known right now. */
+  /**
+   * Returns the endpoints that receive a file that is sent to everyone in a room, or undefined if
+   * they are not known right now.
+   */
   audience?(): readonly Endpoint[] | undefined
-  /** Called when a message is rejected because too many messages are already waiting for a listener. */
+  /**
+   * Called when a message is rejected because too many messages are already waiting for a listener.
+   */
   overflowed?(message: ReceivedMessage): void
   openStream(endpoint: Endpoint): Promise<PeerStream>
   dropped(reason: DropReason): void
@@ -70,7 +92,9 @@ export interface ChannelMessage<From> extends ReceivedMessage {
   readonly from: From
   /** Set on a copy of a message that our own identity has sent to this recipient. */
   readonly to?: Contact | undefined
-  /** `Channels` sets this on a request. It is aborted when the request no longer needs an answer. */
+  /**
+   * `Channels` sets this on a request. It is aborted when the request no longer needs an answer.
+   */
   signal?: AbortSignal
 }
 

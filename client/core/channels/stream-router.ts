@@ -1,4 +1,5 @@
-// Tracks the streams of each link, and routes incoming ones to a channel or a feature. Loaded when either side opens the first stream.
+// Tracks the streams of each link, and routes incoming ones to a channel or a feature. Loaded when
+// either side opens the first stream.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -56,21 +57,28 @@ export class Streams {
     return this.open(CHANNEL_STREAM, link)
   }
 
-  /** Passes an incoming stream to its channel, or refuses it if the sender is not allowed to open it. */
+  /**
+   * Passes an incoming stream to its channel, or refuses it if the sender is not allowed to open
+   * it.
+   */
   async #receiveForChannel(stream: PeerStream, from: PeerLink): Promise<void> {
     const { views, links, channels, dropped } = this.#owner
     let incoming: IncomingStream
     try {
-      incoming = await receiveStream(stream, (offer) => this.#downloads.offered(stream, from, offer))
+      incoming = await receiveStream(stream, (offer) =>
+        this.#downloads.offered(stream, from, offer),
+      )
     } catch (error) {
-      if (error instanceof WaypostError) return // The stream failed, and the sender already knows the cause.
+      // The stream failed, and the sender already knows the cause.
+      if (error instanceof WaypostError) return
       dropped('malformed')
       return stream.refuse('malformed')
     }
     const view = views.get(incoming.room)
     // A blocked peer gets the same refusal as a peer that shares no room with us.
     if (links.blocked.has(from.id)) stream.refuse('not-a-member')
-    // The sender may not have been announced as a member yet. In that case, the room holds the stream until the announcement.
+    // The sender may not have been announced as a member yet. In that case, the room holds the
+    // stream until the announcement.
     else if (view !== undefined)
       admitContent(
         view,
@@ -89,7 +97,8 @@ export class Streams {
   }
 
   receive(link: PeerLink, message: Uint8Array): void {
-    // The link may have ended while this module was loading. An empty message is a probe, which the link has already acknowledged.
+    // The link may have ended while this module was loading. An empty message is a probe, which the
+    // link has already acknowledged.
     if (link.isClosed || message.length === 0) return
     this.#owner.features?.extensions.streamShaper?.moved(link, false, message.length)
     this.#of(link).message(message)
@@ -116,11 +125,18 @@ export class Streams {
     )
   }
 
-  /** Ends all streams. Resolves when the peers have been notified, or after a second. Call it before the links close. */
+  /**
+   * Ends all streams. Resolves when the peers have been notified, or after a second. Call it before
+   * the links close.
+   */
   async close(): Promise<void> {
     this.#downloads.close(new WaypostError('closed', 'this Waypost is closed'))
     const open = [...this.#links].filter(([link]) => link.isReachable)
-    await withDeadline(Promise.all(open.map(([, streams]) => streams.shutDown())), FLUSH_TIMEOUT_MS, () => {})
+    await withDeadline(
+      Promise.all(open.map(([, streams]) => streams.shutDown())),
+      FLUSH_TIMEOUT_MS,
+      () => {},
+    )
     for (const streams of this.#links.values()) streams.close()
     this.#links.clear()
   }
@@ -134,12 +150,13 @@ export class Streams {
       {
         send: async (message) => {
           const { length } = message
-          // One lost message would corrupt every stream on the link, so these messages never time out. Each stream has its own timeout
-          // instead.
+          // One lost message would corrupt every stream on the link, so these messages never time
+          // out. Each stream has its own timeout instead.
           await link.send('streams', message, { timeoutMs: Number.POSITIVE_INFINITY })
           this.#owner.features?.extensions.streamShaper?.moved(link, true, length)
         },
-        turn: (share, bytes) => this.#owner.features?.extensions.streamShaper?.turn(link, share, bytes),
+        turn: (share, bytes) =>
+          this.#owner.features?.extensions.streamShaper?.turn(link, share, bytes),
         remote: remoteOf(link, this.#owner.links),
         isReachable: () => link.isReachable,
         opened: (stream) => {
@@ -160,7 +177,8 @@ export class Streams {
 function remoteOf(first: PeerLink, { all }: Links): Remote {
   // After a long absence, an endpoint returns with a new link.
   const link = () => all.get(first.connectionId) ?? first
-  const probe = () => link().send('streams', new Uint8Array(), { timeoutMs: Number.POSITIVE_INFINITY })
+  const probe = () =>
+    link().send('streams', new Uint8Array(), { timeoutMs: Number.POSITIVE_INFINITY })
   return {
     hasLeft: () => link().hasLeft && !link().isKnown,
     probe: async () => link().isKnown && probe().then(Boolean, () => false),

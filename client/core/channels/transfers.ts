@@ -1,8 +1,9 @@
 // The streams of channels. Loaded when the first stream or file is sent or received.
 //
-// A stream begins with a header that names its room and channel: two bytes of length, then CBOR. The opener sends nothing else until the
-// peer's client has accepted the stream. Acceptance guarantees that the stream will be passed to the application. A file is a stream whose
-// header also describes the file (files/offer.ts).
+// A stream begins with a header that names its room and channel: two bytes of length, then CBOR.
+// The opener sends nothing else until the peer's client has accepted the stream. Acceptance
+// guarantees that the stream will be passed to the application. A file is a stream whose header
+// also describes the file (files/offer.ts).
 
 import { concat } from '../../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
@@ -15,23 +16,35 @@ import type { CallLimits } from '../base/within.ts'
 import type { PeerStream } from '../streams/stream.ts'
 import type { ChannelOwner } from './messages.ts'
 
-/** A header holds the names of a room, a channel and a file, and the file's metadata. A stream with a longer header is refused. */
+/**
+ * A header holds the names of a room, a channel and a file, and the file's metadata. A stream with
+ * a longer header is refused.
+ */
 const HEADER_BYTES_MAX = 4_096
 
-/** A stream whose header has been read. Whoever receives it must call `stream.accept()` or `stream.refuse()`. */
+/**
+ * A stream whose header has been read. Whoever receives it must call `stream.accept()` or
+ * `stream.refuse()`.
+ */
 export interface IncomingStream {
   readonly room: string
   readonly channel: string
   /** Set if the stream offers a file. */
   readonly file?: IncomingFile
-  /** Set if the stream continues a file. Call it instead of `stream.accept()`, and do not pass the stream to the application. */
+  /**
+   * Set if the stream continues a file. Call it instead of `stream.accept()`, and do not pass the
+   * stream to the application.
+   */
   readonly resume?: () => void
   readonly stream: PeerStream
 }
 
 export type FilePart = Pick<IncomingStream, 'file' | 'resume'>
 
-export type Owner = Pick<ChannelOwner, 'room' | 'audience' | 'endpointOf' | 'checkRight' | 'openStream'>
+export type Owner = Pick<
+  ChannelOwner,
+  'room' | 'audience' | 'endpointOf' | 'checkRight' | 'openStream'
+>
 
 export async function openStream(
   owner: Owner,
@@ -40,7 +53,8 @@ export async function openStream(
 ): Promise<ByteStream> {
   checkOptions('open', options, ['to', 'share', 'timeoutMs', 'signal'])
   checkChoice('open: share', options.share ?? 'bulk', SHARES)
-  if (options.to === undefined) throw new TypeError('open: `to` is missing; a stream goes to one peer')
+  if (options.to === undefined)
+    throw new TypeError('open: `to` is missing; a stream goes to one peer')
   const stream = await begin(owner, endpointOf(owner, options.to), [channel], options)
   stream.share = options.share ?? 'bulk'
   await stream.untilAccepted()
@@ -55,7 +69,10 @@ export function checkSignal(signal: AbortSignal | undefined): void {
   if (signal?.aborted) throw abortedError(signal)
 }
 
-/** The default hint for `peer-unreachable` suggests sending to the offline peer, which is impossible for files and streams. */
+/**
+ * The default hint for `peer-unreachable` suggests sending to the offline peer, which is impossible
+ * for files and streams.
+ */
 export function notConnectedError(options: { readonly cause?: unknown } = {}): WaypostError {
   const hint = 'Files and streams need a peer that is online, and in a room with this client.'
   return new WaypostError('peer-unreachable', 'the peer is not connected', { ...options, hint })
@@ -93,7 +110,10 @@ export async function begin(
   return stream
 }
 
-/** Reads the header of a stream. Rejects with a WaypostError if the stream fails first, and with another error if the header is invalid. */
+/**
+ * Reads the header of a stream. Rejects with a WaypostError if the stream fails first, and with
+ * another error if the header is invalid.
+ */
 export async function receiveStream(
   stream: PeerStream,
   offered: (offer: unknown) => Promise<FilePart>,
@@ -117,8 +137,13 @@ export async function receiveStream(
   return { room, channel, stream, ...(file !== undefined && (await offered(file))) }
 }
 
-/** Returns a new stream of the bytes after the header, because `new Response()` refuses a stream that has been read from. */
-function continued(reader: ReadableStreamDefaultReader<Uint8Array<ArrayBuffer>>): ByteStream['readable'] {
+/**
+ * Returns a new stream of the bytes after the header, because `new Response()` refuses a stream
+ * that has been read from.
+ */
+function continued(
+  reader: ReadableStreamDefaultReader<Uint8Array<ArrayBuffer>>,
+): ByteStream['readable'] {
   return new ReadableStream(
     {
       pull: async (controller) => {

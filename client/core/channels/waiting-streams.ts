@@ -1,4 +1,5 @@
-// Holds incoming streams and file offers until their channel has a listener. Loaded with the rest of the code for streams.
+// Holds incoming streams and file offers until their channel has a listener. Loaded with the rest
+// of the code for streams.
 
 import type { ChannelEvents, Contact } from '../api.ts'
 import type { Listeners } from '../base/listeners.ts'
@@ -29,7 +30,10 @@ class WaitingStreams<From> {
     this.#listeners = listeners
   }
 
-  /** Accepts a stream or a file offer, and holds it until the channel has a listener. Flow control limits the data that it can buffer. */
+  /**
+   * Accepts a stream or a file offer, and holds it until the channel has a listener. Flow control
+   * limits the data that it can buffer.
+   */
   receive(incoming: IncomingStream, from: From): void {
     this.deliver()
     if (
@@ -42,7 +46,10 @@ class WaitingStreams<From> {
     this.deliver()
   }
 
-  /** Delivers waiting streams and file offers, and discards those that their senders have cancelled in the meantime. */
+  /**
+   * Delivers waiting streams and file offers, and discards those that their senders have cancelled
+   * in the meantime.
+   */
   deliver(): void {
     for (const waiting of this.#streams.splice(0)) {
       const { incoming, from } = waiting

@@ -1,16 +1,21 @@
-// Finds out why a socket failed. The URL may not belong to a Waypost edge, or the network may block WebSockets.
+// Finds out why a socket failed. The URL may not belong to a Waypost edge, or the network may block
+// WebSockets.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
 import type { Edge } from './edge.ts'
 import { untilClosed } from './edge-info.ts'
 
-/** Timeout for the first message on a probe socket. It allows for a slow handshake on a mobile network. */
+/**
+ * Timeout for the first message on a probe socket. It allows for a slow handshake on a mobile
+ * network.
+ */
 const SOCKET_PROBE_MS = 3_000
 
 /**
- * Probes an edge after a socket has failed. If the server cannot serve this client at all, the refusal is recorded. The probe also switches
- * the HTTP tunnel on or off as needed. `isSilent` means that the edge gave no reason for the failure.
+ * Probes an edge after a socket has failed. If the server cannot serve this client at all, the
+ * refusal is recorded. The probe also switches the HTTP tunnel on or off as needed. `isSilent`
+ * means that the edge gave no reason for the failure.
  */
 export async function diagnose(edge: Edge, wasAccepted: boolean, isSilent: boolean): Promise<void> {
   if (!wasAccepted && !edge.isKnown)
@@ -19,7 +24,8 @@ export async function diagnose(edge: Edge, wasAccepted: boolean, isSilent: boole
   const mayNeedSwitch = edge.tunnel === undefined ? isSilent && !wasAccepted : wasAccepted
   if (!mayNeedSwitch || !(await answersHttp(edge))) return
   if (await answersWebSocket(edge)) edge.tunnel = undefined
-  // HTTP is tested both before and after the WebSocket, so that a restarting edge is not mistaken for a blocking proxy.
+  // HTTP is tested both before and after the WebSocket, so that a restarting edge is not mistaken
+  // for a blocking proxy.
   else if (edge.tunnel === undefined && (await answersHttp(edge))) {
     const { TunnelSocket } = await import('./tunnel-socket.ts')
     edge.tunnel = (url, subprotocols) => new TunnelSocket(edge, url, subprotocols)
@@ -39,7 +45,8 @@ function answersHttp(edge: Edge): Promise<boolean> {
 }
 
 /**
- * Tests whether WebSockets get through, by opening one without a pass. The Worker refuses such a socket without calling a Durable Object.
+ * Tests whether WebSockets get through, by opening one without a pass. The Worker refuses such a
+ * socket without calling a Durable Object.
  */
 async function answersWebSocket(edge: Edge): Promise<boolean> {
   const url = edge.address('v1/rooms/probe')
@@ -53,6 +60,8 @@ async function answersWebSocket(edge: Edge): Promise<boolean> {
       edge.closeSocket(socket),
     )
   } catch {
-    return false // The probe timed out, the client has closed, or the page's content security policy forbids WebSockets.
+    // The probe timed out, the client has closed, or the page's content security policy forbids
+    // WebSockets.
+    return false
   }
 }

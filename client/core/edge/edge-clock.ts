@@ -1,12 +1,14 @@
-// A clock that is synchronized with the edge, so that peers agree on the time even if their devices do not. Signed records are timestamped
-// and checked for expiry with this clock.
+// A clock that is synchronized with the edge, so that peers agree on the time even if their devices
+// do not. Signed records are timestamped and checked for expiry with this clock.
 //
-// The clock starts at the device's date and runs on monotonic time. It is synchronized with the edge when a feature first calls `ready`. It
-// is synchronized again whenever the device has slept or its date was changed. While it waits for the edge's response, the clock keeps
-// running as before. If that request fails, the clock uses the device's date plus the last known correction.
+// The clock starts at the device's date and runs on monotonic time. It is synchronized with the
+// edge when a feature first calls `ready`. It is synchronized again whenever the device has slept
+// or its date was changed. While it waits for the edge's response, the clock keeps running as
+// before. If that request fails, the clock uses the device's date plus the last known correction.
 //
-// An edge that lies about the time could pass off expired records as valid. The client therefore only queries edges that the application
-// configured, and corrections are limited to CORRECTION_MAX_MS.
+// An edge that lies about the time could pass off expired records as valid. The client therefore
+// only queries edges that the application configured, and corrections are limited to
+// CORRECTION_MAX_MS.
 
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { HOUR_MS } from '../../../protocol/core/base/units.ts'
@@ -14,13 +16,13 @@ import { nowMs, wallClockMs, watchClock } from '../base/clock.ts'
 import type { Edges } from './edges.ts'
 
 /**
- * Minimum clock skew that we correct. A smaller skew cannot be measured reliably, because the edge states its time in whole seconds and its
- * response takes time to arrive.
+ * Minimum clock skew that we correct. A smaller skew cannot be measured reliably, because the edge
+ * states its time in whole seconds and its response takes time to arrive.
  */
 const TOLERANCE_MS = 30_000
 /**
- * Maximum clock correction. It covers any wrong time zone, and a date that is off by one day. A larger offset is not corrected, but error
- * messages then mention the device's clock.
+ * Maximum clock correction. It covers any wrong time zone, and a date that is off by one day. A
+ * larger offset is not corrected, but error messages then mention the device's clock.
  */
 const CORRECTION_MAX_MS = 48 * HOUR_MS
 /** How long the first call waits for the edge's time before it falls back on the device's clock. */
@@ -38,12 +40,17 @@ export class EdgeClock {
 
   constructor(edges: Pick<Edges, 'configured' | 'current'>, closed: AbortSignal) {
     this.#edges = edges
-    const stop = watchClock(() => (this.#ready === undefined ? this.#apply() : void this.synchronize()))
+    const stop = watchClock(() =>
+      this.#ready === undefined ? this.#apply() : void this.synchronize(),
+    )
     if (closed.aborted) stop()
     else closed.addEventListener('abort', stop)
   }
 
-  /** Returns the current date in milliseconds since 1970, or converts a reading of monotonic time to a date. */
+  /**
+   * Returns the current date in milliseconds since 1970, or converts a reading of monotonic time to
+   * a date.
+   */
   readonly dateMs = (atMs = nowMs()): number => atMs + this.#offsetMs
 
   /** Describes the problem if the device's clock is too far off to be corrected. */
@@ -58,7 +65,10 @@ export class EdgeClock {
     this.#handlers.add(handler)
   }
 
-  /** Resolves when the clock has been set for the first time, or after `FIRST_ANSWER_MS` if the edge has not responded. */
+  /**
+   * Resolves when the clock has been set for the first time, or after `FIRST_ANSWER_MS` if the edge
+   * has not responded.
+   */
   ready(): Promise<void> {
     this.#ready ??= withDeadline(this.synchronize(), FIRST_ANSWER_MS, () => {})
     return this.#ready
@@ -76,7 +86,8 @@ export class EdgeClock {
   async #requestTime(): Promise<void> {
     const { configured, current } = this.#edges
     const edge = configured.includes(current) ? current : configured[0]
-    // If the request fails, `edge.problem` records the error, and the last known correction still applies.
+    // If the request fails, `edge.problem` records the error, and the last known correction still
+    // applies.
     const info = await (edge?.info ? edge.refreshInfo() : edge?.fetchInfo())?.catch(() => undefined)
     if (info?.dateMs !== undefined) this.#skewMs = info.dateMs - wallClockMs()
   }

@@ -1,4 +1,5 @@
-// Reads what an edge says about itself: its description from GET /v1/bootstrap, the other edges that it lists, and its error responses.
+// Reads what an edge says about itself: its description from GET /v1/bootstrap, the other edges
+// that it lists, and its error responses.
 
 import { readChallenge } from '../../../protocol/core/admission/challenge.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -14,7 +15,10 @@ import {
 } from '../../../protocol/core/edge/bootstrap.ts'
 import { quotaProblemOfResponse } from '../../../protocol/core/edge/budget/quota.ts'
 import { REGION_LENGTH_MAX } from '../../../protocol/core/edge/regions.ts'
-import { DISCOVERED_EDGES_MAX, EDGE_URL_LENGTH_MAX } from '../../../protocol/core/failover/limits.ts'
+import {
+  DISCOVERED_EDGES_MAX,
+  EDGE_URL_LENGTH_MAX,
+} from '../../../protocol/core/failover/limits.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Failures } from '../base/failures.ts'
 import { memoryStorage } from '../identity/memory-storage.ts'
@@ -54,7 +58,10 @@ export interface EdgeInfo {
   readonly dateMs?: number | undefined
 }
 
-/** Returns a signal that also aborts when the client closes, so that no request keeps a process alive. */
+/**
+ * Returns a signal that also aborts when the client closes, so that no request keeps a process
+ * alive.
+ */
 export function untilClosed(
   { client }: EdgeAddress,
   ...signals: (AbortSignal | null | undefined)[]
@@ -63,13 +70,18 @@ export function untilClosed(
 }
 
 /** Returns true for HTTP statuses that are worth retrying. */
-export const isTemporaryStatus = (status: number) => status >= 500 || status === 429 || status === 408
+export const isTemporaryStatus = (status: number) =>
+  status >= 500 || status === 429 || status === 408
 
 /**
- * Reads the edge's description, and stores the fallback edges listed in it. Rejects with `edge-unreachable` or `quota` if the failure is
- * temporary, and with `not-allowed` or `version-mismatch` if a retry would not help.
+ * Reads the edge's description, and stores the fallback edges listed in it. Rejects with
+ * `edge-unreachable` or `quota` if the failure is temporary, and with `not-allowed` or
+ * `version-mismatch` if a retry would not help.
  */
-export async function readEdgeInfo(edge: EdgeAddress, answer: Promise<Response>): Promise<EdgeInfo> {
+export async function readEdgeInfo(
+  edge: EdgeAddress,
+  answer: Promise<Response>,
+): Promise<EdgeInfo> {
   const { url } = edge
   const { network, failures } = edge.client
   let response: Response
@@ -104,17 +116,21 @@ export async function readOtherEdges(
 }
 
 /**
- * Normalizes an edge's URL to its origin and a slash. Returns undefined if the text is not an HTTP or HTTPS URL, or if it uses plain HTTP
- * and `isSecure` is true.
+ * Normalizes an edge's URL to its origin and a slash. Returns undefined if the text is not an HTTP
+ * or HTTPS URL, or if it uses plain HTTP and `isSecure` is true.
  */
 export function edgeUrl(text: unknown, isSecure: boolean): string | undefined {
-  if (typeof text !== 'string' || text.length > EDGE_URL_LENGTH_MAX || !URL.canParse(text)) return undefined
+  if (typeof text !== 'string' || text.length > EDGE_URL_LENGTH_MAX || !URL.canParse(text))
+    return undefined
   const { protocol, origin } = new URL(text)
   return protocol === 'https:' || (protocol === 'http:' && !isSecure) ? `${origin}/` : undefined
 }
 
 export interface EdgeError {
-  /** Undefined if the body is not an edge's error response. It may be a captive portal's page, for example. */
+  /**
+   * Undefined if the body is not an edge's error response. It may be a captive portal's page, for
+   * example.
+   */
   readonly code: string | undefined
   readonly message: string | undefined
   /** 0 if the edge did not specify a delay. */
@@ -123,7 +139,8 @@ export interface EdgeError {
 
 /** Reads the error from the parsed JSON body of an edge's response. */
 export function edgeErrorOf(body: unknown): EdgeError {
-  const { code, message, retryAfterMs } = (body as { error?: Record<string, unknown> } | null)?.error ?? {}
+  const { code, message, retryAfterMs } =
+    (body as { error?: Record<string, unknown> } | null)?.error ?? {}
   return {
     code: typeof code === 'string' ? code : undefined,
     message: typeof message === 'string' ? message : undefined,
@@ -135,15 +152,22 @@ export function noAnswerError({ origin }: URL, cause: unknown): WaypostError {
   return new WaypostError('edge-unreachable', `no answer from ${origin}`, { cause })
 }
 
-/** Converts a failed response into `quota` or `edge-unreachable` if a retry may help, and otherwise into `not-allowed`. */
+/**
+ * Converts a failed response into `quota` or `edge-unreachable` if a retry may help, and otherwise
+ * into `not-allowed`.
+ */
 export function responseError({ origin }: URL, status: number, text: string): WaypostError {
   const { code, message } = edgeErrorOf(parseJson(text))
   const quota = code === 'quota' ? message : quotaProblemOfResponse(status, text)
   if (quota !== undefined) return new WaypostError('quota', quota, { cause: 'quota' })
   const fallback = `${origin} answers with status ${status}${isTemporaryStatus(status) ? '; try again later' : ''}`
-  return refusalError(isTemporaryStatus(status) ? 'edge-unreachable' : 'not-allowed', message ?? fallback, {
-    cause: code,
-  })
+  return refusalError(
+    isTemporaryStatus(status) ? 'edge-unreachable' : 'not-allowed',
+    message ?? fallback,
+    {
+      cause: code,
+    },
+  )
 }
 
 /** Like `edgeErrorOf`, but reads the body from a copy of the response. */
@@ -158,12 +182,24 @@ export async function readEdgeError(response: Response): Promise<EdgeError> {
 const othersKey = (url: URL, network: string) => `other edges ${url.href} ${network}`
 
 function parseInfo(body: unknown, url: URL): EdgeInfo {
-  const { version, iceServers, turn, reportEveryMs, traceSample, region, relays, access, paths, attempts } =
-    (body ?? {}) as Record<string, unknown>
+  const {
+    version,
+    iceServers,
+    turn,
+    reportEveryMs,
+    traceSample,
+    region,
+    relays,
+    access,
+    paths,
+    attempts,
+  } = (body ?? {}) as Record<string, unknown>
   const { wire } = (version ?? {}) as { wire?: unknown }
   const servers = parseIceServers(iceServers)
   if (typeof wire !== 'number' || servers === undefined)
-    throw new WaypostError('not-allowed', `${url} is not a Waypost edge`, { hint: 'Check the address.' })
+    throw new WaypostError('not-allowed', `${url} is not a Waypost edge`, {
+      hint: 'Check the address.',
+    })
   if (wire !== WIRE_VERSION)
     throw new WaypostError(
       'version-mismatch',
@@ -183,14 +219,19 @@ function parseInfo(body: unknown, url: URL): EdgeInfo {
   }
 }
 
-/** Reads the edge's time from the pass challenge, which is freshly generated and timestamped for every response. */
+/**
+ * Reads the edge's time from the pass challenge, which is freshly generated and timestamped for
+ * every response.
+ */
 function dateIn({ challenge }: { challenge?: unknown }): number | undefined {
   const bytes = typeof challenge === 'string' ? fromBase64url(challenge) : undefined
   return bytes && readChallenge(bytes)?.timeMs
 }
 
 function isRegion(region: unknown): region is string {
-  return typeof region === 'string' && region.length <= REGION_LENGTH_MAX && /^[A-Za-z]*$/.test(region)
+  return (
+    typeof region === 'string' && region.length <= REGION_LENGTH_MAX && /^[A-Za-z]*$/.test(region)
+  )
 }
 
 /** Skips entries that are not the URL of another edge. */
@@ -214,8 +255,8 @@ function parseJson(text: string): unknown {
 }
 
 /**
- * Returns false if the client may contact only edges that the application configured. This matters because an edge sees the client's IP
- * address and its token.
+ * Returns false if the client may contact only edges that the application configured. This matters
+ * because an edge sees the client's IP address and its token.
  */
 export function mayUseDiscoveredEdges(client: {
   readonly notDirect?: string | undefined

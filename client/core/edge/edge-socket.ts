@@ -1,10 +1,10 @@
-// Performs the effects of a reconnecting socket (protocol/core/reconnecting-socket/): obtains a pass and a token, opens a WebSocket or an
-// HTTP tunnel, renews its lease, and reports its events back to the machine. It also remembers why the last attempt failed, for error
-// messages.
+// Performs the effects of a reconnecting socket (protocol/core/reconnecting-socket/): obtains a
+// pass and a token, opens a WebSocket or an HTTP tunnel, renews its lease, and reports its events
+// back to the machine. It also remembers why the last attempt failed, for error messages.
 //
-// The machine decides when to connect, retry and give up. Each attempt passes through this class in the same order: `obtainPass`, then
-// `open`, then `accepted` once the edge has welcomed the socket. `lost` ends an attempt at any of these steps, and `stop` ends the final
-// attempt.
+// The machine decides when to connect, retry and give up. Each attempt passes through this class in
+// the same order: `obtainPass`, then `open`, then `accepted` once the edge has welcomed the socket.
+// `lost` ends an attempt at any of these steps, and `stop` ends the final attempt.
 
 import { nameOf } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -65,9 +65,15 @@ export class EdgeSocket {
   #socket: WebSocket | TunnelSocket | undefined
   /** Whether the edge has accepted the current socket, only an earlier one, or none so far. */
   #accepted: 'current' | 'earlier' | 'none' = 'none'
-  /** True if the newest socket has received neither a message nor a close code, or if the machine has abandoned that socket. */
+  /**
+   * True if the newest socket has received neither a message nor a close code, or if the machine
+   * has abandoned that socket.
+   */
   #isSilent = false
-  /** This socket's key in `Edge.rejections`. Undefined for a room or topic that the application opened itself. */
+  /**
+   * This socket's key in `Edge.rejections`. Undefined for a room or topic that the application
+   * opened itself.
+   */
   readonly #work: string | undefined
 
   constructor(options: EdgeSocketOptions) {
@@ -85,12 +91,17 @@ export class EdgeSocket {
     return this.#admissionError ?? tokenProblem ?? this.#closeError ?? edge.problem
   }
 
-  /** Lets the socket's owner record why the socket is closing, if the edge sent the reason in a frame. */
+  /**
+   * Lets the socket's owner record why the socket is closing, if the edge sent the reason in a
+   * frame.
+   */
   set cause(error: unknown) {
     this.#closeError = error
   }
 
-  /** Opens a socket. `offered` lists the WebSocket subprotocols, which carry the hello and the pass. */
+  /**
+   * Opens a socket. `offered` lists the WebSocket subprotocols, which carry the hello and the pass.
+   */
   open(socket: number, offered: string[]): void {
     const { path, dispatch } = this.#options
     const url = this.edge.address(path)
@@ -105,10 +116,15 @@ export class EdgeSocket {
     try {
       this.#socket = this.edge.tunnel?.(url, offered) ?? this.edge.openWebSocket(url, offered)
     } catch (cause) {
-      // The page forbids the socket, for example by its content security policy. We report that to the machine as a failed connection.
-      this.#admissionError = new WaypostError('edge-unreachable', `could not open a WebSocket: ${cause}`, {
-        cause,
-      })
+      // The page forbids the socket, for example by its content security policy. We report that to
+      // the machine as a failed connection.
+      this.#admissionError = new WaypostError(
+        'edge-unreachable',
+        `could not open a WebSocket: ${cause}`,
+        {
+          cause,
+        },
+      )
       queueMicrotask(() => closed({ code: ABNORMAL, reason: '' }))
       return
     }
@@ -119,7 +135,8 @@ export class EdgeSocket {
       if (typeof data !== 'string')
         return dispatch({ kind: 'socketMessage', socket, bytes: new Uint8Array(data) })
       dispatch({ kind: 'socketText', socket, text: data })
-      if (data.startsWith(RENEW_LEASE) && this.#socket === opened) void this.#renewLease(data, closed)
+      if (data.startsWith(RENEW_LEASE) && this.#socket === opened)
+        void this.#renewLease(data, closed)
     }
     this.#socket.onclose = closed
   }
@@ -131,7 +148,8 @@ export class EdgeSocket {
     this.#renewing.abort()
     this.#renewing = new AbortController()
     const { signal } = this.#renewing
-    // If the renewal is refused, close the socket at once. The attempt to reconnect then reports the cause.
+    // If the renewal is refused, close the socket at once. The attempt to reconnect then reports
+    // the cause.
     const refused = () => {
       this.#close(CLOSE_NORMAL)
       closed({ code: CLOSE_CODE_BASE + REFUSAL['lease-ended'], reason: '' })
@@ -165,7 +183,8 @@ export class EdgeSocket {
     this.#accepted = 'current'
     if (before !== 'current') edges.socketChanged(true)
     this.#closeError = this.edge.problem = undefined
-    // The edge has admitted the user to a room or topic, so the user may have signed in since an earlier refusal.
+    // The edge has admitted the user to a room or topic, so the user may have signed in since an
+    // earlier refusal.
     if (before === 'none' && this.#work === undefined) edges.forgetRefusal()
     edges.socketEvent(this.edge, 'accepted')
   }
@@ -183,13 +202,21 @@ export class EdgeSocket {
     this.#options.dispatch({ kind: 'pass', pass, renewAtMs: this.edge.renewAtMs })
   }
 
-  /** Called when the machine gives up, in which case `reason` says why, or when the owner closes the socket. */
+  /**
+   * Called when the machine gives up, in which case `reason` says why, or when the owner closes the
+   * socket.
+   */
   stop(reason?: string): void {
     this.#disconnected()
     this.#admission?.abort()
     const { edges } = this.#options
-    if (reason === 'identity-foreign' && edges.configured.includes(this.edge)) edges.events.emit('wrongUser')
-    if (reason === 'not-allowed' && this.#work !== undefined && this.#closeError instanceof WaypostError)
+    if (reason === 'identity-foreign' && edges.configured.includes(this.edge))
+      edges.events.emit('wrongUser')
+    if (
+      reason === 'not-allowed' &&
+      this.#work !== undefined &&
+      this.#closeError instanceof WaypostError
+    )
       this.edge.rejections.set(this.#work, this.#closeError)
   }
 
@@ -223,9 +250,12 @@ export class EdgeSocket {
     } catch (error) {
       if (signal.aborted) return
       this.#admissionError = error
-      // Network failures have the code `edge-unreachable`. Other exceptions, such as those from WebCrypto, would recur on every retry.
-      const isTemporary = error instanceof WaypostError && ['edge-unreachable', 'quota'].includes(error.code)
-      // Another edge may admit a client that this edge refuses, but failover cannot help if the application itself refuses the user.
+      // Network failures have the code `edge-unreachable`. Other exceptions, such as those from
+      // WebCrypto, would recur on every retry.
+      const isTemporary =
+        error instanceof WaypostError && ['edge-unreachable', 'quota'].includes(error.code)
+      // Another edge may admit a client that this edge refuses, but failover cannot help if the
+      // application itself refuses the user.
       const isFinal =
         error === rejection ||
         (!isTemporary && (!edges.status || error === edge.client.tokens?.problem(room)))
@@ -237,7 +267,10 @@ export class EdgeSocket {
     if (this.#socket?.readyState === WebSocket.OPEN) this.#socket.send(message)
   }
 
-  /** Closes a socket that the machine has abandoned. The machine ignores any later events from that socket. */
+  /**
+   * Closes a socket that the machine has abandoned. The machine ignores any later events from that
+   * socket.
+   */
   #close(code: number): void {
     if (this.#socket !== undefined) this.edge.closeSocket(this.#socket, code)
     this.#socket = undefined
@@ -247,7 +280,8 @@ export class EdgeSocket {
 
 function closeError({ url }: Edge, code: number, reason: string): WaypostError | undefined {
   const refusal = nameOf(REFUSAL, code - CLOSE_CODE_BASE)
-  // A close reason consists of the refusal's name, optionally followed by a space and an explanation.
+  // A close reason consists of the refusal's name, optionally followed by a space and an
+  // explanation.
   const explanation = reason.slice(`${refusal} `.length)
   const isRefused = isDenial(refusal) || refusal === 'forbidden'
   if (isRefused && explanation !== '') return refusalError('not-allowed', explanation)

@@ -41,24 +41,35 @@ export interface EdgeClient {
   readonly passes?: PassStore | undefined
   /** Aborts when the client has closed. This cancels all requests to edges. */
   readonly closed?: AbortSignal
-  /** True for a persistent identity. Such a client fetches and stores each edge's list of fallback edges. */
+  /**
+   * True for a persistent identity. Such a client fetches and stores each edge's list of fallback
+   * edges.
+   */
   readonly isPersistent?: boolean
-  /** Returns the `traceparent` of the application's own trace (W3C Trace Context). The edge adds its spans to that trace. */
+  /**
+   * Returns the `traceparent` of the application's own trace (W3C Trace Context). The edge adds its
+   * spans to that trace.
+   */
   readonly traceparent?: (() => string | undefined) | undefined
 }
 
 export interface PassOptions {
   readonly signal?: AbortSignal | undefined
-  /** The room whose socket the pass will open. When joining a room, the client can present a signed pass request in place of a pass. */
+  /**
+   * The room whose socket the pass will open. When joining a room, the client can present a signed
+   * pass request in place of a pass.
+   */
   readonly room?: string | undefined
 }
 
-/** We stop using a pass this long before it expires, so that it cannot expire during a slow join. */
+/**
+ * We stop using a pass this long before it expires, so that it cannot expire during a slow join.
+ */
 const MARGIN_MS = 300_000
 
 /**
- * How long a permanent refusal is remembered. This is long enough for every reconnecting socket to make an attempt, see the refusal and
- * stop. After that, new calls contact the edge again.
+ * How long a permanent refusal is remembered. This is long enough for every reconnecting socket to
+ * make an attempt, see the refusal and stop. After that, new calls contact the edge again.
  */
 const REFUSAL_MS = 2 * RECONNECT_MAX_MS
 
@@ -70,24 +81,28 @@ export class Edge {
   /** The edge's latest description of itself. */
   info: EdgeInfo | undefined
   /**
-   * When to request the next pass over a socket, in monotonic time. The pass itself expires by wall-clock time, which keeps advancing
-   * during sleep.
+   * When to request the next pass over a socket, in monotonic time. The pass itself expires by
+   * wall-clock time, which keeps advancing during sleep.
    */
   renewAtMs = Number.POSITIVE_INFINITY
   /**
-   * Why the last request for `info` failed. We also use this error to explain a failed WebSocket, which reports no cause of its own.
-   * Cleared when the edge answers or accepts a socket.
+   * Why the last request for `info` failed. We also use this error to explain a failed WebSocket,
+   * which reports no cause of its own. Cleared when the edge answers or accepts a socket.
    */
   problem: WaypostError | undefined
   /** Why the last of the other HTTP requests failed. Cleared when one succeeds. */
   declare lastFailure: WaypostError | undefined
   /** Set while the network blocks WebSockets. Opens a socket over HTTP. */
   tunnel: ((url: URL, subprotocols: string[]) => TunnelSocket) | undefined
-  /** Pending while the client investigates why the last socket failed. The next connection attempt waits for the result. */
+  /**
+   * Pending while the client investigates why the last socket failed. The next connection attempt
+   * waits for the result.
+   */
   diagnosis: Promise<unknown> | undefined
   /**
-   * The kinds of background work for which this edge has rejected a fresh token, with the edge's reason. Further attempts fail immediately,
-   * without sending a request or calling `token()`. Each kind of work has its own entry, because a token may lack just one right.
+   * The kinds of background work for which this edge has rejected a fresh token, with the edge's
+   * reason. Further attempts fail immediately, without sending a request or calling `token()`. Each
+   * kind of work has its own entry, because a token may lack just one right.
    */
   readonly rejections = new Map<string, WaypostError>()
   readonly client: EdgeClient
@@ -103,7 +118,10 @@ export class Edge {
     this.client = client
   }
 
-  /** Returns the URL of a path on this edge. The trace context goes into the URL, because browsers cannot set headers on a WebSocket. */
+  /**
+   * Returns the URL of a path on this edge. The trace context goes into the URL, because browsers
+   * cannot set headers on a WebSocket.
+   */
   address(path: string): URL {
     const { network, traceparent } = this.client
     const address = new URL(path, this.url)
@@ -114,7 +132,9 @@ export class Edge {
   }
 
   openWebSocket(url: URL, subprotocols?: string[]): WebSocket {
-    return this.client.nodeSockets?.openWebSocket(url, subprotocols) ?? new WebSocket(url, subprotocols)
+    return (
+      this.client.nodeSockets?.openWebSocket(url, subprotocols) ?? new WebSocket(url, subprotocols)
+    )
   }
 
   closeSocket(socket: WebSocket | TunnelSocket, code?: number): void {
@@ -124,8 +144,9 @@ export class Edge {
   }
 
   /**
-   * Resolves to a pass for this edge. If the client has no pass yet and `room` is set, resolves to a signed pass request instead. Without
-   * `room`, a missing pass is requested over HTTP. Rejects with `aborted`, `edge-unreachable` or `not-allowed`.
+   * Resolves to a pass for this edge. If the client has no pass yet and `room` is set, resolves to
+   * a signed pass request instead. Without `room`, a missing pass is requested over HTTP. Rejects
+   * with `aborted`, `edge-unreachable` or `not-allowed`.
    */
   async pass({ room, signal }: PassOptions = {}): Promise<string> {
     this.#restored ??= this.client.passes?.get(this.#name).then((held) => held && this.#hold(held))
@@ -136,7 +157,10 @@ export class Edge {
     return (await import('./pass-request.ts').catch(loadFailed)).sharedPass(this, signal)
   }
 
-  /** Returns a signed request for a pass. It answers the edge's last challenge, or one that the client generates itself. */
+  /**
+   * Returns a signed request for a pass. It answers the edge's last challenge, or one that the
+   * client generates itself.
+   */
   async signRequest({ room, signal }: PassOptions): Promise<Uint8Array<ArrayBuffer>> {
     const { network, identity, suite } = this.client
     const challenge = this.#challenge
@@ -162,7 +186,10 @@ export class Edge {
     this.#storePass()
   }
 
-  /** Called when the edge has refused this pass or pass request. The next request must answer `challenge`. */
+  /**
+   * Called when the edge has refused this pass or pass request. The next request must answer
+   * `challenge`.
+   */
   refused(pass: string, challenge = ''): void {
     this.#challenge = challenge
     if (this.#held?.pass !== pass.split('.')[0]) return
@@ -176,8 +203,8 @@ export class Edge {
   }
 
   /**
-   * Requests the edge's description once, and caches it. Direct connections and some features need it, but sending the first message does
-   * not.
+   * Requests the edge's description once, and caches it. Direct connections and some features need
+   * it, but sending the first message does not.
    */
   readonly fetchInfo = lazy(() => this.refreshInfo())
 
@@ -186,11 +213,15 @@ export class Edge {
     return !!(this.info ?? this.#held)
   }
 
-  /** The request is sent while the code that reads the answer loads, which saves the first direct connection a round trip. */
+  /**
+   * The request is sent while the code that reads the answer loads, which saves the first direct
+   * connection a round trip.
+   */
   async refreshInfo(signal = AbortSignal.timeout(INFO_TIMEOUT_MS)): Promise<EdgeInfo> {
     const { identity, closed = signal } = this.client
     const address = this.address('v1/bootstrap')
-    // The response includes a ticket for reporting direct connection attempts, which is valid only for this endpoint.
+    // The response includes a ticket for reporting direct connection attempts, which is valid only
+    // for this endpoint.
     address.searchParams.set('tab', identity.connectionId)
     const answer = fetch(address, { signal: AbortSignal.any([signal, closed]) })
     answer.catch(() => {}) // It is awaited below, unless the download fails first.
@@ -205,7 +236,10 @@ export class Edge {
     }
   }
 
-  /** Records that the server at this URL cannot serve this client, so that no further sockets are opened to it. */
+  /**
+   * Records that the server at this URL cannot serve this client, so that no further sockets are
+   * opened to it.
+   */
   refuse(error: WaypostError): void {
     this.#refusal = { error, untilMs: nowMs() + REFUSAL_MS }
   }

@@ -1,5 +1,5 @@
-// Manages a client's edges, one of which is in use at a time. The failover code is loaded only when an edge fails or when the application
-// has configured several.
+// Manages a client's edges, one of which is in use at a time. The failover code is loaded only when
+// an edge fails or when the application has configured several.
 
 import { EDGES_MAX } from '../../../protocol/core/failover/limits.ts'
 import { Listeners } from '../base/listeners.ts'
@@ -12,9 +12,14 @@ export interface EdgeEvents {
   moved(): void
   /** A socket has failed, and none of the configured edges is known to work. */
   outage(): void
-  /** A configured edge has refused a socket, because the token is not for the user who owns this identity. */
+  /**
+   * A configured edge has refused a socket, because the token is not for the user who owns this
+   * identity.
+   */
   wrongUser(): void
-  /** A socket has opened or closed. `hadFailed` is true if there was an outage before this event. */
+  /**
+   * A socket has opened or closed. `hadFailed` is true if there was an outage before this event.
+   */
   online(isOnline: boolean, hadFailed: boolean): void
 }
 
@@ -24,10 +29,15 @@ export class Edges {
   readonly configured: readonly Edge[]
   /** The edge in use, at which rooms are joined. */
   current: Edge
-  /** Edge URLs recommended by peers, in order of preference. They are used when no other edge responds. */
+  /**
+   * Edge URLs recommended by peers, in order of preference. They are used when no other edge
+   * responds.
+   */
   referred: readonly string[] = []
   failover: Failover | undefined
-  /** What `status()` shows if peers have recommended other edges, but failover has not been loaded. */
+  /**
+   * What `status()` shows if peers have recommended other edges, but failover has not been loaded.
+   */
   statusBeforeFailover: readonly EdgeStatus[] | undefined
   readonly events = new Listeners<EdgeEvents>('edges', ['moved', 'outage', 'online', 'wrongUser'])
   /** True from an `outage` event until an edge accepts a socket. */
@@ -50,7 +60,10 @@ export class Edges {
     return this.failover?.status ?? this.statusBeforeFailover
   }
 
-  /** Allows background work to retry after a refusal by `token()` or by an edge, because the user may have signed in since. */
+  /**
+   * Allows background work to retry after a refusal by `token()` or by an edge, because the user
+   * may have signed in since.
+   */
   forgetRefusal(): void {
     this.client.tokens?.forgetRefusal()
     for (const edge of [this.current, ...this.configured]) edge.rejections.clear()
@@ -77,21 +90,23 @@ export class Edges {
   }
 
   /**
-   * Records the outcome of a socket, and starts diagnosis and failover if it failed. `isSilent` means that the edge sent nothing, or stopped
-   * answering pings.
+   * Records the outcome of a socket, and starts diagnosis and failover if it failed. `isSilent`
+   * means that the edge sent nothing, or stopped answering pings.
    */
   socketEvent(edge: Edge, outcome: SocketOutcome, isSilent = false): void {
     if (outcome === 'accepted') this.hasOutage = false
     else
       edge.diagnosis ??= import('./diagnosis.ts')
         .then((code) => code.diagnose(edge, outcome === 'lost', isSilent))
-        .catch(this.client.failures.reporter('diagnosing a socket')) // We diagnose again the next time a socket fails.
+        // We diagnose again the next time a socket fails.
+        .catch(this.client.failures.reporter('diagnosing a socket'))
         .then(() => {
           edge.diagnosis = undefined
         })
     if (this.failover !== undefined) return this.failover.socketEvent(edge, outcome, isSilent)
     if (outcome === 'accepted') {
-      if (this.client.isPersistent) edge.fetchInfo().catch(() => {}) // `edge.problem` records the error.
+      // `edge.problem` records the error.
+      if (this.client.isPersistent) edge.fetchInfo().catch(() => {})
       return
     }
     void this.#load().then((failover) => {
@@ -100,7 +115,10 @@ export class Edges {
     })
   }
 
-  /** Starts failover during an outage in which no other edge was known so far. Call this after setting `referred`. */
+  /**
+   * Starts failover during an outage in which no other edge was known so far. Call this after
+   * setting `referred`.
+   */
   async retryFailover(): Promise<void> {
     await this.#loading // An attempt that is under way may have read `referred` already.
     if (this.hasOutage && this.failover === undefined) await this.#load()
@@ -112,11 +130,15 @@ export class Edges {
     this.failover?.close()
   }
 
-  /** Resolves to undefined if there is no edge to fail over to. In that case, we look for one again after the next failure or recommendation. */
+  /**
+   * Resolves to undefined if there is no edge to fail over to. In that case, we look for one again
+   * after the next failure or recommendation.
+   */
   #load(): Promise<Failover | undefined> {
     this.#loading ??= import('./failover.ts')
       .then(({ openFailover }) => openFailover(this))
-      .catch(this.client.failures.reporter('starting failover')) // We try to load failover again the next time a socket fails.
+      // We try to load failover again the next time a socket fails.
+      .catch(this.client.failures.reporter('starting failover'))
       .then((failover) => {
         this.#loading = undefined
         if (this.#closing.signal.aborted) failover?.close()

@@ -1,5 +1,6 @@
-// A WebSocket to the edge that stays open for a feature. The feature reads and writes the frames. This class does everything else: it gets
-// passes, pings, reconnects with backoff, and reacts to network changes and to failover.
+// A WebSocket to the edge that stays open for a feature. The feature reads and writes the frames.
+// This class does everything else: it gets passes, pings, reconnects with backoff, and reacts to
+// network changes and to failover.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { NEVER, NO_BYTES } from '../../../protocol/core/base/units.ts'
@@ -9,7 +10,11 @@ import {
   type SocketState,
 } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
 import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
-import { CLOSE_CODE_BASE, KEEP_ALIVE_PONG, WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
+import {
+  CLOSE_CODE_BASE,
+  KEEP_ALIVE_PONG,
+  WIRE_VERSION,
+} from '../../../protocol/core/wire/frame-registry.ts'
 import { nowMs } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import { watchNetwork } from '../base/page-events.ts'
@@ -25,20 +30,31 @@ export interface FeatureSocketOptions {
   readonly room?: string
   /** If set, the socket needs the token of a shared document. See `DOCUMENT_SCOPE`. */
   readonly scope?: string | undefined
-  /** Returns the subprotocols for a connection attempt. By default, they are the same as for joining a room. */
+  /**
+   * Returns the subprotocols for a connection attempt. By default, they are the same as for joining
+   * a room.
+   */
   subprotocols?(pass: string): string[]
-  /** Receives each binary message. Call `accepted` here as soon as a frame shows that the edge has accepted the socket. */
+  /**
+   * Receives each binary message. Call `accepted` here as soon as a frame shows that the edge has
+   * accepted the socket.
+   */
   received(bytes: Uint8Array): void
   /** Called before each ping. It may return a message to send along with the ping. */
   withPing?(): Uint8Array | undefined
-  /** Called when the edge has answered the ping that we sent at `pingedAtMs`. Everything that the edge sent before that time has arrived. */
+  /**
+   * Called when the edge has answered the ping that we sent at `pingedAtMs`. Everything that the
+   * edge sent before that time has arrived.
+   */
   answered?(pingedAtMs: number): void
   /**
-   * Called shortly before the pass expires. If its protocol supports this, the feature requests a new pass here, and calls `passRenewed`
-   * when the pass arrives.
+   * Called shortly before the pass expires. If its protocol supports this, the feature requests a
+   * new pass here, and calls `passRenewed` when the pass arrives.
    */
   passWanted?(): void
-  /** Called when the connection is lost or an attempt fails. The socket reconnects automatically. */
+  /**
+   * Called when the connection is lost or an attempt fails. The socket reconnects automatically.
+   */
   lost(): void
   /** Called when the edge has permanently refused the socket, which is now closed. */
   ended(error: WaypostError, reason: SocketEnd): void
@@ -51,8 +67,9 @@ type Input =
   | { readonly kind: 'sent'; readonly bytes: number }
 
 /**
- * The slowest upload rate that we allow for (64 kbit/s). After each message, a ping checks that the socket is alive. That ping would queue
- * behind a large message, so we delay it by the message's upload time at this rate.
+ * The slowest upload rate that we allow for (64 kbit/s). After each message, a ping checks that the
+ * socket is alive. That ping would queue behind a large message, so we delay it by the message's
+ * upload time at this rate.
  */
 const SLOW_UPLOAD_BYTES_PER_MS = 8
 
@@ -69,7 +86,14 @@ export class FeatureSocket {
   constructor(edges: Edges, edge: Edge | undefined, options: FeatureSocketOptions) {
     const { path, room, scope, subprotocols = (pass) => joinOffer(edges, pass) } = options
     const dispatch = (input: Input) => this.#runner.dispatch(input)
-    const socket = new EdgeSocket({ edges, edge, path, room: room ?? scope, needsPass: !room, dispatch })
+    const socket = new EdgeSocket({
+      edges,
+      edge,
+      path,
+      room: room ?? scope,
+      needsPass: !room,
+      dispatch,
+    })
     const connection = new ReconnectingSocket(Math.random, NEVER, {
       do: (effect) => {
         if (effect.kind === 'sendText') {
@@ -126,7 +150,10 @@ export class FeatureSocket {
     return this.#socket.cause
   }
 
-  /** Converts the reason into an error for the application. Use `unreachable` when a caller has waited too long for the socket. */
+  /**
+   * Converts the reason into an error for the application. Use `unreachable` when a caller has
+   * waited too long for the socket.
+   */
   errorOf(reason: SocketEnd): WaypostError {
     const { room, path } = this.#options
     return roomErrorOf(
@@ -142,7 +169,10 @@ export class FeatureSocket {
     this.#runner.dispatch({ kind: 'start' })
   }
 
-  /** Marks the connection as working, and pings it at this interval from now on. `pass` is a new pass, if the edge's welcome has one. */
+  /**
+   * Marks the connection as working, and pings it at this interval from now on. `pass` is a new
+   * pass, if the edge's welcome has one.
+   */
   accepted(pingMs: number, pass = ''): void {
     if (this.state !== 'connecting') return
     this.#connection.joined(pingMs, nowMs())
@@ -162,8 +192,8 @@ export class FeatureSocket {
   }
 
   /**
-   * Checks the connection now, or skips the backoff if the socket is disconnected. The socket does this automatically when the browser
-   * reports a network change.
+   * Checks the connection now, or skips the backoff if the socket is disconnected. The socket does
+   * this automatically when the browser reports a network change.
    */
   networkChanged(): void {
     this.#runner.dispatch({ kind: 'networkChanged' })
@@ -175,8 +205,8 @@ export class FeatureSocket {
   }
 
   /**
-   * Sends a message, or drops it if the edge has not accepted the socket. If the edge stays silent after a message, an early ping checks
-   * whether the socket is dead.
+   * Sends a message, or drops it if the edge has not accepted the socket. If the edge stays silent
+   * after a message, an early ping checks whether the socket is dead.
    */
   send(message: Uint8Array): void {
     const { socket } = this.#connection
@@ -200,7 +230,11 @@ export class FeatureSocket {
       return this.isAccepted
         ? connection.sent(atMs + Math.floor(input.bytes / SLOW_UPLOAD_BYTES_PER_MS))
         : undefined
-    if (input.kind === 'socketText' && input.text === KEEP_ALIVE_PONG && input.socket === connection.socket) {
+    if (
+      input.kind === 'socketText' &&
+      input.text === KEEP_ALIVE_PONG &&
+      input.socket === connection.socket
+    ) {
       const pingedAtMs = this.#pingsAtMs.shift()
       if (pingedAtMs !== undefined) this.#options.answered?.(pingedAtMs)
     }

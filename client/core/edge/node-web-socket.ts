@@ -1,8 +1,9 @@
 // Opens WebSockets that Node can close on a dead connection. Browsers never load this file.
 //
-// After `close()`, Node's WebSocket waits for the other side's close frame indefinitely, and its TCP socket keeps the process alive (Node
-// 24, 2026). It has no `terminate()`. However, undici publishes each request and its socket on diagnostics channels, and it creates the
-// request inside the WebSocket's constructor. So we can find the TCP socket, and destroy it.
+// After `close()`, Node's WebSocket waits for the other side's close frame indefinitely, and its
+// TCP socket keeps the process alive (Node 24, 2026). It has no `terminate()`. However, undici
+// publishes each request and its socket on diagnostics channels, and it creates the request inside
+// the WebSocket's constructor. So we can find the TCP socket, and destroy it.
 // https://github.com/nodejs/undici/blob/main/docs/docs/api/DiagnosticsChannel.md
 
 interface RequestEvent {
@@ -19,7 +20,9 @@ interface NodeProcess {
 /** How long to wait for the last messages and the close frame to be sent. */
 const CLOSE_TIMEOUT_MS = 2_000
 
-const channels = (globalThis as { process?: NodeProcess }).process?.getBuiltinModule?.('diagnostics_channel')
+const channels = (globalThis as { process?: NodeProcess }).process?.getBuiltinModule?.(
+  'diagnostics_channel',
+)
 const tcpSockets = new WeakMap<object, RequestEvent['socket']>()
 /** The HTTP request that opened each WebSocket. */
 const upgrades = new WeakMap<object, object>()
@@ -44,11 +47,19 @@ export function openWebSocket(url: URL, subprotocols?: string[]): WebSocket {
   }
 }
 
-/** Closes the socket. In Node, also destroys its TCP socket if the other side does not answer the close frame in time. */
-export function closeWebSocket(socket: Pick<WebSocket, 'readyState' | 'close'>, code?: number): void {
+/**
+ * Closes the socket. In Node, also destroys its TCP socket if the other side does not answer the
+ * close frame in time.
+ */
+export function closeWebSocket(
+  socket: Pick<WebSocket, 'readyState' | 'close'>,
+  code?: number,
+): void {
   // Closing a socket that is still connecting aborts its request, which is enough.
   const tcp =
-    socket.readyState === WebSocket.CONNECTING ? undefined : tcpSockets.get(upgrades.get(socket) ?? {})
+    socket.readyState === WebSocket.CONNECTING
+      ? undefined
+      : tcpSockets.get(upgrades.get(socket) ?? {})
   socket.close(code)
   const destroy = () => socket.readyState === WebSocket.CLOSED || tcp?.destroy()
   if (tcp !== undefined) (setTimeout(destroy, CLOSE_TIMEOUT_MS) as { unref?(): void }).unref?.()

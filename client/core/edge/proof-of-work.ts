@@ -1,10 +1,17 @@
-// Computes a proof of work without blocking the page. It uses a Web Worker if it can. Where none is available, as in Node or under a strict
-// content security policy, it works in slices of a few milliseconds.
+// Computes a proof of work without blocking the page. It uses a Web Worker if it can. Where none is
+// available, as in Node or under a strict content security policy, it works in slices of a few
+// milliseconds.
 
 import { type Challenge, readChallenge } from '../../../protocol/core/admission/challenge.ts'
-import { PROOF_OF_WORK_BYTES, PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
+import {
+  PROOF_OF_WORK_BYTES,
+  PROOF_OF_WORK_PUZZLES,
+} from '../../../protocol/core/admission/limits.ts'
 import { proofOfWorkBinding } from '../../../protocol/core/admission/proof-of-work.ts'
-import { nonceSearcher, sha256Block } from '../../../protocol/core/admission/proof-of-work-solver.ts'
+import {
+  nonceSearcher,
+  sha256Block,
+} from '../../../protocol/core/admission/proof-of-work-solver.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted } from '../../../protocol/core/base/promises.ts'
@@ -24,11 +31,14 @@ export interface ProofOfWorkOptions {
 /** Duration of one slice of work. It is half a frame at 60 Hz, so the page stays responsive. */
 const SLICE_MS = 8
 /**
- * Maximum difficulty that is solved on the main thread. That difficulty needs about 16,000 hashes (10 ms), whereas a Worker needs 30 ms
- * just to start.
+ * Maximum difficulty that is solved on the main thread. That difficulty needs about 16,000 hashes
+ * (10 ms), whereas a Worker needs 30 ms just to start.
  */
 const INLINE_BITS_MAX = 10
-/** Number of nonces to try between two checks of the clock. That takes less than a millisecond, so a slice ends on time. */
+/**
+ * Number of nonces to try between two checks of the clock. That takes less than a millisecond, so a
+ * slice ends on time.
+ */
 const SLICE_TRIES = 512
 
 /** A challenge and its proof of work, which may still be in progress. */
@@ -52,7 +62,10 @@ export async function answerChallenge(
   return { challenge, proofOfWork: solveChallenge(challenge, binding, options) }
 }
 
-/** Computes the proof of work for a challenge from the edge. Rejects with `aborted` when the signal fires. */
+/**
+ * Computes the proof of work for a challenge from the edge. Rejects with `aborted` when the signal
+ * fires.
+ */
 export async function solveChallenge(
   challenge: Challenge,
   binding: Uint8Array,
@@ -64,7 +77,10 @@ export async function solveChallenge(
   )
 }
 
-/** Resolves to the nonces that solve the task's puzzles. Rejects with `aborted` when the signal fires. */
+/**
+ * Resolves to the nonces that solve the task's puzzles. Rejects with `aborted` when the signal
+ * fires.
+ */
 export async function solve(
   task: ProofOfWorkTask,
   { signal = new AbortController().signal }: ProofOfWorkOptions = {},
@@ -74,16 +90,24 @@ export async function solve(
     const solved = task.bits > INLINE_BITS_MAX ? await solveInWorker(task, signal) : undefined
     return solved ?? (await solveInSlices(task, signal))
   } catch (cause) {
-    throw signal.aborted ? new WaypostError('aborted', 'the proof of work was aborted', { cause }) : cause
+    throw signal.aborted
+      ? new WaypostError('aborted', 'the proof of work was aborted', { cause })
+      : cause
   }
 }
 
-/** Resolves to undefined if no Worker is available or the Worker fails. The caller then does the work on this thread. */
-async function solveInWorker(task: ProofOfWorkTask, signal: AbortSignal): Promise<Uint8Array | undefined> {
+/**
+ * Resolves to undefined if no Worker is available or the Worker fails. The caller then does the
+ * work on this thread.
+ */
+async function solveInWorker(
+  task: ProofOfWorkTask,
+  signal: AbortSignal,
+): Promise<Uint8Array | undefined> {
   if (typeof Worker !== 'function' || typeof URL.createObjectURL !== 'function') return undefined
-  // The Worker's program is built from source text, so that it needs no file of its own and works with any bundler. These functions must
-  // therefore not refer to anything outside themselves. If a bundler adds such a reference, the Worker fails and we do the work on the main
-  // thread.
+  // The Worker's program is built from source text, so that it needs no file of its own and works
+  // with any bundler. These functions must therefore not refer to anything outside themselves. If a
+  // bundler adds such a reference, the Worker fails and we do the work on the main thread.
   const program = `(${workerLoop})(${sha256Block},${nonceSearcher})`
   const url = URL.createObjectURL(new Blob([program], { type: 'text/javascript' }))
   let worker: Worker | undefined
@@ -107,8 +131,8 @@ async function solveInWorker(task: ProofOfWorkTask, signal: AbortSignal): Promis
 }
 
 /**
- * Runs in the Worker. It returns to its event loop often, because Chromium lets a busy Worker keep running for two seconds after it has
- * been terminated.
+ * Runs in the Worker. It returns to its event loop often, because Chromium lets a busy Worker keep
+ * running for two seconds after it has been terminated.
  */
 function workerLoop(block: typeof sha256Block, searcherOf: typeof nonceSearcher): void {
   addEventListener('message', (event: MessageEvent<ProofOfWorkTask>) => {
@@ -130,7 +154,8 @@ async function solveInSlices(task: ProofOfWorkTask, signal: AbortSignal): Promis
   try {
     for (;;) {
       const untilMs = performance.now() + SLICE_MS
-      while (performance.now() < untilMs) if (searcher.step(SLICE_TRIES)) return searcher.proofOfWork()
+      while (performance.now() < untilMs)
+        if (searcher.step(SLICE_TRIES)) return searcher.proofOfWork()
       await nextTurn(port1, port2)
       signal.throwIfAborted()
     }
@@ -140,8 +165,9 @@ async function solveInSlices(task: ProofOfWorkTask, signal: AbortSignal): Promis
 }
 
 /**
- * Resolves in the next turn of the event loop. We use a message because browsers delay timers by at least 4 ms, or by 1 s in a hidden tab.
- * Node delivers up to a thousand messages in one turn, so we use `setImmediate` there.
+ * Resolves in the next turn of the event loop. We use a message because browsers delay timers by at
+ * least 4 ms, or by 1 s in a hidden tab. Node delivers up to a thousand messages in one turn, so we
+ * use `setImmediate` there.
  */
 function nextTurn(receiver: MessagePort, sender: MessagePort): Promise<void> {
   const { setImmediate } = globalThis as { setImmediate?: (run: () => void) => void }

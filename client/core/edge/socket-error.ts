@@ -3,7 +3,10 @@
 import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { EndReason } from '../../../protocol/core/room/client/machine.ts'
 
-/** The edge words its refusals as "what happened; advice". This splits such a text into the message and the hint. */
+/**
+ * The edge words its refusals as "what happened; advice". This splits such a text into the message
+ * and the hint.
+ */
 export function refusalError(
   code: ErrorCode,
   text: string,
@@ -19,7 +22,10 @@ export function refusalError(
 /** Reports an exception that did not come from the edge, such as one from WebCrypto. */
 export function deviceError(cause: unknown): WaypostError {
   const hint = 'This failed on the device, not at the edge.'
-  return new WaypostError('unsupported', `could not prepare the connection: ${cause}`, { cause, hint })
+  return new WaypostError('unsupported', `could not prepare the connection: ${cause}`, {
+    cause,
+    hint,
+  })
 }
 
 export function foreignIdentityError(): WaypostError {
@@ -27,7 +33,12 @@ export function foreignIdentityError(): WaypostError {
   return new WaypostError('identity-conflict', 'this identity belongs to another user', { hint })
 }
 
-export function roomErrorOf(reason: EndReason, room: string, cause: unknown, edge: URL): WaypostError {
+export function roomErrorOf(
+  reason: EndReason,
+  room: string,
+  cause: unknown,
+  edge: URL,
+): WaypostError {
   if (reason === 'identity-foreign') return foreignIdentityError()
   const known = cause instanceof WaypostError ? cause : undefined
   const isTemporary = known?.code === 'edge-unreachable' || known?.code === 'quota'
@@ -39,8 +50,13 @@ export function roomErrorOf(reason: EndReason, room: string, cause: unknown, edg
       `could not connect to ${edge}${known ? `: ${known.message}` : ''}`,
       { cause, ...(known && { hint: known.hint }) },
     )
-  // The edge did not issue a pass, refused this peer, or is incompatible. The recorded cause says which of these happened.
-  if (['no-pass', 'blacklisted', 'not-allowed', 'forbidden'].includes(reason) && known && !isTemporary)
+  // The edge did not issue a pass, refused this peer, or is incompatible. The recorded cause says
+  // which of these happened.
+  if (
+    ['no-pass', 'blacklisted', 'not-allowed', 'forbidden'].includes(reason) &&
+    known &&
+    !isTemporary
+  )
     return known
   if (reason === 'no-pass' && cause instanceof Error) return deviceError(cause)
   const { code, message } = ENDS[reason] ?? {
@@ -50,7 +66,10 @@ export function roomErrorOf(reason: EndReason, room: string, cause: unknown, edg
   return new WaypostError(code, `${message} ('${room}')`, { cause })
 }
 
-/** Reasons that are not listed here are refusals by the edge. Their error message simply includes the refusal's name. */
+/**
+ * Reasons that are not listed here are refusals by the edge. Their error message simply includes
+ * the refusal's name.
+ */
 const ENDS: Partial<Record<EndReason, { readonly code: ErrorCode; readonly message: string }>> = {
   left: { code: 'closed', message: 'the room was left' },
   'identity-replaced': { code: 'identity-replaced', message: 'this identity has been replaced' },

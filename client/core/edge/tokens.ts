@@ -1,14 +1,18 @@
-// Gets tokens from the application's `token()`, and caches the latest token for each room and each document.
+// Gets tokens from the application's `token()`, and caches the latest token for each room and each
+// document.
 //
-// If `token()` fails, we assume that the failure is temporary and reject with `edge-unreachable`, so callers retry with their own backoff.
-// A refusal (status 401 or 403, or a `not-allowed` error) rejects with `not-allowed`, and closes the socket that needed the token.
+// If `token()` fails, we assume that the failure is temporary and reject with `edge-unreachable`,
+// so callers retry with their own backoff. A refusal (status 401 or 403, or a `not-allowed` error)
+// rejects with `not-allowed`, and closes the socket that needed the token.
 //
-// Mail, the list of documents, TURN and most hidden rooms of features all share one token that is not tied to a room, and some of them retry
-// automatically. So a refusal of that token is remembered, and the application's server is not called again until the user may have signed
-// in (see `forgetRefusal`).
+// Mail, the list of documents, TURN and most hidden rooms of features all share one token that is
+// not tied to a room, and some of them retry automatically. So a refusal of that token is
+// remembered, and the application's server is not called again until the user may have signed in
+// (see `forgetRefusal`).
 //
-// Status 401 concerns the user's login rather than one room, so it also appears in `status().error`. The client stays open, because the user
-// may sign in again, and may have unsent work.
+// Status 401 concerns the user's login rather than one room, so it also appears in
+// `status().error`. The client stays open, because the user may sign in again, and may have unsent
+// work.
 
 import { documentOf, TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -23,7 +27,10 @@ type TokenSource = NonNullable<ConnectOptions['token']>
 /** Timeout for `token()`, so that a call that hangs cannot stop a socket from reconnecting. */
 const TOKEN_TIMEOUT_MS = 15_000
 
-/** `cached` and `fresh` resolve to the suffix that is appended to a pass: a dot, followed by the token in base64url. */
+/**
+ * `cached` and `fresh` resolve to the suffix that is appended to a pass: a dot, followed by the
+ * token in base64url.
+ */
 export class Tokens {
   /** Set from a response with status 401 until any call succeeds. */
   loginError: WaypostError | undefined
@@ -39,7 +46,9 @@ export class Tokens {
 
   constructor(source: TokenSource) {
     if (typeof source !== 'function')
-      throw new TypeError('connect: token must be a function, so that the client can get a new token')
+      throw new TypeError(
+        'connect: token must be a function, so that the client can get a new token',
+      )
     this.#source = source
   }
 
@@ -57,13 +66,22 @@ export class Tokens {
     return call
   }
 
-  /** Returns the reason why no token can currently be obtained for this room. This is used to explain timeouts. */
+  /**
+   * Returns the reason why no token can currently be obtained for this room. This is used to
+   * explain timeouts.
+   */
   problem(name?: string): WaypostError | undefined {
     const room = applicationRoom(name)
-    return this.#failures.get(room) ?? (this.#calls.has(room) ? failed('it has not answered') : undefined)
+    return (
+      this.#failures.get(room) ??
+      (this.#calls.has(room) ? failed('it has not answered') : undefined)
+    )
   }
 
-  /** Clears the remembered refusal of the token that is not tied to a room, because the user may have signed in since. */
+  /**
+   * Clears the remembered refusal of the token that is not tied to a room, because the user may
+   * have signed in since.
+   */
   forgetRefusal(): void {
     if (this.#failures.get(undefined)?.code === 'not-allowed') this.#failures.delete(undefined)
   }
@@ -76,9 +94,13 @@ export class Tokens {
   async #call(room: string | undefined): Promise<string> {
     const { signal } = this.#closing
     try {
-      const token = await withDeadline(orAborted(this.#read(room), signal), TOKEN_TIMEOUT_MS, () => {
-        throw new Error(`it has not answered in ${TOKEN_TIMEOUT_MS} ms`)
-      })
+      const token = await withDeadline(
+        orAborted(this.#read(room), signal),
+        TOKEN_TIMEOUT_MS,
+        () => {
+          throw new Error(`it has not answered in ${TOKEN_TIMEOUT_MS} ms`)
+        },
+      )
       const suffix = `.${toBase64url(utf8(token))}`
       this.#last.set(room, suffix)
       this.#failures.delete(room)
@@ -87,7 +109,9 @@ export class Tokens {
     } catch (cause) {
       signal.throwIfAborted()
       const isRefusal = cause instanceof WaypostError && cause.code === 'not-allowed'
-      const error = isRefusal ? cause : failed((cause as Error | undefined)?.message ?? cause, { cause })
+      const error = isRefusal
+        ? cause
+        : failed((cause as Error | undefined)?.message ?? cause, { cause })
       this.#failures.set(room, error)
       if (isRefusal) this.#last.delete(room)
       if (error.cause instanceof Response && error.cause.status === 401) this.#setLoginError(error)
@@ -98,13 +122,16 @@ export class Tokens {
   #setLoginError(cause: WaypostError | undefined): void {
     if (!cause === !this.loginError) return
     const hint = 'Ask the user to sign in, and then connect again.'
-    this.loginError = cause && new WaypostError('not-allowed', 'the login has ended', { cause, hint })
+    this.loginError =
+      cause && new WaypostError('not-allowed', 'the login has ended', { cause, hint })
     this.onChange()
   }
 
   async #read(room: string | undefined): Promise<string> {
     const document = documentOf(room)
-    const answer = await (document === undefined ? this.#source(room) : this.#source(undefined, document))
+    const answer = await (document === undefined
+      ? this.#source(room)
+      : this.#source(undefined, document))
     const token = answer instanceof Response ? await tokenIn(answer) : answer
     if (typeof token !== 'string' || token.length > TOKEN_LENGTH_MAX)
       throw new TypeError(`it must return a string of at most ${TOKEN_LENGTH_MAX} characters`)
@@ -132,5 +159,7 @@ function failed(why: unknown, options?: ErrorOptions): WaypostError {
 }
 
 function applicationRoom(room: string | undefined): string | undefined {
-  return room === undefined || (isReservedName(room) && documentOf(room) === undefined) ? undefined : room
+  return room === undefined || (isReservedName(room) && documentOf(room) === undefined)
+    ? undefined
+    : room
 }

@@ -1,5 +1,6 @@
-// A socket over HTTP, for networks that block WebSockets. Incoming events arrive in one long streaming response, and outgoing events are
-// sent as POST requests. Only one request is in flight at a time, so the events arrive in order.
+// A socket over HTTP, for networks that block WebSockets. Incoming events arrive in one long
+// streaming response, and outgoing events are sent as POST requests. Only one request is in flight
+// at a time, so the events arrive in order.
 
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import {
@@ -11,7 +12,10 @@ import {
 import { watchPageHide } from '../base/page-events.ts'
 import { type EdgeAddress, readEdgeError } from './edge-info.ts'
 
-/** Minimum interval between a tunnel's requests, because all clients behind one proxy share a rate limit. */
+/**
+ * Minimum interval between a tunnel's requests, because all clients behind one proxy share a rate
+ * limit.
+ */
 const TUNNEL_POST_PERIOD_MS = 50
 
 const BROKEN = { code: 1006, reason: '' }
@@ -36,8 +40,8 @@ export class TunnelSocket {
   constructor(edge: EdgeAddress, url: URL, subprotocols: readonly string[]) {
     this.#edge = edge
     const path = url.pathname.slice(edge.url.pathname.length) + url.search
-    // A failed request looks like a broken WebSocket, which does not report a cause either. The owner reconnects, and diagnoses an edge
-    // that stays silent.
+    // A failed request looks like a broken WebSocket, which does not report a cause either. The
+    // owner reconnects, and diagnoses an edge that stays silent.
     const end = () => this.#end(BROKEN)
     this.#receive(JSON.stringify({ path, subprotocols })).then(end, end)
   }
@@ -64,7 +68,8 @@ export class TunnelSocket {
     const lines = new LineSplitter()
     for (let read = await reader.read(); !read.done; read = await reader.read())
       for (const line of lines.push(read.value))
-        if (line.startsWith(EVENT_PREFIX) && !signal.aborted) this.#handle(line.slice(EVENT_PREFIX.length))
+        if (line.startsWith(EVENT_PREFIX) && !signal.aborted)
+          this.#handle(line.slice(EVENT_PREFIX.length))
   }
 
   #handle(line: string): void {
@@ -74,20 +79,25 @@ export class TunnelSocket {
       this.#key = event.key
       this.readyState = WebSocket.OPEN
       const stopWatching = watchPageHide(() => this.#sayGoodbye())
-      // When a page navigates away, Chromium aborts its requests shortly before `pagehide`. The edge has not noticed the abort by then, so
-      // we keep listening for `pagehide` a little longer in order to send a close event.
+      // When a page navigates away, Chromium aborts its requests shortly before `pagehide`. The
+      // edge has not noticed the abort by then, so we keep listening for `pagehide` a little longer
+      // in order to send a close event.
       this.#ended.signal.addEventListener('abort', () =>
-        typeof document === 'undefined' ? stopWatching() : setTimeout(stopWatching, FLUSH_TIMEOUT_MS),
+        typeof document === 'undefined'
+          ? stopWatching()
+          : setTimeout(stopWatching, FLUSH_TIMEOUT_MS),
       )
     } else {
       const { message } = event
-      this.onmessage?.({ data: typeof message === 'string' ? message : message.buffer } as MessageEvent)
+      this.onmessage?.({
+        data: typeof message === 'string' ? message : message.buffer,
+      } as MessageEvent)
     }
   }
 
   /**
-   * Sends everything that is queued. A request that got no response may still have arrived, so we close the socket instead of repeating the
-   * request.
+   * Sends everything that is queued. A request that got no response may still have arrived, so we
+   * close the socket instead of repeating the request.
    */
   async #post(): Promise<void> {
     if (this.#isPosting) return
@@ -102,7 +112,8 @@ export class TunnelSocket {
       else if (response?.status === 429)
         await sleep(Math.min((await readEdgeError(response)).retryAfterMs || RETRY_MS, RETRY_MS))
       else {
-        // This response may arrive before the event that says why the socket closed, so wait for that event.
+        // This response may arrive before the event that says why the socket closed, so wait for
+        // that event.
         if (response?.status === 410) await sleep(RETRY_MS)
         this.#end(BROKEN)
       }
@@ -113,10 +124,18 @@ export class TunnelSocket {
 
   #request(body: string, init: RequestInit): Promise<Response> {
     const headers = { Authorization: `Bearer ${this.#key}` }
-    return fetch(this.#edge.address('v1/tunnels/events'), { method: 'POST', headers, body, ...init })
+    return fetch(this.#edge.address('v1/tunnels/events'), {
+      method: 'POST',
+      headers,
+      body,
+      ...init,
+    })
   }
 
-  /** A closing page cannot wait for the request in flight, so it sends its close event in a separate request that outlives the page. */
+  /**
+   * A closing page cannot wait for the request in flight, so it sends its close event in a separate
+   * request that outlives the page.
+   */
   #sayGoodbye(): void {
     // If this request fails, the room sees a lost connection and waits for the grace period.
     this.#request(encodeEvent({ code: 1000, reason: '' }), { keepalive: true }).catch(() => {})
@@ -126,7 +145,8 @@ export class TunnelSocket {
     if (this.readyState === WebSocket.CLOSED) return
     this.readyState = WebSocket.CLOSED
     this.#ended.abort()
-    // Like a real WebSocket, emit `close` asynchronously, after the call that caused it has returned.
+    // Like a real WebSocket, emit `close` asynchronously, after the call that caused it has
+    // returned.
     queueMicrotask(() => this.onclose?.(event as CloseEvent))
   }
 }

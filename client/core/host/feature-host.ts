@@ -1,7 +1,8 @@
-// The interface between the client and its features. A feature gets its host from `hostOf(waypost, 'name')`.
+// The interface between the client and its features. A feature gets its host from
+// `hostOf(waypost, 'name')`.
 //
-// Most features need only the members up to `showStatus`: their identity, messages to peers, storage and the edge. The last four members
-// give access to the client's inner workings.
+// Most features need only the members up to `showStatus`: their identity, messages to peers,
+// storage and the edge. The last four members give access to the client's inner workings.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
@@ -23,64 +24,102 @@ import type { RoomAccess } from './room-access.ts'
 export interface FeatureHost {
   /** The feature's name, as passed to `hostOf`. */
   readonly name: string
-  /** The client as the application sees it. A feature passes it to the features that it is built on. */
+  /**
+   * The client as the application sees it. A feature passes it to the features that it is built on.
+   */
   readonly waypost: Waypost
-  /** This client's identity, with a key for signing what the feature publishes. The key refuses to sign passes and handshakes. */
+  /**
+   * This client's identity, with a key for signing what the feature publishes. The key refuses to
+   * sign passes and handshakes.
+   */
   readonly self: Omit<Identity, 'sessionSecret' | 'featureKey'>
-  /** Resolves to 32 secret bytes for this identity, network, feature and label. A restored backup yields the same bytes. */
+  /**
+   * Resolves to 32 secret bytes for this identity, network, feature and label. A restored backup
+   * yields the same bytes.
+   */
   secret(label: string): Promise<Uint8Array>
-  /** True if the identity is stored on this device. An ephemeral identity lasts only as long as the client. */
+  /**
+   * True if the identity is stored on this device. An ephemeral identity lasts only as long as the
+   * client.
+   */
   readonly isPersistent: boolean
   readonly network: string
   readonly suite: Suite
-  /** The clock for timestamping signed records and checking their expiry. It is synchronized with the edge. */
+  /**
+   * The clock for timestamping signed records and checking their expiry. It is synchronized with
+   * the edge.
+   */
   readonly clock: EdgeClock
-  /** Aborted when the client closes. Its reason is the `closed` error with which the feature's calls should reject. */
+  /**
+   * Aborted when the client closes. Its reason is the `closed` error with which the feature's calls
+   * should reject.
+   */
   readonly signal: AbortSignal
-  /** Calls the handler when the client closes. The storage stays open until the handler's promise settles. */
+  /**
+   * Calls the handler when the client closes. The storage stays open until the handler's promise
+   * settles.
+   */
   onClose(save: () => Promise<unknown>): void
 
   /**
-   * Calls the handler when an endpoint connects or disconnects, and at once for each endpoint that is already connected. An endpoint that
-   * shares no room with the application counts as connected while the link to it is direct.
+   * Calls the handler when an endpoint connects or disconnects, and at once for each endpoint that
+   * is already connected. An endpoint that shares no room with the application counts as connected
+   * while the link to it is direct.
    */
   onPeer(handler: (endpoint: Endpoint, isConnected: boolean) => void): void
   /**
-   * Sends bytes to the same feature on a connected peer: to one endpoint, or to the peer's latest endpoint. Resolves when the endpoint has
-   * them. Rejects with `queue-full` if too many messages wait for the peer. Hidden and large rooms do not create links automatically, so
-   * pass `mayHandshake` to establish a link through the room first. Under a bandwidth limit, a reliable message uses `share`, which
-   * is `live` by default.
+   * Sends bytes to the same feature on a connected peer: to one endpoint, or to the peer's latest
+   * endpoint. Resolves when the endpoint has them. Rejects with `queue-full` if too many messages
+   * wait for the peer. Hidden and large rooms do not create links automatically, so pass
+   * `mayHandshake` to establish a link through the room first. Under a bandwidth limit, a reliable
+   * message uses `share`, which is `live` by default.
    */
   send(
     to: Endpoint | PeerId,
     bytes: Uint8Array,
-    options?: Pick<LinkSendOptions, 'priority' | 'share'> & { reliable?: boolean; mayHandshake?: boolean },
+    options?: Pick<LinkSendOptions, 'priority' | 'share'> & {
+      reliable?: boolean
+      mayHandshake?: boolean
+    },
   ): Promise<void>
-  /** Calls the handler for each message from the same feature on a peer. The handler may keep the bytes. */
+  /**
+   * Calls the handler for each message from the same feature on a peer. The handler may keep the
+   * bytes.
+   */
   onMessage(handler: (from: Endpoint, bytes: Uint8Array) => void): void
   /**
-   * Ignores the messages and streams of peers that lack this right on a closed edge. A feature must call this if such peers could use a
-   * link to get a service that the edge would deny them.
+   * Ignores the messages and streams of peers that lack this right on a closed edge. A feature must
+   * call this if such peers could use a link to get a service that the edge would deny them.
    */
   requireRight(right: keyof typeof DENIED): void
-  /** Calls the handler for each stream that the same feature on a peer opens with `openStream(host, to)`. */
+  /**
+   * Calls the handler for each stream that the same feature on a peer opens with
+   * `openStream(host, to)`.
+   */
   onStream(handler: (stream: WaypostStream, from: Endpoint) => void): void
   /** Returns true if the application has blocked the peer. */
   isBlocked(peer: PeerId): boolean
   /** Resolves when all features of the client are open. */
   readonly allOpen: Promise<unknown>
 
-  /** The feature's own storage for this identity and network. All endpoints of the identity share it. */
+  /**
+   * The feature's own storage for this identity and network. All endpoints of the identity share
+   * it.
+   */
   readonly storage: Storage
 
-  /** The edge in use. When the client fails over, this object and its sockets switch to the new edge. */
+  /**
+   * The edge in use. When the client fails over, this object and its sockets switch to the new
+   * edge.
+   */
   readonly edge: EdgeAccess
 
   /** Counts a message from a peer that the feature has discarded. */
   dropped(reason: string): void
   /**
-   * Returns a handler for the errors of background work, which no caller waits for. The handler counts them in `status().report.failures`
-   * and records the latest one, unless the client is closing.
+   * Returns a handler for the errors of background work, which no caller waits for. The handler
+   * counts them in `status().report.failures` and records the latest one, unless the client is
+   * closing.
    *
    * @example
    * storage.commit(changes).catch(host.reportFailure('storing a contact'))
@@ -89,7 +128,10 @@ export interface FeatureHost {
   /** Adds the function's result to `waypost.status()`, under the feature's name. */
   showStatus(read: () => unknown): void
 
-  /** Plugs the feature into extension points of the core. Throws if another feature already uses one of them. */
+  /**
+   * Plugs the feature into extension points of the core. Throws if another feature already uses one
+   * of them.
+   */
   extend(extensions: Extensions): void
   /** For features that manage the client's user and device. */
   readonly client: ClientControl
@@ -130,7 +172,10 @@ export interface RoomControl {
   get(name: string): RoomAccess | undefined
   /** The rooms that the application has joined. */
   readonly all: readonly RoomAccess[]
-  /** Calls the handler when a member arrives in or departs from any of the application's rooms, or when such a room closes. */
+  /**
+   * Calls the handler when a member arrives in or departs from any of the application's rooms, or
+   * when such a room closes.
+   */
   onMembersChange(handler: () => void): void
 }
 
@@ -143,14 +188,20 @@ export interface LinkControl {
   readonly canConnect: boolean
   /** False if this client is behind a NAT or a firewall that most peers cannot traverse. */
   readonly isReachable: boolean
-  /** True if the edge checks access. In that case, assume that a peer has no rights until a room has reported them. */
+  /**
+   * True if the edge checks access. In that case, assume that a peer has no rights until a room has
+   * reported them.
+   */
   readonly isEdgeClosed: boolean
   readonly all: readonly LinkView[]
   /** Applies validated settings to all current and future links. */
   configure(settings: PeerLinkSettings): void
   /** Returns the link to an endpoint, or to the peer's latest endpoint. */
   of(endpoint: Endpoint | PeerId): LinkView | undefined
-  /** Returns what has been measured on the link's current path. The relay has no jitter or loss, because it is not pinged. */
+  /**
+   * Returns what has been measured on the link's current path. The relay has no jitter or loss,
+   * because it is not pinged.
+   */
   qualityOf(endpoint: Endpoint): LinkQuality
   /** Calls the handler when a link has changed its path, or has ended. */
   onChange(handler: (endpoint: Endpoint) => void): void
@@ -161,8 +212,9 @@ export interface LinkControl {
   /** Ends the link, unless it is still needed (see `LinkView.isUsed`). */
   close(endpoint: Endpoint): void
   /**
-   * Opens a link that is relayed through a third peer. Returns undefined if the endpoint is blocked, or can already be reached in another
-   * way. Pass `isCutOff` if you have established that the link's other paths do not work.
+   * Opens a link that is relayed through a third peer. Returns undefined if the endpoint is
+   * blocked, or can already be reached in another way. Pass `isCutOff` if you have established that
+   * the link's other paths do not work.
    */
   openCircuit(endpoint: Endpoint, forward: Forward, isCutOff?: boolean): CircuitEnd | undefined
   readonly activity: LinkActivity
@@ -170,11 +222,17 @@ export interface LinkControl {
   rtcConfiguration(): Promise<RTCConfiguration>
   /** Joins a hidden room in which the feature chooses the members to connect to. */
   joinRoom(options: SelectiveRoomOptions): SelectiveRoom
-  /** The rooms that this client is in, including the groups of topic meshes, with its links to their members. */
+  /**
+   * The rooms that this client is in, including the groups of topic meshes, with its links to their
+   * members.
+   */
   readonly rooms: readonly RoomLinks[]
 }
 
-/** A snapshot of how the client uses its links. Times are readings of `nowMs`, and counts are totals since the client started. */
+/**
+ * A snapshot of how the client uses its links. Times are readings of `nowMs`, and counts are totals
+ * since the client started.
+ */
 export interface LinkActivity extends Readonly<DeliveryCounts> {
   /** When this client last sent an unreliable message. */
   readonly datagramAtMs: number
@@ -189,17 +247,25 @@ export interface LinkView {
   readonly isReachable: boolean
   /** True if a direct connection exists or is being made. */
   readonly isConnecting: boolean
-  /** When something last arrived on the direct connection. Undefined unless that connection is open. */
+  /**
+   * When something last arrived on the direct connection. Undefined unless that connection is open.
+   */
   readonly receivedAtMs: number | undefined
   readonly roundTripMs: number | undefined
-  /** True if the link is needed: the application can see the endpoint, a room depends on the link, or a stream is open. */
+  /**
+   * True if the link is needed: the application can see the endpoint, a room depends on the link,
+   * or a stream is open.
+   */
   readonly isUsed: boolean
 }
 
 export interface RoomLinks {
   readonly name: string
   readonly links: readonly RoomLink[]
-  /** Sends bytes to this feature's handler in the room's Durable Object, batched with the other frames of this event loop turn. */
+  /**
+   * Sends bytes to this feature's handler in the room's Durable Object, batched with the other
+   * frames of this event loop turn.
+   */
   sendToEdge(bytes: Uint8Array): void
 }
 

@@ -1,4 +1,5 @@
-// Connects features to one client: creates the `FeatureHost` of each, and routes messages by feature name.
+// Connects features to one client: creates the `FeatureHost` of each, and routes messages by
+// feature name.
 
 import { equalBytes, utf8 } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -6,7 +7,10 @@ import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import { LINK_OVERHEAD_BYTES, STRANGER_WAITS_MS } from '../../../protocol/core/link/limits.ts'
 import { UNPROVEN_BYTES_MAX } from '../../../protocol/core/room/client/limits.ts'
 import { type KnownMember, lacks } from '../../../protocol/core/room/client/roster.ts'
-import { encodeFeatureMessage, tryDecodeFeatureMessage } from '../../../protocol/core/wire/feature-message.ts'
+import {
+  encodeFeatureMessage,
+  tryDecodeFeatureMessage,
+} from '../../../protocol/core/wire/feature-message.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Via, Waypost } from '../api.ts'
 import type { Endpoint, FeatureStatus, PeerId } from '../base/types.ts'
@@ -32,7 +36,8 @@ interface HeldMessages {
 }
 
 /**
- * Holds messages from endpoints that the application cannot see yet. A sender may learn that we are in the same room before we learn it.
+ * Holds messages from endpoints that the application cannot see yet. A sender may learn that we are
+ * in the same room before we learn it.
  */
 class EarlyMessages {
   readonly #client: WaypostClient
@@ -54,7 +59,10 @@ class EarlyMessages {
     else held.messages.push([bytes.slice(), via, handling])
   }
 
-  /** Delivers the held messages if the endpoint has appeared in one of the application's rooms, and rejects them otherwise. */
+  /**
+   * Delivers the held messages if the endpoint has appeared in one of the application's rooms, and
+   * rejects them otherwise.
+   */
   release(from: PeerLink): void {
     const held = this.#held.get(from)
     if (held === undefined) return
@@ -78,7 +86,8 @@ interface Feature {
 }
 
 /**
- * Returns the host through which the named feature uses this client. Later calls return the same host.
+ * Returns the host through which the named feature uses this client. Later calls return the same
+ * host.
  *
  * @example
  * const host = hostOf(waypost, 'echo')
@@ -86,12 +95,16 @@ interface Feature {
  */
 export function hostOf(waypost: object, feature: string): FeatureHost {
   const client = clientOf(waypost)
-  const registry = client.features instanceof FeatureRegistry ? client.features : new FeatureRegistry(client)
+  const registry =
+    client.features instanceof FeatureRegistry ? client.features : new FeatureRegistry(client)
   client.features = registry
   return registry.hostOf(feature)
 }
 
-/** Adapts a handler for `onPeer` so that it is called only when a peer's first endpoint connects, and when its last one disconnects. */
+/**
+ * Adapts a handler for `onPeer` so that it is called only when a peer's first endpoint connects,
+ * and when its last one disconnects.
+ */
 export function perPeer(
   handler: (peer: PeerId, isConnected: boolean) => void,
 ): (endpoint: Endpoint, isConnected: boolean) => void {
@@ -194,9 +207,11 @@ class FeatureRegistry implements ClientFeatures {
     const { links } = this.#client
     const link = links.all.get(connectionId)
     const access = link?.featureAccess
-    // We do not know the rights of an endpoint that never shared a room with us. On a closed edge, such an endpoint is allowed only if it
-    // is visible to the application.
-    const isAllowed = access ? !lacks({ access }, DENIED[right]) : link?.isVisible || !links.hasSeenRights
+    // We do not know the rights of an endpoint that never shared a room with us. On a closed edge,
+    // such an endpoint is allowed only if it is visible to the application.
+    const isAllowed = access
+      ? !lacks({ access }, DENIED[right])
+      : link?.isVisible || !links.hasSeenRights
     if (!isAllowed) this.#client.dropped('not-allowed')
     return isAllowed
   }
@@ -242,14 +257,17 @@ class FeatureRegistry implements ClientFeatures {
   }
 
   get status(): FeatureStatus {
-    const entries = [...this.#features].map(([name, { readStatus }]) => [name, readStatus()] as const)
+    const entries = [...this.#features].map(
+      ([name, { readStatus }]) => [name, readStatus()] as const,
+    )
     return Object.fromEntries(entries.filter(([, status]) => status !== undefined))
   }
 
   checkUser(room: Relay, member: KnownMember): void {
     const { access, id, connectionId } = member
     const named = access?.userId ?? access?.unconfirmedUserId
-    // A link takes its user from this entry, even if a malicious edge has listed the member under the connection id of another peer's link.
+    // A link takes its user from this entry, even if a malicious edge has listed the member under
+    // the connection id of another peer's link.
     const link = this.#client.links.all.get(connectionId)
     const isOtherPeer = link !== undefined && !link.isUnverified && link.id !== id
     const userId = isOtherPeer || this.extensions.hasOtherKey?.(named, id) ? undefined : named
@@ -319,7 +337,10 @@ function clientControl(client: WaypostClient): FeatureHost['client'] {
   }
 }
 
-function roomControl(client: WaypostClient, onMembersChange: RoomControl['onMembersChange']): RoomControl {
+function roomControl(
+  client: WaypostClient,
+  onMembersChange: RoomControl['onMembersChange'],
+): RoomControl {
   return {
     join: (name, timeoutMs) => {
       const room = client.rooms.get(name) ?? client.makeRoom(name, timeoutMs)
@@ -335,8 +356,8 @@ function roomControl(client: WaypostClient, onMembersChange: RoomControl['onMemb
 }
 
 /**
- * If the application cannot see an endpoint, features may use its link only while it is direct, so that features cause no relay costs at
- * the edge.
+ * If the application cannot see an endpoint, features may use its link only while it is direct, so
+ * that features cause no relay costs at the edge.
  */
 function isForFeatures({ isReachable, isVisible, via }: PeerLink): boolean {
   return isReachable && (isVisible || via === 'direct')
@@ -349,7 +370,12 @@ function featureKeys({ parts }: WaypostClient, identity: Identity, feature: stri
   return { self: restrictedIdentity(identity), secret }
 }
 
-function restrictedIdentity({ sessionSecret, featureKey, key, ...rest }: Identity): FeatureHost['self'] {
+function restrictedIdentity({
+  sessionSecret,
+  featureKey,
+  key,
+  ...rest
+}: Identity): FeatureHost['self'] {
   const sign = async (context: Uint8Array, message: Uint8Array) => {
     if (Object.values(CONTEXTS).some((reserved) => equalBytes(reserved, context)))
       throw new RangeError(

@@ -47,22 +47,32 @@ export function linkControl(
       if (link !== undefined && !viewOf(link, client).isUsed) links.end(link)
     },
     openCircuit: (endpoint, forward, isCutOff = false) => {
-      // A relay peer can forge signals and drop records, so we open no circuit to a peer that is already reachable.
+      // A relay peer can forge signals and drop records, so we open no circuit to a peer that is
+      // already reachable.
       const known = links.all.get(endpoint.connectionId)
-      const isTaken = known !== undefined && (known.id !== endpoint.id || (!!known.via && !isCutOff))
-      if (isTaken || links.blocked.has(endpoint.id) || endpoint.connectionId === parts.identity.connectionId)
+      const isTaken =
+        known !== undefined && (known.id !== endpoint.id || (!!known.via && !isCutOff))
+      if (
+        isTaken ||
+        links.blocked.has(endpoint.id) ||
+        endpoint.connectionId === parts.identity.connectionId
+      )
         return undefined
       return new Circuit(endpoint, forward, parts, links, (link) => client.directChanged(link))
     },
     get activity() {
       return {
         ...links.counts,
-        datagramAtMs: Math.max(0, ...[...links.all.values()].map(({ datagramAtMs }) => datagramAtMs)),
+        datagramAtMs: Math.max(
+          0,
+          ...[...links.all.values()].map(({ datagramAtMs }) => datagramAtMs),
+        ),
         messageAtMs: links.messageAtMs,
         isRealtime: client.features?.extensions.hasRealtimeTraffic?.() === true,
       }
     },
-    // If the WebRTC code fails to load, allow only relayed candidates, so that a call cannot reveal the address of a `relayOnly` client.
+    // If the WebRTC code fails to load, allow only relayed candidates, so that a call cannot reveal
+    // the address of a `relayOnly` client.
     rtcConfiguration: async () =>
       (await links.loadDirect())?.rtcConfiguration() ?? { iceTransportPolicy: 'relay' },
     joinRoom: (options) => new SelectiveRoom(options, client),
@@ -75,7 +85,10 @@ export function linkControl(
   }
 }
 
-/** The errors that count against a link's reliability. One with a `cause` is a rejection by the peer, which the link did deliver. */
+/**
+ * The errors that count against a link's reliability. One with a `cause` is a rejection by the
+ * peer, which the link did deliver.
+ */
 const LINK_FAILURES = ['timeout', 'peer-unreachable']
 
 /** Starts measuring the link's reliability and bandwidth, unless that has already been done. */
@@ -89,7 +102,11 @@ export function attachMeter(link: PeerLink): void {
       sending.then(
         (via) => meter.settled(bytes, via, nowMs()),
         ({ code, cause }) =>
-          meter.settled(bytes, LINK_FAILURES.includes(code) && !cause ? 'failed' : 'cancelled', nowMs()),
+          meter.settled(
+            bytes,
+            LINK_FAILURES.includes(code) && !cause ? 'failed' : 'cancelled',
+            nowMs(),
+          ),
       )
     },
   }
@@ -102,7 +119,9 @@ function qualityOf(link: PeerLink | undefined): LinkQuality {
 
 function viewOf(link: PeerLink, { links, rooms, connections, streams }: WaypostClient): LinkView {
   const { isReachable, isConnecting, roundTripMs, connectionId } = link
-  const isInRoom = [...rooms.values()].some(({ connection }) => connection.machine.roster.of(connectionId))
+  const isInRoom = [...rooms.values()].some(({ connection }) =>
+    connection.machine.roster.of(connectionId),
+  )
   const isRetained = [...connections].some(
     (each) => keepingLinks.has(each) && each.machine.roster.of(connectionId),
   )
@@ -116,7 +135,11 @@ function viewOf(link: PeerLink, { links, rooms, connections, streams }: WaypostC
   }
 }
 
-function roomLinks(connection: RoomConnection, { links }: WaypostClient, feature: string): RoomLinks {
+function roomLinks(
+  connection: RoomConnection,
+  { links }: WaypostClient,
+  feature: string,
+): RoomLinks {
   const { name, machine } = connection
   return {
     name,

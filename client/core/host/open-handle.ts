@@ -1,4 +1,5 @@
-// Implements the `open…` functions of features, so that they all share, wait, fail and close in the same way (see base/handles.ts).
+// Implements the `open…` functions of features, so that they all share, wait, fail and close in the
+// same way (see base/handles.ts).
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { CallOptions, Handle, HandleEvents } from '../api.ts'
@@ -7,7 +8,10 @@ import { oncePer } from '../base/once-per.ts'
 import { within } from '../base/within.ts'
 import type { FeatureHost } from './feature-host.ts'
 
-/** The shared side of a feature's handles. The feature reports to it with `setState`, `emit` and `end`. */
+/**
+ * The shared side of a feature's handles. The feature reports to it with `setState`, `emit` and
+ * `end`.
+ */
 export interface Resource<Events extends HandleEvents> extends Shared<Events> {
   /** Aborted when the resource ends, with the error that pending work should reject with. */
   readonly closed: AbortSignal
@@ -24,18 +28,27 @@ export interface Opening<Events extends HandleEvents, Thing, Api> {
   readonly key: string | Promise<string>
   readonly events: readonly (keyof Events & string)[]
   readonly limits: CallOptions
-  /** Options that belong to the thing rather than to a handle. Those that are not undefined must equal the ones it was created with. */
+  /**
+   * Options that belong to the thing rather than to a handle. Those that are not undefined must
+   * equal the ones it was created with.
+   */
   readonly settings?: Readonly<Record<string, unknown>>
   /** A handle whose closing also closes the new one, such as the room of an agreement. */
   readonly parent?: Pick<Handle, 'signal' | 'error'> | undefined
-  /** Creates the thing, and resolves once it is usable. It needs no timeout, because the resource ends when all callers have given up. */
+  /**
+   * Creates the thing, and resolves once it is usable. It needs no timeout, because the resource
+   * ends when all callers have given up.
+   */
   create(resource: Resource<Events>): Promise<Thing>
   /** Builds the feature's part of one handle. */
   api(thing: Thing, handle: OpenHandle<Events>): Api | Promise<Api>
 }
 
 interface Entry {
-  readonly resource: Pick<Resource<HandleEvents>, 'state' | 'released' | 'closed' | 'end' | 'timeoutError'>
+  readonly resource: Pick<
+    Resource<HandleEvents>,
+    'state' | 'released' | 'closed' | 'end' | 'timeoutError'
+  >
   readonly settings: Readonly<Record<string, unknown>>
   thing?: Promise<unknown>
 }
@@ -67,13 +80,17 @@ export function openHandle<Events extends HandleEvents, Thing, Api extends objec
     const known = entries.get(key)?.resource.state === 'closed' ? undefined : entries.get(key)
     for (const [name, value] of Object.entries(settings))
       if (known && value !== undefined && value !== known.settings[name])
-        throw new TypeError(`${title} is already open with another \`${name}\`; pass the same one each time`)
+        throw new TypeError(
+          `${title} is already open with another \`${name}\`; pass the same one each time`,
+        )
     entry = known ?? { resource: newResource(opening, entries, key), settings }
     entries.set(key, entry)
     const resource = entry.resource as Resource<Events>
     const handle = new OpenHandle(resource)
     ended.addEventListener('abort', () => void handle.close())
-    parent?.signal.addEventListener('abort', () => void handle.close(parent.error), { signal: handle.signal })
+    parent?.signal.addEventListener('abort', () => void handle.close(parent.error), {
+      signal: handle.signal,
+    })
     entry.thing ??= within(title, { timeoutMs: Infinity, closed: resource.closed }, () =>
       opening.create(resource),
     )
@@ -83,7 +100,8 @@ export function openHandle<Events extends HandleEvents, Thing, Api extends objec
       await entry.thing.catch((failure) => void resource.end(failure))
       const hasFailed = resource.released !== undefined
       await handle.close()
-      // The first caller may have failed for a reason of its own, such as a used invitation, so we try again with our arguments.
+      // The first caller may have failed for a reason of its own, such as a used invitation, so we
+      // try again with our arguments.
       if (known && hasFailed) return open(ended)
       throw error
     }

@@ -1,4 +1,5 @@
-// Opens the streams of features. This is not a method of the host, so that only features that open streams bring that code with them.
+// Opens the streams of features. This is not a method of the host, so that only features that open
+// streams bring that code with them.
 
 import type { Share } from '../../../protocol/core/base/traffic.ts'
 import type { Endpoint, PeerId, WaypostStream } from '../base/types.ts'
@@ -8,12 +9,17 @@ import type { FeatureHost } from './feature-host.ts'
 import { linkTo, streamLabel, unreachable } from './feature-registry.ts'
 
 /**
- * Opens a stream to the same feature on a peer, which receives it in `host.onStream`. Throws if the peer is unreachable.
+ * Opens a stream to the same feature on a peer, which receives it in `host.onStream`. Throws if the
+ * peer is unreachable.
  *
  * @example
  * await file.stream().pipeTo(openStream(host, peer).writable)
  */
-export function openStream(host: FeatureHost, to: Endpoint | PeerId, share: Share = 'bulk'): WaypostStream {
+export function openStream(
+  host: FeatureHost,
+  to: Endpoint | PeerId,
+  share: Share = 'bulk',
+): WaypostStream {
   const client = clientOf(host.waypost)
   const link = linkTo(client, to, host.name)
   if (link === undefined) throw unreachable(to)

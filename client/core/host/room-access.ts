@@ -11,19 +11,22 @@ export interface RoomAccess {
   readonly waypost: Waypost
   /** The other members right now, with their rights. Empty after the room has closed. */
   readonly members: readonly Endpoint[]
-  /** Returns true if the member cannot be reached through the edge, because its socket or ours is lost. */
+  /**
+   * Returns true if the member cannot be reached through the edge, because its socket or ours is
+   * lost.
+   */
   isCutOff(member: Endpoint): boolean
   readonly password: string | undefined
   /** Throws `not-allowed` if this user lacks the right `send` in the room. */
   requireSend(): void
   /**
-   * Hides the members for which `isExcluded` is true, including those who join later. Call this again whenever the predicate's results
-   * change.
+   * Hides the members for which `isExcluded` is true, including those who join later. Call this
+   * again whenever the predicate's results change.
    */
   exclude(isExcluded: (member: Endpoint) => boolean): void
   /**
-   * Lets the feature emit a room event from a member, once the application has seen that member join. Does nothing if the member lacks the
-   * right to send.
+   * Lets the feature emit a room event from a member, once the application has seen that member
+   * join. Does nothing if the member lacks the right to send.
    */
   emitFrom(
     member: Endpoint,
@@ -32,8 +35,8 @@ export interface RoomAccess {
 }
 
 /**
- * Returns access to a room that the application passed to a feature. If the argument is not a room, the error message names the function
- * `caller`.
+ * Returns access to a room that the application passed to a feature. If the argument is not a room,
+ * the error message names the function `caller`.
  *
  * @example
  * const { waypost, members } = accessOf(room, 'openPoll')
@@ -55,7 +58,8 @@ export function roomAccess(client: WaypostClient, name: string, isOpen = true): 
     get members() {
       return view?.everyone ?? []
     },
-    isCutOff: ({ connectionId }) => !client.rooms.get(name)?.connection.machine.canReach(connectionId),
+    isCutOff: ({ connectionId }) =>
+      !client.rooms.get(name)?.connection.machine.canReach(connectionId),
     password: client.rooms.get(name)?.password,
     requireSend: () =>
       client.rooms.get(name)?.connection.machine.roster.requireRight(client.parts.identity, 'send'),

@@ -1,4 +1,5 @@
-// The storage of a persistent identity. Entries are encrypted, and then written to a database on the device.
+// The storage of a persistent identity. Entries are encrypted, and then written to a database on
+// the device.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -12,7 +13,10 @@ import {
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
 import type { Changes, Entry, EntryRange, LockOptions, Storage } from './storage.ts'
 
-/** An identity as it is stored on a device. Decrypting `sealed` requires `key`, which browsers do not let scripts export. */
+/**
+ * An identity as it is stored on a device. Decrypting `sealed` requires `key`, which browsers do
+ * not let scripts export.
+ */
 export interface StoredIdentity {
   /** The 32 bytes of the PeerId. */
   readonly id: Uint8Array
@@ -24,22 +28,32 @@ export interface StoredIdentity {
 /** The storage of one identity on this device. All failures are `storage-failed`. */
 export interface Database {
   identity(): Promise<StoredIdentity | 'damaged' | undefined>
-  /** Stores the identity. Resolves to false if another tab or process stored one first, unless `overwrites` is set. */
+  /**
+   * Stores the identity. Resolves to false if another tab or process stored one first, unless
+   * `overwrites` is set.
+   */
   add(identity: StoredIdentity, overwrites?: boolean): Promise<boolean>
   /** Resolves to the rows from `from` (inclusive) to `to` (exclusive), ordered by row key. */
   read(from: string, to: string, limit?: number): Promise<readonly Row[]>
   /**
-   * Applies all changes atomically, and resolves once they are on disk. Resolves to false, and changes nothing, if the fence is outdated.
+   * Applies all changes atomically, and resolves once they are on disk. Resolves to false, and
+   * changes nothing, if the fence is outdated.
    */
   write(changes: Changes, fence?: Fence): Promise<boolean>
   /** Makes this the only valid fencing token with its name. */
   raise(fence: Fence): Promise<void>
-  /** Acquires a lock, waiting until no other tab or process holds it. Rejects when the signal is aborted. */
+  /**
+   * Acquires a lock, waiting until no other tab or process holds it. Rejects when the signal is
+   * aborted.
+   */
   lock(name: string, options: LockOptions & { readonly signal: AbortSignal }): Promise<() => void>
   close(): void
 }
 
-/** The row key of the identity, and the prefix for the row keys of fences. They begin with '~', which sorts after the keys of all entries. */
+/**
+ * The row key of the identity, and the prefix for the row keys of fences. They begin with '~',
+ * which sorts after the keys of all entries.
+ */
 export const IDENTITY_ROW = '~identity'
 export const FENCE_ROW = '~fence '
 
@@ -79,7 +93,10 @@ export interface Row {
   readonly bytes: Uint8Array
 }
 
-/** Opens the encrypted storage. Closing it waits for pending commits, releases all locks and closes the database. */
+/**
+ * Opens the encrypted storage. Closing it waits for pending commits, releases all locks and closes
+ * the database.
+ */
 export async function encryptedStorage(
   cryptography: StorageCrypto,
   storageKey: Uint8Array,
@@ -176,9 +193,14 @@ async function readFolder(
   return entries.flatMap((entry) => (entry === undefined ? [] : [decodeEntry(entry)]))
 }
 
-/** Encrypts the changes. The values are copied synchronously, so the caller may modify them without awaiting the result. */
+/**
+ * Encrypts the changes. The values are copied synchronously, so the caller may modify them without
+ * awaiting the result.
+ */
 async function sealAll(encryption: EntryEncryption, changes: Changes): Promise<Changes> {
-  const entries = [...changes].map(([key, value]) => [key, value && encodeEntry(key, value)] as const)
+  const entries = [...changes].map(
+    ([key, value]) => [key, value && encodeEntry(key, value)] as const,
+  )
   const sealed = entries.map(async ([key, entry]) => {
     const rowKey = await encryption.encryptKey(key)
     return [rowKey, entry && (await encryption.seal(rowKey, entry))] as const
@@ -187,7 +209,8 @@ async function sealAll(encryption: EntryEncryption, changes: Changes): Promise<C
 }
 
 /**
- * Returns the lowest row key after this one. Row keys contain only letters, digits, '-', '_' and '/', and a space sorts before all of them.
+ * Returns the lowest row key after this one. Row keys contain only letters, digits, '-', '_' and
+ * '/', and a space sorts before all of them.
  */
 function after(rowKey: string): string {
   return `${rowKey} `

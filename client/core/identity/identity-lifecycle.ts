@@ -1,8 +1,11 @@
-// What happens to a persistent identity after it has been created: its key may be replaced, and the user may sign out.
+// What happens to a persistent identity after it has been created: its key may be replaced, and the
+// user may sign out.
 //
-// A replacement keeps the identity's name and database, and exchanges only the root seed. The former roots stay in the storage, so that
-// this device can still hand over a document that only it knows. Most stored data belongs to one key, such as passes and mail sessions. After
-// a replacement it lives in a folder of the new key, so a tab that is still closing cannot mix the old key's data into it.
+// A replacement keeps the identity's name and database, and exchanges only the root seed. The
+// former roots stay in the storage, so that this device can still hand over a document that only it
+// knows. Most stored data belongs to one key, such as passes and mail sessions. After a replacement
+// it lives in a folder of the new key, so a tab that is still closing cannot mix the old key's data
+// into it.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { sleep, withDeadline } from '../../../protocol/core/base/promises.ts'
@@ -18,16 +21,24 @@ export const ATTEMPTED = 'identity/attempted/'
 /** Marks a key that the edge has refused, so that the next `connect()` calls `secret()` again. */
 export const OUTDATED = 'identity/outdated/'
 
-/** Marks the identity's first key, whose data is not in a folder. A wrong secret may displace that key for a while. */
+/**
+ * Marks the identity's first key, whose data is not in a folder. A wrong secret may displace that
+ * key for a while.
+ */
 export const FIRST = 'identity/first/'
 
-/** The data that belongs to the user rather than to one key: documents, blocked peers, and the keys of other users. */
+/**
+ * The data that belongs to the user rather than to one key: documents, blocked peers, and the keys
+ * of other users.
+ */
 const LASTING = /^(identity|connections|blocked|documents|users\/[^/]+\/(userId|peer))\//
 const folderOf = (id: string) => `key ${id}/`
 
 /** Returns the storage of one of the identity's keys. */
 export const storageOfKey = async (storage: Storage, id: string, hasFormer: boolean) =>
-  hasFormer && !(await storage.get(FIRST + id)) ? storageBelow(storage, folderOf(id), LASTING) : storage
+  hasFormer && !(await storage.get(FIRST + id))
+    ? storageBelow(storage, folderOf(id), LASTING)
+    : storage
 
 /** Returns the changes that delete all data that the key with this id cannot use. */
 export async function leftovers(storage: Storage, id: string): Promise<Changes> {
@@ -40,7 +51,10 @@ export async function leftovers(storage: Storage, id: string): Promise<Changes> 
 const channelOf = (device: Device, name: string) =>
   new BroadcastChannel(`waypost identity ${name} ${device.where}`)
 
-/** Tells the identity's clients in all tabs (in Node: in this process) that it now has this id, or that it has been deleted. */
+/**
+ * Tells the identity's clients in all tabs (in Node: in this process) that it now has this id, or
+ * that it has been deleted.
+ */
 export function announce(device: Device, name: string, id?: string): void {
   const channel = channelOf(device, name)
   channel.postMessage(id ?? '')
@@ -50,7 +64,8 @@ export function announce(device: Device, name: string, id?: string): void {
 /** Resolves to the reason why clients with this id must close. */
 export function watchEnd(device: Device, name: string, id: string) {
   const channel = channelOf(device, name)
-  ;(channel as { unref?: () => void }).unref?.() // In Node, the channel must not keep the process alive.
+  // In Node, the channel must not keep the process alive.
+  ;(channel as { unref?: () => void }).unref?.()
   const ended = new Promise<WaypostError>((resolve) => {
     channel.onmessage = ({ data }) => data !== id && resolve(data ? replaced() : signedOut())
   })
@@ -59,29 +74,43 @@ export function watchEnd(device: Device, name: string, id: string) {
 
 export const signedOut = () =>
   new WaypostError('signed-out', 'the user has signed out', { hint: 'Show your sign-in page.' })
-export const replaced = () => new WaypostError('identity-replaced', 'this identity has been replaced')
+export const replaced = () =>
+  new WaypostError('identity-replaced', 'this identity has been replaced')
 
-/** The default for how long `signOut()` waits for unsent work. An open document sends its edits within five seconds. */
+/**
+ * The default for how long `signOut()` waits for unsent work. An open document sends its edits
+ * within five seconds.
+ */
 const SIGN_OUT_WAIT_MS = 7_000
 const UNSENT_POLL_MS = 100
 /** How long `signOut()` waits for each of its optional steps at the edge. */
 const EDGE_WAIT_MS = 3_000
 
-/** Waits for a step that needs the edge, but goes on without it, because signing out must also work offline. */
+/**
+ * Waits for a step that needs the edge, but goes on without it, because signing out must also work
+ * offline.
+ */
 export const attemptAtEdge = (step: Promise<unknown> | undefined, ms = EDGE_WAIT_MS) =>
   withDeadline(Promise.allSettled([step]), ms, () => {})
 
-/** Resolves when the storage holds no edits or mail that exist only on this device. Rejects if some remain after the timeout. */
+/**
+ * Resolves when the storage holds no edits or mail that exist only on this device. Rejects if some
+ * remain after the timeout.
+ */
 export async function awaitSent(
   client: ManagedClient,
   storage: Storage,
   timeoutMs = SIGN_OUT_WAIT_MS,
 ): Promise<void> {
   const hooks = (await client.loadFeatures())?.extensions
-  const storageOf = (feature: string) => storageBelow(storage, `${feature}/${client.parts.network}/`)
-  // We look at the documents' storage ourselves, because this page may not have loaded their code. A '~' marks mere bookkeeping.
+  const storageOf = (feature: string) =>
+    storageBelow(storage, `${feature}/${client.parts.network}/`)
+  // We look at the documents' storage ourselves, because this page may not have loaded their code.
+  // A '~' marks mere bookkeeping.
   const describeEdits = async () => {
-    const keys = (await storageOf('documents').list('pending/')).filter(([key]) => !key.includes('~'))
+    const keys = (await storageOf('documents').list('pending/')).filter(
+      ([key]) => !key.includes('~'),
+    )
     const { size } = new Set(keys.map(([key]) => key.split('/')[1]))
     return size > 0 && `edits to ${size} document${size > 1 ? 's' : ''}`
   }
@@ -92,8 +121,11 @@ export async function awaitSent(
   ])
   let unsent: string
   do {
-    await sleep(UNSENT_POLL_MS) // The first pause lets the features store what the application did just before signing out.
-    unsent = [await describeEdits(), await hooks?.describeUnsent?.(storageOf)].filter(Boolean).join(' and ')
+    // The first pause lets the features store what the application did just before signing out.
+    await sleep(UNSENT_POLL_MS)
+    unsent = [await describeEdits(), await hooks?.describeUnsent?.(storageOf)]
+      .filter(Boolean)
+      .join(' and ')
     if (unsent === '') return
   } while (nowMs() < endMs && !client.isClosed)
   throw new WaypostError('unsent-work', `this device has not yet sent ${unsent}`, {

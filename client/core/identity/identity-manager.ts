@@ -1,4 +1,5 @@
-// Creates, opens, lists, exports, imports, replaces and deletes the persistent identities on a device.
+// Creates, opens, lists, exports, imports, replaces and deletes the persistent identities on a
+// device.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { type IdentityCode, WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -9,7 +10,11 @@ import type { SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import type { Identity as Peer } from '../../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { FEATURE_KEY_LABEL, identityFromRoot } from '../../../protocol/core/identity/root-key.ts'
-import { type BackupProblem, makeBackup, openBackup } from '../../../protocol/core/identity/storage/backup.ts'
+import {
+  type BackupProblem,
+  makeBackup,
+  openBackup,
+} from '../../../protocol/core/identity/storage/backup.ts'
 import {
   newSecrets,
   type OpenProblem,
@@ -27,7 +32,12 @@ import { checkOptions } from '../base/options.ts'
 import { subtleFor } from '../base/platform.ts'
 import type { IdentityChoice } from '../base/types.ts'
 import { withDeviceSession } from './device-session.ts'
-import { type Database, type Device, encryptedStorage, type StoredIdentity } from './encrypted-storage.ts'
+import {
+  type Database,
+  type Device,
+  encryptedStorage,
+  type StoredIdentity,
+} from './encrypted-storage.ts'
 import {
   type Identity,
   type IdentityLifecycle,
@@ -75,7 +85,8 @@ function checkChosen(what: string, choice: IdentityChoice): Exclude<IdentityChoi
 
 function checkName(what: string, name: string): void {
   if (typeof name !== 'string') throw new TypeError(`${what} must be a string`)
-  // Any printable ASCII character is allowed, because names are often user ids such as 'auth0|17' or email addresses.
+  // Any printable ASCII character is allowed, because names are often user ids such as 'auth0|17'
+  // or email addresses.
   if (name.length > IDENTITY_NAME_LENGTH_MAX || !/^[!-~]+$/.test(name))
     throw new RangeError(`${what} is not well formed: ${JSON.stringify(name)}`)
 }
@@ -129,7 +140,10 @@ interface Unlocked {
 /** The identities that `replace` has opened, but not stored yet. */
 const successors = new WeakSet<object>()
 
-/** Opens an identity for connect(). Creates it if this name is new, and derives it again if the edge has refused its key. */
+/**
+ * Opens an identity for connect(). Creates it if this name is new, and derives it again if the edge
+ * has refused its key.
+ */
 export async function openPersistentIdentity(
   chosen: IdentityChoice,
   signal = new AbortController().signal,
@@ -146,7 +160,8 @@ export async function openPersistentIdentity(
     const { ended, stop } = watchEnd(place.device, name, id)
     const release = async (reason?: WaypostError) => {
       stop()
-      // If the mark cannot be written, the edge refuses the next client too, which then tries again.
+      // If the mark cannot be written, the edge refuses the next client too, which then tries
+      // again.
       if (reason?.code === 'identity-replaced' || reason?.code === 'identity-conflict')
         await storage.commit(new Map([[OUTDATED + id, NO_BYTES]])).catch(() => {})
       await storage.close()
@@ -176,10 +191,12 @@ async function unlockOrCreate(
     const stored = await database.identity()
     return stored && unlock(place, database, stored)
   }
-  const isUsable = async ({ id, storage }: Unlocked) => !secret || !(await storage.get(OUTDATED + id))
+  const isUsable = async ({ id, storage }: Unlocked) =>
+    !secret || !(await storage.get(OUTDATED + id))
   let unlocked = await current()
   if (unlocked && (await isUsable(unlocked))) return unlocked
-  // Tabs that start at the same time take turns, so that only the first one calls `secret()`, which may prompt the user.
+  // Tabs that start at the same time take turns, so that only the first one calls `secret()`, which
+  // may prompt the user.
   const release = secret && (await database.lock(SECRET_LOCK, { signal }))
   try {
     unlocked = await current()
@@ -203,7 +220,10 @@ async function unlock(
   return { id: peerIdText(peer.id), secrets, peer, storage }
 }
 
-/** Runs the work on its own connection to the database, which stays open if the client closes meanwhile. */
+/**
+ * Runs the work on its own connection to the database, which stays open if the client closes
+ * meanwhile.
+ */
 async function withUnlocked<Result>(
   place: Place,
   work: (unlocked: Unlocked, database: Database) => Promise<Result>,
@@ -250,8 +270,9 @@ async function withKeys(
 }
 
 /**
- * The old root is stored before it is overwritten, so a crash between the two steps loses nothing. The data of other keys is deleted only if
- * an edge has accepted the new one, because `secret()` may have given a wrong answer.
+ * The old root is stored before it is overwritten, so a crash between the two steps loses nothing.
+ * The data of other keys is deleted only if an edge has accepted the new one, because `secret()`
+ * may have given a wrong answer.
  */
 async function exchangeRoot(
   place: Place,
@@ -266,7 +287,9 @@ async function exchangeRoot(
   if ((await old.storage.list(FORMER)).length === 0) changes.set(FIRST + old.id, NO_BYTES)
   for (const [key, attempted] of await old.storage.list(ATTEMPTED))
     if (key !== ATTEMPTED + id) changes.set(key.replace(ATTEMPTED, FORMER), attempted)
-  await old.storage.commit(changes.set(FORMER + old.id, old.secrets.root).set(OUTDATED + id, undefined))
+  await old.storage.commit(
+    changes.set(FORMER + old.id, old.secrets.root).set(OUTDATED + id, undefined),
+  )
   await add(place, database, { ...old.secrets, root, isOriginal: false }, true)
   announce(place.device, place.name, id)
 }
@@ -303,7 +326,10 @@ function replace<Result>(
   })
 }
 
-/** Deletes the identity before the client closes, because an application may leave the page as soon as it has closed. */
+/**
+ * Deletes the identity before the client closes, because an application may leave the page as soon
+ * as it has closed.
+ */
 async function signOut(
   place: Place,
   client: ManagedClient,
@@ -331,7 +357,8 @@ async function signOut(
 }
 
 /**
- * Manages the persistent identities in a folder, as `identities` does for the default one. Use it if you pass `directory` to `connect()`.
+ * Manages the persistent identities in a folder, as `identities` does for the default one. Use it
+ * if you pass `directory` to `connect()`.
  *
  * @example
  * const backup = await identitiesIn('./data').export('printer', 'correct horse battery staple')
@@ -373,7 +400,10 @@ async function exportBackup(
 
 const BACKUP_CODES: Readonly<Record<BackupProblem, readonly [IdentityCode, string]>> = {
   damaged: ['backup-damaged', 'this text is not a complete backup; copy all of it'],
-  newer: ['backup-damaged', 'this backup is from a newer version of Waypost; update this application'],
+  newer: [
+    'backup-damaged',
+    'this backup is from a newer version of Waypost; update this application',
+  ],
   'wrong-passphrase': ['wrong-passphrase', 'the passphrase of the backup is wrong'],
 }
 
@@ -426,7 +456,8 @@ async function deviceFor(
   if (isBrowser && (!indexedDB.databases || !globalThis.navigator?.locks))
     throw new WaypostError('unsupported', 'identities need indexedDB.databases and navigator.locks')
   const device = isBrowser ? browserDevice : nodeDevice(subtle, directory)
-  if (device === undefined) throw new WaypostError('unsupported', 'identities need IndexedDB or Node')
+  if (device === undefined)
+    throw new WaypostError('unsupported', 'identities need IndexedDB or Node')
   return { device, cryptography: { subtle, suite: await openSuite() } }
 }
 
@@ -450,7 +481,8 @@ async function add(
 ): Promise<Uint8Array | undefined> {
   const { id } = await identityFromRoot(cryptography.suite, secrets.root)
   const algorithm = { name: 'AES-GCM', length: 256 }
-  // WebCrypto returns a single key for a symmetric algorithm, although our type for `generateKey` declares only key pairs.
+  // WebCrypto returns a single key for a symmetric algorithm, although our type for `generateKey`
+  // declares only key pairs.
   const key: SubtleKey = await cryptography.subtle.generateKey(algorithm, device.extractable, [
     'encrypt',
     'decrypt',

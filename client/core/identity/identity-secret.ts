@@ -1,4 +1,5 @@
-// Calls the application's `secret()`, checks its answer, and derives an identity's root seed from it.
+// Calls the application's `secret()`, checks its answer, and derives an identity's root seed from
+// it.
 
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -11,7 +12,10 @@ import {
 } from '../../../protocol/core/identity/secret-format.ts'
 import type { IdentitySecret } from '../api.ts'
 
-/** There is no timeout, because `secret()` may be waiting for the user. Errors never quote the answer, which may be a real secret. */
+/**
+ * There is no timeout, because `secret()` may be waiting for the user. Errors never quote the
+ * answer, which may be a real secret.
+ */
 export async function rootFromSecret(hash: Hash, source: IdentitySecret): Promise<Uint8Array> {
   const answer = await answerOf(source)
   const text = typeof answer === 'string' ? answer.trim() : ''
@@ -25,9 +29,13 @@ export async function rootFromSecret(hash: Hash, source: IdentitySecret): Promis
       : typeof answer === 'string'
         ? `a text of ${text.length} characters`
         : `a value of type ${typeof answer}`
-  throw new WaypostError('secret-failed', `secret() returned ${found}, which is not an identity secret`, {
-    hint: `Return the result of \`createIdentitySecret\`, \`passkeySecret\` or \`recoveryPhraseSecret\`, or ${IDENTITY_SECRET_BYTES} secret random bytes.`,
-  })
+  throw new WaypostError(
+    'secret-failed',
+    `secret() returned ${found}, which is not an identity secret`,
+    {
+      hint: `Return the result of \`createIdentitySecret\`, \`passkeySecret\` or \`recoveryPhraseSecret\`, or ${IDENTITY_SECRET_BYTES} secret random bytes.`,
+    },
+  )
 }
 
 const RETRY_MS = 1_000
@@ -46,7 +54,8 @@ async function answerOf(source: IdentitySecret): Promise<unknown> {
   } catch (cause) {
     if (cause instanceof WaypostError) throw cause
     const why = (cause as Error | undefined)?.message ?? cause
-    // A failed request is worth repeating, and `fetch` reports one as a TypeError. A passkey prompt that the user has cancelled is not.
+    // A failed request is worth repeating, and `fetch` reports one as a TypeError. A passkey prompt
+    // that the user has cancelled is not.
     const isTemporary = cause instanceof TypeError || answer instanceof Response
     throw identityError('secret-failed', `secret() failed: ${why}`, {
       cause,

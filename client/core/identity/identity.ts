@@ -1,4 +1,5 @@
-// The identity of this client: its key, its peer id (a hash of the key), and the id of this connection.
+// The identity of this client: its key, its peer id (a hash of the key), and the id of this
+// connection.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -6,7 +7,11 @@ import { lazy } from '../../../protocol/core/base/promises.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { SIZES, type SigningKey, type Suite } from '../../../protocol/core/crypto/suite.ts'
 import { nativeSuite } from '../../../protocol/core/crypto/webcrypto.ts'
-import { identityFromSeed, type Identity as Peer, sessionOf } from '../../../protocol/core/identity/keys.ts'
+import {
+  identityFromSeed,
+  type Identity as Peer,
+  sessionOf,
+} from '../../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { SESSION_BYTES } from '../../../protocol/core/wire/frame-registry.ts'
 import type { IdentitySecret, SignOutOptions } from '../api.ts'
@@ -16,7 +21,10 @@ import type { Storage } from './storage.ts'
 
 const sharedSuite = lazy(loadSuite)
 
-/** Resolves to the best implementation of each algorithm. If the platform lacks an algorithm, a JavaScript implementation is loaded. */
+/**
+ * Resolves to the best implementation of each algorithm. If the platform lacks an algorithm, a
+ * JavaScript implementation is loaded.
+ */
 export const openSuite = (): Promise<Suite> => sharedSuite()
 
 function loadSuite(): Promise<Suite> {
@@ -38,18 +46,25 @@ export interface Identity {
   readonly session: Uint8Array
   /** The session id, encoded as text. */
   readonly connectionId: string
-  /** The secret from which the session id is derived. It proves to the edge that the session belongs to us. */
+  /**
+   * The secret from which the session id is derived. It proves to the edge that the session belongs
+   * to us.
+   */
   readonly sessionSecret: Uint8Array
   /** Features derive their secrets from this key. Only a persistent identity has one. */
   readonly featureKey?: Uint8Array
   /**
-   * Resolves to true if a current or past connection id of this identity belongs to this device. No two devices get true for the same id.
-   * An ephemeral identity lacks this method, because it has only one device.
+   * Resolves to true if a current or past connection id of this identity belongs to this device. No
+   * two devices get true for the same id. An ephemeral identity lacks this method, because it has
+   * only one device.
    */
   readonly isOwnConnection?: ((connectionId: string) => Promise<boolean>) | undefined
 }
 
-/** An identity that is in use by this client, together with its storage. Several tabs may have the same identity open. */
+/**
+ * An identity that is in use by this client, together with its storage. Several tabs may have the
+ * same identity open.
+ */
 export interface OpenIdentity {
   readonly identity: Identity
   /** Storage that has the same lifetime as the identity. */
@@ -69,19 +84,28 @@ export interface IdentityLifecycle {
   readonly ended: Promise<WaypostError>
   signOut(client: ManagedClient, options?: SignOutOptions): Promise<void>
   /**
-   * Derives the next identity from a secret, and stores it in place of this one once `handOver` has succeeded. `next` can be passed to
-   * `connect()` as its `identity`.
+   * Derives the next identity from a secret, and stores it in place of this one once `handOver` has
+   * succeeded. `next` can be passed to `connect()` as its `identity`.
    */
-  replace<Result>(secret: IdentitySecret, handOver: (next: OpenIdentity) => Promise<Result>): Promise<Result>
+  replace<Result>(
+    secret: IdentitySecret,
+    handOver: (next: OpenIdentity) => Promise<Result>,
+  ): Promise<Result>
 }
 
 /** The extension points through which features take part in signing out. */
 export interface SignOutHooks {
   /** Sends stored work now, instead of at its usual time. */
   flush?(): Promise<unknown>
-  /** Sends the receipts that this device owes. Signing out waits for them, but goes on if they cannot be sent in time. */
+  /**
+   * Sends the receipts that this device owes. Signing out waits for them, but goes on if they
+   * cannot be sent in time.
+   */
   flushReceipts?(): Promise<unknown>
-  /** Describes the stored messages that have not left this device, if there are any. It is also called after the client has closed. */
+  /**
+   * Describes the stored messages that have not left this device, if there are any. It is also
+   * called after the client has closed.
+   */
   describeUnsent?(storageOf: (feature: string) => Storage): Promise<string | undefined>
   /** Tells the edge that this device no longer has the identity. */
   leave?(): Promise<unknown>
@@ -105,5 +129,12 @@ export async function newIdentity(suite: Suite): Promise<Omit<OpenIdentity, 'sto
 export async function withSession(suite: Suite, { key, id }: Peer): Promise<Identity> {
   const sessionSecret = suite.random(SESSION_BYTES)
   const session = await sessionOf(suite.hash, id, sessionSecret)
-  return { id: peerIdText(id), bytes: id, key, session, connectionId: toBase64url(session), sessionSecret }
+  return {
+    id: peerIdText(id),
+    bytes: id,
+    key,
+    session,
+    connectionId: toBase64url(session),
+    sessionSecret,
+  }
 }

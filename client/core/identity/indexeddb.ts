@@ -1,5 +1,5 @@
-// Stores identities in a browser, each in its own IndexedDB database. Clearing the site's data or forgetting the identity closes the
-// database in all tabs.
+// Stores identities in a browser, each in its own IndexedDB database. Clearing the site's data or
+// forgetting the identity closes the database in all tabs.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { PEER_ID_BYTES } from '../../../protocol/core/identity/peer-id.ts'
@@ -69,10 +69,11 @@ class IndexedDb implements Database {
   }
 
   /**
-   * We check the fence without reading it from the database. Reading would keep the transaction open until this page has seen the result,
-   * and a page that freezes just then would block all other tabs. Instead, each token has a row of its own, and a unique index allows one
-   * row per fence. Rewriting our row succeeds while our token is the current one. If another token has replaced ours, the write aborts the
-   * transaction.
+   * We check the fence without reading it from the database. Reading would keep the transaction
+   * open until this page has seen the result, and a page that freezes just then would block all
+   * other tabs. Instead, each token has a row of its own, and a unique index allows one row per
+   * fence. Rewriting our row succeeds while our token is the current one. If another token has
+   * replaced ours, the write aborts the transaction.
    */
   write(changes: ReadonlyMap<string, Uint8Array | undefined>, fence?: Fence): Promise<boolean> {
     const writing = this.#transact('readwrite', (store) => {
@@ -92,15 +93,18 @@ class IndexedDb implements Database {
     })
   }
 
-  lock(name: string, { signal, steal, onLost }: LockOptions & { signal: AbortSignal }): Promise<() => void> {
+  lock(
+    name: string,
+    { signal, steal, onLost }: LockOptions & { signal: AbortSignal },
+  ): Promise<() => void> {
     return new Promise((resolve, reject) => {
       let isGranted = false
       const hold = () => {
         isGranted = true
         return new Promise<void>((release) => resolve(release))
       }
-      // The request can also reject after the lock was granted: when the lock is stolen, or in WebKit when the page enters the back/forward
-      // cache.
+      // The request can also reject after the lock was granted: when the lock is stolen, or in
+      // WebKit when the page enters the back/forward cache.
       navigator.locks
         .request(`${PREFIX}${this.#name} ${name}`, steal ? { steal } : { signal }, hold)
         .catch((problem) => (isGranted ? onLost?.() : reject(problem)))
@@ -111,7 +115,10 @@ class IndexedDb implements Database {
     this.#database.close()
   }
 
-  /** Resolves to the result of the request. A write resolves only when its transaction is complete and on disk. */
+  /**
+   * Resolves to the result of the request. A write resolves only when its transaction is complete
+   * and on disk.
+   */
   #transact<Result>(
     mode: IDBTransactionMode,
     act: (store: IDBObjectStore) => IDBRequest<Result> | undefined,
@@ -122,13 +129,14 @@ class IndexedDb implements Database {
       try {
         const request = act(transaction.objectStore(STORE))
         const done = () => resolve(request?.result as Result)
-        // Chromium completes a committed read before it has loaded values above 64 kB, so a read waits for its request instead.
+        // Chromium completes a committed read before it has loaded values above 64 kB, so a read
+        // waits for its request instead.
         if (mode === 'readonly' && request) {
           request.onsuccess = done
           request.onerror = () => reject(request.error)
         } else transaction.oncomplete = done
-        // Commit explicitly. Otherwise a page that closes before all requests have completed would write nothing, and a frozen page would
-        // block other tabs.
+        // Commit explicitly. Otherwise a page that closes before all requests have completed would
+        // write nothing, and a frozen page would block other tabs.
         transaction.commit()
       } catch (problem) {
         reject(problem) // A value was too large, for example.
@@ -143,13 +151,17 @@ function rowOf({ name, token }: Fence): object {
   return { rowKey: `${FENCE_ROW}${name} ${token}`, fence: name }
 }
 
-/** Resolves to false if the transaction was aborted because a key or an indexed value exists already. */
+/**
+ * Resolves to false if the transaction was aborted because a key or an indexed value exists
+ * already.
+ */
 async function isAccepted(transaction: Promise<unknown>): Promise<boolean> {
   try {
     await transaction
     return true
   } catch (problem) {
-    if (((problem as WaypostError).cause as DOMException | null)?.name === 'ConstraintError') return false
+    if (((problem as WaypostError).cause as DOMException | null)?.name === 'ConstraintError')
+      return false
     throw problem
   }
 }

@@ -4,7 +4,8 @@ import type { Storage } from './storage.ts'
 
 export function memoryStorage(): Storage {
   const values = new Map<string, Uint8Array>()
-  // The first collator of a page takes more than 10 ms to create, so it must not be created during `connect()`.
+  // The first collator of a page takes more than 10 ms to create, so it must not be created during
+  // `connect()`.
   let collator: Intl.Collator | undefined
   const order = (one: string, other: string) => {
     collator ??= new Intl.Collator('en', { numeric: true })

@@ -1,4 +1,5 @@
-// Stores the passes of a persistent identity, so that the next page load does not have to request new ones.
+// Stores the passes of a persistent identity, so that the next page load does not have to request
+// new ones.
 
 import { PASS_LIFETIME_MS } from '../../../protocol/core/admission/limits.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -19,7 +20,8 @@ export class PassStore {
 
   /** `edge` names the edge and the network. Resolves to undefined if there is no valid pass. */
   async get(edge: string): Promise<HeldPass | undefined> {
-    // The storage is only a cache here: if the read fails, the client requests a new pass from the edge.
+    // The storage is only a cache here: if the read fails, the client requests a new pass from the
+    // edge.
     const bytes = await this.#storage.get(`pass ${edge}`).catch(() => undefined)
     const [until = '', pass = ''] = new TextDecoder().decode(bytes).split(' ')
     const untilMs = Math.min(Number(until), Date.now() + PASS_LIFETIME_MS)

@@ -1,8 +1,10 @@
-// Stores identities in Node, each in its own SQLite file that only the user may read. The key is stored next to the data that it encrypts,
-// because Node has nowhere to hide it. Only a passphrase really protects the key.
+// Stores identities in Node, each in its own SQLite file that only the user may read. The key is
+// stored next to the data that it encrypts, because Node has nowhere to hide it. Only a passphrase
+// really protects the key.
 //
-// For the same reason, deleted rows must not linger in the files: an old ratchet key or the plaintext of sent mail would undo forward
-// secrecy. SQLite overwrites them in the database (`secure_delete`), and we empty its write-ahead log shortly after each write.
+// For the same reason, deleted rows must not linger in the files: an old ratchet key or the
+// plaintext of sent mail would undo forward secrecy. SQLite overwrites them in the database
+// (`secure_delete`), and we empty its write-ahead log shortly after each write.
 //
 // Node's modules are taken from `process`, so that bundlers for web pages have nothing to resolve.
 
@@ -54,7 +56,10 @@ const KEY_BYTES = 32
 const BUSY_TIMEOUT_MS = 5_000
 /** How often a process retries a lock that another process holds. */
 const LOCK_RETRY_MS = 100
-/** How long old rows stay in the write-ahead log. Emptying it waits for the disk, so the writes of this period share that cost. */
+/**
+ * How long old rows stay in the write-ahead log. Emptying it waits for the disk, so the writes of
+ * this period share that cost.
+ */
 const PURGE_DELAY_MS = 1_000
 /** SQLite's error codes for a corrupt file and for a file that is not a database. */
 const DAMAGED = [11, 26]
@@ -80,7 +85,12 @@ export function nodeDevice(subtle: Subtle, directory?: string): Device | undefin
   return deviceOf(sqlite, files, subtle, directory ?? `${homedir()}/.waypost/identities`)
 }
 
-function deviceOf({ DatabaseSync }: Sqlite, files: Files, subtle: Subtle, directory: string): Device {
+function deviceOf(
+  { DatabaseSync }: Sqlite,
+  files: Files,
+  subtle: Subtle,
+  directory: string,
+): Device {
   const filesOf = () => (files.existsSync(directory) ? files.readdirSync(directory) : [])
   return {
     where: `in ${directory}`,
@@ -139,12 +149,19 @@ class SqliteDatabase implements Database {
     if (!(raw instanceof ArrayBuffer)) throw new TypeError('a raw key must be bytes')
     const bytes = concat([Uint8Array.of(locked ? 1 : 0), id, new Uint8Array(raw), sealed])
     const sql = `INSERT OR ${overwrites ? 'REPLACE' : 'IGNORE'} INTO rows VALUES (?, ?)`
-    return attempt('SQLite', () => Number(this.#connection.prepare(sql).run(IDENTITY_ROW, bytes).changes) > 0)
+    return attempt(
+      'SQLite',
+      () => Number(this.#connection.prepare(sql).run(IDENTITY_ROW, bytes).changes) > 0,
+    )
   }
 
   read(from: string, to: string, limit = -1): Promise<readonly Row[]> {
-    const sql = 'SELECT rowKey, bytes FROM rows WHERE rowKey >= ? AND rowKey < ? ORDER BY rowKey LIMIT ?'
-    return attempt('SQLite', () => this.#connection.prepare(sql).all(from, to, limit) as readonly Row[])
+    const sql =
+      'SELECT rowKey, bytes FROM rows WHERE rowKey >= ? AND rowKey < ? ORDER BY rowKey LIMIT ?'
+    return attempt(
+      'SQLite',
+      () => this.#connection.prepare(sql).all(from, to, limit) as readonly Row[],
+    )
   }
 
   async raise({ name, token }: Fence): Promise<void> {
@@ -172,7 +189,10 @@ class SqliteDatabase implements Database {
     })
   }
 
-  /** While another connection uses the log, we try again later, because waiting for it would block the thread. */
+  /**
+   * While another connection uses the log, we try again later, because waiting for it would block
+   * the thread.
+   */
   #purgeSoon(): void {
     this.#purge ??= setAlarm(nowMs() + PURGE_DELAY_MS, () => {
       this.#connection.exec('PRAGMA busy_timeout = 0')
@@ -188,7 +208,8 @@ class SqliteDatabase implements Database {
       const [result] = this.#connection.prepare('PRAGMA wal_checkpoint(TRUNCATE)').all()
       return (result as { readonly busy: number }).busy ? 'busy' : undefined
     } catch {
-      // The log still holds every commit. The next write reports a failing disk to its caller, or else tries this again.
+      // The log still holds every commit. The next write reports a failing disk to its caller, or
+      // else tries this again.
       return undefined
     }
   }
@@ -198,7 +219,9 @@ class SqliteDatabase implements Database {
     return this.#connection.prepare(sql).all(FENCE_ROW + name, utf8(token)).length > 0
   }
 
-  /** Each lock is an open transaction on a separate file, so it is released when the process exits. */
+  /**
+   * Each lock is an open transaction on a separate file, so it is released when the process exits.
+   */
   async lock(name: string, { signal }: { readonly signal: AbortSignal }): Promise<() => void> {
     const connection = new this.#open(`${this.#path}-lock-${escapeName(name)}`)
     while (true) {
@@ -223,7 +246,10 @@ class SqliteDatabase implements Database {
   }
 }
 
-async function decodeIdentity(subtle: Subtle, bytes: Uint8Array): Promise<StoredIdentity | 'damaged'> {
+async function decodeIdentity(
+  subtle: Subtle,
+  bytes: Uint8Array,
+): Promise<StoredIdentity | 'damaged'> {
   if (bytes.length < 1 + PEER_ID_BYTES + KEY_BYTES) return 'damaged'
   const reader = new Reader(bytes)
   const [locked, id, key] = [reader.u8(), reader.bytes(PEER_ID_BYTES), reader.bytes(KEY_BYTES)]
@@ -236,13 +262,18 @@ async function decodeIdentity(subtle: Subtle, bytes: Uint8Array): Promise<Stored
   }
 }
 
-/** Escapes a name for use as a file name, because file systems may ignore case and forbid many characters. */
+/**
+ * Escapes a name for use as a file name, because file systems may ignore case and forbid many
+ * characters.
+ */
 function escapeName(name: string): string {
   return name.replace(/[^a-z0-9_-]/g, (character) => `%${character.charCodeAt(0).toString(16)}`)
 }
 
 function unescapeName(name: string): string {
-  return name.replace(/%([0-9a-f]{2})/g, (_, code) => String.fromCharCode(Number.parseInt(code, 16)))
+  return name.replace(/%([0-9a-f]{2})/g, (_, code) =>
+    String.fromCharCode(Number.parseInt(code, 16)),
+  )
 }
 
 function codeOf(problem: unknown): number {

@@ -1,22 +1,29 @@
-// The storage of an identity on its device, which all of its tabs and processes share. memory-storage.ts implements the same interface for
-// ephemeral identities.
+// The storage of an identity on its device, which all of its tabs and processes share.
+// memory-storage.ts implements the same interface for ephemeral identities.
 
 export interface Storage {
   /** Resolves to undefined if there is no such entry, or if it was damaged. */
   get(key: string): Promise<Uint8Array | undefined>
   /**
-   * Resolves to the entries whose keys begin with `folder`, which is empty or ends in '/'. Numeric key segments are sorted numerically, and
-   * other segments are in a stable but arbitrary order.
+   * Resolves to the entries whose keys begin with `folder`, which is empty or ends in '/'. Numeric
+   * key segments are sorted numerically, and other segments are in a stable but arbitrary order.
    */
   list(folder: string, range?: EntryRange): Promise<readonly Entry[]>
-  /** Writes all entries atomically, deleting those whose value is undefined. Resolves once the changes are on disk. */
+  /**
+   * Writes all entries atomically, deleting those whose value is undefined. Resolves once the
+   * changes are on disk.
+   */
   commit(changes: Changes): Promise<void>
-  /** Acquires a lock, waiting until no other tab or process holds it. The lock is released automatically when the tab closes. */
+  /**
+   * Acquires a lock, waiting until no other tab or process holds it. The lock is released
+   * automatically when the tab closes.
+   */
   lock(name: string, options?: LockOptions): Promise<() => void>
   /**
-   * Resolves to a `commit` function that works until any tab or process calls `fence` with this name again. The database checks the fence
-   * in the same transaction as each commit, so a tab that lost a lock without noticing cannot overwrite the data of its successor. A
-   * refused commit calls `onLost`, and then rejects with `storage-failed`.
+   * Resolves to a `commit` function that works until any tab or process calls `fence` with this
+   * name again. The database checks the fence in the same transaction as each commit, so a tab that
+   * lost a lock without noticing cannot overwrite the data of its successor. A refused commit calls
+   * `onLost`, and then rejects with `storage-failed`.
    */
   fence(name: string, onLost: () => void): Promise<Storage['commit']>
 }
@@ -24,13 +31,22 @@ export interface Storage {
 export interface LockOptions {
   /** Cancels the request if it is still waiting for the lock. */
   readonly signal?: AbortSignal
-  /** Takes the lock away from the tab that has it. Only browsers can do that; elsewhere the call waits as usual. */
+  /**
+   * Takes the lock away from the tab that has it. Only browsers can do that; elsewhere the call
+   * waits as usual.
+   */
   readonly steal?: boolean
-  /** Called if the lock is taken away: by `steal`, or by a browser that puts the page into its back/forward cache. */
+  /**
+   * Called if the lock is taken away: by `steal`, or by a browser that puts the page into its
+   * back/forward cache.
+   */
   readonly onLost?: () => void
 }
 
-/** The key is a path such as `outbox/carol/17`. On disk, everything in it except numbers is encrypted. */
+/**
+ * The key is a path such as `outbox/carol/17`. On disk, everything in it except numbers is
+ * encrypted.
+ */
 export type Entry = readonly [key: string, value: Uint8Array]
 export type Changes = ReadonlyMap<string, Uint8Array | undefined>
 
@@ -42,7 +58,10 @@ export interface EntryRange {
   readonly limit?: number
 }
 
-/** Returns a view of the storage that is limited to one folder. Keys in the view are relative to that folder, except those that match `outside`. */
+/**
+ * Returns a view of the storage that is limited to one folder. Keys in the view are relative to
+ * that folder, except those that match `outside`.
+ */
 export function storageBelow(storage: Storage, folder: string, outside?: RegExp): Storage {
   const prefixOf = (key: string) => (outside?.test(key) ? '' : folder)
   const below = (commit: Storage['commit']) => (changes: Changes) =>
@@ -64,7 +83,10 @@ export function storageBelow(storage: Storage, folder: string, outside?: RegExp)
   }
 }
 
-/** Runs `work` while holding the lock `name`, which excludes the other tabs and processes of this identity. */
+/**
+ * Runs `work` while holding the lock `name`, which excludes the other tabs and processes of this
+ * identity.
+ */
 export async function withLock<Result>(
   storage: Storage,
   name: string,

@@ -1,5 +1,6 @@
-// A circuit connects two endpoints through a third peer, without the edge. To the link it looks like a room with two members: it relays
-// encrypted records, and the signals for a direct connection.
+// A circuit connects two endpoints through a third peer, without the edge. To the link it looks
+// like a room with two members: it relays encrypted records, and the signals for a direct
+// connection.
 
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
@@ -16,8 +17,9 @@ import { type Relay, RelayPath } from './relay-path.ts'
 export type Forward = (as: 'relay' | 'signal', bytes: Uint8Array) => void
 
 /**
- * Each lane has at most two full fragments in flight through a peer. The peer queues them until it has bandwidth, so the acknowledgements
- * slow the sender down to the rate of that relay. A whole window would overflow its buffer, and delay everything else for seconds.
+ * Each lane has at most two full fragments in flight through a peer. The peer queues them until it
+ * has bandwidth, so the acknowledgements slow the sender down to the rate of that relay. A whole
+ * window would overflow its buffer, and delay everything else for seconds.
  */
 const WINDOW_BYTES = 128 * KIB
 
@@ -78,8 +80,9 @@ export class Circuit implements Relay {
   }
 
   /**
-   * Records that the endpoint has answered through this circuit. The circuit then keeps it in our rooms, as a direct connection does.
-   * `onStall` is called when the link has resent something several times without getting it through.
+   * Records that the endpoint has answered through this circuit. The circuit then keeps it in our
+   * rooms, as a direct connection does. `onStall` is called when the link has resent something
+   * several times without getting it through.
    */
   confirm(onStall: () => void): void {
     this.unanswered = onStall
@@ -90,8 +93,10 @@ export class Circuit implements Relay {
   /**
    * Closes the circuit. A direct connection that was made through it stays open.
    *
-   * If the endpoint still `isCutOff`, the relay has failed. It may have cut a handshake short, and left the two ends with different keys. The link would need 7 s to discover
-   * that, and the next relay would be blamed for the delay. So the link starts a new handshake as soon as it has a path again.
+   * If the endpoint still `isCutOff`, the relay has failed. It may have cut a handshake short, and
+   * left the two ends with different keys. The link would need 7 s to discover that, and the next
+   * relay would be blamed for the delay. So the link starts a new handshake as soon as it has a
+   * path again.
    */
   close(isCutOff = false): void {
     if (isCutOff && !this.#link.isDirectAlive) this.#link.secure.unanswered()

@@ -1,5 +1,5 @@
-// Performs the asynchronous cryptography that the key exchange machine requests, and holds the resulting sessions. It makes no decisions
-// itself.
+// Performs the asynchronous cryptography that the key exchange machine requests, and holds the
+// resulting sessions. It makes no decisions itself.
 
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
@@ -9,14 +9,21 @@ import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Identity } from '../../../protocol/core/identity/keys.ts'
 import { Initiator } from '../../../protocol/core/session/handshake/initiator.ts'
 import { Responder } from '../../../protocol/core/session/handshake/responder.ts'
-import { eraseSession, type Role, type Session } from '../../../protocol/core/session/handshake/session.ts'
+import {
+  eraseSession,
+  type Role,
+  type Session,
+} from '../../../protocol/core/session/handshake/session.ts'
 import {
   HANDSHAKES_BURST,
   HANDSHAKES_OF_PEER_BURST,
   HANDSHAKES_OF_PEER_PER_SECOND,
   HANDSHAKES_PER_SECOND,
 } from '../../../protocol/core/session/key-exchange/limits.ts'
-import type { KeyExchangeEffect, TaskResult } from '../../../protocol/core/session/key-exchange/machine.ts'
+import type {
+  KeyExchangeEffect,
+  TaskResult,
+} from '../../../protocol/core/session/key-exchange/machine.ts'
 import { RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
 import type { Path } from '../base/path.ts'
 import type { LaterKeys, Task } from './later-keys.ts'
@@ -46,7 +53,10 @@ export class HandshakeTasks {
   readonly #options: HandshakeOptions
   readonly #nowMs: () => number
   readonly #done: (task: number, result: TaskResult) => void
-  /** One promise per task, which resolves once the task has processed every message fed to it so far. */
+  /**
+   * One promise per task, which resolves once the task has processed every message fed to it so
+   * far.
+   */
   readonly #tasks = new Map<number, Promise<Task | undefined>>()
   readonly #sessions = new Map<number, LiveSession & { close(): void }>()
 
@@ -65,12 +75,16 @@ export class HandshakeTasks {
   }
 
   begin(effect: Begin, path: Path): void {
-    const task = this.#begin(effect, path).catch(() => undefined) // The failure is reported to the machine below, which tries again later.
+    // The failure is reported to the machine below, which tries again later.
+    const task = this.#begin(effect, path).catch(() => undefined)
     this.#tasks.set(effect.task, task)
     void task.then((begun) => begun ?? this.#report(effect.task, { kind: 'impossible' }))
   }
 
-  /** Feeds messages to a task one at a time. If two handshake messages were processed concurrently, the task would answer both. */
+  /**
+   * Feeds messages to a task one at a time. If two handshake messages were processed concurrently,
+   * the task would answer both.
+   */
   feed(id: number, bytes: Uint8Array): void {
     const begun = this.#tasks.get(id)
     if (begun === undefined) return
@@ -101,8 +115,8 @@ export class HandshakeTasks {
   }
 
   /**
-   * Passes a task's result to the machine. If the task has been ended, its result is ignored, and any session that it established is
-   * erased.
+   * Passes a task's result to the machine. If the task has been ended, its result is ignored, and
+   * any session that it established is erased.
    */
   #report(id: number, result: TaskResult): void {
     if (this.#tasks.has(id)) this.#done(id, result)
@@ -138,13 +152,18 @@ export class HandshakeTasks {
 
   async #answer(id: number, path: Path): Promise<Task> {
     const { suite, identity, peer, admits } = this.#options
-    const responder = await Responder.listen(suite, { identity, binding: path.binding('responder'), admits })
+    const responder = await Responder.listen(suite, {
+      identity,
+      binding: path.binding('responder'),
+      admits,
+    })
     return {
       receive: async (bytes) => {
         const answer = await responder.receive(bytes)
         if (answer.kind === 'drop') return answer
         if (answer.kind === 'answer') return { kind: 'send', bytes: answer.m2 }
-        if (equalBytes(answer.session.peer, peer)) return this.#established(id, answer.session, undefined)
+        if (equalBytes(answer.session.peer, peer))
+          return this.#established(id, answer.session, undefined)
         // The peer proved its identity, but it is not the peer that the room announced.
         eraseSession(answer.session)
         return { kind: 'drop', reason: 'wrong-peer' }
@@ -175,12 +194,15 @@ export class HandshakeTasks {
 const TOTAL_RATE = { perSecond: HANDSHAKES_PER_SECOND, burst: HANDSHAKES_BURST }
 const PEER_RATE = { perSecond: HANDSHAKES_OF_PEER_PER_SECOND, burst: HANDSHAKES_OF_PEER_BURST }
 /**
- * Maximum number of per-peer token buckets. We answer fewer handshakes than this while one bucket refills, so only full buckets are
- * evicted.
+ * Maximum number of per-peer token buckets. We answer fewer handshakes than this while one bucket
+ * refills, so only full buckets are evicted.
  */
 const PEERS_MAX = 256
 
-/** Limits the rate at which handshakes are answered, both in total and for each peer, so that one peer cannot lock out the others. */
+/**
+ * Limits the rate at which handshakes are answered, both in total and for each peer, so that one
+ * peer cannot lock out the others.
+ */
 export class HandshakeLimit {
   readonly #nowMs: () => number
   readonly #paidUntilMs = new BoundedMap<string, number>(PEERS_MAX)
@@ -190,7 +212,10 @@ export class HandshakeLimit {
     this.#nowMs = nowMs
   }
 
-  /** Counts a handshake from a peer. Returns false if it exceeds the rate limit and must not be answered. */
+  /**
+   * Counts a handshake from a peer. Returns false if it exceeds the rate limit and must not be
+   * answered.
+   */
   admits(peer: string): boolean {
     const nowMs = this.#nowMs()
     const one = take(this.#paidUntilMs.get(peer) ?? FULL, PEER_RATE, 1, nowMs)

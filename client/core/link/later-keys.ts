@@ -1,4 +1,5 @@
-// The parts of a session that its first messages do not need: keys for additional paths, and key updates for long-lived links.
+// The parts of a session that its first messages do not need: keys for additional paths, and key
+// updates for long-lived links.
 
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { PathJoiner } from '../../../protocol/core/session/handshake/path-joiner.ts'
@@ -10,7 +11,10 @@ import type { Time } from '../base/clock.ts'
 import { channelOf, type Path } from '../base/path.ts'
 
 export type RekeyRecord = readonly [type: Parameters<KeyUpdater['receive']>[0], body: Uint8Array]
-type AttachedPath = { path: Path; attached: { session: { layer: RecordLayer }; number: number } | undefined }
+type AttachedPath = {
+  path: Path
+  attached: { session: { layer: RecordLayer }; number: number } | undefined
+}
 
 /** Handles the messages of a handshake, or of adding a path to a session. */
 export interface Task {
@@ -32,8 +36,8 @@ export class LaterKeys {
   }
 
   /**
-   * Extends the session to another path, and sends the first message with `send`. Resolves to undefined if the session has used up its path
-   * numbers.
+   * Extends the session to another path, and sends the first message with `send`. Resolves to
+   * undefined if the session has used up its path numbers.
    */
   async join(path: Path, send: (message: Uint8Array) => void): Promise<Task | undefined> {
     const join = await this.#joins.start(path.binding(this.#role))
@@ -42,7 +46,9 @@ export class LaterKeys {
     return {
       receive: async (bytes) => {
         const answer = await join.receive(bytes)
-        return answer.kind === 'drop' ? answer : { kind: 'joined', number: answer.path, reply: undefined }
+        return answer.kind === 'drop'
+          ? answer
+          : { kind: 'joined', number: answer.path, reply: undefined }
       },
     }
   }
@@ -60,18 +66,27 @@ export class LaterKeys {
   }
 
   /**
-   * Answers a record of a key update, or offers an update if one is due. What it sends stays in order with the link's data records. Resolves
-   * to the reason if it drops the record.
+   * Answers a record of a key update, or offers an update if one is due. What it sends stays in
+   * order with the link's data records. Resolves to the reason if it drops the record.
    */
-  async rekey(state: AttachedPath, layer: RecordLayer, record: RekeyRecord | undefined, { nowMs }: Time) {
+  async rekey(
+    state: AttachedPath,
+    layer: RecordLayer,
+    record: RekeyRecord | undefined,
+    { nowMs }: Time,
+  ) {
     const updater = this.#updater
-    const answer = await (record ? updater.receive(...record, nowMs()) : updater.offerIfDue(nowMs()))
+    const answer = await (record
+      ? updater.receive(...record, nowMs())
+      : updater.offerIfDue(nowMs()))
     const { attached, path } = state
     if (answer.kind === 'drop') return answer.reason
     if (answer.kind !== 'send' || attached?.session.layer !== layer) return undefined
     const channel = channelOf(path, attached.number, 'control')
     // Sealing fails only if the session has ended, and then the record is no longer needed.
-    const sealed = await layer.seal(channel, answer.type, answer.body, nowMs()).catch(() => undefined)
+    const sealed = await layer
+      .seal(channel, answer.type, answer.body, nowMs())
+      .catch(() => undefined)
     if (sealed !== undefined && state.attached === attached) path.send('control', sealed)
     return undefined
   }

@@ -1,5 +1,6 @@
-// The link to one remote endpoint. It combines three parts: the link machine (reliable, ordered delivery over whichever path works), the
-// secure link (handshakes and encryption), and the negotiation of a direct connection, which loads on demand.
+// The link to one remote endpoint. It combines three parts: the link machine (reliable, ordered
+// delivery over whichever path works), the secure link (handshakes and encryption), and the
+// negotiation of a direct connection, which loads on demand.
 //
 // A link never changes its endpoint. A reloaded page is a new endpoint, and gets a new link.
 
@@ -21,7 +22,10 @@ import {
   type ReadPosition,
 } from '../../../protocol/core/link/machine.ts'
 import type { Gate } from '../../../protocol/core/link/sender.ts'
-import { DATAGRAMS_HELD_MAX, DATAGRAMS_HELD_MS } from '../../../protocol/core/session/key-exchange/limits.ts'
+import {
+  DATAGRAMS_HELD_MAX,
+  DATAGRAMS_HELD_MS,
+} from '../../../protocol/core/session/key-exchange/limits.ts'
 import { OFFER_AWAITED_MS } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { DeclineReason, Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Lane } from '../../../protocol/core/wire/frames.ts'
@@ -47,7 +51,9 @@ export interface DeliveryCounts {
   failed: number
   /** Number of reliable messages received. */
   received: number
-  /** Bytes of all frames before encryption, including acknowledgements, pings and retransmissions. */
+  /**
+   * Bytes of all frames before encryption, including acknowledgements, pings and retransmissions.
+   */
   sentBytes: number
   receivedBytes: number
 }
@@ -63,7 +69,10 @@ class Deliveries {
     this.#counts = counts
   }
 
-  /** Calls `start` with the token of the message. Calls `cancel` if the signal fires before the message is delivered. */
+  /**
+   * Calls `start` with the token of the message. Calls `cancel` if the signal fires before the
+   * message is delivered.
+   */
   begin(
     lane: Lane,
     signal: AbortSignal | undefined,
@@ -85,8 +94,9 @@ class Deliveries {
   }
 
   /**
-   * A peer that closes its page usually leaves some of our own messages unacknowledged, such as presence and the greetings of features. It
-   * no longer needs them, so once it `hasLeft`, only the application's messages count as failed.
+   * A peer that closes its page usually leaves some of our own messages unacknowledged, such as
+   * presence and the greetings of features. It no longer needs them, so once it `hasLeft`, only the
+   * application's messages count as failed.
    */
   settle(token: number, outcome: DeliveryOutcome, hasLeft = false): void {
     const delivery = this.#open.get(token)
@@ -127,8 +137,14 @@ const REJECTIONS: Record<Rejection, readonly [ErrorCode, string, { hint: string 
     'the peer is not in the room with us',
     { hint: 'It may just have left.' },
   ],
-  'not-allowed': ['not-allowed', 'the peer rejected the message, because we lack the right to send it'],
-  invalid: ['declined', "the peer rejected the message, because it does not match the channel's schema"],
+  'not-allowed': [
+    'not-allowed',
+    'the peer rejected the message, because we lack the right to send it',
+  ],
+  invalid: [
+    'declined',
+    "the peer rejected the message, because it does not match the channel's schema",
+  ],
   overloaded: [
     'declined',
     'the peer rejected the message, because too many messages are waiting for a listener there',
@@ -141,28 +157,39 @@ function rejectionError(cause: Rejection): WaypostError {
   return new WaypostError(code, problem, { ...options, cause })
 }
 
-/** Reports the outcome of a received message to the transport that delivered it. Only the first outcome counts. */
+/**
+ * Reports the outcome of a received message to the transport that delivered it. Only the first
+ * outcome counts.
+ */
 export interface Handling {
   /**
-   * True if the transport stores the message until `finish` is called, and limits that storage itself. The channel then does not count the
-   * message against its buffer limits.
+   * True if the transport stores the message until `finish` is called, and limits that storage
+   * itself. The channel then does not count the message against its buffer limits.
    */
   readonly isStored?: boolean
   /** The application will get the message, so it can be acknowledged to the sender. */
   accept(): void
   /** The application will not get the message, so the sender's call fails. */
   refuse(reason: Rejection): void
-  /** The application has handled the message, so the sender may send more. This implies `accept`. */
+  /**
+   * The application has handled the message, so the sender may send more. This implies `accept`.
+   */
   finish(): void
 }
 
-/** The `Handling` for datagrams and broadcasts, whose senders do not wait for an acknowledgement. */
+/**
+ * The `Handling` for datagrams and broadcasts, whose senders do not wait for an acknowledgement.
+ */
 export const UNACKNOWLEDGED: Handling = { accept() {}, refuse() {}, finish() {} }
 
-/** Applies bandwidth limits to reliable messages. Both methods return undefined if no limit applies. */
+/**
+ * Applies bandwidth limits to reliable messages. Both methods return undefined if no limit applies.
+ */
 export interface MessageShaper {
   gateOf(link: Endpoint & { wake(): void }, lane: Lane, options: LinkSendOptions): Gate | undefined
-  /** Resolves when a frame of this size may be sent to the edge, which forwards it to a whole room. */
+  /**
+   * Resolves when a frame of this size may be sent to the edge, which forwards it to a whole room.
+   */
   broadcastTurn(bytes: number): Promise<unknown> | undefined
 }
 
@@ -172,7 +199,10 @@ export interface PeerLinkSettings extends LinkSettings {
 
 export interface PeerLinkOptions {
   readonly endpoint: Endpoint
-  /** True on exactly one side. It decides whose handshake and whose offer wins if both sides start at once. */
+  /**
+   * True on exactly one side. It decides whose handshake and whose offer wins if both sides start
+   * at once.
+   */
   readonly isFirst: boolean
   readonly counts: DeliveryCounts
   readonly settings: PeerLinkSettings
@@ -188,8 +218,16 @@ export interface PeerLinkOptions {
 export interface LinkListener {
   /** Receives a message or datagram of the application. */
   receive(from: PeerLink, bytes: Uint8Array, via: LinkVia, handling: Handling): void
-  /** Receives an internal message, which belongs to a stream or a service rather than to the application. */
-  receiveService(from: PeerLink, lane: 'streams' | 'service', bytes: Uint8Array, consumed: () => void): void
+  /**
+   * Receives an internal message, which belongs to a stream or a service rather than to the
+   * application.
+   */
+  receiveService(
+    from: PeerLink,
+    lane: 'streams' | 'service',
+    bytes: Uint8Array,
+    consumed: () => void,
+  ): void
   pathChanged(link: PeerLink): void
   /** Called when `isDirectAlive` has changed. */
   directChanged(link: PeerLink): void
@@ -198,18 +236,25 @@ export interface LinkListener {
 
 export interface LinkSendOptions {
   readonly priority?: Priority
-  /** Default: `live`. Streams are shaped elsewhere, and the client's own service messages must not wait, so those lanes default to `exempt`. */
+  /**
+   * Default: `live`. Streams are shaped elsewhere, and the client's own service messages must not
+   * wait, so those lanes default to `exempt`.
+   */
   readonly share?: Share | 'exempt'
   readonly timeoutMs?: number
   readonly signal?: AbortSignal
 }
 
-// Fields that are assigned before they are read use `declare`, which keeps their declarations out of a page's first script.
+// Fields that are assigned before they are read use `declare`, which keeps their declarations out
+// of a page's first script.
 export class PeerLink implements Endpoint, ConnectableLink {
   declare readonly id: PeerId
   declare readonly connectionId: string
   readonly settings: PeerLinkSettings
-  /** True once the application is in a room with the endpoint. Until then, only features use the link. */
+  /**
+   * True once the application is in a room with the endpoint. Until then, only features use the
+   * link.
+   */
   isVisible = false
   /** The rights that apply while the endpoint is in none of the application's rooms. */
   #accessOutside: Endpoint['access']
@@ -238,8 +283,13 @@ export class PeerLink implements Endpoint, ConnectableLink {
   /** The circuit through which the endpoint is known to answer, if there is one. */
   declare confirmedCircuit: { unanswered(): void } | undefined
   datagramAtMs = 0
-  /** Measures reliability and bandwidth. It is attached when the features load, so that its code is not in a page's first script. */
-  declare meter: { track(bytes: number, sending: Promise<LinkVia>): void; read(): LinkQuality } | undefined
+  /**
+   * Measures reliability and bandwidth. It is attached when the features load, so that its code is
+   * not in a page's first script.
+   */
+  declare meter:
+    | { track(bytes: number, sending: Promise<LinkVia>): void; read(): LinkQuality }
+    | undefined
 
   constructor(options: PeerLinkOptions, listener: LinkListener) {
     this.id = options.endpoint.id
@@ -254,7 +304,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
     this.secure = options.makeSecure(this.#secureListener())
   }
 
-  // ---- rooms and paths ----------------------------------------------------------------------------------------------
+  // ---- rooms and paths --------------------------------------------------------------------------
 
   get access(): Endpoint['access'] {
     const room = [...this.#rooms.keys()].findLast(({ name }) => !isReservedName(name))
@@ -262,11 +312,13 @@ export class PeerLink implements Endpoint, ConnectableLink {
   }
 
   /**
-   * Like `access`, but it also considers hidden rooms. The last known rights still apply after the endpoint has left all rooms, because
-   * features go on using the link.
+   * Like `access`, but it also considers hidden rooms. The last known rights still apply after the
+   * endpoint has left all rooms, because features go on using the link.
    */
   get featureAccess(): Endpoint['access'] {
-    const stated = [...this.#rooms.keys()].map(({ machine }) => machine.roster.access.get(this.connectionId))
+    const stated = [...this.#rooms.keys()].map(({ machine }) =>
+      machine.roster.access.get(this.connectionId),
+    )
     return stated.findLast(Boolean) ?? this.#lastAccess
   }
 
@@ -282,12 +334,17 @@ export class PeerLink implements Endpoint, ConnectableLink {
     return this.#link.readPosition
   }
 
-  /** True if the endpoint is a member of one of our rooms, even if it is unreachable at the moment. */
+  /**
+   * True if the endpoint is a member of one of our rooms, even if it is unreachable at the moment.
+   */
   get isKnown(): boolean {
     return this.#rooms.size > 0
   }
 
-  /** The route that a message would take now. It is `relay` as soon as a room can reach the endpoint, even before the handshake. */
+  /**
+   * The route that a message would take now. It is `relay` as soon as a room can reach the
+   * endpoint, even before the handshake.
+   */
   get via(): LinkVia | undefined {
     return this.#link.path === undefined ? this.#relay && 'relay' : viaOf(this.#link.path)
   }
@@ -321,7 +378,10 @@ export class PeerLink implements Endpoint, ConnectableLink {
     if (this.access === this.#accessOutside) this.closeDirect()
   }
 
-  /** Called when a room's socket or members have changed, because the paths through it may have changed too. */
+  /**
+   * Called when a room's socket or members have changed, because the paths through it may have
+   * changed too.
+   */
   roomChanged(): void {
     let isNew = false
     for (const [room, known] of this.#rooms) {
@@ -338,12 +398,16 @@ export class PeerLink implements Endpoint, ConnectableLink {
     this.#negotiation?.dispatch({ kind: 'reachable' })
   }
 
-  // ---- sending ------------------------------------------------------------------------------------------------------
+  // ---- sending ----------------------------------------------------------------------------------
 
-  /** Resolves when the endpoint has the message. Rejects with `queue-full` if too many messages are queued. */
+  /**
+   * Resolves when the endpoint has the message. Rejects with `queue-full` if too many messages are
+   * queued.
+   */
   async send(lane: Lane, bytes: Uint8Array, options: LinkSendOptions = {}): Promise<LinkVia> {
     const { priority = 'normal', timeoutMs = LINK_TTL_MS, signal } = options
-    // A lower limit applies only to the application's messages. Replies, presence and reports of missed messages must still get through.
+    // A lower limit applies only to the application's messages. Replies, presence and reports of
+    // missed messages must still get through.
     const queueMax = lane === 'control' ? this.settings.queueMessagesMax : LINK_QUEUE_MESSAGES_MAX
     if (lane !== 'streams' && this.#link.waitingMessages >= queueMax)
       throw new WaypostError('queue-full', `${queueMax} messages to ${this.id} are waiting`)
@@ -355,7 +419,15 @@ export class PeerLink implements Endpoint, ConnectableLink {
       lane,
       signal,
       (token) =>
-        this.#runner.dispatch({ kind: 'send', token, lane, data: bytes, deadlineMs, gate, priority }),
+        this.#runner.dispatch({
+          kind: 'send',
+          token,
+          lane,
+          data: bytes,
+          deadlineMs,
+          gate,
+          priority,
+        }),
       (token) => this.#runner.dispatch({ kind: 'cancel', token }),
     )
     this.meter?.track(bytes.length, sending)
@@ -415,7 +487,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
       connectionId: this.connectionId,
       via: this.via,
       direct:
-        this.#negotiation?.status ?? (off === undefined ? { state: 'idle' } : { state: 'off', reason: off }),
+        this.#negotiation?.status ??
+        (off === undefined ? { state: 'idle' } : { state: 'off', reason: off }),
       roundTripMs: { direct: link.roundTripMs('webrtc'), relay: link.roundTripMs('relay') },
       ...this.#negotiation?.health.quality,
       ...this.meter?.read(),
@@ -425,7 +498,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
     }
   }
 
-  // ---- receiving ----------------------------------------------------------------------------------------------------
+  // ---- receiving --------------------------------------------------------------------------------
 
   relayed(room: Relay, payload: Uint8Array): void {
     const path = this.#rooms.get(room)
@@ -455,10 +528,12 @@ export class PeerLink implements Endpoint, ConnectableLink {
       case 'pathChanged':
         return this.#listener.pathChanged(this)
       case 'unanswered':
-        // A circuit is about to be replaced, which would interrupt a handshake on it. It renews the keys when it closes.
+        // A circuit is about to be replaced, which would interrupt a handshake on it. It renews the
+        // keys when it closes.
         return (this.confirmedCircuit ?? this.secure).unanswered()
       case 'directSilent':
-        // If we have lost our network, the sockets of our rooms are dead too, although that may not have been detected yet.
+        // If we have lost our network, the sockets of our rooms are dead too, although that may not
+        // have been detected yet.
         for (const room of this.#rooms.keys()) room.dispatch({ kind: 'suspected' })
         return this.#negotiation?.dispatch({ kind: 'silent' })
       case 'directResponsive':
@@ -510,9 +585,12 @@ export class PeerLink implements Endpoint, ConnectableLink {
     }
   }
 
-  // ---- the direct connection ----------------------------------------------------------------------------------------
+  // ---- the direct connection --------------------------------------------------------------------
 
-  /** Starts a direct connection, unless one exists. It is negotiated while the handshake and the first messages go through the relay. */
+  /**
+   * Starts a direct connection, unless one exists. It is negotiated while the handshake and the
+   * first messages go through the relay.
+   */
   connect(): void {
     if (!this.isReachable) this.secure.want()
     if (this.#options.notDirect !== undefined || this.#negotiation?.isIdle === false) return
@@ -522,7 +600,10 @@ export class PeerLink implements Endpoint, ConnectableLink {
     })
   }
 
-  /** Receives the hello of an endpoint that has just joined a small room. Its offer follows, so we hold back our own. */
+  /**
+   * Receives the hello of an endpoint that has just joined a small room. Its offer follows, so we
+   * hold back our own.
+   */
   greeted(room: Relay, hello: Uint8Array): void {
     this.#awaitsOfferUntilMs = nowMs() + OFFER_AWAITED_MS
     this.relayed(room, hello)
@@ -563,8 +644,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
 let lastEpoch = 0
 
 /**
- * A new link to an endpoint must have a higher epoch number than any earlier link to it. A counter in memory is enough, because after a
- * reload we are a different endpoint ourselves.
+ * A new link to an endpoint must have a higher epoch number than any earlier link to it. A counter
+ * in memory is enough, because after a reload we are a different endpoint ourselves.
  */
 function newEpoch(): number {
   return ++lastEpoch

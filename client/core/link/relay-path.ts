@@ -3,7 +3,10 @@
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
 import type { RoomClientInput } from '../../../protocol/core/room/client/machine.ts'
 import type { KnownMember, Roster } from '../../../protocol/core/room/client/roster.ts'
-import type { Binding, MemberAddress } from '../../../protocol/core/session/handshake/channel-binding.ts'
+import type {
+  Binding,
+  MemberAddress,
+} from '../../../protocol/core/session/handshake/channel-binding.ts'
 import type { Hello } from '../../../protocol/core/session/handshake/initiator.ts'
 import type { Role } from '../../../protocol/core/session/handshake/session.ts'
 import type { HandshakeLoad } from '../../../protocol/core/session/key-exchange/handshake-load.ts'
@@ -39,10 +42,14 @@ export class RelayPath implements Path {
     this.#theirs = { address: member.address, session: member.session }
   }
 
-  /** True if neither end has changed its address in the room. A changed address requires a new path. */
+  /**
+   * True if neither end has changed its address in the room. A changed address requires a new path.
+   */
   isSameAs(path: RelayPath | undefined): boolean {
     if (path === undefined) return false
-    return path.#ours.address === this.#ours.address && path.#theirs.address === this.#theirs.address
+    return (
+      path.#ours.address === this.#ours.address && path.#theirs.address === this.#theirs.address
+    )
   }
 
   binding(role: Role): Binding {
@@ -66,6 +73,9 @@ export class RelayPath implements Path {
     this.#room.expect?.(record)
   }
 
-  /** Does nothing, because a relay is expected to lose or repeat frames, and the link recovers from that by itself. */
+  /**
+   * Does nothing, because a relay is expected to lose or repeat frames, and the link recovers from
+   * that by itself.
+   */
   giveUp(): void {}
 }

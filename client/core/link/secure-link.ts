@@ -1,5 +1,6 @@
-// Encrypts the link to one remote endpoint. It runs the key exchange machine, encrypts the link's frames into records, and decrypts the
-// records that arrive on any path. One session serves all paths, and each path has its own keys.
+// Encrypts the link to one remote endpoint. It runs the key exchange machine, encrypts the link's
+// frames into records, and decrypts the records that arrive on any path. One session serves all
+// paths, and each path has its own keys.
 
 import { WireError } from '../../../protocol/core/base/bytes.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
@@ -22,8 +23,14 @@ import {
 } from '../../../protocol/core/session/key-exchange/machine.ts'
 import { RECORD_FRONT_BYTES } from '../../../protocol/core/session/records/layout.ts'
 import type { OpenedRecord } from '../../../protocol/core/session/records/receiver.ts'
-import type { RecordChannel, RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
-import { type RecordSink, RecordWriter } from '../../../protocol/core/session/records/record-writer.ts'
+import type {
+  RecordChannel,
+  RecordLayer,
+} from '../../../protocol/core/session/records/record-layer.ts'
+import {
+  type RecordSink,
+  RecordWriter,
+} from '../../../protocol/core/session/records/record-writer.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
 import { type Alarm, REAL_TIME, type Time } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
@@ -40,17 +47,25 @@ export interface SecureLinkOptions extends HandshakeOptions {
 
 export interface SecureLinkListener {
   frame(via: PathName, bytes: Uint8Array): void
-  /** Called when frames can be sent over this path, which remains true until `pathDown` is called. */
+  /**
+   * Called when frames can be sent over this path, which remains true until `pathDown` is called.
+   */
   pathUp(via: PathName, roundTripMs?: number): void
   pathDown(via: PathName): void
   dropped(reason: DropReason | 'stale' | 'over-window'): void
 }
 
-/** A record of datagrams must fit into one packet, because losing any of its packets would lose all of its datagrams. */
+/**
+ * A record of datagrams must fit into one packet, because losing any of its packets would lose all
+ * of its datagrams.
+ */
 const GOSSIP_BODY_BYTES_MAX = 1_100
 /** The first byte ('W') of every handshake message. Records never start with this byte. */
 const HANDSHAKE_MARK = 0x57
-/** Minimum delay before we repeat a key update that the peer has not answered. We repeat the update only when we send data. */
+/**
+ * Minimum delay before we repeat a key update that the peer has not answered. We repeat the update
+ * only when we send data.
+ */
 const REKEY_AGAIN_MS = 5_000
 
 interface PathState {
@@ -60,7 +75,9 @@ interface PathState {
   open: boolean
   /** The channels on which a record of the current session has arrived. */
   readonly receivedOn: Set<ChannelName>
-  /** True if an earlier session used this path. Records from that session may still be in transit. */
+  /**
+   * True if an earlier session used this path. Records from that session may still be in transit.
+   */
   inherited: boolean
   readonly writers: Map<ChannelName, RecordWriter>
 }
@@ -100,8 +117,18 @@ export class SecureLink {
 
   addPath(path: Path): void {
     const id = ++this.#lastPath
-    const parts = { receivedOn: new Set<ChannelName>(), writers: new Map<ChannelName, RecordWriter>() }
-    this.#paths.set(path, { id, path, attached: undefined, open: false, inherited: false, ...parts })
+    const parts = {
+      receivedOn: new Set<ChannelName>(),
+      writers: new Map<ChannelName, RecordWriter>(),
+    }
+    this.#paths.set(path, {
+      id,
+      path,
+      attached: undefined,
+      open: false,
+      inherited: false,
+      ...parts,
+    })
     this.#runner.dispatch({ kind: 'pathUp', path: id, via: path.via, load: path.load })
   }
 
@@ -149,7 +176,7 @@ export class SecureLink {
     this.#held = []
   }
 
-  // ---- effects of the key exchange ----------------------------------------------------------------------------------
+  // ---- effects of the key exchange --------------------------------------------------------------
 
   #perform(effect: KeyExchangeEffect): void {
     const state = 'path' in effect ? this.#stateOf(effect.path) : undefined
@@ -212,11 +239,12 @@ export class SecureLink {
   /** Returns the newest open path of this kind. */
   #openPath(via: PathName): PathState | undefined {
     let newest: PathState | undefined
-    for (const state of this.#paths.values()) if (state.open && state.path.via === via) newest = state
+    for (const state of this.#paths.values())
+      if (state.open && state.path.via === via) newest = state
     return newest
   }
 
-  // ---- encrypting ---------------------------------------------------------------------------------------------------
+  // ---- encrypting -------------------------------------------------------------------------------
 
   #writer(state: PathState, channel: ChannelName): RecordWriter | undefined {
     const { attached, path, writers } = state
@@ -244,13 +272,20 @@ export class SecureLink {
     this.#rekey(state, session)
   }
 
-  /** Sends the next message of a key update. If that fails, for example because the code did not load, we retry when we next send data. */
+  /**
+   * Sends the next message of a key update. If that fails, for example because the code did not
+   * load, we retry when we next send data.
+   */
   #rekey(state: PathState, session: LiveSession, received?: RekeyRecord): void {
-    const exchange = session.later().then((keys) => keys.rekey(state, session.layer, received, this.#time))
-    void exchange.catch(() => 'stale' as const).then((reason) => reason && this.#listener.dropped(reason))
+    const exchange = session
+      .later()
+      .then((keys) => keys.rekey(state, session.layer, received, this.#time))
+    void exchange
+      .catch(() => 'stale' as const)
+      .then((reason) => reason && this.#listener.dropped(reason))
   }
 
-  // ---- decrypting ---------------------------------------------------------------------------------------------------
+  // ---- decrypting -------------------------------------------------------------------------------
 
   #receiveRecord(state: PathState, channel: ChannelName, bytes: Uint8Array): void {
     const { attached, path } = state
@@ -266,8 +301,8 @@ export class SecureLink {
   }
 
   /**
-   * Decrypts a record. If the peer sends faster than we can decrypt, the record is dropped to limit our memory use, and the result is
-   * undefined.
+   * Decrypts a record. If the peer sends faster than we can decrypt, the record is dropped to limit
+   * our memory use, and the result is undefined.
    */
   #decrypt(layer: RecordLayer, from: RecordChannel, bytes: Uint8Array) {
     const cost = bytes.length + OPENING_OVERHEAD_BYTES
@@ -293,7 +328,12 @@ export class SecureLink {
     })
   }
 
-  #opened(state: PathState, channel: ChannelName, session: LiveSession, { type, body }: OpenedRecord): void {
+  #opened(
+    state: PathState,
+    channel: ChannelName,
+    session: LiveSession,
+    { type, body }: OpenedRecord,
+  ): void {
     const isFirst = state.receivedOn.size === 0
     state.receivedOn.add(channel)
     if (isFirst) this.#runner.dispatch({ kind: 'received', session: session.id, path: state.id })
@@ -308,13 +348,15 @@ export class SecureLink {
   }
 
   /**
-   * Holds a record that the relay delivered before the handshake finished. This cannot happen on a direct connection, which preserves
-   * order.
+   * Holds a record that the relay delivered before the handshake finished. This cannot happen on a
+   * direct connection, which preserves order.
    */
   #hold(path: Path, channel: ChannelName, bytes: Uint8Array): void {
     const isFull =
-      this.#held.length >= HELD_RECORDS_MAX || this.#heldBytes + bytes.length > HELD_RECORDS_BYTES_MAX
-    if (path.via !== 'relay' || isFull || !this.#machine.isBusy) return this.#listener.dropped('stale')
+      this.#held.length >= HELD_RECORDS_MAX ||
+      this.#heldBytes + bytes.length > HELD_RECORDS_BYTES_MAX
+    if (path.via !== 'relay' || isFull || !this.#machine.isBusy)
+      return this.#listener.dropped('stale')
     this.#held.push({ path, channel, bytes: bytes.slice() })
     this.#heldBytes += bytes.length
   }
@@ -327,7 +369,10 @@ export class SecureLink {
   }
 }
 
-/** Copies a handshake message, because the path takes ownership of the bytes and the message may have to be resent. */
+/**
+ * Copies a handshake message, because the path takes ownership of the bytes and the message may
+ * have to be resent.
+ */
 function withFront(bytes: Uint8Array): Uint8Array {
   const copy = new Uint8Array(RECORD_FRONT_BYTES + bytes.length)
   copy.set(bytes, RECORD_FRONT_BYTES)

@@ -1,5 +1,6 @@
-// A room that this client is in. It creates a link to each member, and passes the room's events on to the application's view. A room that
-// only features have joined has no view, and is hidden from the application.
+// A room that this client is in. It creates a link to each member, and passes the room's events on
+// to the application's view. A room that only features have joined has no view, and is hidden from
+// the application.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
@@ -19,8 +20,8 @@ export interface RoomOwner extends BroadcastOwner {
   readonly features: { checkUser(room: RoomConnection, member: KnownMember): void } | undefined
   readonly streams: { closeRoom(room: string): Promise<void> } | undefined
   /**
-   * Called when we start leaving. From then on, joining the same name creates a new room. `leaving` resolves when our last messages have
-   * been delivered.
+   * Called when we start leaving. From then on, joining the same name creates a new room. `leaving`
+   * resolves when our last messages have been delivered.
    */
   roomLeft(room: ActiveRoom, leaving: Promise<void>): void
   /** Called when the socket has closed and will not reconnect. */
@@ -45,7 +46,10 @@ export interface RoomObserver {
   }
 }
 
-/** How long we wait for our last messages to be delivered when leaving. This allows for a handshake over a slow relay. */
+/**
+ * How long we wait for our last messages to be delivered when leaving. This allows for a handshake
+ * over a slow relay.
+ */
 const FLUSH_TIMEOUT_MS = 1_000
 
 export class ActiveRoom {
@@ -130,7 +134,10 @@ export class ActiveRoom {
     if (this.state === 'connected' || this.state === 'reconnecting') view.stateChanged(this.state)
   }
 
-  /** Resolves when we are in the room. Each caller has its own timeout and signal, and the join is cancelled once no caller is waiting. */
+  /**
+   * Resolves when we are in the room. Each caller has its own timeout and signal, and the join is
+   * cancelled once no caller is waiting.
+   */
   wait(signal?: AbortSignal, timeoutMs = this.#timeoutMs): Promise<void> {
     const { promise, resolve, reject } = Promise.withResolvers<void>()
     const stop = () => {
@@ -166,7 +173,10 @@ export class ActiveRoom {
     return roomErrorOf('unreachable', this.name, problem, edge)
   }
 
-  /** Leaves the room once our last messages have been delivered and `sending` has settled, or after one second at the latest. */
+  /**
+   * Leaves the room once our last messages have been delivered and `sending` has settled, or after
+   * one second at the latest.
+   */
   leave(sending?: Promise<unknown>): Promise<void> {
     if (this.#leaving === undefined) {
       this.#leaving = this.#leave(sending)
@@ -176,8 +186,8 @@ export class ActiveRoom {
   }
 
   /**
-   * Called when the client joins the same room again. This instance stops reconnecting to deliver its last messages, because reconnecting
-   * would make the edge close the new instance's socket.
+   * Called when the client joins the same room again. This instance stops reconnecting to deliver
+   * its last messages, because reconnecting would make the edge close the new instance's socket.
    */
   markReplaced(): void {
     this.#isReplaced = true
@@ -192,17 +202,25 @@ export class ActiveRoom {
 
   get status(): RoomStatus {
     const { name, state, members, connection } = this
-    return { name, state, peers: members.length, waitingBytes: connection.machine.outgoing.waitingBytes }
+    return {
+      name,
+      state,
+      peers: members.length,
+      waitingBytes: connection.machine.outgoing.waitingBytes,
+    }
   }
 
   #listener(): RoomListener {
     const { links, dropped } = this.#owner
     return {
       entered: (again) => {
-        // The room is treated as password-protected only if every member has a password. Otherwise a single member could lock an open room.
+        // The room is treated as password-protected only if every member has a password. Otherwise
+        // a single member could lock an open room.
         const isLocked =
-          this.members.length > 0 && this.members.every(({ metadata }) => metadata[0] === PASSWORD_MARK)
-        if (!again && this.password === undefined && isLocked) return this.fail(wrongPasswordError(this.name))
+          this.members.length > 0 &&
+          this.members.every(({ metadata }) => metadata[0] === PASSWORD_MARK)
+        if (!again && this.password === undefined && isLocked)
+          return this.fail(wrongPasswordError(this.name))
         links.roomChanged()
         if (!again && !this.isHidden) links.connectAll(this.members)
         this.#become('connected')
@@ -212,7 +230,8 @@ export class ActiveRoom {
         if (this.#isReplaced) this.markReplaced()
         links.roomChanged()
         if (this.state === 'connected') this.#become('reconnecting')
-        else for (const member of this.members) this.#view?.reachChanged(member) // The socket closed while the roster was loading.
+        // The socket closed while the roster was loading.
+        else for (const member of this.members) this.#view?.reachChanged(member)
       },
       arrived: (member, hello) => {
         this.#owner.features?.checkUser(this.connection, member)
@@ -243,13 +262,15 @@ export class ActiveRoom {
       received: (as, member, payload) => {
         const link = links.all.get(member.connectionId)
         if (as === 'relay') return link?.relayed(this.connection, payload)
-        if (payload[0] === PRESENCE_CERTIFICATE) return this.#view?.receiveCertificate(member, payload)
+        if (payload[0] === PRESENCE_CERTIFICATE)
+          return this.#view?.receiveCertificate(member, payload)
         if (as === 'signal') return link?.signalled(payload)
         this.#view?.delivery.receiveFrame(member, payload)
       },
       dropped,
       ended: (end, cause, edge) => {
-        const reason = this.#isReplaced && end === 'superseded' ? 'left' : end // Our own later join replaced the socket.
+        // Our own later join replaced the socket.
+        const reason = this.#isReplaced && end === 'superseded' ? 'left' : end
         this.#ended(reason, roomErrorOf(reason, this.name, cause, edge))
       },
     }

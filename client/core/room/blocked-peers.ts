@@ -1,4 +1,5 @@
-// Manages the peers that the application has blocked. With a persistent identity, the list is stored and survives a reload.
+// Manages the peers that the application has blocked. With a persistent identity, the list is
+// stored and survives a reload.
 
 import { checkPeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { Fields } from '../api.ts'
@@ -15,14 +16,27 @@ interface BlockingClient {
   readonly views: ReadonlyMap<string, RoomView<Fields>>
 }
 
-export async function block(client: BlockingClient, peer: string, isBlocked: boolean): Promise<void> {
+export async function block(
+  client: BlockingClient,
+  peer: string,
+  isBlocked: boolean,
+): Promise<void> {
   checkPeerId(peer)
   setBlocked(client, peer, isBlocked)
-  await client.parts.storage?.commit(new Map([[BLOCKED + peer, isBlocked ? new Uint8Array() : undefined]]))
+  await client.parts.storage?.commit(
+    new Map([[BLOCKED + peer, isBlocked ? new Uint8Array() : undefined]]),
+  )
 }
 
-/** Hides the endpoints of a peer from all rooms, or shows them again. A blocked peer gets no direct connection. */
-export function setBlocked({ links, views }: BlockingClient, peer: string, isBlocked: boolean): void {
+/**
+ * Hides the endpoints of a peer from all rooms, or shows them again. A blocked peer gets no direct
+ * connection.
+ */
+export function setBlocked(
+  { links, views }: BlockingClient,
+  peer: string,
+  isBlocked: boolean,
+): void {
   if (links.blocked.has(peer) === isBlocked) return
   if (isBlocked) links.blocked.add(peer)
   else links.blocked.delete(peer)

@@ -1,8 +1,12 @@
-// Encrypts and decrypts the frames that carry room-wide messages in a large room. This module is loaded on first use.
+// Encrypts and decrypts the frames that carry room-wide messages in a large room. This module is
+// loaded on first use.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { type BroadcastEffect, roomTag } from '../../../protocol/core/group-encryption/frames.ts'
-import { GroupSession, roomOfService } from '../../../protocol/core/group-encryption/group-session.ts'
+import {
+  GroupSession,
+  roomOfService,
+} from '../../../protocol/core/group-encryption/group-session.ts'
 import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
 import { openEd25519 } from '../base/ed25519.ts'
 import { loadPersistently } from '../base/lazy-code.ts'
@@ -21,14 +25,25 @@ export interface BroadcastOwner {
 interface BroadcastPort {
   readonly connection: RoomConnection
   readonly delivery: {
-    sendUnordered(member: string, bytes: Uint8Array, options: object, lane: 'service'): Promise<unknown>
+    sendUnordered(
+      member: string,
+      bytes: Uint8Array,
+      options: object,
+      lane: 'service',
+    ): Promise<unknown>
   }
   receive(from: Endpoint, bytes: Uint8Array): void
   lost(member: string): void
 }
 
-/** Loads what broadcasts and presence need for their cryptography. Resolves to undefined if the room ends before Ed25519 has loaded. */
-export async function openRoomContext({ suite, network }: ClientParts, { machine, name }: RoomConnection) {
+/**
+ * Loads what broadcasts and presence need for their cryptography. Resolves to undefined if the room
+ * ends before Ed25519 has loaded.
+ */
+export async function openRoomContext(
+  { suite, network }: ClientParts,
+  { machine, name }: RoomConnection,
+) {
   const ed25519 = await loadPersistently(openEd25519, () => machine.state === 'ended')
   return ed25519 && { suite, ed25519, tag: await roomTag(suite.hash, network, name) }
 }
@@ -56,7 +71,11 @@ export class Broadcasts {
   ): Promise<Broadcasts | undefined> {
     const context = await openRoomContext(client.parts, port.connection)
     if (context === undefined) return undefined
-    const broadcasts = new Broadcasts(new GroupSession(context, nameOf(client.parts.identity)), port, client)
+    const broadcasts = new Broadcasts(
+      new GroupSession(context, nameOf(client.parts.identity)),
+      port,
+      client,
+    )
     for (const member of members) broadcasts.arrived(member)
     return broadcasts
   }
@@ -76,7 +95,10 @@ export class Broadcasts {
     this.#names.delete(member)
   }
 
-  /** Resolves once the frame has been handed to the room, which later confirms delivery using `token`. */
+  /**
+   * Resolves once the frame has been handed to the room, which later confirms delivery using
+   * `token`.
+   */
   send(bytes: Uint8Array, token: number): Promise<void> {
     return this.#perform(this.#session.broadcast(bytes, nowMs()), token)
   }
@@ -85,12 +107,18 @@ export class Broadcasts {
     void this.#perform(this.#session.receiveFrame(nameOf(from), payload, nowMs()))
   }
 
-  /** Receives a key exchange message over the link to a member. Resolves once the message has been processed. */
+  /**
+   * Receives a key exchange message over the link to a member. Resolves once the message has been
+   * processed.
+   */
   receiveFromLink(from: Endpoint, bytes: Uint8Array): Promise<void> {
     return this.#perform(this.#session.receiveService(nameOf(from), bytes, nowMs()))
   }
 
-  /** Resolves when the frames that have arrived so far are delivered or dropped, or are waiting for a key. */
+  /**
+   * Resolves when the frames that have arrived so far are delivered or dropped, or are waiting for
+   * a key.
+   */
   drain(): Promise<void> {
     return this.#perform(this.#session.wake(nowMs()))
   }
@@ -109,7 +137,8 @@ export class Broadcasts {
       if (effect.kind === 'toRoom') {
         const turn = this.#client.links.settings.shaper?.broadcastTurn(effect.payload.length)
         if (turn !== undefined) await turn
-        if (!this.#isClosed) connection.dispatch({ kind: 'broadcast', token, payload: effect.payload })
+        if (!this.#isClosed)
+          connection.dispatch({ kind: 'broadcast', token, payload: effect.payload })
       } else if (effect.kind === 'toMember') this.#sendToMember(effect.member, effect.bytes)
       else if (effect.kind === 'deliver') {
         const from = this.#linkOf(effect.from)
@@ -122,7 +151,10 @@ export class Broadcasts {
     this.#setAlarm()
   }
 
-  /** If a key is lost, the member requests it again, along with the messages that it could not decrypt. */
+  /**
+   * If a key is lost, the member requests it again, along with the messages that it could not
+   * decrypt.
+   */
   #sendToMember(name: string, bytes: Uint8Array): void {
     const failed = () => this.#client.dropped('key-unsent')
     if (this.#linkOf(name) === undefined) return failed()
@@ -148,8 +180,9 @@ export class Broadcasts {
 }
 
 /**
- * Keys belong to a peer id as well as to a connection id. Otherwise a member could send us a key, and the edge could then reassign that
- * member's connection id to another peer, in whose name the key would sign.
+ * Keys belong to a peer id as well as to a connection id. Otherwise a member could send us a key,
+ * and the edge could then reassign that member's connection id to another peer, in whose name the
+ * key would sign.
  */
 const nameOf = ({ id, connectionId }: Endpoint) => `${connectionId} ${id}`
 const connectionIdOf = (name: string) => name.slice(0, name.indexOf(' '))
@@ -162,11 +195,16 @@ interface KeyReceiver extends Pick<BroadcastOwner, 'dropped'> {
 }
 
 /** Routes a member's broadcast key message to the room that it refers to. */
-export async function receiveKey(client: KeyReceiver, from: Endpoint, bytes: Uint8Array): Promise<void> {
+export async function receiveKey(
+  client: KeyReceiver,
+  from: Endpoint,
+  bytes: Uint8Array,
+): Promise<void> {
   const tag = roomOfService(bytes)
   for (const { delivery } of client.views.values()) {
     const broadcasts = await delivery.openBroadcasts()
-    if (broadcasts !== undefined && broadcasts.tag === tag) return broadcasts.receiveFromLink(from, bytes)
+    if (broadcasts !== undefined && broadcasts.tag === tag)
+      return broadcasts.receiveFromLink(from, bytes)
   }
   client.dropped('wrong-room') // We may have left that room.
 }

@@ -1,9 +1,11 @@
-// Implements room passwords. The filter sits between a room's connection and its listener, and hides each
-// member until it has answered a challenge. A hidden member gets no link through this room.
+// Implements room passwords. The filter sits between a room's connection and its listener, and
+// hides each member until it has answered a challenge. A hidden member gets no link through this
+// room.
 //
-// A joining peer enters the room if an existing member proves that it has the same password, or if no existing member has a different
-// password. Until then, the peer responds to no challenges, so two joining peers with the same wrong password cannot admit each other. Once
-// a client has entered, another member's password can never make it leave.
+// A joining peer enters the room if an existing member proves that it has the same password, or if
+// no existing member has a different password. Until then, the peer responds to no challenges, so
+// two joining peers with the same wrong password cannot admit each other. Once a client has
+// entered, another member's password can never make it leave.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
@@ -44,7 +46,10 @@ interface PasswordCheck {
   readonly member: KnownMember
   /** True if the member was in the room before us. */
   isEarlier: boolean
-  /** True if we lost our socket during the check, so the member may have sent messages that never reached us. */
+  /**
+   * True if we lost our socket during the check, so the member may have sent messages that never
+   * reached us.
+   */
   wasInterrupted?: boolean
   readonly nonce: Uint8Array
   state: 'challenged' | 'verifying' | 'same' | 'different'
@@ -68,12 +73,16 @@ export async function joinWithPassword(room: ProtectedRoom, owner: BroadcastOwne
   await connection.start()
 }
 
-/** The clients that have joined a room with a password before. Other members may not have noticed that such a client left. */
+/**
+ * The clients that have joined a room with a password before. Other members may not have noticed
+ * that such a client left.
+ */
 const hasJoinedBefore = new WeakSet<BroadcastOwner>()
 
 /**
- * Returns true if an unproven member may have sent us messages. That is the case if frames from it have arrived, or if we were
- * disconnected. It is also the case after we have rejoined: a member that has not challenged us may still trust us from our previous join.
+ * Returns true if an unproven member may have sent us messages. That is the case if frames from it
+ * have arrived, or if we were disconnected. It is also the case after we have rejoined: a member
+ * that has not challenged us may still trust us from our previous join.
  */
 function mayHaveSent(check: PasswordCheck, isRejoin: boolean): boolean {
   const { state, theirNonce, wasInterrupted, member, heldBytes } = check
@@ -90,7 +99,9 @@ class PasswordFilter implements RoomListener {
   readonly #listener: RoomListener
   readonly #isRejoin: boolean
   readonly #checks = new Map<KnownMember, PasswordCheck>()
-  /** `accepted` means that our password is right, but proofs from more members are still expected. */
+  /**
+   * `accepted` means that our password is right, but proofs from more members are still expected.
+   */
   #state: 'connecting' | 'challenging' | 'accepted' | 'inside' = 'connecting'
   #proofTimer: Timer | undefined
   #hasEntered = false
@@ -112,8 +123,8 @@ class PasswordFilter implements RoomListener {
 
   entered(): void {
     for (const check of this.#checks.values()) this.#challenge(check)
-    // If all members timed out while we were offline, we wait for new proofs before reporting the rejoin, so that the room does not look
-    // empty.
+    // If all members timed out while we were offline, we wait for new proofs before reporting the
+    // rejoin, so that the room does not look empty.
     if (this.#state === 'inside' && this.proven.size > 0) return this.#listener.entered(true)
     if (this.#state === 'inside') this.#state = 'accepted'
     if (this.#state === 'connecting') this.#state = 'challenging'
@@ -146,7 +157,8 @@ class PasswordFilter implements RoomListener {
     clearTimeout(check?.retry)
     this.#checks.delete(member)
     if (this.proven.delete(member)) this.#listener.departed(member, departure)
-    // The application never saw this member, although it may have known the password and sent messages.
+    // The application never saw this member, although it may have known the password and sent
+    // messages.
     else if (this.#hasEntered && check !== undefined && mayHaveSent(check, this.#isRejoin))
       this.broadcastReported({ kind: 'missedUnknownSender' })
     this.#decide()
@@ -178,7 +190,8 @@ class PasswordFilter implements RoomListener {
     if (signal === PASSWORD_SIGNAL.proof) return void this.#verify(check, payload.slice(1))
     if (this.proven.has(from)) return this.#listener.received(as, from, payload)
     check.heldBytes += payload.length + LINK_OVERHEAD_BYTES
-    if (check.state === 'different' || check.heldBytes > UNPROVEN_BYTES_MAX) this.dropped('not-a-member')
+    if (check.state === 'different' || check.heldBytes > UNPROVEN_BYTES_MAX)
+      this.dropped('not-a-member')
     else check.held.push([as, from, payload.slice()])
   }
 
@@ -225,9 +238,10 @@ class PasswordFilter implements RoomListener {
 
   async #verify(check: PasswordCheck, answer: Uint8Array): Promise<void> {
     if (check.state !== 'challenged') return
-    // If we have left and joined again, this may be a response to a challenge from our earlier join. Such a response says nothing about the
-    // member's password.
-    if (!equalBytes(answer.subarray(-PASSWORD_NONCE_BYTES), check.nonce)) return this.dropped('stale')
+    // If we have left and joined again, this may be a response to a challenge from our earlier
+    // join. Such a response says nothing about the member's password.
+    if (!equalBytes(answer.subarray(-PASSWORD_NONCE_BYTES), check.nonce))
+      return this.dropped('stale')
     const proof = answer.subarray(0, -PASSWORD_NONCE_BYTES)
     check.state = 'verifying'
     const { member, nonce } = check
@@ -262,11 +276,13 @@ class PasswordFilter implements RoomListener {
   }
 
   /**
-   * Decides whether we may enter. It waits for proofs from all earlier members, so that an attacker cannot lock us out by responding first.
+   * Decides whether we may enter. It waits for proofs from all earlier members, so that an attacker
+   * cannot lock us out by responding first.
    */
   #decide(isOverdue = false): void {
     const { machine, name } = this.#room.connection
-    if (this.#state === 'connecting' || this.#state === 'inside' || machine.state !== 'joined') return
+    if (this.#state === 'connecting' || this.#state === 'inside' || machine.state !== 'joined')
+      return
     const checks = [...this.#checks.values()]
     const earlier = new Set(
       checks
@@ -285,10 +301,12 @@ class PasswordFilter implements RoomListener {
   }
 
   #show({ member, held }: PasswordCheck): void {
-    // Links are looked up by connection id. A malicious edge may have assigned the same id to one of its own peers in another room.
-    // If only a relay peer has claimed the id for someone else, `Links.arrived` replaces that link.
+    // Links are looked up by connection id. A malicious edge may have assigned the same id to one
+    // of its own peers in another room. If only a relay peer has claimed the id for someone else,
+    // `Links.arrived` replaces that link.
     const link = this.#owner.links.all.get(member.connectionId)
-    if (link !== undefined && !link.isUnverified && link.id !== member.id) return this.dropped('wrong-peer')
+    if (link !== undefined && !link.isUnverified && link.id !== member.id)
+      return this.dropped('wrong-peer')
     this.proven.add(member)
     this.#listener.arrived(member)
     for (const frame of held.splice(0)) this.#listener.received(...frame)

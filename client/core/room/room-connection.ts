@@ -1,4 +1,5 @@
-// The connection to one room: its socket, and the machine that joins, reconnects and tracks the members.
+// The connection to one room: its socket, and the machine that joins, reconnects and tracks the
+// members.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -20,7 +21,10 @@ import type { Identity } from '../identity/identity.ts'
 import { type Relay, RelayPath } from '../link/relay-path.ts'
 
 export interface RoomListener {
-  /** The members that have proved that they know the password. Undefined in a room without a password. */
+  /**
+   * The members that have proved that they know the password. Undefined in a room without a
+   * password.
+   */
   readonly proven?: Iterable<KnownMember>
   /** Set while the socket is in the room but the listener is holding up the join. */
   readonly delayError?: WaypostError | undefined
@@ -51,8 +55,15 @@ export interface RoomConnectionOptions {
   onConnecting?(): void
 }
 
-/** The frames that these inputs produce are batched into one WebSocket message per event loop turn. */
-const COLLECTED: ReadonlySet<RoomClientInput['kind']> = new Set(['relay', 'signal', 'broadcast', 'describe'])
+/**
+ * The frames that these inputs produce are batched into one WebSocket message per event loop turn.
+ */
+const COLLECTED: ReadonlySet<RoomClientInput['kind']> = new Set([
+  'relay',
+  'signal',
+  'broadcast',
+  'describe',
+])
 
 export class RoomConnection implements Relay {
   readonly name: string
@@ -60,7 +71,10 @@ export class RoomConnection implements Relay {
   readonly machine: RoomClientMachine
   readonly load: HandshakeLoad
   readonly #options: RoomConnectionOptions
-  /** In a room with a password, the password filter wraps this listener before the connection starts. */
+  /**
+   * In a room with a password, the password filter wraps this listener before the connection
+   * starts.
+   */
   listener: RoomListener
   readonly #runner: MachineRunner<RoomClientInput, RoomClientEffect>
   readonly #socket: EdgeSocket
@@ -73,7 +87,14 @@ export class RoomConnection implements Relay {
   #isCollecting = false
 
   constructor(options: RoomConnectionOptions, listener: RoomListener) {
-    const { edges, name: room, identity, metadata, firstJoinWithinMs, dropsLostMembers = false } = options
+    const {
+      edges,
+      name: room,
+      identity,
+      metadata,
+      firstJoinWithinMs,
+      dropsLostMembers = false,
+    } = options
     this.name = room
     this.network = options.network
     const path = `v1/rooms/${encodeURIComponent(room)}`
@@ -96,14 +117,20 @@ export class RoomConnection implements Relay {
   /** Returns undefined if the member cannot be reached through this room now. */
   pathTo(connectionId: string): RelayPath | undefined {
     const { address } = this.machine
-    const member = this.machine.canReach(connectionId) ? this.machine.roster.of(connectionId) : undefined
+    const member = this.machine.canReach(connectionId)
+      ? this.machine.roster.of(connectionId)
+      : undefined
     if (address === undefined || member === undefined) return undefined
     return new RelayPath(this, { address, session: this.#options.identity.session }, member)
   }
 
-  /** Joins the room. Members of a small room receive our hello together with the join notification, and answer it at once. */
+  /**
+   * Joins the room. Members of a small room receive our hello together with the join notification,
+   * and answer it at once.
+   */
   async start(hello?: Promise<Hello>): Promise<void> {
-    this.#hello = await hello?.catch(() => undefined) // Without a shared hello, each link sends its own.
+    // Without a shared hello, each link sends its own.
+    this.#hello = await hello?.catch(() => undefined)
     this.dispatch({ kind: 'start' })
   }
 
@@ -117,8 +144,8 @@ export class RoomConnection implements Relay {
   }
 
   /**
-   * The hello that all members have received. A link that is created while we join the room waits for the response to this hello instead of
-   * sending its own.
+   * The hello that all members have received. A link that is created while we join the room waits
+   * for the response to this hello instead of sending its own.
    */
   get sentHello(): Hello | undefined {
     return this.#isGreeted ? this.#hello : undefined
@@ -149,9 +176,10 @@ export class RoomConnection implements Relay {
   }
 
   /**
-   * Waits for the records that are still being encrypted, and then sends them in one batch with the queued frames. Without the wait, each
-   * copy of a room-wide message would be sent separately, because their encryption finishes in different tasks. That would cost more, since
-   * Cloudflare bills the edge for each WebSocket message.
+   * Waits for the records that are still being encrypted, and then sends them in one batch with the
+   * queued frames. Without the wait, each copy of a room-wide message would be sent separately,
+   * because their encryption finishes in different tasks. That would cost more, since Cloudflare
+   * bills the edge for each WebSocket message.
    */
   #collect(): void {
     if (this.#isCollecting) return
@@ -213,9 +241,13 @@ export class RoomConnection implements Relay {
 }
 
 function blockedError(retryAfterMs: number): WaypostError {
-  const until = retryAfterMs === 0 ? '' : ` until ${new Date(Date.now() + retryAfterMs).toISOString()}`
+  const until =
+    retryAfterMs === 0 ? '' : ` until ${new Date(Date.now() + retryAfterMs).toISOString()}`
   const hint = 'An administrator of the edge can lift the ban.'
-  return new WaypostError('not-allowed', `the edge blocks this peer${until}`, { retryAfterMs, hint })
+  return new WaypostError('not-allowed', `the edge blocks this peer${until}`, {
+    retryAfterMs,
+    hint,
+  })
 }
 
 export function wrongPasswordError(room: string): WaypostError {

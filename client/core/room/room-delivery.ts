@@ -1,12 +1,16 @@
-// Runs the outbox and the inbox of one room (protocol/core/room/delivery/README.md), and connects them to the links, to broadcast
-// encryption and to the promises that senders wait for.
+// Runs the outbox and the inbox of one room (protocol/core/room/delivery/README.md), and connects
+// them to the links, to broadcast encryption and to the promises that senders wait for.
 
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import type { BroadcastReport } from '../../../protocol/core/room/client/machine.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
-import { type InboxEffect, type InboxInput, RoomInbox } from '../../../protocol/core/room/delivery/inbox.ts'
+import {
+  type InboxEffect,
+  type InboxInput,
+  RoomInbox,
+} from '../../../protocol/core/room/delivery/inbox.ts'
 import {
   encodeRepair,
   isRepairRequest,
@@ -47,7 +51,9 @@ export interface DeliveryClient extends BroadcastOwner {
 interface DeliveryListener {
   /** Receives a message from a frame that has just been decrypted. */
   receive(message: ReceivedMessage): void
-  /** Receives a message once all earlier messages from its sender have been delivered or skipped. */
+  /**
+   * Receives a message once all earlier messages from its sender have been delivered or skipped.
+   */
   deliver(message: ReceivedMessage): void
   /** Reports that messages were lost. `member` is undefined if we never saw the sender. */
   missed(member?: string): void
@@ -69,7 +75,10 @@ interface RoomNumbers {
   readonly inbox: RoomInbox<ReceivedMessage>
 }
 
-/** Members may not notice that we left and joined again, so message numbers in both directions continue from where they stopped. */
+/**
+ * Members may not notice that we left and joined again, so message numbers in both directions
+ * continue from where they stopped.
+ */
 export class FormerRooms {
   readonly #rooms = new BoundedMap<string, RoomNumbers>(FORMER_ROOMS_MAX, ({ counts }) => {
     this.#floor = Math.max(this.#floor, ...counts)
@@ -119,7 +128,7 @@ export class RoomDelivery {
     this.#inbox = new MachineRunner(inbox, (effect) => this.#performInbox(effect))
   }
 
-  // ---- members and the edge --------------------------------------------------------------------------------------------
+  // ---- members and the edge ---------------------------------------------------------------------
 
   added(endpoint: KnownMember): void {
     const member = endpoint.connectionId
@@ -133,9 +142,10 @@ export class RoomDelivery {
   removed(member: string, hasLeft: boolean): void {
     this.#members.delete(member)
     void this.#broadcasts?.then((broadcasts) => broadcasts?.departed(member))
-    // If the edge has removed us, all members are reported as departed before the room closes. The outbox must not mistake that for an
-    // empty room.
-    if (this.#connection.machine.state === 'ended') this.#outbox.dispatch({ kind: 'online', isOnline: false })
+    // If the edge has removed us, all members are reported as departed before the room closes. The
+    // outbox must not mistake that for an empty room.
+    if (this.#connection.machine.state === 'ended')
+      this.#outbox.dispatch({ kind: 'online', isOnline: false })
     this.#outbox.dispatch({ kind: 'removed', member, hasLeft })
   }
 
@@ -162,9 +172,12 @@ export class RoomDelivery {
     else this.#outbox.dispatch(report)
   }
 
-  // ---- sending -------------------------------------------------------------------------------------------------------
+  // ---- sending ----------------------------------------------------------------------------------
 
-  /** Resolves when the edge or a member has received the message, or immediately if nobody else is in the room. */
+  /**
+   * Resolves when the edge or a member has received the message, or immediately if nobody else is
+   * in the room.
+   */
   sendAll(data: Uint8Array, options: TimedOptions): Promise<Via> {
     const { timeoutMs, signal } = options
     const { token, stream, sending } = this.#begin(options)
@@ -173,7 +186,8 @@ export class RoomDelivery {
       this.#outbox.dispatch({ kind: 'cancel', token })
     }
     const alarm = setAlarm(nowMs() + timeoutMs, () => {
-      const cause = this.#connection.machine.state === 'joined' ? '' : ', because the room is reconnecting'
+      const cause =
+        this.#connection.machine.state === 'joined' ? '' : ', because the room is reconnecting'
       giveUp(
         new WaypostError(
           'timeout',
@@ -195,7 +209,10 @@ export class RoomDelivery {
     })
   }
 
-  /** Resolves when the member has received the message. The message stays in order relative to our room-wide messages. */
+  /**
+   * Resolves when the member has received the message. The message stays in order relative to our
+   * room-wide messages.
+   */
   sendTo(member: string, data: Uint8Array, options: TimedOptions): Promise<Via> {
     const { token, stream, sending } = this.#begin(options)
     this.#outbox.dispatch({ kind: 'sendTo', member, token, stream, data })
@@ -258,14 +275,19 @@ export class RoomDelivery {
 
   #sendByLink(message: LinkMessage, bytes: Uint8Array): void {
     const { member, token, stream, isRoomWide } = message
-    // Each copy of a room-wide message can outlive the `send()` call, which resolves as soon as any member confirms the message.
+    // Each copy of a room-wide message can outlive the `send()` call, which resolves as soon as any
+    // member confirms the message.
     const pending = isRoomWide ? this.#pending.get(token) : this.#take(token)
     const options = (!isRoomWide && pending?.options) || {
       priority: PRIORITIES[stream] ?? 'normal',
       // A copy must not expire while its caller is still waiting.
-      timeoutMs: Math.max(this.#client.links.settings.messageTtlMs, pending?.options.timeoutMs ?? 0),
+      timeoutMs: Math.max(
+        this.#client.links.settings.messageTtlMs,
+        pending?.options.timeoutMs ?? 0,
+      ),
     }
-    const settled = (outcome: LinkOutcome) => this.#outbox.dispatch({ kind: 'linkSettled', message, outcome })
+    const settled = (outcome: LinkOutcome) =>
+      this.#outbox.dispatch({ kind: 'linkSettled', message, outcome })
     this.sendUnordered(member, bytes, options, 'control').then(
       (via) => {
         settled('delivered')
@@ -299,7 +321,10 @@ export class RoomDelivery {
         return pending?.resolve('relay')
       case 'queue-full':
         return pending?.reject(
-          new WaypostError('queue-full', `${UNCONFIRMED_MAX} messages to everyone are waiting for the edge`),
+          new WaypostError(
+            'queue-full',
+            `${UNCONFIRMED_MAX} messages to everyone are waiting for the edge`,
+          ),
         )
       case 'unreachable':
         return pending?.reject(
@@ -312,18 +337,25 @@ export class RoomDelivery {
     }
   }
 
-  // ---- receiving -----------------------------------------------------------------------------------------------------
+  // ---- receiving --------------------------------------------------------------------------------
 
   receive(message: ReceivedMessage): void {
     const { endpoint, position, size, handling } = message
     if (position === undefined) return this.#listener.deliver(message)
     const frameBytes = handling === UNACKNOWLEDGED ? size : undefined
-    this.#inbox.dispatch({ kind: 'message', member: endpoint.connectionId, position, message, frameBytes })
+    this.#inbox.dispatch({
+      kind: 'message',
+      member: endpoint.connectionId,
+      position,
+      message,
+      frameBytes,
+    })
   }
 
   receiveRepair(from: Endpoint, value: unknown): void {
     const member = from.connectionId
-    if (isRepairRequest(value)) return this.#outbox.dispatch({ kind: 'requested', member, next: value[1] })
+    if (isRepairRequest(value))
+      return this.#outbox.dispatch({ kind: 'requested', member, next: value[1] })
     if (!isStatus(value)) return this.#client.dropped('malformed')
     const [kind, alias, streams] = value
     const decoded = streams.map(
@@ -336,10 +368,11 @@ export class RoomDelivery {
         }),
       ],
     )
-    const dispatch = () => this.#inbox.dispatch({ kind: 'status', member, status: [kind, alias, decoded] })
+    const dispatch = () =>
+      this.#inbox.dispatch({ kind: 'status', member, status: [kind, alias, decoded] })
     if (kind === 'status' || this.#broadcasts === undefined) return dispatch()
-    // Once the response to a repair request is processed, all messages that are still missing count as lost. The response must therefore
-    // wait for frames that are still being decrypted.
+    // Once the response to a repair request is processed, all messages that are still missing count
+    // as lost. The response must therefore wait for frames that are still being decrypted.
     void this.#broadcasts.then((broadcasts) => broadcasts?.drain()).then(dispatch)
   }
 
@@ -355,7 +388,9 @@ export class RoomDelivery {
       this.#client.links.all.get(endpoint.connectionId)?.via ?? 'relay',
       UNACKNOWLEDGED,
     )
-    return message?.room === this.#connection.name ? message : void this.#client.dropped('malformed')
+    return message?.room === this.#connection.name
+      ? message
+      : void this.#client.dropped('malformed')
   }
 
   #performInbox(effect: InboxEffect<ReceivedMessage>): void {
@@ -372,12 +407,13 @@ export class RoomDelivery {
     }
   }
 
-  // ---- broadcast encryption --------------------------------------------------------------------------------------------
+  // ---- broadcast encryption ---------------------------------------------------------------------
 
   /** Resolves to undefined if the room has ended before the code has loaded. */
   openBroadcasts(): Promise<Broadcasts | undefined> {
     if (this.#broadcasts !== undefined) return this.#broadcasts
-    const members = [...this.#members.values()] // Later changes are applied when the code has loaded.
+    // Later changes are applied when the code has loaded.
+    const members = [...this.#members.values()]
     this.#broadcasts = loadPersistently(
       () => import('./broadcasts.ts'),
       () => this.#hasEnded,
@@ -389,13 +425,14 @@ export class RoomDelivery {
           const message = this.#decode(from, bytes)
           if (message !== undefined) this.#listener.receive({ ...message, via: 'relay' })
         },
-        lost: (member) => this.#members.has(member) && this.#inbox.dispatch({ kind: 'frameLost', member }),
+        lost: (member) =>
+          this.#members.has(member) && this.#inbox.dispatch({ kind: 'frameLost', member }),
       }),
     )
     return this.#broadcasts
   }
 
-  // ---- closing -------------------------------------------------------------------------------------------------------
+  // ---- closing ----------------------------------------------------------------------------------
 
   /** Resolves when every pending send has either been delivered or failed. */
   async flush(): Promise<void> {

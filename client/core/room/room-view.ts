@@ -1,14 +1,20 @@
-// Implements the public `Room` interface. This class makes no decisions about members itself: it is a view of the membership machine
-// (protocol/core/room/membership/machine.ts), and leaves the ordering and repair of messages to room-delivery.ts.
+// Implements the public `Room` interface. This class makes no decisions about members itself: it is
+// a view of the membership machine (protocol/core/room/membership/machine.ts), and leaves the
+// ordering and repair of messages to room-delivery.ts.
 //
-// A received message passes through three stages. `admit` holds it until its sender is a member, the inbox holds it until all earlier
-// messages have been delivered, and `#deliver` hands it to its channel.
+// A received message passes through three stages. `admit` holds it until its sender is a member,
+// the inbox holds it until all earlier messages have been delivered, and `#deliver` hands it to its
+// channel.
 
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
-import { type Departure, type KnownMember, lacks } from '../../../protocol/core/room/client/roster.ts'
+import {
+  type Departure,
+  type KnownMember,
+  lacks,
+} from '../../../protocol/core/room/client/roster.ts'
 import {
   type MembershipEffect,
   type MembershipInput,
@@ -37,17 +43,26 @@ import type { ActiveRoom, RoomObserver } from './active-room.ts'
 import { type DeliveryClient, RoomDelivery } from './room-delivery.ts'
 import type { RosterPresence } from './roster-presence.ts'
 
-/** Maximum size of a peer's presence data. The data is sent in full with each change, and must fit into the room's roster. */
+/**
+ * Maximum size of a peer's presence data. The data is sent in full with each change, and must fit
+ * into the room's roster.
+ */
 const PRESENCE_BYTES_MAX = 960
-/** Maximum size of a media stream's metadata, which is repeated in every offer and answer of a call. */
+/**
+ * Maximum size of a media stream's metadata, which is repeated in every offer and answer of a call.
+ */
 const MEDIA_METADATA_BYTES_MAX = 3_000
 
-/** Merges changes into our presence. Throws if they are not an object, or if the result is too large. */
+/**
+ * Merges changes into our presence. Throws if they are not an object, or if the result is too
+ * large.
+ */
 export function mergePresence<Presence extends object>(
   value: Partial<Presence>,
   changes: Partial<Presence>,
 ): Partial<Presence> {
-  if (typeof changes !== 'object' || changes === null) throw new TypeError('presence must be an object')
+  if (typeof changes !== 'object' || changes === null)
+    throw new TypeError('presence must be an object')
   const merged = { ...value, ...changes }
   const size = encodeCbor([merged], 'presence').length
   if (size > PRESENCE_BYTES_MAX)
@@ -60,13 +75,17 @@ export function mergePresence<Presence extends object>(
 }
 
 /**
- * Delay of a timer that is started on `pagehide`. If the timer ever fires, the page must have been restored from the back/forward cache.
+ * Delay of a timer that is started on `pagehide`. If the timer ever fires, the page must have been
+ * restored from the back/forward cache.
  */
 const PAGE_GONE_MS = 1_000
 
 export interface RoomClient extends DeliveryClient {
   readonly features: ClientFeatures | undefined
-  /** The latest version number of this client's presence. It keeps growing across joins, because members may remember an earlier one. */
+  /**
+   * The latest version number of this client's presence. It keeps growing across joins, because
+   * members may remember an earlier one.
+   */
   presenceVersion: number
   loadFeatures(): Promise<ClientFeatures | undefined>
   openStream(endpoint: Endpoint): Promise<PeerStream>
@@ -74,7 +93,10 @@ export interface RoomClient extends DeliveryClient {
 
 interface Member<Presence extends object> {
   readonly endpoint: KnownMember
-  /** The snapshot that the application sees. Each change creates a new object, so that React detects it. */
+  /**
+   * The snapshot that the application sees. Each change creates a new object, so that React detects
+   * it.
+   */
   peer: Peer<Presence>
   /** The member's user and rights when the snapshot was made. */
   access?: Endpoint['access']
@@ -105,7 +127,10 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   #roster: Promise<RosterPresence | undefined> | undefined
   #isExcluded: (endpoint: Endpoint) => boolean = () => false
   #hasMissedUnknownSender = false
-  /** The handles are told after the members have been updated, so their state can briefly lag behind this one. */
+  /**
+   * The handles are told after the members have been updated, so their state can briefly lag behind
+   * this one.
+   */
   #state: HandleState = 'connecting'
 
   constructor(active: ActiveRoom, client: RoomClient, presence: Partial<Presence>) {
@@ -119,7 +144,9 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     })
     this.#setPresence(presence)
     const events = ['join', 'leave', 'update', 'presence', 'missed', 'media'] as const
-    this.shared = new Shared<RoomEvents<Presence>>(`the room '${this.room}'`, events, () => this.close())
+    this.shared = new Shared<RoomEvents<Presence>>(`the room '${this.room}'`, events, () =>
+      this.close(),
+    )
   }
 
   /** Returns a new handle for `join()`. */
@@ -135,8 +162,9 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
         return handle.signal.aborted ? none : view.#peers
       },
       get claims() {
-        return view.#active.connection.machine.roster.access.get(view.#client.parts.identity.connectionId)
-          ?.claims
+        return view.#active.connection.machine.roster.access.get(
+          view.#client.parts.identity.connectionId,
+        )?.claims
       },
       get presence() {
         return view.#presence
@@ -151,7 +179,9 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
         checkOptions('addMedia', options, ['to', 'metadata'])
         const metadata = encodeCbor([options.metadata], 'metadata')
         if (metadata.length > MEDIA_METADATA_BYTES_MAX)
-          throw new RangeError(`addMedia: metadata must have at most ${MEDIA_METADATA_BYTES_MAX} bytes`)
+          throw new RangeError(
+            `addMedia: metadata must have at most ${MEDIA_METADATA_BYTES_MAX} bytes`,
+          )
         if (typeof RTCPeerConnection !== 'function')
           throw new WaypostError('unsupported', 'this runtime has no RTCPeerConnection')
         const { to } = options
@@ -164,12 +194,14 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     return room
   }
 
-  // ---- what the room's connection reports ------------------------------------------------------------------------------
+  // ---- what the room's connection reports -------------------------------------------------------
 
   arrived(endpoint: KnownMember): void {
     const member = endpoint.connectionId
-    // The endpoint has no link if a malicious edge has assigned it the connection id of another peer's link.
-    if (this.#state === 'closed' || this.#isHidden(endpoint) || !this.#client.links.to(endpoint)) return
+    // The endpoint has no link if a malicious edge has assigned it the connection id of another
+    // peer's link.
+    if (this.#state === 'closed' || this.#isHidden(endpoint) || !this.#client.links.to(endpoint))
+      return
     this.#members.set(member, {
       endpoint,
       peer: this.#snapshot(endpoint, 'connected', {}),
@@ -186,7 +218,11 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     if (!this.#isMember(endpoint.connectionId)) return
     this.delivery.removed(endpoint.connectionId, departure === 'left')
     this.channels.endpointLeft(endpoint)
-    this.#dispatch({ kind: 'departed', member: endpoint.connectionId, hasLeft: departure === 'left' })
+    this.#dispatch({
+      kind: 'departed',
+      member: endpoint.connectionId,
+      hasLeft: departure === 'left',
+    })
     this.#client.features?.membersChanged()
   }
 
@@ -207,7 +243,10 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     this.#readRoster(endpoint)
   }
 
-  /** Waits for a microtask, because a member also loses its path just before it leaves, which deserves no `update`. */
+  /**
+   * Waits for a microtask, because a member also loses its path just before it leaves, which
+   * deserves no `update`.
+   */
   pathChanged(member: string): void {
     queueMicrotask(() => this.#refresh(member))
   }
@@ -217,8 +256,10 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     const known = this.#members.get(member)
     if (known === undefined || !this.#listed.has(known) || !this.#isMember(member)) return
     const { peer, access, endpoint } = known
-    const hasSameAccess = access?.user === endpoint.access?.user && access?.denied === endpoint.access?.denied
-    if (!hasSameAccess || peer.via !== this.#viaOf(member)) this.#dispatch({ kind: 'detailsChanged', member })
+    const hasSameAccess =
+      access?.user === endpoint.access?.user && access?.denied === endpoint.access?.denied
+    if (!hasSameAccess || peer.via !== this.#viaOf(member))
+      this.#dispatch({ kind: 'detailsChanged', member })
   }
 
   #snapshot(endpoint: Endpoint, state: PeerState, presence: Partial<Presence>): Peer<Presence> {
@@ -228,18 +269,20 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
 
   #viaOf(connectionId: string): Via | undefined {
     const link = this.#client.links.all.get(connectionId)
-    // If no relay is available, a link keeps using an unresponsive direct path. Report the peer as unreachable in that case.
+    // If no relay is available, a link keeps using an unresponsive direct path. Report the peer as
+    // unreachable in that case.
     return link?.via === 'direct' && !link.isDirectAlive ? undefined : link?.via
   }
 
   /**
-   * Records in the roster whether we reach this member directly or through another member. Such a link keeps the member listed even if
-   * the member loses its socket to the edge.
+   * Records in the roster whether we reach this member directly or through another member. Such a
+   * link keeps the member listed even if the member loses its socket to the edge.
    */
   linkChanged(connectionId: string): void {
     const { connection } = this.#active
     const link = this.#client.links.all.get(connectionId)
-    const isLinked = this.#isMember(connectionId) && !!(link?.isDirectAlive || link?.confirmedCircuit)
+    const isLinked =
+      this.#isMember(connectionId) && !!(link?.isDirectAlive || link?.confirmedCircuit)
     if (connection.machine.roster.of(connectionId)?.isLinked === !isLinked)
       connection.dispatch({ kind: 'linked', connectionId, isLinked })
     this.pathChanged(connectionId)
@@ -259,7 +302,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     if (state === this.#state) this.shared.setState(state, error)
   }
 
-  // ---- the membership machine ----------------------------------------------------------------------------------------
+  // ---- the membership machine -------------------------------------------------------------------
 
   #dispatch(input: MembershipInput<Arrival>): void {
     this.#runner.dispatch(input)
@@ -270,7 +313,9 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     if (effect.kind === 'release') return this.admit(effect.message)
     if (effect.kind === 'refuse') return effect.message.refuse(effect.reason)
     if (effect.kind === 'publishPresence')
-      return void this.#openRoster().then((roster) => roster?.publish([this.#version, this.#presence]))
+      return void this.#openRoster().then((roster) =>
+        roster?.publish([this.#version, this.#presence]),
+      )
     const member = this.#members.get(effect.member)
     if (member === undefined) return // A listener has closed the room.
     const { endpoint } = member
@@ -301,22 +346,29 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   #isMember(connectionId: string): boolean {
-    return this.#members.has(connectionId) && (this.#machine.stateOf(connectionId) ?? 'left') !== 'left'
+    return (
+      this.#members.has(connectionId) && (this.#machine.stateOf(connectionId) ?? 'left') !== 'left'
+    )
   }
 
   #missed(connectionId?: string): void {
     if (connectionId === undefined) {
-      // This can happen before `join()` resolves, so the event is deferred until the application adds a listener.
+      // This can happen before `join()` resolves, so the event is deferred until the application
+      // adds a listener.
       this.#hasMissedUnknownSender = ![...this.shared.handles].some(({ listeners }) =>
         listeners.has('missed'),
       )
       return void (this.#state !== 'closed' && this.shared.emit('missed', undefined))
     }
     const member = this.#members.get(connectionId)
-    if (member !== undefined && !lacks(member.endpoint, DENIED.send)) this.shared.emit('missed', member.peer)
+    if (member !== undefined && !lacks(member.endpoint, DENIED.send))
+      this.shared.emit('missed', member.peer)
   }
 
-  /** Hides the endpoints that the application has blocked or a feature has excluded, and shows the others again. */
+  /**
+   * Hides the endpoints that the application has blocked or a feature has excluded, and shows the
+   * others again.
+   */
   refilter(isExcluded = this.#isExcluded): void {
     this.#isExcluded = isExcluded
     for (const endpoint of this.#active.members) {
@@ -331,7 +383,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     return this.#client.links.blocked.has(endpoint.id) || this.#isExcluded(endpoint)
   }
 
-  // ---- presence ------------------------------------------------------------------------------------------------------
+  // ---- presence ---------------------------------------------------------------------------------
 
   updatePresence(changes: Partial<Presence>): void {
     this.#setPresence(changes)
@@ -345,13 +397,17 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   /**
-   * Presence is sent on the channel whose name is the empty string. A message holds the version, the presence, and a flag that requests the
-   * receiver's presence.
+   * Presence is sent on the channel whose name is the empty string. A message holds the version,
+   * the presence, and a flag that requests the receiver's presence.
    */
   #sendPresence({ connectionId: member }: Endpoint, as: 'datagram' | 'message' | 'request'): void {
-    const bytes = encodeCbor([this.room, '', this.#version, this.#presence, as === 'request'], 'presence')
+    const bytes = encodeCbor(
+      [this.room, '', this.#version, this.#presence, as === 'request'],
+      'presence',
+    )
     if (as === 'datagram') return this.#sendDatagram(member, bytes)
-    // Presence is sent ahead of all other messages, so that peers already have our presence when our first message arrives.
+    // Presence is sent ahead of all other messages, so that peers already have our presence when
+    // our first message arrives.
     this.delivery
       .sendUnordered(member, bytes, { priority: 'critical', timeoutMs: DEFAULT_TIMEOUT_MS })
       .catch(({ cause }) =>
@@ -361,7 +417,8 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
 
   #receivePresence(message: ReceivedMessage): void {
     const [, version, presence, isRequest] = message.values
-    if (typeof version !== 'number' || typeof presence !== 'object') return reject(this, message, 'invalid')
+    if (typeof version !== 'number' || typeof presence !== 'object')
+      return reject(this, message, 'invalid')
     message.handling.finish()
     this.#dispatch({
       kind: 'presence',
@@ -372,10 +429,15 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     })
   }
 
-  /** Reads the presence that a member has published in its roster entry. The first byte of the entry is reserved for `PASSWORD_MARK`. */
+  /**
+   * Reads the presence that a member has published in its roster entry. The first byte of the entry
+   * is reserved for `PASSWORD_MARK`.
+   */
   #readRoster(endpoint: KnownMember): void {
     if (endpoint.metadata.length <= 1 || !this.#isMember(endpoint.connectionId)) return
-    void this.#openRoster().then((roster) => roster?.receive(endpoint, endpoint.metadata.subarray(1)))
+    void this.#openRoster().then((roster) =>
+      roster?.receive(endpoint, endpoint.metadata.subarray(1)),
+    )
   }
 
   receiveCertificate(endpoint: KnownMember, payload: Uint8Array): void {
@@ -391,7 +453,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     return this.#roster
   }
 
-  // ---- receiving -----------------------------------------------------------------------------------------------------
+  // ---- receiving --------------------------------------------------------------------------------
 
   receive(message: ReceivedMessage): void {
     const [channel] = message.values
@@ -399,24 +461,38 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     this.admit({
       from: message.endpoint,
       bytes: message.size,
-      // Replies and internal channels do not wait for the `join` event, because a peer that joins a large room needs them to publish its
-      // presence.
+      // Replies and internal channels do not wait for the `join` event, because a peer that joins a
+      // large room needs them to publish its presence.
       followsJoin:
         message.position !== undefined ||
         (typeof channel === 'string' && !isPresence && !isReservedChannel(channel)),
       proceed: () =>
-        isPresence && !message.position ? this.#receivePresence(message) : this.delivery.receive(message),
+        isPresence && !message.position
+          ? this.#receivePresence(message)
+          : this.delivery.receive(message),
       refuse: (reason) => reject(this, message, reason),
     })
   }
 
-  /** Receives either a request to resend lost messages (a repair request) or a sender's status message. */
+  /**
+   * Receives either a request to resend lost messages (a repair request) or a sender's status
+   * message.
+   */
   receiveRepair(from: Endpoint, value: unknown, bytes: number): void {
     const proceed = () => this.delivery.receiveRepair(from, value)
-    this.admit({ from, bytes, followsJoin: true, proceed, refuse: () => this.dropped('not-a-member') })
+    this.admit({
+      from,
+      bytes,
+      followsJoin: true,
+      proceed,
+      refuse: () => this.dropped('not-a-member'),
+    })
   }
 
-  /** A message can arrive over a link before the edge has announced its sender, so the machine holds such messages until then. */
+  /**
+   * A message can arrive over a link before the edge has announced its sender, so the machine holds
+   * such messages until then.
+   */
   admit(arrival: Arrival): void {
     const { id, connectionId: member } = arrival.from
     if (this.#state === 'closed') return arrival.refuse('not-in-room')
@@ -437,7 +513,11 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     if (this.#isHidden(member.endpoint)) return reject(this, message, 'unwanted')
     // A member without the right to send may still answer requests, and request the presence key.
     const [channel] = message.values
-    if (lacks(member.endpoint, DENIED.send) && typeof channel === 'string' && !isReservedChannel(channel))
+    if (
+      lacks(member.endpoint, DENIED.send) &&
+      typeof channel === 'string' &&
+      !isReservedChannel(channel)
+    )
       return reject(this, message, 'not-allowed')
     member.receivedAtMs = nowMs()
     this.channels.receive({ ...message, from: member.peer })
@@ -447,11 +527,12 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   overflowed({ endpoint, position }: ReceivedMessage): void {
-    // The sender of a room-wide message is not notified when one member rejects it, so we report the loss to our own application.
+    // The sender of a room-wide message is not notified when one member rejects it, so we report
+    // the loss to our own application.
     if (position?.length === 3) this.#missed(endpoint.connectionId)
   }
 
-  // ---- sending -------------------------------------------------------------------------------------------------------
+  // ---- sending ----------------------------------------------------------------------------------
 
   get unsent(): number {
     return this.channels.unsent
@@ -473,7 +554,8 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     const limits = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
     if (to === undefined) return this.delivery.sendAll(bytes, limits)
     const method = options.isUnordered ? 'sendUnordered' : 'sendTo'
-    // A peer id or a user can refer to several endpoints. The message goes to all of them, and the first confirmation is enough.
+    // A peer id or a user can refer to several endpoints. The message goes to all of them, and the
+    // first confirmation is enough.
     const sending = this.#endpointsOf(to).map(({ connectionId }) =>
       this.delivery[method](connectionId, bytes, limits),
     )
@@ -505,8 +587,12 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   /** Returns the peer's reachable endpoint from which we most recently received something. */
   endpointOf(to: To): Endpoint {
     const rank = (endpoint: KnownMember) =>
-      reachOf(endpoint) === 'none' ? -1 : (this.#members.get(endpoint.connectionId)?.receivedAtMs ?? 0)
-    return this.#endpointsOf(to).reduce((best, endpoint) => (rank(endpoint) > rank(best) ? endpoint : best))
+      reachOf(endpoint) === 'none'
+        ? -1
+        : (this.#members.get(endpoint.connectionId)?.receivedAtMs ?? 0)
+    return this.#endpointsOf(to).reduce((best, endpoint) =>
+      rank(endpoint) > rank(best) ? endpoint : best,
+    )
   }
 
   #endpointsOf(to: To): readonly KnownMember[] {
@@ -517,7 +603,10 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     const found =
       connectionId === undefined ? this.everyone.filter((endpoint) => belongsTo(endpoint, to)) : []
     if (found.length > 0) return found
-    throw new WaypostError('peer-unreachable', `the peer ${id ?? userId} is not in the room '${this.room}'`)
+    throw new WaypostError(
+      'peer-unreachable',
+      `the peer ${id ?? userId} is not in the room '${this.room}'`,
+    )
   }
 
   get tracer() {
@@ -528,9 +617,12 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     this.#client.dropped(reason)
   }
 
-  // ---- closing -------------------------------------------------------------------------------------------------------
+  // ---- closing ----------------------------------------------------------------------------------
 
-  /** The socket stays open until our last messages have been delivered and `sending` has settled, for at most a second. */
+  /**
+   * The socket stays open until our last messages have been delivered and `sending` has settled,
+   * for at most a second.
+   */
   async close(sending?: Promise<void>, error?: WaypostError): Promise<void> {
     if (this.#state === 'closed') return
     this.#sayGoodbye()
@@ -541,8 +633,8 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   /**
-   * Called when the page is closed or put into the back/forward cache. If the page resumes, a newer presence update cancels our leave
-   * notification.
+   * Called when the page is closed or put into the back/forward cache. If the page resumes, a newer
+   * presence update cancels our leave notification.
    */
   pageHidden(): void {
     this.#sayGoodbye()
@@ -550,13 +642,14 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   /**
-   * Notifies linked members that we are leaving. Otherwise a member that is disconnected from the edge would keep listing us for
-   * as long as the link lasts.
+   * Notifies linked members that we are leaving. Otherwise a member that is disconnected from the
+   * edge would keep listing us for as long as the link lasts.
    */
   #sayGoodbye(): void {
     const goodbye = encodeCbor([this.room, '', ++this.#client.presenceVersion, null], 'presence')
+    // On failure, the member detects the closed link.
     for (const { connectionId } of this.everyone.filter(({ isLinked }) => isLinked))
-      this.delivery.sendUnordered(connectionId, goodbye, {}).catch(() => {}) // On failure, the member detects the closed link.
+      this.delivery.sendUnordered(connectionId, goodbye, {}).catch(() => {})
   }
 
   #stop(error: WaypostError): void {

@@ -1,19 +1,25 @@
-// Implements presence in large rooms. The edge stores each member's presence in the roster, encrypted with a key that the members pass to
-// each other. A joining peer therefore needs a link to only one member to see everyone's presence. This module is loaded when a room
-// becomes large.
+// Implements presence in large rooms. The edge stores each member's presence in the roster,
+// encrypted with a key that the members pass to each other. A joining peer therefore needs a link
+// to only one member to see everyone's presence. This module is loaded when a room becomes large.
 //
-// Because all members have that key, each entry is also signed. The certificate of the signing key has 5.3 kB, which is too much to repeat
-// with each cursor movement. We broadcast it once, before our first signed entry. Members that join later or miss the broadcast request it
-// with a signal, which needs no link. protocol/core/group-encryption/README.md has the layouts.
+// Because all members have that key, each entry is also signed. The certificate of the signing key
+// has 5.3 kB, which is too much to repeat with each cursor movement. We broadcast it once, before
+// our first signed entry. Members that join later or miss the broadcast request it with a signal,
+// which needs no link. protocol/core/group-encryption/README.md has the layouts.
 //
-// An entry waits in `#unread` until we have both the room's key and its author's certificate. A signature does not show that an entry is
-// the newest one, so the membership machine ignores versions that it has already passed.
+// An entry waits in `#unread` until we have both the room's key and its author's certificate. A
+// signature does not show that an entry is the newest one, so the membership machine ignores
+// versions that it has already passed.
 
 import { concat, equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { type AeadKey, SIZES } from '../../../protocol/core/crypto/suite.ts'
-import { addressOf, certifiedKey, createSigner } from '../../../protocol/core/group-encryption/certificate.ts'
+import {
+  addressOf,
+  certifiedKey,
+  createSigner,
+} from '../../../protocol/core/group-encryption/certificate.ts'
 import { SIGNATURE_BYTES } from '../../../protocol/core/group-encryption/limits.ts'
 import type { RoomContext } from '../../../protocol/core/group-encryption/sender.ts'
 import { PASSWORD_MARK, PRESENCE_CERTIFICATE } from '../../../protocol/core/wire/frame-registry.ts'
@@ -32,21 +38,37 @@ import type { RoomConnection } from './room-connection.ts'
 const KEY_ID_BYTES = 8
 const SEALED_AT = KEY_ID_BYTES + SIZES.nonce
 
-/** How long a member waits for the room's key before creating one itself. The member with the lowest connection id does not wait. */
+/**
+ * How long a member waits for the room's key before creating one itself. The member with the lowest
+ * connection id does not wait.
+ */
 const KEY_WAIT_MS = 3_000
 /** Timeout for a key request, after which we try another member. */
 const KEY_ANSWER_MS = 10_000
-/** After this many failed key requests, pending ones no longer keep us from creating a key, because hostile members can keep them going. */
+/**
+ * After this many failed key requests, pending ones no longer keep us from creating a key, because
+ * hostile members can keep them going.
+ */
 const KEY_FAILURES_MAX = 3
-/** Delay before we request another key from the same member, or repeat a request for its certificate. */
+/**
+ * Delay before we request another key from the same member, or repeat a request for its
+ * certificate.
+ */
 export const RETRY_MS = 5_000
-/** Maximum number of unanswered certificate requests. Their answers add up to 340 kB, well below the edge's limit for slow readers. */
+/**
+ * Maximum number of unanswered certificate requests. Their answers add up to 340 kB, well below the
+ * edge's limit for slow readers.
+ */
 export const CERTIFICATE_REQUESTS_MAX = 64
-/** Minimum interval between the certificates that we send to one member, so that its tiny requests cannot use up our bandwidth. */
+/**
+ * Minimum interval between the certificates that we send to one member, so that its tiny requests
+ * cannot use up our bandwidth.
+ */
 const ANSWER_INTERVAL_MS = 1_000
 /**
- * Ed25519 in JavaScript blocks the thread. After a verification that took more than a millisecond, we let entries replace each other for
- * this long, so that a slow device skips cursor positions instead of falling behind.
+ * Ed25519 in JavaScript blocks the thread. After a verification that took more than a millisecond,
+ * we let entries replace each other for this long, so that a slow device skips cursor positions
+ * instead of falling behind.
  */
 export const SLOW_PAUSE_MS = 100
 
@@ -76,7 +98,10 @@ interface Author {
   owesKey?: boolean
 }
 
-/** A client keeps its signing key across rooms and joins, because members may not notice that it left and joined again. */
+/**
+ * A client keeps its signing key across rooms and joins, because members may not notice that it
+ * left and joined again.
+ */
 const signers = new WeakMap<Identity, ReturnType<typeof createSigner>>()
 
 export class RosterPresence {
@@ -90,7 +115,10 @@ export class RosterPresence {
   /** The ids of the keys that we are currently requesting. */
   readonly #requested = new Set<string>()
   #keyFailures = 0
-  /** The members that we have recently asked for a key, and those that owe us a certificate. `#retryLater` clears both. */
+  /**
+   * The members that we have recently asked for a key, and those that owe us a certificate.
+   * `#retryLater` clears both.
+   */
   readonly #recentlyAsked = new Set<Endpoint>()
   readonly #certificateRequests = new Set<Endpoint>()
   #retry: ReturnType<typeof setTimeout> | undefined
@@ -113,7 +141,10 @@ export class RosterPresence {
     return this.#keys.get(String(id))?.bytes
   }
 
-  /** Publishes our version and presence as soon as there is a key. If no key exists, the member with the lowest connection id creates one. */
+  /**
+   * Publishes our version and presence as soon as there is a key. If no key exists, the member with
+   * the lowest connection id creates one.
+   */
   async publish(presence: readonly unknown[]): Promise<void> {
     this.#presence = presence
     if (this.#ownKey !== undefined) return this.#publish(this.#ownKey)
@@ -127,14 +158,18 @@ export class RosterPresence {
     if (sealed.length < SEALED_AT) return
     const entry = { keyId: toBase64url(sealed.subarray(0, KEY_ID_BYTES)), sealed }
     this.#unread.set(member, entry)
-    this.#read([[member, entry]]) // Going through all unread entries each time would make a join take quadratic time.
+    // Going through all unread entries each time would make a join take quadratic time.
+    this.#read([[member, entry]])
   }
 
-  /** Receives a member's certificate, or a request for ours, which consists of the type byte alone. */
+  /**
+   * Receives a member's certificate, or a request for ours, which consists of the type byte alone.
+   */
   async receiveCertificate(from: Endpoint, bytes: Uint8Array): Promise<void> {
     const author = this.#authorOf(from)
     if (bytes.length === 1) {
-      if (!signers.has(this.#self)) return this.#owner.dropped('unwanted') // We have signed nothing that needs a certificate.
+      // We have signed nothing that needs a certificate.
+      if (!signers.has(this.#self)) return this.#owner.dropped('unwanted')
       if (nowMs() < (author.answerAtMs ?? 0)) return this.#owner.dropped('rate-limited')
       author.answerAtMs = nowMs() + ANSWER_INTERVAL_MS
       return this.#owner.send((await this.#signer()).certificate, from.connectionId)
@@ -166,7 +201,10 @@ export class RosterPresence {
     }
   }
 
-  /** Moves a member's entry to the end of the queue, so that members who never answer cannot hold up the others. */
+  /**
+   * Moves a member's entry to the end of the queue, so that members who never answer cannot hold up
+   * the others.
+   */
   #moveToEnd(member: Endpoint): void {
     const entry = this.#unread.get(member)
     this.#unread.delete(member)
@@ -183,13 +221,17 @@ export class RosterPresence {
     return true
   }
 
-  /** Even a member that answers is asked only once per `RETRY_MS`, because each key with a lower id makes the whole room publish again. */
+  /**
+   * Even a member that answers is asked only once per `RETRY_MS`, because each key with a lower id
+   * makes the whole room publish again.
+   */
   async #requestKey(member: Endpoint, id: string): Promise<void> {
     const author = this.#authorOf(member)
     if (this.#requested.has(id) || author.owesKey || this.#recentlyAsked.has(member)) return
     author.owesKey = true
     this.#requested.add(id)
-    const answer = await this.#owner.requestKey(member, id).catch(() => undefined) // The request is retried below.
+    // The request is retried below.
+    const answer = await this.#owner.requestKey(member, id).catch(() => undefined)
     const isKey = answer instanceof Uint8Array && answer.length === SIZES.aeadKey
     if (!isKey || (await this.#addKey(answer)) !== id) {
       this.#keyFailures++
@@ -200,7 +242,8 @@ export class RosterPresence {
     this.#retryLater()
     this.#requested.delete(id)
     this.#read() // After a failure, this requests the key from the next member that uses it.
-    if (this.#ownKey === undefined && this.#presence !== undefined) await this.publish(this.#presence)
+    if (this.#ownKey === undefined && this.#presence !== undefined)
+      await this.publish(this.#presence)
   }
 
   #retryLater(): void {
@@ -217,10 +260,17 @@ export class RosterPresence {
     if (this.#ownKey === undefined) await this.#addKey(this.#context.suite.random(SIZES.aeadKey))
   }
 
-  /** Stores a key and returns its id. If several keys have been created, all members converge on the key with the lowest id. */
+  /**
+   * Stores a key and returns its id. If several keys have been created, all members converge on the
+   * key with the lowest id.
+   */
   async #addKey(bytes: Uint8Array): Promise<string> {
     const { hash, aead } = this.#context.suite
-    const key = { id: (await hash.sha256(bytes)).slice(0, KEY_ID_BYTES), bytes, aead: await aead.key(bytes) }
+    const key = {
+      id: (await hash.sha256(bytes)).slice(0, KEY_ID_BYTES),
+      bytes,
+      aead: await aead.key(bytes),
+    }
     const id = toBase64url(key.id)
     this.#keys.set(id, key)
     if (this.#ownKey === undefined || id < toBase64url(this.#ownKey.id)) {
@@ -236,7 +286,10 @@ export class RosterPresence {
     return signer
   }
 
-  /** Without presence, a client's first join gets an empty entry, which needs no certificate. Later versions must be signed to count. */
+  /**
+   * Without presence, a client's first join gets an empty entry, which needs no certificate. Later
+   * versions must be signed to count.
+   */
   async #sign(values: readonly unknown[]): Promise<Uint8Array> {
     const presence = encodeCbor(values, 'presence')
     if (equalBytes(presence, encodeCbor([1, {}], 'presence'))) return new Uint8Array()
@@ -261,14 +314,22 @@ export class RosterPresence {
     const nonce = sealed.slice(KEY_ID_BYTES, SEALED_AT)
     const entry = await aead.open(nonce, addressOf(member), sealed.slice(SEALED_AT))
     if (entry === undefined) return this.#owner.dropped('unopened')
-    // Any member could have written an empty entry, so it gets version 0, which replaces no real presence.
-    if (entry.length === 0 || verifyingKey === undefined) return this.#owner.received(member, [0, {}], 0)
-    const [signature, presence] = [entry.subarray(0, SIGNATURE_BYTES), entry.subarray(SIGNATURE_BYTES)]
+    // Any member could have written an empty entry, so it gets version 0, which replaces no real
+    // presence.
+    if (entry.length === 0 || verifyingKey === undefined)
+      return this.#owner.received(member, [0, {}], 0)
+    const [signature, presence] = [
+      entry.subarray(0, SIGNATURE_BYTES),
+      entry.subarray(SIGNATURE_BYTES),
+    ]
     const { ed25519, tag } = this.#context
     const startMs = nowMs()
-    const isSigned = ed25519.verify(verifyingKey, signature, concat([tag, presence])).catch(() => false)
+    const isSigned = ed25519
+      .verify(verifyingKey, signature, concat([tag, presence]))
+      .catch(() => false)
     if (nowMs() - startMs > 1) this.#pause ??= setTimeout(() => this.#resume(), SLOW_PAUSE_MS)
-    if (await isSigned) this.#owner.received(member, tryDecodeCbor(presence).slice(0, 2), presence.length)
+    if (await isSigned)
+      this.#owner.received(member, tryDecodeCbor(presence).slice(0, 2), presence.length)
     else this.#owner.dropped('signature')
   }
 
@@ -295,7 +356,8 @@ export async function openRosterPresence<From extends Contact>(
   const mark = Uint8Array.of(connection.listener.proven === undefined ? 0 : PASSWORD_MARK)
   const context = await openRoomContext(parts, connection)
   if (context === undefined) return undefined
-  const isMember = (endpoint: Endpoint) => connection.machine.roster.of(endpoint.connectionId) === endpoint
+  const isMember = (endpoint: Endpoint) =>
+    connection.machine.roster.of(endpoint.connectionId) === endpoint
   const roster = new RosterPresence(context, parts.identity, {
     get isFirst() {
       return room.everyone.every(({ connectionId }) => parts.identity.connectionId < connectionId)
@@ -303,9 +365,12 @@ export async function openRosterPresence<From extends Contact>(
     isMember,
     dropped,
     requestKey: (to, id) => keys.request(id, { to, timeoutMs: KEY_ANSWER_MS }),
-    publish: (sealed) => connection.dispatch({ kind: 'describe', metadata: concat([mark, sealed]) }),
+    publish: (sealed) =>
+      connection.dispatch({ kind: 'describe', metadata: concat([mark, sealed]) }),
     send: (payload, to) =>
-      connection.dispatch(to ? { kind: 'signal', to, payload } : { kind: 'broadcast', token: 0, payload }),
+      connection.dispatch(
+        to ? { kind: 'signal', to, payload } : { kind: 'broadcast', token: 0, payload },
+      ),
     received: (endpoint, values, size) => {
       if (!isMember(endpoint)) return
       const message = { endpoint, room: room.room, values: ['', ...values], size }

@@ -50,7 +50,8 @@ export class LinkStreams {
       isReachable: listener.isReachable,
       progressAtMs: (stream, expectsData) => this.#machine.progressAtMs(stream, expectsData),
       over: (stream) => {
-        // Check that this is still the same stream, because a peer reuses stream numbers after a reload.
+        // Check that this is still the same stream, because a peer reuses stream numbers after a
+        // reload.
         if (this.#open.get(stream.id) === stream) this.#open.delete(stream.id)
       },
     }
@@ -80,14 +81,21 @@ export class LinkStreams {
     this.#runner.dispatch({ kind: 'abandoned' })
   }
 
-  /** Ends the streams of a room. Resolves when the peer has been notified and has received our earlier confirmations. */
+  /**
+   * Ends the streams of a room. Resolves when the peer has been notified and has received our
+   * earlier confirmations.
+   */
   async closeRoom(room: string): Promise<void> {
     for (const stream of this.#open.values())
-      if (stream.room === room) stream.breakOff(new WaypostError('closed', `the room '${room}' is closed`))
+      if (stream.room === room)
+        stream.breakOff(new WaypostError('closed', `the room '${room}' is closed`))
     await this.#lastSending
   }
 
-  /** Ends all streams. Resolves when the peer has been notified and has received all earlier messages. */
+  /**
+   * Ends all streams. Resolves when the peer has been notified and has received all earlier
+   * messages.
+   */
   async shutDown(): Promise<void> {
     this.#isClosing = true
     if (this.size > 0) this.abandoned()
@@ -142,12 +150,19 @@ export class LinkStreams {
       case 'stop': {
         const { why, code } = failure
         if (code === TIMED_OUT)
-          return new WaypostError('timeout', 'the peer gave up, because the transfer made no progress', {
-            hint: 'The peer can allow more time with `timeoutMs`.',
-          })
-        return resetError(why === 'reset' ? 'the peer reset the stream' : 'the peer stopped reading', {
-          cause: code,
-        })
+          return new WaypostError(
+            'timeout',
+            'the peer gave up, because the transfer made no progress',
+            {
+              hint: 'The peer can allow more time with `timeoutMs`.',
+            },
+          )
+        return resetError(
+          why === 'reset' ? 'the peer reset the stream' : 'the peer stopped reading',
+          {
+            cause: code,
+          },
+        )
       }
       case 'refused':
         return new WaypostError(

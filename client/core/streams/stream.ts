@@ -1,7 +1,9 @@
-// Wraps one stream of the streams machine in a ReadableStream and a WritableStream, and times out waits that make no progress.
+// Wraps one stream of the streams machine in a ReadableStream and a WritableStream, and times out
+// waits that make no progress.
 //
-// A timer runs only while an operation is waiting for the peer, so an idle stream can stay open indefinitely. When the timer fires, it
-// checks when the stream last made progress, and either keeps waiting or fails the stream on both sides.
+// A timer runs only while an operation is waiting for the peer, so an idle stream can stay open
+// indefinitely. When the timer fires, it checks when the stream last made progress, and either
+// keeps waiting or fails the stream on both sides.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { Queue } from '../../../protocol/core/base/queue.ts'
@@ -20,8 +22,8 @@ const SMALL_BYTES = 1_024
 const SHARED_BYTES = 4_096
 
 /**
- * Received bytes that have not been read. Small pieces share a buffer, so that a stream of single bytes does not allocate thousands of
- * buffers.
+ * Received bytes that have not been read. Small pieces share a buffer, so that a stream of single
+ * bytes does not allocate thousands of buffers.
  */
 class ByteQueue {
   readonly #pieces = new Queue<Uint8Array<ArrayBuffer>>()
@@ -38,7 +40,8 @@ class ByteQueue {
       this.#pieces.push(bytes)
       return
     }
-    if (this.#growing !== undefined && this.#growing.length + bytes.length > SHARED_BYTES) this.#flushLast()
+    if (this.#growing !== undefined && this.#growing.length + bytes.length > SHARED_BYTES)
+      this.#flushLast()
     this.#growing ??= { buffer: new Uint8Array(SHARED_BYTES), length: 0 }
     this.#growing.buffer.set(bytes, this.#growing.length)
     this.#growing.length += bytes.length
@@ -62,18 +65,28 @@ class ByteQueue {
 }
 
 /**
- * Maximum number of written bytes in the queue. The queue holds two messages, so the second is ready as soon as the first has been sent.
+ * Maximum number of written bytes in the queue. The queue holds two messages, so the second is
+ * ready as soon as the first has been sent.
  */
 const WRITE_AHEAD_BYTES = 128 * 1024
 /** The reset code that tells the peer that we timed out. Applications use only lower codes. */
 export const TIMED_OUT = 2 ** 32 - 1
 const CODE_MAX = TIMED_OUT - 1
 
-/** The endpoint at the other end of a stream. These functions keep working after the stream, and even its link, have ended. */
+/**
+ * The endpoint at the other end of a stream. These functions keep working after the stream, and
+ * even its link, have ended.
+ */
 export interface Remote {
-  /** True if the endpoint has left on purpose or was removed. False if it has only lost its connection, however long ago. */
+  /**
+   * True if the endpoint has left on purpose or was removed. False if it has only lost its
+   * connection, however long ago.
+   */
   hasLeft(): boolean
-  /** Resolves to true when the endpoint has acknowledged a message, and to false when the link has given up. */
+  /**
+   * Resolves to true when the endpoint has acknowledged a message, and to false when the link has
+   * given up.
+   */
   probe(): Promise<boolean>
   /** Returns all endpoints of the same peer that are in one of our rooms, with the newest last. */
   siblings(): readonly Endpoint[]
@@ -92,7 +105,10 @@ export interface StreamPort {
   isFull(stream: number): boolean
   progressAtMs(stream: number, expectsData: boolean): number
   isReachable(): boolean
-  /** Resolves to the number of bytes that may be written now. Returns undefined if all of them may be written immediately. */
+  /**
+   * Resolves to the number of bytes that may be written now. Returns undefined if all of them may
+   * be written immediately.
+   */
   turn(share: Share, bytes: number): Promise<number> | undefined
   /** Called when both directions have ended. */
   over(stream: PeerStream): void
@@ -107,7 +123,10 @@ export class PeerStream implements WaypostStream {
   readonly writable: WritableStream<Uint8Array>
   /** The room that the stream belongs to. The stream ends when that room is closed. */
   room: string | undefined
-  /** True if writes and closes are subject to the timeout. Features that use streams have deadlines of their own. */
+  /**
+   * True if writes and closes are subject to the timeout. Features that use streams have deadlines
+   * of their own.
+   */
   hasWriteTimeout = false
   #timeoutMs: number | undefined
   /** Removes the abort listener, because a signal may outlive many streams. */
@@ -139,7 +158,8 @@ export class PeerStream implements WaypostStream {
         pull: () => this.#pull(),
         cancel: (reason) => this.#cancel(codeOf(reason)),
       },
-      // Do not read ahead. The flow control window is the buffer, and it reopens only as the application reads.
+      // Do not read ahead. The flow control window is the buffer, and it reopens only as the
+      // application reads.
       { highWaterMark: 0 },
     )
     this.writable = new WritableStream<Uint8Array>(
@@ -183,7 +203,10 @@ export class PeerStream implements WaypostStream {
     this.#timeoutMs = timeoutMs
     if (signal === undefined) return
     const abort = () =>
-      this.#discard(new WaypostError('aborted', 'the transfer was aborted', { cause: signal.reason }), 0)
+      this.#discard(
+        new WaypostError('aborted', 'the transfer was aborted', { cause: signal.reason }),
+        0,
+      )
     if (signal.aborted) return abort()
     if (this.#sending === 'over' && this.#receiving !== 'open') return
     signal.addEventListener('abort', abort)
@@ -191,14 +214,16 @@ export class PeerStream implements WaypostStream {
   }
 
   /**
-   * Fails the stream with `timeout` if it makes no progress while `waiting` is pending. `waiting` must reject when the stream fails. Set
-   * `expectsData` when waiting for bytes that the peer has announced, rather than for a decision by its application.
+   * Fails the stream with `timeout` if it makes no progress while `waiting` is pending. `waiting`
+   * must reject when the stream fails. Set `expectsData` when waiting for bytes that the peer has
+   * announced, rather than for a decision by its application.
    */
   watch<T>(waiting: Promise<T>, problem: string, expectsData = false): Promise<T> {
     const beganAtMs = nowMs()
     const check = () => {
       const progressAtMs = Math.max(beganAtMs, this.progressAtMs(expectsData))
-      // While the peer is reconnecting, we extend the default timeout. Otherwise the stream would fail before the peer's grace period ends.
+      // While the peer is reconnecting, we extend the default timeout. Otherwise the stream would
+      // fail before the peer's grace period ends.
       const isReconnecting = this.#timeoutMs === undefined && !this.#port.isReachable()
       const limitMs = this.timeoutMs + (isReconnecting ? RECONNECT_GRACE_MS : 0)
       if (nowMs() < progressAtMs + limitMs) alarm = setAlarm(progressAtMs + limitMs, check)
@@ -227,14 +252,15 @@ export class PeerStream implements WaypostStream {
   }
 
   reset(code = 0): void {
-    if (!isCode(code)) throw new RangeError(`reset: the code must be a whole number from 0 to ${CODE_MAX}`)
+    if (!isCode(code))
+      throw new RangeError(`reset: the code must be a whole number from 0 to ${CODE_MAX}`)
     const options = { cause: code, hint: '`cause` is the code that was passed to `reset()`.' }
     this.#discard(resetError('the stream was reset by this side', options), code)
   }
 
   /**
-   * Aborts both directions and notifies the peer. If all incoming data has already arrived, it stays readable, because we have acknowledged
-   * it.
+   * Aborts both directions and notifies the peer. If all incoming data has already arrived, it
+   * stays readable, because we have acknowledged it.
    */
   breakOff(error: WaypostError, code = 0): void {
     this.#port.dispatch({ kind: 'reset', stream: this.id, code })
@@ -242,7 +268,10 @@ export class PeerStream implements WaypostStream {
     this.failed('both', error)
   }
 
-  /** Aborts the stream at the application's request, and discards unread data even if all of it has already arrived. */
+  /**
+   * Aborts the stream at the application's request, and discards unread data even if all of it has
+   * already arrived.
+   */
   #discard(error: WaypostError, code: number): void {
     if (this.#receiving === 'ended') this.#receiving = 'open'
     this.breakOff(error, code)
@@ -341,9 +370,11 @@ export class PeerStream implements WaypostStream {
   }
 
   #writeNow(bytes: Uint8Array): Promise<void> | undefined {
-    // The application may reuse its array once this write has resolved. By then, everything has been sent except the tail that we copy here.
+    // The application may reuse its array once this write has resolved. By then, everything has
+    // been sent except the tail that we copy here.
     const cut = Math.max(0, bytes.length - STREAM_PENDING_BYTES_MAX)
-    if (cut > 0) this.#port.dispatch({ kind: 'write', stream: this.id, bytes: bytes.subarray(0, cut) })
+    if (cut > 0)
+      this.#port.dispatch({ kind: 'write', stream: this.id, bytes: bytes.subarray(0, cut) })
     this.#port.dispatch({ kind: 'write', stream: this.id, bytes: bytes.slice(cut) })
     if (this.#sending === 'over' || !this.#port.isFull(this.id)) return undefined
     return this.#wait('the peer took no more data')
@@ -379,11 +410,15 @@ export class PeerStream implements WaypostStream {
 /** Returns a plain Uint8Array, because `slice` of Node's Buffer does not copy. */
 function bytesOf(chunk: unknown): Uint8Array {
   if (chunk instanceof ArrayBuffer) return new Uint8Array(chunk)
-  if (ArrayBuffer.isView(chunk)) return new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.byteLength)
+  if (ArrayBuffer.isView(chunk))
+    return new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.byteLength)
   throw new TypeError('a stream takes bytes: a Uint8Array, another view, or an ArrayBuffer')
 }
 
-/** Converts the reason for an abort or cancel into a reset code. The reason can be any value, but only numbers can be sent to the peer. */
+/**
+ * Converts the reason for an abort or cancel into a reset code. The reason can be any value, but
+ * only numbers can be sent to the peer.
+ */
 function codeOf(reason: unknown): number {
   return isCode(reason) ? reason : 0
 }

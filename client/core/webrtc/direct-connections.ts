@@ -1,4 +1,5 @@
-// The direct connections of one client: their ICE servers, and their limits. Loaded while the first room is being joined.
+// The direct connections of one client: their ICE servers, and their limits. Loaded while the first
+// room is being joined.
 
 import { FEATURE_LINKS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { NatType } from '../../../protocol/core/webrtc/paths/nat.ts'
@@ -23,11 +24,18 @@ export interface DirectOptions extends IceSource {
   extensions(): DirectExtensions
 }
 
-type Parts = Pick<DirectOptions, 'edges' | 'notDirect'> & { readonly iceServers: DirectOptions['custom'] }
+type Parts = Pick<DirectOptions, 'edges' | 'notDirect'> & {
+  readonly iceServers: DirectOptions['custom']
+}
 type Client = { readonly features: { readonly extensions: DirectExtensions } | undefined }
 
 /** Creates the direct connections of a client. */
-export function connectionsOf(parts: Parts, links: DirectOptions['links'], blocked: Set<string>, of: Client) {
+export function connectionsOf(
+  parts: Parts,
+  links: DirectOptions['links'],
+  blocked: Set<string>,
+  of: Client,
+) {
   const extensions = () => of.features?.extensions ?? {}
   return new DirectConnections({ ...parts, custom: parts.iceServers, links, blocked, extensions })
 }
@@ -41,10 +49,17 @@ export class DirectConnections {
   constructor(options: DirectOptions) {
     this.#options = options
     this.#servers = new IceServers(options)
-    this.#network = new LocalNetwork(options.edges, this.#servers, () => options.extensions().connector)
+    this.#network = new LocalNetwork(
+      options.edges,
+      this.#servers,
+      () => options.extensions().connector,
+    )
   }
 
-  /** `polite` is true on exactly one side, which withdraws its offer if both sides make one at the same time. */
+  /**
+   * `polite` is true on exactly one side, which withdraws its offer if both sides make one at the
+   * same time.
+   */
   negotiate(link: ConnectableLink, polite: boolean): Negotiation {
     const negotiation = new Negotiation(
       link,
@@ -57,16 +72,25 @@ export class DirectConnections {
     return negotiation
   }
 
-  /** Returns when something last arrived on the link's direct connection. Returns undefined unless that connection is open. */
+  /**
+   * Returns when something last arrived on the link's direct connection. Returns undefined unless
+   * that connection is open.
+   */
   receivedAtMs(link: ConnectableLink): number | undefined {
     return this.#negotiations.get(link)?.health.receivedAtMs
   }
 
-  /** A client that allows no direct connections can still make audio and video calls, but only through a TURN server. */
+  /**
+   * A client that allows no direct connections can still make audio and video calls, but only
+   * through a TURN server.
+   */
   async rtcConfiguration(): Promise<RTCConfiguration> {
     await this.#servers.ready()
     const iceServers = [...this.#servers.now] as RTCIceServer[]
-    return { iceServers, iceTransportPolicy: this.#options.notDirect === undefined ? 'all' : 'relay' }
+    return {
+      iceServers,
+      iceTransportPolicy: this.#options.notDirect === undefined ? 'all' : 'relay',
+    }
   }
 
   get nat(): NatType | undefined {
@@ -78,8 +102,9 @@ export class DirectConnections {
   }
 
   /**
-   * Returns the reason why the link is not allowed to connect directly now, or undefined if it is allowed. The application's connections
-   * have a separate limit, so that features cannot crowd them out.
+   * Returns the reason why the link is not allowed to connect directly now, or undefined if it is
+   * allowed. The application's connections have a separate limit, so that features cannot crowd
+   * them out.
    */
   #declineReason({ id, isVisible }: ConnectableLink): DeclineReason | undefined {
     const { notDirect, links, blocked, extensions } = this.#options

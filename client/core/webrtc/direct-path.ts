@@ -1,5 +1,5 @@
-// The interface between a link's negotiation and the connections that it creates. Browsers use WebRTC, and a feature can supply other
-// transports.
+// The interface between a link's negotiation and the connections that it creates. Browsers use
+// WebRTC, and a feature can supply other transports.
 
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
 import type { NegotiationInput } from '../../../protocol/core/webrtc/negotiation/machine.ts'
@@ -8,17 +8,26 @@ import type { Path } from '../base/path.ts'
 import type { Endpoint } from '../base/types.ts'
 import type { IceServers } from './ice-servers.ts'
 
-/** Both sides create these channels with the same ids, so they need no announcement. The ids are part of the protocol. */
+/**
+ * Both sides create these channels with the same ids, so they need no announcement. The ids are
+ * part of the protocol.
+ */
 export const DATA_CHANNELS = {
   control: { negotiated: true, id: 0, ordered: true },
   bulk: { negotiated: true, id: 1, ordered: true },
   gossip: { negotiated: true, id: 2, ordered: false, maxRetransmits: 2 },
 } as const satisfies Record<ChannelName, RTCDataChannelInit>
 
-/** One connection, from its offer until it is closed. Its methods perform the effects of the negotiation machine. */
+/**
+ * One connection, from its offer until it is closed. Its methods perform the effects of the
+ * negotiation machine.
+ */
 export interface DirectPath extends Path {
   readonly usesTurn: boolean
-  /** Called when the connection opens. Returns false if the session descriptions lack an unambiguous fingerprint for either end. */
+  /**
+   * Called when the connection opens. Returns false if the session descriptions lack an unambiguous
+   * fingerprint for either end.
+   */
   readFingerprints(): boolean
   makeOffer(round: number, restart: boolean): void
   acceptOffer(round: number, sdp: string): void
@@ -42,19 +51,31 @@ export interface DirectPathListener {
 
 /** The extension points through which features change how the client connects directly. */
 export interface DirectExtensions {
-  /** Replaces the browser's WebRTC. A feature must supply the connector before the client has any link. */
+  /**
+   * Replaces the browser's WebRTC. A feature must supply the connector before the client has any
+   * link.
+   */
   readonly connector?: Connector
-  /** Once the client has this many direct connections, it declines further ones that only features need. */
+  /**
+   * Once the client has this many direct connections, it declines further ones that only features
+   * need.
+   */
   readonly featureLinksMax?: number
 }
 
 /** Creates a client's direct paths. */
 export interface Connector {
-  /** Maximum number of direct connections to the application's peers. Further peers are reached through the relay. */
+  /**
+   * Maximum number of direct connections to the application's peers. Further peers are reached
+   * through the relay.
+   */
   readonly connectionsMax: number
   /** Returns false if this client supports none of the transports in the offer. */
   accepts(offer: string): boolean
-  /** Detects the type of NAT with these STUN servers. Only Node peers supply this, since a browser detects it with WebRTC. */
+  /**
+   * Detects the type of NAT with these STUN servers. Only Node peers supply this, since a browser
+   * detects it with WebRTC.
+   */
   detectNat?(stunUrls: readonly string[]): Promise<NatType>
   create(id: number, servers: IceServers, listener: DirectPathListener): DirectPath
 }

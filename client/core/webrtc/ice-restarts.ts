@@ -7,31 +7,40 @@ interface Negotiated {
   readonly currentRemoteDescription: Description
 }
 
-const roleIn = (description: Description) => description?.sdp.match(/^a=setup:(active|passive)/m)?.[1]
+const roleIn = (description: Description) =>
+  description?.sdp.match(/^a=setup:(active|passive)/m)?.[1]
 
 /**
- * Writes the peer's current DTLS role into its offer. The first offer on a connection is returned unchanged.
+ * Writes the peer's current DTLS role into its offer. The first offer on a connection is returned
+ * unchanged.
  *
- * Firefox ESR 153 may change its role when it answers a restart (2026-12-25). Chromium refuses that answer with "Failed to set SSL role for
- * the transport". If the offer specifies a role, the answer must take the opposite one (RFC 4145, section 4.1).
+ * Firefox ESR 153 may change its role when it answers a restart (2026-12-25). Chromium refuses that
+ * answer with "Failed to set SSL role for the transport". If the offer specifies a role, the answer
+ * must take the opposite one (RFC 4145, section 4.1).
  */
 export function withCurrentRole(offer: string, connection: Negotiated): string {
   const ours = roleIn(connection.currentLocalDescription)
   const theirs =
-    roleIn(connection.currentRemoteDescription) ?? (ours && (ours === 'active' ? 'passive' : 'active'))
+    roleIn(connection.currentRemoteDescription) ??
+    (ours && (ours === 'active' ? 'passive' : 'active'))
   return theirs === undefined ? offer : offer.replace(/^a=setup:actpass/gm, `a=setup:${theirs}`)
 }
 
-/** The top byte of an ICE priority ranks the candidate's type. Peer-reflexive candidates have 110 (RFC 8445, section 5.1.2.2). */
+/**
+ * The top byte of an ICE priority ranks the candidate's type. Peer-reflexive candidates have 110
+ * (RFC 8445, section 5.1.2.2).
+ */
 const HOST_TYPE_PREFERENCE = 109
 const TYPE_UNIT = 2 ** 24
 
 /**
- * In Firefox, ranks our UDP host candidates just below peer-reflexive ones. `text` is anything that we signal and that contains candidates.
+ * In Firefox, ranks our UDP host candidates just below peer-reflexive ones. `text` is anything that
+ * we signal and that contains candidates.
  *
- * After a restart, Chromium 156 also tries Firefox's old port, where Firefox ESR 153 answers checks but discards data (2026-12-26). If a
- * check from the new port arrives before its candidate, Chromium knows that port only as peer-reflexive. It would then prefer the old host
- * candidate, and never try the new one again. See decision 60.
+ * After a restart, Chromium 156 also tries Firefox's old port, where Firefox ESR 153 answers checks
+ * but discards data (2026-12-26). If a check from the new port arrives before its candidate,
+ * Chromium knows that port only as peer-reflexive. It would then prefer the old host candidate, and
+ * never try the new one again. See decision 60.
  */
 export function withLowHostPriority(text: string): string {
   if (!globalThis.navigator?.userAgent?.includes('Firefox/')) return text

@@ -1,6 +1,6 @@
-// The ICE servers of a client's direct connections. The client requests TURN credentials from the edge when it makes its first connection,
-// and renews them as long as any connection exists. It does not request them if the edge has no TURN, or if the application has its own
-// servers.
+// The ICE servers of a client's direct connections. The client requests TURN credentials from the
+// edge when it makes its first connection, and renews them as long as any connection exists. It
+// does not request them if the edge has no TURN, or if the application has its own servers.
 
 import { backoffMs } from '../../../protocol/core/base/backoff.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
@@ -12,7 +12,11 @@ import {
   parseTurnServers,
   type TurnServer,
 } from '../../../protocol/core/edge/bootstrap.ts'
-import { TURN_AWAITED_MS, TURN_RENEW_AT, TURN_RENEW_SPREAD } from '../../../protocol/core/edge/turn/limits.ts'
+import {
+  TURN_AWAITED_MS,
+  TURN_RENEW_AT,
+  TURN_RENEW_SPREAD,
+} from '../../../protocol/core/edge/turn/limits.ts'
 import { type Alarm, leaseClockMs } from '../base/clock.ts'
 import { setLeaseAlarm } from '../base/lease-alarm.ts'
 import { watchNetwork } from '../base/page-events.ts'
@@ -76,8 +80,8 @@ export class IceServers {
   }
 
   /**
-   * Returns the ICE servers for a link. TURN servers are left out if their price exceeds the edge's limit. If the peers have chosen a TURN
-   * server, no other one is included.
+   * Returns the ICE servers for a link. TURN servers are left out if their price exceeds the edge's
+   * limit. If the peers have chosen a TURN server, no other one is included.
    */
   forLinks(turnHost?: string): readonly IceServer[] {
     const stun = this.#source.edges.current.info?.iceServers ?? []
@@ -118,30 +122,38 @@ export class IceServers {
   }
 
   /**
-   * Resolves when the servers for the next connection are known, or returns undefined if they already are. The wait has a timeout, because
-   * a connection may succeed without TURN.
+   * Resolves when the servers for the next connection are known, or returns undefined if they
+   * already are. The wait has a timeout, because a connection may succeed without TURN.
    */
   ready(purpose: 'link' | 'call' = 'call'): Promise<void> | undefined {
     const { custom, edges } = this.#source
     if (custom !== undefined) return undefined
     if (edges.current.info === undefined)
-      return this.#withTimeout(this.requestEdgeInfo().then(() => edges.current.info && this.ready(purpose)))
+      return this.#withTimeout(
+        this.requestEdgeInfo().then(() => edges.current.info && this.ready(purpose)),
+      )
     if (!(purpose === 'link' ? this.hasTurnForLinks : this.#usesEdgeTurn)) return undefined
     if (leaseClockMs() >= this.#requestAtMs) this.#request()
-    return this.#isValid || this.#pending === undefined ? undefined : this.#withTimeout(this.#pending)
+    return this.#isValid || this.#pending === undefined
+      ? undefined
+      : this.#withTimeout(this.#pending)
   }
 
   /** Resolves when the edge has named its ICE servers, or has failed to. */
   async requestEdgeInfo(): Promise<void> {
     const { custom, edges } = this.#source
-    if (custom === undefined) await edges.current.fetchInfo().catch(() => {}) // `edge.problem` records the error.
+    // `edge.problem` records the error.
+    if (custom === undefined) await edges.current.fetchInfo().catch(() => {})
   }
 
   #withTimeout(answer: Promise<void>): Promise<void> {
     return withDeadline(answer, TURN_AWAITED_MS, () => {})
   }
 
-  /** Keeps the TURN credentials valid, and calls `renewed` after each renewal. Returns a function that unsubscribes. */
+  /**
+   * Keeps the TURN credentials valid, and calls `renewed` after each renewal. Returns a function
+   * that unsubscribes.
+   */
   follow(renewed: () => void): () => void {
     this.#connections.add(renewed)
     this.#stopWatching ??= watchNetwork(() => this.#networkChanged())
@@ -220,8 +232,8 @@ export class IceServers {
   }
 
   /**
-   * Stores credentials. Their expiry is computed from their lifetime rather than from a timestamp, because our clock may differ from the
-   * edge's.
+   * Stores credentials. Their expiry is computed from their lifetime rather than from a timestamp,
+   * because our clock may differ from the edge's.
    */
   #store(body: Record<string, unknown> | null): boolean {
     const servers = parseIceServers(body?.iceServers)

@@ -1,5 +1,6 @@
-// What we know about this client's network: the type of its NAT, the identifiers (site and ticket) that the edge assigned to it, and the
-// latency of TURN servers. All links of the client share this knowledge.
+// What we know about this client's network: the type of its NAT, the identifiers (site and ticket)
+// that the edge assigned to it, and the latency of TURN servers. All links of the client share this
+// knowledge.
 
 import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
 import {
@@ -30,31 +31,37 @@ export async function gather(servers: readonly IceServer[]): Promise<Gathered> {
   const finished =
     urls.length > 0 &&
     (await probe({ iceServers: [{ urls }] }, (pc, done) => {
-      // On a network without IPv6, Chromium 156 reports an IPv6 lookup error for every server, although they all answer over IPv4.
+      // On a network without IPv6, Chromium 156 reports an IPv6 lookup error for every server,
+      // although they all answer over IPv4.
       pc.onicecandidateerror = ({ address }) => {
         if (!address?.includes(':')) errors++
       }
       pc.onicecandidate = ({ candidate }) => {
         if (candidate === null) return done()
         const { type, address, port, foundation } = candidate
-        if (type && address && port) candidates.push({ type, address, port, foundation: foundation ?? '' })
+        if (type && address && port)
+          candidates.push({ type, address, port, foundation: foundation ?? '' })
       }
     })) !== undefined
   return { candidates, finished, errors, servers: urls.length }
 }
 
 /**
- * Measures how long a TURN server takes to allocate a port. Over UDP, an allocation takes two round trips. Resolves to undefined if the
- * allocation fails.
+ * Measures how long a TURN server takes to allocate a port. Over UDP, an allocation takes two round
+ * trips. Resolves to undefined if the allocation fails.
  */
 function timeTurnServer(server: IceServer): Promise<number | undefined> {
-  return probe({ iceServers: [server as RTCIceServer], iceTransportPolicy: 'relay' }, (pc, done) => {
-    pc.onicecandidate = ({ candidate }) => candidate?.type === 'relay' && done()
-  }).catch(() => undefined)
+  return probe(
+    { iceServers: [server as RTCIceServer], iceTransportPolicy: 'relay' },
+    (pc, done) => {
+      pc.onicecandidate = ({ candidate }) => candidate?.type === 'relay' && done()
+    },
+  ).catch(() => undefined)
 }
 
 /**
- * Gathers ICE candidates on a connection without a peer. Resolves to the time until `watch` calls `done`, or to undefined after the timeout.
+ * Gathers ICE candidates on a connection without a peer. Resolves to the time until `watch` calls
+ * `done`, or to undefined after the timeout.
  */
 async function probe(
   configuration: RTCConfiguration,
@@ -102,15 +109,18 @@ export class LocalNetwork {
     this.#servers = servers
   }
 
-  /** The description of our network that we send to peers. Empty if this client never skips direct connection attempts. */
+  /**
+   * The description of our network that we send to peers. Empty if this client never skips direct
+   * connection attempts.
+   */
   get profile(): Profile {
     if (!this.#maySkip) return {}
     const isNode = this.#connector()?.detectNat && true
     if (this.#known === undefined)
       return this.#hasMoved ? {} : { site: this.#edges.current.info?.paths.site, isNode }
     const { nat, info } = this.#known
-    // If UDP is blocked, our ICE candidates do not reveal our IP address. We then omit the ticket, because it would reveal our internet
-    // provider.
+    // If UDP is blocked, our ICE candidates do not reveal our IP address. We then omit the ticket,
+    // because it would reveal our internet provider.
     const ticket = nat === 'udp-blocked' ? undefined : info?.attempts?.ticket
     return { nat, site: info?.paths.site, ticket, isNode }
   }
@@ -146,10 +156,18 @@ export class LocalNetwork {
     return measurement.done
   }
 
-  /** Reports the outcome of a direct connection attempt to the edge, if it is useful for the edge's statistics. */
+  /**
+   * Reports the outcome of a direct connection attempt to the edge, if it is useful for the edge's
+   * statistics.
+   */
   report(peer: Profile, endpoint: string, opened: boolean): void {
     const kind = attemptKind(this.profile, peer)
-    if (kind === undefined || this.#reported.has(kind) || this.#reported.size === ATTEMPT_REPORTS_MAX) return
+    if (
+      kind === undefined ||
+      this.#reported.has(kind) ||
+      this.#reported.size === ATTEMPT_REPORTS_MAX
+    )
+      return
     this.#reported.add(kind)
     const body = JSON.stringify({
       nat: this.nat,
@@ -163,20 +181,22 @@ export class LocalNetwork {
   }
 
   /**
-   * Direct attempts are never skipped if TURN is available, because TURN can connect any two peers. We assume that the application's own
-   * ICE servers include TURN.
+   * Direct attempts are never skipped if TURN is available, because TURN can connect any two peers.
+   * We assume that the application's own ICE servers include TURN.
    */
   get #maySkip(): boolean {
     return !this.#servers.isCustom && !this.#servers.hasTurnForLinks
   }
 
   async #probe() {
-    // An attempt may start before the edge has named its STUN servers. Measuring then would leave the NAT unknown until the result expires.
+    // An attempt may start before the edge has named its STUN servers. Measuring then would leave
+    // the NAT unknown until the result expires.
     await this.#servers.requestEdgeInfo()
     const edge = this.#edges.current
     const isOutdated = this.#maySkip && (this.#hasMoved || this.nat !== undefined)
     const servers = this.#servers.forLinks()
-    const detected = this.#connector()?.detectNat?.(stunUrls(servers)) ?? gather(servers).then(natOf)
+    const detected =
+      this.#connector()?.detectNat?.(stunUrls(servers)) ?? gather(servers).then(natOf)
     const [nat, info] = await Promise.all([
       detected.catch(() => 'unknown' as const),
       isOutdated
@@ -187,6 +207,8 @@ export class LocalNetwork {
   }
 }
 
-function isFresh<Value>(measurement: Measurement<Value> | undefined): measurement is Measurement<Value> {
+function isFresh<Value>(
+  measurement: Measurement<Value> | undefined,
+): measurement is Measurement<Value> {
   return measurement !== undefined && nowMs() - measurement.atMs < PROBE_VALID_MS
 }

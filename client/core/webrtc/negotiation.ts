@@ -1,4 +1,5 @@
-// Establishes direct paths to one endpoint of a peer. It runs the negotiation machine and manages the browser's connections.
+// Establishes direct paths to one endpoint of a peer. It runs the negotiation machine and manages
+// the browser's connections.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import type { LinkSettings } from '../../../protocol/core/link/limits.ts'
@@ -25,7 +26,10 @@ export interface NegotiationLink extends Endpoint {
   /** False if only features use the link. */
   readonly isVisible: boolean
   readonly settings: LinkSettings
-  /** The secure link, which uses the direct path while it is open and receives everything that arrives on it. */
+  /**
+   * The secure link, which uses the direct path while it is open and receives everything that
+   * arrives on it.
+   */
   readonly secure: {
     addPath(path: DirectPath): void
     removePath(path: DirectPath): void
@@ -82,7 +86,11 @@ export class Negotiation {
   get status(): DirectStatus {
     const { state } = this.#machine
     if (state.kind === 'failed')
-      return { state: 'failed', reason: state.reason, retryInMs: Math.max(0, state.retryAtMs - nowMs()) }
+      return {
+        state: 'failed',
+        reason: state.reason,
+        retryInMs: Math.max(0, state.retryAtMs - nowMs()),
+      }
     if (state.kind === 'declined') return { state: 'declined', reason: state.reason }
     if (state.kind === 'open')
       return {
@@ -105,7 +113,9 @@ export class Negotiation {
     if (payload[0] === PROFILE_SIGNAL) {
       if (isDeclined) return
       const profile = decodeProfile(payload)
-      return profile === undefined ? this.#link.dropped('malformed') : this.#profiles.receive(profile)
+      return profile === undefined
+        ? this.#link.dropped('malformed')
+        : this.#profiles.receive(profile)
     }
     const frame = tryDecode(payload)
     if (frame?.kind === 'offer' && !isDeclined) {
@@ -154,7 +164,8 @@ export class Negotiation {
         this.#path = undefined
         return
       case 'signal':
-        if ('sdp' in effect.frame && this.#machine.state.kind === 'attempting') this.#profiles.attempting()
+        if ('sdp' in effect.frame && this.#machine.state.kind === 'attempting')
+          this.#profiles.attempting()
         return this.#link.signal(encode(effect.frame))
       case 'opened':
         this.#profiles.ended(true)
@@ -163,14 +174,18 @@ export class Negotiation {
         return path && this.#link.secure.removePath(path)
       case 'failed':
         // `status()` shows the reason. The machine tries again later.
-        if (effect.reason === 'no-path' || effect.reason === 'ice-failed') this.#profiles.ended(false)
+        if (effect.reason === 'no-path' || effect.reason === 'ice-failed')
+          this.#profiles.ended(false)
         return
       case 'drop':
         return this.#link.dropped(effect.reason)
     }
   }
 
-  /** Returns the cost of each path. The relay is ruled out for links that only features use, so that they cause no costs at the edge. */
+  /**
+   * Returns the cost of each path. The relay is ruled out for links that only features use, so that
+   * they cause no costs at the edge.
+   */
   #prices() {
     const { centsMax, turnCents } = this.#servers.prices
     const mayRelay = this.#link.isVisible && RELAY_CENTS <= centsMax
@@ -181,8 +196,8 @@ export class Negotiation {
   }
 
   /**
-   * Replaces the connection, because an ICE restart would keep the old candidate pair if its priority is higher. The relay carries messages
-   * in the meantime.
+   * Replaces the connection, because an ICE restart would keep the old candidate pair if its
+   * priority is higher. The relay carries messages in the meantime.
    */
   #reconnect(): void {
     if (!this.#path?.usesTurn) return
@@ -201,7 +216,8 @@ export class Negotiation {
         received: (path, channel, bytes) => this.#link.secure.receive(path, channel, bytes),
       })
     } catch {
-      // The browser refused to create the connection, because the page has too many connections or an ICE server is invalid.
+      // The browser refused to create the connection, because the page has too many connections or
+      // an ICE server is invalid.
       this.#runner.dispatch({ kind: 'broken', connection })
     }
   }

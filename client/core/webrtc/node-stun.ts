@@ -1,6 +1,7 @@
-// A minimal STUN client (RFC 8489), with which Node peers and `waypost doctor` observe their NAT. node-datachannel cannot do that, because
-// it asks only one of the STUN servers that it is given. The file is in the core because the command line must not depend on a feature.
-// Browsers never run it, and it gets Node's modules at run time, so that bundlers do not look for them.
+// A minimal STUN client (RFC 8489), with which Node peers and `waypost doctor` observe their NAT.
+// node-datachannel cannot do that, because it asks only one of the STUN servers that it is given.
+// The file is in the core because the command line must not depend on a feature. Browsers never run
+// it, and it gets Node's modules at run time, so that bundlers do not look for them.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { PROBE_TIMEOUT_MS } from '../../../protocol/core/webrtc/paths/limits.ts'
@@ -36,20 +37,30 @@ const REPEAT_MS = 500
 
 export interface NatObservation {
   readonly nat: NatType
-  /** Our public address as seen by each server that responded, in the order in which the requests left. */
+  /**
+   * Our public address as seen by each server that responded, in the order in which the requests
+   * left.
+   */
   readonly mapped: readonly UdpAddress[]
 }
 
-/** Queries the servers from one new local port. Behind a symmetric NAT, each of them sees a different public port. */
+/**
+ * Queries the servers from one new local port. Behind a symmetric NAT, each of them sees a
+ * different public port.
+ */
 export async function observeNat(
   urls: readonly string[],
   timeoutMs = PROBE_TIMEOUT_MS,
 ): Promise<NatObservation> {
   const resolved = (await Promise.all(urls.map(stunServers))).flat()
   // Two names for one server would make every NAT look like a cone.
-  const servers = [...new Map(resolved.map((server) => [`${server.host}:${server.port}`, server])).values()]
+  const servers = [
+    ...new Map(resolved.map((server) => [`${server.host}:${server.port}`, server])).values(),
+  ]
   const responses = await withSocket((socket) =>
-    Promise.all(servers.map((server) => exchange(socket, server, stunMessage(BINDING_REQUEST), timeoutMs))),
+    Promise.all(
+      servers.map((server) => exchange(socket, server, stunMessage(BINDING_REQUEST), timeoutMs)),
+    ),
   )
   const mapped = responses.flatMap((response) => (response && mappedAddress(response)) ?? [])
   const interfaces = process.getBuiltinModule('os').networkInterfaces()
@@ -64,16 +75,21 @@ export async function observeNat(
   return { nat: natOf({ candidates, finished: true, errors, servers: servers.length }), mapped }
 }
 
-/** Returns the addresses of a `stun:` or `turn:` URL. A host name may resolve to several addresses, and each counts as a server. */
+/**
+ * Returns the addresses of a `stun:` or `turn:` URL. A host name may resolve to several addresses,
+ * and each counts as a server.
+ */
 export async function stunServers(url: string): Promise<UdpAddress[]> {
-  const [, host = '', port = '3478'] = /^(?:stun|turn)s?:(\[[^\]]+\]|[^:?]+)(?::(\d+))?/.exec(url) ?? []
+  const [, host = '', port = '3478'] =
+    /^(?:stun|turn)s?:(\[[^\]]+\]|[^:?]+)(?::(\d+))?/.exec(url) ?? []
   const { lookup } = process.getBuiltinModule('dns/promises')
   const found = await lookup(host, { all: true, family: 4 }).catch(() => [])
   return found.map(({ address }) => ({ host: address, port: Number(port) }))
 }
 
 export function withSocket<Result>(use: (socket: UdpSocket) => Promise<Result>): Promise<Result> {
-  // A socket error, such as an unreachable port, has the same effect as a server that does not respond.
+  // A socket error, such as an unreachable port, has the same effect as a server that does not
+  // respond.
   const socket = process
     .getBuiltinModule('dgram')
     .createSocket('udp4')

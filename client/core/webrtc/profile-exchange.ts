@@ -1,5 +1,5 @@
-// Exchanges network profiles with one peer, and uses them to decide whether to skip a direct attempt, and which TURN server to use. See
-// protocol/core/webrtc/paths/README.md.
+// Exchanges network profiles with one peer, and uses them to decide whether to skip a direct
+// attempt, and which TURN server to use. See protocol/core/webrtc/paths/README.md.
 
 import { EXPLORED_SHARE } from '../../../protocol/core/webrtc/paths/limits.ts'
 import {
@@ -26,7 +26,10 @@ export interface ProfileListener {
 }
 
 export class ProfileExchange {
-  /** The TURN server that was fastest for both peers. If undefined, each peer uses its nearest servers. */
+  /**
+   * The TURN server that was fastest for both peers. If undefined, each peer uses its nearest
+   * servers.
+   */
   turnServer: string | undefined
   readonly #network: LocalNetwork
   readonly #servers: IceServers
@@ -47,7 +50,10 @@ export class ProfileExchange {
     this.#listener = listener
   }
 
-  /** Called before we send the offer or answer for an attempt. The attempt does not wait for the NAT measurement. */
+  /**
+   * Called before we send the offer or answer for an attempt. The attempt does not wait for the NAT
+   * measurement.
+   */
   attempting(): void {
     const { nat } = this.#network.profile
     this.#send()
@@ -67,7 +73,9 @@ export class ProfileExchange {
   /** The connection goes through a TURN server, so it is worth finding the best one. */
   usesTurn(): void {
     if (this.#turnScores !== undefined || this.#servers.turnServers.length < 2) return
-    this.#turnScores = Object.fromEntries(this.#servers.turnServers.map(({ host, score }) => [host, score]))
+    this.#turnScores = Object.fromEntries(
+      this.#servers.turnServers.map(({ host, score }) => [host, score]),
+    )
     this.#send()
   }
 
@@ -78,10 +86,16 @@ export class ProfileExchange {
     this.#decide()
   }
 
-  /** Skips the attempt and notifies the peer if the attempt is expected to fail. Peers that were connected before always try again. */
+  /**
+   * Skips the attempt and notifies the peer if the attempt is expected to fail. Peers that were
+   * connected before always try again.
+   */
   skipIfUnlikely(): boolean {
-    const rarelyWorking = this.#listener.leads && !this.#explores ? this.#network.rarelyWorkingKinds : []
-    const reason = this.#wasOpen ? undefined : skipReason(this.#network.profile, this.#peer, rarelyWorking)
+    const rarelyWorking =
+      this.#listener.leads && !this.#explores ? this.#network.rarelyWorkingKinds : []
+    const reason = this.#wasOpen
+      ? undefined
+      : skipReason(this.#network.profile, this.#peer, rarelyWorking)
     if (reason === undefined) return false
     void this.#network.measure() // The next attempt must not rely on an old measurement.
     this.#send(reason)
@@ -108,7 +122,9 @@ export class ProfileExchange {
     const timed = this.#servers.turnServers
       .filter(({ host }) => hosts.includes(host))
       .map(async ({ host, server }) => [host, await this.#network.timeTurn(host, server)])
-    this.#turnMs = Object.fromEntries((await Promise.all(timed)).filter(([, ms]) => ms !== undefined))
+    this.#turnMs = Object.fromEntries(
+      (await Promise.all(timed)).filter(([, ms]) => ms !== undefined),
+    )
     this.#send()
     this.#decide()
   }

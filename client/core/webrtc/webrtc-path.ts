@@ -1,5 +1,6 @@
-// A direct path: one RTCPeerConnection with three data channels. The negotiation machine makes all decisions. Calls to the WebRTC API run
-// one after another, and their outcomes go back to the machine as inputs.
+// A direct path: one RTCPeerConnection with three data channels. The negotiation machine makes all
+// decisions. Calls to the WebRTC API run one after another, and their outcomes go back to the
+// machine as inputs.
 
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
 import type { Binding } from '../../../protocol/core/session/handshake/channel-binding.ts'
@@ -12,7 +13,12 @@ import {
 } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { NegotiationInput } from '../../../protocol/core/webrtc/negotiation/machine.ts'
 import { bothEnds } from '../base/path.ts'
-import { type Connector, DATA_CHANNELS, type DirectPath, type DirectPathListener } from './direct-path.ts'
+import {
+  type Connector,
+  DATA_CHANNELS,
+  type DirectPath,
+  type DirectPathListener,
+} from './direct-path.ts'
 import { withCurrentRole, withLowHostPriority } from './ice-restarts.ts'
 import type { IceServers } from './ice-servers.ts'
 
@@ -33,7 +39,9 @@ class WebRtcPath implements DirectPath {
   readonly #servers: IceServers
   readonly #unfollow: () => void
   readonly #channels: Record<ChannelName, RTCDataChannel>
-  /** Records that wait for a channel's buffer to drain. The link's window limits their total size. */
+  /**
+   * Records that wait for a channel's buffer to drain. The link's window limits their total size.
+   */
   readonly #waiting: Record<ChannelName, Uint8Array[]> = { control: [], bulk: [], gossip: [] }
   #work: Promise<void> = Promise.resolve()
   /** Our certificate's fingerprint, and the peer's. */
@@ -64,8 +72,9 @@ class WebRtcPath implements DirectPath {
   }
 
   /**
-   * Reads the certificate fingerprints from both session descriptions. Returns false unless each description has exactly one fingerprint,
-   * because the session keys must be bound to one certificate on each end.
+   * Reads the certificate fingerprints from both session descriptions. Returns false unless each
+   * description has exactly one fingerprint, because the session keys must be bound to one
+   * certificate on each end.
    */
   readFingerprints(): boolean {
     const { localDescription, remoteDescription } = this.#pc
@@ -96,7 +105,8 @@ class WebRtcPath implements DirectPath {
   acceptOffer(round: number, sdp: string): void {
     this.#do(async () => {
       await this.#prepare()
-      // The edge's description may have arrived while we waited, and may show that this attempt should be skipped.
+      // The edge's description may have arrived while we waited, and may show that this attempt
+      // should be skipped.
       if (this.#over || this.#listener.skipIfUnlikely()) return
       await this.#pc.setRemoteDescription({ type: 'offer', sdp: withCurrentRole(sdp, this.#pc) })
       await this.#pc.setLocalDescription(await this.#pc.createAnswer())
@@ -110,12 +120,16 @@ class WebRtcPath implements DirectPath {
 
   addCandidates(candidates: readonly string[]): void {
     for (const candidate of candidates) {
-      // The browser may reject a candidate from a round that was rolled back, or of an unknown type. The other candidates may still work.
+      // The browser may reject a candidate from a round that was rolled back, or of an unknown
+      // type. The other candidates may still work.
       this.#do(() => this.#pc.addIceCandidate({ candidate, sdpMLineIndex: 0 }).catch(() => {}))
     }
   }
 
-  /** Ordered channels queue data that does not fit into the browser's buffer, whereas a datagram that does not fit is dropped. */
+  /**
+   * Ordered channels queue data that does not fit into the browser's buffer, whereas a datagram
+   * that does not fit is dropped.
+   */
   send(name: ChannelName, bytes: Uint8Array): void {
     const channel = this.#channels[name]
     if (channel.readyState !== 'open') return
@@ -133,7 +147,10 @@ class WebRtcPath implements DirectPath {
     this.#pc.close()
   }
 
-  /** Applies the current ICE servers and valid credentials, so that the connection can gather new candidates. */
+  /**
+   * Applies the current ICE servers and valid credentials, so that the connection can gather new
+   * candidates.
+   */
   async #prepare(): Promise<void> {
     await this.#servers.ready('link')
     if (!this.#over) this.#configure()
@@ -151,8 +168,8 @@ class WebRtcPath implements DirectPath {
   }
 
   /**
-   * Applies new credentials. Only a path through our own TURN server needs an ICE restart, because that path stops working when the old
-   * credentials expire.
+   * Applies new credentials. Only a path through our own TURN server needs an ICE restart, because
+   * that path stops working when the old credentials expire.
    */
   #renewed(): void {
     this.#do(async () => {
@@ -194,14 +211,21 @@ class WebRtcPath implements DirectPath {
     try {
       channel.send(frame as Uint8Array<ArrayBuffer>)
     } catch {
-      // The channel has closed, or its buffer is full. The link retransmits whatever is not acknowledged.
+      // The channel has closed, or its buffer is full. The link retransmits whatever is not
+      // acknowledged.
     }
   }
 
   #described(as: 'offer' | 'answer', round: number): void {
     const { sdp } = this.#pc.localDescription ?? {}
     if (sdp !== undefined)
-      this.#input({ kind: 'described', connection: this.id, as, round, sdp: withLowHostPriority(sdp) })
+      this.#input({
+        kind: 'described',
+        connection: this.id,
+        as,
+        round,
+        sdp: withLowHostPriority(sdp),
+      })
   }
 
   #stateChanged(): void {
@@ -231,7 +255,10 @@ class WebRtcPath implements DirectPath {
   }
 }
 
-/** Resolves to the types of our candidate and the peer's in the pair that is in use. The list is empty if no pair is selected. */
+/**
+ * Resolves to the types of our candidate and the peer's in the pair that is in use. The list is
+ * empty if no pair is selected.
+ */
 async function selectedTypes(pc: RTCPeerConnection): Promise<readonly unknown[]> {
   const report: unknown = await pc.getStats().catch(() => new Map())
   const stats = report as ReadonlyMap<unknown, Readonly<Record<string, unknown>>>
@@ -239,5 +266,7 @@ async function selectedTypes(pc: RTCPeerConnection): Promise<readonly unknown[]>
   const pair = [...stats.values()].find(
     (each) => each.type === 'candidate-pair' && (selected.has(each.id) || each.selected === true),
   )
-  return pair ? [pair.localCandidateId, pair.remoteCandidateId].map((id) => stats.get(id)?.candidateType) : []
+  return pair
+    ? [pair.localCandidateId, pair.remoteCandidateId].map((id) => stats.get(id)?.candidateType)
+    : []
 }

@@ -1,6 +1,6 @@
-// Runs this client as a node of the mesh, the peer-to-peer half of the DHT. It hosts the mesh machine, exchanges hellos with
-// connected peers, and verifies records. The DHT queries the mesh alongside the edge, and relies on the mesh alone while no edge is
-// reachable.
+// Runs this client as a node of the mesh, the peer-to-peer half of the DHT. It hosts the mesh
+// machine, exchanges hellos with connected peers, and verifies records. The DHT queries the mesh
+// alongside the edge, and relies on the mesh alone while no edge is reachable.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import * as t from '../../../protocol/core/base/codec.ts'
@@ -40,13 +40,13 @@ import { HELLO, type LocalNode, localNode } from './node-id.ts'
 import { PeerDiscovery } from './peer-discovery.ts'
 
 /**
- * Maximum number of keys in a provider list that is published in the mesh. For each key, the list's 5 KB signed head is sent to twenty
- * nodes.
+ * Maximum number of keys in a provider list that is published in the mesh. For each key, the list's
+ * 5 KB signed head is sent to twenty nodes.
  */
 const MESH_PROVIDED_MAX = 16
 /**
- * How long we wait for our node id to be generated before we publish an announcement without it. The weekly proof of work takes about a
- * second, or ten seconds on a slow device.
+ * How long we wait for our node id to be generated before we publish an announcement without it.
+ * The weekly proof of work takes about a second, or ten seconds on a slow device.
  */
 const MESH_NODE_ID_WAIT_MS = 10_000
 
@@ -102,13 +102,19 @@ export interface MeshStatus {
   readonly neighbourhood: string | undefined
 }
 
-/** Like Math.random, but unpredictable. An attacker who guessed a lookup's id could make other nodes refuse that lookup. */
+/**
+ * Like Math.random, but unpredictable. An attacker who guessed a lookup's id could make other nodes
+ * refuse that lookup.
+ */
 function secureRandom(): number {
   const [value = 0] = crypto.getRandomValues(new Uint32Array(1))
   return value / 2 ** 32
 }
 
-/** Joins the mesh. The mesh has its own feature host, so that its messages and status are separate from those of the block exchange. */
+/**
+ * Joins the mesh. The mesh has its own feature host, so that its messages and status are separate
+ * from those of the block exchange.
+ */
 export function openMesh(waypost: Waypost): Mesh {
   const host = hostOf(waypost, 'mesh')
   host.requireRight('dht')
@@ -150,7 +156,11 @@ export class Mesh implements DhtSource {
 
   async #begin(): Promise<void> {
     const { suite, clock, self, storage, links, signal } = this.#host
-    const node = await localNode({ hash: suite.hash, peer: self.bytes, storage }, clock.dateMs(), signal)
+    const node = await localNode(
+      { hash: suite.hash, peer: self.bytes, storage },
+      clock.dateMs(),
+      signal,
+    )
     const discovery = links.canConnect ? new PeerDiscovery(this.#host, node) : undefined
     const holder = discovery && (await this.#openHolder(discovery))
     if (signal.aborted) return
@@ -162,7 +172,10 @@ export class Mesh implements DhtSource {
     for (const peer of this.#connected) this.#greet(peer, true)
   }
 
-  /** Resolves to the proof of this client's node id, or to undefined if generating it takes too long. */
+  /**
+   * Resolves to the proof of this client's node id, or to undefined if generating it takes too
+   * long.
+   */
   async nodeClaim(): Promise<NodeClaim | undefined> {
     // A failure is reported by the caller of `begin`.
     await withDeadline(this.#beginning, MESH_NODE_ID_WAIT_MS).catch(() => {})
@@ -181,7 +194,7 @@ export class Mesh implements DhtSource {
     this.#lookups.clear()
   }
 
-  // ---- neighbours ----------------------------------------------------------------------------------------------
+  // ---- neighbours -------------------------------------------------------------------------------
 
   peerChanged(peer: PeerId, isConnected: boolean): void {
     if (isConnected) {
@@ -210,12 +223,16 @@ export class Mesh implements DhtSource {
   }
 
   #greet(peer: PeerId, wantsAnswer: boolean): void {
-    if (this.#node !== undefined) this.#send(peer, t.encode(HELLO, { wantsAnswer, claim: this.#node.claim }))
+    if (this.#node !== undefined)
+      this.#send(peer, t.encode(HELLO, { wantsAnswer, claim: this.#node.claim }))
   }
 
-  /** Sends a message without retrying. If the message is lost, the machine tries another neighbour. */
+  /**
+   * Sends a message without retrying. If the message is lost, the machine tries another neighbour.
+   */
   #send(peer: PeerId, bytes: Uint8Array): void {
-    this.#host.send(peer, bytes).catch(() => {}) // The machine times out a request that gets no answer.
+    // The machine times out a request that gets no answer.
+    this.#host.send(peer, bytes).catch(() => {})
   }
 
   /** Makes the peer a neighbour if the proof of work for its node id is valid. */
@@ -223,13 +240,20 @@ export class Mesh implements DhtSource {
     const hello = t.tryDecode(HELLO, bytes)
     if (hello === undefined) return this.#host.dropped('malformed')
     const { suite, signal } = this.#host
-    const node = await checkNode(suite.hash, parsePeerId(peer), hello.claim, this.#host.clock.dateMs())
+    const node = await checkNode(
+      suite.hash,
+      parsePeerId(peer),
+      hello.claim,
+      this.#host.clock.dateMs(),
+    )
     if (node === undefined) return this.#host.dropped('unverified')
     if (this.#runner === undefined || signal.aborted) return
-    // The peer may have disconnected while its node id was being checked. It will send a new hello when it reconnects.
+    // The peer may have disconnected while its node id was being checked. It will send a new hello
+    // when it reconnects.
     if (!this.#connected.has(peer)) return this.#host.dropped('unknown-peer')
     if (hello.wantsAnswer) this.#greet(peer, false)
-    this.#removeNeighbour(peer) // A second greeting means that the peer restarted, or has a new node id.
+    // A second greeting means that the peer restarted, or has a new node id.
+    this.#removeNeighbour(peer)
     const neighbour = ++this.#lastNumber
     this.#numbers.set(peer, neighbour)
     this.#peers.set(neighbour, peer)
@@ -237,7 +261,7 @@ export class Mesh implements DhtSource {
     this.#discovery?.linked(peer, node)
   }
 
-  // ---- queries -------------------------------------------------------------------------------------------------
+  // ---- queries ----------------------------------------------------------------------------------
 
   async query(
     request: SourceRequest,
@@ -249,7 +273,10 @@ export class Mesh implements DhtSource {
       case 'get':
         return recordOf(await this.#find('value', request.key, signal, isThorough))
       case 'providers':
-        return providersOf(await this.#find('providers', request.key, signal, isThorough), request.limit)
+        return providersOf(
+          await this.#find('providers', request.key, signal, isThorough),
+          request.limit,
+        )
       case 'put':
         return this.#put(request.key, request.record, signal)
       case 'provide':
@@ -257,17 +284,26 @@ export class Mesh implements DhtSource {
     }
   }
 
-  #find(wanted: Wanted, key: Uint8Array, signal: AbortSignal, thorough: boolean): Promise<LookupResult> {
+  #find(
+    wanted: Wanted,
+    key: Uint8Array,
+    signal: AbortSignal,
+    thorough: boolean,
+  ): Promise<LookupResult> {
     return this.#lookUp((lookup) => ({ kind: 'find', lookup, wanted, key, thorough }), signal)
   }
 
-  async #lookUp(inputOf: (lookup: number) => MeshInput, signal: AbortSignal): Promise<LookupResult> {
+  async #lookUp(
+    inputOf: (lookup: number) => MeshInput,
+    signal: AbortSignal,
+  ): Promise<LookupResult> {
     signal.throwIfAborted()
     const lookup = ++this.#lastLookup
     const { promise, resolve } = Promise.withResolvers<LookupResult>()
     this.#lookups.set(lookup, resolve)
     try {
-      // The machine throws if too many lookups are running. The `finally` block must then remove the entry too.
+      // The machine throws if too many lookups are running. The `finally` block must then remove
+      // the entry too.
       this.#runner?.dispatch(inputOf(lookup))
       return await orAborted(promise, signal)
     } finally {
@@ -275,7 +311,9 @@ export class Mesh implements DhtSource {
     }
   }
 
-  /** Stores the record at other nodes now, and republishes it until it expires or the client closes. */
+  /**
+   * Stores the record at other nodes now, and republishes it until it expires or the client closes.
+   */
   async #put(key: Uint8Array, bytes: Uint8Array, signal: AbortSignal): Promise<DhtAnswer> {
     const dateMs = this.#host.clock.dateMs()
     const record = await verifyRecord(this.#host.suite, bytes, key, dateMs)
@@ -285,7 +323,10 @@ export class Mesh implements DhtSource {
     return { kind: 'stored', expiresAtMs: item.expiresAtMs, isNew: true }
   }
 
-  /** Publishes a provider list. Each key is sent with the whole signed head, so long lists are refused here and stored only at the edge. */
+  /**
+   * Publishes a provider list. Each key is sent with the whole signed head, so long lists are
+   * refused here and stored only at the edge.
+   */
   async #provide(announcement: Uint8Array, signal: AbortSignal): Promise<DhtAnswer> {
     const list = await verifyProvided(this.#host.suite, announcement, this.#host.clock.dateMs())
     if (typeof list === 'string') return refusal(list)
@@ -300,8 +341,9 @@ export class Mesh implements DhtSource {
   }
 
   /**
-   * Stores an item at the closest nodes and schedules it for republishing. Resolves to false if no node stored it. If this client's
-   * node already republishes the maximum number of items, this item is stored once and never republished.
+   * Stores an item at the closest nodes and schedules it for republishing. Resolves to false if no
+   * node stored it. If this client's node already republishes the maximum number of items, this
+   * item is stored once and never republished.
    */
   async #storeAndRepublish(
     itemKind: 'record' | 'provided',
@@ -309,7 +351,10 @@ export class Mesh implements DhtSource {
     item: VerifiedItem,
     signal: AbortSignal,
   ): Promise<boolean> {
-    const { copies } = await this.#lookUp((lookup) => ({ kind: 'put', lookup, itemKind, key, item }), signal)
+    const { copies } = await this.#lookUp(
+      (lookup) => ({ kind: 'put', lookup, itemKind, key, item }),
+      signal,
+    )
     if (copies === 0) return false
     try {
       this.#runner?.dispatch({ kind: 'publish', itemKind, key, item })
@@ -319,7 +364,7 @@ export class Mesh implements DhtSource {
     return true
   }
 
-  // ---- effects of the machine ----------------------------------------------------------------------------------
+  // ---- effects of the machine -------------------------------------------------------------------
 
   #perform(effect: MeshEffect): void {
     switch (effect.kind) {
@@ -347,7 +392,12 @@ export class Mesh implements DhtSource {
     }
   }
 
-  async #verify({ task, itemKind, key, bytes }: Extract<MeshEffect, { kind: 'verify' }>): Promise<void> {
+  async #verify({
+    task,
+    itemKind,
+    key,
+    bytes,
+  }: Extract<MeshEffect, { kind: 'verify' }>): Promise<void> {
     const item = await verifyItem(this.#host.suite, itemKind, key, bytes, this.#host.clock.dateMs())
     this.#runner?.dispatch({ kind: 'verified', task, item })
   }
@@ -360,7 +410,10 @@ function recordOf({ items: [best] }: LookupResult): DhtAnswer {
   return { kind: 'record', bytes: best.bytes, expiresAtMs: best.expiresAtMs }
 }
 
-/** Converts a lookup's result to an answer. Each provider gets its own entry in `heads`, because each has signed its own list. */
+/**
+ * Converts a lookup's result to an answer. Each provider gets its own entry in `heads`, because
+ * each has signed its own list.
+ */
 function providersOf({ items }: LookupResult, limit: number): DhtAnswer {
   const heads: Uint8Array[] = []
   const providers = items.slice(0, limit).flatMap(({ bytes, expiresAtMs, peer }) => {

@@ -1,5 +1,5 @@
-// Hosts the discovery machine (protocol/dht/mesh/discovery), which finds other mesh nodes in hidden rooms and decides which of
-// them to stay connected to.
+// Hosts the discovery machine (protocol/dht/mesh/discovery), which finds other mesh nodes in hidden
+// rooms and decides which of them to stay connected to.
 
 import * as t from '../../../protocol/core/base/codec.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
@@ -65,7 +65,10 @@ export class PeerDiscovery implements HolderListener {
     this.#runner.dispatch({ kind: 'wanted', buckets })
   }
 
-  /** Called when a peer becomes a neighbour. The mesh keeps the link open if that link has a direct connection or is establishing one. */
+  /**
+   * Called when a peer becomes a neighbour. The mesh keeps the link open if that link has a direct
+   * connection or is establishing one.
+   */
   linked(peer: PeerId, node: Uint8Array): void {
     const link = this.#host.links.of(this.#held.get(peer)?.endpoint ?? peer)
     if (link?.isConnecting === true) {
@@ -93,7 +96,10 @@ export class PeerDiscovery implements HolderListener {
       this.#held.delete(id)
       this.#runner.dispatch({ kind: 'failed', peer: id })
     } else if (held?.isGreeted === false)
-      setAlarm(nowMs() + DISCOVERY_GREETING_MS, () => this.#held.get(id) === held && this.release(id))
+      setAlarm(
+        nowMs() + DISCOVERY_GREETING_MS,
+        () => this.#held.get(id) === held && this.release(id),
+      )
   }
 
   leastUseful(endpoints: readonly Endpoint[]): Endpoint | undefined {
@@ -143,7 +149,8 @@ export class PeerDiscovery implements HolderListener {
       accept: (member) => this.#accept(bits, room, member),
       joined: () => this.#runner.dispatch({ kind: 'entered', room: bits }),
       memberLeft: ({ id }) => {
-        if (room.endpointOf(id) === undefined) this.#runner.dispatch({ kind: 'gone', room: bits, peer: id })
+        if (room.endpointOf(id) === undefined)
+          this.#runner.dispatch({ kind: 'gone', room: bits, peer: id })
       },
       closed: (reason) => {
         this.#rooms.delete(bits)
@@ -158,20 +165,29 @@ export class PeerDiscovery implements HolderListener {
     this.#rooms.delete(bits)
   }
 
-  /** Accepts a member only if its node id has a valid proof of work, since any client can join the room. */
+  /**
+   * Accepts a member only if its node id has a valid proof of work, since any client can join the
+   * room.
+   */
   async #accept(bits: Bits, room: SelectiveRoom, member: KnownMember): Promise<boolean> {
     const { suite, clock, dropped } = this.#host
     const presence = t.tryDecode(PRESENCE, member.metadata)
     const node =
       presence &&
-      (await checkNode(suite.hash, member.peer, presence.claim, clock.dateMs()).catch(() => undefined))
+      (await checkNode(suite.hash, member.peer, presence.claim, clock.dateMs()).catch(
+        () => undefined,
+      ))
     if (presence === undefined || node === undefined) {
       dropped('unverified')
       return false
     }
     const { isMarker } = presence
     if (room.has(member))
-      this.#runner.dispatch({ kind: 'seen', room: bits, member: { peer: member.id, node, isMarker } })
+      this.#runner.dispatch({
+        kind: 'seen',
+        room: bits,
+        member: { peer: member.id, node, isMarker },
+      })
     return true
   }
 }

@@ -4,7 +4,10 @@ import type { Closable, PeerId, Waypost } from '../../core/index.ts'
 import type { PrivateRoutesOptions } from '../../private/index.ts'
 import type { NodeOptions } from '../index.ts'
 
-/** Options of an always-on peer. `identity` defaults to 'peer', so the peer keeps its id across restarts. */
+/**
+ * Options of an always-on peer. `identity` defaults to 'peer', so the peer keeps its id across
+ * restarts.
+ */
 export interface PeerOptions extends NodeOptions {
   /** Rooms that the peer stays in. */
   readonly rooms?: readonly string[]
@@ -12,17 +15,29 @@ export interface PeerOptions extends NodeOptions {
   readonly topics?: readonly string[]
   /** The password of all listed rooms and topics. */
   readonly password?: string
-  /** Documents to store and keep in sync, as invite URLs from `members.invite('read')`. The peer can read these documents. */
+  /**
+   * Documents to store and keep in sync, as invite URLs from `members.invite('read')`. The peer can
+   * read these documents.
+   */
   readonly documents?: readonly string[]
   /** CIDs of the content that the peer stores and provides. */
   readonly content?: readonly string[]
   /** Peers that are allowed to send a `KeepRequest`. */
   readonly admins?: readonly PeerId[]
-  /** Relays encrypted traffic between neighbours that cannot reach each other directly. Default: false. */
+  /**
+   * Relays encrypted traffic between neighbours that cannot reach each other directly. Default:
+   * false.
+   */
   readonly relay?: boolean
-  /** Acts as a hop for private routes. Pass the name of a layer, or `true` to let the edge choose the layer. Default: false. */
+  /**
+   * Acts as a hop for private routes. Pass the name of a layer, or `true` to let the edge choose
+   * the layer. Default: false.
+   */
   readonly hop?: PrivateRoutesOptions['hop']
-  /** Bandwidth limits for topics, content and relayed traffic. Default: 10,000 for uploads, and unlimited for downloads. */
+  /**
+   * Bandwidth limits for topics, content and relayed traffic. Default: 10,000 for uploads, and
+   * unlimited for downloads.
+   */
   readonly uploadKbps?: number
   readonly downloadKbps?: number
   /** Total megabytes of documents and content that the peer will store. Default: 1,000. */
@@ -32,8 +47,8 @@ export interface PeerOptions extends NodeOptions {
 }
 
 /**
- * A message on the 'keep' channel that asks the peer to store a document or content. The request survives restarts. `keep: false`
- * cancels an earlier request.
+ * A message on the 'keep' channel that asks the peer to store a document or content. The request
+ * survives restarts. `keep: false` cancels an earlier request.
  */
 export type KeepRequest = ({ readonly document: string } | { readonly content: string }) & {
   readonly keep?: boolean

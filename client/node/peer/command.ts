@@ -1,4 +1,5 @@
-// Implements `npx waypost peer`, which runs an always-on peer until SIGINT or SIGTERM and logs what it does.
+// Implements `npx waypost peer`, which runs an always-on peer until SIGINT or SIGTERM and logs what
+// it does.
 
 import { readFile } from 'node:fs/promises'
 import { parseArgs } from 'node:util'
@@ -72,7 +73,11 @@ export async function runPeerCommand(args: readonly string[]): Promise<number> {
   const stopped = new Promise((resolve) => process.once('SIGINT', resolve).once('SIGTERM', resolve))
   let peer: AlwaysOnPeer
   try {
-    const { values, positionals: edges } = parseArgs({ args, options: OPTIONS, allowPositionals: true })
+    const { values, positionals: edges } = parseArgs({
+      args,
+      options: OPTIONS,
+      allowPositionals: true,
+    })
     if (values.help) return print(process.stdout, USAGE, 0)
     if (edges.length === 0)
       throw new TypeError('The URL of the edge is missing, such as http://localhost:8787')
@@ -117,7 +122,8 @@ async function optionsOf(values: Values): Promise<PeerOptions> {
     downloadKbps: numberOf('download-kbps'),
     diskMb: numberOf('disk-mb'),
     port: numberOf('port'),
-    portMapping: values.gateway === undefined ? values['port-mapping'] : { gateway: values.gateway },
+    portMapping:
+      values.gateway === undefined ? values['port-mapping'] : { gateway: values.gateway },
     network: values.network,
     identity: values.identity,
     directory: values.directory,

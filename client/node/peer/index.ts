@@ -1,4 +1,5 @@
-// The entry point of `waypost/peer`, a peer that stays online on behalf of others. `npx waypost peer` runs one.
+// The entry point of `waypost/peer`, a peer that stays online on behalf of others.
+// `npx waypost peer` runs one.
 
 import type { AlwaysOnPeer, PeerOptions } from './api.ts'
 import { openPeer } from './peer.ts'
@@ -7,8 +8,8 @@ export type { AlwaysOnPeer, KeepRequest, PeerOptions, TaskStatus } from './api.t
 export { runPeerCommand } from './command.ts'
 
 /**
- * Starts a peer that stays online to keep topics, documents and content available. Resolves without waiting for the edge; its
- * tasks start as soon as the edge is reachable.
+ * Starts a peer that stays online to keep topics, documents and content available. Resolves without
+ * waiting for the edge; its tasks start as soon as the edge is reachable.
  *
  * @example
  * const peer = await startPeer('https://edge.example.com', { topics: ['news'], diskMb: 500 })

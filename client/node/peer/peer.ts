@@ -1,4 +1,5 @@
-// Starts an always-on peer, which is a Node client with a persistent identity, bandwidth and disk limits, and a list of tasks.
+// Starts an always-on peer, which is a Node client with a persistent identity, bandwidth and disk
+// limits, and a list of tasks.
 
 import { isReservedName, isRoomName } from '../../../protocol/core/base/names.ts'
 import { isPeerId } from '../../../protocol/core/identity/peer-id.ts'
@@ -19,7 +20,15 @@ export async function openPeer(
   options: PeerOptions,
 ): Promise<AlwaysOnPeer> {
   checkPeerOptions(options)
-  const { rooms = [], topics = [], documents = [], content = [], admins = [], password, ...rest } = options
+  const {
+    rooms = [],
+    topics = [],
+    documents = [],
+    content = [],
+    admins = [],
+    password,
+    ...rest
+  } = options
   const {
     relay,
     hop = false,
@@ -31,7 +40,12 @@ export async function openPeer(
   } = rest
   const waypost = await connect(edge, { identity: 'peer', ...node })
   try {
-    const limits = { uploadKbps, downloadKbps, forwardKbps: uploadKbps, peerForwardKbps: uploadKbps / 2 }
+    const limits = {
+      uploadKbps,
+      downloadKbps,
+      forwardKbps: uploadKbps,
+      peerForwardKbps: uploadKbps / 2,
+    }
     await configure(waypost, { mode: 'full', relay: relay ? 'on' : 'off', ...limits })
     const host = hostOf(waypost, 'peer')
     const tasks = new Tasks(log, host.signal)
@@ -86,7 +100,11 @@ function topicTask(waypost: Waypost, name: string, secret: { readonly password?:
   return { kind: 'topic', name, start }
 }
 
-function hopTask(waypost: Waypost, hop: NonNullable<PeerOptions['hop']>, log: (line: string) => void): Task {
+function hopTask(
+  waypost: Waypost,
+  hop: NonNullable<PeerOptions['hop']>,
+  log: (line: string) => void,
+): Task {
   const start = async () => {
     const routes = await openPrivateRoutes(waypost, { hop })
     let last = ''
@@ -94,7 +112,9 @@ function hopTask(waypost: Waypost, hop: NonNullable<PeerOptions['hop']>, log: (l
     const isOver = () => {
       const { layer } = routes.status()
       const line =
-        layer === undefined ? 'hop: waiting for a slot in the directory' : `hop: in the ${layer} layer`
+        layer === undefined
+          ? 'hop: waiting for a slot in the directory'
+          : `hop: in the ${layer} layer`
       if (line !== last) log(line)
       last = line
       return false
@@ -105,8 +125,8 @@ function hopTask(waypost: Waypost, hop: NonNullable<PeerOptions['hop']>, log: (l
 }
 
 /**
- * Stays in an announced room where other peers can download our content. The room is hidden, so those peers cannot reach our channels
- * through it.
+ * Stays in an announced room where other peers can download our content. The room is hidden, so
+ * those peers cannot reach our channels through it.
  */
 function downloadRoom(waypost: Waypost): Task {
   const name = `downloads ${waypost.id.slice(-16)}`
@@ -121,7 +141,8 @@ function downloadRoom(waypost: Waypost): Task {
 
 function checkPeerOptions(options: PeerOptions): void {
   for (const name of ['rooms', 'topics', 'documents', 'content', 'admins'] as const)
-    if (!Array.isArray(options[name] ?? [])) throw new TypeError(`startPeer: ${name} must be a list`)
+    if (!Array.isArray(options[name] ?? []))
+      throw new TypeError(`startPeer: ${name} must be a list`)
   const { rooms = [], topics = [], documents = [], content = [], admins = [] } = options
   for (const name of [...rooms, ...topics])
     if (typeof name !== 'string' || !isRoomName(name) || isReservedName(name))
@@ -130,7 +151,9 @@ function checkPeerOptions(options: PeerOptions): void {
     checkChoice('startPeer: the layer of a hop', options.hop, LAYERS)
   for (const id of admins)
     if (!isPeerId(id))
-      throw new RangeError(`startPeer: the admin ${JSON.stringify(id)} is not a peer id; use waypost.id`)
+      throw new RangeError(
+        `startPeer: the admin ${JSON.stringify(id)} is not a peer id; use waypost.id`,
+      )
   for (const document of documents) checkRequest({ document })
   for (const cid of content) checkRequest({ content: cid })
   for (const name of ['uploadKbps', 'downloadKbps', 'diskMb'] as const) {

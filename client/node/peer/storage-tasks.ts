@@ -1,5 +1,5 @@
-// Implements the tasks that store documents and content on disk. It also persists the admin requests that create these
-// tasks.
+// Implements the tasks that store documents and content on disk. It also persists the admin
+// requests that create these tasks.
 
 import { CID } from 'multiformats/cid'
 import { encodeStateAsUpdate } from 'yjs'
@@ -13,14 +13,21 @@ import { type RunningTask, type Task, type Tasks, titleOf } from './tasks.ts'
 
 /** The DHT keeps content for seven days, so the peer stores it again well before then. */
 const CONTENT_RENEW_MS = 24 * 3_600_000
-/** Maximum size of a content item. The size is limited because the whole download is held in memory. */
+/**
+ * Maximum size of a content item. The size is limited because the whole download is held in memory.
+ */
 const CONTENT_MB_MAX = 128
 const CONTENT_TIMEOUT_MS = 3_600_000
-/** Maximum number of tasks that a peer accepts. Each open document needs its own socket to the edge. */
+/**
+ * Maximum number of tasks that a peer accepts. Each open document needs its own socket to the edge.
+ */
 const TASKS_MAX = 500
 
 const FOLDER = 'requests/'
-/** Matches the end of an invite URL, which holds the document's id, the invite's secret and a name of up to 384 bytes. */
+/**
+ * Matches the end of an invite URL, which holds the document's id, the invite's secret and a name
+ * of up to 384 bytes.
+ */
 const INVITE_SECRET = /#waypost=([\w-]{86,598}|[\w-]{43})$/
 
 export class StorageTasks {
@@ -28,9 +35,15 @@ export class StorageTasks {
   readonly #host: FeatureHost
   readonly #tasks: Tasks
   readonly #bytesMax: number
-  /** The last known size of each document. A document that has outgrown the limit is reopened only when it fits again. */
+  /**
+   * The last known size of each document. A document that has outgrown the limit is reopened only
+   * when it fits again.
+   */
   readonly #documentBytes = new Map<string, number>()
-  /** Content is downloaded one item at a time, so that each download sees how much space is really left. */
+  /**
+   * Content is downloaded one item at a time, so that each download sees how much space is really
+   * left.
+   */
   #fetching: Promise<unknown> = Promise.resolve()
 
   constructor(waypost: Waypost, host: FeatureHost, tasks: Tasks, bytesMax: number) {
@@ -38,7 +51,8 @@ export class StorageTasks {
     this.#host = host
     this.#tasks = tasks
     this.#bytesMax = bytesMax
-    // Give the DHT twice the limit, because content from an earlier run's tasks stays in its store until that content expires.
+    // Give the DHT twice the limit, because content from an earlier run's tasks stays in its store
+    // until that content expires.
     extendDht(waypost, { storedBytesMax: 2 * bytesMax })
   }
 
@@ -58,7 +72,8 @@ export class StorageTasks {
     }
     if (this.#tasks.size >= TASKS_MAX)
       throw new RangeError(`the peer has ${TASKS_MAX} tasks, which is the limit`)
-    const stored = 'document' in request ? { document: request.document } : { content: request.content }
+    const stored =
+      'document' in request ? { document: request.document } : { content: request.content }
     await this.#host.storage.commit(new Map([[key, Buffer.from(JSON.stringify(stored))]]))
     this.#tasks.add(task)
   }
@@ -132,17 +147,26 @@ export class StorageTasks {
         tooLarge.abort(error)
       }
     }
-    const { length } = await dht.get(cid, { provide: true, onProgress, ...limits }).catch((error) => {
-      throw tooLarge.signal.reason ?? error
-    })
+    const { length } = await dht
+      .get(cid, { provide: true, onProgress, ...limits })
+      .catch((error) => {
+        throw tooLarge.signal.reason ?? error
+      })
     const renewAtMs = leaseClockMs() + CONTENT_RENEW_MS
-    return { isOver: () => leaseClockMs() >= renewAtMs, bytes: () => length, stop: () => dht.forget(cid) }
+    return {
+      isOver: () => leaseClockMs() >= renewAtMs,
+      bytes: () => length,
+      stop: () => dht.forget(cid),
+    }
   }
 }
 
 /** Parses a request. Throws a TypeError if it names neither a document nor content. */
 export function checkRequest(request: KeepRequest) {
-  const { document, content } = (request ?? {}) as { readonly document?: unknown; readonly content?: unknown }
+  const { document, content } = (request ?? {}) as {
+    readonly document?: unknown
+    readonly content?: unknown
+  }
   if (typeof document === 'string') {
     const [value, token] = INVITE_SECRET.exec(document.trim()) ?? []
     if (value === undefined || token === undefined)

@@ -1,11 +1,14 @@
-// Supervises the tasks of an always-on peer, such as staying in a room or keeping a document. A task that fails is restarted
-// with exponential backoff.
+// Supervises the tasks of an always-on peer, such as staying in a room or keeping a document. A
+// task that fails is restarted with exponential backoff.
 
 import { backoffMs } from '../../../protocol/core/base/backoff.ts'
 import { nowMs } from '../../core/index.ts'
 import type { TaskStatus } from './api.ts'
 
-/** How often tasks are checked. This is also the initial backoff after a failure, which doubles up to the maximum. */
+/**
+ * How often tasks are checked. This is also the initial backoff after a failure, which doubles up
+ * to the maximum.
+ */
 const CHECK_MS = 5_000
 const RETRY_MAX_MS = 600_000
 
@@ -53,8 +56,8 @@ export class Tasks {
   }
 
   /**
-   * Adds a task. An existing task with the same name is replaced only if it has failed, since a new invite may work where the
-   * old one did not.
+   * Adds a task. An existing task with the same name is replaced only if it has failed, since a new
+   * invite may work where the old one did not.
    */
   add(task: Task): void {
     const known = this.#entries.get(titleOf(task))

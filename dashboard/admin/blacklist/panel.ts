@@ -45,7 +45,11 @@ export class BlacklistPanel {
     maxlength: `${NOTE_CHARS_MAX}`,
   })
   readonly #problem = make('p', { class: 'problem', id: 'blacklist-problem', role: 'alert' })
-  readonly #status = make('p', { class: 'empty', id: 'blacklist-status', role: 'status' }, 'Loading…')
+  readonly #status = make(
+    'p',
+    { class: 'empty', id: 'blacklist-status', role: 'status' },
+    'Loading…',
+  )
   readonly #table = new Table('Banned peers', COLUMNS, 'blacklist-rows')
   #network = ''
 
@@ -90,7 +94,10 @@ export class BlacklistPanel {
     const id = this.#id.value.trim()
     this.#id.setAttribute('aria-invalid', `${!isPeerId(id)}`)
     if (!isPeerId(id)) {
-      setText(this.#problem, 'This is not a valid peer ID. To find one, select a peer on the Network page.')
+      setText(
+        this.#problem,
+        'This is not a valid peer ID. To find one, select a peer on the Network page.',
+      )
       return this.#id.focus()
     }
     const result = await banPeer(

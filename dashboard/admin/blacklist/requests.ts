@@ -14,9 +14,15 @@ const DURATIONS = {
   Permanent: 0,
 }
 
-/** Returns a select whose value is the duration of a ban in milliseconds, or 0 for a permanent ban. */
+/**
+ * Returns a select whose value is the duration of a ban in milliseconds, or 0 for a permanent ban.
+ */
 export function durationSelect(id: string): HTMLSelectElement {
-  return make('select', { id }, ...Object.entries(DURATIONS).map(([label, ms]) => new Option(label, `${ms}`)))
+  return make(
+    'select',
+    { id },
+    ...Object.entries(DURATIONS).map(([label, ms]) => new Option(label, `${ms}`)),
+  )
 }
 
 export function banPeer(network: string, id: string, forMs: number, reason = 'admin', note = '') {

@@ -74,7 +74,9 @@ const pointOf = (positions: Float32Array, peer: number): [x: number, y: number] 
 ]
 
 const NODE_RADIUS = 5.5
-/** These thresholds divide links into three latency classes, which are drawn in different styles. */
+/**
+ * These thresholds divide links into three latency classes, which are drawn in different styles.
+ */
 export const FAST_MS = 60
 export const SLOW_MS = 180
 const HULL_PADDING = 20
@@ -133,7 +135,9 @@ export function hullsOf({ peers, rooms }: Topology, positions: Float32Array): Hu
 
 /** Pads an outline and rounds its corners, by taking the hull of circles around its points. */
 function padded(hull: [number, number][]): [number, number][] {
-  const around = hull.flatMap(([x, y]) => CIRCLE.map(([dx, dy]): [number, number] => [x + dx, y + dy]))
+  const around = hull.flatMap(([x, y]) =>
+    CIRCLE.map(([dx, dy]): [number, number] => [x + dx, y + dy]),
+  )
   return polygonHull(around) ?? around
 }
 
@@ -158,7 +162,11 @@ export function draw(
   drawLabels(context, scene, view, emphasis, palette)
 }
 
-function drawHulls(context: CanvasRenderingContext2D, hulls: readonly Hull[], palette: Palette): void {
+function drawHulls(
+  context: CanvasRenderingContext2D,
+  hulls: readonly Hull[],
+  palette: Palette,
+): void {
   context.fillStyle = palette.hull
   context.strokeStyle = palette.hullLine
   context.lineWidth = 1
@@ -278,13 +286,19 @@ function drawLabels(
   context.lineWidth = 3
   context.strokeStyle = palette.background
   const written: (readonly [x: number, y: number, halfWidth: number])[] = []
-  const write = (text: string, [graphX, graphY]: [number, number], below: number, color: string) => {
+  const write = (
+    text: string,
+    [graphX, graphY]: [number, number],
+    below: number,
+    color: string,
+  ) => {
     const [x, y] = [graphX * view.scale + view.x, graphY * view.scale + view.y + below]
     const isOnScreen = x > -40 && y > -20 && x < view.width + 40 && y < view.height + 20
     if (!isOnScreen || written.length >= LABELS_MAX) return
     const half = text.length * LABEL_CHAR_HALF
     const isCovered = written.some(
-      ([otherX, otherY, otherHalf]) => Math.abs(otherX - x) < half + otherHalf && Math.abs(otherY - y) < 15,
+      ([otherX, otherY, otherHalf]) =>
+        Math.abs(otherX - x) < half + otherHalf && Math.abs(otherY - y) < 15,
     )
     if (isCovered) return // An overlapping label is hidden until the user zooms in.
     written.push([x, y, half])

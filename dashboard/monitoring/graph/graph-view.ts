@@ -1,5 +1,6 @@
-// The interactive graph: a canvas that is redrawn on changes, and can be panned and zoomed by mouse, touch or keyboard. A Web Worker
-// computes the layout, so that the page stays responsive with a thousand peers.
+// The interactive graph: a canvas that is redrawn on changes, and can be panned and zoomed by
+// mouse, touch or keyboard. A Web Worker computes the layout, so that the page stays responsive
+// with a thousand peers.
 
 import { select } from 'd3-selection'
 import { type ZoomBehavior, type ZoomTransform, zoom, zoomIdentity } from 'd3-zoom'
@@ -55,13 +56,18 @@ export class GraphView {
     this.#zoom = zoom<HTMLCanvasElement, unknown>()
       .scaleExtent([SCALE_MIN, SCALE_MAX])
       .filter(isGraphGesture)
-      .on('zoom', ({ transform, sourceEvent }: { transform: ZoomTransform; sourceEvent: unknown }) => {
-        this.#transform = transform
-        if (sourceEvent) this.#isFitted = false
-        this.#drawSoon()
-      })
+      .on(
+        'zoom',
+        ({ transform, sourceEvent }: { transform: ZoomTransform; sourceEvent: unknown }) => {
+          this.#transform = transform
+          if (sourceEvent) this.#isFitted = false
+          this.#drawSoon()
+        },
+      )
     select(this.canvas).call(this.#zoom)
-    this.#worker.addEventListener('message', ({ data }: MessageEvent<LayoutUpdate>) => this.#moved(data))
+    this.#worker.addEventListener('message', ({ data }: MessageEvent<LayoutUpdate>) =>
+      this.#moved(data),
+    )
     this.canvas.addEventListener('pointermove', (event) => this.#onPointer(this.#peerAt(event)))
     this.canvas.addEventListener('pointerleave', () => this.#onPointer(undefined))
     this.canvas.addEventListener('click', (event) => onSelect(this.#peerAt(event)))
@@ -122,8 +128,16 @@ export class GraphView {
     this.#isFitted = true
     const { positions } = this.#scene ?? {}
     if (positions === undefined || positions.length === 0) return
-    const [xs, ys] = [positions.filter((_, at) => at % 2 === 0), positions.filter((_, at) => at % 2 === 1)]
-    const [left, right, top, bottom] = [Math.min(...xs), Math.max(...xs), Math.min(...ys), Math.max(...ys)]
+    const [xs, ys] = [
+      positions.filter((_, at) => at % 2 === 0),
+      positions.filter((_, at) => at % 2 === 1),
+    ]
+    const [left, right, top, bottom] = [
+      Math.min(...xs),
+      Math.max(...xs),
+      Math.min(...ys),
+      Math.max(...ys),
+    ]
     const { clientWidth, clientHeight } = this.canvas
     const fits = Math.min(
       (clientWidth - 2 * FIT_MARGIN) / Math.max(1, right - left),
@@ -147,7 +161,9 @@ export class GraphView {
     const redoHulls = isNew || settled || nowMs - this.#hullsAtMs > 100
     if (redoHulls) this.#hullsAtMs = nowMs
     const hulls = redoHulls ? hullsOf(topology, positions) : before.hulls
-    this.#scene = isNew ? { ...sceneOf(topology, positions), hulls } : { ...before, positions, hulls }
+    this.#scene = isNew
+      ? { ...sceneOf(topology, positions), hulls }
+      : { ...before, positions, hulls }
     this.canvas.dataset.settled = String(settled)
     if (this.#isFitted) this.fit()
     this.#drawSoon()
@@ -176,13 +192,21 @@ export class GraphView {
     this.#palette ??= paletteOf(this.canvas)
     const { x, y, k: scale } = this.#transform
     this.#context.setTransform(pixels / width, 0, 0, pixels / width, 0, 0)
-    draw(this.#context, this.#scene, { width, height, x, y, scale }, this.#emphasis(), this.#palette)
+    draw(
+      this.#context,
+      this.#scene,
+      { width, height, x, y, scale },
+      this.#emphasis(),
+      this.#palette,
+    )
   }
 
   #emphasis(): Emphasis {
     const named = this.#hovered ?? this.#selected
     const peer =
-      named === undefined ? -1 : (this.#scene?.topology.peers.findIndex(({ id }) => id === named) ?? -1)
+      named === undefined
+        ? -1
+        : (this.#scene?.topology.peers.findIndex(({ id }) => id === named) ?? -1)
     return { peer: peer < 0 ? undefined : peer, region: this.#region }
   }
 
@@ -233,14 +257,20 @@ export class GraphView {
   }
 }
 
-/** Ignores double clicks, and lets a single finger scroll the page. Two fingers pan and zoom the graph. */
+/**
+ * Ignores double clicks, and lets a single finger scroll the page. Two fingers pan and zoom the
+ * graph.
+ */
 function isGraphGesture(event: MouseEvent | TouchEvent): boolean {
   if ('touches' in event) return event.touches.length > 1
   return event.type !== 'dblclick' && event.button === 0
 }
 
 function sceneOf(topology: Topology, positions: Float32Array): Scene {
-  const regions = Map.groupBy(topology.peers.keys(), (index) => topology.peers[index]?.region ?? 'unknown')
+  const regions = Map.groupBy(
+    topology.peers.keys(),
+    (index) => topology.peers[index]?.region ?? 'unknown',
+  )
   const neighbours: TopologyLink[][] = topology.peers.map(() => [])
   for (const link of topology.links) {
     neighbours[link.a]?.push(link)
@@ -249,7 +279,10 @@ function sceneOf(topology: Topology, positions: Float32Array): Scene {
   return { topology, positions, hulls: [], links: linkGroups(topology.links), regions, neighbours }
 }
 
-/** Returns a fingerprint of everything that affects the layout. Latencies change constantly, and are left out. */
+/**
+ * Returns a fingerprint of everything that affects the layout. Latencies change constantly, and are
+ * left out.
+ */
 function shapeOf({ peers, rooms, links }: Topology): string {
   const who = peers.map(({ id, rooms }) => `${id} ${rooms.join(' ')}`)
   const pairs = links.map(({ a, b }) => `${a} ${b}`)

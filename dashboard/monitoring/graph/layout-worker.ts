@@ -13,7 +13,10 @@ import {
   type SimulationNodeDatum,
 } from 'd3-force'
 
-/** A graph to lay out. It refers to peers by their index in `ids`, and the resulting positions are in the same order. */
+/**
+ * A graph to lay out. It refers to peers by their index in `ids`, and the resulting positions are
+ * in the same order.
+ */
 export interface LayoutTask {
   /** The peer ids. Peers from the previous task keep their positions. */
   readonly ids: readonly string[]
@@ -49,7 +52,10 @@ const LINK_LENGTH = 46
 const ROOM_RADIUS = 30
 /** Limits updates to the frame rate of a screen. */
 const SHOW_EVERY_MS = 16
-/** The simulation's alpha when an existing layout is updated (`WARM`), and the alpha at which it has settled (`COLD`). */
+/**
+ * The simulation's alpha when an existing layout is updated (`WARM`), and the alpha at which it has
+ * settled (`COLD`).
+ */
 const WARM = 0.35
 const COLD = 0.012
 
@@ -110,7 +116,9 @@ function pullsOf(graph: LayoutTask, rooms: readonly Body[]): Pull[] {
 }
 
 function forcesOn(bodies: Body[], pulls: Pull[]): Simulation<Body, Pull> {
-  const link = forceLink<Body, Pull>(pulls).distance(({ ofRoom }) => (ofRoom ? ROOM_RADIUS : LINK_LENGTH))
+  const link = forceLink<Body, Pull>(pulls).distance(({ ofRoom }) =>
+    ofRoom ? ROOM_RADIUS : LINK_LENGTH,
+  )
   // A small network has space to spare, so its peers stay further apart.
   const spacing = peers.length <= 50 ? 22 : 8
   const byCount = link.strength()
@@ -138,7 +146,10 @@ function step(forces: Simulation<Body, Pull>): void {
   const settled = forces.alpha() < COLD
   postPositions(settled)
   if (!settled) {
-    running = setTimeout(() => step(forces), Math.max(0, SHOW_EVERY_MS - (performance.now() - began)))
+    running = setTimeout(
+      () => step(forces),
+      Math.max(0, SHOW_EVERY_MS - (performance.now() - began)),
+    )
   }
 }
 
@@ -149,6 +160,7 @@ function postPositions(settled: boolean): void {
     positions[at * 2 + 1] = y
   }
   const update: LayoutUpdate = { task, positions, settled }
-  // This file is type-checked as part of the page, so it uses the form of `postMessage` that windows and workers share.
+  // This file is type-checked as part of the page, so it uses the form of `postMessage` that
+  // windows and workers share.
   self.postMessage(update, { transfer: [positions.buffer] })
 }

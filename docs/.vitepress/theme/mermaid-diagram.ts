@@ -1,4 +1,5 @@
-// Draws a `mermaid` code block in the colours of the current theme. Mermaid is large, so only pages with a diagram download it.
+// Draws a `mermaid` code block in the colours of the current theme. Mermaid is large, so only pages
+// with a diagram download it.
 
 import mermaidUrl from '@mermaid-js/tiny/dist/mermaid.tiny.js?url'
 import { useData } from 'vitepress'
@@ -9,7 +10,10 @@ interface Mermaid {
   render(id: string, source: string): Promise<{ svg: string }>
 }
 
-/** A wide diagram shrinks to this fraction of its size at most. Beyond that it scrolls, so that its text stays legible on a phone. */
+/**
+ * A wide diagram shrinks to this fraction of its size at most. Beyond that it scrolls, so that its
+ * text stays legible on a phone.
+ */
 const SCALE_MIN = 0.6
 
 let loading: Promise<Mermaid> | undefined
@@ -48,9 +52,20 @@ async function draw(source: string, darkMode: boolean): Promise<string> {
     noteBorderColor: variable('c-border'),
     noteTextColor: variable('c-text-1'),
   }
-  const options = { startOnLoad: false, suppressErrorRendering: true, theme: 'base', look: 'classic' }
+  const options = {
+    startOnLoad: false,
+    suppressErrorRendering: true,
+    theme: 'base',
+    look: 'classic',
+  }
   // These settings keep sequence diagrams narrow.
-  const sequence = { wrap: true, mirrorActors: false, diagramMarginX: 16, width: 130, actorMargin: 50 }
+  const sequence = {
+    wrap: true,
+    mirrorActors: false,
+    diagramMarginX: 16,
+    width: 130,
+    actorMargin: 50,
+  }
   mermaid.initialize({ ...options, themeVariables, sequence })
   return (await mermaid.render(`diagram-${diagrams++}`, source)).svg
 }
@@ -70,7 +85,10 @@ export const MermaidDiagram = defineComponent({
       // The source stands in for the diagram until it is drawn, and remains if drawing fails.
       if (!svg.value) return h('figure', { class: 'diagram' }, h('pre', source()))
       const width = Number(/max-width: ([\d.]+)px/.exec(svg.value)?.[1] ?? 0)
-      const drawing = h('div', { innerHTML: svg.value, style: { minWidth: `${width * SCALE_MIN}px` } })
+      const drawing = h('div', {
+        innerHTML: svg.value,
+        style: { minWidth: `${width * SCALE_MIN}px` },
+      })
       return h('figure', { class: 'diagram', tabindex: 0 }, drawing)
     }
   },

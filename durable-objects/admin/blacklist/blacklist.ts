@@ -1,8 +1,10 @@
-// The service that stores a network's blacklist. protocol/admin/blacklist/machine.ts decides who is listed, and for how long.
+// The service that stores a network's blacklist. protocol/admin/blacklist/machine.ts decides who is
+// listed, and for how long.
 //
-// An attacker can trigger any number of bans by generating new keys, so automatic bans are stored at a limited rate. Bans above that rate
-// are enforced from memory, and end when the object hibernates. A timer therefore keeps the object awake for one minute, which is the
-// length of a first ban.
+// An attacker can trigger any number of bans by generating new keys, so automatic bans are stored
+// at a limited rate. Bans above that rate are enforced from memory, and end when the object
+// hibernates. A timer therefore keeps the object awake for one minute, which is the length of a
+// first ban.
 
 import { eq } from 'drizzle-orm'
 import { STORED_BANS } from '../../../protocol/admin/blacklist/limits.ts'
@@ -31,7 +33,10 @@ export class Blacklist implements BlacklistService {
   readonly #tables: Tables
   readonly #kv: SyncKvStorage
   readonly #rate: Rate
-  /** The peers whose bans exist only in memory. While this set is not empty, `#list` holds the stored bans together with these. */
+  /**
+   * The peers whose bans exist only in memory. While this set is not empty, `#list` holds the
+   * stored bans together with these.
+   */
   readonly #unstored = new Set<string>()
   #list: ListedPeers | undefined
   #loaded: BlacklistMachine | undefined
@@ -49,7 +54,8 @@ export class Blacklist implements BlacklistService {
   }
 
   listedSince(version: string | undefined): ListedPeers | undefined {
-    const list = this.#list ?? this.#tables.read()?.select().from(published).get()?.list ?? NEVER_USED
+    const list =
+      this.#list ?? this.#tables.read()?.select().from(published).get()?.list ?? NEVER_USED
     return list.version === version ? undefined : list
   }
 
@@ -67,7 +73,9 @@ export class Blacklist implements BlacklistService {
   }
 
   unlist(peer: Uint8Array): boolean {
-    return this.#receive({ kind: 'unlist', id: peerIdText(peer) }).some(({ kind }) => kind === 'unlisted')
+    return this.#receive({ kind: 'unlist', id: peerIdText(peer) }).some(
+      ({ kind }) => kind === 'unlisted',
+    )
   }
 
   get #machine(): BlacklistMachine {
@@ -112,12 +120,18 @@ export class Blacklist implements BlacklistService {
       const row = { id: effect.offender.id, offender: effect.offender }
       db.insert(offenders).values(row).onConflictDoUpdate({ target: offenders.id, set: row }).run()
     }
-    const row = { one: 1, list: listOf(this.listings().filter(({ id }) => !this.#unstored.has(id))) }
+    const row = {
+      one: 1,
+      list: listOf(this.listings().filter(({ id }) => !this.#unstored.has(id))),
+    }
     db.insert(published).values(row).onConflictDoUpdate({ target: published.one, set: row }).run()
   }
 }
 
 /** The version is random, because a counter could repeat a value after a restore. */
 function listOf(listings: readonly Listing[]): ListedPeers {
-  return { version: crypto.randomUUID(), peers: listings.map(({ id, untilMs }) => ({ id, untilMs })) }
+  return {
+    version: crypto.randomUUID(),
+    peers: listings.map(({ id, untilMs }) => ({ id, untilMs })),
+  }
 }

@@ -1,8 +1,10 @@
 // Enforces the blacklist in every object that peers connect to, and reports their offences.
 //
-// A join must not wait for a second object, so peers are checked against the isolate's copy of the list, and the copy is refreshed in the
-// background. Whenever the copy changes, the object closes the sockets of all banned peers. There is no timer, which would keep the object
-// awake: a refresh happens only during a join or a message. docs/decisions/0017-blacklist.md lists the resulting delays.
+// A join must not wait for a second object, so peers are checked against the isolate's copy of the
+// list, and the copy is refreshed in the background. Whenever the copy changes, the object closes
+// the sockets of all banned peers. There is no timer, which would keep the object awake: a refresh
+// happens only during a join or a message. docs/decisions/0017-blacklist.md lists the resulting
+// delays.
 
 import {
   BlacklistCache,
@@ -16,7 +18,11 @@ import {
   FETCH_PAUSE_MS,
   MESSAGES_PER_CHECK,
 } from '../../../protocol/admin/blacklist/limits.ts'
-import { OffenceCounter, type OffenceReport, offenceOf } from '../../../protocol/admin/blacklist/offences.ts'
+import {
+  OffenceCounter,
+  type OffenceReport,
+  offenceOf,
+} from '../../../protocol/admin/blacklist/offences.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { ConnectedObject, ObjectFeature, PeerAdmission, Refusal } from '../../core/feature.ts'
@@ -33,7 +39,10 @@ class BlacklistAdmission implements PeerAdmission {
   #enforced: string | undefined
   /** Number of messages since this object last fetched the list. */
   #messages = 0
-  /** No fetch starts before this time. The pause is set while a fetch is in progress, and stays set if the fetch fails. */
+  /**
+   * No fetch starts before this time. The pause is set while a fetch is in progress, and stays set
+   * if the fetch fails.
+   */
   #pausedUntilMs = 0
 
   constructor(object: ConnectedObject) {
@@ -44,20 +53,22 @@ class BlacklistAdmission implements PeerAdmission {
   admit(peer: Uint8Array): Refusal | undefined | Promise<Refusal | undefined> {
     const refusal = this.#refusalOf(peer)
     if (!this.#needsFetch(COPY_FRESH_MS)) {
-      // The peer may have been banned since the copy was made, so the object checks again as soon as the copy is no longer fresh.
+      // The peer may have been banned since the copy was made, so the object checks again as soon
+      // as the copy is no longer fresh.
       this.#messages = MESSAGES_PER_CHECK
       return refusal
     }
     const refreshed = this.refresh()
-    // A peer waits for the refresh only if it is banned in the cached list, because that ban may have been lifted.
+    // A peer waits for the refresh only if it is banned in the cached list, because that ban may
+    // have been lifted.
     return refusal && refreshed.then(() => this.#refusalOf(peer))
   }
 
   peerActive(): void {
     const ageMsMax = ++this.#messages >= MESSAGES_PER_CHECK ? COPY_FRESH_MS : COPY_QUIET_MS
     if (this.#needsFetch(ageMsMax)) void this.refresh()
-    // Another object in this isolate has fetched a new list. We apply that list in a microtask, so that the current message is handled
-    // before any socket closes.
+    // Another object in this isolate has fetched a new list. We apply that list in a microtask, so
+    // that the current message is handled before any socket closes.
     else if (this.#enforced !== this.#copy.version) queueMicrotask(() => this.#enforce())
   }
 
@@ -67,7 +78,10 @@ class BlacklistAdmission implements PeerAdmission {
     if (report !== undefined) void this.refresh(report)
   }
 
-  /** Fetches the list and applies it. If that fails, the old copy stays in force, and the offence report is lost. */
+  /**
+   * Fetches the list and applies it. If that fails, the old copy stays in force, and the offence
+   * report is lost.
+   */
   async refresh(report?: OffenceReport): Promise<void> {
     const copy = this.#copy
     const blacklist = blacklistClient(this.#object.env as ServiceEnv, this.#object.network)
@@ -110,6 +124,10 @@ export const blacklist: ObjectFeature = {
   name: 'blacklist',
   services: { blacklist: Blacklist },
   admit: (object) => new BlacklistAdmission(object),
-  // When an administrator bans a peer, the Worker calls that peer's rooms so that they fetch the new list.
-  observeRoom: (room) => ({ observe() {}, call: () => void new BlacklistAdmission(room).refresh() }),
+  // When an administrator bans a peer, the Worker calls that peer's rooms so that they fetch the
+  // new list.
+  observeRoom: (room) => ({
+    observe() {},
+    call: () => void new BlacklistAdmission(room).refresh(),
+  }),
 }

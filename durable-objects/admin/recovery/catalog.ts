@@ -1,5 +1,6 @@
-// The service that lists all objects with stored data, because Cloudflare offers a Worker no way to enumerate them. One catalog
-// is enough for the whole deployment, because an object calls it only on its first write and when it is deleted.
+// The service that lists all objects with stored data, because Cloudflare offers a Worker no way to
+// enumerate them. One catalog is enough for the whole deployment, because an object calls it only
+// on its first write and when it is deleted.
 
 import { and, gte, lt, sql } from 'drizzle-orm'
 import {
@@ -19,8 +20,9 @@ import { objects } from './schema.ts'
 const LISTED_KEY = `${OWN_PREFIX}listed`
 
 /**
- * Registers an object in the catalog on its first write, and marks the entry as deleted when the object's data is erased. If the catalog is
- * unreachable, the object retries the registration on its next write or restart.
+ * Registers an object in the catalog on its first write, and marks the entry as deleted when the
+ * object's data is erased. If the catalog is unreachable, the object retries the registration on
+ * its next write or restart.
  */
 export class CatalogEntry implements StorageListener {
   /** Resolves when the catalog has answered all calls so far. */
@@ -40,7 +42,10 @@ export class CatalogEntry implements StorageListener {
     listenToStorage(storage, this)
   }
 
-  /** Registers a restored object again, because the catalog may have it marked as deleted. Resolves to false if that fails. */
+  /**
+   * Registers a restored object again, because the catalog may have it marked as deleted. Resolves
+   * to false if that fails.
+   */
   async renew(): Promise<boolean> {
     if (!hasData(this.#ctx.storage)) return true
     if (this.#state !== 'registering') this.#register()
@@ -100,7 +105,8 @@ export class BackupCatalog implements CatalogService {
     if (db === undefined) return []
     const { name, binding, deletedAtMs } = objects
     // '0' directly follows '/' in ASCII, so this range covers every name with the prefix.
-    const [first, end] = network === undefined ? ['', LAST_CHARACTER] : [`${network}/`, `${network}0`]
+    const [first, end] =
+      network === undefined ? ['', LAST_CHARACTER] : [`${network}/`, `${network}0`]
     const isTooOld = lt(deletedAtMs, Date.now() - TIME_TRAVEL_MS)
     if (after === undefined)
       db.delete(objects)

@@ -1,5 +1,5 @@
-// The part of the backup feature that runs inside each object that stores data. After its storage has been replaced, an object restarts to
-// discard its stale memory.
+// The part of the backup feature that runs inside each object that stores data. After its storage
+// has been replaced, an object restarts to discard its stale memory.
 
 import {
   BACKED_UP,
@@ -23,18 +23,23 @@ export const recovery: ObjectFeature = {
   attach(ctx, env, objectClass) {
     const { name } = ctx.id
     if (name === undefined) return undefined
-    if (!bindings.has(objectClass)) bindings.set(objectClass, bindingOf(ctx.id, name, env as object))
+    if (!bindings.has(objectClass))
+      bindings.set(objectClass, bindingOf(ctx.id, name, env as object))
     const binding = bindings.get(objectClass)
     if (binding === undefined || !BACKED_UP.includes(storeOf({ binding, name }))) return undefined
     return new Recovery(ctx, new CatalogEntry(ctx, env as ServiceEnv, { binding, name }))
   },
 }
 
-/** Finds an object's binding from its id. The class name cannot be used, because deploys minify it. */
+/**
+ * Finds an object's binding from its id. The class name cannot be used, because deploys minify it.
+ */
 function bindingOf(id: DurableObjectId, name: string, env: object): string | undefined {
   const isNamespace = (value: unknown): value is DurableObjectNamespace =>
     Object.prototype.toString.call(value) === '[object DurableObjectNamespace]'
-  return Object.entries(env).find(([, value]) => isNamespace(value) && value.idFromName(name).equals(id))?.[0]
+  return Object.entries(env).find(
+    ([, value]) => isNamespace(value) && value.idFromName(name).equals(id),
+  )?.[0]
 }
 
 class Recovery implements ObjectPart {
@@ -74,12 +79,15 @@ class Recovery implements ObjectPart {
 
   #write(write: PageWrite): string | Promise<undefined> {
     const { storage } = this.#ctx
-    // The client resends the last page if our response was lost, and the repeated page must not overwrite data written since the restore.
+    // The client resends the last page if our response was lost, and the repeated page must not
+    // overwrite data written since the restore.
     if (storage.kv.get(RESTORE_KEY) === write.restore) return 'restored'
     try {
       const { outcome, alarmAtMs } = writePage(storage, write)
       if (outcome !== 'restored') return outcome
-      return this.#restartAfter(() => (alarmAtMs ? storage.setAlarm(alarmAtMs) : storage.deleteAlarm()))
+      return this.#restartAfter(() =>
+        alarmAtMs ? storage.setAlarm(alarmAtMs) : storage.deleteAlarm(),
+      )
     } catch (error) {
       throw new RangeError((error as Error).message)
     }

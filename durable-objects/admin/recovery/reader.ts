@@ -1,4 +1,5 @@
-// Reads the storage of any object in pages: its schema, the rows of all tables, and its key-value entries.
+// Reads the storage of any object in pages: its schema, the rows of all tables, and its key-value
+// entries.
 
 import { PAGE_BATCH_ROWS, PAGE_LENGTH } from '../../../protocol/admin/recovery/pages.ts'
 import { fromJson, toJson } from './values.ts'
@@ -27,7 +28,10 @@ export function hasData(storage: DurableObjectStorage): boolean {
   return !itemsAfter(storage, undefined).next().done
 }
 
-/** Returns a `Page` as JSON. Rows are serialized one at a time, because their total length decides where the page ends. */
+/**
+ * Returns a `Page` as JSON. Rows are serialized one at a time, because their total length decides
+ * where the page ends.
+ */
 export function readPage(
   storage: DurableObjectStorage,
   cursor: string | undefined,
@@ -56,7 +60,9 @@ interface Item {
   readonly values: readonly unknown[]
 }
 
-/** Reads in small batches, because SQLite cannot drop a table while a query still has unread rows. */
+/**
+ * Reads in small batches, because SQLite cannot drop a table while a query still has unread rows.
+ */
 function* itemsAfter(storage: DurableObjectStorage, after: Cursor | undefined): Generator<Item> {
   const tables = [...tablesOf(storage), ENTRIES]
   for (const table of tables.slice(after === undefined ? 0 : tables.indexOf(after[0]))) {
@@ -79,7 +85,9 @@ function entryReader({ kv }: DurableObjectStorage): BatchReader {
 }
 
 function rowReader({ sql }: DurableObjectStorage, table: string): BatchReader {
-  const columns = sql.exec<{ name: string; pk: number }>(`PRAGMA table_info(${quoted(table)})`).toArray()
+  const columns = sql
+    .exec<{ name: string; pk: number }>(`PRAGMA table_info(${quoted(table)})`)
+    .toArray()
   const primary = columns.filter(({ pk }) => pk > 0).sort((a, b) => a.pk - b.pk)
   const keys = primary.length === 0 ? ['rowid'] : primary.map(({ name }) => quoted(name))
   return (key) => {

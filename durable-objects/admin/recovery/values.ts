@@ -1,5 +1,5 @@
-// Converts stored values to JSON and back. Values that JSON cannot represent become an object with one field, whose name is the value's
-// type.
+// Converts stored values to JSON and back. Values that JSON cannot represent become an object with
+// one field, whose name is the value's type.
 
 interface NativeBase64 {
   toBase64(): string
@@ -27,7 +27,10 @@ const bufferOf = (text: unknown) =>
 const mapFields = (object: object, map: (value: unknown) => unknown) =>
   Object.fromEntries(Object.entries(object).map(([name, value]) => [name, map(value)]))
 
-/** Throws a TypeError if the value has an unsupported type, so that a backup never loses a value silently. */
+/**
+ * Throws a TypeError if the value has an unsupported type, so that a backup never loses a value
+ * silently.
+ */
 export function toJson(value: unknown): unknown {
   if (value === undefined) return { undefined: true }
   if (typeof value === 'bigint') return { bigint: `${value}` }

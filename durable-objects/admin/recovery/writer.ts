@@ -1,5 +1,6 @@
-// Restores a backup into an object. Pages are staged in a temporary table, and the last page replaces all data in one transaction, so an
-// interrupted restore changes nothing. The staging table has no migrations because it exists only during a restore.
+// Restores a backup into an object. Pages are staged in a temporary table, and the last page
+// replaces all data in one transaction, so an interrupted restore changes nothing. The staging
+// table has no migrations because it exists only during a restore.
 
 import {
   type Outcome,
@@ -19,7 +20,10 @@ export interface Written {
   readonly alarmAtMs?: number | null | undefined
 }
 
-/** Stages or applies one page. If the page is invalid or out of order, this throws and changes nothing. */
+/**
+ * Stages or applies one page. If the page is invalid or out of order, this throws and changes
+ * nothing.
+ */
 export function writePage(storage: DurableObjectStorage, write: PageWrite): Written {
   const { sql } = storage
   const { restore, number, bytes } = write
@@ -45,7 +49,8 @@ export function writePage(storage: DurableObjectStorage, write: PageWrite): Writ
       const content: PageContent = JSON.parse(
         page < number ? stagedText(sql, page) : new TextDecoder().decode(bytes),
       )
-      if (page === 0 && content.schema === undefined) throw new RangeError('the first page has no schema')
+      if (page === 0 && content.schema === undefined)
+        throw new RangeError('the first page has no schema')
       alarmAtMs ??= content.alarmAtMs
       insert(storage, content)
     }
@@ -59,12 +64,16 @@ export function writePage(storage: DurableObjectStorage, write: PageWrite): Writ
 }
 
 /**
- * Checks that the previous page is staged, and discards any earlier copy of the current page. Such a copy exists if our response was lost
- * and the client resent the page.
+ * Checks that the previous page is staged, and discards any earlier copy of the current page. Such
+ * a copy exists if our response was lost and the client resent the page.
  */
 function prepareStage(sql: SqlStorage, { restore, number }: PageWrite): void {
   sql.exec(STAGE_TABLE)
-  const before = sql.exec(`SELECT 1 FROM ${STAGE} WHERE restore = ? AND page = ?`, restore, number - 1)
+  const before = sql.exec(
+    `SELECT 1 FROM ${STAGE} WHERE restore = ? AND page = ?`,
+    restore,
+    number - 1,
+  )
   if (before.toArray().length === 0)
     throw new RangeError(`page ${number - 1} is missing; is another restore running?`)
   sql.exec(`DELETE FROM ${STAGE} WHERE page >= ?`, number)
@@ -85,9 +94,15 @@ function clear(storage: DurableObjectStorage): void {
     if (!key.startsWith(OWN_PREFIX)) storage.kv.delete(key)
 }
 
-function insert({ sql, kv }: DurableObjectStorage, { schema = [], rows, entries }: PageContent): void {
+function insert(
+  { sql, kv }: DurableObjectStorage,
+  { schema = [], rows, entries }: PageContent,
+): void {
   for (const statement of schema) sql.exec(statement)
   for (const [table, ...values] of rows)
-    sql.exec(`INSERT INTO ${quoted(table)} VALUES (${values.map(() => '?')})`, ...values.map(fromJson))
+    sql.exec(
+      `INSERT INTO ${quoted(table)} VALUES (${values.map(() => '?')})`,
+      ...values.map(fromJson),
+    )
   for (const [key, value] of entries) kv.put(key, fromJson(value))
 }

@@ -1,5 +1,6 @@
-// Applies the edge's limits to the sockets of an application's `partyserver` classes. The classes are patched in place, so the application
-// does not have to change its exports. The objects run the same script as the Worker, so they use the patched classes too.
+// Applies the edge's limits to the sockets of an application's `partyserver` classes. The classes
+// are patched in place, so the application does not have to change its exports. The objects run the
+// same script as the Worker, so they use the patched classes too.
 
 import { socketCallerOf } from '../../../protocol/core/access/socket-caller.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
@@ -16,7 +17,8 @@ const PARTY_LIMITS: SocketLimits = {
   // A game may send a message for every rendered frame.
   frames: { perSecond: 200, burst: 2_000 },
   bytes: { perSecond: MIB, burst: 8 * MIB },
-  // Messages above the rate limit must not be dropped silently, because the application relies on receiving them all.
+  // Messages above the rate limit must not be dropped silently, because the application relies on
+  // receiving them all.
   dropsExcess: false,
   // There is no idle timeout, because partysocket sends no pings.
   silenceMs: Number.POSITIVE_INFINITY,
@@ -28,7 +30,10 @@ interface Connection extends WebSocket {
   readonly uri: string | null
 }
 
-/** The parts of `Server` that are used here. The edge does not import partyserver: the application brings its own version. */
+/**
+ * The parts of `Server` that are used here. The edge does not import partyserver: the application
+ * brings its own version.
+ */
 interface Party {
   readonly ctx: DurableObjectState
   readonly env: SocketSettings
@@ -57,7 +62,10 @@ const ENTRY_POINTS = [
   'getConnections',
 ]
 
-/** partyserver accepts these sockets and owns their tags and attachments, so the Worker passes the client's details in the URL instead. */
+/**
+ * partyserver accepts these sockets and owns their tags and attachments, so the Worker passes the
+ * client's details in the URL instead.
+ */
 class PartySockets extends CompatSockets<never> {
   readonly #party: Party
   readonly #removed = new WeakSet<WebSocket>()
@@ -71,7 +79,8 @@ class PartySockets extends CompatSockets<never> {
     this.track(connection, { activeAtMs: Date.now() })
     void this.closeIfBanned(connection)
     connection.send = (frame) => {
-      if (this.maySend(connection, lengthOf(frame))) WebSocket.prototype.send.call(connection, frame)
+      if (this.maySend(connection, lengthOf(frame)))
+        WebSocket.prototype.send.call(connection, frame)
     }
   }
 
@@ -117,7 +126,10 @@ function guardParty({ prototype, socketLimits }: PartyClass): void {
   }
 }
 
-/** Wraps the handlers on the instance rather than on the prototype, because a class may define its handlers as fields. */
+/**
+ * Wraps the handlers on the instance rather than on the prototype, because a class may define its
+ * handlers as fields.
+ */
 function installGuard(party: Party, limits: SocketLimits): PartySockets {
   const { onConnect, onMessage, onClose, onError } = party
   const guard = new PartySockets(party, limits)
@@ -128,7 +140,8 @@ function installGuard(party: Party, limits: SocketLimits): PartySockets {
     try {
       await onConnect.call(party, connection, context)
     } catch (error) {
-      // After an error, partyserver responds with a different socket, so no close event will follow for this one.
+      // After an error, partyserver responds with a different socket, so no close event will follow
+      // for this one.
       guard.remove(connection)
       throw error
     }
@@ -140,7 +153,8 @@ function installGuard(party: Party, limits: SocketLimits): PartySockets {
       await onClose.call(party, connection, code, reason, wasClean)
     } finally {
       guard.remove(connection)
-      // partyserver 0.5.10 does not answer a close without a code, so the browser's `close()` hangs.
+      // partyserver 0.5.10 does not answer a close without a code, so the browser's `close()`
+      // hangs.
       answerClose(connection, code, reason)
     }
   }
@@ -156,7 +170,9 @@ export const parties: ObjectFeature = {
   configure(classes) {
     for (const [binding, each] of Object.entries(classes as Readonly<Record<string, PartyClass>>)) {
       if (typeof each?.prototype?.getConnections !== 'function')
-        throw new TypeError(`edge: parties.${binding} must be a class that extends Server of partyserver`)
+        throw new TypeError(
+          `edge: parties.${binding} must be a class that extends Server of partyserver`,
+        )
       guardParty(each)
     }
   },

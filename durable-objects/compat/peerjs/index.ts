@@ -1,9 +1,10 @@
-// One shard of the PeerJS server. It holds the sockets of the PeerJS ids that hash to it, and forwards signals for all other ids to the
-// recipient's shard.
+// One shard of the PeerJS server. It holds the sockets of the PeerJS ids that hash to it, and
+// forwards signals for all other ids to the recipient's shard.
 //
-// A signal for an offline peer is queued in that peer's shard. Queued signals have no timers, because one client could then keep all shards
-// awake, and Cloudflare bills that time. Instead, the sender's shard turns off the automatic reply to heartbeats while an offer is pending.
-// Each heartbeat then reaches the shard, which checks for expired offers.
+// A signal for an offline peer is queued in that peer's shard. Queued signals have no timers,
+// because one client could then keep all shards awake, and Cloudflare bills that time. Instead, the
+// sender's shard turns off the automatic reply to heartbeats while an offer is pending. Each
+// heartbeat then reaches the shard, which checks for expired offers.
 
 import {
   isRandomPeerjsId,
@@ -42,7 +43,10 @@ interface Reservation {
   readonly untilMs?: number
 }
 
-/** Reserves the id of a disconnected client, so that an attacker cannot take it after a crash or a forced close. */
+/**
+ * Reserves the id of a disconnected client, so that an attacker cannot take it after a crash or a
+ * forced close.
+ */
 class Reservations {
   readonly #stored: SyncKvStorage
   readonly #isConnected: (id: string) => boolean
@@ -72,7 +76,10 @@ class Reservations {
     this.#stored.delete(id)
   }
 
-  /** Deletes expired reservations, and sets an expiry time on those whose sockets were lost in a crash. */
+  /**
+   * Deletes expired reservations, and sets an expiry time on those whose sockets were lost in a
+   * crash.
+   */
   #sweep(): void {
     this.#sweepAtMs = Date.now() + PEERJS_RESERVED_MS
     for (const [id, { owner, untilMs }] of [...this.#stored.list<Reservation>()]) {
@@ -96,11 +103,17 @@ interface Bindings extends SocketSettings, ServiceEnv {
 interface Claim {
   readonly id: string
   readonly owner: string
-  /** False if the client's storage budget is used up. Such a client can still connect, but its id is not reserved. */
+  /**
+   * False if the client's storage budget is used up. Such a client can still connect, but its id is
+   * not reserved.
+   */
   readonly isPaid: boolean
 }
 
-/** Each reservation writes three rows: when it is created, when it gets an expiry time, and when it is deleted. */
+/**
+ * Each reservation writes three rows: when it is created, when it gets an expiry time, and when it
+ * is deleted.
+ */
 const RESERVATION_COST = { rows: 3, bytes: 0, retentionDays: 1 }
 
 export class PeerjsShard extends SocketObject<Bindings> {
@@ -118,8 +131,8 @@ export class PeerjsShard extends SocketObject<Bindings> {
   readonly #waiting = new Map<PeerjsSignal, number>()
   #waitingLength = 0
   /**
-   * The EXPIRE replies that this shard's clients will get if their queued offers are not delivered. Each reply maps to the time at which it
-   * is due, and the oldest comes first.
+   * The EXPIRE replies that this shard's clients will get if their queued offers are not delivered.
+   * Each reply maps to the time at which it is due, and the oldest comes first.
    */
   readonly #expiries = new Map<PeerjsSignal, number>()
 
@@ -131,7 +144,10 @@ export class PeerjsShard extends SocketObject<Bindings> {
   }
 
   protected async accept(upgrade: Upgrade): Promise<AcceptResult> {
-    const isPaid = await new Budget(this.env, Date.now).tryToPay(upgrade.caller.payer, RESERVATION_COST)
+    const isPaid = await new Budget(this.env, Date.now).tryToPay(
+      upgrade.caller.payer,
+      RESERVATION_COST,
+    )
     const id = upgrade.headers.get(PEERJS_ID_HEADER) ?? ''
     const owner = upgrade.headers.get(PEERJS_OWNER_HEADER) ?? ''
     if ((this.#ownerOf(id) ?? owner) !== owner) return idTaken()
@@ -146,20 +162,29 @@ export class PeerjsShard extends SocketObject<Bindings> {
     })
   }
 
-  override webSocketMessage(socket: WebSocket, data: string | ArrayBuffer): Promise<void> | undefined {
+  override webSocketMessage(
+    socket: WebSocket,
+    data: string | ArrayBuffer,
+  ): Promise<void> | undefined {
     this.#expireOffers()
     const fields = this.sockets.readJson(socket, data)
     const signal = fields && peerjsSignalFrom(this.sockets.savedOf(socket)?.id ?? '', fields)
     return signal && this.#forward(signal)
   }
 
-  /** Delivers a signal to an id that belongs to this shard, or queues it if that peer is not connected. */
+  /**
+   * Delivers a signal to an id that belongs to this shard, or queues it if that peer is not
+   * connected.
+   */
   deliver(signal: PeerjsSignal): Delivery {
     const socket = this.#socketOf.get(signal.dst)
     if (socket !== undefined && this.sockets.send(socket, signal.text)) return 'sent'
     if (signal.type === 'LEAVE' || signal.type === 'EXPIRE') return 'dropped'
     this.#takeWaiting(() => false)
-    if (this.#waiting.size >= PEERJS_WAITING_MAX || this.#waitingLength >= PEERJS_WAITING_LENGTH_MAX)
+    if (
+      this.#waiting.size >= PEERJS_WAITING_MAX ||
+      this.#waitingLength >= PEERJS_WAITING_LENGTH_MAX
+    )
       return 'dropped'
     this.#waiting.set(signal, Date.now() + PEERJS_HELD_MS)
     this.#waitingLength += signal.text.length
@@ -167,8 +192,8 @@ export class PeerjsShard extends SocketObject<Bindings> {
   }
 
   /**
-   * Removes the queued signals from one peer to another. Returns false if there were none, which happens if the recipient has connected in
-   * the meantime.
+   * Removes the queued signals from one peer to another. Returns false if there were none, which
+   * happens if the recipient has connected in the meantime.
    */
   withdraw(src: string, dst: string): boolean {
     const isOfPair = (signal: PeerjsSignal) => signal.src === src && signal.dst === dst
@@ -183,14 +208,16 @@ export class PeerjsShard extends SocketObject<Bindings> {
 
   #ownerOf(id: string): string | undefined {
     const socket = this.#socketOf.get(id)
-    if (socket !== undefined && this.sockets.isAlive(socket)) return this.sockets.savedOf(socket)?.owner
+    if (socket !== undefined && this.sockets.isAlive(socket))
+      return this.sockets.savedOf(socket)?.owner
     return this.#reservations.ownerOf(id)
   }
 
   /**
-   * Releases or reserves the id of a client that has left. An id that the application chose is released even after a broken connection,
-   * because a reloaded page may claim the same id with a new token. Such an id is reserved only if the edge closed the socket, because an
-   * attacker can provoke such a close.
+   * Releases or reserves the id of a client that has left. An id that the application chose is
+   * released even after a broken connection, because a reloaded page may claim the same id with a
+   * new token. Such an id is reserved only if the edge closed the socket, because an attacker can
+   * provoke such a close.
    */
   #leave({ id, owner, isPaid }: Claim, { code, refusal }: Closure): void {
     this.#socketOf.delete(id)
@@ -215,7 +242,8 @@ export class PeerjsShard extends SocketObject<Bindings> {
     const delivery = await this.#callShard(signal.dst, (shard) => shard.deliver(signal), 'dropped')
     if (signal.type !== 'OFFER' || delivery === 'sent') return
     const expiry = peerjsExpiryOf(signal)
-    if (delivery === 'dropped' || this.#expiries.size >= PEERJS_WAITING_MAX) return void this.deliver(expiry)
+    if (delivery === 'dropped' || this.#expiries.size >= PEERJS_WAITING_MAX)
+      return void this.deliver(expiry)
     this.#expiries.set(expiry, Date.now() + PEERJS_WAIT_MS)
     this.#answerHeartbeats()
   }
@@ -225,13 +253,18 @@ export class PeerjsShard extends SocketObject<Bindings> {
       if (Date.now() < dueAtMs) return
       this.#expiries.delete(expiry)
       this.#answerHeartbeats()
-      const withdrawn = this.#callShard(expiry.src, (shard) => shard.withdraw(expiry.dst, expiry.src), true)
+      const withdrawn = this.#callShard(
+        expiry.src,
+        (shard) => shard.withdraw(expiry.dst, expiry.src),
+        true,
+      )
       void withdrawn.then((wasWaiting) => wasWaiting && this.deliver(expiry))
     }
   }
 
   /**
-   * The platform answers heartbeats without waking the object, unless an offer is pending. The PeerJS client ignores the heartbeat reply.
+   * The platform answers heartbeats without waking the object, unless an offer is pending. The
+   * PeerJS client ignores the heartbeat reply.
    */
   #answerHeartbeats(): void {
     const pair = new WebSocketRequestResponsePair(PEERJS_HEARTBEAT, PEERJS_HEARTBEAT)

@@ -1,6 +1,7 @@
-// One object of a network's WebTorrent tracker. It holds some of the tracker's sockets, and manages the swarms whose info hashes map to
-// this object. It writes nothing to storage, because each swarm membership is saved with its socket. After hibernation, the object rebuilds
-// its swarms by querying all tracker objects.
+// One object of a network's WebTorrent tracker. It holds some of the tracker's sockets, and manages
+// the swarms whose info hashes map to this object. It writes nothing to storage, because each swarm
+// membership is saved with its socket. After hibernation, the object rebuilds its swarms by
+// querying all tracker objects.
 
 import { TRACKER_LIMITS, TRACKER_SHARDS } from '../../../protocol/compat/tracker/limits.ts'
 import {
@@ -13,11 +14,16 @@ import { type SocketId, type SwarmCounts, Swarms } from '../../../protocol/compa
 import { shardOf } from '../../../protocol/core/base/names.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
 import { Shards } from '../../core/object-calls.ts'
-import { type AcceptResult, SocketObject, type SocketSettings, type Upgrade } from '../../core/sockets.ts'
+import {
+  type AcceptResult,
+  SocketObject,
+  type SocketSettings,
+  type Upgrade,
+} from '../../core/sockets.ts'
 
 /**
- * An object that stays awake rebuilds its swarms at this interval. A rebuild drops the swarm entries that silent sockets and crashed
- * objects have left behind.
+ * An object that stays awake rebuilds its swarms at this interval. A rebuild drops the swarm
+ * entries that silent sockets and crashed objects have left behind.
  */
 const TRACKER_REBUILD_MS = 60_000
 
@@ -57,7 +63,10 @@ export class Tracker extends SocketObject<Bindings> {
   readonly #shards = new Shards<Shard>(this.ctx, this.env.TRACKERS, this)
   readonly #send = (to: SocketId, frame: string) => {
     if (this.#socketOf.has(to)) this.deliver(to, frame)
-    else this.#shards.call(Number.parseInt(to, 10), (shard) => shard.deliver(to, frame))?.catch(ignoreLoss)
+    else
+      this.#shards
+        .call(Number.parseInt(to, 10), (shard) => shard.deliver(to, frame))
+        ?.catch(ignoreLoss)
   }
   #swarms = new Swarms(this.#send)
   #rebuildAtMs = 0
@@ -78,7 +87,10 @@ export class Tracker extends SocketObject<Bindings> {
     })
   }
 
-  override webSocketMessage(socket: WebSocket, data: string | ArrayBuffer): Promise<void> | undefined {
+  override webSocketMessage(
+    socket: WebSocket,
+    data: string | ArrayBuffer,
+  ): Promise<void> | undefined {
     const fields = this.sockets.readJson(socket, data)
     const saved = this.sockets.savedOf(socket)
     if (fields === undefined || saved === undefined) return undefined
@@ -134,13 +146,17 @@ export class Tracker extends SocketObject<Bindings> {
       groups.map(([at, own]) => this.#shards.call(at, (shard) => shard.counts(own))),
     )
     const files = found.flat().map(([hash, counts]) => [hash, { ...counts, downloaded: 0 }])
-    this.sockets.send(socket, JSON.stringify({ action: 'scrape', files: Object.fromEntries(files) }))
+    this.sockets.send(
+      socket,
+      JSON.stringify({ action: 'scrape', files: Object.fromEntries(files) }),
+    )
   }
 
   #rebuildIfDue(): Promise<void> | undefined {
     if (Date.now() < this.#rebuildAtMs) return this.#rebuilding
     this.#rebuildAtMs = Date.now() + TRACKER_REBUILD_MS
-    // The calls are deferred until this method has returned, because closing a silent socket triggers another request.
+    // The calls are deferred until this method has returned, because closing a silent socket
+    // triggers another request.
     const calls = Array.from({ length: this.#shardCount }, async (_, at) => {
       await undefined
       return this.#shards.call(at, (shard) => shard.membersFor(this.#shards.index))
@@ -148,7 +164,8 @@ export class Tracker extends SocketObject<Bindings> {
     this.#rebuilding = Promise.allSettled(calls).then((results) => {
       this.#swarms = new Swarms(this.#send)
       for (const result of results)
-        if (result.status === 'fulfilled') for (const member of result.value) this.#swarms.join(...member)
+        if (result.status === 'fulfilled')
+          for (const member of result.value) this.#swarms.join(...member)
       this.#rebuilding = undefined
     })
     return this.#rebuilding

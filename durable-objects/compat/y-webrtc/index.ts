@@ -10,7 +10,12 @@ import {
   Y_WEBRTC_PONG,
 } from '../../../protocol/compat/y-webrtc/frames.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
-import { type AcceptResult, SocketObject, type SocketSettings, type Upgrade } from '../../core/sockets.ts'
+import {
+  type AcceptResult,
+  SocketObject,
+  type SocketSettings,
+  type Upgrade,
+} from '../../core/sockets.ts'
 
 export class YWebrtcHub extends SocketObject<SocketSettings> {
   protected readonly className = 'YWebrtcHub'
@@ -25,7 +30,8 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
   constructor(ctx: DurableObjectState, env: SocketSettings) {
     super(ctx, env)
     ctx.setWebSocketAutoResponse(new WebSocketRequestResponsePair(Y_WEBRTC_PING, Y_WEBRTC_PONG))
-    for (const socket of this.sockets.all.keys()) this.#index(socket, this.sockets.savedOf(socket) ?? [])
+    for (const socket of this.sockets.all.keys())
+      this.#index(socket, this.sockets.savedOf(socket) ?? [])
   }
 
   protected accept(upgrade: Upgrade): AcceptResult {
@@ -33,7 +39,8 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
   }
 
   override webSocketMessage(socket: WebSocket, data: ArrayBuffer | string): void {
-    if (!this.sockets.charge(socket, typeof data === 'string' ? data.length : data.byteLength)) return
+    if (!this.sockets.charge(socket, typeof data === 'string' ? data.length : data.byteLength))
+      return
     const frame = typeof data === 'string' ? parseTopicFrame(data) : undefined
     if (frame === undefined) this.sockets.close(socket, 'malformed')
     else if (frame.type === 'ping') this.sockets.send(socket, Y_WEBRTC_PONG)
@@ -74,12 +81,17 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
       subscribers?.delete(socket)
       if (subscribers?.size === 0) this.#subscribers.delete(topic)
     }
-    const left = this.sockets.savedOf(socket)?.filter((topic) => this.#subscribers.get(topic)?.has(socket))
+    const left = this.sockets
+      .savedOf(socket)
+      ?.filter((topic) => this.#subscribers.get(topic)?.has(socket))
     this.sockets.saveValue(socket, left ?? [])
   }
 
   #index(socket: WebSocket, topics: readonly string[]): void {
     for (const topic of topics)
-      this.#subscribers.set(topic, (this.#subscribers.get(topic) ?? new Set<WebSocket>()).add(socket))
+      this.#subscribers.set(
+        topic,
+        (this.#subscribers.get(topic) ?? new Set<WebSocket>()).add(socket),
+      )
   }
 }

@@ -1,7 +1,11 @@
-// The Durable Object that stores one Yjs document and syncs it with y-websocket clients. The platform holds back outgoing frames until
-// earlier writes are durable, so a crash loses no update that a client has received.
+// The Durable Object that stores one Yjs document and syncs it with y-websocket clients. The
+// platform holds back outgoing frames until earlier writes are durable, so a crash loses no update
+// that a client has received.
 
-import { type AwarenessClock, AwarenessTable } from '../../../protocol/compat/y-websocket/awareness.ts'
+import {
+  type AwarenessClock,
+  AwarenessTable,
+} from '../../../protocol/compat/y-websocket/awareness.ts'
 import {
   AWARENESS_QUERY,
   type AwarenessEntry,
@@ -17,7 +21,12 @@ import { type Amount, NOTHING, plus } from '../../../protocol/core/edge/budget/m
 import { quotaProblemOf } from '../../../protocol/core/edge/budget/quota.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
-import { type AcceptResult, SocketObject, type SocketSettings, type Upgrade } from '../../core/sockets.ts'
+import {
+  type AcceptResult,
+  SocketObject,
+  type SocketSettings,
+  type Upgrade,
+} from '../../core/sockets.ts'
 import { deleteEverything } from '../../core/storage-events.ts'
 import { StoredYDoc } from './stored-y-doc.ts'
 
@@ -25,10 +34,16 @@ interface ExpirySettings {
   readonly Y_WEBSOCKET_IDLE_DAYS?: string | number
 }
 
-/** The storage key for the time of the document's last use, which is updated once a day. A document without this key never expires. */
+/**
+ * The storage key for the time of the document's last use, which is updated once a day. A document
+ * without this key never expires.
+ */
 const USED_AT = 'used-at'
 
-/** Decides when an idle document on an open edge is deleted, so that documents created by anonymous users do not accumulate. */
+/**
+ * Decides when an idle document on an open edge is deleted, so that documents created by anonymous
+ * users do not accumulate.
+ */
 class Expiry {
   readonly #storage: DurableObjectStorage
   readonly #settings: ExpirySettings
@@ -38,7 +53,9 @@ class Expiry {
     this.#settings = settings
   }
 
-  /** Returns the number of days for which the storage budget should count data that is written now. */
+  /**
+   * Returns the number of days for which the storage budget should count data that is written now.
+   */
   retentionDays(expires: boolean): number {
     return (expires && this.#idleDays) || RETENTION_DAYS_MAX
   }
@@ -56,8 +73,8 @@ class Expiry {
   }
 
   /**
-   * Call this when the alarm fires. The `Y_WEBSOCKET_IDLE_DAYS` setting is read each time, so raising it also protects documents that are
-   * already stored.
+   * Call this when the alarm fires. The `Y_WEBSOCKET_IDLE_DAYS` setting is read each time, so
+   * raising it also protects documents that are already stored.
    */
   hasExpired(hasClients: boolean): boolean {
     const usedAtMs = this.#storage.kv.get<number>(USED_AT)
@@ -79,15 +96,15 @@ class Expiry {
 }
 
 /**
- * Minimum interval between two writes to the document. The first update after a pause is written immediately, and later ones are
- * buffered.
+ * Minimum interval between two writes to the document. The first update after a pause is written
+ * immediately, and later ones are buffered.
  */
 const WRITE_INTERVAL_MS = 200
 /** Buffered updates are written early once they exceed this size, to limit memory use. */
 const WAITING_BYTES_MAX = MIB
 /**
- * The first write creates a table, an expiry with its alarm, and an entry in the backup catalog. All of these are deleted when the document
- * expires.
+ * The first write creates a table, an expiry with its alarm, and an entry in the backup catalog.
+ * All of these are deleted when the document expires.
  */
 const NEW_DOCUMENT_COST = { rows: 14, bytes: 24 * KIB } as const
 
@@ -95,14 +112,18 @@ const NEW_DOCUMENT_COST = { rows: 14, bytes: 24 * KIB } as const
 const CLOSE_DOCUMENT_FULL = 4413
 const CLOSE_QUOTA = 4429
 
-/** One socket's buffered updates, which go into the next write. They are stored even if the socket closes first. */
+/**
+ * One socket's buffered updates, which go into the next write. They are stored even if the socket
+ * closes first.
+ */
 interface Waiting {
   readonly payer: Payer
   readonly expires: boolean
   readonly updates: Uint8Array[]
   /**
-   * True if one of the updates is a live edit. If a live edit depends on edits that the room lacks, the room requests the missing edits
-   * from the client. If a sync reply has such a gap, the room requests nothing, because the client lacks those edits too.
+   * True if one of the updates is a live edit. If a live edit depends on edits that the room lacks,
+   * the room requests the missing edits from the client. If a sync reply has such a gap, the room
+   * requests nothing, because the client lacks those edits too.
    */
   hasLiveUpdate: boolean
 }
@@ -138,19 +159,21 @@ export class YWebsocketRoom extends SocketObject<Settings> {
 
   protected accept(upgrade: Upgrade): AcceptResult {
     return this.sockets.accept(upgrade, (socket) => {
-      // Only sockets on a closed edge have an expiry time. Opening an empty document must not write anything.
+      // Only sockets on a closed edge have an expiry time. Opening an empty document must not write
+      // anything.
       if (this.sockets.tagsOf(socket).untilMs !== undefined) this.#expiry.cancel()
       else if (!this.#document.isEmpty) this.#expiry.start()
       this.#requestDifference(socket)
       this.#sendAwareness(socket)
-      for (const other of this.#awareness.socketsToQuery()) this.sockets.send(other, AWARENESS_QUERY)
+      for (const other of this.#awareness.socketsToQuery())
+        this.sockets.send(other, AWARENESS_QUERY)
     })
   }
 
   override webSocketMessage(socket: WebSocket, data: ArrayBuffer | string): void {
     const bytes = typeof data === 'string' ? new Uint8Array() : new Uint8Array(data)
-    // We use a close code that stops the client from reconnecting. After the usual refusal, it would reconnect and send the same oversized
-    // update again.
+    // We use a close code that stops the client from reconnecting. After the usual refusal, it
+    // would reconnect and send the same oversized update again.
     if (bytes.length > Y_WEBSOCKET_LIMITS.frameLengthMax)
       return this.sockets.closed(socket, CLOSE_DOCUMENT_FULL, 'too-large')
     if (!this.sockets.charge(socket, bytes.length)) return
@@ -191,7 +214,8 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     clearTimeout(this.#pause)
     this.#pause = null
     if (this.#waiting.size === 0) return
-    // While we wait for the budget, the document holds a change that is not yet stored, so other events must be blocked.
+    // While we wait for the budget, the document holds a change that is not yet stored, so other
+    // events must be blocked.
     void this.ctx.blockConcurrencyWhile(async () => {
       for (const [socket, waiting] of this.#waiting)
         await this.#write(socket, waiting).catch((error) => {
@@ -205,10 +229,14 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     })
   }
 
-  async #write(socket: WebSocket, { payer, expires, updates, hasLiveUpdate }: Waiting): Promise<void> {
+  async #write(
+    socket: WebSocket,
+    { payer, expires, updates, hasLiveUpdate }: Waiting,
+  ): Promise<void> {
     const opening = this.#document.isEmpty ? NEW_DOCUMENT_COST : NOTHING
     const retentionDays = this.#expiry.retentionDays(expires)
-    const pay = (amount: Amount) => this.#budget.pay(payer, { ...plus(amount, opening), retentionDays })
+    const pay = (amount: Amount) =>
+      this.#budget.pay(payer, { ...plus(amount, opening), retentionDays })
     const applied = await this.#document.apply(updates, pay)
     if (applied === 'malformed') return this.sockets.close(socket, applied)
     if (applied === 'too-large') return this.sockets.closed(socket, CLOSE_DOCUMENT_FULL, applied)
@@ -223,11 +251,13 @@ export class YWebsocketRoom extends SocketObject<Settings> {
   #receiveAwareness(socket: WebSocket, entries: readonly AwarenessEntry[]): void {
     const isFirst = this.sockets.savedOf(socket) === undefined
     const changed = this.#awareness.receive(socket, entries, Date.now())
-    if (isFirst || changed.length > 0) this.sockets.saveValue(socket, this.#awareness.clocksOf(socket))
-    // The sender receives its own entries too, because a client reconnects after 30 s without any frame.
+    if (isFirst || changed.length > 0)
+      this.sockets.saveValue(socket, this.#awareness.clocksOf(socket))
+    // The sender receives its own entries too, because a client reconnects after 30 s without any
+    // frame.
     if (changed.length > 0) this.#broadcast(awarenessFrame(changed))
-    // A reconnecting client reuses its old awareness clock, so the others would ignore its updates. When we tell the client that its state
-    // was removed, it increments the clock.
+    // A reconnecting client reuses its old awareness clock, so the others would ignore its updates.
+    // When we tell the client that its state was removed, it increments the clock.
     if (isFirst && changed.length === 1)
       this.sockets.send(socket, awarenessFrame(changed.map((entry) => ({ ...entry, state: null }))))
   }
@@ -246,7 +276,10 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     this.#answer(socket, awarenessFrame(this.#awareness.current(Date.now())))
   }
 
-  /** Responses count against the socket's rate limit, because a four-byte frame can request the whole document. */
+  /**
+   * Responses count against the socket's rate limit, because a four-byte frame can request the
+   * whole document.
+   */
   #answer(socket: WebSocket, frame: Uint8Array): void {
     if (this.sockets.charge(socket, frame.length)) this.sockets.send(socket, frame)
   }

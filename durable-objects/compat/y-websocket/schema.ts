@@ -3,7 +3,10 @@
 import { integer, sqliteTable } from 'drizzle-orm/sqlite-core'
 import { bytes } from '../../core/tables.ts'
 
-/** Each row is a part of an update. `start` is the part's offset, and `total` is the length of the update. */
+/**
+ * Each row is a part of an update. `start` is the part's offset, and `total` is the length of the
+ * update.
+ */
 export const updates = sqliteTable('updates', {
   id: integer().primaryKey(),
   start: integer().notNull(),

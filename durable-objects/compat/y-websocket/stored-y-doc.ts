@@ -1,8 +1,16 @@
-// A Yjs document that charges each change to the storage budget and stores it before returning it. The document is loaded on first use, so
-// awareness traffic can wake an object without causing database reads.
+// A Yjs document that charges each change to the storage budget and stores it before returning it.
+// The document is loaded on first use, so awareness traffic can wake an object without causing
+// database reads.
 
 import { eq } from 'drizzle-orm'
-import { applyUpdate, Doc, encodeStateAsUpdate, encodeStateVector, mergeUpdates, transact } from 'yjs'
+import {
+  applyUpdate,
+  Doc,
+  encodeStateAsUpdate,
+  encodeStateVector,
+  mergeUpdates,
+  transact,
+} from 'yjs'
 import { DOCUMENT_WEIGHT_MAX } from '../../../protocol/compat/y-websocket/limits.ts'
 import { KIB, MIB } from '../../../protocol/core/base/units.ts'
 import { unlessThrown } from '../../../protocol/core/base/unless-thrown.ts'
@@ -13,8 +21,8 @@ import { updates } from './schema.ts'
 import { weightOf } from './weight.ts'
 
 /**
- * An update is refused if the compacted document's estimated memory would exceed this size. The margin below `DOCUMENT_WEIGHT_MAX` keeps
- * compaction rare.
+ * An update is refused if the compacted document's estimated memory would exceed this size. The
+ * margin below `DOCUMENT_WEIGHT_MAX` keeps compaction rare.
  */
 const SNAPSHOT_WEIGHT_MAX = 20 * MIB
 /** Number of stored updates at which the document is compacted. */
@@ -22,8 +30,8 @@ const UPDATES_MAX = 500
 /** Cloudflare limits a SQLite row to 2 MB, so longer updates are split across several rows. */
 const UPDATE_ROW_BYTES_MAX = MIB
 /**
- * A change is merged into the last row if their combined size is within this limit. Merging costs one row write, and adds no row that must
- * be deleted later.
+ * A change is merged into the last row if their combined size is within this limit. Merging costs
+ * one row write, and adds no row that must be deleted later.
  */
 const MERGED_ROW_BYTES_MAX = 4 * KIB
 
@@ -33,8 +41,8 @@ class UpdateLog {
   readonly #tables: Tables
   updates = 0
   /**
-   * The last row, which new changes can be merged into. Nothing is merged into the first update, because that update may be a snapshot,
-   * whose memory use is estimated differently.
+   * The last row, which new changes can be merged into. Nothing is merged into the first update,
+   * because that update may be a snapshot, whose memory use is estimated differently.
    */
   #last: { readonly id: number; readonly update: Uint8Array } | undefined
 
@@ -68,7 +76,12 @@ class UpdateLog {
     const row = this.#rowWithRoomFor(update)
     if (row === undefined) return this.#storage.transactionSync(() => this.#insert(update))
     const part = mergeUpdates([row.update, update])
-    this.#tables.write().update(updates).set({ total: part.length, part }).where(eq(updates.id, row.id)).run()
+    this.#tables
+      .write()
+      .update(updates)
+      .set({ total: part.length, part })
+      .where(eq(updates.id, row.id))
+      .run()
     this.#last = { id: row.id, update: part }
   }
 
@@ -81,7 +94,9 @@ class UpdateLog {
   }
 
   #rowWithRoomFor({ length }: Uint8Array) {
-    return this.#last && this.#last.update.length + length <= MERGED_ROW_BYTES_MAX ? this.#last : undefined
+    return this.#last && this.#last.update.length + length <= MERGED_ROW_BYTES_MAX
+      ? this.#last
+      : undefined
   }
 
   #insert(update: Uint8Array): void {
@@ -99,7 +114,8 @@ class UpdateLog {
   }
 
   #noteAdded(id: number, update: Uint8Array): void {
-    this.#last = this.updates++ > 0 && update.length < MERGED_ROW_BYTES_MAX ? { id, update } : undefined
+    this.#last =
+      this.updates++ > 0 && update.length < MERGED_ROW_BYTES_MAX ? { id, update } : undefined
   }
 }
 
@@ -113,7 +129,10 @@ interface Applied {
 interface Loaded {
   readonly doc: Doc
   readonly log: UpdateLog
-  /** The estimated memory of the document. It grows with each change, and is measured again at compaction. */
+  /**
+   * The estimated memory of the document. It grows with each change, and is measured again at
+   * compaction.
+   */
   readonly weight: number
 }
 
@@ -140,14 +159,15 @@ export class StoredYDoc {
   }
 
   /**
-   * Stores all of the updates or none. Updates that change nothing are free. Do not call any other method until the returned promise has
-   * settled.
+   * Stores all of the updates or none. Updates that change nothing are free. Do not call any other
+   * method until the returned promise has settled.
    */
   async apply(
     updates: readonly Uint8Array[],
     pay: (amount: Amount) => Promise<void>,
   ): Promise<Applied | 'malformed' | 'too-large'> {
-    // This check catches most malformed and oversized updates before they are applied, which avoids reloading the document.
+    // This check catches most malformed and oversized updates before they are applied, which avoids
+    // reloading the document.
     const incoming = updates.reduce((sum, update) => sum + (weightOf(update) ?? Number.NaN), 0)
     if (Number.isNaN(incoming)) return 'malformed'
     if (incoming > DOCUMENT_WEIGHT_MAX) return 'too-large'
@@ -160,10 +180,15 @@ export class StoredYDoc {
     if (change !== undefined) {
       weight += weightOf(change) ?? 0
       const snapshot =
-        weight > DOCUMENT_WEIGHT_MAX || log.updates >= UPDATES_MAX ? encodeStateAsUpdate(doc) : undefined
+        weight > DOCUMENT_WEIGHT_MAX || log.updates >= UPDATES_MAX
+          ? encodeStateAsUpdate(doc)
+          : undefined
       if (snapshot !== undefined) weight = weightOf(snapshot, true) ?? Number.POSITIVE_INFINITY
       if (snapshot !== undefined && weight > SNAPSHOT_WEIGHT_MAX) return 'too-large'
-      await pay({ rows: log.rowsFor(snapshot ?? change, snapshot !== undefined), bytes: change.length })
+      await pay({
+        rows: log.rowsFor(snapshot ?? change, snapshot !== undefined),
+        bytes: change.length,
+      })
       if (snapshot === undefined) log.append(change)
       else log.replace(snapshot)
     }
@@ -202,7 +227,8 @@ function integrate(doc: Doc, updates: readonly Uint8Array[]): Applied {
   )
   doc.off('update', collect)
   const hasGap = doc.store.pendingStructs !== null || doc.store.pendingDs !== null
-  // Yjs would buffer these pending parts without limit, and an invalid one could later make another client's update fail.
+  // Yjs would buffer these pending parts without limit, and an invalid one could later make another
+  // client's update fail.
   doc.store.pendingStructs = null
   doc.store.pendingDs = null
   return { change, hasGap }

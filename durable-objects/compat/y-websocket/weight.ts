@@ -1,7 +1,8 @@
-// Estimates how much memory a Yjs update takes once it is applied, without actually applying the update. An update's length is a poor
-// guide: ten bytes that create an empty map become 600 bytes of objects. Objects share the 128 MB of their isolate, so one heavy document
-// would cause the other objects in the isolate to be reset. The weights below are upper bounds from measuring V8's heap
-// (test/compat/y-websocket/memory.test.ts).
+// Estimates how much memory a Yjs update takes once it is applied, without actually applying the
+// update. An update's length is a poor guide: ten bytes that create an empty map become 600 bytes
+// of objects. Objects share the 128 MB of their isolate, so one heavy document would cause the
+// other objects in the isolate to be reset. The weights below are upper bounds from measuring V8's
+// heap (test/compat/y-websocket/memory.test.ts).
 
 import { parseUpdateMetaV2, UpdateDecoderV1 } from 'yjs'
 
@@ -23,8 +24,9 @@ const CONTENT = { json: 2, binary: 3, type: 7, subdocument: 9 } as const
 const TAG = { object: 118, array: 117, bytes: 116 } as const
 
 /**
- * Returns the estimate in bytes, or undefined if the update is malformed. Set `isSnapshot` if the update is a whole document, because the
- * deletions in a snapshot do not split any existing structs.
+ * Returns the estimate in bytes, or undefined if the update is malformed. Set `isSnapshot` if the
+ * update is a whole document, because the deletions in a snapshot do not split any existing
+ * structs.
  */
 export function weightOf(update: Uint8Array, isSnapshot = false): number | undefined {
   const made: Weigher[] = []
@@ -46,7 +48,10 @@ export function weightOf(update: Uint8Array, isSnapshot = false): number | undef
   }
 }
 
-/** A decoder that sums the weight of everything that Yjs reads from it, and skips values instead of building them. */
+/**
+ * A decoder that sums the weight of everything that Yjs reads from it, and skips values instead of
+ * building them.
+ */
 class Weigher extends UpdateDecoderV1 {
   weight = 0
   #content = 0
@@ -66,7 +71,10 @@ class Weigher extends UpdateDecoderV1 {
     return info
   }
 
-  /** A result of true means that the name of a root type follows. Applying the update may then create that type. */
+  /**
+   * A result of true means that the name of a root type follows. Applying the update may then
+   * create that type.
+   */
   override readParentInfo(): boolean {
     const isRoot = super.readParentInfo()
     if (isRoot) this.weight += WEIGHT.type

@@ -1,4 +1,5 @@
-// The service that stores the audit log of the deployment. It is excluded from backups, so that a restore cannot overwrite it.
+// The service that stores the audit log of the deployment. It is excluded from backups, so that a
+// restore cannot overwrite it.
 
 import { desc, eq, lt } from 'drizzle-orm'
 import {
@@ -14,8 +15,8 @@ import { migrations } from './migrations/index.ts'
 import { entries } from './schema.ts'
 
 /**
- * Number of recent entries that are searched for a duplicate when a read is recorded. The number is small because a backup adds thousands
- * of entries, and Cloudflare bills each row read.
+ * Number of recent entries that are searched for a duplicate when a read is recorded. The number is
+ * small because a backup adds thousands of entries, and Cloudflare bills each row read.
  */
 const COMPARED_MAX = 20
 
@@ -47,7 +48,12 @@ export class AuditLog implements AuditService {
   }
 
   complete(atMs: number, status: number, details: AuditDetails): void {
-    this.#tables.write().update(entries).set({ status, details }).where(eq(entries.atMs, atMs)).run()
+    this.#tables
+      .write()
+      .update(entries)
+      .set({ status, details })
+      .where(eq(entries.atMs, atMs))
+      .run()
   }
 
   entries(beforeMs: number): readonly AuditEntry[] {

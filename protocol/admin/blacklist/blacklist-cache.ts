@@ -1,5 +1,5 @@
-// In-memory copies of blacklists, used by the Worker and by Durable Objects. A copy knows which peers are banned and when it needs
-// refreshing, but the caller does the fetching.
+// In-memory copies of blacklists, used by the Worker and by Durable Objects. A copy knows which
+// peers are banned and when it needs refreshing, but the caller does the fetching.
 
 import { type ServiceEnv, serviceClient } from '../../core/edge/service-object.ts'
 import { type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
@@ -7,8 +7,8 @@ import { FETCH_PAUSE_MS } from './limits.ts'
 import type { Ban, BlacklistService, ListedPeers } from './machine.ts'
 
 /**
- * Maximum number of blacklists cached per isolate. The cache is cleared when it is full. Most blacklists are empty, and one of the maximum
- * size takes about 330 kB.
+ * Maximum number of blacklists cached per isolate. The cache is cleared when it is full. Most
+ * blacklists are empty, and one of the maximum size takes about 330 kB.
  */
 export const COPIES_MAX = 256
 
@@ -40,7 +40,10 @@ export class BlacklistCopy {
     this.#bans = new Map(list.peers.map((ban) => [ban.id, ban]))
   }
 
-  /** Returns the ids of all listed peers, including those whose ban has ended since the list last changed. */
+  /**
+   * Returns the ids of all listed peers, including those whose ban has ended since the list last
+   * changed.
+   */
   ids(): Iterable<PeerId> {
     return this.#bans.keys()
   }
@@ -62,7 +65,10 @@ export class BlacklistCache {
   }
 }
 
-/** Returns the retry delay for a refused socket, or 0 for a permanent ban. The delay is capped at 49 days to fit a 32-bit field. */
+/**
+ * Returns the retry delay for a refused socket, or 0 for a permanent ban. The delay is capped at 49
+ * days to fit a 32-bit field.
+ */
 export function retryAfterMsOf(untilMs: number | null, nowMs: number): number {
   return untilMs === null ? 0 : Math.min(Math.max(1, Math.ceil(untilMs - nowMs)), 2 ** 32 - 1)
 }

@@ -1,11 +1,13 @@
-// The state machine behind a network's blacklist. Offences add to a peer's weight, which decays over time. When the weight reaches a
-// threshold, the peer is banned ("listed") and gets a strike.
+// The state machine behind a network's blacklist. Offences add to a peer's weight, which decays
+// over time. When the weight reaches a threshold, the peer is banned ("listed") and gets a strike.
 //
 // Invariants:
 //
-// 1. Offences never change a ban that an administrator set, and such a ban is never evicted from a full table.
+// 1. Offences never change a ban that an administrator set, and such a ban is never evicted from a
+//    full table.
 //
-// 2. Each automatic ban lasts longer than the previous one, up to a day. Each day without a ban reverses one such increase.
+// 2. Each automatic ban lasts longer than the previous one, up to a day. Each day without a ban
+//    reverses one such increase.
 //
 // 3. Only peers that have been banned are stored on disk. An offence alone writes nothing.
 
@@ -21,13 +23,24 @@ import {
   weightOf,
 } from './offences.ts'
 
-/** Half-life of a peer's offence weight. The decay ensures that an occasional bug never adds up to a ban. */
+/**
+ * Half-life of a peer's offence weight. The decay ensures that an occasional bug never adds up to a
+ * ban.
+ */
 export const OFFENCE_HALF_LIFE_MS = 600_000
-/** The lengths of a peer's first, second and later bans. The last value applies to all further bans. */
+/**
+ * The lengths of a peer's first, second and later bans. The last value applies to all further bans.
+ */
 export const LISTING_TERMS_MS = [60_000, 600_000, 3_600_000, 86_400_000] as const
-/** Each period of this length without a new ban forgives one strike, which makes the next ban one step shorter. */
+/**
+ * Each period of this length without a new ban forgives one strike, which makes the next ban one
+ * step shorter.
+ */
 const LISTING_FORGIVEN_MS = 86_400_000
-/** Maximum number of offenders tracked per network, at about 200 bytes each. Peers that are not banned are evicted first. */
+/**
+ * Maximum number of offenders tracked per network, at about 200 bytes each. Peers that are not
+ * banned are evicted first.
+ */
 const OFFENDERS_KNOWN_MAX = 4_096
 
 /** An entry of the blacklist, as administrators see it. */
@@ -71,7 +84,9 @@ export type BlacklistEffect =
   | { readonly kind: 'listed'; readonly listing: Listing }
   | { readonly kind: 'unlisted'; readonly id: PeerId }
   | { readonly kind: 'notListed'; readonly id: PeerId }
-  /** The ban is refused, because the blacklist is already full of bans that administrators have set. */
+  /**
+   * The ban is refused, because the blacklist is already full of bans that administrators have set.
+   */
   | { readonly kind: 'full' }
   /** Store this record on disk, replacing the previous record for the peer. */
   | { readonly kind: 'store'; readonly offender: Offender }
@@ -129,7 +144,9 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
   }
 
   listings(nowMs: number): readonly Listing[] {
-    return [...this.#known.values()].map((one) => inForce(one, nowMs)).filter((one) => one !== undefined)
+    return [...this.#known.values()]
+      .map((one) => inForce(one, nowMs))
+      .filter((one) => one !== undefined)
   }
 
   #offended(id: PeerId, counts: OffenceCounts, nowMs: number): readonly BlacklistEffect[] {
@@ -149,17 +166,36 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
       offences,
     }
     // The ban clears these offences, so the peer is banned again only for new ones.
-    const struck = { ...noted, listing, strikes: strikes + 1, struckAtMs: nowMs, weight: 0, offences: {} }
+    const struck = {
+      ...noted,
+      listing,
+      strikes: strikes + 1,
+      struckAtMs: nowMs,
+      weight: 0,
+      offences: {},
+    }
     return [{ kind: 'listed', listing }, ...this.#set(struck, true, nowMs)]
   }
 
-  #list(id: PeerId, { reason, untilMs, note }: AdminTerms, nowMs: number): readonly BlacklistEffect[] {
+  #list(
+    id: PeerId,
+    { reason, untilMs, note }: AdminTerms,
+    nowMs: number,
+  ): readonly BlacklistEffect[] {
     const before = this.#known.get(id) ?? unknown(id, nowMs)
     const isManual = inForce(before, nowMs)?.source === 'admin'
     if (!isManual && this.#countManual(nowMs) >= this.#sizeMax) return [{ kind: 'full' }]
     const { offences } = before
     const withNote = note === undefined ? {} : { note }
-    const listing: Listing = { id, reason, source: 'admin', sinceMs: nowMs, untilMs, offences, ...withNote }
+    const listing: Listing = {
+      id,
+      reason,
+      source: 'admin',
+      sinceMs: nowMs,
+      untilMs,
+      offences,
+      ...withNote,
+    }
     return [{ kind: 'listed', listing }, ...this.#set({ ...before, listing }, true, nowMs)]
   }
 
@@ -181,14 +217,19 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
   }
 
   /**
-   * Evicts one peer if the table is full. Peers without strikes go first, then those not currently banned, then those banned automatically.
-   * Among equals, the least recently updated peer is evicted.
+   * Evicts one peer if the table is full. Peers without strikes go first, then those not currently
+   * banned, then those banned automatically. Among equals, the least recently updated peer is
+   * evicted.
    */
   #makeRoom(nowMs: number): readonly BlacklistEffect[] {
     if (this.#known.size <= this.#sizeMax) return []
     const rank = (one: Offender) => {
       const listing = inForce(one, nowMs)
-      return listing === undefined ? Number(one.strikes > 0) : listing.source === 'automatic' ? 2 : 3
+      return listing === undefined
+        ? Number(one.strikes > 0)
+        : listing.source === 'automatic'
+          ? 2
+          : 3
     }
     let victim: Offender | undefined
     for (const one of this.#known.values()) {
@@ -206,12 +247,22 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
 }
 
 function unknown(id: PeerId, nowMs: number): Offender {
-  return { id, listing: undefined, strikes: 0, struckAtMs: 0, weight: 0, weighedAtMs: nowMs, offences: {} }
+  return {
+    id,
+    listing: undefined,
+    strikes: 0,
+    struckAtMs: 0,
+    weight: 0,
+    weighedAtMs: nowMs,
+    offences: {},
+  }
 }
 
 function inForce(offender: Offender | undefined, nowMs: number): Listing | undefined {
   const listing = offender?.listing
-  return listing !== undefined && (listing.untilMs === null || nowMs < listing.untilMs) ? listing : undefined
+  return listing !== undefined && (listing.untilMs === null || nowMs < listing.untilMs)
+    ? listing
+    : undefined
 }
 
 function decayedWeight({ weight, weighedAtMs }: Offender, nowMs: number): number {

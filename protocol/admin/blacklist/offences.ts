@@ -1,5 +1,5 @@
-// Defines the offences and counts them per peer. Only messages that a peer sent with its own pass or over its own socket count, so no peer
-// can be blamed for another's actions.
+// Defines the offences and counts them per peer. Only messages that a peer sent with its own pass
+// or over its own socket count, so no peer can be blamed for another's actions.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
@@ -8,22 +8,30 @@ import { OFFENCE_LISTED_AT } from './limits.ts'
 export const OFFENCE_WEIGHTS = {
   /** The peer kept sending frames or HTTP requests after hundreds of them had been refused. */
   flooding: 10,
-  /** The peer wrote a record with a wrong signature, or under a key that does not match the record. */
+  /**
+   * The peer wrote a record with a wrong signature, or under a key that does not match the record.
+   */
   forged: 2,
   /** The peer sent a frame that cannot be decoded. */
   malformed: 0.25,
   /** The peer sent a frame that is not allowed on that socket. */
   unexpected: 0.25,
   'too-large': 0.25,
-  /** The peer wrote to the DHT although its quota was full. It takes a thousand such writes to be banned. */
+  /**
+   * The peer wrote to the DHT although its quota was full. It takes a thousand such writes to be
+   * banned.
+   */
   'over-quota': 0.01,
 } as const
 /**
- * An object reports a peer once its offences reach this weight. The value is a quarter of the ban threshold, so a single malformed frame
- * causes no report.
+ * An object reports a peer once its offences reach this weight. The value is a quarter of the ban
+ * threshold, so a single malformed frame causes no report.
  */
 export const OFFENCE_REPORTED_AT = OFFENCE_LISTED_AT / 4
-/** Maximum number of peers whose offences an object tracks. Beyond that, the peer whose last offence is oldest is evicted. */
+/**
+ * Maximum number of peers whose offences an object tracks. Beyond that, the peer whose last offence
+ * is oldest is evicted.
+ */
 export const OFFENDERS_COUNTED_MAX = 1_024
 
 export type Offence = keyof typeof OFFENCE_WEIGHTS
@@ -43,7 +51,10 @@ export function offenceOf(reason: string): Offence | undefined {
 }
 
 export function weightOf(counts: OffenceCounts): number {
-  return OFFENCES.reduce((sum, offence) => sum + (counts[offence] ?? 0) * OFFENCE_WEIGHTS[offence], 0)
+  return OFFENCES.reduce(
+    (sum, offence) => sum + (counts[offence] ?? 0) * OFFENCE_WEIGHTS[offence],
+    0,
+  )
 }
 
 export function mostSevere(counts: OffenceCounts): Offence {
@@ -58,7 +69,10 @@ export function addOffenceCounts(a: OffenceCounts, b: OffenceCounts): OffenceCou
   return sum
 }
 
-/** Accumulates each peer's offences until they are worth reporting, so that a single mistake is never reported. */
+/**
+ * Accumulates each peer's offences until they are worth reporting, so that a single mistake is
+ * never reported.
+ */
 export class OffenceCounter {
   readonly #peers = new BoundedMap<PeerId, OffenceCounts>(OFFENDERS_COUNTED_MAX)
 

@@ -1,6 +1,7 @@
-// Detects attacks among one isolate's requests. Requests are grouped into patterns by route and client fingerprint. A pattern is an attack
-// if it has many requests and nearly all of them are refused. Clients that match the pattern must first do the hardest proof of work, and
-// are blocked if the attack continues.
+// Detects attacks among one isolate's requests. Requests are grouped into patterns by route and
+// client fingerprint. A pattern is an attack if it has many requests and nearly all of them are
+// refused. Clients that match the pattern must first do the hardest proof of work, and are blocked
+// if the attack continues.
 
 import { ATTACK_BLOCK_MS, PATTERNS_MAX } from './limits.ts'
 
@@ -8,19 +9,30 @@ const ATTACK_WINDOW_MS = 10_000
 /** A pattern counts as an attack only if at least this share of its requests was refused. */
 const ATTACK_REFUSED_SHARE = 0.9
 /**
- * One IP address can contribute at most this share of the requests needed to detect an attack, so that a few addresses cannot raise the
- * proof of work for everyone else.
+ * One IP address can contribute at most this share of the requests needed to detect an attack, so
+ * that a few addresses cannot raise the proof of work for everyone else.
  */
 const ATTACK_SOURCE_SHARE = 0.05
-/** Maximum number of addresses tracked per pattern. Requests from further addresses always count in full. */
+/**
+ * Maximum number of addresses tracked per pattern. Requests from further addresses always count in
+ * full.
+ */
 const SOURCES_MAX = 256
-/** How long attacking clients are required to do the hardest proof of work before they are blocked. */
+/**
+ * How long attacking clients are required to do the hardest proof of work before they are blocked.
+ */
 const ATTACK_WORK_PHASE_MS = 60_000
-/** An attack that has not been blocked is considered over once its request count has stayed below the threshold for this long. */
+/**
+ * An attack that has not been blocked is considered over once its request count has stayed below
+ * the threshold for this long.
+ */
 const ATTACK_QUIET_MS = 30_000
 
 export interface Pattern {
-  /** The client's fingerprint, which consists of its country, network provider, TLS cipher, HTTP version and `User-Agent`. */
+  /**
+   * The client's fingerprint, which consists of its country, network provider, TLS cipher, HTTP
+   * version and `User-Agent`.
+   */
   readonly client: string
   readonly route: string
 }
@@ -30,8 +42,8 @@ export interface Attack extends Pattern {
   untilMs: number
   isBlocked: boolean
   /**
-   * Set if the attack comes from only a few addresses. Per-address rate limits already stop such an attack, so other users with the same
-   * pattern are not penalized.
+   * Set if the attack comes from only a few addresses. Per-address rate limits already stop such an
+   * attack, so other users with the same pattern are not penalized.
    */
   readonly isNarrow?: true
 }
@@ -39,10 +51,16 @@ export interface Attack extends Pattern {
 interface Tally {
   requests: number
   refused: number
-  /** Refused requests per source address. `spread` is their sum after capping each address at `ATTACK_SOURCE_SHARE` of the threshold. */
+  /**
+   * Refused requests per source address. `spread` is their sum after capping each address at
+   * `ATTACK_SOURCE_SHARE` of the threshold.
+   */
   readonly sources: Map<string, number>
   spread: number
-  /** The weight inherited from the evicted tally. Without it, a new pattern would always be the next to be evicted. */
+  /**
+   * The weight inherited from the evicted tally. Without it, a new pattern would always be the next
+   * to be evicted.
+   */
   readonly inherited: number
 }
 
@@ -66,8 +84,8 @@ export class AttackDetector {
   }
 
   /**
-   * Counts a request. Returns an attack if the request's pattern has occurred at least `requestsMin` times in this window, and nearly all
-   * of those requests were refused.
+   * Counts a request. Returns an attack if the request's pattern has occurred at least
+   * `requestsMin` times in this window, and nearly all of those requests were refused.
    */
   count(
     pattern: Pattern,
@@ -100,11 +118,13 @@ export class AttackDetector {
   }
 
   /**
-   * Returns true if the client fingerprint is part of an attack. The route is ignored, because a client gets its challenge from one route
-   * and submits the solution to another.
+   * Returns true if the client fingerprint is part of an attack. The route is ignored, because a
+   * client gets its challenge from one route and submits the solution to another.
    */
   isAttacker(client: string, nowMs: number): boolean {
-    return [...this.#attacks.values()].some((attack) => attack.client === client && nowMs < attack.untilMs)
+    return [...this.#attacks.values()].some(
+      (attack) => attack.client === client && nowMs < attack.untilMs,
+    )
   }
 
   #active(key: string, nowMs: number): Attack | undefined {
@@ -125,11 +145,16 @@ export class AttackDetector {
     for (const [key, { untilMs }] of this.#attacks) if (untilMs <= nowMs) this.#attacks.delete(key)
   }
 
-  /** Adds a tally using the Space-Saving algorithm, which never evicts a pattern that has more than 1/64 of all requests. */
+  /**
+   * Adds a tally using the Space-Saving algorithm, which never evicts a pattern that has more than
+   * 1/64 of all requests.
+   */
   #add(key: string): Tally {
     let inherited = 0
     if (this.#tallies.size >= PATTERNS_MAX) {
-      const [lightest, tally] = [...this.#tallies].reduce((a, b) => (weightOf(b[1]) < weightOf(a[1]) ? b : a))
+      const [lightest, tally] = [...this.#tallies].reduce((a, b) =>
+        weightOf(b[1]) < weightOf(a[1]) ? b : a,
+      )
       inherited = weightOf(tally)
       this.#tallies.delete(lightest)
     }

@@ -3,7 +3,10 @@
 import { parseAddressList } from '../../core/edge/settings/address-list.ts'
 import { integer, oneOf, text } from '../../core/edge/settings/setting-types.ts'
 
-/** Maximum number of patterns and attacks tracked per isolate. Beyond that, the least busy pattern is evicted. */
+/**
+ * Maximum number of patterns and attacks tracked per isolate. Beyond that, the least busy pattern
+ * is evicted.
+ */
 export const PATTERNS_MAX = 64
 export const ATTACK_BLOCK_MS = 600_000
 

@@ -1,11 +1,13 @@
-// The backup format and its limits. Whatever its class and tables, an object's storage is backed up as a sequence of pages.
+// The backup format and its limits. Whatever its class and tables, an object's storage is backed up
+// as a sequence of pages.
 
 import { DAY_MS, MIB } from '../../core/base/units.ts'
 import { parseServiceObjectName } from '../../core/edge/service-object.ts'
 
 /**
- * The stores that are included in backups. Durable Object classes are listed by binding, and services by name. A test fails if a
- * store is neither listed here nor left out on purpose. The audit log must never be listed, because a restore could then erase it.
+ * The stores that are included in backups. Durable Object classes are listed by binding, and
+ * services by name. A test fails if a store is neither listed here nor left out on purpose. The
+ * audit log must never be listed, because a restore could then erase it.
  */
 export const BACKED_UP: readonly string[] = [
   'AGREEMENT_LOGS',
@@ -19,16 +21,24 @@ export const BACKED_UP: readonly string[] = [
 
 /** The maximum number of objects in one page of the catalog. */
 export const CATALOG_PAGE_MAX = 1_000
-/** Cloudflare can restore an object to any point within this period, so the catalog remembers deleted objects for that long. */
+/**
+ * Cloudflare can restore an object to any point within this period, so the catalog remembers
+ * deleted objects for that long.
+ */
 export const TIME_TRAVEL_MS = 30 * DAY_MS
 
 /** Target length of a page. A page ends with the row that takes it over this length. */
 export const PAGE_LENGTH = 4 * MIB
-/** The maximum size of a page. A row holds up to 2 MB, and JSON escaping can make it six times as long. */
+/**
+ * The maximum size of a page. A row holds up to 2 MB, and JSON escaping can make it six times as
+ * long.
+ */
 export const PAGE_BYTES_MAX = 24 * MIB
 /** Number of rows read per query. */
 export const PAGE_BATCH_ROWS = 16
-/** During a restore, pages are stored temporarily in rows of this size until the last page arrives. */
+/**
+ * During a restore, pages are stored temporarily in rows of this size until the last page arrives.
+ */
 export const STAGED_ROW_BYTES = MIB
 /** Cloudflare's limit on the length of an object name. */
 export const OBJECT_NAME_LENGTH_MAX = 1_024
@@ -50,13 +60,19 @@ export function storeOf({ binding, name }: StoredObject): string {
 /** The service that lists all objects that have stored data. */
 export interface CatalogService {
   note(object: StoredObject, isDeleted: boolean): void
-  /** Returns the next page of objects in one network, or in all networks. An empty page marks the end. */
+  /**
+   * Returns the next page of objects in one network, or in all networks. An empty page marks the
+   * end.
+   */
   list(network: string | undefined, after: StoredObject | undefined): StoredObject[]
 }
 
 /** The values are encoded as JSON by durable-objects/admin/recovery/values.ts. */
 export interface PageContent {
-  /** The statements that create tables and indexes. These statements and `alarmAtMs` appear only in the first page. */
+  /**
+   * The statements that create tables and indexes. These statements and `alarmAtMs` appear only in
+   * the first page.
+   */
   readonly schema?: readonly string[]
   readonly alarmAtMs?: number | null
   readonly rows: readonly (readonly [table: string, ...values: unknown[]])[]
@@ -82,11 +98,17 @@ export interface PageWrite {
   readonly bytes: Uint8Array
 }
 
-/** The requests that the Worker sends to an object. A request that replaces the storage restarts the object, so the call itself fails. */
+/**
+ * The requests that the Worker sends to an object. A request that replaces the storage restarts the
+ * object, so the call itself fails.
+ */
 export type RecoveryRequest =
   | { readonly kind: 'read'; readonly cursor: string | undefined }
   | ({ readonly kind: 'write' } & PageWrite)
-  /** Stores a marker before a point-in-time rollback. If the marker is gone afterwards, the rollback succeeded. */
+  /**
+   * Stores a marker before a point-in-time rollback. If the marker is gone afterwards, the rollback
+   * succeeded.
+   */
   | { readonly kind: 'mark'; readonly restore: string }
   | { readonly kind: 'rewind'; readonly toMs: number }
   | { readonly kind: 'erase' }

@@ -1,5 +1,5 @@
-// Signs and verifies vertices, votes and proofs with ML-DSA. The machines receive only messages that have
-// passed these checks.
+// Signs and verifies vertices, votes and proofs with ML-DSA. The machines receive only messages
+// that have passed these checks.
 
 import { tryDecode } from '../../core/base/basic-codecs.ts'
 import { concat, Reader, utf8, Writer } from '../../core/base/bytes.ts'
@@ -29,19 +29,21 @@ const VERTEX_CONTEXT = utf8('waypost/1 vertex')
 const VOTE_CONTEXT = utf8('waypost/1 vote')
 
 /**
- * A founding vertex carries this hash in place of an agreement id, so that it cannot be replayed in another
- * room.
+ * A founding vertex carries this hash in place of an agreement id, so that it cannot be replayed in
+ * another room.
  */
 export async function roomHash(hash: Hash, objectName: string): Promise<string> {
   return toBase64url(await hash.sha256(utf8(`waypost/1 agreement ${objectName}`)))
 }
 
 /**
- * Derives the tag that identifies a password-protected room's agreement. The tag is sent only to the edge, which cannot recover
- * the password key from it.
+ * Derives the tag that identifies a password-protected room's agreement. The tag is sent only to
+ * the edge, which cannot recover the password key from it.
  */
 export async function passwordTag(hash: Hash, passwordKey: Uint8Array): Promise<string> {
-  return toBase64url((await hash.hmac(passwordKey, utf8('waypost/1 agreement tag'))).subarray(0, 16))
+  return toBase64url(
+    (await hash.hmac(passwordKey, utf8('waypost/1 agreement tag'))).subarray(0, 16),
+  )
 }
 
 export async function signVertex(hash: Hash, key: SigningKey, draft: Draft): Promise<Vertex> {
@@ -49,47 +51,74 @@ export async function signVertex(hash: Hash, key: SigningKey, draft: Draft): Pro
   return decodeVertex(hash, concat([body, key.publicKey, await key.sign(VERTEX_CONTEXT, body)]))
 }
 
-export async function isSignedFor(crypto: Crypto, agreement: string, vertex: Vertex): Promise<boolean> {
-  const [body, signed] = [vertex.bytes.subarray(0, -SIGNED_BYTES), vertex.bytes.subarray(-SIGNED_BYTES)]
+export async function isSignedFor(
+  crypto: Crypto,
+  agreement: string,
+  vertex: Vertex,
+): Promise<boolean> {
+  const [body, signed] = [
+    vertex.bytes.subarray(0, -SIGNED_BYTES),
+    vertex.bytes.subarray(-SIGNED_BYTES),
+  ]
   return vertex.agreement === agreement && verify(crypto, signed, VERTEX_CONTEXT, body)
 }
 
-function verify({ signatures }: Crypto, signed: Uint8Array, context: Uint8Array, message: Uint8Array) {
+function verify(
+  { signatures }: Crypto,
+  signed: Uint8Array,
+  context: Uint8Array,
+  message: Uint8Array,
+) {
   const at = SIZES.signaturePublicKey
   return signatures.verify(signed.subarray(0, at), context, message, signed.subarray(at))
 }
 
 /**
- * A vote signs the epoch id, so that it cannot count under a different membership. An offer signs the
- * agreement id instead.
+ * A vote signs the epoch id, so that it cannot count under a different membership. An offer signs
+ * the agreement id instead.
  */
 function ballotBytes(agreement: string, epoch: Epoch, ballot: Ballot): Uint8Array {
   return encodeBallot(ballot.phase === 'offer' ? agreement : epoch.id, ballot)
 }
 
-/** Signs a ballot, and resolves to the vote's `signature` field: the public key followed by the signature. */
+/**
+ * Signs a ballot, and resolves to the vote's `signature` field: the public key followed by the
+ * signature.
+ */
 export async function signBallot(
   key: SigningKey,
   agreement: string,
   epoch: Epoch,
   ballot: Ballot,
 ): Promise<Uint8Array> {
-  return concat([key.publicKey, await key.sign(VOTE_CONTEXT, ballotBytes(agreement, epoch, ballot))])
+  return concat([
+    key.publicKey,
+    await key.sign(VOTE_CONTEXT, ballotBytes(agreement, epoch, ballot)),
+  ])
 }
 
 /** Caches the most recent random selection of signers for each epoch. */
-const draws = new WeakMap<Epoch, { readonly number: number; readonly signers: ReadonlySet<string> }>()
+const draws = new WeakMap<
+  Epoch,
+  { readonly number: number; readonly signers: ReadonlySet<string> }
+>()
 
 /**
- * Resolves to the members whose commits count for a decision. If there are over 100 members, 100 are selected pseudorandomly
- * using SHA-256.
+ * Resolves to the members whose commits count for a decision. If there are over 100 members, 100
+ * are selected pseudorandomly using SHA-256.
  */
-export async function signersOf(hash: Hash, epoch: Epoch, number: number): Promise<Pick<Epoch, 'has'>> {
+export async function signersOf(
+  hash: Hash,
+  epoch: Epoch,
+  number: number,
+): Promise<Pick<Epoch, 'has'>> {
   if (epoch.members.length <= SIGNERS_MAX) return epoch
   const known = draws.get(epoch)
   if (known?.number === number) return known.signers
   const seed = (block: number) => new Writer().bytes(idBytes(epoch.id)).u32(number).u8(block).done()
-  const blocks = Array.from({ length: Math.ceil(SIGNERS_MAX / 8) }, (_, block) => hash.sha256(seed(block)))
+  const blocks = Array.from({ length: Math.ceil(SIGNERS_MAX / 8) }, (_, block) =>
+    hash.sha256(seed(block)),
+  )
   const reader = new Reader(concat(await Promise.all(blocks)))
   const left = [...epoch.members]
   const signers = new Set(
@@ -99,8 +128,13 @@ export async function signersOf(hash: Hash, epoch: Epoch, number: number): Promi
   return signers
 }
 
-async function areSigned(crypto: Crypto, bytes: Uint8Array, votes: readonly Signed[]): Promise<boolean> {
-  for (const { signature } of votes) if (!(await verify(crypto, signature, VOTE_CONTEXT, bytes))) return false
+async function areSigned(
+  crypto: Crypto,
+  bytes: Uint8Array,
+  votes: readonly Signed[],
+): Promise<boolean> {
+  for (const { signature } of votes)
+    if (!(await verify(crypto, signature, VOTE_CONTEXT, bytes))) return false
   return true
 }
 
@@ -110,7 +144,8 @@ async function areVotes(
   ballot: Ballot,
   votes: readonly Signed[],
 ): Promise<boolean> {
-  const signers = ballot.phase === 'commit' ? await signersOf(crypto.hash, epoch, ballot.number) : epoch
+  const signers =
+    ballot.phase === 'commit' ? await signersOf(crypto.hash, epoch, ballot.number) : epoch
   if (ballot.phase === 'offer' || !votes.every(({ signer }) => signers.has(signer))) return false
   return areSigned(crypto, ballotBytes('', epoch, ballot), votes)
 }
@@ -125,25 +160,32 @@ async function hasQuorum(crypto: Crypto, epoch: Epoch, certificate: Certificate)
   )
 }
 
-async function isAuthentic(crypto: Crypto, { founding, epoch }: Ledger, message: Message): Promise<boolean> {
-  // A competing founding proposal comes from a peer that lost the race to found the agreement, so it is not treated as a
-  // forgery. The ledger rejects it anyway.
+async function isAuthentic(
+  crypto: Crypto,
+  { founding, epoch }: Ledger,
+  message: Message,
+): Promise<boolean> {
+  // A competing founding proposal comes from a peer that lost the race to found the agreement, so
+  // it is not treated as a forgery. The ledger rejects it anyway.
   if (message.kind === 'proposal')
     return message.vertex.key === 'founding' || isSignedFor(crypto, founding.id, message.vertex)
   if (message.kind === 'vote') return areVotes(crypto, epoch, message, [message])
   if (message.kind !== 'certificate') return true
   if (message.phase !== 'offer') return hasQuorum(crypto, epoch, message)
-  // An offer needs only one valid signature here. The machine checks that its signer leads the round.
+  // An offer needs only one valid signature here. The machine checks that its signer leads the
+  // round.
   const { vertex, votes } = message
   const bytes = ballotBytes(founding.id, epoch, { ...message, vertex: vertex.id })
   return (
-    votes.length === 1 && (await areSigned(crypto, bytes, votes)) && isSignedFor(crypto, founding.id, vertex)
+    votes.length === 1 &&
+    (await areSigned(crypto, bytes, votes)) &&
+    isSignedFor(crypto, founding.id, vertex)
   )
 }
 
 /**
- * Resolves to the message if all of its signatures are valid, or to the reason for dropping the message if it is malformed or cannot be
- * verified. The ledger must not change during the call.
+ * Resolves to the message if all of its signatures are valid, or to the reason for dropping the
+ * message if it is malformed or cannot be verified. The ledger must not change during the call.
  */
 export async function checkMessage(
   crypto: Crypto,
@@ -152,8 +194,10 @@ export async function checkMessage(
 ): Promise<Message | 'other-number' | 'malformed' | 'forged'> {
   const parsed = tryDecode(MESSAGE, bytes)
   if (parsed === undefined) return 'malformed'
-  // A vote must be verified against the member list for its decision, and the ledger has that list only for the current decision.
-  const hasVotes = parsed.kind === 'vote' || (parsed.kind === 'certificate' && parsed.phase !== 'offer')
+  // A vote must be verified against the member list for its decision, and the ledger has that list
+  // only for the current decision.
+  const hasVotes =
+    parsed.kind === 'vote' || (parsed.kind === 'certificate' && parsed.phase !== 'offer')
   const isOfOtherNumber = hasVotes && parsed.number !== ledger.number
   if (isOfOtherNumber && !ledger.takesCheckpoint) return 'other-number'
   const message = await identifyMessage(crypto.hash, parsed)
@@ -162,8 +206,8 @@ export async function checkMessage(
 }
 
 /**
- * Resolves to the proof's last certificate if the proof starts at the vertex `id` and every certificate is
- * valid, and otherwise to undefined.
+ * Resolves to the proof's last certificate if the proof starts at the vertex `id` and every
+ * certificate is valid, and otherwise to undefined.
  */
 export async function checkProof(
   crypto: Crypto,
@@ -177,10 +221,13 @@ export async function checkProof(
   const agreement = before.key === 'founding' ? id : before.agreement
   let last: Certificate | undefined
   for (const certificate of parsed.certificates) {
-    if (before.key !== 'members' && (before.key !== 'founding' || last !== undefined)) return undefined
+    if (before.key !== 'members' && (before.key !== 'founding' || last !== undefined))
+      return undefined
     const next = await identifyCertificate(crypto.hash, certificate)
     const isNext =
-      next.phase === 'commit' && next.vertex.agreement === agreement && next.number > (last?.number ?? 0)
+      next.phase === 'commit' &&
+      next.vertex.agreement === agreement &&
+      next.number > (last?.number ?? 0)
     if (!isNext || !(await hasQuorum(crypto, new Epoch(before), next))) return undefined
     last = next
     before = next.vertex

@@ -1,7 +1,9 @@
-// Encodes and decodes vertices, messages and proofs. README.md describes their layouts. Nothing here verifies a signature.
+// Encodes and decodes vertices, messages and proofs. README.md describes their layouts. Nothing
+// here verifies a signature.
 //
-// Decoding has two steps. The codecs parse the bytes synchronously, and reject malformed input. The `identify` functions then add
-// the ids of vertices and signers, which are hashes and can only be computed asynchronously.
+// Decoding has two steps. The codecs parse the bytes synchronously, and reject malformed input. The
+// `identify` functions then add the ids of vertices and signers, which are hashes and can only be
+// computed asynchronously.
 
 import { decodeCbor, encodeCbor } from '../../core/base/cbor.ts'
 import * as t from '../../core/base/codec.ts'
@@ -17,7 +19,10 @@ import type { Ballot, Certificate, Message, Signed, Vertex } from '../types.ts'
 
 const VERSION = 1
 export const SIGNED_BYTES = SIZES.signaturePublicKey + SIZES.signature
-/** Maximum number of approvals in one status message. That is enough for two open proposals and two housekeeping proposals from each of 500 members. */
+/**
+ * Maximum number of approvals in one status message. That is enough for two open proposals and two
+ * housekeeping proposals from each of 500 members.
+ */
 const APPROVALS_MAX = 2_048
 
 export const idBytes = (id: string): Uint8Array => fromBase64url(id) as Uint8Array
@@ -52,7 +57,9 @@ function decodeValue(key: string, bytes: Uint8Array): unknown {
   }
   const peers = t.decode(PEER_LIST, bytes)
   const members = peers.slice(key === 'founding' ? 1 : 0)
-  return members.length > 0 && members.length <= MEMBERS_MAX && isSorted(members) ? peers : t.badValue()
+  return members.length > 0 && members.length <= MEMBERS_MAX && isSorted(members)
+    ? peers
+    : t.badValue()
 }
 
 /** Returns the decoded value of a vertex, as a copy that the application may modify. */
@@ -75,7 +82,11 @@ const DRAFT_FIELDS = t.record({
 const DRAFT = t.prefixed(VERSION, DRAFT_FIELDS)
 const VERTEX = t.mapped(t.sized(t.rest), parseVertex, ({ bytes }) => bytes)
 const SIGNED = { signature: t.bytes(SIGNED_BYTES) }
-const HEADER = { number: t.u32, phase: t.oneOf('offer', 'prepare', 'commit', 'precommit'), round: t.u32 }
+const HEADER = {
+  number: t.u32,
+  phase: t.oneOf('offer', 'prepare', 'commit', 'precommit'),
+  round: t.u32,
+}
 const BALLOT = t.record({ scope: ID, ...HEADER, vertex: ID })
 const CERTIFICATE = t.record({
   ...HEADER,
@@ -93,7 +104,10 @@ export const MESSAGE = t.union({
   answer: { vertex: ID, isApproved: t.flag },
 })
 
-/** Recognizes a `sync` message by its type byte alone. That byte is the index of `sync` in `MESSAGE`. */
+/**
+ * Recognizes a `sync` message by its type byte alone. That byte is the index of `sync` in
+ * `MESSAGE`.
+ */
 export const isSync = (bytes: Uint8Array): boolean => bytes[0] === 4
 
 /** Returns the part of a vertex that its proposer signs. */
@@ -111,10 +125,13 @@ export function encodeMessage(message: Message): Uint8Array {
 }
 
 /**
- * `anchor` is the vertex that began an epoch. `certificates` cover each later change of members, followed by
- * the decision itself.
+ * `anchor` is the vertex that began an epoch. `certificates` cover each later change of members,
+ * followed by the decision itself.
  */
-export function encodeProof(anchor: Vertex, certificates: readonly Certificate[]): Uint8Array<ArrayBuffer> {
+export function encodeProof(
+  anchor: Vertex,
+  certificates: readonly Certificate[],
+): Uint8Array<ArrayBuffer> {
   return t.encode(PROOF, { anchor, certificates: certificates.map(withSortedVotes) }).slice()
 }
 
@@ -141,9 +158,14 @@ export async function decodeMessage(hash: Hash, bytes: Uint8Array): Promise<Mess
   return identifyMessage(hash, t.decode(MESSAGE, bytes))
 }
 
-export async function identifyMessage(hash: Hash, message: t.Infer<typeof MESSAGE>): Promise<Message> {
-  if (message.kind === 'proposal') return { ...message, vertex: await identifyVertex(hash, message.vertex) }
-  if (message.kind === 'vote') return { ...message, ...(await identifySigner(hash, message.signature)) }
+export async function identifyMessage(
+  hash: Hash,
+  message: t.Infer<typeof MESSAGE>,
+): Promise<Message> {
+  if (message.kind === 'proposal')
+    return { ...message, vertex: await identifyVertex(hash, message.vertex) }
+  if (message.kind === 'vote')
+    return { ...message, ...(await identifySigner(hash, message.signature)) }
   return message.kind === 'certificate' ? identifyCertificate(hash, message) : message
 }
 
@@ -151,8 +173,15 @@ export async function identifyCertificate(
   hash: Hash,
   parsed: t.Infer<typeof CERTIFICATE>,
 ): Promise<Certificate> {
-  const votes = await Promise.all(parsed.votes.map(({ signature }) => identifySigner(hash, signature)))
-  return { ...parsed, kind: 'certificate', vertex: await identifyVertex(hash, parsed.vertex), votes }
+  const votes = await Promise.all(
+    parsed.votes.map(({ signature }) => identifySigner(hash, signature)),
+  )
+  return {
+    ...parsed,
+    kind: 'certificate',
+    vertex: await identifyVertex(hash, parsed.vertex),
+    votes,
+  }
 }
 
 export async function identifyVertex(hash: Hash, parsed: t.Infer<typeof VERTEX>): Promise<Vertex> {
@@ -165,13 +194,15 @@ async function identifySigner(hash: Hash, signature: Uint8Array): Promise<Signed
   return { signer: peerIdText(await peerIdOf(hash, publicKey)), signature }
 }
 
-/** The frames that the edge sends. Refusals are frames of the core, and have a different type byte. */
+/**
+ * The frames that the edge sends. Refusals are frames of the core, and have a different type byte.
+ */
 export const EDGE_FRAME = t.union(
   {
     batch: { messages: t.list(t.sized(t.rest, t.u32)) },
     /**
-     * The first frame on a socket. `founding` is empty if the agreement has not been founded yet. In that case, the edge sends a second
-     * welcome after the founding.
+     * The first frame on a socket. `founding` is empty if the agreement has not been founded yet.
+     * In that case, the edge sends a second welcome after the founding.
      */
     welcome: { edge: peerIdCodec, pass: t.sized(t.text, t.u8), founding: t.rest },
   },

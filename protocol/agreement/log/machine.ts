@@ -1,5 +1,5 @@
-// The edge's role in an agreement. It orders proposals, offers one for each decision number, and aggregates
-// votes into certificates. The edge has no vote, and safety does not depend on it.
+// The edge's role in an agreement. It orders proposals, offers one for each decision number, and
+// aggregates votes into certificates. The edge has no vote, and safety does not depend on it.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { Approvals, type Ledger, Tally } from '../ledger.ts'
@@ -15,12 +15,16 @@ import {
 } from '../types.ts'
 
 /**
- * The edge's newest offer. This record must survive a restart, because two different offers in one round would prove the edge dishonest.
+ * The edge's newest offer. This record must survive a restart, because two different offers in one
+ * round would prove the edge dishonest.
  */
 export interface OfferRecord {
   readonly ballot: Ballot
   readonly atMs: number
-  /** Earlier offers that failed. If the edge forgot them after a restart, it could keep offering the same failing vertices forever. */
+  /**
+   * Earlier offers that failed. If the edge forgot them after a restart, it could keep offering the
+   * same failing vertices forever.
+   */
   readonly failed: readonly string[]
 }
 
@@ -33,7 +37,10 @@ export interface LogInput {
 export type LogEffect =
   /** Broadcast the message. A certificate of precommits goes only to the selected signers. */
   | { readonly kind: 'broadcast'; readonly message: Message }
-  /** Store the lock of a large agreement, so that it can be sent to members that did not approve the locked vertex. */
+  /**
+   * Store the lock of a large agreement, so that it can be sent to members that did not approve the
+   * locked vertex.
+   */
   | { readonly kind: 'storeLock'; readonly certificate: Certificate }
   /** Answer the sender with the stored lock. */
   | { readonly kind: 'sendLock' }
@@ -51,19 +58,20 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
   readonly ledger: Ledger
   #effects: LogEffect[] = []
   #offered: OfferRecord | undefined
-  // Members resend their approvals and votes after the edge restarts, so neither has to be persisted.
+  // Members resend their approvals and votes after the edge restarts, so neither has to be
+  // persisted.
   #approvals = new Approvals()
   #tally = new Tally()
   #offer: Certificate | undefined
   /**
-   * The certificate to which members respond with a commit vote. It is the lock in a small agreement, and the quorum of
-   * precommits in a large one.
+   * The certificate to which members respond with a commit vote. It is the lock in a small
+   * agreement, and the quorum of precommits in a large one.
    */
   #toCommit: Certificate | undefined
   /**
-   * The vertices whose offers failed. Malicious members may have approved them without intending to vote for them. In a large
-   * agreement the edge therefore retries them last, and in a small one it does not retry them, although a member that leads a later round
-   * may.
+   * The vertices whose offers failed. Malicious members may have approved them without intending to
+   * vote for them. In a large agreement the edge therefore retries them last, and in a small one it
+   * does not retry them, although a member that leads a later round may.
    */
   readonly #failed: Set<string>
 
@@ -75,7 +83,9 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
 
   /** The messages that a peer needs in order to vote on the current decision. */
   get current(): readonly Message[] {
-    const proposals = [...this.ledger.open.values()].map((vertex) => ({ kind: 'proposal', vertex }) as const)
+    const proposals = [...this.ledger.open.values()].map(
+      (vertex) => ({ kind: 'proposal', vertex }) as const,
+    )
     return [...proposals, this.#offer, this.#toCommit].filter((message) => message !== undefined)
   }
 
@@ -109,10 +119,12 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
     if (!this.ledger.epoch.isLarge) return
     const { ballot, atMs } = this.#offered
     if (ballot.round === FINAL_ROUND) {
-      if (round > FINAL_ROUND && this.#toCommit === undefined) this.#effects.push({ kind: 'sendLock' })
+      if (round > FINAL_ROUND && this.#toCommit === undefined)
+        this.#effects.push({ kind: 'sendLock' })
       return
     }
-    // The timeout grows only for a vertex that is offered again, so a bogus proposal delays the others by only one short timeout.
+    // The timeout grows only for a vertex that is offered again, so a bogus proposal delays the
+    // others by only one short timeout.
     const factor = this.#failed.has(ballot.vertex) ? ballot.round + 1 : 1
     const timeoutMs = Math.min(LEADER_TIMEOUT_MS * factor, LEADER_TIMEOUT_MAX_MS)
     const isOverdue = round > ballot.round && nowMs - atMs >= timeoutMs
@@ -124,7 +136,9 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
     if (next !== ballot.vertex) this.#makeOffer(ballot.round + 1, next, nowMs)
   }
 
-  /** Returns the oldest vertex with enough approvals. Vertices that have already failed come last. */
+  /**
+   * Returns the oldest vertex with enough approvals. Vertices that have already failed come last.
+   */
   #candidate(allowsFailed = this.ledger.epoch.isLarge): string | undefined {
     const ids = this.#approvals.candidates(this.ledger).map(({ id }) => id)
     const fresh = ids.find((id) => !this.#failed.has(id))

@@ -1,9 +1,10 @@
-// The state machine of a peer in an agreement. Every peer follows the decisions, and members also vote. A peer communicates through the
-// edge, and falls back on direct links to the other members when decisions stall. The voting rules themselves are in two-phase.ts and
-// three-phase.ts.
+// The state machine of a peer in an agreement. Every peer follows the decisions, and members also
+// vote. A peer communicates through the edge, and falls back on direct links to the other members
+// when decisions stall. The voting rules themselves are in two-phase.ts and three-phase.ts.
 //
-// Refusals are not binding, because a malicious member can refuse and then vote, and a later list of members can approve. A proposer that
-// has collected enough refusals therefore proposes to withdraw its proposal, which counts as rejected only once that is decided.
+// Refusals are not binding, because a malicious member can refuse and then vote, and a later list
+// of members can approve. A proposer that has collected enough refusals therefore proposes to
+// withdraw its proposal, which counts as rejected only once that is decided.
 
 import type { Machine, Random } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
@@ -14,15 +15,24 @@ import { ThreePhase } from './three-phase.ts'
 import { TwoPhase } from './two-phase.ts'
 import type { MemberEffect, MemberInput, Voter, Voting, VotingRecord } from './types.ts'
 
-/** Extra time that the edge gets to make its offer when the approvals that complete a quorum arrive late. */
+/**
+ * Extra time that the edge gets to make its offer when the approvals that complete a quorum arrive
+ * late.
+ */
 const EDGE_GRACE_MS = 1_000
-/** Number of decisions in each batch sent to a peer that has fallen behind. A peer gets at most one batch per second. */
+/**
+ * Number of decisions in each batch sent to a peer that has fallen behind. A peer gets at most one
+ * batch per second.
+ */
 const CATCH_UP_DECISIONS = 4
-/** Number of members that we gossip with. Gossip reveals whether the edge has hidden a decision or made conflicting offers. */
+/**
+ * Number of members that we gossip with. Gossip reveals whether the edge has hidden a decision or
+ * made conflicting offers.
+ */
 const GOSSIP_PEERS = 3
 /**
- * How long members of a large agreement wait for the edge to deliver a decision before they send it over direct links. Sending
- * it sooner would swamp members that are merely slow.
+ * How long members of a large agreement wait for the edge to deliver a decision before they send it
+ * over direct links. Sending it sooner would swamp members that are merely slow.
  */
 const LARGE_GOSSIP_DELAY_MS = 60_000
 
@@ -34,12 +44,14 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   readonly random: Random
   readonly approved = new Set<string>()
   /**
-   * All decisions, ordered by number. If this peer started from a checkpoint, decisions before the end of that checkpoint may be
-   * missing.
+   * All decisions, ordered by number. If this peer started from a checkpoint, decisions before the
+   * end of that checkpoint may be missing.
    */
   readonly decisions: Certificate[] = []
   #effects: MemberEffect[] = []
-  /** The persisted voting state. Undefined while another tab of this peer is responsible for voting. */
+  /**
+   * The persisted voting state. Undefined while another tab of this peer is responsible for voting.
+   */
   #record: VotingRecord | undefined
   /** The name under which this device holds the member's vote, or last held it. */
   #device: string | undefined
@@ -55,15 +67,18 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   #isConnected = false
   #uploadedFrom = 0
   /**
-   * The last decision number in the checkpoint. Only new peers accept checkpoint certificates, so we never
-   * forward them.
+   * The last decision number in the checkpoint. Only new peers accept checkpoint certificates, so
+   * we never forward them.
    */
   #checkpointEnd = 0
   /** When we last sent a catch-up response to each peer. */
   readonly #caughtUpAtMs = new Map<string, number>()
   /** For each decision, the earliest time at which we may send it to peers that lack it. */
   readonly #shareFromMs: number[] = []
-  /** True after the first timeout for the current decision. From then on, members exchange their status directly. */
+  /**
+   * True after the first timeout for the current decision. From then on, members exchange their
+   * status directly.
+   */
   #isStalled = false
   #timeouts = 0
   #timeoutAtMs = NEVER
@@ -80,7 +95,10 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     return atMs === NEVER ? undefined : atMs
   }
 
-  /** Returns the members who approved one of our proposals, who refused it, and who have not answered. */
+  /**
+   * Returns the members who approved one of our proposals, who refused it, and who have not
+   * answered.
+   */
   tallyOf(vertex: Vertex): Record<'yes' | 'no' | 'missing', string[]> {
     const answers = this.#answers.get(vertex)
     const who = (answer?: boolean) =>
@@ -107,7 +125,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
         return this.#receiveMessage(input.from, input.message, nowMs)
       case 'propose': {
         const objection = this.ledger.objection(input.vertex)
-        if (objection !== undefined) return this.emit({ kind: 'closed', vertex: input.vertex, objection })
+        if (objection !== undefined)
+          return this.emit({ kind: 'closed', vertex: input.vertex, objection })
         this.#send(EDGE, { kind: 'proposal', vertex: input.vertex })
         if (this.#isStalled) this.#shareProposal(input.vertex)
         return this.#open(input.vertex, nowMs)
@@ -141,10 +160,12 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
   #receiveMessage(from: string, message: Message, nowMs: number): void {
     const { ledger } = this
-    if (message.kind === 'head') return from === EDGE ? this.#receiveHead(message.number, nowMs) : undefined
-    if (message.kind === 'answer') return this.#receiveAnswer(from, message.vertex, message.isApproved)
-    // In a large agreement, proposals are accepted only from the edge. Over direct links, a proposer could replace its proposal
-    // at some members but not at others.
+    if (message.kind === 'head')
+      return from === EDGE ? this.#receiveHead(message.number, nowMs) : undefined
+    if (message.kind === 'answer')
+      return this.#receiveAnswer(from, message.vertex, message.isApproved)
+    // In a large agreement, proposals are accepted only from the edge. Over direct links, a
+    // proposer could replace its proposal at some members but not at others.
     const mayOpen = from === EDGE || !ledger.epoch.isLarge
     if (message.kind === 'proposal') {
       if (!mayOpen) return
@@ -162,7 +183,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
         : undefined
     if (isDecision) return this.#decide(from, message, nowMs)
     if (isOffer && mayOpen) this.#open(message.vertex, nowMs)
-    if (message.kind !== 'status' || ledger.epoch.has(from)) this.#dispatchToVoting(from, message, nowMs)
+    if (message.kind !== 'status' || ledger.epoch.has(from))
+      this.#dispatchToVoting(from, message, nowMs)
   }
 
   #receiveAnswer(from: string, id: string, isApproved: boolean): void {
@@ -175,10 +197,17 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       this.emit({ kind: 'withdraw', vertex })
   }
 
-  /** In a large agreement only refusals are sent, because each link to the proposer costs a handshake. */
+  /**
+   * In a large agreement only refusals are sent, because each link to the proposer costs a
+   * handshake.
+   */
   #sendAnswer(vertex: Vertex): void {
     const isApproved = this.#ownAnswers.get(vertex)
-    if (isApproved === undefined || this.#voting === undefined || (isApproved && this.ledger.epoch.isLarge))
+    if (
+      isApproved === undefined ||
+      this.#voting === undefined ||
+      (isApproved && this.ledger.epoch.isLarge)
+    )
       return
     this.#send(vertex.proposer, { kind: 'answer', vertex: vertex.id, isApproved })
   }
@@ -188,19 +217,23 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     if (voting === undefined) return
     const { round, wantedRound, isBusy } = voting
     voting.receive(from, message, nowMs)
-    if (voting instanceof ThreePhase) return voting.round > round ? this.#expectProgress(nowMs) : undefined
+    if (voting instanceof ThreePhase)
+      return voting.round > round ? this.#expectProgress(nowMs) : undefined
     if (voting.wantedRound > wantedRound) {
       this.#isStalled = true
       this.#sendStatus(MEMBERS)
     }
-    if (voting.round > round) this.#timeoutAtMs = nowMs + LEADER_TIMEOUT_MS * (1 + Math.log2(voting.round))
+    if (voting.round > round)
+      this.#timeoutAtMs = nowMs + LEADER_TIMEOUT_MS * (1 + Math.log2(voting.round))
     if (isBusy || !voting.isBusy) return
     // The approvals that we received over direct links have just reached a quorum.
     if (message.kind === 'status' && round === 0) this.#expectProgress(nowMs, EDGE_GRACE_MS)
     else this.#expectProgress(nowMs)
   }
 
-  /** Handles the edge's report of its current decision number. Whichever side is behind catches up. */
+  /**
+   * Handles the edge's report of its current decision number. Whichever side is behind catches up.
+   */
   #receiveHead(number: number, nowMs: number): void {
     if (number > this.ledger.number) return this.#sync()
     if (number < this.ledger.number) {
@@ -216,8 +249,9 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   }
 
   /**
-   * Handles a peer that is on a different decision number. If the peer is behind, we send it the missing decisions. If the peer is ahead,
-   * we send our status, which prompts the peer to send the decisions that we lack.
+   * Handles a peer that is on a different decision number. If the peer is behind, we send it the
+   * missing decisions. If the peer is ahead, we send our status, which prompts the peer to send the
+   * decisions that we lack.
    */
   #catchUp(peer: string, number: number, nowMs: number): void {
     // Anyone can create non-member identities cheaply, so all non-members share one rate limit.
@@ -233,13 +267,16 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   }
 
   #compareOffer(from: string, offer: Certificate): void {
-    const known = this.#edgeOffers.find((each) => each?.number === offer.number && each.round === offer.round)
-    // In two-phase voting, the edge leads only round 0. An offer for another round must not overwrite the offer that we hold as evidence
-    // against the edge.
+    const known = this.#edgeOffers.find(
+      (each) => each?.number === offer.number && each.round === offer.round,
+    )
+    // In two-phase voting, the edge leads only round 0. An offer for another round must not
+    // overwrite the offer that we hold as evidence against the edge.
     const isNewest = this.ledger.epoch.isLarge
       ? offer.round > (this.#edgeOffers[0]?.round ?? -1)
       : offer.round === 0
-    if (known === undefined && isNewest && offer.number === this.ledger.number) this.#edgeOffers[0] = offer
+    if (known === undefined && isNewest && offer.number === this.ledger.number)
+      this.#edgeOffers[0] = offer
     if (known === undefined || known.vertex.id === offer.vertex.id || this.#isEdgeAccused) return
     this.#isEdgeAccused = true
     this.emit({ kind: 'accuse', offers: [known, offer] })
@@ -259,8 +296,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   #decide(from: string, certificate: Certificate, nowMs: number): void {
     const { ledger } = this
     const [offer] = this.#edgeOffers
-    // The edge may have offered the winning vertex to other members. Sharing the offer that we received lets them prove that
-    // the edge made conflicting offers.
+    // The edge may have offered the winning vertex to other members. Sharing the offer that we
+    // received lets them prove that the edge made conflicting offers.
     if (offer !== undefined && offer.vertex.id !== certificate.vertex.id && !ledger.epoch.isLarge)
       this.#send(MEMBERS, offer)
     const closed = ledger.append(certificate.vertex)
@@ -280,16 +317,24 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     this.#planGossip(nowMs)
   }
 
-  /** Starts voting on the current decision, unless this peer has already voted on a later one or another device holds its vote. */
+  /**
+   * Starts voting on the current decision, unless this peer has already voted on a later one or
+   * another device holds its vote.
+   */
   #begin(nowMs: number): void {
     const { number, epoch, open } = this.ledger
     const wasVoting = this.#voting !== undefined
     const saved = this.#record
     this.#voting = undefined
-    if (saved !== undefined && saved.number <= number && this.ledger.deviceOf(this.self) === this.#device) {
+    if (
+      saved !== undefined &&
+      saved.number <= number &&
+      this.ledger.deviceOf(this.self) === this.#device
+    ) {
       const record = saved.number === number ? saved : { number, round: 0 }
       this.#voting = epoch.isLarge ? new ThreePhase(this, record) : new TwoPhase(this, record)
-      if (!wasVoting) for (const vertex of open.values()) this.emit({ kind: 'requestApproval', vertex })
+      if (!wasVoting)
+        for (const vertex of open.values()) this.emit({ kind: 'requestApproval', vertex })
     }
     this.#isStalled = false
     this.#timeouts = 0
@@ -298,7 +343,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   }
 
   #expectProgress(nowMs: number, withinMs = LEADER_TIMEOUT_MS): void {
-    // While the edge is disconnected, members of a small agreement switch to direct links immediately.
+    // While the edge is disconnected, members of a small agreement switch to direct links
+    // immediately.
     const skipsEdge = !this.#isConnected && !this.#isStalled && !this.ledger.epoch.isLarge
     this.#timeoutAtMs = Math.min(this.#timeoutAtMs, nowMs + (skipsEdge ? 0 : withinMs))
   }
@@ -306,7 +352,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   #timeOut(nowMs: number): void {
     this.#timeoutAtMs = NEVER
     if (!this.#hasWork()) return
-    this.#timeoutAtMs = nowMs + Math.min(LEADER_TIMEOUT_MS * 1.25 ** this.#timeouts++, LEADER_TIMEOUT_MAX_MS)
+    this.#timeoutAtMs =
+      nowMs + Math.min(LEADER_TIMEOUT_MS * 1.25 ** this.#timeouts++, LEADER_TIMEOUT_MAX_MS)
     this.#voting?.timeOut()
     for (const vertex of this.ledger.open.values()) this.#sendAnswer(vertex)
     if (this.ledger.epoch.isLarge) {
@@ -319,13 +366,19 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     this.#sendStatus(MEMBERS)
   }
 
-  /** Called when a proposer sends us its proposal directly, which it does only after failing to get a decision through the edge. */
+  /**
+   * Called when a proposer sends us its proposal directly, which it does only after failing to get
+   * a decision through the edge.
+   */
   #stall(): void {
     if (!this.#isStalled && this.approved.size > 0) this.#sendStatus(MEMBERS)
     this.#isStalled = true
   }
 
-  /** Sends our decision number to a few members, in case the edge is hiding decisions from us or from them. */
+  /**
+   * Sends our decision number to a few members, in case the edge is hiding decisions from us or
+   * from them.
+   */
   #gossip(): void {
     this.#gossipAtMs = NEVER
     for (const peer of this.#gossipPeers()) this.#sendStatus(peer)
@@ -346,7 +399,9 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   }
 
   #hasWork(): boolean {
-    const hasAnswered = [...this.ledger.open.values()].some((vertex) => this.#ownAnswers.has(vertex))
+    const hasAnswered = [...this.ledger.open.values()].some((vertex) =>
+      this.#ownAnswers.has(vertex),
+    )
     return hasAnswered || this.#voting?.isBusy === true || this.#ownProposals().length > 0
   }
 
@@ -354,7 +409,10 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     return [...this.ledger.open.values()].filter(({ proposer }) => proposer === this.self)
   }
 
-  /** Picks the members to gossip with. In a large agreement we reuse the same members, because each new link costs a handshake. */
+  /**
+   * Picks the members to gossip with. In a large agreement we reuse the same members, because each
+   * new link costs a handshake.
+   */
   #gossipPeers(): readonly string[] {
     const { epoch } = this.ledger
     if (this.#partners?.epoch !== epoch || !epoch.isLarge) {
@@ -371,16 +429,28 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
   #sendDecisions(to: string, from: number): void {
     if (from <= this.#checkpointEnd) return
-    for (const message of this.decisions.slice(from - this.ledger.number).slice(0, CATCH_UP_DECISIONS))
+    for (const message of this.decisions
+      .slice(from - this.ledger.number)
+      .slice(0, CATCH_UP_DECISIONS))
       this.#send(to, message)
   }
 
-  /** Sends our status. A peer or tab that does not vote has no status, so it requests any later decisions instead. */
+  /**
+   * Sends our status. A peer or tab that does not vote has no status, so it requests any later
+   * decisions instead.
+   */
   #sendStatus(to: string): void {
     const { number } = this.ledger
     if (this.#voting === undefined)
-      return to === EDGE ? undefined : this.#send(to, { kind: 'sync', number, takesCheckpoint: false })
-    this.#send(to, { kind: 'status', number, round: this.#voting.wantedRound, approved: [...this.approved] })
+      return to === EDGE
+        ? undefined
+        : this.#send(to, { kind: 'sync', number, takesCheckpoint: false })
+    this.#send(to, {
+      kind: 'status',
+      number,
+      round: this.#voting.wantedRound,
+      approved: [...this.approved],
+    })
   }
 
   #sync(): void {

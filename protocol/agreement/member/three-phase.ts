@@ -1,14 +1,15 @@
-// The voting protocol for more than 64 members. The certificates of such a group are too large for a member to send to everyone,
-// so the edge leads every round.
+// The voting protocol for more than 64 members. The certificates of such a group are too large for
+// a member to send to everyone, so the edge leads every round.
 //
-// 1. A member prepares each offered vertex that it approves. A quorum of prepares is a lock, and the edge then makes its final offer.
-// 2. A member precommits the vertex in the final offer if it approves that vertex or has seen a lock for it. The member
-//    precommits only once per decision, and persists the vote first.
-// 3. Randomly selected signers verify the quorum of precommits and commit. The certificate of their commits is small enough to send to
-//    everyone.
+// 1. A member prepares each offered vertex that it approves. A quorum of prepares is a lock, and
+//    the edge then makes its final offer.
+// 2. A member precommits the vertex in the final offer if it approves that vertex or has seen a
+//    lock for it. The member precommits only once per decision, and persists the vote first.
+// 3. Randomly selected signers verify the quorum of precommits and commit. The certificate of their
+//    commits is small enough to send to everyone.
 //
-// Any two quorums share an honest member, so only one vertex can get a quorum of precommits, and honest signers commit only
-// that vertex.
+// Any two quorums share an honest member, so only one vertex can get a quorum of precommits, and
+// honest signers commit only that vertex.
 
 import { NEVER } from '../../core/base/units.ts'
 import { type Certificate, EDGE, FINAL_ROUND, type Message, type Phase } from '../types.ts'
@@ -63,7 +64,10 @@ export class ThreePhase implements Voting {
     }
   }
 
-  /** Requests a later round. The edge responds with another offer, or with the lock if it has already made its final offer. */
+  /**
+   * Requests a later round. The edge responds with another offer, or with the lock if it has
+   * already made its final offer.
+   */
   timeOut(): void {
     if (this.#precommitted === undefined) this.wantedRound = this.round + 1
   }
@@ -75,7 +79,8 @@ export class ThreePhase implements Voting {
   }
 
   #receiveOffer({ round, vertex, votes }: Certificate): void {
-    if (votes[0]?.signer !== this.#voter.ledger.edge || round <= this.round || round > FINAL_ROUND) return
+    if (votes[0]?.signer !== this.#voter.ledger.edge || round <= this.round || round > FINAL_ROUND)
+      return
     this.round = round
     this.#offered = vertex.id
     this.#prepared = undefined
@@ -83,6 +88,10 @@ export class ThreePhase implements Voting {
 
   #vote(phase: Phase, vertex: string | undefined): void {
     if (vertex !== undefined)
-      this.#voter.emit({ kind: 'vote', to: EDGE, ballot: { phase, number: this.#number, round: 0, vertex } })
+      this.#voter.emit({
+        kind: 'vote',
+        to: EDGE,
+        ballot: { phase, number: this.#number, round: 0, vertex },
+      })
   }
 }

@@ -1,11 +1,13 @@
-// The voting protocol for up to 64 members. Like HotStuff-2, it has two phases. The edge leads round 0, and members lead later rounds in
-// turn.
+// The voting protocol for up to 64 members. Like HotStuff-2, it has two phases. The edge leads
+// round 0, and members lead later rounds in turn.
 //
 // 1. A member prepares at most one vertex per round, and never goes back to an earlier round.
-// 2. A member commits a vertex only if that vertex is locked in the member's current round, and persists the lock first.
+// 2. A member commits a vertex only if that vertex is locked in the member's current round, and
+//    persists the lock first.
 // 3. Once a member holds a lock, it prepares only the vertex in its newest lock.
 //
-// Any two quorums share an honest member, so once a quorum has committed, no later round can lock a different vertex.
+// Any two quorums share an honest member, so once a quorum has committed, no later round can lock a
+// different vertex.
 
 import { NEVER } from '../../core/base/units.ts'
 import { Approvals, Tally } from '../ledger.ts'
@@ -35,8 +37,8 @@ export class TwoPhase implements Voting {
   #lock: Certificate | undefined
   #offer: Certificate | undefined
   /**
-   * The status of other members, as reported over links. It is undefined until the first status arrives, which happens only when decisions
-   * through the edge have stalled.
+   * The status of other members, as reported over links. It is undefined until the first status
+   * arrives, which happens only when decisions through the edge have stalled.
    */
   #statuses: { readonly approvals: Approvals; readonly rounds: Map<string, number> } | undefined
   /** Set while this member leads the round. */
@@ -57,8 +59,10 @@ export class TwoPhase implements Voting {
   receive(from: string, message: Message, nowMs: number): void {
     if (message.kind === 'status') this.#receiveStatus(from, message, nowMs)
     else if (message.kind === 'vote') this.#count(message)
-    else if (message.kind === 'certificate' && message.phase === 'offer') this.#receiveOffer(message, nowMs)
-    else if (message.kind === 'certificate' && message.phase === 'prepare') this.#receiveLock(message, nowMs)
+    else if (message.kind === 'certificate' && message.phase === 'offer')
+      this.#receiveOffer(message, nowMs)
+    else if (message.kind === 'certificate' && message.phase === 'prepare')
+      this.#receiveLock(message, nowMs)
   }
 
   advance(nowMs: number): void {
@@ -66,7 +70,8 @@ export class TwoPhase implements Voting {
     if (this.wakeAtMs === NEVER) this.#lead()
     if (this.#offer?.round !== this.round || this.#prepared !== undefined) return
     const { id } = this.#offer.vertex
-    if (this.#lock === undefined ? !this.#voter.approved.has(id) : this.#lock.vertex.id !== id) return
+    if (this.#lock === undefined ? !this.#voter.approved.has(id) : this.#lock.vertex.id !== id)
+      return
     this.#prepared = id
     this.#save()
     this.#vote('prepare', id)
@@ -100,8 +105,8 @@ export class TwoPhase implements Voting {
   }
 
   /**
-   * Requests a later round once more than a third of the members have requested it, because at least one of them must be
-   * honest. Enters that round once a quorum has requested it.
+   * Requests a later round once more than a third of the members have requested it, because at
+   * least one of them must be honest. Enters that round once a quorum has requested it.
    */
   #receiveStatus(from: string, { round, approved }: Status, nowMs: number): void {
     const { members, quorum } = this.#voter.ledger.epoch
@@ -131,14 +136,19 @@ export class TwoPhase implements Voting {
     this.wakeAtMs = isLeader ? nowMs + LOCK_WAIT_MS : NEVER
   }
 
-  /** Picks a candidate at random, so that members who approve a proposal but never vote for it cannot block other proposals. */
+  /**
+   * Picks a candidate at random, so that members who approve a proposal but never vote for it
+   * cannot block other proposals.
+   */
   #lead(): void {
     if (this.#leading === undefined || this.#leading.vertex !== undefined) return
     const candidates = this.#candidates()
-    const vertex = this.#lock?.vertex ?? candidates[Math.floor(this.#voter.random() * candidates.length)]
+    const vertex =
+      this.#lock?.vertex ?? candidates[Math.floor(this.#voter.random() * candidates.length)]
     if (vertex === undefined) return
     this.#leading.vertex = vertex
-    if (this.#lock !== undefined) this.#voter.emit({ kind: 'send', to: MEMBERS, message: this.#lock })
+    if (this.#lock !== undefined)
+      this.#voter.emit({ kind: 'send', to: MEMBERS, message: this.#lock })
     this.#vote('offer', vertex.id)
   }
 
@@ -166,7 +176,12 @@ export class TwoPhase implements Voting {
   }
 
   #save(): void {
-    const record = { number: this.#number, round: this.round, voted: this.#prepared, lock: this.#lock }
+    const record = {
+      number: this.#number,
+      round: this.round,
+      voted: this.#prepared,
+      lock: this.#lock,
+    }
     this.#voter.emit({ kind: 'save', record })
   }
 }

@@ -1,14 +1,21 @@
-// The inputs and effects of the member machine, and the interface that its two voting protocols implement.
+// The inputs and effects of the member machine, and the interface that its two voting protocols
+// implement.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import type { Ledger, Objection } from '../ledger.ts'
 import type { Ballot, Certificate, Message, Vertex } from '../types.ts'
 
-/** A member's voting state. It is persisted across reloads, so that the member never signs conflicting votes. */
+/**
+ * A member's voting state. It is persisted across reloads, so that the member never signs
+ * conflicting votes.
+ */
 export interface VotingRecord {
   readonly number: number
   readonly round: number
-  /** The vertex that the member prepared in this round (two-phase voting), or that it precommitted (three-phase voting). */
+  /**
+   * The vertex that the member prepared in this round (two-phase voting), or that it precommitted
+   * (three-phase voting).
+   */
   readonly voted?: string | undefined
   readonly lock?: Certificate | undefined
 }
@@ -17,14 +24,19 @@ export type MemberInput =
   | { readonly kind: 'message'; readonly from: string; readonly message: Message }
   | { readonly kind: 'propose'; readonly vertex: Vertex }
   | { readonly kind: 'approved' | 'refused'; readonly vertex: string }
-  /** Lets this tab vote whenever the member's vote is on `device`. Before this input, the tab only follows the decisions. */
+  /**
+   * Lets this tab vote whenever the member's vote is on `device`. Before this input, the tab only
+   * follows the decisions.
+   */
   | { readonly kind: 'restore'; readonly record: VotingRecord; readonly device: string }
   | { readonly kind: 'edge'; readonly isConnected: boolean }
   | { readonly kind: 'wake' }
 
 export type MemberEffect =
   | { readonly kind: 'send'; readonly to: string; readonly message: Message }
-  /** Sign the ballot and send the vote. Skip a `commit` if the member was not selected as a signer. */
+  /**
+   * Sign the ballot and send the vote. Skip a `commit` if the member was not selected as a signer.
+   */
   | { readonly kind: 'vote'; readonly to: string; readonly ballot: Ballot }
   /** Store the record, and wait for the write to finish before running the next effect. */
   | { readonly kind: 'save'; readonly record: VotingRecord }
@@ -32,9 +44,15 @@ export type MemberEffect =
   | { readonly kind: 'requestApproval'; readonly vertex: Vertex }
   /** Remember the refusal, so that the application is not asked again after a reload. */
   | { readonly kind: 'saveRefusal'; readonly vertex: Vertex }
-  /** So many members have refused our proposal that the rest are not a quorum. Propose its withdrawal. */
+  /**
+   * So many members have refused our proposal that the rest are not a quorum. Propose its
+   * withdrawal.
+   */
   | { readonly kind: 'withdraw'; readonly vertex: Vertex }
-  /** The host must also store the certificate, because a member that has voted on the next decision can no longer vote on this one. */
+  /**
+   * The host must also store the certificate, because a member that has voted on the next decision
+   * can no longer vote on this one.
+   */
   | { readonly kind: 'decided'; readonly certificate: Certificate }
   | { readonly kind: 'closed'; readonly vertex: Vertex; readonly objection: Objection | undefined }
   /** The edge signed two different offers for the same number and round. */

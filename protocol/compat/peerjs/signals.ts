@@ -11,13 +11,18 @@ export const PEERJS_ID_LENGTH_MAX = 128
 /** How long an id stays reserved after its client has disconnected. */
 export const PEERJS_RESERVED_MS = 60_000
 /**
- * An offer to an offline peer expires at the first heartbeat after this delay. Clients send a heartbeat every 5 s, and PeerServer expires
- * offers after 5 s.
+ * An offer to an offline peer expires at the first heartbeat after this delay. Clients send a
+ * heartbeat every 5 s, and PeerServer expires offers after 5 s.
  */
 export const PEERJS_WAIT_MS = 4_000
-/** A queued signal is dropped after this time. An idle object would lose it then anyway, because the object hibernates. */
+/**
+ * A queued signal is dropped after this time. An idle object would lose it then anyway, because the
+ * object hibernates.
+ */
 export const PEERJS_HELD_MS = 10_000
-/** The maximum total length of the queued signals in one shard. Further signals expire immediately. */
+/**
+ * The maximum total length of the queued signals in one shard. Further signals expire immediately.
+ */
 export const PEERJS_WAITING_LENGTH_MAX = 4 * MIB
 /** The maximum number of queued signals in one shard. */
 export const PEERJS_WAITING_MAX = 2_000
@@ -27,7 +32,10 @@ export const PEERJS_HEARTBEAT = '{"type":"HEARTBEAT"}'
 export const PEERJS_OPEN = '{"type":"OPEN"}'
 export const PEERJS_ID_TAKEN = '{"type":"ID-TAKEN","payload":{"msg":"ID is taken"}}'
 
-/** Headers that the Worker adds to an upgrade request: the PeerJS id, and a hash of the client's token or user. */
+/**
+ * Headers that the Worker adds to an upgrade request: the PeerJS id, and a hash of the client's
+ * token or user.
+ */
 export const PEERJS_ID_HEADER = 'X-Waypost-Peerjs-Id'
 export const PEERJS_OWNER_HEADER = 'X-Waypost-Peerjs-Owner'
 
@@ -43,11 +51,15 @@ export interface PeerjsSignal {
 
 export function isPeerjsId(id: unknown): id is string {
   return (
-    typeof id === 'string' && id.length <= PEERJS_ID_LENGTH_MAX && /^[a-z\d]+(?:[ _-][a-z\d]+)*$/i.test(id)
+    typeof id === 'string' &&
+    id.length <= PEERJS_ID_LENGTH_MAX &&
+    /^[a-z\d]+(?:[ _-][a-z\d]+)*$/i.test(id)
   )
 }
 
-/** Returns true for a UUID, which is the kind of id that a client gets if it does not choose one. */
+/**
+ * Returns true for a UUID, which is the kind of id that a client gets if it does not choose one.
+ */
 export function isRandomPeerjsId(id: string): boolean {
   return /^[\da-f]{8}(?:-[\da-f]{4}){3}-[\da-f]{12}$/.test(id)
 }
@@ -56,20 +68,29 @@ export function peerjsShardOf(id: string): number {
   return shardOf(id, PEERJS_SHARDS)
 }
 
-/** Encodes an error frame, which the PeerJS client reports as a `server-error` with this message. */
+/**
+ * Encodes an error frame, which the PeerJS client reports as a `server-error` with this message.
+ */
 export function peerjsError(message: string): string {
   return JSON.stringify({ type: 'ERROR', payload: { msg: message } })
 }
 
-/** Converts a client's message into a signal. Returns undefined if clients may not send such a message to each other. */
+/**
+ * Converts a client's message into a signal. Returns undefined if clients may not send such a
+ * message to each other.
+ */
 export function peerjsSignalFrom(src: string, fields: JsonFields): PeerjsSignal | undefined {
   const { dst, payload } = fields
   const type = CLIENT_TYPES.find((known) => known === fields.type)
   // An offer to an invalid id expires in the same way as an offer to an offline peer.
-  if (type === undefined || typeof dst !== 'string' || dst.length > PEERJS_ID_LENGTH_MAX) return undefined
+  if (type === undefined || typeof dst !== 'string' || dst.length > PEERJS_ID_LENGTH_MAX)
+    return undefined
   // The receiving client throws if an offer has no payload.
   const { connectionId } = jsonFields(payload)
-  if (type !== 'LEAVE' && (typeof connectionId !== 'string' || connectionId.length > ECHOED_ID_LENGTH_MAX))
+  if (
+    type !== 'LEAVE' &&
+    (typeof connectionId !== 'string' || connectionId.length > ECHOED_ID_LENGTH_MAX)
+  )
     return undefined
   try {
     const text = JSON.stringify({ type, src, dst, payload })

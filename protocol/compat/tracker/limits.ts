@@ -3,7 +3,10 @@
 import { SIGNALING_LIMITS, type SocketLimits } from '../../core/edge/compat/limits.ts'
 import { integer } from '../../core/edge/settings/setting-types.ts'
 
-/** The idle timeout is long because tracker clients send no pings, and passive Trystero clients announce only every two minutes. */
+/**
+ * The idle timeout is long because tracker clients send no pings, and passive Trystero clients
+ * announce only every two minutes.
+ */
 export const TRACKER_LIMITS: SocketLimits = { ...SIGNALING_LIMITS, silenceMs: 300_000 }
 
 /** The default is a single object, because an announce then needs no calls between objects. */
@@ -13,7 +16,7 @@ export const TRACKER_SHARDS = integer(
 )
 
 /**
- * Trystero sends only one offer per announce. A new member therefore has a warm-up period, during which the tracker gives it the shortest
- * announce interval that Trystero accepts.
+ * Trystero sends only one offer per announce. A new member therefore has a warm-up period, during
+ * which the tracker gives it the shortest announce interval that Trystero accepts.
  */
 export const TRACKER_WARM_UP = { announces: 30, intervalSeconds: 10 } as const

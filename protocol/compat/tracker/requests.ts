@@ -1,5 +1,6 @@
-// Parses the frames of WebTorrent tracker clients. The object that holds a socket stores that socket's swarm memberships, and turns each
-// frame into a request for the object that holds the swarm.
+// Parses the frames of WebTorrent tracker clients. The object that holds a socket stores that
+// socket's swarm memberships, and turns each frame into a request for the object that holds the
+// swarm.
 
 import { type JsonFields, jsonFields } from '../../core/base/json.ts'
 import { type Random, randomU32 } from '../../core/base/machine-interface.ts'
@@ -7,7 +8,8 @@ import { ECHOED_ID_LENGTH_MAX } from '../../core/edge/compat/limits.ts'
 import { TRACKER_WARM_UP } from './limits.ts'
 
 /**
- * Maximum number of swarms per socket, chosen so that they fit into the socket's attachment. This limit also caps the swarms in one scrape.
+ * Maximum number of swarms per socket, chosen so that they fit into the socket's attachment. This
+ * limit also caps the swarms in one scrape.
  */
 export const TRACKER_SWARMS_MAX = 64
 /** The maximum number of offers in one announce. Further offers are ignored. */
@@ -20,7 +22,10 @@ export interface Membership {
   readonly isSeeder: boolean
   /** The number of announces so far, counted only until the warm-up ends. */
   readonly announces: number
-  /** During the warm-up, offers go to the other members in rotation, so a client that sends one offer at a time reaches them all. */
+  /**
+   * During the warm-up, offers go to the other members in rotation, so a client that sends one
+   * offer at a time reaches them all.
+   */
   readonly cursor: number
 }
 
@@ -48,8 +53,9 @@ export type TrackerRequest =
 const isId = (value: unknown): value is string => typeof value === 'string' && value.length === 20
 
 /**
- * Turns a frame into a request, or returns undefined if the frame should be ignored. Updates `joined`, but reuses the same membership
- * object if nothing has changed, so that callers can skip saving it.
+ * Turns a frame into a request, or returns undefined if the frame should be ignored. Updates
+ * `joined`, but reuses the same membership object if nothing has changed, so that callers can skip
+ * saving it.
  */
 export function readTrackerRequest(
   fields: JsonFields,
@@ -60,7 +66,10 @@ export function readTrackerRequest(
   const { action, info_hash: hash, peer_id: peerId } = fields
   // A scrape without hashes lists no swarms, because anyone who learns a hash can join its swarm.
   if (action === 'scrape')
-    return { kind: 'scrape', hashes: [...new Set([hash].flat().slice(0, TRACKER_SWARMS_MAX).filter(isId))] }
+    return {
+      kind: 'scrape',
+      hashes: [...new Set([hash].flat().slice(0, TRACKER_SWARMS_MAX).filter(isId))],
+    }
   if (action !== 'announce' || !isId(hash) || !isId(peerId))
     return failure('invalid action, info_hash or peer_id')
   const known = joined.get(hash)
@@ -77,14 +86,20 @@ export function readTrackerRequest(
   if (known === undefined && joined.size >= TRACKER_SWARMS_MAX)
     return failure('too many swarms on this socket', hash)
   const offers: string[] = []
-  for (const offer of Array.isArray(fields.offers) ? fields.offers.slice(0, TRACKER_OFFERS_MAX) : []) {
+  for (const offer of Array.isArray(fields.offers)
+    ? fields.offers.slice(0, TRACKER_OFFERS_MAX)
+    : []) {
     const frame = relayed('offer', hash, peerId, jsonFields(offer))
     if (frame !== undefined) offers.push(frame)
   }
   const isSeeder = fields.left === 0 || fields.event === 'completed'
   const start = randomU32(random) >>> 4
   // Most announces change nothing, and so need not be saved.
-  if (known?.peerId === peerId && known.isSeeder === isSeeder && known.announces >= TRACKER_WARM_UP.announces)
+  if (
+    known?.peerId === peerId &&
+    known.isSeeder === isSeeder &&
+    known.announces >= TRACKER_WARM_UP.announces
+  )
     return { kind: 'announce', hash, membership: known, offers, cursor: start }
   const membership = {
     peerId,
@@ -97,7 +112,10 @@ export function readTrackerRequest(
   return { kind: 'announce', hash, membership, offers, cursor: membership.cursor }
 }
 
-/** Failures are sent with the action `announce`, because WebTorrent disconnects for minutes if a frame has no known action. */
+/**
+ * Failures are sent with the action `announce`, because WebTorrent disconnects for minutes if a
+ * frame has no known action.
+ */
 function failure(reason: string, hash?: string): TrackerRequest {
   return {
     kind: 'failure',
@@ -105,7 +123,10 @@ function failure(reason: string, hash?: string): TrackerRequest {
   }
 }
 
-/** Builds the frame to relay, copying only the known fields. Returns undefined if any of them is invalid. */
+/**
+ * Builds the frame to relay, copying only the known fields. Returns undefined if any of them is
+ * invalid.
+ */
 function relayed(
   type: 'offer' | 'answer',
   hash: string,
@@ -114,10 +135,15 @@ function relayed(
 ): string | undefined {
   const { sdp } = jsonFields(fields[type])
   const { offer_id } = fields
-  if (typeof sdp !== 'string' || typeof offer_id !== 'string' || offer_id.length > ECHOED_ID_LENGTH_MAX)
+  if (
+    typeof sdp !== 'string' ||
+    typeof offer_id !== 'string' ||
+    offer_id.length > ECHOED_ID_LENGTH_MAX
+  )
     return undefined
   const description = { type, sdp }
-  // `stringify` omits whichever of `offer` and `answer` is undefined. This is faster than using a computed key.
+  // `stringify` omits whichever of `offer` and `answer` is undefined. This is faster than using a
+  // computed key.
   return JSON.stringify({
     action: 'announce',
     info_hash: hash,

@@ -1,11 +1,14 @@
-// The swarms that one tracker object holds. This class counts their members and chooses who receives each offer and answer.
-// A member's socket may be in another object.
+// The swarms that one tracker object holds. This class counts their members and chooses who
+// receives each offer and answer. A member's socket may be in another object.
 
 import { firstIndex } from '../../core/base/binary-search.ts'
 import { TRACKER_WARM_UP } from './limits.ts'
 import type { Membership, SwarmRequest } from './requests.ts'
 
-/** How often clients are asked to announce. Each announce wakes the object, so a longer interval is cheaper. */
+/**
+ * How often clients are asked to announce. Each announce wakes the object, so a longer interval is
+ * cheaper.
+ */
 const TRACKER_INTERVAL_SECONDS = 30
 /** Maximum number of sockets that receive an answer when several sockets claim the same peer id. */
 export const TRACKER_RECEIVERS_MAX = 4
@@ -49,7 +52,10 @@ export class Swarms {
       const { membership, offers, cursor } = request
       const receivers = this.join(hash, from, membership).others(from, cursor, offers.length)
       const isNew = membership.announces < TRACKER_WARM_UP.announces
-      this.#send(from, this.#reply(hash, isNew ? TRACKER_WARM_UP.intervalSeconds : TRACKER_INTERVAL_SECONDS))
+      this.#send(
+        from,
+        this.#reply(hash, isNew ? TRACKER_WARM_UP.intervalSeconds : TRACKER_INTERVAL_SECONDS),
+      )
       for (let at = 0; at < receivers.length; at++)
         this.#send(receivers[at] as SocketId, offers[at] as string)
     } else if (request.kind === 'answer') {
@@ -92,7 +98,10 @@ class Swarm {
       this.delete(socket)
       const member = { socket, membership }
       this.#members.splice(this.#indexOf(socket), 0, member)
-      this.#byPeerId.set(membership.peerId, [...(this.#byPeerId.get(membership.peerId) ?? []), member])
+      this.#byPeerId.set(membership.peerId, [
+        ...(this.#byPeerId.get(membership.peerId) ?? []),
+        member,
+      ])
     }
     this.seeders += Number(membership.isSeeder)
   }
@@ -115,13 +124,15 @@ class Swarm {
     const others = this.size - 1
     const chosen: SocketId[] = []
     for (let step = 0; step < Math.min(count, others); step++)
-      chosen.push((this.#members[(own + 1 + ((cursor + step) % others)) % this.size] as Member).socket)
+      chosen.push(
+        (this.#members[(own + 1 + ((cursor + step) % others)) % this.size] as Member).socket,
+      )
     return chosen
   }
 
   /**
-   * Returns up to `TRACKER_RECEIVERS_MAX` sockets that use a peer id, oldest first. Several sockets can share an id, because a client may
-   * reconnect before its old socket closes.
+   * Returns up to `TRACKER_RECEIVERS_MAX` sockets that use a peer id, oldest first. Several sockets
+   * can share an id, because a client may reconnect before its old socket closes.
    */
   withPeerId(peerId: string): readonly SocketId[] {
     return (this.#byPeerId.get(peerId) ?? [])

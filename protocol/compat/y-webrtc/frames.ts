@@ -1,7 +1,11 @@
 // The signaling frames of y-webrtc, which are JSON text. A topic is the name of a room.
 
 import { jsonFields } from '../../core/base/json.ts'
-import { ECHOED_ID_LENGTH_MAX, SIGNALING_LIMITS, type SocketLimits } from '../../core/edge/compat/limits.ts'
+import {
+  ECHOED_ID_LENGTH_MAX,
+  SIGNALING_LIMITS,
+  type SocketLimits,
+} from '../../core/edge/compat/limits.ts'
 
 export const Y_WEBRTC_LIMITS: SocketLimits = { ...SIGNALING_LIMITS, socketsMax: 10_000 }
 
@@ -23,11 +27,14 @@ export function parseTopicFrame(text: string): TopicFrame | undefined {
   try {
     const { type, topic, topics, data = null } = JSON.parse(text) as Record<string, unknown>
     if (type === 'ping') return { type }
-    // `stringify` can throw on deeply nested data, so we encode the data here, inside the `try` block.
+    // `stringify` can throw on deeply nested data, so we encode the data here, inside the `try`
+    // block.
     if (type === 'publish' && typeof topic === 'string') {
-      if (JSON.stringify(jsonFields(data).from ?? null).length > ECHOED_ID_LENGTH_MAX) return undefined
+      if (JSON.stringify(jsonFields(data).from ?? null).length > ECHOED_ID_LENGTH_MAX)
+        return undefined
       const dataJson = JSON.stringify(data)
-      // A number such as 1e20 becomes longer when it is re-encoded, so a client could use such numbers to evade the size limits.
+      // A number such as 1e20 becomes longer when it is re-encoded, so a client could use such
+      // numbers to evade the size limits.
       return dataJson.length > text.length ? undefined : { type, topic, dataJson }
     }
     if (type !== 'subscribe' && type !== 'unsubscribe') return undefined

@@ -1,5 +1,6 @@
-// The awareness states of a room. Clients also echo the states of other clients, so each state is attributed to the socket that first sent
-// its newest clock value. Clocks survive hibernation, but states do not.
+// The awareness states of a room. Clients also echo the states of other clients, so each state is
+// attributed to the socket that first sent its newest clock value. Clocks survive hibernation, but
+// states do not.
 
 import type { AwarenessEntry } from './frames.ts'
 import { AWARENESS_SOCKET_CLIENTS_MAX } from './limits.ts'
@@ -22,7 +23,8 @@ export class AwarenessTable<Socket> {
 
   restore(socket: Socket, clocks: readonly AwarenessClock[]): void {
     for (const { client, clock } of clocks)
-      if (clock > (this.#rows.get(client)?.clock ?? -1)) this.#rows.set(client, { client, clock, socket })
+      if (clock > (this.#rows.get(client)?.clock ?? -1))
+        this.#rows.set(client, { client, clock, socket })
   }
 
   clocksOf(socket: Socket): readonly AwarenessClock[] {
@@ -32,7 +34,11 @@ export class AwarenessTable<Socket> {
   }
 
   /** Returns the entries that changed the table. */
-  receive(socket: Socket, entries: readonly AwarenessEntry[], nowMs: number): readonly AwarenessEntry[] {
+  receive(
+    socket: Socket,
+    entries: readonly AwarenessEntry[],
+    nowMs: number,
+  ): readonly AwarenessEntry[] {
     return entries.filter(({ client, clock, state }) => {
       const row = this.#rows.get(client)
       const isOwner = row?.socket === socket
@@ -45,7 +51,10 @@ export class AwarenessTable<Socket> {
     })
   }
 
-  /** Removes the socket's states, and returns the entries that notify the other clients of the removal. */
+  /**
+   * Removes the socket's states, and returns the entries that notify the other clients of the
+   * removal.
+   */
   leave(socket: Socket): readonly AwarenessEntry[] {
     const clocks = this.clocksOf(socket)
     for (const { client } of clocks) this.#rows.delete(client)

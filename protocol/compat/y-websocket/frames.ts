@@ -4,16 +4,22 @@ import { Reader, utf8, Writer } from '../../core/base/bytes.ts'
 import { KIB } from '../../core/base/units.ts'
 import { AWARENESS_SOCKET_CLIENTS_MAX, Y_WEBSOCKET_LIMITS } from './limits.ts'
 
-/** Maximum size of an awareness state. Larger states are ignored, because all states are held in memory. */
+/**
+ * Maximum size of an awareness state. Larger states are ignored, because all states are held in
+ * memory.
+ */
 const AWARENESS_STATE_BYTES_MAX = 16 * KIB
 /**
- * States with a larger clock are ignored. A client would continue counting from a forged clock, and its frames would become malformed once
- * the clock reached 2^53.
+ * States with a larger clock are ignored. A client would continue counting from a forged clock, and
+ * its frames would become malformed once the clock reached 2^53.
  */
 const AWARENESS_CLOCK_MAX = 2 ** 32
 
 const TYPE = { sync: 0, awareness: 1, query: 3 } as const
-/** The kinds of sync message, indexed by their number on the wire. Yjs calls the first two "step 1" and "step 2". */
+/**
+ * The kinds of sync message, indexed by their number on the wire. Yjs calls the first two "step 1"
+ * and "step 2".
+ */
 const SYNC_KINDS = ['state-vector', 'difference', 'update'] as const
 type SyncKind = (typeof SYNC_KINDS)[number]
 
@@ -39,7 +45,10 @@ export function parseYjsFrame(frame: Uint8Array): YjsFrame | undefined {
     const type = readVarint(reader)
     if (type === TYPE.query) return { kind: 'query' }
     if (type === TYPE.awareness)
-      return { kind: 'awareness', entries: readEntries(new Reader(reader.bytes(readVarint(reader)))) }
+      return {
+        kind: 'awareness',
+        entries: readEntries(new Reader(reader.bytes(readVarint(reader)))),
+      }
     // Other Yjs providers define additional message types.
     if (type !== TYPE.sync) return { kind: 'unknown' }
     const kind = SYNC_KINDS[readVarint(reader)]
@@ -73,7 +82,8 @@ function readEntries(reader: Reader): readonly AwarenessEntry[] {
     const clock = readVarint(reader)
     const length = readVarint(reader)
     const text = reader.text(length)
-    // We parse the state to validate it, because invalid JSON would cause an exception in every client that receives it.
+    // We parse the state to validate it, because invalid JSON would cause an exception in every
+    // client that receives it.
     if (length <= AWARENESS_STATE_BYTES_MAX && clock <= AWARENESS_CLOCK_MAX)
       entries.push({ client, clock, state: JSON.parse(text) === null ? null : text })
   }
@@ -91,7 +101,9 @@ function readVarint(reader: Reader): number {
 }
 
 function writeVarint(writer: Writer, value: number): Writer {
-  return value < 128 ? writer.u8(value) : writeVarint(writer.u8(128 + (value % 128)), Math.floor(value / 128))
+  return value < 128
+    ? writer.u8(value)
+    : writeVarint(writer.u8(128 + (value % 128)), Math.floor(value / 128))
 }
 
 function writeBytes(writer: Writer, bytes: Uint8Array): Writer {

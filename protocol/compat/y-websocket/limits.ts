@@ -5,9 +5,10 @@ import type { SocketLimits } from '../../core/edge/compat/limits.ts'
 import { integer } from '../../core/edge/settings/setting-types.ts'
 
 /**
- * Maximum estimated memory use of a document, in bytes (durable-objects/compat/y-websocket/weight.ts). A document above this limit is
- * compacted, and an update above it is refused. A document and an update together must stay far below the 128 MB that the objects of an
- * isolate share.
+ * Maximum estimated memory use of a document, in bytes
+ * (durable-objects/compat/y-websocket/weight.ts). A document above this limit is compacted, and an
+ * update above it is refused. A document and an update together must stay far below the 128 MB that
+ * the objects of an isolate share.
  */
 export const DOCUMENT_WEIGHT_MAX = 24 * MIB
 
@@ -33,7 +34,7 @@ export const Y_WEBSOCKET_LIMITS: SocketLimits = {
 }
 
 /**
- * Maximum number of awareness states per socket. One socket may carry several states, because a tab also forwards those of the browser's
- * other tabs.
+ * Maximum number of awareness states per socket. One socket may carry several states, because a tab
+ * also forwards those of the browser's other tabs.
  */
 export const AWARENESS_SOCKET_CLIENTS_MAX = 8

@@ -1,4 +1,5 @@
-// The two all-reduce schedules by which the members of a group exchange their values: butterfly and ring.
+// The two all-reduce schedules by which the members of a group exchange their values: butterfly and
+// ring.
 
 import type { Frame } from '../frames.ts'
 import { decodeValues, encodeValues, TOP_OF_SEGMENT } from './compression.ts'
@@ -6,12 +7,16 @@ import { gridOf, segmentBounds, stallsAtMs } from './plan.ts'
 import type { Context, Exchange, ExchangeSetup, Vector } from './types.ts'
 import { add, clip, robustMean, scale, weightedMean } from './vectors.ts'
 
-/** A segment's owner waits twice the estimated round time for the other members' parts, but at least this long. */
+/**
+ * A segment's owner waits twice the estimated round time for the other members' parts, but at least
+ * this long.
+ */
 const PARTS_WAIT_MS_MIN = 1_000
 
 /**
- * Runs one member's side of a ring all-reduce, in which each member needs links to only two neighbours. Each segment travels
- * around the ring once to be summed, and once more to distribute the mean.
+ * Runs one member's side of a ring all-reduce, in which each member needs links to only two
+ * neighbours. Each segment travels around the ring once to be summed, and once more to distribute
+ * the mean.
  */
 export class Ring implements Exchange {
   readonly #beganMs: number
@@ -37,7 +42,8 @@ export class Ring implements Exchange {
   }
 
   receive(from: string, { step, data }: Frame<'values'>): boolean {
-    if (from !== this.#members.at(this.#position - 1) || step !== this.#step || this.#isDone) return false
+    if (from !== this.#members.at(this.#position - 1) || step !== this.#step || this.#isDone)
+      return false
     const segment = this.#segment(step + 1)
     const values = decodeValues(data, segment.length, false)
     if (values === undefined) return false
@@ -65,8 +71,8 @@ export class Ring implements Exchange {
   }
 
   /**
-   * Returns the segment that this member sends in the given step, which is the one it received in the
-   * previous step.
+   * Returns the segment that this member sends in the given step, which is the one it received in
+   * the previous step.
    */
   #segment(step: number): Vector {
     const count = this.#members.length
@@ -87,10 +93,11 @@ interface Step {
 }
 
 /**
- * Runs one member's side of a butterfly all-reduce, which is the default schedule. Each member owns a segment of the vector. The owner
- * receives that segment of every other member's vector (their "parts"), averages the parts, and sends the result back. A large group forms
- * a grid, in which members exchange parts only within their row. In that case, the owners in each column also average their results before
- * sending them back.
+ * Runs one member's side of a butterfly all-reduce, which is the default schedule. Each member owns
+ * a segment of the vector. The owner receives that segment of every other member's vector (their
+ * "parts"), averages the parts, and sends the result back. A large group forms a grid, in which
+ * members exchange parts only within their row. In that case, the owners in each column also
+ * average their results before sending them back.
  */
 export class Butterfly implements Exchange {
   readonly #context: Context
@@ -102,8 +109,8 @@ export class Butterfly implements Exchange {
   readonly #bounds: readonly number[]
   readonly #steps: readonly Step[]
   /**
-   * The parts that we sent, by owner. Any part that its owner did not count is carried over to the next
-   * round.
+   * The parts that we sent, by owner. Any part that its owner did not count is carried over to the
+   * next round.
    */
   readonly #sent: Uint8Array[] = []
   #step: number
@@ -118,15 +125,19 @@ export class Butterfly implements Exchange {
     const names = rows.map((row) => row.map(({ peer }) => peer))
     this.#row = names.find((row) => row.includes(context.self))!
     this.#position = this.#row.indexOf(context.self)
-    // In a grid, all rows must split the vector identically, so segments have equal sizes regardless of their owners' upload rates.
-    const owners = rows.length === 1 ? rows[0]! : Array.from({ length: columns }, () => ({ uplinkKbps: 0 }))
+    // In a grid, all rows must split the vector identically, so segments have equal sizes
+    // regardless of their owners' upload rates.
+    const owners =
+      rows.length === 1 ? rows[0]! : Array.from({ length: columns }, () => ({ uplinkKbps: 0 }))
     this.#bounds = segmentBounds(owners, setup.values.length)
     const isOwner = this.#position < columns
     const column = isOwner && rows.length > 1 ? names.map((row) => row[this.#position]!) : []
-    this.#steps = [isOwner ? this.#row : [], column, this.#row.slice(0, columns)].map((senders) => ({
-      senders,
-      received: new Map(),
-    }))
+    this.#steps = [isOwner ? this.#row : [], column, this.#row.slice(0, columns)].map(
+      (senders) => ({
+        senders,
+        received: new Map(),
+      }),
+    )
     this.#step = isOwner ? PARTS : SEGMENTS
     for (let owner = 0; owner < columns; owner++) {
       const data = encodeValues(this.#segmentOf(setup.values, owner), setup.compress)
@@ -135,13 +146,17 @@ export class Butterfly implements Exchange {
     }
   }
 
-  /** The deadline of the current step. With compression, it depends on how long the faster half of the senders took. */
+  /**
+   * The deadline of the current step. With compression, it depends on how long the faster half of
+   * the senders took.
+   */
   get wakeAtMs(): number {
     const { halfAtMs } = this.#steps[this.#step]!
     const { group, compress } = this.#setup
-    // Each step waits longer than the previous one, because its senders may themselves have waited until the previous step's
-    // deadline.
-    const order = this.#step === SEGMENTS && this.#steps[COLUMN]!.senders.length === 0 ? 2 : this.#step + 1
+    // Each step waits longer than the previous one, because its senders may themselves have waited
+    // until the previous step's deadline.
+    const order =
+      this.#step === SEGMENTS && this.#steps[COLUMN]!.senders.length === 0 ? 2 : this.#step + 1
     if (halfAtMs === undefined || compress === false)
       return stallsAtMs(this.#context, this.#beganMs, group.timeMs, order)
     const waitMs = order * Math.max(PARTS_WAIT_MS_MIN, 2 * group.timeMs)
@@ -155,7 +170,11 @@ export class Butterfly implements Exchange {
     const step = this.#steps[number]
     if (!step?.senders.includes(from) || step.received.has(from)) return false
     const owner = number === SEGMENTS ? this.#row.indexOf(from) : this.#position
-    const values = decodeValues(data, this.#bounds[owner + 1]! - this.#bounds[owner]!, this.#setup.compress)
+    const values = decodeValues(
+      data,
+      this.#bounds[owner + 1]! - this.#bounds[owner]!,
+      this.#setup.compress,
+    )
     if (values === undefined) return false
     step.received.set(from, { values, counted })
     const others = step.received.size - Number(step.received.has(this.#context.self))
@@ -179,32 +198,41 @@ export class Butterfly implements Exchange {
   /** We do not wait for the segment of an owner that already failed to send its part. */
   #isAwaited(peer: string): boolean {
     const parts = this.#steps[PARTS]!
-    const isSilent = this.#step === SEGMENTS && parts.senders.length > 0 && !parts.received.has(peer)
+    const isSilent =
+      this.#step === SEGMENTS && parts.senders.length > 0 && !parts.received.has(peer)
     return this.#context.peers.has(peer) && !isSilent
   }
 
-  /** Averages the values received in this step, and sends the result to the next step's recipients. */
+  /**
+   * Averages the values received in this step, and sends the result to the next step's recipients.
+   */
   #average(): void {
     const { compress, values } = this.#setup
     const { senders, received } = this.#steps[this.#step]!
     const counted = senders.filter((peer) => received.get(peer)?.counted)
     const parts = counted.map((peer) => received.get(peer)!)
-    if (this.#step === PARTS) for (const peer of counted) this.#counted |= 1 << senders.indexOf(peer)
+    if (this.#step === PARTS)
+      for (const peer of counted) this.#counted |= 1 << senders.indexOf(peer)
     const unsent = this.#segmentOf(values, this.#position)
     const vectors = parts.map((part) => part.values)
     const weights = parts.map((part) => (this.#step === PARTS ? 1 : bitCount(part.counted)))
     const mean =
-      compress === 'int8' ? robustMean(vectors, unsent.length) : weightedMean(vectors, weights, unsent.length)
+      compress === 'int8'
+        ? robustMean(vectors, unsent.length)
+        : weightedMean(vectors, weights, unsent.length)
     const data = encodeValues(mean, compress, TOP_OF_SEGMENT)
-    // The compression error of the mean is added to our next contribution. We multiply it by the number of contributors, because
-    // the next average will divide it by that number again.
+    // The compression error of the mean is added to our next contribution. We multiply it by the
+    // number of contributors, because the next average will divide it by that number again.
     if (compress === 'top') add(unsent, mean, bitCount(this.#counted))
     const column = this.#steps[COLUMN]!.senders
     this.#step = this.#step === PARTS && column.length > 0 ? COLUMN : SEGMENTS
     this.#send(this.#step === COLUMN ? column : this.#row, this.#step, this.#counted, data)
   }
 
-  /** Joins the segments into one vector. A missing segment counts as no change from the previous average. */
+  /**
+   * Joins the segments into one vector. A missing segment counts as no change from the previous
+   * average.
+   */
   #join(): Vector {
     const { compress, values } = this.#setup
     const { senders, received } = this.#steps[SEGMENTS]!

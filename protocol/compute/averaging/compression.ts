@@ -1,4 +1,5 @@
-// Encodes vectors in one of three ways: exactly, quantized to 8 bits, or as only their largest values.
+// Encodes vectors in one of three ways: exactly, quantized to 8 bits, or as only their largest
+// values.
 //
 //   false   float32, little-endian
 //   int8    for each 1,024 values: a float32 scale, and one signed byte per value
@@ -12,29 +13,40 @@ const BLOCK = 1_024
 const DISTANCE_MAX = 255
 
 /**
- * With `top` compression, a member sends 1 in 64 values to a segment's owner, and the owner sends back 1 in 16 values of the
- * average. Owners send back a larger share because each peer's largest values are at different positions.
+ * With `top` compression, a member sends 1 in 64 values to a segment's owner, and the owner sends
+ * back 1 in 16 values of the average. Owners send back a larger share because each peer's largest
+ * values are at different positions.
  */
 export const TOP_OF_PART = 64
 export const TOP_OF_SEGMENT = 16
 
 /**
- * Encodes the values. With compression, it also subtracts the encoded values from `values`, so that the array afterwards holds the
- * compression error. That error is sent in the next round.
+ * Encodes the values. With compression, it also subtracts the encoded values from `values`, so that
+ * the array afterwards holds the compression error. That error is sent in the next round.
  */
 export function encodeValues(values: Vector, compress: Compress, oneIn = TOP_OF_PART): Uint8Array {
   if (compress === false) return new Uint8Array(values.buffer, values.byteOffset, values.byteLength)
-  return compress === 'int8' ? encodeInt8(values) : encodeTop(values, Math.ceil(values.length / oneIn))
+  return compress === 'int8'
+    ? encodeInt8(values)
+    : encodeTop(values, Math.ceil(values.length / oneIn))
 }
 
-/** Decodes a vector. Returns undefined unless the bytes are a valid encoding of exactly `length` values. */
-export function decodeValues(bytes: Uint8Array, length: number, compress: Compress): Vector | undefined {
+/**
+ * Decodes a vector. Returns undefined unless the bytes are a valid encoding of exactly `length`
+ * values.
+ */
+export function decodeValues(
+  bytes: Uint8Array,
+  length: number,
+  compress: Compress,
+): Vector | undefined {
   if (compress === false)
     return bytes.length === 4 * length ? new Float32Array(new Uint8Array(bytes).buffer) : undefined
   return compress === 'int8' ? decodeInt8(bytes, length) : decodeTop(bytes, length)
 }
 
-const viewOf = ({ buffer, byteOffset, length }: Uint8Array) => new DataView(buffer, byteOffset, length)
+const viewOf = ({ buffer, byteOffset, length }: Uint8Array) =>
+  new DataView(buffer, byteOffset, length)
 const int8Bytes = (length: number) => length + 4 * Math.ceil(length / BLOCK)
 /** Checks that a scale is in range. NaN fails the check too. */
 const isScale = (scale: number) => scale >= 0 && scale <= VALUE_MAX
@@ -71,7 +83,8 @@ function decodeInt8(bytes: Uint8Array, length: number): Vector | undefined {
     const scale = view.getFloat32(at, true)
     if (!isScale(scale)) return undefined
     at += 4
-    for (const end = Math.min(length, i + BLOCK); i < end; i++) values[i] = view.getInt8(at++) * scale
+    for (const end = Math.min(length, i + BLOCK); i < end; i++)
+      values[i] = view.getInt8(at++) * scale
   }
   return values
 }
@@ -84,7 +97,8 @@ function encodeTop(values: Vector, count: number): Uint8Array {
   let at = 4
   for (let i = 0, last = 0, left = count; i < values.length && left > 0; i++) {
     if (Math.abs(values[i]!) < threshold) continue
-    // If the distance to the next value does not fit into one byte, insert zero entries to bridge the gap.
+    // If the distance to the next value does not fit into one byte, insert zero entries to bridge
+    // the gap.
     for (; i - last > DISTANCE_MAX; last += DISTANCE_MAX, at += 2) bytes[at] = DISTANCE_MAX
     const level = Math.round(values[i]! / scale)
     bytes[at++] = i - last
@@ -110,7 +124,10 @@ function decodeTop(bytes: Uint8Array, length: number): Vector | undefined {
   return values
 }
 
-/** Uses quickselect to find the absolute value that would be at this index if all absolute values were sorted. */
+/**
+ * Uses quickselect to find the absolute value that would be at this index if all absolute values
+ * were sorted.
+ */
 function magnitudeAt(values: Vector, index: number): number {
   const all = new Float32Array(values.length)
   for (let i = 0; i < all.length; i++) all[i] = Math.abs(values[i]!)

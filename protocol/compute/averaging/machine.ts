@@ -3,7 +3,8 @@
 // Invariants
 // 1. Each `average` input ends with one `resolve` or `reject`, unless it is aborted.
 // 2. An exact mean includes the whole vector of every member of its group.
-// 3. Honest members get identical results if they start from the same previous average and receive all segments.
+// 3. Honest members get identical results if they start from the same previous average and receive
+//    all segments.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { type Machine, randomU32 } from '../../core/base/machine-interface.ts'
@@ -11,18 +12,31 @@ import type { Frame } from '../frames.ts'
 import { GATHER_MS_MAX } from '../limits.ts'
 import { type Candidate, inLatencyRows, loadMs, planRound, rotated } from './plan.ts'
 import { Series } from './series.ts'
-import type { AveragingConfig, AveragingEffect, AveragingFrame, AveragingInput, Context } from './types.ts'
+import type {
+  AveragingConfig,
+  AveragingEffect,
+  AveragingFrame,
+  AveragingInput,
+  Context,
+} from './types.ts'
 import { median } from './vectors.ts'
 
-/** Once half of the expected peers are ready, the coordinator waits this long for the rest before it starts the round. */
+/**
+ * Once half of the expected peers are ready, the coordinator waits this long for the rest before it
+ * starts the round.
+ */
 const GRACE_MS = 2_000
 /** Interval at which a coordinator sends heartbeats to waiting peers. */
 const WAIT_EVERY_MS = 500
 /**
- * Maximum number of pending requests for a group that a coordinator accepts from one peer. Further requests are dropped as `rate-limited`.
+ * Maximum number of pending requests for a group that a coordinator accepts from one peer. Further
+ * requests are dropped as `rate-limited`.
  */
 const GATHERINGS_OF_PEER_MAX = 256
-/** Maximum number of groups whose members a coordinator remembers. Beyond this limit, the oldest group is evicted. */
+/**
+ * Maximum number of groups whose members a coordinator remembers. Beyond this limit, the oldest
+ * group is evicted.
+ */
 const GROUPS_KNOWN_MAX = 1_024
 
 interface Gathering {
@@ -32,8 +46,8 @@ interface Gathering {
 }
 
 /**
- * Forms groups from the peers that are ready to average. Any peer can be asked to coordinate, even one that is
- * not averaging itself.
+ * Forms groups from the peers that are ready to average. Any peer can be asked to coordinate, even
+ * one that is not averaging itself.
  */
 class Coordinator {
   readonly #context: Context
@@ -67,8 +81,8 @@ class Coordinator {
   }
 
   /**
-   * Withdraws a peer. The peer may have cancelled because we seemed unresponsive, so we reply to show that it can use us as its coordinator
-   * in the next round.
+   * Withdraws a peer. The peer may have cancelled because we seemed unresponsive, so we reply to
+   * show that it can use us as its coordinator in the next round.
    */
   cancel(peer: string, tag: string): void {
     this.#gatherings.get(tag)?.ready.delete(peer)
@@ -95,8 +109,8 @@ class Coordinator {
   }
 
   /**
-   * Returns true once the expected peers are ready or the grace period is over. The expected peers are the members of the previous group,
-   * or all peers if this is the first round.
+   * Returns true once the expected peers are ready or the grace period is over. The expected peers
+   * are the members of the previous group, or all peers if this is the first round.
    */
   #isComplete(tag: string, gathering: Gathering): boolean {
     const { self, peers, skipped, nowMs } = this.#context
@@ -106,7 +120,9 @@ class Coordinator {
     const count = expected.filter((peer) => gathering.ready.has(peer)).length
     if (last === undefined || 2 * count >= expected.length) {
       const isLoading = last?.base && last.members.some(({ hasBase }) => !hasBase)
-      const length = isLoading ? median([...gathering.ready.values()].map((each) => each.length)) : 0
+      const length = isLoading
+        ? median([...gathering.ready.values()].map((each) => each.length))
+        : 0
       gathering.closesAtMs = Math.min(gathering.closesAtMs, nowMs + GRACE_MS + loadMs(length))
     }
     return count === expected.length || nowMs >= gathering.closesAtMs
@@ -125,9 +141,19 @@ class Coordinator {
       hasBase: each.base === base,
     }))
     const id = randomU32(random)
-    const group = { ...plan, kind: 'group', tag, ticket: 0, id, round: round + 1, base, members } as const
+    const group = {
+      ...plan,
+      kind: 'group',
+      tag,
+      ticket: 0,
+      id,
+      round: round + 1,
+      base,
+      members,
+    } as const
     this.remember(group)
-    for (const { peer, ticket } of ready) emit({ kind: 'send', to: peer, frame: { ...group, ticket } })
+    for (const { peer, ticket } of ready)
+      emit({ kind: 'send', to: peer, frame: { ...group, ticket } })
   }
 
   #isPresent(peer: string): boolean {
@@ -136,14 +162,16 @@ class Coordinator {
 }
 
 /**
- * Chooses the previous average that most peers share. If no average is shared by more than a third of the peers that have one, the
- * coordinator prefers its own.
+ * Chooses the previous average that most peers share. If no average is shared by more than a third
+ * of the peers that have one, the coordinator prefers its own.
  */
 function commonBase(ready: readonly Candidate[], self: string): Pick<Candidate, 'base' | 'round'> {
   const holders = ready.filter(({ base }) => base !== '')
   if (holders.length === 0) return { base: '', round: median(ready.map(({ round }) => round)) }
   const sharing = (one: Candidate) => holders.filter(({ base }) => base === one.base)
-  const best = holders.toSorted((a, b) => sharing(b).length - sharing(a).length || b.round - a.round)[0]!
+  const best = holders.toSorted(
+    (a, b) => sharing(b).length - sharing(a).length || b.round - a.round,
+  )[0]!
   const own = holders.find(({ peer }) => peer === self)
   const chosen = 3 * sharing(best).length > holders.length ? best : (own ?? best)
   return { base: chosen.base, round: median(sharing(chosen).map(({ round }) => round)) }
@@ -162,7 +190,9 @@ export class Averaging implements Machine<AveragingInput, AveragingEffect> {
   }
 
   get wakeAtMs(): number | undefined {
-    const atMs = Math.min(...[this.#coordinator, ...this.#series.values()].map(({ wakeAtMs }) => wakeAtMs))
+    const atMs = Math.min(
+      ...[this.#coordinator, ...this.#series.values()].map(({ wakeAtMs }) => wakeAtMs),
+    )
     return atMs === Infinity ? undefined : atMs
   }
 
@@ -185,7 +215,8 @@ export class Averaging implements Machine<AveragingInput, AveragingEffect> {
       case 'frame':
         return this.#receiveFrame(input.from, input.frame)
       case 'average': {
-        const series = this.#series.get(input.tag) ?? new Series(this.#context, input.tag, input.compress)
+        const series =
+          this.#series.get(input.tag) ?? new Series(this.#context, input.tag, input.compress)
         this.#series.set(input.tag, series)
         return series.begin(input.vector)
       }
@@ -201,7 +232,8 @@ export class Averaging implements Machine<AveragingInput, AveragingEffect> {
     if (skipped.get(from)?.wasSilent) skipped.delete(from)
     if (frame.kind === 'ready') this.#coordinator.ready(from, frame)
     else if (frame.kind === 'cancel') this.#coordinator.cancel(from, frame.tag)
-    else if (!this.#series.get(frame.tag)?.receive(from, frame)) emit({ kind: 'drop', reason: 'stale' })
+    else if (!this.#series.get(frame.tag)?.receive(from, frame))
+      emit({ kind: 'drop', reason: 'stale' })
     else if (frame.kind === 'group') this.#coordinator.remember(frame)
   }
 }

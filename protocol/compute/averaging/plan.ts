@@ -1,5 +1,5 @@
-// Plans a round of averaging. It chooses the schedule, estimates the duration, arranges a large group in a grid, and assigns each
-// owner its segment.
+// Plans a round of averaging. It chooses the schedule, estimates the duration, arranges a large
+// group in a grid, and assigns each owner its segment.
 
 import { clusterByRoundTrip } from '../../connections/clustering.ts'
 import type { Frame } from '../frames.ts'
@@ -8,24 +8,30 @@ import type { Context } from './types.ts'
 import { median } from './vectors.ts'
 
 /**
- * Maximum size of a group in which every peer exchanges values with every other. Larger groups form a grid, which limits the
- * number of links per peer.
+ * Maximum size of a group in which every peer exchanges values with every other. Larger groups form
+ * a grid, which limits the number of links per peer.
  */
 const ROW_PEERS_MAX = 16
 /**
- * Minimum stall timeout. A step counts as stalled if no data arrives for four times the estimated round time, or for this
- * minimum if that is longer.
+ * Minimum stall timeout. A step counts as stalled if no data arrives for four times the estimated
+ * round time, or for this minimum if that is longer.
  */
 const STALL_MS_MIN = 10_000
-/** Maximum duration of a step, as a multiple of the stall timeout. It applies even if data keeps trickling in. */
+/**
+ * Maximum duration of a step, as a multiple of the stall timeout. It applies even if data keeps
+ * trickling in.
+ */
 const STALLS_MAX = 30
 /**
- * The rates that we assume until streams have been measured for a second. The first is typical of a home connection, and the second of a
- * busy relay.
+ * The rates that we assume until streams have been measured for a second. The first is typical of a
+ * home connection, and the second of a busy relay.
  */
 const UPLINK_KBPS_ASSUMED = 20_000
 const RELAY_KBPS_ASSUMED = 2_500
-/** Lower bound for measured rates. Short rounds leave a link idle most of the time, so measurements underestimate its rate. */
+/**
+ * Lower bound for measured rates. Short rounds leave a link idle most of the time, so measurements
+ * underestimate its rate.
+ */
 const KBPS_MIN = 500
 
 export type Candidate = Frame<'ready'> & { readonly peer: string }
@@ -38,8 +44,8 @@ export interface Plan {
 }
 
 /**
- * Returns the faster schedule. The estimated time is the number of steps times the highest latency, plus the
- * transfer time of the busiest link.
+ * Returns the faster schedule. The estimated time is the number of steps times the highest latency,
+ * plus the transfer time of the busiest link.
  */
 export function planRound(members: readonly Candidate[]): Plan {
   const count = members.length
@@ -53,7 +59,8 @@ export function planRound(members: readonly Candidate[]): Plan {
   const relays = members.flatMap(({ relayed }) => relayed.filter(({ peer }) => names.has(peer)))
   const relayKbps = Math.max(KBPS_MIN, median(relays.map(({ kbps }) => kbps || RELAY_KBPS_ASSUMED)))
   const relayMs = relays.length === 0 ? 0 : (2 * bits) / count / relayKbps
-  const butterflyMs = (count > ROW_PEERS_MAX ? 1.5 : 1) * (2 * latencyMs + Math.max(uplinkMs, relayMs))
+  const butterflyMs =
+    (count > ROW_PEERS_MAX ? 1.5 : 1) * (2 * latencyMs + Math.max(uplinkMs, relayMs))
   const ringMs = 2 * (count - 1) * latencyMs + uplinkMs
   const mayRing = isExact && count > 2 && count <= RING_PEERS_MAX && ringMs < butterflyMs
   const ring = mayRing ? directRing(members.slice(0, 1), members.slice(1)) : undefined
@@ -64,7 +71,10 @@ export function planRound(members: readonly Candidate[]): Plan {
   }
 }
 
-/** Extends the path to a ring in which all adjacent members have direct links. Returns undefined if there is no such ring. */
+/**
+ * Extends the path to a ring in which all adjacent members have direct links. Returns undefined if
+ * there is no such ring.
+ */
 function directRing(
   path: readonly Candidate[],
   others: readonly Candidate[],
@@ -72,30 +82,42 @@ function directRing(
   const last = path.at(-1)!
   if (others.length === 0) return isDirect(last, path[0]!) ? path : undefined
   for (const [i, next] of others.entries()) {
-    const ring = isDirect(last, next) ? directRing([...path, next], others.toSpliced(i, 1)) : undefined
+    const ring = isDirect(last, next)
+      ? directRing([...path, next], others.toSpliced(i, 1))
+      : undefined
     if (ring !== undefined) return ring
   }
   return undefined
 }
 
 function isDirect(a: Candidate, b: Candidate): boolean {
-  return !a.relayed.some(({ peer }) => peer === b.peer) && !b.relayed.some(({ peer }) => peer === a.peer)
+  return (
+    !a.relayed.some(({ peer }) => peer === b.peer) && !b.relayed.some(({ peer }) => peer === a.peer)
+  )
 }
 
 /**
- * An unmeasured uplink is assumed to equal the median, and no uplink counts as less than a quarter of the
- * median.
+ * An unmeasured uplink is assumed to equal the median, and no uplink counts as less than a quarter
+ * of the median.
  */
 function uplinksOf(members: readonly { readonly uplinkKbps: number }[]): number[] {
-  const usual = Math.max(KBPS_MIN, median(members.map(({ uplinkKbps }) => uplinkKbps || UPLINK_KBPS_ASSUMED)))
+  const usual = Math.max(
+    KBPS_MIN,
+    median(members.map(({ uplinkKbps }) => uplinkKbps || UPLINK_KBPS_ASSUMED)),
+  )
   return members.map(({ uplinkKbps }) => Math.max(usual / 4, uplinkKbps || usual))
 }
 
 /**
- * Returns when to give up waiting for data that should take `timeMs`. `order` multiplies the timeout, so that later steps can
- * wait longer.
+ * Returns when to give up waiting for data that should take `timeMs`. `order` multiplies the
+ * timeout, so that later steps can wait longer.
  */
-export function stallsAtMs({ progressAtMs }: Context, beganMs: number, timeMs: number, order = 1): number {
+export function stallsAtMs(
+  { progressAtMs }: Context,
+  beganMs: number,
+  timeMs: number,
+  order = 1,
+): number {
   const stallMs = order * Math.max(STALL_MS_MIN, 4 * timeMs)
   return Math.min(beganMs + STALLS_MAX * stallMs, Math.max(beganMs, progressAtMs()) + stallMs)
 }
@@ -106,12 +128,14 @@ export function loadMs(length: number): number {
 }
 
 /**
- * Arranges a group in rows. The first `columns` members of each row own a segment, and a row may have one
- * extra member that owns none.
+ * Arranges a group in rows. The first `columns` members of each row own a segment, and a row may
+ * have one extra member that owns none.
  */
 export function gridOf<Member>(members: readonly Member[]): { rows: Member[][]; columns: number } {
   const count = members.length <= ROW_PEERS_MAX ? 1 : Math.floor(Math.sqrt(members.length))
-  const rows = Array.from({ length: count }, (_, row) => members.filter((_, i) => i % count === row))
+  const rows = Array.from({ length: count }, (_, row) =>
+    members.filter((_, i) => i % count === row),
+  )
   return { rows, columns: Math.floor(members.length / count) }
 }
 
@@ -120,11 +144,18 @@ export function rotated<Member>(members: readonly Member[], by: number): Member[
 }
 
 /**
- * Orders the members so that `gridOf` puts peers with short round trips into the same row, because two of a grid's three steps stay within
- * a row. Returns undefined if the group forms no grid, or no pair was measured. A pair counts as near only if neither peer reports otherwise.
+ * Orders the members so that `gridOf` puts peers with short round trips into the same row, because
+ * two of a grid's three steps stay within a row. Returns undefined if the group forms no grid, or
+ * no pair was measured. A pair counts as near only if neither peer reports otherwise.
  */
-export function inLatencyRows(members: readonly Candidate[], round: number): Candidate[] | undefined {
-  if (members.length <= ROW_PEERS_MAX || members.filter(({ roundTrips }) => roundTrips.length > 0).length < 2)
+export function inLatencyRows(
+  members: readonly Candidate[],
+  round: number,
+): Candidate[] | undefined {
+  if (
+    members.length <= ROW_PEERS_MAX ||
+    members.filter(({ roundTrips }) => roundTrips.length > 0).length < 2
+  )
     return undefined
   const reports = new Map(
     members.map((each) => [each, new Map(each.roundTrips.map(({ peer, ms }) => [peer, ms]))]),
@@ -137,16 +168,21 @@ export function inLatencyRows(members: readonly Candidate[], round: number): Can
 }
 
 /**
- * Returns the boundaries of the owners' segments. Each segment is proportional to its owner's upload rate, but at most twice the
- * average size.
+ * Returns the boundaries of the owners' segments. Each segment is proportional to its owner's
+ * upload rate, but at most twice the average size.
  */
-export function segmentBounds(owners: readonly { readonly uplinkKbps: number }[], length: number): number[] {
+export function segmentBounds(
+  owners: readonly { readonly uplinkKbps: number }[],
+  length: number,
+): number[] {
   const sum = (values: readonly number[]) => values.reduce((total, value) => total + value, 0)
   let weights = uplinksOf(owners)
   while (Math.max(...weights) * owners.length > 2 * sum(weights)) {
     const limit = (1.9 * sum(weights)) / owners.length
     weights = weights.map((weight) => Math.min(weight, limit))
   }
-  const ends = weights.map((_, i) => Math.round((length * sum(weights.slice(0, i + 1))) / sum(weights)))
+  const ends = weights.map((_, i) =>
+    Math.round((length * sum(weights.slice(0, i + 1))) / sum(weights)),
+  )
   return [0, ...ends]
 }

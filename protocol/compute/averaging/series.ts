@@ -1,6 +1,7 @@
-// Runs this peer's side of a series of rounds. The rounds of a series share one tag, which is the hash of a vector's name, length and
-// compression. Each call of `average` waits for a group, exchanges values with it, and adds the mean change to the *base*, which is the
-// previous average that the group shares.
+// Runs this peer's side of a series of rounds. The rounds of a series share one tag, which is the
+// hash of a vector's name, length and compression. Each call of `average` waits for a group,
+// exchanges values with it, and adds the mean change to the *base*, which is the previous average
+// that the group shares.
 
 import { randomU32 } from '../../core/base/machine-interface.ts'
 import type { Frame } from '../frames.ts'
@@ -13,11 +14,17 @@ import { add, interleave } from './vectors.ts'
 
 /** A coordinator is replaced if it sends nothing for this long. */
 const COORDINATOR_SILENCE_MS = 2_000
-/** A replaced coordinator is skipped for this long. If it was replaced only for being silent, it is used again as soon as it responds. */
+/**
+ * A replaced coordinator is skipped for this long. If it was replaced only for being silent, it is
+ * used again as soon as it responds.
+ */
 export const SKIP_COORDINATOR_MS = 60_000
 
 interface Call {
-  /** The application's vector. Its values are interleaved (see vectors.ts), unless an exact mean was requested. */
+  /**
+   * The application's vector. Its values are interleaved (see vectors.ts), unless an exact mean was
+   * requested.
+   */
   readonly vector: Vector
   readonly beganMs: number
   attempts: number
@@ -29,8 +36,8 @@ interface Waiting {
   readonly kind: 'waiting'
   readonly ticket: number
   /**
-   * The coordinators that we sent `ready` to, ending with the current one. An earlier coordinator may still include us in a group before
-   * our `cancel` arrives.
+   * The coordinators that we sent `ready` to, ending with the current one. An earlier coordinator
+   * may still include us in a group before our `cancel` arrives.
    */
   readonly contacted: string[]
   /** The coordinators that timed out. This call does not use them again, even if they recover. */
@@ -45,7 +52,10 @@ interface Round {
   readonly kind: 'round'
   readonly group: Frame<'group'>
   readonly exchange: Exchange | undefined
-  /** Initially this holds our contribution. After the exchange, it holds the part of our contribution that was not delivered. */
+  /**
+   * Initially this holds our contribution. After the exchange, it holds the part of our
+   * contribution that was not delivered.
+   */
   readonly unsent: Vector
   /** Members from which we can still request the group's base, sorted by round-trip time. */
   readonly holders: string[]
@@ -61,11 +71,14 @@ export class Series {
   readonly #tag: string
   readonly #compress: Compress
   /**
-   * The current base and the previous one. We retain the previous base because a new peer may still request it. Exact means do not use a
-   * base.
+   * The current base and the previous one. We retain the previous base because a new peer may still
+   * request it. Exact means do not use a base.
    */
   #bases: { readonly vector: Vector; readonly hash: string }[] = []
-  /** The residual left by compression and by parts that arrived late. It is added to our next contribution. */
+  /**
+   * The residual left by compression and by parts that arrived late. It is added to our next
+   * contribution.
+   */
   #unsent: Vector | undefined
   /** Peers that have downloaded the base in this round. Each may do so only once. */
   readonly #served = new Set<string>()
@@ -87,7 +100,13 @@ export class Series {
 
   begin(own: Vector): void {
     const vector = this.#compress === false ? own : interleave(own, 'spread')
-    this.#call = { vector, beganMs: this.#context.nowMs, attempts: 1, sentBytes: 0, state: this.#waiting() }
+    this.#call = {
+      vector,
+      beganMs: this.#context.nowMs,
+      attempts: 1,
+      sentBytes: 0,
+      state: this.#waiting(),
+    }
   }
 
   abort(): void {
@@ -112,17 +131,22 @@ export class Series {
       case 'values': {
         if (state.kind === 'round')
           return frame.id === state.group.id && !!state.exchange?.receive(from, frame)
-        const held = [...state.early.filter((each) => each.from === from).map((each) => each.frame), frame]
+        const held = [
+          ...state.early.filter((each) => each.from === from).map((each) => each.frame),
+          frame,
+        ]
         if (held.reduce((sum, { data }) => sum + data.length + 256, 0) > 8 * vector.length + 4_096)
           return false
         state.early.push({ from, frame })
         return true
       }
       case 'base': {
-        if (state.kind !== 'round' || state.loading?.from !== from || state.loading.vector) return false
+        if (state.kind !== 'round' || state.loading?.from !== from || state.loading.vector)
+          return false
         const loaded = decodeValues(frame.data, vector.length, false)
         state.loading = loaded && { ...state.loading, vector: loaded }
-        if (loaded !== undefined) this.#context.emit({ kind: 'hash', tag: this.#tag, vector: loaded })
+        if (loaded !== undefined)
+          this.#context.emit({ kind: 'hash', tag: this.#tag, vector: loaded })
         return true
       }
     }
@@ -168,8 +192,8 @@ export class Series {
   }
 
   /**
-   * Sends `ready` whenever the coordinator changes. The coordinator is the peer whose id is closest to the tag, excluding peers
-   * that timed out as coordinators.
+   * Sends `ready` whenever the coordinator changes. The coordinator is the peer whose id is closest
+   * to the tag, excluding peers that timed out as coordinators.
    */
   #contactCoordinator(state: Waiting, length: number): void {
     const { self, peers, skipped, nowMs, linkTo } = this.#context
@@ -177,7 +201,10 @@ export class Series {
     const isOverdue = nowMs >= this.wakeAtMs
     if (isOverdue && present !== undefined && present !== self) {
       state.failed.push(present)
-      skipped.set(present, { untilMs: nowMs + SKIP_COORDINATOR_MS, wasSilent: nowMs < state.untilMs })
+      skipped.set(present, {
+        untilMs: nowMs + SKIP_COORDINATOR_MS,
+        wasSilent: nowMs < state.untilMs,
+      })
     }
     const coordinator = [...peers]
       .filter((peer) => !skipped.has(peer) && !state.failed.includes(peer))
@@ -197,7 +224,10 @@ export class Series {
       isExact: this.#compress === false,
       base: this.#bases[0]?.hash ?? '',
       uplinkKbps: Math.round(links.reduce((sum, { kbps }) => sum + kbps, 0)),
-      roundTripMs: Math.min(0xffff, Math.round(Math.max(0, ...links.map(({ roundTripMs }) => roundTripMs)))),
+      roundTripMs: Math.min(
+        0xffff,
+        Math.round(Math.max(0, ...links.map(({ roundTripMs }) => roundTripMs))),
+      ),
       relayed: links.filter(({ isRelayed }) => isRelayed).slice(0, RING_PEERS_MAX),
       roundTrips: links
         .filter(({ roundTripMs }) => this.#context.clusters && roundTripMs > 0)
@@ -214,7 +244,8 @@ export class Series {
     const names = new Set(group.members.map(({ peer }) => peer))
     const [own] = this.#bases
     if (group.ticket !== state.ticket || !state.contacted.includes(from)) return false
-    if (!names.has(self) || names.size < group.members.length || (own && group.base === '')) return false
+    if (!names.has(self) || names.size < group.members.length || (own && group.base === ''))
+      return false
     if (from !== state.contacted.at(-1)) this.#cancel(state)
     const { vector } = call
     const contributes = own !== undefined || group.base === ''
@@ -224,7 +255,9 @@ export class Series {
     const exchange = names.size > 1 ? this.#exchange(group, unsent, contributes) : undefined
     for (const early of state.early)
       if (early.frame.id === group.id) exchange?.receive(early.from, early.frame)
-    const holders = group.members.flatMap(({ peer, hasBase }) => (hasBase && peer !== self ? [peer] : []))
+    const holders = group.members.flatMap(({ peer, hasBase }) =>
+      hasBase && peer !== self ? [peer] : [],
+    )
     holders.sort((a, b) => linkTo(a).roundTripMs - linkTo(b).roundTripMs)
     const isFromZero = exchange === undefined || group.base === '' || this.#compress === false
     const base = isFromZero ? NO_BASE : this.#bases.find(({ hash }) => hash === group.base)?.vector
@@ -242,13 +275,19 @@ export class Series {
   }
 
   #exchange(group: Frame<'group'>, values: Vector, contributes: boolean): Exchange {
-    // The first round exchanges whole vectors rather than changes, and `top` would discard nearly all of their
-    // values.
+    // The first round exchanges whole vectors rather than changes, and `top` would discard nearly
+    // all of their values.
     const compress = this.#compress === 'top' && group.base === '' ? 'int8' : this.#compress
     const send = (to: string, step: number, counted: number, data: Uint8Array) =>
       this.#send(to, { kind: 'values', tag: this.#tag, id: group.id, step, counted, data })
     const isRing = group.isRing && compress === false && group.members.length <= RING_PEERS_MAX
-    return new (isRing ? Ring : Butterfly)(this.#context, { group, compress, values, contributes, send })
+    return new (isRing ? Ring : Butterfly)(this.#context, {
+      group,
+      compress,
+      values,
+      contributes,
+      send,
+    })
   }
 
   #advanceRound(round: Round): 'failed' | undefined {
@@ -284,7 +323,11 @@ export class Series {
   #serve(peer: string, hash: string): boolean {
     const base = this.#served.has(peer) ? undefined : this.#bases.find((each) => each.hash === hash)
     this.#served.add(peer)
-    this.#send(peer, { kind: 'base', tag: this.#tag, data: encodeValues(base?.vector ?? NO_BASE, false) })
+    this.#send(peer, {
+      kind: 'base',
+      tag: this.#tag,
+      data: encodeValues(base?.vector ?? NO_BASE, false),
+    })
     return true
   }
 

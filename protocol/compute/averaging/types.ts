@@ -5,7 +5,9 @@ import type { Frame } from '../frames.ts'
 
 export type Compress = 'int8' | 'top' | false
 export type Vector = Float32Array<ArrayBuffer>
-export type AveragingFrame = Frame<'ready' | 'wait' | 'cancel' | 'group' | 'values' | 'load' | 'base'>
+export type AveragingFrame = Frame<
+  'ready' | 'wait' | 'cancel' | 'group' | 'values' | 'load' | 'base'
+>
 
 /** Measurements of the link to a peer. The numbers are 0 until they have been measured. */
 export interface Link {
@@ -18,9 +20,15 @@ export interface AveragingConfig {
   readonly self: string
   readonly random: Random
   linkTo(peer: string): Link
-  /** Whether to report round trips to the coordinator, so that it can put nearby peers in the same row of a grid. */
+  /**
+   * Whether to report round trips to the coordinator, so that it can put nearby peers in the same
+   * row of a grid.
+   */
   readonly clusters?: boolean
-  /** Returns when a chunk of a large frame last arrived. The machine uses this to tell a slow connection from a stalled one. */
+  /**
+   * Returns when a chunk of a large frame last arrived. The machine uses this to tell a slow
+   * connection from a stalled one.
+   */
   progressAtMs(): number
 }
 
@@ -28,9 +36,19 @@ export type AveragingInput =
   | { readonly kind: 'peer'; readonly peer: string; readonly isPresent: boolean }
   | { readonly kind: 'frame'; readonly from: string; readonly frame: AveragingFrame }
   /** The machine takes ownership of the vector. */
-  | { readonly kind: 'average'; readonly tag: string; readonly vector: Vector; readonly compress: Compress }
+  | {
+      readonly kind: 'average'
+      readonly tag: string
+      readonly vector: Vector
+      readonly compress: Compress
+    }
   | { readonly kind: 'abort'; readonly tag: string }
-  | { readonly kind: 'hashed'; readonly tag: string; readonly vector: Vector; readonly hash: string }
+  | {
+      readonly kind: 'hashed'
+      readonly tag: string
+      readonly vector: Vector
+      readonly hash: string
+    }
   | { readonly kind: 'wake' }
 
 export interface RoundReport {
@@ -46,7 +64,12 @@ export type AveragingEffect =
   | { readonly kind: 'send'; readonly to: string; readonly frame: AveragingFrame }
   /** Hash the vector, and answer with `hashed`. */
   | { readonly kind: 'hash'; readonly tag: string; readonly vector: Vector }
-  | { readonly kind: 'resolve'; readonly tag: string; readonly vector: Vector; readonly report: RoundReport }
+  | {
+      readonly kind: 'resolve'
+      readonly tag: string
+      readonly vector: Vector
+      readonly report: RoundReport
+    }
   | { readonly kind: 'reject'; readonly tag: string }
   | { readonly kind: 'drop'; readonly reason: 'stale' | 'rate-limited' }
 
@@ -75,8 +98,8 @@ export interface Exchange {
   /** Returns false if the values are invalid, or not expected from this peer. */
   receive(from: string, frame: Frame<'values'>): boolean
   /**
-   * Makes as much progress as possible. Returns the mean when finished, or 'failed' if values for an exact
-   * mean are missing.
+   * Makes as much progress as possible. Returns the mean when finished, or 'failed' if values for
+   * an exact mean are missing.
    */
   advance(): Vector | 'failed' | undefined
   readonly wakeAtMs: number

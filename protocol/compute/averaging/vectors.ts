@@ -3,8 +3,8 @@
 import type { Vector } from './types.ts'
 
 /**
- * Returns the median. For an even count, it returns the upper of the two middle values, so that `clip` scales down neither vector
- * in a group of two.
+ * Returns the median. For an even count, it returns the upper of the two middle values, so that
+ * `clip` scales down neither vector in a group of two.
  */
 export function median(values: readonly number[]): number {
   return values.toSorted((a, b) => a - b)[values.length >> 1] ?? 0
@@ -27,15 +27,23 @@ function sizeOf(values: Vector): number {
   return Math.sqrt(sum / values.length)
 }
 
-/** Scales each vector down so that its size (root mean square) is at most `factor` times the median size. */
+/**
+ * Scales each vector down so that its size (root mean square) is at most `factor` times the median
+ * size.
+ */
 export function clip(vectors: readonly Vector[], factor: number): void {
   const filled = vectors.filter(({ length }) => length > 0)
   const sizes = filled.map(sizeOf)
   const limit = factor * median(sizes)
-  for (const [i, vector] of filled.entries()) if (sizes[i]! > limit) scale(vector, limit / sizes[i]!)
+  for (const [i, vector] of filled.entries())
+    if (sizes[i]! > limit) scale(vector, limit / sizes[i]!)
 }
 
-export function weightedMean(vectors: readonly Vector[], weights: readonly number[], length: number): Vector {
+export function weightedMean(
+  vectors: readonly Vector[],
+  weights: readonly number[],
+  length: number,
+): Vector {
   const total = weights.reduce((sum, weight) => sum + weight, 0)
   const mean = new Float32Array(length)
   for (const [i, vector] of vectors.entries()) add(mean, vector, weights[i]! / total)
@@ -43,8 +51,8 @@ export function weightedMean(vectors: readonly Vector[], weights: readonly numbe
 }
 
 /**
- * Returns a trimmed mean. It clips the vectors to the median size, and then discards the highest and lowest quarter of the values
- * at each position.
+ * Returns a trimmed mean. It clips the vectors to the median size, and then discards the highest
+ * and lowest quarter of the values at each position.
  */
 export function robustMean(vectors: readonly Vector[], length: number): Vector {
   const mean = new Float32Array(length)
@@ -62,8 +70,8 @@ export function robustMean(vectors: readonly Vector[], length: number): Vector {
 }
 
 /**
- * Swaps values so that `low` holds the smaller of each pair. It avoids branches, which the CPU would often
- * mispredict.
+ * Swaps values so that `low` holds the smaller of each pair. It avoids branches, which the CPU
+ * would often mispredict.
  */
 function order(low: Vector, high: Vector): void {
   const lows = new Int32Array(low.buffer, low.byteOffset, low.length)
@@ -76,8 +84,9 @@ function order(low: Vector, high: Vector): void {
 }
 
 /**
- * Spreads adjacent values across the whole vector, or gathers them back. Every segment then contains values
- * from all layers of a model. Without interleaving, `clip` would mistake a rapidly changing layer for an attack.
+ * Spreads adjacent values across the whole vector, or gathers them back. Every segment then
+ * contains values from all layers of a model. Without interleaving, `clip` would mistake a rapidly
+ * changing layer for an attack.
  */
 export function interleave(values: Vector, direction: 'spread' | 'gather'): Vector {
   const { length } = values

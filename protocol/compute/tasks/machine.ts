@@ -1,9 +1,10 @@
 // Runs one call of `map`: assigns tasks to peers, compares their results, and reassigns lost tasks.
 //
 // Invariants
-// 1. A result is accepted only if our own worker computed it, or if `copies` peers returned the same bytes. Peers that were caught
-//    returning a wrong result do not count.
-// 2. A peer is never assigned more than two tasks per worker at a time, and is never assigned the same task twice.
+// 1. A result is accepted only if our own worker computed it, or if `copies` peers returned the
+//    same bytes. Peers that were caught returning a wrong result do not count.
+// 2. A peer is never assigned more than two tasks per worker at a time, and is never assigned the
+//    same task twice.
 // 3. A job ends with one `resolve` or `reject`.
 
 import { equalBytes } from '../../core/base/bytes.ts'
@@ -11,7 +12,9 @@ import type { Machine } from '../../core/base/machine-interface.ts'
 import type { Frame } from '../frames.ts'
 import { STUCK_MS } from '../limits.ts'
 
-/** Each worker has one running task and one queued task, so that it is not idle during a round trip. */
+/**
+ * Each worker has one running task and one queued task, so that it is not idle during a round trip.
+ */
 const TASKS_PER_WORKER = 2
 /** Once a peer has missed three heartbeats, its tasks are also assigned to other peers. */
 const SUSPECTED_MS = 6_000
@@ -19,7 +22,10 @@ const SUSPECTED_MS = 6_000
 const FAILED_MS = 10_000
 /** Interval at which a job checks for unresponsive peers and slow tasks. */
 const JOB_TICK_MS = 100
-/** Maximum number of tasks per job that have been started but not yet accepted. This bounds the search for a peer's next task. */
+/**
+ * Maximum number of tasks per job that have been started but not yet accepted. This bounds the
+ * search for a peer's next task.
+ */
 const OPEN_TASKS_MAX = 2_048
 
 export interface JobConfig {
@@ -37,7 +43,12 @@ export type JobInput =
 
 export type JobEffect =
   | { readonly kind: 'assign'; readonly peer: string; readonly index: number }
-  | { readonly kind: 'accept'; readonly peer: string; readonly index: number; readonly data: Uint8Array }
+  | {
+      readonly kind: 'accept'
+      readonly peer: string
+      readonly index: number
+      readonly data: Uint8Array
+    }
   /** Withdraw an accepted result, because it can no longer be trusted. */
   | { readonly kind: 'revoke'; readonly index: number }
   /** Report a peer whose result was wrong. That peer gets no more tasks. */
@@ -149,13 +160,17 @@ export class Job implements Machine<JobInput, JobEffect> {
   }
 
   /**
-   * The job fails once a task has thrown on two peers. If we have a worker, it must be one of those two, so that two hostile peers cannot
-   * make a job fail.
+   * The job fails once a task has thrown on two peers. If we have a worker, it must be one of those
+   * two, so that two hostile peers cannot make a job fail.
    */
   #threw(task: Task, from: string, message: Uint8Array): void {
     task.errors.set(from, message)
     const own = task.errors.get(this.#config.self)
-    if (task.accepted === undefined && task.errors.size >= 2 && (own !== undefined || !this.#hasOwnWorker))
+    if (
+      task.accepted === undefined &&
+      task.errors.size >= 2 &&
+      (own !== undefined || !this.#hasOwnWorker)
+    )
       this.#end({ kind: 'reject', index: task.index, why: 'threw', message: own ?? message })
   }
 
@@ -167,7 +182,9 @@ export class Job implements Machine<JobInput, JobEffect> {
     const largest = groups.reduce((a, b) => (b.length > a.length ? b : a), [])
     task.agreeing = largest.length
     const own = all.find(([peer]) => peer === this.#config.self)
-    const isDecided = this.#hasOwnWorker ? largest.length === all.length : 2 * largest.length > all.length
+    const isDecided = this.#hasOwnWorker
+      ? largest.length === all.length
+      : 2 * largest.length > all.length
     const [peer, data] =
       own ?? (isDecided && largest.length >= this.#config.copies ? largest[0] : undefined) ?? []
     if (task.accepted !== undefined && (data === undefined || !equalBytes(data, task.accepted))) {
@@ -215,8 +232,8 @@ export class Job implements Machine<JobInput, JobEffect> {
       !results.has(name) && !errors.has(name) && !holders.has(name)
     const open = [...this.#open].filter(isNew)
     const isSelf = name === this.#config.self
-    // Our own results need no confirmation, so our workers are best used on new tasks. They leave the confirmation of other peers' results
-    // to those peers, if there are enough of them.
+    // Our own results need no confirmation, so our workers are best used on new tasks. They leave
+    // the confirmation of other peers' results to those peers, if there are enough of them.
     const hasHelpers = this.#peers.size > this.#config.copies
     const first = isSelf && hasHelpers ? open.filter((task) => this.#isDisputed(task)) : open
     const needed = (task: Task) => this.#needs(task, isSelf)
@@ -241,7 +258,10 @@ export class Job implements Machine<JobInput, JobEffect> {
     return agreeing < results.size || errors.size > 0
   }
 
-  /** Returns true if the task needs one more peer. Assigned peers that have stopped responding do not count. */
+  /**
+   * Returns true if the task needs one more peer. Assigned peers that have stopped responding do
+   * not count.
+   */
   #needs(task: Task, isSelf: boolean): boolean {
     const { self, copies } = this.#config
     if (task.holders.has(self)) return false
@@ -250,7 +270,10 @@ export class Job implements Machine<JobInput, JobEffect> {
     return holders.length < Math.max(1, copies - task.agreeing)
   }
 
-  /** Returns a straggler to duplicate: a task whose latest assignment has taken over twice the usual time. */
+  /**
+   * Returns a straggler to duplicate: a task whose latest assignment has taken over twice the usual
+   * time.
+   */
   #slowest(open: readonly Task[]): Task | undefined {
     const slowMs = this.#meanTaskMs === undefined ? SUSPECTED_MS : 2 * this.#meanTaskMs
     return open.find(
@@ -263,14 +286,17 @@ export class Job implements Machine<JobInput, JobEffect> {
   }
 
   /**
-   * Resolves when all results are accepted. Rejects when no peer has been able to make progress for a while.
+   * Resolves when all results are accepted. Rejects when no peer has been able to make progress for
+   * a while.
    */
   #endIfIdle(): void {
     const open = [...this.#open]
     const index = open[0]?.index ?? this.#config.tasks[this.#begun.size]
     if (index === undefined) return this.#end({ kind: 'resolve' })
     const isBusy = ({ holders }: Task) =>
-      [...holders.keys()].some((name) => name === this.#config.self || this.#silenceMs(name) < FAILED_MS)
+      [...holders.keys()].some(
+        (name) => name === this.#config.self || this.#silenceMs(name) < FAILED_MS,
+      )
     this.#busyAtMs ??= this.#nowMs
     // Our own worker may still be busy with a duplicate, and can take an open task afterwards.
     if (open.some(isBusy) || this.#peers.get(this.#config.self)?.tasks.size) {
@@ -278,9 +304,11 @@ export class Job implements Machine<JobInput, JobEffect> {
       return
     }
     const thrown = open.find(({ errors }) => errors.size > 0)
-    const message = thrown && (thrown.errors.get(this.#config.self) ?? [...thrown.errors.values()][0])
+    const message =
+      thrown && (thrown.errors.get(this.#config.self) ?? [...thrown.errors.values()][0])
     if (thrown && message) this.#end({ kind: 'reject', index: thrown.index, why: 'threw', message })
-    else if (this.#declined) this.#end({ kind: 'reject', index, why: 'declined', message: this.#declined })
+    else if (this.#declined)
+      this.#end({ kind: 'reject', index, why: 'declined', message: this.#declined })
     else if (this.#nowMs - this.#busyAtMs >= STUCK_MS) {
       const disputed = open.find((task) => this.#isDisputed(task))
       this.#end({

@@ -1,4 +1,5 @@
-// A token bucket that counts bytes. Its rate may change at any time, and a sender can reserve tokens for data that it will send later.
+// A token bucket that counts bytes. Its rate may change at any time, and a sender can reserve
+// tokens for data that it will send later.
 
 const ROUNDING_MS = 0.001
 
@@ -6,7 +7,10 @@ export class Bucket {
   /** The time at which the bucket will be full again. */
   #paidUntilMs = Number.NEGATIVE_INFINITY
 
-  /** Returns when the bytes may be sent. A message larger than the burst size waits for a full bucket. */
+  /**
+   * Returns when the bytes may be sent. A message larger than the burst size waits for a full
+   * bucket.
+   */
   readyAtMs(bytes: number, kbps: number, burstMs: number): number {
     return this.#paidUntilMs + Math.min(durationMs(bytes, kbps), burstMs) - burstMs - ROUNDING_MS
   }

@@ -1,17 +1,23 @@
-// Holds the records that a relay has yet to forward, and divides both its bandwidth and its memory equally among their senders.
+// Holds the records that a relay has yet to forward, and divides both its bandwidth and its memory
+// equally among their senders.
 //
-// This is self-clocked fair queueing. Each sender has a position, counted in bytes, and the record that would leave its sender at the lowest
-// position goes next. Waiting records have no position of their own, because traffic to a fast receiver would move the clock past the whole
-// backlog of a slow one, and newcomers would then queue behind that backlog.
+// This is self-clocked fair queueing. Each sender has a position, counted in bytes, and the record
+// that would leave its sender at the lowest position goes next. Waiting records have no position of
+// their own, because traffic to a fast receiver would move the clock past the whole backlog of a
+// slow one, and newcomers would then queue behind that backlog.
 //
-// When a receiver's buffer is full, the sender with the longest backlog loses its newest records. An honest sender has only a small window
-// in flight (see client/core/link/circuit.ts), so the queue slows it down without dropping anything.
+// When a receiver's buffer is full, the sender with the longest backlog loses its newest records.
+// An honest sender has only a small window in flight (see client/core/link/circuit.ts), so the
+// queue slows it down without dropping anything.
 
 import { KIB, MIB } from '../../core/base/units.ts'
 
 /** Maximum size of the records that wait for one receiver. */
 const WAITING_BYTES_MAX = MIB
-/** Once a receiver has this much to acknowledge, its records stay here, because the link's own queue knows nothing of their senders. */
+/**
+ * Once a receiver has this much to acknowledge, its records stay here, because the link's own queue
+ * knows nothing of their senders.
+ */
 const UNACKNOWLEDGED_BYTES_MAX = 128 * KIB
 /** Each record counts this much more than its size, for the memory and the work that it takes. */
 const OVERHEAD_BYTES = 512
@@ -19,7 +25,12 @@ const OVERHEAD_BYTES = 512
 type Forwarded = { readonly from: string; readonly to: string; readonly bytes: Uint8Array }
 
 /** The records that wait to go from one sender to one receiver. It is never empty. */
-type Flow<Item> = { readonly from: string; readonly to: string; readonly items: Item[]; cost: number }
+type Flow<Item> = {
+  readonly from: string
+  readonly to: string
+  readonly items: Item[]
+  cost: number
+}
 
 const costOf = ({ bytes }: Forwarded) => bytes.length + OVERHEAD_BYTES
 
@@ -28,7 +39,10 @@ export class ForwardingQueue<Item extends Forwarded> {
   readonly #flows = new Set<Flow<Item>>()
   readonly #positions = new Map<string, number>()
   readonly #unacknowledgedBytes = new Map<string, number>()
-  /** The highest position so far. A sender moves here when it is served, and starts here, so that idling earns it no credit. */
+  /**
+   * The highest position so far. A sender moves here when it is served, and starts here, so that
+   * idling earns it no credit.
+   */
   #clock = 0
 
   get isEmpty(): boolean {
@@ -39,27 +53,40 @@ export class ForwardingQueue<Item extends Forwarded> {
   push(item: Item): boolean {
     const { from, to } = item
     const flowsToReceiver = () => [...this.#flows].filter((flow) => flow.to === to)
-    const flow = flowsToReceiver().find((each) => each.from === from) ?? { from, to, items: [], cost: 0 }
+    const flow = flowsToReceiver().find((each) => each.from === from) ?? {
+      from,
+      to,
+      items: [],
+      cost: 0,
+    }
     flow.items.push(item)
     flow.cost += costOf(item)
     this.#flows.add(flow)
     if (!this.#positions.has(from)) this.#positions.set(from, this.#clock)
-    const isOverfull = () => flowsToReceiver().reduce((sum, { cost }) => sum + cost, 0) > WAITING_BYTES_MAX
+    const isOverfull = () =>
+      flowsToReceiver().reduce((sum, { cost }) => sum + cost, 0) > WAITING_BYTES_MAX
     const fits = !isOverfull()
     while (isOverfull()) {
-      const longest = flowsToReceiver().reduce((one, other) => (other.cost > one.cost ? other : one))
+      const longest = flowsToReceiver().reduce((one, other) =>
+        other.cost > one.cost ? other : one,
+      )
       this.#remove(longest, -1)
     }
     return fits
   }
 
-  /** Returns the next record whose receiver is ready for it. The caller must pass it to `settled` once it is acknowledged or lost. */
+  /**
+   * Returns the next record whose receiver is ready for it. The caller must pass it to `settled`
+   * once it is acknowledged or lost.
+   */
   shift(hasBandwidth: (to: string) => boolean): Item | undefined {
     const isReady = (to: string) =>
       (this.#unacknowledgedBytes.get(to) ?? 0) < UNACKNOWLEDGED_BYTES_MAX && hasBandwidth(to)
     const ready = new Map<string, Flow<Item>>()
-    for (const flow of this.#flows) if (!ready.has(flow.from) && isReady(flow.to)) ready.set(flow.from, flow)
-    const endOf = ({ from, items }: Flow<Item>) => (this.#positions.get(from) ?? 0) + costOf(items[0] as Item)
+    for (const flow of this.#flows)
+      if (!ready.has(flow.from) && isReady(flow.to)) ready.set(flow.from, flow)
+    const endOf = ({ from, items }: Flow<Item>) =>
+      (this.#positions.get(from) ?? 0) + costOf(items[0] as Item)
     const [next] = [...ready.values()].sort((one, other) => endOf(one) - endOf(other))
     if (next === undefined) return undefined
     this.#clock = Math.max(this.#clock, endOf(next))

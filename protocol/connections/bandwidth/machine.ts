@@ -1,11 +1,12 @@
-// Decides when each message and stream chunk may be sent. A request to send first waits for the limits that apply to its destination: our
-// upload limit per peer, the receiver's download limit, and the pacer (pacer.ts). It then waits for the total upload bandwidth, which is
-// divided among the kinds of traffic (the *shares*) by weighted fair queueing. See ../README.md.
+// Decides when each message and stream chunk may be sent. A request to send first waits for the
+// limits that apply to its destination: our upload limit per peer, the receiver's download limit,
+// and the pacer (pacer.ts). It then waits for the total upload bandwidth, which is divided among
+// the kinds of traffic (the *shares*) by weighted fair queueing. See ../README.md.
 //
 // Invariants
 // 1. Each request to send is answered by exactly one `grant` effect.
-// 2. A message can be refused in only two cases: if we are forwarding it for another peer, or if the queue is full. A refused message does
-//    not count towards any limit.
+// 2. A message can be refused in only two cases: if we are forwarding it for another peer, or if
+//    the queue is full. A refused message does not count towards any limit.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { PRIORITIES, type Priority, PriorityQueue } from '../../core/base/priority-queue.ts'
@@ -18,8 +19,8 @@ import { Pacer } from './pacer.ts'
 /** Maximum number of messages that may wait for bandwidth. Further messages are refused. */
 export const WAITING_MESSAGES_MAX = 10_000
 /**
- * How often the per-peer forwarding limit is adjusted. The limit shrinks while the total forwarding rate is high, and grows back while it
- * is low.
+ * How often the per-peer forwarding limit is adjusted. The limit shrinks while the total forwarding
+ * rate is high, and grows back while it is low.
  */
 const ADAPT_MS = 5_000
 const BUSY_ABOVE = 0.8
@@ -30,7 +31,10 @@ const QUIET_FACTOR = 1.2
 const QUEUE_DELAY_MS = 25
 /** A link counts as high-latency above this round-trip time. */
 const FAR_MS = 200
-/** On slow links and on high-latency links, messages are collected for this long and then sent together. */
+/**
+ * On slow links and on high-latency links, messages are collected for this long and then sent
+ * together.
+ */
 const SLOW_BATCH_MS = 100
 const FAR_BATCH_MS = 20
 
@@ -41,7 +45,10 @@ interface BandwidthConfig {
   readonly roundTripOf: (peer: string) => number | undefined
 }
 
-/** A request for permission to send. The machine responds with exactly one `grant` that has the same ticket. */
+/**
+ * A request for permission to send. The machine responds with exactly one `grant` that has the same
+ * ticket.
+ */
 export interface Request {
   readonly ticket: number
   readonly peer: string
@@ -59,14 +66,20 @@ export interface Limit {
 export type BandwidthInput =
   | ({ readonly kind: 'message'; readonly forOthers: boolean } & Request)
   /**
-   * A fragment that is waiting in a link's queue. It is neither batched nor refused, because each lane asks for only one at a time.
-   * `isCounted` marks the beginning of a channel message, which counts towards `sendsPerSecond`.
+   * A fragment that is waiting in a link's queue. It is neither batched nor refused, because each
+   * lane asks for only one at a time. `isCounted` marks the beginning of a channel message, which
+   * counts towards `sendsPerSecond`.
    */
   | ({ readonly kind: 'fragment'; readonly isCounted: boolean } & Request)
   /** A stream may be granted fewer bytes than it requested. */
   | ({ readonly kind: 'stream' } & Request)
   /** The peer acknowledged data from our streams, or sent us data on its streams. */
-  | { readonly kind: 'moved'; readonly peer: string; readonly isOurs: boolean; readonly bytes: number }
+  | {
+      readonly kind: 'moved'
+      readonly peer: string
+      readonly isOurs: boolean
+      readonly bytes: number
+    }
   /** The peer acknowledged the probe, or the probe was lost. */
   | { readonly kind: 'probed'; readonly peer: string }
   | ({ readonly kind: 'limit'; readonly peer: string } & Limit)
@@ -106,7 +119,10 @@ class PeerState {
   batchUntilMs = 0
   receivedAtMs = Number.NEGATIVE_INFINITY
   limitSentAtMs = Number.NEGATIVE_INFINITY
-  /** The most recently measured throughput of our streams. It is undefined until the streams have transferred data for one second. */
+  /**
+   * The most recently measured throughput of our streams. It is undefined until the streams have
+   * transferred data for one second.
+   */
   measuredKbps: number | undefined
   #sample: { readonly fromMs: number; lastMs: number; bytes: number } | undefined
 
@@ -122,7 +138,10 @@ class PeerState {
   }
 }
 
-/** The upload bandwidth is divided by weight among the shares that have data waiting. A share below its minimum rate is served first. */
+/**
+ * The upload bandwidth is divided by weight among the shares that have data waiting. A share below
+ * its minimum rate is served first.
+ */
 const SHARE_LIMITS: Readonly<Record<Share, Record<'weight' | 'minKbps' | 'maxKbps', number>>> = {
   bulk: { weight: 40, minKbps: 1_000, maxKbps: 100_000 },
   live: { weight: 40, minKbps: 1_000, maxKbps: 100_000 },
@@ -136,18 +155,25 @@ interface ShareQueue {
   readonly requests: PriorityQueue<Request>
   readonly floor: Bucket
   readonly ceiling: Bucket
-  /** The number of bytes sent, divided by the share's weight. The share with the lowest value is served next. */
+  /**
+   * The number of bytes sent, divided by the share's weight. The share with the lowest value is
+   * served next.
+   */
   served: number
 }
 
 /**
- * Divides the upload between shares by weighted fair queueing. Within a share, the four priorities are weighted by `priorityRatio`.
+ * Divides the upload between shares by weighted fair queueing. Within a share, the four priorities
+ * are weighted by `priorityRatio`.
  */
 class Shares {
   readonly #settings: ConnectionSettings
   readonly #upload = new Bucket()
   readonly #queues: readonly ShareQueue[]
-  /** When an idle share becomes active, its `served` count is raised to this value, so that idling gives the share no advantage. */
+  /**
+   * When an idle share becomes active, its `served` count is raised to this value, so that idling
+   * gives the share no advantage.
+   */
   #level = 0
 
   constructor(settings: ConnectionSettings) {
@@ -169,8 +195,8 @@ class Shares {
   get readyAtMs(): number {
     const { uploadKbps, burstMs } = this.#settings
     const ownMs = Math.min(...this.#queues.map((queue) => this.#readyAtMs(queue)))
-    // A request of any size may be sent as soon as the upload bucket has some tokens. If each request had to wait for all of its tokens,
-    // small requests would always overtake large ones.
+    // A request of any size may be sent as soon as the upload bucket has some tokens. If each
+    // request had to wait for all of its tokens, small requests would always overtake large ones.
     return Math.max(ownMs, this.#upload.readyAtMs(0, uploadKbps, burstMs))
   }
 
@@ -188,7 +214,9 @@ class Shares {
     const starving = ready.filter(
       ({ share, floor }) => floor.readyAtMs(0, SHARE_LIMITS[share].minKbps, burstMs) <= nowMs,
     )
-    const queue = (starving.length > 0 ? starving : ready).reduce((a, b) => (b.served < a.served ? b : a))
+    const queue = (starving.length > 0 ? starving : ready).reduce((a, b) =>
+      b.served < a.served ? b : a,
+    )
     const request = queue.requests.shift() as Request
     const { weight, minKbps, maxKbps } = SHARE_LIMITS[queue.share]
     if (starving.length > 0) queue.floor.take(request.bytes, minKbps, nowMs)
@@ -207,10 +235,16 @@ class Shares {
   }
 }
 
-/** A paced stream sends chunks that take this long to transmit at its current rate. A chunk is never smaller than one packet. */
+/**
+ * A paced stream sends chunks that take this long to transmit at its current rate. A chunk is never
+ * smaller than one packet.
+ */
 const CHUNK_MS = 10
 const CHUNK_BYTES_MIN = 1_000
-/** A receiver resends its download limit at this interval, well before the limit expires at the sender. */
+/**
+ * A receiver resends its download limit at this interval, well before the limit expires at the
+ * sender.
+ */
 const RESEND_LIMIT_MS = LIVE_MS / 3
 /** A link counts as slow for this long after it was congested. */
 const SLOW_MS = 60_000
@@ -223,7 +257,10 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   readonly #config: BandwidthConfig
   readonly #shares: Shares
   readonly #states = new Map<string, PeerState>()
-  /** The requests that are delayed by a per-peer limit, sorted by the time at which they may proceed. */
+  /**
+   * The requests that are delayed by a per-peer limit, sorted by the time at which they may
+   * proceed.
+   */
   readonly #delayed: { readonly request: Request; readonly atMs: number }[] = []
   readonly #forwarded = new Bucket()
   #forwardedBytes = 0
@@ -252,12 +289,15 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   limitsStream(peer: string, share: Request['share'], nowMs: number): boolean {
     const { uploadKbps, peerUploadKbps } = this.#config.settings
     const requestedKbps = this.#limitOf(peer, nowMs)?.kbps ?? UNLIMITED
-    return Math.min(uploadKbps, peerUploadKbps, requestedKbps) < UNLIMITED || this.#yields(peer, share, nowMs)
+    return (
+      Math.min(uploadKbps, peerUploadKbps, requestedKbps) < UNLIMITED ||
+      this.#yields(peer, share, nowMs)
+    )
   }
 
   /**
-   * The most recently measured throughput of our streams to the peer. It is undefined until the streams have transferred data for one
-   * second.
+   * The most recently measured throughput of our streams to the peer. It is undefined until the
+   * streams have transferred data for one second.
    */
   measuredKbps(peer: string): number | undefined {
     return this.#states.get(peer)?.measuredKbps
@@ -279,7 +319,8 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     this.#effects = []
     this.#receive(input)
     const due = this.#delayed.findIndex(({ atMs }) => atMs > nowMs)
-    for (const { request } of this.#delayed.splice(0, due < 0 ? UNLIMITED : due)) this.#shares.push(request)
+    for (const { request } of this.#delayed.splice(0, due < 0 ? UNLIMITED : due))
+      this.#shares.push(request)
     for (let next = this.#shares.shift(nowMs); next !== undefined; next = this.#shares.shift(nowMs))
       this.#effects.push({ kind: 'grant', ticket: next.ticket, bytes: next.bytes })
     return this.#effects
@@ -311,7 +352,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     }
   }
 
-  // ---- messages ----------------------------------------------------------------------------------
+  // ---- messages ---------------------------------------------------------------------------------
 
   #message(request: Request, forOthers: boolean): void {
     const { ticket, peer, bytes, priority } = request
@@ -320,7 +361,10 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     const { batchMs, isSlow } = this.policy(peer, this.#nowMs)
     const isUrgent = priority === 'critical' || priority === 'high'
     const isFull = this.#delayed.length + this.#shares.length >= WAITING_MESSAGES_MAX
-    if (isFull || (forOthers && ((isSlow && !isUrgent) || !this.mayForward(peer, bytes, this.#nowMs, true))))
+    if (
+      isFull ||
+      (forOthers && ((isSlow && !isUrgent) || !this.mayForward(peer, bytes, this.#nowMs, true)))
+    )
       return void this.#effects.push({ kind: 'grant', ticket, bytes: 0 })
     const atMs = state.upload.reserve(bytes, peerUploadKbps, burstMs, this.#nowMs)
     if (priority === 'critical') return this.#delay(request, atMs)
@@ -334,12 +378,17 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     const rank = PRIORITIES.indexOf(request.priority)
     const perSecond = sendsPerSecond * priorityRatio ** (PRIORITIES.indexOf('normal') - rank)
     // A bucket counts kilobits, so each message is charged as one of them.
-    const countedAtMs = isCounted ? sends[rank]?.reserve(KILOBIT_BYTES, perSecond, burstMs, this.#nowMs) : 0
+    const countedAtMs = isCounted
+      ? sends[rank]?.reserve(KILOBIT_BYTES, perSecond, burstMs, this.#nowMs)
+      : 0
     const atMs = upload.reserve(request.bytes, peerUploadKbps, burstMs, this.#nowMs)
     this.#delay(request, Math.max(atMs, countedAtMs ?? 0))
   }
 
-  /** Returns true if both the total and the per-peer bucket have room for these forwarded bytes. If so, `isCharged` takes them from both. */
+  /**
+   * Returns true if both the total and the per-peer bucket have room for these forwarded bytes. If
+   * so, `isCharged` takes them from both.
+   */
   mayForward(peer: string, bytes: number, nowMs: number, isCharged = false): boolean {
     const { forwardKbps, peerForwardKbps, burstMs } = this.#config.settings
     this.#nowMs = nowMs
@@ -348,7 +397,8 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
       [this.#forwarded, forwardKbps],
       [this.#state(peer).forwarded, peerForwardKbps * this.#forwardFactor],
     ] as const
-    if (buckets.some(([bucket, kbps]) => bucket.readyAtMs(bytes, kbps, burstMs) > this.#nowMs)) return false
+    if (buckets.some(([bucket, kbps]) => bucket.readyAtMs(bytes, kbps, burstMs) > this.#nowMs))
+      return false
     if (!isCharged) return true
     for (const [bucket, kbps] of buckets) bucket.take(bytes, kbps, this.#nowMs)
     this.#forwardedBytes += bytes
@@ -356,7 +406,8 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   }
 
   /**
-   * Lowers the per-peer forwarding limit while the total limit is nearly reached, so that a few peers cannot use up all of the bandwidth.
+   * Lowers the per-peer forwarding limit while the total limit is nearly reached, so that a few
+   * peers cannot use up all of the bandwidth.
    */
   #adapt(): void {
     const { forwardKbps } = this.#config.settings
@@ -371,7 +422,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     this.#adaptedAtMs = this.#nowMs
   }
 
-  // ---- streams -----------------------------------------------------------------------------------
+  // ---- streams ----------------------------------------------------------------------------------
 
   #stream(request: Request): void {
     const { peer, share } = request
@@ -382,7 +433,10 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     const pacer = this.#yields(peer, share, nowMs) ? this.#pacerOf(peer) : undefined
     if (pacer?.probes(nowMs)) this.#effects.push({ kind: 'probe', peer })
     const kbps = Math.min(uploadKbps, peerUploadKbps, requestedKbps, pacer?.kbps ?? UNLIMITED)
-    const bytes = Math.min(request.bytes, Math.max(CHUNK_BYTES_MIN, Math.floor((kbps * CHUNK_MS) / 8)))
+    const bytes = Math.min(
+      request.bytes,
+      Math.max(CHUNK_BYTES_MIN, Math.floor((kbps * CHUNK_MS) / 8)),
+    )
     const atMs = Math.max(
       state.upload.reserve(bytes, peerUploadKbps, burstMs, nowMs),
       state.requested.reserve(bytes, requestedKbps, burstMs, nowMs),
@@ -397,7 +451,10 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     return state.pacer
   }
 
-  /** Bulk streams slow down if either peer has live traffic, because the bottleneck may be in either peer's network. */
+  /**
+   * Bulk streams slow down if either peer has live traffic, because the bottleneck may be in either
+   * peer's network.
+   */
   #yields(peer: string, share: Request['share'], nowMs: number): boolean {
     if (share !== 'bulk' || this.#config.settings.bulkYields === 'never') return false
     return this.#isLive || this.#limitOf(peer, nowMs)?.isLive === true
@@ -408,7 +465,10 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     return bulkYields === 'always' || (bulkYields === 'auto' && this.#config.isLive())
   }
 
-  /** Only the sender of a stream can control its rate, so a receiver sends its download limit to every peer that streams to it. */
+  /**
+   * Only the sender of a stream can control its rate, so a receiver sends its download limit to
+   * every peer that streams to it.
+   */
   #sendLimit(peer: string): void {
     const { downloadKbps, peerDownloadKbps } = this.#config.settings
     const state = this.#state(peer)
@@ -417,7 +477,10 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     const senders = [...this.#states.values()].filter(
       ({ receivedAtMs }) => this.#nowMs < receivedAtMs + RESEND_LIMIT_MS,
     )
-    const limit = { isLive: this.#isLive, kbps: Math.min(peerDownloadKbps, downloadKbps / senders.length) }
+    const limit = {
+      isLive: this.#isLive,
+      kbps: Math.min(peerDownloadKbps, downloadKbps / senders.length),
+    }
     if (!limit.isLive && limit.kbps === UNLIMITED) return
     state.limitSentAtMs = this.#nowMs
     this.#effects.push({ kind: 'limit', peer, ...limit })
@@ -429,7 +492,10 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   }
 
   #delay(request: Request, atMs: number): void {
-    this.#delayed.splice(this.#delayed.findLastIndex((other) => other.atMs <= atMs) + 1, 0, { request, atMs })
+    this.#delayed.splice(this.#delayed.findLastIndex((other) => other.atMs <= atMs) + 1, 0, {
+      request,
+      atMs,
+    })
   }
 
   #state(peer: string): PeerState {

@@ -1,41 +1,54 @@
-// Finds the highest rate at which bulk streams do not delay calls and games. Like LEDBAT (RFC 6817), it treats any round-trip time above
-// the lowest one as queueing delay, and slows down until that delay is small. WebRTC's own congestion control is not enough, because it
-// only slows down when the queue overflows.
+// Finds the highest rate at which bulk streams do not delay calls and games. Like LEDBAT (RFC
+// 6817), it treats any round-trip time above the lowest one as queueing delay, and slows down until
+// that delay is small. WebRTC's own congestion control is not enough, because it only slows down
+// when the queue overflows.
 
 import { Bucket } from './bucket.ts'
 
 const PROBE_MS = 50
 /**
- * A busy page or a wireless link delays only some probes, whereas congestion delays all of them. We therefore measure the delay by the
- * fastest of the last few probes.
+ * A busy page or a wireless link delays only some probes, whereas congestion delays all of them. We
+ * therefore measure the delay by the fastest of the last few probes.
  */
 const FILTER_PROBES = 4
 const JITTER_PROBES = 16
 const START_KBPS = 200
 /** The minimum rate, so that a file still makes progress while a call saturates the link. */
 const FLOOR_KBPS = 32
-/** The fraction by which the rate grows after each probe. Growth is slower near the rate at which the link was last congested. */
+/**
+ * The fraction by which the rate grows after each probe. Growth is slower near the rate at which
+ * the link was last congested.
+ */
 const GROWTH = { near: 0.007, far: 0.05 }
 /**
- * The minimum increase per probe while the rate is growing slowly. A busy page can be mistaken for congestion, and with smaller steps the
- * rate would take seconds to recover.
+ * The minimum increase per probe while the rate is growing slowly. A busy page can be mistaken for
+ * congestion, and with smaller steps the rate would take seconds to recover.
  */
 const STEP_KBPS_MIN = 10
 /**
- * A rate counts as near the congested rate if the ratio of the two is in this range. The range extends further upwards, because the
- * congested rate is underestimated by about 10%.
+ * A rate counts as near the congested rate if the ratio of the two is in this range. The range
+ * extends further upwards, because the congested rate is underestimated by about 10%.
  */
 const NEAR = { from: 0.85, to: 1.3 }
-/** After congestion, the rate is set far enough below the link's capacity that the queued packets drain within this time. */
+/**
+ * After congestion, the rate is set far enough below the link's capacity that the queued packets
+ * drain within this time.
+ */
 const DRAIN_MS = 500
 /**
- * While the response to a probe is overdue, the rate is halved at this interval. Probes become overdue, for example, when a call starts on
- * a congested link.
+ * While the response to a probe is overdue, the rate is halved at this interval. Probes become
+ * overdue, for example, when a call starts on a congested link.
  */
 const OVERDUE_MS = 150
-/** Timers can fire late, so a sender may catch up with a burst. This is the size of that burst, expressed as a duration. */
+/**
+ * Timers can fire late, so a sender may catch up with a burst. This is the size of that burst,
+ * expressed as a duration.
+ */
 const BURST_MS = 20
-/** The base round-trip time is the minimum over the last one or two periods of this length, because routes change. */
+/**
+ * The base round-trip time is the minimum over the last one or two periods of this length, because
+ * routes change.
+ */
 const BASE_PERIOD_MS = 60_000
 
 interface Probe {
@@ -56,7 +69,10 @@ export class Pacer {
   #periodEndsAtMs = 0
   #overdueAtMs = 0
   #jitterMs = 0
-  /** True if a stream has had to wait since the last probe. If no stream has waited, the current rate is untested and must not grow. */
+  /**
+   * True if a stream has had to wait since the last probe. If no stream has waited, the current
+   * rate is untested and must not grow.
+   */
   #wasLimiting = false
 
   constructor(roundTripMs = Number.POSITIVE_INFINITY) {
@@ -70,7 +86,10 @@ export class Pacer {
     return atMs
   }
 
-  /** Returns true if a probe should be sent now. Also slows down if the last probe is overdue, which is an early sign of congestion. */
+  /**
+   * Returns true if a probe should be sent now. Also slows down if the last probe is overdue, which
+   * is an early sign of congestion.
+   */
   probes(nowMs: number): boolean {
     const sinceMs = nowMs - this.#probedAtMs
     if (this.#isProbing && nowMs >= this.#overdueAtMs) {
@@ -84,7 +103,10 @@ export class Pacer {
     return true
   }
 
-  /** Handles an answered probe. Only delay beyond the link's jitter counts as congestion, so that streams do not starve on a noisy link. */
+  /**
+   * Handles an answered probe. Only delay beyond the link's jitter counts as congestion, so that
+   * streams do not starve on a noisy link.
+   */
   probed(delayMs: number, nowMs: number): void {
     if (!this.#isProbing) return
     this.#isProbing = false
@@ -111,14 +133,21 @@ export class Pacer {
     this.#shortestMs[1] = Math.min(this.#shortestMs[1], roundTripMs)
     const stepMs = Math.abs(roundTripMs - (this.#latest.at(-1)?.roundTripMs ?? roundTripMs))
     this.#jitterMs += (Math.min(stepMs, OVERDUE_MS) - this.#jitterMs) / JITTER_PROBES
-    this.#latest = [...this.#latest, { sentAtMs: this.#probedAtMs, roundTripMs }].slice(-FILTER_PROBES)
+    this.#latest = [...this.#latest, { sentAtMs: this.#probedAtMs, roundTripMs }].slice(
+      -FILTER_PROBES,
+    )
   }
 
-  /** When we send faster than the link drains, probes come back further apart than they were sent. That ratio gives the link's rate. */
+  /**
+   * When we send faster than the link drains, probes come back further apart than they were sent.
+   * That ratio gives the link's rate.
+   */
   #bottleneckKbps(): number {
     const [first, last] = [this.#latest[0], this.#latest.at(-1)] as [Probe, Probe]
     const sentMs = last.sentAtMs - first.sentAtMs
-    return (this.kbps * sentMs) / (sentMs + Math.max(-sentMs / 2, last.roundTripMs - first.roundTripMs))
+    return (
+      (this.kbps * sentMs) / (sentMs + Math.max(-sentMs / 2, last.roundTripMs - first.roundTripMs))
+    )
   }
 
   #slowDown(bottleneckKbps: number, queueMs: number, nowMs: number): void {

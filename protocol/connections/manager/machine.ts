@@ -1,12 +1,14 @@
-// The pool of a client's direct links. Features declare which links they need by holding them. The manager opens those links, detects
-// failures, closes idle links and keeps the total below the limit. See ../README.md.
+// The pool of a client's direct links. Features declare which links they need by holding them. The
+// manager opens those links, detects failures, closes idle links and keeps the total below the
+// limit. See ../README.md.
 //
 // Invariants
 // 1. A link that the application uses is never closed.
-// 2. A feature holds a link until it releases the link, or until it receives exactly one `failed` notification.
+// 2. A feature holds a link until it releases the link, or until it receives exactly one `failed`
+//    notification.
 // 3. The manager does not reconnect to a peer before that peer's backoff has ended.
-// 4. An unresponsive link is reported as `failed` only once per attempt. A feature can therefore hold the link again right away without
-//    causing a loop.
+// 4. An unresponsive link is reported as `failed` only once per attempt. A feature can therefore
+//    hold the link again right away without causing a loop.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
@@ -22,7 +24,10 @@ export interface LinkReport {
   readonly isUp: boolean
   /** When we last received something from the peer. */
   readonly receivedAtMs: number
-  /** True if the application or a stream is using the link, in which case the manager never closes it. */
+  /**
+   * True if the application or a stream is using the link, in which case the manager never closes
+   * it.
+   */
   readonly isUsed: boolean
 }
 
@@ -31,14 +36,25 @@ interface ManagerConfig {
   readonly isServer: boolean
   /** Returns all of the client's links, including those that the manager did not open. */
   readonly links: () => Iterable<LinkReport>
-  /** Returns the peer whose link is least useful to the holder, or undefined if the holder needs all of these links. */
+  /**
+   * Returns the peer whose link is least useful to the holder, or undefined if the holder needs all
+   * of these links.
+   */
   readonly leastUseful: (holder: string, peers: readonly string[]) => string | undefined
 }
 
 export type ManagerInput =
   | { readonly kind: 'hold'; readonly holder: string; readonly peer: string }
-  /** With `avoid`, the peer is not tried again for a while, and the link closes immediately unless it has another holder. */
-  | { readonly kind: 'release'; readonly holder: string; readonly peer: string; readonly avoid?: boolean }
+  /**
+   * With `avoid`, the peer is not tried again for a while, and the link closes immediately unless
+   * it has another holder.
+   */
+  | {
+      readonly kind: 'release'
+      readonly holder: string
+      readonly peer: string
+      readonly avoid?: boolean
+    }
   /** The peer has started or stopped holding its end of the link. */
   | { readonly kind: 'heldByPeer'; readonly peer: string; readonly isHeld: boolean }
   /** The host also dispatches `wake` whenever a link has changed. */
@@ -50,14 +66,22 @@ export type ManagerEffect =
   /** Notify the peer of whether this client holds the link. */
   | { readonly kind: 'announce'; readonly peer: string; readonly isHeld: boolean }
   /** Notify a holder of a link's state. Once a link has failed, the holder no longer holds it. */
-  | { readonly kind: 'state'; readonly holder: string; readonly peer: string; readonly state: LinkState }
+  | {
+      readonly kind: 'state'
+      readonly holder: string
+      readonly peer: string
+      readonly state: LinkState
+    }
 
 interface Entry {
   readonly peer: string
   readonly holders: Set<string>
   /** An entry is `waiting` while the pool is full or its peer is in backoff. */
   state: 'waiting' | 'connecting' | 'up' | 'suspected'
-  /** When the connection attempt began. Once the link is open, this is when we last received something from the peer. */
+  /**
+   * When the connection attempt began. Once the link is open, this is when we last received
+   * something from the peer.
+   */
   sinceMs: number
   openedAtMs: number
   idleSinceMs: number | undefined
@@ -66,7 +90,10 @@ interface Entry {
   isAnnounced: boolean
 }
 
-/** How often to poll links that are connecting or suspected, because they can open or recover without an event. */
+/**
+ * How often to poll links that are connecting or suspected, because they can open or recover
+ * without an event.
+ */
 const CHECK_MS = 1_000
 
 export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
@@ -124,7 +151,8 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     if (input.kind === 'hold') {
       const { holders, state } = entry ?? this.#add(peer, 'waiting')
       holders.add(input.holder)
-      if (isOpen(state)) this.#effects.push({ kind: 'state', holder: input.holder, peer, state: 'up' })
+      if (isOpen(state))
+        this.#effects.push({ kind: 'state', holder: input.holder, peer, state: 'up' })
     } else if (input.kind === 'heldByPeer') {
       if (entry !== undefined) entry.isHeldByPeer = input.isHeld
     } else {
@@ -135,7 +163,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     }
   }
 
-  // ---- fault detection ---------------------------------------------------------------------------
+  // ---- fault detection --------------------------------------------------------------------------
 
   #observe(): void {
     const reports = new Map<string, LinkReport>()
@@ -150,9 +178,13 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     const { connectTimeoutMs, suspectMs, failMs } = this.#config.settings
     entry.isUsed = report?.isUsed ?? entry.isUsed
     const silentMs = report?.isUp === true ? this.#nowMs - report.receivedAtMs : NEVER
-    // If the application is using a link that has failed, the link stays open, and the host keeps listing it although nothing arrives on
-    // it. Until the peer responds, we treat such a link as a new connection attempt (invariant 4).
-    if (report !== undefined && silentMs < Math.min(failMs, isOpen(entry.state) ? NEVER : suspectMs)) {
+    // If the application is using a link that has failed, the link stays open, and the host keeps
+    // listing it although nothing arrives on it. Until the peer responds, we treat such a link as a
+    // new connection attempt (invariant 4).
+    if (
+      report !== undefined &&
+      silentMs < Math.min(failMs, isOpen(entry.state) ? NEVER : suspectMs)
+    ) {
       const state = silentMs >= suspectMs ? 'suspected' : 'up'
       entry.sinceMs = report.receivedAtMs
       entry.openedAtMs = Math.min(entry.openedAtMs, this.#nowMs)
@@ -168,12 +200,12 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     this.#close(entry)
   }
 
-  // ---- the pool ----------------------------------------------------------------------------------
+  // ---- the pool ---------------------------------------------------------------------------------
 
   /**
-   * A full pool accepts an incoming link and evicts an older one. If honest peers refused links whenever their pool was full, new peers
-   * would end up connected only to attackers, who never refuse a link. Connection attempts do not count towards the limit, because they may
-   * fail.
+   * A full pool accepts an incoming link and evicts an older one. If honest peers refused links
+   * whenever their pool was full, new peers would end up connected only to attackers, who never
+   * refuse a link. Connection attempts do not count towards the limit, because they may fail.
    */
   #evict(): void {
     for (let open = this.#counted; open.length > this.linksMax; open = this.#counted) {
@@ -183,7 +215,10 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     }
   }
 
-  /** Links that nobody holds are evicted first. If all links are held, the feature that holds the most links has to release one. */
+  /**
+   * Links that nobody holds are evicted first. If all links are held, the feature that holds the
+   * most links has to release one.
+   */
   #leastUseful(entries: readonly Entry[]): Entry | undefined {
     const unheld = entries.filter(({ holders }) => holders.size === 0)
     if (unheld.length > 0) return unheld.find(({ isHeldByPeer }) => !isHeldByPeer) ?? unheld[0]
@@ -208,11 +243,16 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
       const begun = this.#all.filter(
         ({ state, holders, isUsed }) => state !== 'waiting' && (holders.size > 0 || isUsed),
       )
-      const connecting = begun.filter(({ state, holders }) => state === 'connecting' && holders.size > 0)
+      const connecting = begun.filter(
+        ({ state, holders }) => state === 'connecting' && holders.size > 0,
+      )
       if (connecting.length >= CONNECTING_MAX) return
       const isShort = (holder: string) =>
         begun.filter(({ holders }) => holders.has(holder)).length < this.#linksMin
-      if (entry.holders.size === 0 || (begun.length >= this.linksMax && ![...entry.holders].some(isShort)))
+      if (
+        entry.holders.size === 0 ||
+        (begun.length >= this.linksMax && ![...entry.holders].some(isShort))
+      )
         continue
       entry.state = 'connecting'
       entry.sinceMs = this.#nowMs
@@ -227,8 +267,10 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     if (!isOpen(state)) return
     if (isHeld !== entry.isAnnounced) this.#effects.push({ kind: 'announce', peer, isHeld })
     entry.isAnnounced = isHeld
-    entry.idleSinceMs = isHeld || isUsed || isHeldByPeer ? undefined : (entry.idleSinceMs ?? this.#nowMs)
-    if (this.#nowMs >= (entry.idleSinceMs ?? NEVER) + this.#config.settings.idleMs) this.#close(entry)
+    entry.idleSinceMs =
+      isHeld || isUsed || isHeldByPeer ? undefined : (entry.idleSinceMs ?? this.#nowMs)
+    if (this.#nowMs >= (entry.idleSinceMs ?? NEVER) + this.#config.settings.idleMs)
+      this.#close(entry)
   }
 
   #close(entry: Entry): void {
@@ -279,8 +321,8 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
   }
 
   /**
-   * The open links that count towards the limit. An incoming link counts only once it is held or used, or once features have had
-   * `ANSWER_WAIT_MS` to claim it.
+   * The open links that count towards the limit. An incoming link counts only once it is held or
+   * used, or once features have had `ANSWER_WAIT_MS` to claim it.
    */
   get #counted(): readonly Entry[] {
     const isKnown = ({ holders, isUsed, openedAtMs }: Entry) =>

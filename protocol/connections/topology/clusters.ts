@@ -1,10 +1,13 @@
-// Divides a group into latency clusters, and chooses the hubs of each cluster. No peer coordinates this. Every member publishes a
-// *placement* in the group's roster, which holds its network coordinate (coordinates.ts) and, for a hub, its load. All members derive the
-// same clusters and hubs from that roster.
+// Divides a group into latency clusters, and chooses the hubs of each cluster. No peer coordinates
+// this. Every member publishes a *placement* in the group's roster, which holds its network
+// coordinate (coordinates.ts) and, for a hub, its load. All members derive the same clusters and
+// hubs from that roster.
 //
-// The oldest `hubsMin` candidates of a cluster are always hubs. While the mean load of the hubs is high, the next oldest candidate promotes
-// itself by saying so in its placement, and while it is low, the youngest hub steps down in the same way. Such a claim counts only within the
-// older half of a cluster, so a newcomer cannot appoint itself. A hub that steps down keeps its links until the usual rounds replace them.
+// The oldest `hubsMin` candidates of a cluster are always hubs. While the mean load of the hubs is
+// high, the next oldest candidate promotes itself by saying so in its placement, and while it is
+// low, the youngest hub steps down in the same way. Such a claim counts only within the older half
+// of a cluster, so a newcomer cannot appoint itself. A hub that steps down keeps its links until
+// the usual rounds replace them.
 
 import { clusterByRoundTrip } from '../clustering.ts'
 import type { Placement } from '../frames.ts'
@@ -12,7 +15,10 @@ import type { ConnectionSettings } from '../settings.ts'
 import { estimateMs } from './coordinates.ts'
 import type { Member } from './types.ts'
 
-/** Only the oldest members up to this number are clustered, because the work grows with the cube. Honest groups are rarely larger. */
+/**
+ * Only the oldest members up to this number are clustered, because the work grows with the cube.
+ * Honest groups are rarely larger.
+ */
 const CLUSTERED_MAX = 160
 
 export type Placed = Member & { readonly placement: Placement }
@@ -27,8 +33,9 @@ export interface Cluster {
 }
 
 /**
- * Returns the cluster of each member that has one. `ranked` lists the members that are eligible as hubs, best first. Members that are too
- * far from the others to form a cluster of `clusterSizeMin` belong to none.
+ * Returns the cluster of each member that has one. `ranked` lists the members that are eligible as
+ * hubs, best first. Members that are too far from the others to form a cluster of `clusterSizeMin`
+ * belong to none.
  */
 export function clustersOf(
   all: readonly Member[],
@@ -39,22 +46,33 @@ export function clustersOf(
   const placed = all
     .filter((member): member is Placed => member.placement !== undefined)
     .sort((a, b) => a.joinedAtMs - b.joinedAtMs || (a.peer < b.peer ? -1 : 1))
-  const between = (a: Placed, b: Placed) => estimateMs(a.placement.coordinate, b.placement.coordinate)
+  const between = (a: Placed, b: Placed) =>
+    estimateMs(a.placement.coordinate, b.placement.coordinate)
   const clusters = new Map<string, Cluster>()
-  for (const members of clusterByRoundTrip(placed.slice(0, CLUSTERED_MAX), between, clusterDiameterMs)) {
+  for (const members of clusterByRoundTrip(
+    placed.slice(0, CLUSTERED_MAX),
+    between,
+    clusterDiameterMs,
+  )) {
     if (members.length < clusterSizeMin) continue
     const candidates = ranked
       .flatMap((peer) => members.find((member) => member.peer === peer) ?? [])
       .slice(0, Math.max(hubsMin, Math.min(hubsMax, members.length / 2)))
     const hubs = candidates.filter(({ placement }, rank) => rank < hubsMin || placement.isHub)
-    const loadPercent = hubs.reduce((sum, { placement }) => sum + placement.loadPercent / hubs.length, 0)
+    const loadPercent = hubs.reduce(
+      (sum, { placement }) => sum + placement.loadPercent / hubs.length,
+      0,
+    )
     const cluster = { members, candidates, hubs, loadPercent }
     for (const { peer } of members) clusters.set(peer, cluster)
   }
   return clusters
 }
 
-/** Returns whether a member should be a hub from now on. Only one member of a cluster is promoted or released at a time. */
+/**
+ * Returns whether a member should be a hub from now on. Only one member of a cluster is promoted or
+ * released at a time.
+ */
 export function shouldBeHub(peer: string, cluster: Cluster, settings: ConnectionSettings): boolean {
   const { candidates, hubs, loadPercent } = cluster
   if (!hubs.some((hub) => hub.peer === peer)) {

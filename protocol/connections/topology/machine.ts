@@ -1,6 +1,8 @@
-// Chooses the neighbours of one peer in one overlay. The peer has slots for near, random and supernode links (slots.ts). To fill a slot,
-// the peer picks a candidate (candidates.ts), holds a link to that candidate, and sends `graft`. The candidate answers with `accept` or
-// `prune`. Periodic rounds retry empty slots, replace slow near links and rotate old random links. See ../README.md.
+// Chooses the neighbours of one peer in one overlay. The peer has slots for near, random and
+// supernode links (slots.ts). To fill a slot, the peer picks a candidate (candidates.ts), holds a
+// link to that candidate, and sends `graft`. The candidate answers with `accept` or `prune`.
+// Periodic rounds retry empty slots, replace slow near links and rotate old random links. See
+// ../README.md.
 //
 // Invariants
 // 1. Two peers remain neighbours only as long as neither has pruned the other.
@@ -27,12 +29,18 @@ import type {
   TopologyInput,
 } from './types.ts'
 
-/** After this number of refusals, a peer that already has enough neighbours sends no more `graft` messages until its next round. */
+/**
+ * After this number of refusals, a peer that already has enough neighbours sends no more `graft`
+ * messages until its next round.
+ */
 const REFUSALS_MAX = 3
 /** The sizes at which a growing overlay changes its shape. */
 const REGULAR_FROM = 10
 const LARGE_FROM = 100
-/** A shrinking overlay returns to its previous shape when its size falls to this fraction of the threshold. */
+/**
+ * A shrinking overlay returns to its previous shape when its size falls to this fraction of the
+ * threshold.
+ */
 const SHRINK_AT = 0.8
 const SHAPE_DELAY_MS = MINUTE_MS
 /** How often a peer tries to fill empty slots. */
@@ -46,12 +54,15 @@ const ROTATE_AGE_MS = HOUR_MS
 export const FAILING_MS_MAX = 30_000
 /** Number of forged messages after which a neighbour is dropped. */
 const FORGED_MAX = 3
-/** A peer publishes a new coordinate only after it has moved this far, because the edge forwards each placement to the whole group. */
+/**
+ * A peer publishes a new coordinate only after it has moved this far, because the edge forwards
+ * each placement to the whole group.
+ */
 const REPUBLISH_MS = 10
 
 /**
- * Chooses an overlay's shape from its size. Hysteresis and a delay prevent the mesh from being rebuilt repeatedly while the size hovers
- * around a threshold.
+ * Chooses an overlay's shape from its size. Hysteresis and a delay prevent the mesh from being
+ * rebuilt repeatedly while the size hovers around a threshold.
  */
 export class ShapeChoice {
   /** Undefined until the overlay's size is known. */
@@ -96,7 +107,10 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   #rotateAtMs = NEVER
   /** The number of candidates that have refused us or failed to connect since the last round. */
   #refusals = 0
-  /** The deadline for the roster of a group that this peer has joined temporarily. It is undefined if there is no such group. */
+  /**
+   * The deadline for the roster of a group that this peer has joined temporarily. It is undefined
+   * if there is no such group.
+   */
   #rosterDeadlineMs: number | undefined
   #mayJoinTemporary = true
   #nextPeerRequestAtMs = 0
@@ -133,7 +147,8 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   get wakeAtMs(): number | undefined {
     let atMs = Math.min(this.#discoverAtMs, this.#shape.wakeAtMs ?? NEVER)
     if (this.#awaitsRoster) atMs = Math.min(atMs, this.#rosterDeadlineMs ?? NEVER)
-    for (const neighbour of this.#slots.taken.values()) atMs = Math.min(atMs, this.#deadlineOf(neighbour))
+    for (const neighbour of this.#slots.taken.values())
+      atMs = Math.min(atMs, this.#deadlineOf(neighbour))
     return atMs === NEVER ? undefined : atMs
   }
 
@@ -193,7 +208,11 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     if (neighbour.state !== 'connecting') return
     neighbour.state = 'grafting'
     neighbour.sinceMs = this.#nowMs
-    this.#send(peer, { kind: 'graft', slot: neighbour.slot, isUnderconnected: this.#slots.isUnderconnected })
+    this.#send(peer, {
+      kind: 'graft',
+      slot: neighbour.slot,
+      isUnderconnected: this.#slots.isUnderconnected,
+    })
   }
 
   #recordConduct(peer: string, conduct: Conduct): void {
@@ -210,14 +229,20 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     return sinceMs + (state === 'grafting' ? ANSWER_WAIT_MS : DISCOVER_MS)
   }
 
-  // ---- messages ----------------------------------------------------------------------------------
+  // ---- messages ---------------------------------------------------------------------------------
 
-  #onMessage({ peer, message, member, through }: Extract<TopologyInput, { kind: 'message' }>): void {
+  #onMessage({
+    peer,
+    message,
+    member,
+    through,
+  }: Extract<TopologyInput, { kind: 'message' }>): void {
     const neighbour = this.#slots.taken.get(peer)
     switch (message.kind) {
       case 'graft': {
         const sender = member ?? this.#candidates.introducedBy(through, peer, this.#nowMs)
-        const accepted = neighbour ?? (sender && this.#admit(sender, message.slot, message.isUnderconnected))
+        const accepted =
+          neighbour ?? (sender && this.#admit(sender, message.slot, message.isUnderconnected))
         this.#send(peer, { kind: accepted === undefined ? 'prune' : 'accept' })
         return accepted && this.#join(accepted)
       }
@@ -227,7 +252,9 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
         return neighbour && this.#pruned(neighbour)
       case 'requestPeers': {
         if (neighbour?.state !== 'joined' || !this.#slots.self.isRelayPeer) return
-        const others = this.#slots.joined.filter((other) => other !== neighbour && other.member.isRelayPeer)
+        const others = this.#slots.joined.filter(
+          (other) => other !== neighbour && other.member.isRelayPeer,
+        )
         const peers = others.slice(-INTRODUCTIONS_MAX).map((other) => other.member.peer)
         return this.#send(peer, { kind: 'introduce', peers })
       }
@@ -240,8 +267,8 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   }
 
   /**
-   * Handles a `prune` message. A neighbour that misbehaved or left quickly is refused for a while, so that it cannot reset its score or
-   * rate limit by rejoining.
+   * Handles a `prune` message. A neighbour that misbehaved or left quickly is refused for a while,
+   * so that it cannot reset its score or rate limit by rejoining.
    */
   #pruned(neighbour: Neighbour): void {
     const hasMisbehaved = neighbour.forged > 0 || neighbour.deliveryRatio < DELIVERY_RATIO_MIN
@@ -254,7 +281,11 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   #admit(member: Member, slot: Slot, isUnderconnected: boolean): Neighbour | undefined {
     if (this.#candidates.backoff.isAvoided(member.peer, this.#nowMs)) return undefined
     if (!this.#slots.admits(member, slot, isUnderconnected)) return undefined
-    return this.#hold({ member, role: this.#slots.roleIn(this.#slots.home, member.peer) }, slot, false)
+    return this.#hold(
+      { member, role: this.#slots.roleIn(this.#slots.home, member.peer) },
+      slot,
+      false,
+    )
   }
 
   #join(neighbour: Neighbour): void {
@@ -262,11 +293,12 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     neighbour.state = 'joined'
     neighbour.sinceMs = this.#nowMs
     this.#effects.push({ kind: 'neighbour', peer: neighbour.member.peer, isNeighbour: true })
-    const replaced = neighbour.replaces === undefined ? undefined : this.#slots.taken.get(neighbour.replaces)
+    const replaced =
+      neighbour.replaces === undefined ? undefined : this.#slots.taken.get(neighbour.replaces)
     if (replaced !== undefined) this.#drop(replaced, 'retry')
   }
 
-  // ---- filling slots -----------------------------------------------------------------------------
+  // ---- filling slots ----------------------------------------------------------------------------
 
   #settle(): void {
     if (this.#size === undefined) return
@@ -278,16 +310,24 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     const { settings } = this.#config
     slots.clusters =
       settings.clusters === 'on' ? slots.home.clusters(settings, slots.shape === 'star') : undefined
-    for (const slot of SLOTS) while (this.#mayGraft && slots.lacks(slot)) if (!this.#fill(slot)) break
+    for (const slot of SLOTS)
+      while (this.#mayGraft && slots.lacks(slot)) if (!this.#fill(slot)) break
     if (this.#rotating !== undefined) this.#fill('random', this.#rotating)
     if (this.#awaitsRoster) return
     this.#rotating = undefined
     if (slots.count(({ state }) => state !== 'joined') === 0) this.#leaveTemporary()
   }
 
-  /** Each refused `graft` wastes a WebRTC connection, so a peer that has enough neighbours stops sending them after a few refusals. */
+  /**
+   * Each refused `graft` wastes a WebRTC connection, so a peer that has enough neighbours stops
+   * sending them after a few refusals.
+   */
   get #mayGraft(): boolean {
-    return this.#refusals < REFUSALS_MAX || this.#slots.isUnderconnected || this.#slots.shape === 'complete'
+    return (
+      this.#refusals < REFUSALS_MAX ||
+      this.#slots.isUnderconnected ||
+      this.#slots.shape === 'complete'
+    )
   }
 
   #fill(slot: Slot, leaving?: Neighbour): boolean {
@@ -302,7 +342,12 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   }
 
   #requestPeers(slot: Slot): void {
-    if (!this.#candidates.isEdgeOffline || slot === 'super' || this.#nowMs < this.#nextPeerRequestAtMs) return
+    if (
+      !this.#candidates.isEdgeOffline ||
+      slot === 'super' ||
+      this.#nowMs < this.#nextPeerRequestAtMs
+    )
+      return
     if (this.#slots.shape === 'complete' && this.#slots.taken.size + 1 >= (this.#size ?? 0)) return
     this.#nextPeerRequestAtMs = this.#nowMs + ANSWER_WAIT_MS
     for (const peer of this.neighbours) this.#send(peer, { kind: 'requestPeers' })
@@ -313,7 +358,10 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     return temporary === undefined && !isEdgeOffline && this.#nowMs < (this.#rosterDeadlineMs ?? 0)
   }
 
-  /** A peer temporarily joins another group at most once per round, because each join costs a request to the edge. */
+  /**
+   * A peer temporarily joins another group at most once per round, because each join costs a
+   * request to the edge.
+   */
   #joinTemporary(): void {
     const isOnlyGroup =
       this.#slots.shape === 'complete' || this.#slots.home.members.length >= (this.#size ?? 0)
@@ -336,9 +384,12 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     this.#effects.push({ kind: 'temporaryJoin', isWanted: false })
   }
 
-  // ---- rounds ------------------------------------------------------------------------------------
+  // ---- rounds -----------------------------------------------------------------------------------
 
-  /** The first round starts after a random delay, so that peers that joined together do not all act at the same moment. */
+  /**
+   * The first round starts after a random delay, so that peers that joined together do not all act
+   * at the same moment.
+   */
   #startRounds(): void {
     const startMs = this.#nowMs - (this.#config.random() * DISCOVER_MS) / 2
     this.#discoverAtMs = startMs + DISCOVER_MS
@@ -351,7 +402,8 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     this.#refusals = 0
     this.#mayJoinTemporary = true
     for (const neighbour of this.#slots.joined)
-      neighbour.roundTripMs = this.#config.roundTripOf?.(neighbour.member.peer) ?? neighbour.roundTripMs
+      neighbour.roundTripMs =
+        this.#config.roundTripOf?.(neighbour.member.peer) ?? neighbour.roundTripMs
     if (!this.#candidates.isEdgeOffline) this.#place()
     if (this.#nowMs >= this.#optimiseAtMs) {
       this.#optimiseAtMs = this.#nowMs + OPTIMISE_MS
@@ -365,7 +417,10 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     )
   }
 
-  /** Refines this peer's coordinate, decides whether it is a hub, and publishes its placement if that has changed noticeably. */
+  /**
+   * Refines this peer's coordinate, decides whether it is a hub, and publishes its placement if
+   * that has changed noticeably.
+   */
   #place(): void {
     const { settings, random } = this.#config
     const { self, joined, cluster } = this.#slots
@@ -373,7 +428,9 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     if (settings.clusters === 'off')
       return void (before && this.#effects.push({ kind: 'place', placement: undefined }))
     const samples = joined.flatMap(({ coordinate, member, roundTripMs }) =>
-      roundTripMs === undefined ? [] : { other: coordinate ?? coordinateAt(member.cell), roundTripMs },
+      roundTripMs === undefined
+        ? []
+        : { other: coordinate ?? coordinateAt(member.cell), roundTripMs },
     )
     if (samples.length === 0) return
     const coordinate = refine(this.#coordinate ?? coordinateAt(self.cell), samples, random)
@@ -394,7 +451,11 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
       if (neighbour !== undefined) neighbour.member = member
     }
     for (const neighbour of slots.joined) neighbour.decay()
-    for (let extra = slots.surplus(this.#nowMs); extra !== undefined; extra = slots.surplus(this.#nowMs))
+    for (
+      let extra = slots.surplus(this.#nowMs);
+      extra !== undefined;
+      extra = slots.surplus(this.#nowMs)
+    )
       this.#drop(extra, 'retry')
     if (this.#candidates.isEdgeOffline) return
     const isKept = ({ member, roundTripMs }: Neighbour) =>
@@ -406,13 +467,14 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     const worst = lowest(near, (neighbour) => neighbour.score(this.#nowMs))
     const better =
       worst &&
-      (this.#candidates.hubInsteadOf(worst, this.#nowMs) ?? this.#candidates.betterThan(worst, this.#nowMs))
+      (this.#candidates.hubInsteadOf(worst, this.#nowMs) ??
+        this.#candidates.betterThan(worst, this.#nowMs))
     if (better !== undefined && worst === this.#outscored)
       this.#hold(better, 'near', true).replaces = worst?.member.peer
     this.#outscored = better && worst !== this.#outscored ? worst : undefined
   }
 
-  // ---- effects -----------------------------------------------------------------------------------
+  // ---- effects ----------------------------------------------------------------------------------
 
   #hold(candidate: Candidate, slot: Slot, isChosen: boolean): Neighbour {
     const neighbour = new Neighbour(candidate, slot, isChosen, this.#nowMs)

@@ -31,7 +31,10 @@ export class Neighbour {
   roundTripMs: number | undefined
   /** The network coordinate that the neighbour last sent. */
   coordinate: Coordinate | undefined
-  /** The neighbour that this peer replaces. The old neighbour is pruned once this peer has accepted our `graft`. */
+  /**
+   * The neighbour that this peer replaces. The old neighbour is pruned once this peer has accepted
+   * our `graft`.
+   */
   replaces: string | undefined
   forged = 0
   /** Set while the neighbour delivers too few of the messages that it advertises. */
@@ -51,7 +54,10 @@ export class Neighbour {
     return this.#advertised === 0 ? 1 : this.#delivered / this.#advertised
   }
 
-  /** Records whether an advertised message was delivered. A single miss proves nothing, because honest peers lose messages too. */
+  /**
+   * Records whether an advertised message was delivered. A single miss proves nothing, because
+   * honest peers lose messages too.
+   */
   recordDelivery(wasDelivered: boolean, nowMs: number): void {
     this.#advertised++
     if (wasDelivered) this.#delivered++
@@ -59,7 +65,9 @@ export class Neighbour {
     this.failingSinceMs = isFailing ? (this.failingSinceMs ?? nowMs) : undefined
   }
 
-  /** Halves the weight of past deliveries, so that a long good record cannot hide recent failures. */
+  /**
+   * Halves the weight of past deliveries, so that a long good record cannot hide recent failures.
+   */
   decay(): void {
     this.#advertised /= 2
     this.#delivered /= 2
@@ -80,7 +88,10 @@ export function scoreOf(roundTripMs: number, ageMs: number, deliveryRatio: numbe
 }
 
 /** Returns the item with the lowest value, or undefined if there is no item. */
-export function lowest<Item>(items: Iterable<Item>, value: (item: Item) => number): Item | undefined {
+export function lowest<Item>(
+  items: Iterable<Item>,
+  value: (item: Item) => number,
+): Item | undefined {
   let best: Item | undefined
   let min = Number.POSITIVE_INFINITY
   for (const item of items) {

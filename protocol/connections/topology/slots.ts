@@ -1,4 +1,5 @@
-// Tracks the neighbour slots of one peer in an overlay. It decides which slots are empty, who may fill them, and who is pruned first.
+// Tracks the neighbour slots of one peer in an overlay. It decides which slots are empty, who may
+// fill them, and who is pruned first.
 
 import { MINUTE_MS } from '../../core/base/units.ts'
 import { endpointOf } from '../frames.ts'
@@ -11,26 +12,38 @@ import type { Member, Role, Shape, Slot } from './types.ts'
 /** The target number of neighbours outside a browser. */
 export const SERVER_DEGREE = 14
 /**
- * Maximum number of light peers, such as phones, that are accepted as neighbours. Light peers do not count towards `DEGREE_MAX`, because an
- * overlay can have more light peers than relay peers.
+ * Maximum number of light peers, such as phones, that are accepted as neighbours. Light peers do
+ * not count towards `DEGREE_MAX`, because an overlay can have more light peers than relay peers.
  */
 const LIGHT_LINKS_MAX = 8
-/** Number of random neighbours that a peer always chooses itself, so that attackers cannot occupy all of its slots by connecting first. */
+/**
+ * Number of random neighbours that a peer always chooses itself, so that attackers cannot occupy
+ * all of its slots by connecting first.
+ */
 export const CHOSEN_LINKS = 2
-/** Maximum number of neighbours from one network, provided that the group spans at least four networks. */
+/**
+ * Maximum number of neighbours from one network, provided that the group spans at least four
+ * networks.
+ */
 export const PER_NETWORK_MAX = 2
 export const SUPER_DEGREE_MAX = 20
 /**
- * The fractions of a group that become supernodes and hubs. Reachable relay peers are ranked by join time. The oldest become supernodes,
- * and the next oldest become hubs.
+ * The fractions of a group that become supernodes and hubs. Reachable relay peers are ranked by
+ * join time. The oldest become supernodes, and the next oldest become hubs.
  */
 const SUPER_FRACTION = 0.1
 const HUB_FRACTION = 0.2
-/** A large overlay becomes a star if this fraction of a group is reachable and has been a member for `STABLE_AGE_MS`. */
+/**
+ * A large overlay becomes a star if this fraction of a group is reachable and has been a member for
+ * `STABLE_AGE_MS`.
+ */
 const STABLE_FRACTION = 0.05
 const STABLE_AGE_MS = 10 * MINUTE_MS
 
-/** Machines that share a roster also share its `Group`, which saves most of the sorting in large simulations. */
+/**
+ * Machines that share a roster also share its `Group`, which saves most of the sorting in large
+ * simulations.
+ */
 const groups = new WeakMap<readonly Member[], Group>()
 
 /** Derives the roles, number of networks and stability of a group from its roster. */
@@ -59,12 +72,16 @@ export class Group {
   }
 
   roleOf(peer: string, { supernodes }: ConnectionSettings): Role {
-    const fraction = (this.#ranks(supernodes).get(peer) ?? Number.POSITIVE_INFINITY) / this.members.length
+    const fraction =
+      (this.#ranks(supernodes).get(peer) ?? Number.POSITIVE_INFINITY) / this.members.length
     if (fraction < SUPER_FRACTION) return 'super'
     return fraction < SUPER_FRACTION + HUB_FRACTION ? 'hub' : 'leaf'
   }
 
-  /** Returns the latency cluster of each member. In a star, supernodes serve the whole overlay, so they are not eligible as hubs. */
+  /**
+   * Returns the latency cluster of each member. In a star, supernodes serve the whole overlay, so
+   * they are not eligible as hubs.
+   */
   clusters(settings: ConnectionSettings, isStar: boolean): ReadonlyMap<string, Cluster> {
     const { clusterDiameterMs, clusterSizeMin, hubsMin, hubsMax, supernodes } = settings
     const key = [isStar, clusterDiameterMs, clusterSizeMin, hubsMin, hubsMax, supernodes].join()
@@ -102,7 +119,9 @@ export class Slots {
   self: Member
   shape: Shape = 'complete'
   home = Group.of(NO_MEMBERS)
-  /** The cluster of each member of the home group. Undefined while latency clusters are disabled. */
+  /**
+   * The cluster of each member of the home group. Undefined while latency clusters are disabled.
+   */
   clusters: ReadonlyMap<string, Cluster> | undefined
 
   constructor(self: Member, settings: ConnectionSettings) {
@@ -124,7 +143,10 @@ export class Slots {
     return this.clusters?.get(this.self.peer)
   }
 
-  /** The leaves that this peer serves over near links, as a percentage of those plus its free slots. A peer that accepts no more links is at 100. */
+  /**
+   * The leaves that this peer serves over near links, as a percentage of those plus its free slots.
+   * A peer that accepts no more links is at 100.
+   */
   get loadPercent(): number {
     const served = this.count(
       ({ slot, member }) => slot === 'near' && this.roleIn(this.home, member.peer) === 'leaf',
@@ -154,17 +176,22 @@ export class Slots {
     const { superLinks } = this.#settings
     if (this.shape === 'complete') return slot === 'random' && this.taken.size < this.#capacity
     const chosen = this.count((other) => other.slot === slot && other.isChosen)
-    // Incoming links never fill these slots, so attackers cannot isolate a peer by flooding it with `graft` messages.
+    // Incoming links never fill these slots, so attackers cannot isolate a peer by flooding it with
+    // `graft` messages.
     if (slot === 'random' && chosen < CHOSEN_LINKS) return true
     if (!this.#hasCapacity(true)) return false
-    if (slot === 'super') return this.shape === 'star' && this.self.isRelayPeer && chosen < superLinks
+    if (slot === 'super')
+      return this.shape === 'star' && this.self.isRelayPeer && chosen < superLinks
     // A supernode keeps its remaining slots free for the ordinary peers that connect to it.
     if (this.role === 'super' && !this.self.isServer) return false
     const half = slot === 'near' ? Math.floor(this.#degree / 2) : Math.ceil(this.#degree / 2)
     return this.count((other) => other.slot === slot && other.member.isRelayPeer) < half
   }
 
-  /** Returns true if a link to the member would respect the rules for light peers and the per-network limit. */
+  /**
+   * Returns true if a link to the member would respect the rules for light peers and the
+   * per-network limit.
+   */
   fits(member: Member, leaving?: Neighbour): boolean {
     if (this.shape === 'complete') return true
     if (!member.isRelayPeer && !this.self.isRelayPeer) return false
@@ -179,8 +206,8 @@ export class Slots {
   }
 
   /**
-   * Returns a neighbour to prune if there are too many. A surplus can arise after a change of shape or role, or after we have accepted
-   * peers that had too few neighbours.
+   * Returns a neighbour to prune if there are too many. A surplus can arise after a change of shape
+   * or role, or after we have accepted peers that had too few neighbours.
    */
   surplus(nowMs: number): Neighbour | undefined {
     if (this.shape === 'complete') return undefined
@@ -194,13 +221,18 @@ export class Slots {
     return inMesh.length > this.#high ? this.leastUseful(inMesh, nowMs) : undefined
   }
 
-  /** Returns the neighbour with the lowest score. Neighbours that we chose ourselves are considered only if there are no others. */
+  /**
+   * Returns the neighbour with the lowest score. Neighbours that we chose ourselves are considered
+   * only if there are no others.
+   */
   leastUseful(neighbours: readonly Neighbour[], nowMs: number): Neighbour | undefined {
     const inbound = neighbours.filter(({ isChosen }) => !isChosen)
     return lowest(inbound.length > 0 ? inbound : neighbours, (other) => other.score(nowMs))
   }
 
-  /** Light peers and relay peers have separate quotas, so that neither kind crowds out the other. */
+  /**
+   * Light peers and relay peers have separate quotas, so that neither kind crowds out the other.
+   */
   #hasCapacity(isRelayPeer: boolean): boolean {
     const max = isRelayPeer ? this.#capacity : this.#total - DEGREE_MAX
     const alike = this.count(({ member }) => member.isRelayPeer === isRelayPeer)
@@ -230,7 +262,10 @@ export class Slots {
     return this.role === 'super' ? SUPER_DEGREE_MAX : DEGREE_MAX
   }
 
-  /** The per-network limit is raised when a group spans only a few networks, so that the peers in one classroom can still form a mesh. */
+  /**
+   * The per-network limit is raised when a group spans only a few networks, so that the peers in
+   * one classroom can still form a mesh.
+   */
   get #perNetworkMax(): number {
     const { degreeHigh } = this.#settings
     if (this.home.networks <= 1) return Number.POSITIVE_INFINITY

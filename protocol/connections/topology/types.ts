@@ -11,8 +11,8 @@ export type Slot = 'near' | 'random' | 'super'
 export type Conduct = 'delivered' | 'undelivered' | 'forged'
 
 /**
- * An entry in a group's roster. The edge supplies the location (`cell`), network and join time (core/room/origin.ts), so peers cannot fake
- * them.
+ * An entry in a group's roster. The edge supplies the location (`cell`), network and join time
+ * (core/room/origin.ts), so peers cannot fake them.
  */
 export interface Member {
   readonly peer: string
@@ -33,18 +33,28 @@ export interface TopologyConfig {
   readonly random: Random
   readonly settings: ConnectionSettings
   /**
-   * Returns the latest round-trip time to a neighbour. Without this function, the machine uses the round-trip time that was measured when
-   * the link opened.
+   * Returns the latest round-trip time to a neighbour. Without this function, the machine uses the
+   * round-trip time that was measured when the link opened.
    */
   readonly roundTripOf?: (peer: string) => number | undefined
 }
 
 export type TopologyInput =
-  /** The number of peers in the overlay, including this one. The machine opens no links until it knows the size. */
+  /**
+   * The number of peers in the overlay, including this one. The machine opens no links until it
+   * knows the size.
+   */
   | { readonly kind: 'size'; readonly size: number }
   | { readonly kind: 'self'; readonly member: Member }
-  /** A group's roster, which may include this peer. The machine keeps a reference to the array, so do not modify it. */
-  | { readonly kind: 'group'; readonly group: 'home' | 'temporary'; readonly members: readonly Member[] }
+  /**
+   * A group's roster, which may include this peer. The machine keeps a reference to the array, so
+   * do not modify it.
+   */
+  | {
+      readonly kind: 'group'
+      readonly group: 'home' | 'temporary'
+      readonly members: readonly Member[]
+    }
   | {
       readonly kind: 'link'
       readonly peer: string
@@ -52,8 +62,8 @@ export type TopologyInput =
       readonly roundTripMs?: number | undefined
     }
   /**
-   * A `graft` is accepted only if the host supplies the sender's roster entry (`member`), or the neighbour that introduced the sender
-   * (`through`).
+   * A `graft` is accepted only if the host supplies the sender's roster entry (`member`), or the
+   * neighbour that introduced the sender (`through`).
    */
   | {
       readonly kind: 'message'
@@ -67,12 +77,18 @@ export type TopologyInput =
   | { readonly kind: 'wake' }
 
 export type TopologyEffect =
-  /** Hold a link to the peer, and report its state with `link` inputs. If `through` is set, set up the link through that neighbour. */
+  /**
+   * Hold a link to the peer, and report its state with `link` inputs. If `through` is set, set up
+   * the link through that neighbour.
+   */
   | { readonly kind: 'hold'; readonly peer: string; readonly through?: string | undefined }
   | { readonly kind: 'release'; readonly peer: string }
   | { readonly kind: 'send'; readonly peer: string; readonly message: TopologyMessage }
   | { readonly kind: 'neighbour'; readonly peer: string; readonly isNeighbour: boolean }
   /** Publish this placement in the home group's roster. */
   | { readonly kind: 'place'; readonly placement: Placement | undefined }
-  /** If `isWanted` is true, join a second group and report its roster with a `group` input. Otherwise, leave that group. */
+  /**
+   * If `isWanted` is true, join a second group and report its roster with a `group` input.
+   * Otherwise, leave that group.
+   */
   | { readonly kind: 'temporaryJoin'; readonly isWanted: boolean }

@@ -1,11 +1,12 @@
-// Describes what an application allows a user to do, and checks requests against those permissions. Both tokens and the `authorize`
-// hook produce an `Access`.
+// Describes what an application allows a user to do, and checks requests against those permissions.
+// Both tokens and the `authorize` hook produce an `Access`.
 
 export const RIGHTS = ['join', 'send', 'presence', 'mail', 'dht'] as const
 export type Right = (typeof RIGHTS)[number]
 
 /**
- * What a user may do on a closed edge. Omitting a list allows everything, while an empty list allows nothing.
+ * What a user may do on a closed edge. Omitting a list allows everything, while an empty list
+ * allows nothing.
  *
  * @example
  * const access: Access = { userId: 'ada', rooms: ['team-*'], readOnly: ['team-news'] }
@@ -13,7 +14,10 @@ export type Right = (typeof RIGHTS)[number]
 export interface Access {
   /** Other members of the user's rooms see this as `peer.userId`. */
   readonly userId?: string | undefined
-  /** Identifies the user's login session on your server. `listDevices()` returns it, so that you can end the login of a removed device. */
+  /**
+   * Identifies the user's login session on your server. `listDevices()` returns it, so that you can
+   * end the login of a removed device.
+   */
   readonly loginId?: string | undefined
   /** JSON data that other members see as `peer.claims`. */
   readonly claims?: Readonly<Record<string, unknown>> | undefined
@@ -21,23 +25,32 @@ export interface Access {
   readonly networks?: readonly string[] | undefined
   /** The rooms and topics that the user may join, as names or as prefixes such as `team-*`. */
   readonly rooms?: readonly string[] | undefined
-  /** The shared documents that the user may open, by `document.id`. The user must also be a member, or know the password. */
+  /**
+   * The shared documents that the user may open, by `document.id`. The user must also be a member,
+   * or know the password.
+   */
   readonly documents?: readonly string[] | undefined
   /**
-   * The rooms and topics in which the user may receive but not send, as names or prefixes, and the ids of the documents that the user may
-   * read but not edit. By default there are none.
+   * The rooms and topics in which the user may receive but not send, as names or prefixes, and the
+   * ids of the documents that the user may read but not edit. By default there are none.
    */
   readonly readOnly?: readonly string[] | undefined
-  /** What the user may do: `join` rooms, `send` in them, share a `presence`, use `mail`, and use the `dht`. By default, all of these. */
+  /**
+   * What the user may do: `join` rooms, `send` in them, share a `presence`, use `mail`, and use the
+   * `dht`. By default, all of these.
+   */
   readonly rights?: readonly ('join' | 'send' | 'presence' | 'mail' | 'dht')[] | undefined
   /**
-   * Whether the token can replace the user's identity, which cannot be undone. By default it can only if it has no `rooms`, `documents`,
-   * `readOnly` or `rights`.
+   * Whether the token can replace the user's identity, which cannot be undone. By default it can
+   * only if it has no `rooms`, `documents`, `readOnly` or `rights`.
    */
   readonly mayReplaceIdentity?: boolean | undefined
   /** When the access ends. For a token, the default is one hour from now. */
   readonly expiresAt?: Date | undefined
-  /** When the access was granted. For a token, the default is now. Removing one of a user's devices revokes all access from before. */
+  /**
+   * When the access was granted. For a token, the default is now. Removing one of a user's devices
+   * revokes all access from before.
+   */
   readonly issuedAt?: Date | undefined
 }
 
@@ -46,12 +59,13 @@ export const TOKEN_AUDIENCE = 'waypost'
 /** HS256 needs a key of 256 bits (RFC 7518, section 3.2). */
 export const TOKEN_SECRET_LENGTH_MIN = 32
 /**
- * Maximum length of a token. A client's first request carries both its token and its pass request, and the two must fit into 16 KiB of
- * headers.
+ * Maximum length of a token. A client's first request carries both its token and its pass request,
+ * and the two must fit into 16 KiB of headers.
  */
 export const TOKEN_LENGTH_MAX = 4_096
 /**
- * The size limit for `userId` and `claims` as JSON. It is small because a joining peer receives this data for each of up to 1,000 members.
+ * The size limit for `userId` and `claims` as JSON. It is small because a joining peer receives
+ * this data for each of up to 1,000 members.
  */
 export const USER_BYTES_MAX = 512
 
@@ -66,7 +80,10 @@ const FIELDS = new Map<string, Field>([
   ['userId', ['a string', (value) => typeof value === 'string']],
   [
     'loginId',
-    ['a string of at most 128 characters', (value) => typeof value === 'string' && value.length <= 128],
+    [
+      'a string of at most 128 characters',
+      (value) => typeof value === 'string' && value.length <= 128,
+    ],
   ],
   ['claims', ['an object', isObject]],
   ['networks', ['a list of strings', isNames]],
@@ -86,22 +103,23 @@ const FIELDS = new Map<string, Field>([
 ])
 
 /**
- * Accepts only plain objects. A `Response` or an `Error` has no enumerable fields, so it would otherwise pass as an empty `Access`, which
- * allows everything.
+ * Accepts only plain objects. A `Response` or an `Error` has no enumerable fields, so it would
+ * otherwise pass as an empty `Access`, which allows everything.
  */
 function isObject(value: unknown): value is object {
   return Object.prototype.toString.call(value) === '[object Object]'
 }
 
 /**
- * Explains why a value is not a valid `Access`. Unknown fields are errors, because a list with a misspelt name would be ignored, and would
- * then restrict nothing.
+ * Explains why a value is not a valid `Access`. Unknown fields are errors, because a list with a
+ * misspelt name would be ignored, and would then restrict nothing.
  */
 export function accessProblem(value: unknown): string | undefined {
   if (!isObject(value)) return 'the access must be an object'
   for (const [name, raw] of Object.entries(value)) {
     const [expected, isValid] = FIELDS.get(name) ?? []
-    if (isValid === undefined) return `unknown field '${name}'; use ${[...FIELDS.keys()].join(', ')}`
+    if (isValid === undefined)
+      return `unknown field '${name}'; use ${[...FIELDS.keys()].join(', ')}`
     if (raw !== undefined && !isValid(raw)) return `${name} must be ${expected}`
   }
   if (new TextEncoder().encode(userJson(value)).length <= USER_BYTES_MAX) return undefined
@@ -120,7 +138,10 @@ export interface AccessNeed {
   readonly right: Right | undefined
 }
 
-/** The reasons for a denial that a new token may fix. The edge sends them with the code `token-expired`. */
+/**
+ * The reasons for a denial that a new token may fix. The edge sends them with the code
+ * `token-expired`.
+ */
 export const EXPIRED = { token: 'the token has expired', access: 'the access has expired' }
 
 /** Returns the reason why the access does not allow the request, or undefined if it does. */
@@ -138,27 +159,40 @@ export function denialOf(
   return matches(access.rights, right) ? undefined : `the user lacks the right '${right}'`
 }
 
-/** A prefix that is meant for rooms could match a document's random id by accident, so only the whole id or `*` matches a document. */
-export function isReadOnly({ readOnly = [] }: Access, { room, document }: Partial<AccessNeed>): boolean {
+/**
+ * A prefix that is meant for rooms could match a document's random id by accident, so only the
+ * whole id or `*` matches a document.
+ */
+export function isReadOnly(
+  { readOnly = [] }: Access,
+  { room, document }: Partial<AccessNeed>,
+): boolean {
   if (document !== undefined) return readOnly.includes(document) || readOnly.includes('*')
   return room !== undefined && matches(readOnly, room)
 }
 
 export function matches(patterns: readonly string[] | undefined, name: string): boolean {
   return (
-    patterns?.some((each) => (each.endsWith('*') ? name.startsWith(each.slice(0, -1)) : each === name)) ??
-    true
+    patterns?.some((each) =>
+      each.endsWith('*') ? name.startsWith(each.slice(0, -1)) : each === name,
+    ) ?? true
   )
 }
 
 /** The request that the `authorize` hook is asked to allow or deny. */
 export interface AccessRequest {
-  /** The peer's id, which the peer has authenticated with its key. It is empty for clients of other libraries. */
+  /**
+   * The peer's id, which the peer has authenticated with its key. It is empty for clients of other
+   * libraries.
+   */
   readonly peer: string
   readonly network: string
   /** The room or topic. It is undefined for mail, documents, the DHT and TURN credentials. */
   readonly room?: string | undefined
-  /** The id of the shared document. It is undefined for everything else, including the user's own list of documents. */
+  /**
+   * The id of the shared document. It is undefined for everything else, including the user's own
+   * list of documents.
+   */
   readonly document?: string | undefined
   /** The result of the client's `token()`. */
   readonly token?: string | undefined
@@ -167,12 +201,15 @@ export interface AccessRequest {
 }
 
 /**
- * A shared document's *scope* is this prefix followed by its id. Access checks and tokens use the scope where a room would use its name. The
- * name of the hidden room in which the document's members meet starts with the scope too, so one decision covers both.
+ * A shared document's *scope* is this prefix followed by its id. Access checks and tokens use the
+ * scope where a room would use its name. The name of the hidden room in which the document's
+ * members meet starts with the scope too, so one decision covers both.
  */
 export const DOCUMENT_SCOPE = 'waypost/document:'
 
 /** Returns the id of the document that a scope or a hidden room belongs to. */
 export function documentOf(room: string | undefined): string | undefined {
-  return room?.startsWith(DOCUMENT_SCOPE) ? room.slice(DOCUMENT_SCOPE.length).split('/')[0] : undefined
+  return room?.startsWith(DOCUMENT_SCOPE)
+    ? room.slice(DOCUMENT_SCOPE.length).split('/')[0]
+    : undefined
 }

@@ -1,5 +1,5 @@
-// On a closed edge, a socket stays open only while its lease is valid, so the client must keep renewing the lease. The Worker
-// grants a lease after checking the user's access.
+// On a closed edge, a socket stays open only while its lease is valid, so the client must keep
+// renewing the lease. The Worker grants a lease after checking the user's access.
 
 import { RECONNECT_GRACE_MS } from '../base/timeouts.ts'
 import { integer } from '../edge/settings/setting-types.ts'
@@ -24,20 +24,25 @@ export interface Lease {
 }
 
 /**
- * Maximum time before a token is verified again. The limit is needed because the token's signing key may have been removed from
- * `TOKEN_JWKS_URL`, and because removing a device revokes the user's tokens. An operator who lowers `ACCESS_LEASE_MS` lowers it too.
+ * Maximum time before a token is verified again. The limit is needed because the token's signing
+ * key may have been removed from `TOKEN_JWKS_URL`, and because removing a device revokes the user's
+ * tokens. An operator who lowers `ACCESS_LEASE_MS` lowers it too.
  */
 const tokenLeaseMaxMs = (accessLeaseMs: number) => Math.min(600_000, 10 * accessLeaseMs)
 
 /**
- * A token's claims cannot change before it expires, so its lease may last that long. `validForMs` is 0 if the `authorize` hook made the
- * decision, because the hook may decide differently at any time.
+ * A token's claims cannot change before it expires, so its lease may last that long. `validForMs`
+ * is 0 if the `authorize` hook made the decision, because the hook may decide differently at any
+ * time.
  */
 export function leaseLifetimeMs(validForMs: number, accessLeaseMs: number): number {
   return Math.max(accessLeaseMs, Math.min(validForMs, tokenLeaseMaxMs(accessLeaseMs)))
 }
 
-/** Returns how long before its expiry a lease should be renewed. The margin keeps a client from losing the lease during a short outage. */
+/**
+ * Returns how long before its expiry a lease should be renewed. The margin keeps a client from
+ * losing the lease during a short outage.
+ */
 export function renewalMarginMs({ lifetimeMs }: Lease): number {
   return Math.min(RECONNECT_GRACE_MS, lifetimeMs / 2)
 }
@@ -46,7 +51,8 @@ export function leaseOf(peer: string, access: Access, lifetimeMs: number, need: 
   let denied: number = isReadOnly(access, need) ? DENIED.send : 0
   for (const [right, bit] of Object.entries(DENIED))
     if (access.rights?.includes(right as Right) === false) denied |= bit
-  // Internal rooms connect strangers. Their members learn each other's rights in order to enforce them, but not each other's user ids.
+  // Internal rooms connect strangers. Their members learn each other's rights in order to enforce
+  // them, but not each other's user ids.
   return { peer, denied, user: userJson(need.room === undefined ? {} : access), lifetimeMs }
 }
 

@@ -1,22 +1,32 @@
-// The information that the Worker passes to a Durable Object about the client of an admitted socket.
+// The information that the Worker passes to a Durable Object about the client of an admitted
+// socket.
 
 export interface SocketCaller {
-  /** The fingerprint of the settings under which the client was admitted (protocol/core/admission/fingerprint.ts). */
+  /**
+   * The fingerprint of the settings under which the client was admitted
+   * (protocol/core/admission/fingerprint.ts).
+   */
   readonly fingerprint?: string | undefined
   /** A keyed hash of the client's IP address. It is absent if there are no per-address limits. */
   readonly address?: string | undefined
   /**
-   * The id under which the client can be blacklisted, in base64url. For a client of another library, it is a hash of the user id, or of the
-   * IP address if there is no user.
+   * The id under which the client can be blacklisted, in base64url. For a client of another
+   * library, it is a hash of the user id, or of the IP address if there is no user.
    */
   readonly peer?: string | undefined
   /** The account that is charged for the client's writes (protocol/core/edge/budget/budget.ts). */
   readonly payer?: number | undefined
-  /** On a closed edge, the time at which access expires for a client of another library. Waypost clients use leases instead. */
+  /**
+   * On a closed edge, the time at which access expires for a client of another library. Waypost
+   * clients use leases instead.
+   */
   readonly untilMs?: number | undefined
 }
 
-/** The query parameter that carries the caller as JSON. A header would not work, because partyserver keeps only the URL of a socket. */
+/**
+ * The query parameter that carries the caller as JSON. A header would not work, because partyserver
+ * keeps only the URL of a socket.
+ */
 const PARAMETER = '_waypost'
 
 export function setSocketCaller(url: URL, caller: SocketCaller): void {

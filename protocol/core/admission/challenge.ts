@@ -1,11 +1,12 @@
-// The challenge that a client must answer to get a pass. It is authenticated with a MAC, so the edge does not have to
-// store it.
+// The challenge that a client must answer to get a pass. It is authenticated with a MAC, so the
+// edge does not have to store it.
 //
 //   time 4 ‖ scope 1 ‖ bits 1 ‖ count 1 ‖ 0 ‖ salt 4 ‖ resource tag 4
 //   ‖ HMAC(daily key, these 16 ‖ resource)[0..16)
 //
-// The time is in seconds. It selects the daily key of the MAC, so a challenge issued before midnight can still be verified the next day.
-// The tag holds the first bytes of the resource, which lets the edge reject a challenge for another resource without computing a hash.
+// The time is in seconds. It selects the daily key of the MAC, so a challenge issued before
+// midnight can still be verified the next day. The tag holds the first bytes of the resource, which
+// lets the edge reject a challenge for another resource without computing a hash.
 
 import { equalBytes, Reader, Writer } from '../base/bytes.ts'
 import { equalMacs } from '../crypto/equal-macs.ts'
@@ -19,17 +20,24 @@ import {
   SCOPE,
 } from './limits.ts'
 
-/** Allowance for clock skew between the edge's servers. A challenge timestamped further in the future also counts as `expired`. */
+/**
+ * Allowance for clock skew between the edge's servers. A challenge timestamped further in the
+ * future also counts as `expired`.
+ */
 const CHALLENGE_EARLY_MS = 30_000
 /**
- * Maximum difference between the timestamp of a client-made challenge and the edge's clock. It allows for a slow connection or a clock set
- * by hand. Beyond that, the challenge is `expired`, and the client signs again with a challenge from the edge.
+ * Maximum difference between the timestamp of a client-made challenge and the edge's clock. It
+ * allows for a slow connection or a clock set by hand. Beyond that, the challenge is `expired`, and
+ * the client signs again with a challenge from the edge.
  */
 const CLIENT_CHALLENGE_MS = 60_000
 
 type Scope = (typeof SCOPE)[keyof typeof SCOPE]
 
-/** The reasons for refusing a client. Each check in this folder returns either the verified value or one of these. */
+/**
+ * The reasons for refusing a client. Each check in this folder returns either the verified value or
+ * one of these.
+ */
 export const ADMISSION_REFUSALS = [
   'malformed', // the bytes do not have the expected layout
   'foreign', // made for another use, origin, network or resource
@@ -57,7 +65,10 @@ export interface Challenge {
 
 export interface ChallengeFor {
   readonly scope: Scope
-  /** A 32-byte hash of what the proof of work will pay for, as far as the edge knows that in advance. */
+  /**
+   * A 32-byte hash of what the proof of work will pay for, as far as the edge knows that in
+   * advance.
+   */
   readonly resource: Uint8Array
 }
 
@@ -72,7 +83,12 @@ export async function makeChallenge(
   if (!Number.isInteger(bits) || bits < 0 || bits > PROOF_OF_WORK_BITS_MAX)
     throw new RangeError(`a challenge can require 0 to ${PROOF_OF_WORK_BITS_MAX} bits, not ${bits}`)
   const timeS = Math.floor(nowMs / 1_000)
-  const writer = new Writer(CHALLENGE_BYTES).u32(timeS).u8(scope).u8(bits).u8(PROOF_OF_WORK_PUZZLES).u8(0)
+  const writer = new Writer(CHALLENGE_BYTES)
+    .u32(timeS)
+    .u8(scope)
+    .u8(bits)
+    .u8(PROOF_OF_WORK_PUZZLES)
+    .u8(0)
   writer.bytes(random(SALT_BYTES)).bytes(resource.subarray(0, TAG_BYTES))
   const prefix = writer.done().slice()
   return writer.bytes(await mac(hash, await keys.challenge(timeS * 1_000), prefix, resource)).done()
@@ -82,12 +98,21 @@ export async function makeChallenge(
 export function readChallenge(bytes: Uint8Array): Challenge | undefined {
   if (bytes.length !== CHALLENGE_BYTES) return undefined
   const reader = new Reader(bytes)
-  const [timeS, scope, bits, count, zero] = [reader.u32(), reader.u8(), reader.u8(), reader.u8(), reader.u8()]
-  if (zero !== 0 || count !== PROOF_OF_WORK_PUZZLES || bits > PROOF_OF_WORK_BITS_MAX) return undefined
+  const [timeS, scope, bits, count, zero] = [
+    reader.u32(),
+    reader.u8(),
+    reader.u8(),
+    reader.u8(),
+    reader.u8(),
+  ]
+  if (zero !== 0 || count !== PROOF_OF_WORK_PUZZLES || bits > PROOF_OF_WORK_BITS_MAX)
+    return undefined
   return { bytes, timeMs: timeS * 1_000, scope, bits }
 }
 
-/** Verifies a challenge. The cheap checks of format, scope, resource and time come before the MAC. */
+/**
+ * Verifies a challenge. The cheap checks of format, scope, resource and time come before the MAC.
+ */
 export async function checkChallenge(
   hash: Hash,
   ring: KeyRing,
@@ -100,7 +125,8 @@ export async function checkChallenge(
   if (challenge.scope === SCOPE.client && scope === SCOPE.pass && challenge.bits === 0)
     return Math.abs(nowMs - challenge.timeMs) <= CLIENT_CHALLENGE_MS ? challenge : 'expired'
   const tag = bytes.subarray(PREFIX_BYTES - TAG_BYTES, PREFIX_BYTES)
-  if (challenge.scope !== scope || !equalBytes(tag, resource.subarray(0, TAG_BYTES))) return 'foreign'
+  if (challenge.scope !== scope || !equalBytes(tag, resource.subarray(0, TAG_BYTES)))
+    return 'foreign'
   const ageMs = nowMs - challenge.timeMs
   if (ageMs < -CHALLENGE_EARLY_MS || ageMs > CHALLENGE_LIFETIME_MS) return 'expired'
   const [prefix, presented] = [bytes.subarray(0, PREFIX_BYTES), bytes.subarray(PREFIX_BYTES)]

@@ -1,6 +1,6 @@
-// A short hash of everything that decides who may open a socket. Sockets outlive a deployment while their object hibernates. Each socket is
-// therefore tagged with the fingerprint of the settings under which it was admitted, and is closed when the fingerprint changes (decision
-// 42).
+// A short hash of everything that decides who may open a socket. Sockets outlive a deployment while
+// their object hibernates. Each socket is therefore tagged with the fingerprint of the settings
+// under which it was admitted, and is closed when the fingerprint changes (decision 42).
 
 import { sha256 } from '@noble/hashes/sha2.js'
 import { utf8 } from '../base/bytes.ts'
@@ -28,8 +28,8 @@ const ADMISSION_SETTINGS = [
 let hasAuthorizeHook = false
 
 /**
- * Records that the Worker has an `authorize` hook. Durable Objects cannot find the hook in their environment, but they
- * run the same script as the Worker, so this call reaches them too.
+ * Records that the Worker has an `authorize` hook. Durable Objects cannot find the hook in their
+ * environment, but they run the same script as the Worker, so this call reaches them too.
  */
 export function noteAuthorizeHook(): void {
   hasAuthorizeHook = true

@@ -11,8 +11,8 @@ export const SECRET_BYTES_MIN = 32
 export const MAC_BYTES = 16
 
 /**
- * A challenge is valid for ten minutes, so at most two daily keys are in use. The extra entries are for tests that
- * change the clock.
+ * A challenge is valid for ten minutes, so at most two daily keys are in use. The extra entries are
+ * for tests that change the clock.
  */
 const DAILY_KEYS_MAX = 4
 
@@ -22,7 +22,9 @@ export interface EdgeKeys {
   challenge(timeMs: number): Promise<Uint8Array>
 }
 
-/** The current keys are used for signing. The keys from before the last rotation are still accepted. */
+/**
+ * The current keys are used for signing. The keys from before the last rotation are still accepted.
+ */
 export interface KeyRing {
   readonly current: EdgeKeys
   readonly previous?: EdgeKeys | undefined
@@ -37,7 +39,8 @@ export async function edgeKeys(hash: Hash, secret: Uint8Array): Promise<EdgeKeys
   if (secret.length < SECRET_BYTES_MIN)
     throw new RangeError(`the edge's secret must have at least ${SECRET_BYTES_MIN} bytes`)
   const root = await hash.extract(EDGE_SECRET_LABEL, secret)
-  // Cache values rather than promises. In a Worker, a promise created by one request may never resolve for another.
+  // Cache values rather than promises. In a Worker, a promise created by one request may never
+  // resolve for another.
   const days = new BoundedMap<number, Uint8Array>(DAILY_KEYS_MAX)
   return {
     pass: await hash.expand(root, PASS_KEY_LABEL, SIZES.hash),

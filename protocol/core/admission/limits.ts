@@ -1,53 +1,64 @@
 // Limits of admission: how much work a pass costs, and how long challenges and passes last.
 
 /**
- * How long a client has to solve a challenge. This is enough for a slow phone, even if it sleeps for part of that time. Older challenges
- * are `expired`.
+ * How long a client has to solve a challenge. This is enough for a slow phone, even if it sleeps
+ * for part of that time. Older challenges are `expired`.
  */
 export const CHALLENGE_LIFETIME_MS = 600_000
 
 /**
- * Number of passes per hour that each isolate issues to one address without a proof of work. This covers page reloads, or a few people
- * behind one address. Further requests are refused as `expired`, with a challenge that requires a proof of work.
+ * Number of passes per hour that each isolate issues to one address without a proof of work. This
+ * covers page reloads, or a few people behind one address. Further requests are refused as
+ * `expired`, with a challenge that requires a proof of work.
  */
 export const FREE_PASSES_PER_HOUR = 20
 
 /**
- * The number of puzzles in one proof of work. Sixteen small puzzles take a much more predictable time to solve than one large puzzle.
+ * The number of puzzles in one proof of work. Sixteen small puzzles take a much more predictable
+ * time to solve than one large puzzle.
  */
 export const PROOF_OF_WORK_PUZZLES = 16
-/** The default number of leading zero bits per puzzle. That makes 2^20 hashes in total, or about a second on one browser thread. */
+/**
+ * The default number of leading zero bits per puzzle. That makes 2^20 hashes in total, or about a
+ * second on one browser thread.
+ */
 export const PROOF_OF_WORK_BITS = 16
 /**
- * The maximum difficulty requires 64 times as much work as the default, or about a minute in a browser. Anything harder would lock out
- * users without stopping a native solver.
+ * The maximum difficulty requires 64 times as much work as the default, or about a minute in a
+ * browser. Anything harder would lock out users without stopping a native solver.
  */
 export const PROOF_OF_WORK_BITS_MAX = 22
 
 /**
- * Above this number of passes per second in one isolate, every client needs a proof of work. An ordinary traffic spike stays below this
- * rate.
+ * Above this number of passes per second in one isolate, every client needs a proof of work. An
+ * ordinary traffic spike stays below this rate.
  */
 export const PASSES_PER_SECOND_CALM = 64
 
 /** The lifetime of a pass, which is also how long a banned peer may still hold a valid one. */
 export const PASS_LIFETIME_MS = 3_600_000
 /**
- * A client requests a new pass from its room before the old one expires. The lead time is chosen at random, between half of this value and
- * the full value. The jitter keeps clients that joined together from renewing together.
+ * A client requests a new pass from its room before the old one expires. The lead time is chosen at
+ * random, between half of this value and the full value. The jitter keeps clients that joined
+ * together from renewing together.
  */
 export const PASS_RENEWAL_MS = 900_000
 
 export const CHALLENGE_BYTES = 32
 export const PROOF_OF_WORK_BYTES = 4 * PROOF_OF_WORK_PUZZLES
 
-/** The only scope that a page's first script needs. It is a separate constant, so that bundlers can leave `SCOPE` out of that script. */
+/**
+ * The only scope that a page's first script needs. It is a separate constant, so that bundlers can
+ * leave `SCOPE` out of that script.
+ */
 export const CLIENT_SCOPE = 3
 
 /** What a challenge may be used for. Do not reuse the number of a removed scope. */
 export const SCOPE = {
   pass: 1, // the resource is the audience
   mail: 2, // the resource is the audience and the mailbox; the proof is bound to the envelope
-  client: CLIENT_SCOPE, // made by the client itself to request a pass; it has no resource and no MAC
-  voucher: 4, // grants a pass without work; the resource is the audience and the one peer that may use it
+  // made by the client itself to request a pass; it has no resource and no MAC
+  client: CLIENT_SCOPE,
+  // grants a pass without work; the resource is the audience and the one peer that may use it
+  voucher: 4,
 } as const

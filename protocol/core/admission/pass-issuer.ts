@@ -19,19 +19,20 @@ import { audienceOf, NO_SOCKET } from './pass-request.ts'
 import { isValidProofOfWork, proofOfWorkBinding } from './proof-of-work.ts'
 
 /**
- * Maximum number of times that one challenge may be submitted, which allows retries after a lost response. Each attempt costs a signature
- * check. Further attempts are refused as `spent`.
+ * Maximum number of times that one challenge may be submitted, which allows retries after a lost
+ * response. Each attempt costs a signature check. Further attempts are refused as `spent`.
  */
 export const CHALLENGE_TRIES_MAX = 4
 /**
- * Maximum number of entries in each of the replay cache's two generations. An entry takes about 150 bytes. When the newer generation is
- * full, the older one is dropped.
+ * Maximum number of entries in each of the replay cache's two generations. An entry takes about 150
+ * bytes. When the newer generation is full, the older one is dropped.
  */
 export const SPENT_REMEMBERED_MAX = 8_192
 
 /**
- * Remembers recently used challenges, so that a replayed request is refused and one proof of work cannot buy many signature
- * checks. Each isolate of an edge has its own cache, so this limits replays rather than preventing them.
+ * Remembers recently used challenges, so that a replayed request is refused and one proof of work
+ * cannot buy many signature checks. Each isolate of an edge has its own cache, so this limits
+ * replays rather than preventing them.
  */
 export class ReplayCache {
   #newer = new Map<string, number>()
@@ -44,14 +45,17 @@ export class ReplayCache {
   }
 
   /**
-   * Records one use of a challenge. Call it only after the proof of work has been verified or waived, so that invalid
-   * requests cannot fill the cache. Returns false if the challenge is spent. Another request may have spent it while the proof was being
-   * verified.
+   * Records one use of a challenge. Call it only after the proof of work has been verified or
+   * waived, so that invalid requests cannot fill the cache. Returns false if the challenge is
+   * spent. Another request may have spent it while the proof was being verified.
    */
   take(challenge: Uint8Array, nowMs: number, triesMax?: number): boolean {
     if (this.isSpent(challenge, triesMax)) return false
     // Rotate the generations when the older one has expired or the newer one is full.
-    if (nowMs - this.#rotatedAtMs > CHALLENGE_LIFETIME_MS || this.#newer.size >= SPENT_REMEMBERED_MAX) {
+    if (
+      nowMs - this.#rotatedAtMs > CHALLENGE_LIFETIME_MS ||
+      this.#newer.size >= SPENT_REMEMBERED_MAX
+    ) {
       this.#older = this.#newer
       this.#newer = new Map()
       this.#rotatedAtMs = nowMs
@@ -83,7 +87,10 @@ export interface IssuedPass {
   readonly subject: Uint8Array
 }
 
-/** The context of a request: the network and socket that it is for, and how much work the edge requires. */
+/**
+ * The context of a request: the network and socket that it is for, and how much work the edge
+ * requires.
+ */
 export interface PassTerms {
   readonly origin: string
   readonly network: string
@@ -93,14 +100,17 @@ export interface PassTerms {
   readonly address?: string | undefined
   /** A challenge with fewer bits counts as expired. The default is 0. */
   readonly bitsMin?: number
-  /** Counts a pass that was issued without work. Returns false if the address has used up its free passes. */
+  /**
+   * Counts a pass that was issued without work. Returns false if the address has used up its free
+   * passes.
+   */
   takeFree(): boolean
 }
 
 /**
- * Verifies a request and issues the pass. The checks run from cheapest to most expensive: the length, the challenge,
- * the replay cache, the proof of work (or the address's free passes), and finally the signature, which costs more than
- * all the others together.
+ * Verifies a request and issues the pass. The checks run from cheapest to most expensive: the
+ * length, the challenge, the replay cache, the proof of work (or the address's free passes), and
+ * finally the signature, which costs more than all the others together.
  */
 export async function decidePass(
   { hash, signatures, ring, spent }: PassIssuer,
@@ -113,7 +123,8 @@ export async function decidePass(
   const [bytes, proofOfWork] = [reader.bytes(CHALLENGE_BYTES), reader.bytes(PROOF_OF_WORK_BYTES)]
   const [publicKey, signature] = [reader.bytes(SIZES.signaturePublicKey), reader.rest()]
   const audience = await audienceOf(hash, origin, network)
-  // A sponsor's quota has paid for a voucher, so it needs neither work nor a free pass. Its MAC covers the peer that it was issued for.
+  // A sponsor's quota has paid for a voucher, so it needs neither work nor a free pass. Its MAC
+  // covers the peer that it was issued for.
   const isVoucher = readChallenge(bytes)?.scope === SCOPE.voucher
   const resource = isVoucher
     ? await proofOfWorkBinding(hash, audience, await peerIdOf(hash, publicKey))
@@ -129,13 +140,21 @@ export async function decidePass(
     if (!isVoucher && !takeFree()) return 'expired'
   } else {
     const binding = await proofOfWorkBinding(hash, audience, subject)
-    if (!(await isValidProofOfWork(hash, challenge, binding, proofOfWork))) return 'wrong-proof-of-work'
+    if (!(await isValidProofOfWork(hash, challenge, binding, proofOfWork)))
+      return 'wrong-proof-of-work'
   }
-  // Others may see a voucher. Attempts are therefore counted per address, and only its owner's signature uses up the voucher itself.
-  if (!spent.take(isVoucher ? concat([bytes, utf8(` ${address}`)]) : bytes, nowMs, triesMax)) return 'spent'
+  // Others may see a voucher. Attempts are therefore counted per address, and only its owner's
+  // signature uses up the voucher itself.
+  if (!spent.take(isVoucher ? concat([bytes, utf8(` ${address}`)]) : bytes, nowMs, triesMax))
+    return 'spent'
   const signed = concat([bytes, audience, socket ?? NO_SOCKET])
-  if (!(await signatures.verify(publicKey, CONTEXTS.pass, signed, signature))) return 'wrong-signature'
+  if (!(await signatures.verify(publicKey, CONTEXTS.pass, signed, signature)))
+    return 'wrong-signature'
   if (isVoucher && !spent.take(bytes, nowMs, triesMax)) return 'spent'
   const expiresAtMs = Math.floor((nowMs + PASS_LIFETIME_MS) / 1_000) * 1_000
-  return { pass: await mintPass(hash, ring.current, network, { subject, expiresAtMs }), expiresAtMs, subject }
+  return {
+    pass: await mintPass(hash, ring.current, network, { subject, expiresAtMs }),
+    expiresAtMs,
+    subject,
+  }
 }

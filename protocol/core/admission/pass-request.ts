@@ -3,11 +3,12 @@
 //   challenge 32 ‖ proof of work 64 ‖ public key 1952 ‖ signature 3309 = 5357 bytes, exactly
 //   signature: of challenge 32 ‖ audience 32 ‖ socket, in the context "waypost/1 pass"
 //
-// The request is sent either as the body of POST /v1/passes, or instead of a pass in a room's upgrade request. In an upgrade request,
-// `socket` names the room and the session, so the request cannot be replayed elsewhere. In a POST body, `socket` is empty.
+// The request is sent either as the body of POST /v1/passes, or instead of a pass in a room's
+// upgrade request. In an upgrade request, `socket` names the room and the session, so the request
+// cannot be replayed elsewhere. In a POST body, `socket` is empty.
 //
-// The audience is signed so that a malicious edge cannot forward another edge's challenge to its own clients and use their
-// signatures there.
+// The audience is signed so that a malicious edge cannot forward another edge's challenge to its
+// own clients and use their signatures there.
 
 import { concat, utf8, Writer } from '../base/bytes.ts'
 import { AUDIENCE_LABEL, CONTEXTS } from '../crypto/contexts.ts'
@@ -24,17 +25,29 @@ export function socketOfRoom(room: string, session: Uint8Array): Uint8Array {
 }
 
 /**
- * Creates a challenge from the current time and random bytes, so that a new client can sign a request without first fetching a challenge.
- * The edge accepts such a challenge for a minute, and only while no proof of work is required from the client's address.
+ * Creates a challenge from the current time and random bytes, so that a new client can sign a
+ * request without first fetching a challenge. The edge accepts such a challenge for a minute, and
+ * only while no proof of work is required from the client's address.
  */
-export function makeClientChallenge(nowMs: number, random: (length: number) => Uint8Array): Challenge {
+export function makeClientChallenge(
+  nowMs: number,
+  random: (length: number) => Uint8Array,
+): Challenge {
   const timeS = Math.floor(nowMs / 1_000)
-  const writer = new Writer(CHALLENGE_BYTES).u32(timeS).u8(CLIENT_SCOPE).u8(0).u8(PROOF_OF_WORK_PUZZLES).u8(0)
+  const writer = new Writer(CHALLENGE_BYTES)
+    .u32(timeS)
+    .u8(CLIENT_SCOPE)
+    .u8(0)
+    .u8(PROOF_OF_WORK_PUZZLES)
+    .u8(0)
   const bytes = writer.bytes(random(CHALLENGE_BYTES - 8)).done()
   return { bytes, timeMs: timeS * 1_000, scope: CLIENT_SCOPE, bits: 0 }
 }
 
-/** The proof of work is not covered by the signature, so it can be solved while the request is being signed. */
+/**
+ * The proof of work is not covered by the signature, so it can be solved while the request is being
+ * signed.
+ */
 export async function encodePassRequest(
   challenge: Challenge,
   audience: Uint8Array,
@@ -49,7 +62,10 @@ export async function encodePassRequest(
   return concat([challenge.bytes, made, key.publicKey, signature])
 }
 
-/** Returns the hash of `label ‖ length 2 ‖ origin ‖ length 2 ‖ network`, which identifies the edge and the network that a pass is for. */
+/**
+ * Returns the hash of `label ‖ length 2 ‖ origin ‖ length 2 ‖ network`, which identifies the edge
+ * and the network that a pass is for.
+ */
 export function audienceOf(hash: Hash, origin: string, network: string): Promise<Uint8Array> {
   const [o, n] = [utf8(origin), utf8(network)]
   const named = new Writer(256).bytes(AUDIENCE_LABEL).u16(o.length).bytes(o).u16(n.length).bytes(n)

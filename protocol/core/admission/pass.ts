@@ -1,9 +1,10 @@
-// A pass is a short-lived ticket in which the edge certifies that a peer holds the key of its peer id. It is the only
-// credential that rooms, mailboxes and the DHT check.
+// A pass is a short-lived ticket in which the edge certifies that a peer holds the key of its peer
+// id. It is the only credential that rooms, mailboxes and the DHT check.
 //
 //   version 1 ‖ subject 32 ‖ network tag 10 ‖ expiry 4 ‖ HMAC(pass key, these 47)[0..16)
 //
-// These 63 bytes are exactly 84 characters of base64url, so a pass has only one valid encoding. The expiry is in seconds.
+// These 63 bytes are exactly 84 characters of base64url, so a pass has only one valid encoding. The
+// expiry is in seconds.
 
 import { equalBytes, Reader, utf8, Writer } from '../base/bytes.ts'
 import { fromBase64url, toBase64url } from '../base/encoding.ts'
@@ -16,8 +17,9 @@ import { type EdgeKeys, type KeyRing, MAC_BYTES, mac, ringOf } from './keys.ts'
 const NETWORK_TAG_BYTES = 10
 
 /**
- * Returns the short hash that identifies the network in a pass. Ten bytes are enough: matching the tag of a given
- * network takes 2^80 attempts, and a collision between two networks that the attacker chose gains nothing.
+ * Returns the short hash that identifies the network in a pass. Ten bytes are enough: matching the
+ * tag of a given network takes 2^80 attempts, and a collision between two networks that the
+ * attacker chose gains nothing.
  */
 async function networkTag(hash: Hash, network: string): Promise<Uint8Array> {
   if (lastTag?.network !== network) {
@@ -27,7 +29,10 @@ async function networkTag(hash: Hash, network: string): Promise<Uint8Array> {
   return lastTag.tag
 }
 
-/** A single-entry cache, because most edges serve a single network and need its tag on every request. */
+/**
+ * A single-entry cache, because most edges serve a single network and need its tag on every
+ * request.
+ */
 let lastTag: { readonly network: string; readonly tag: Uint8Array } | undefined
 
 const VERSION = 1
@@ -56,7 +61,9 @@ export async function mintPass(
 
 export interface PassFor {
   readonly network: string
-  /** The peer that must own the pass. Omit it if the caller learns the peer's id only from the pass. */
+  /**
+   * The peer that must own the pass. Omit it if the caller learns the peer's id only from the pass.
+   */
   readonly subject?: Uint8Array | undefined
 }
 
@@ -71,7 +78,11 @@ export async function checkPass(
   const bytes = text.length === PASS_LENGTH ? fromBase64url(text) : undefined
   if (bytes?.[0] !== VERSION) return 'malformed'
   const reader = new Reader(bytes.subarray(1))
-  const [owner, tag, expiryS] = [reader.bytes(SIZES.hash), reader.bytes(NETWORK_TAG_BYTES), reader.u32()]
+  const [owner, tag, expiryS] = [
+    reader.bytes(SIZES.hash),
+    reader.bytes(NETWORK_TAG_BYTES),
+    reader.u32(),
+  ]
   const [claims, presentedMac] = [bytes.subarray(0, CLAIMS_BYTES), reader.rest()]
   if (!equalBytes(tag, await networkTag(hash, network))) return 'foreign'
   if (expiryS * 1_000 <= nowMs) return 'expired'

@@ -1,8 +1,9 @@
-// Solves a proof of work with a JavaScript implementation of SHA-256 that compresses one block per attempt. With
-// WebCrypto, the promise of each call would cost more than the hash itself.
+// Solves a proof of work with a JavaScript implementation of SHA-256 that compresses one block per
+// attempt. With WebCrypto, the promise of each call would cost more than the hash itself.
 //
-// The source text of these two functions also runs in a Web Worker (client/core/edge/proof-of-work.ts). They must
-// therefore not use imports, other constants of this file, or syntax that a bundler replaces with a helper.
+// The source text of these two functions also runs in a Web Worker
+// (client/core/edge/proof-of-work.ts). They must therefore not use imports, other constants of this
+// file, or syntax that a bundler replaces with a helper.
 
 export interface Sha256Block {
   /** The state before the first block. */
@@ -76,8 +77,9 @@ export interface NonceSearcher {
 }
 
 /**
- * Searches for nonces such that SHA-256(challenge 32 ‖ i 1 ‖ binding 32 ‖ nonce 4) begins with `bits` zero bits (at
- * most 32). The first 64 of these 69 bytes are the same for every nonce, so they are compressed only once per puzzle.
+ * Searches for nonces such that SHA-256(challenge 32 ‖ i 1 ‖ binding 32 ‖ nonce 4) begins with
+ * `bits` zero bits (at most 32). The first 64 of these 69 bytes are the same for every nonce, so
+ * they are compressed only once per puzzle.
  */
 export function nonceSearcher(
   { initial, w, compress }: Sha256Block,

@@ -1,5 +1,5 @@
-// The proof of work that slows down anonymous clients: sixteen small hash puzzles over a challenge. A browser needs
-// about a second to solve them, but a native program only 10 ms.
+// The proof of work that slows down anonymous clients: sixteen small hash puzzles over a challenge.
+// A browser needs about a second to solve them, but a native program only 10 ms.
 //
 //   nonce 4 × 16, each such that SHA-256(challenge 32 ‖ i 1 ‖ binding 32 ‖ nonce)
 //   has the required leading zero bits
@@ -20,13 +20,19 @@ import {
 /** The half-life of the moving average that measures the load. */
 const LOAD_WINDOW_MS = 10_000
 
-/** Adds one bit of work for each doubling of the load. Only issued passes count as load, because anyone can request challenges. */
+/**
+ * Adds one bit of work for each doubling of the load. Only issued passes count as load, because
+ * anyone can request challenges.
+ */
 export function difficulty(passesPerSecond: number, base: number = PROOF_OF_WORK_BITS): number {
   const doublings = Math.ceil(Math.log2(Math.max(1, passesPerSecond / PASSES_PER_SECOND_CALM)))
   return Math.min(PROOF_OF_WORK_BITS_MAX, base + doublings)
 }
 
-/** Estimates how many passes are issued per second, as a moving average with a half-life of `LOAD_WINDOW_MS`. */
+/**
+ * Estimates how many passes are issued per second, as a moving average with a half-life of
+ * `LOAD_WINDOW_MS`.
+ */
 export class PassLoad {
   #weight = 0
   #atMs = 0
@@ -47,8 +53,8 @@ export class PassLoad {
 }
 
 /**
- * Returns the hash that binds a proof of work to the challenge's resource and to whoever spends the proof. If the spender were not
- * included, a single proof would buy passes for any number of keys.
+ * Returns the hash that binds a proof of work to the challenge's resource and to whoever spends the
+ * proof. If the spender were not included, a single proof would buy passes for any number of keys.
  */
 export function proofOfWorkBinding(
   hash: Hash,

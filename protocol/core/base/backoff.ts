@@ -3,10 +3,12 @@
 import type { Random } from './machine-interface.ts'
 
 /**
- * Returns the delay before a retry: `baseMs` for retry number 0, then twice as long each time, up to `maxMs`.
+ * Returns the delay before a retry: `baseMs` for retry number 0, then twice as long each time, up
+ * to `maxMs`.
  *
- * With `random`, the result is a random value between half of that delay and the full delay. Use this jitter wherever many clients may fail
- * at the same moment, so that they do not all retry together.
+ * With `random`, the result is a random value between half of that delay and the full delay. Use
+ * this jitter wherever many clients may fail at the same moment, so that they do not all retry
+ * together.
  *
  * @example
  * backoffMs(3, 500, 30_000) // 4000

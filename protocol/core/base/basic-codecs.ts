@@ -1,4 +1,5 @@
-// The codecs that a page's first script needs. codec.ts explains how to use them, exports them again, and adds the others.
+// The codecs that a page's first script needs. codec.ts explains how to use them, exports them
+// again, and adds the others.
 
 import { nameOf, Reader, WireError, Writer } from './bytes.ts'
 
@@ -37,7 +38,10 @@ export function tryDecode<Value>(codec: Codec<Value>, input: Uint8Array): Value 
   return unlessMalformed(() => decode(codec, input))
 }
 
-/** Runs a parser, and returns undefined if it throws a WireError. Other errors are bugs, and propagate. */
+/**
+ * Runs a parser, and returns undefined if it throws a WireError. Other errors are bugs, and
+ * propagate.
+ */
 export function unlessMalformed<Value>(parse: () => Value): Value | undefined {
   try {
     return parse()
@@ -59,8 +63,16 @@ export interface Unsigned extends Codec<number> {
   readonly max: number
 }
 
-export const u8: Unsigned = { max: 0xff, write: (value, to) => to.u8(value), read: (from) => from.u8() }
-export const u16: Unsigned = { max: 0xffff, write: (value, to) => to.u16(value), read: (from) => from.u16() }
+export const u8: Unsigned = {
+  max: 0xff,
+  write: (value, to) => to.u8(value),
+  read: (from) => from.u8(),
+}
+export const u16: Unsigned = {
+  max: 0xffff,
+  write: (value, to) => to.u16(value),
+  read: (from) => from.u16(),
+}
 export const u32: Unsigned = {
   max: 0xffff_ffff,
   write: (value, to) => to.u32(value),
@@ -72,7 +84,10 @@ export const u48: Codec<number> = {
 }
 
 /** All remaining bytes. Wrap this codec in `sized` unless it is the last field. */
-export const rest: Codec<Uint8Array> = { write: (value, to) => to.bytes(value), read: (from) => from.rest() }
+export const rest: Codec<Uint8Array> = {
+  write: (value, to) => to.bytes(value),
+  read: (from) => from.rest(),
+}
 
 /** All remaining bytes, as UTF-8. Wrap this codec in `sized` unless it is the last field. */
 export const text: Codec<string> = {
@@ -98,14 +113,21 @@ export function oneOf<const Value>(...values: readonly Value[]): Codec<Value> {
 
 /** Encodes a name as a single byte, using the number that the table assigns to it. */
 export function code<Name extends string>(table: Readonly<Record<Name, number>>): Codec<Name> {
-  return { write: (name, to) => to.u8(table[name]), read: (from) => nameOf(table, from.u8()) ?? badValue() }
+  return {
+    write: (name, to) => to.u8(table[name]),
+    read: (from) => nameOf(table, from.u8()) ?? badValue(),
+  }
 }
 
 // Codecs that modify another codec
 
-/** Prefixes a value with its length in bytes. When decoding, the value must fill that length exactly. */
+/**
+ * Prefixes a value with its length in bytes. When decoding, the value must fill that length
+ * exactly.
+ */
 export function sized<Value>(codec: Codec<Value>, length: Unsigned = u16): Codec<Value> {
-  const isRaw = codec === (rest as Codec<unknown>) // Raw bytes need no intermediate buffer or reader.
+  // Raw bytes need no intermediate buffer or reader.
+  const isRaw = codec === (rest as Codec<unknown>)
   return {
     write: (value, to) => {
       const body = isRaw ? (value as Uint8Array) : encode(codec, value)
@@ -132,12 +154,15 @@ export function extensible<Value>(codec: Codec<Value>): Codec<Value> {
 // Compound values
 
 /**
- * A list of up to `max` items. With `count`, the number of items is written first. Without `count`, the items extend to the end of the
- * input.
+ * A list of up to `max` items. With `count`, the number of items is written first. Without `count`,
+ * the items extend to the end of the input.
  */
 export function list<Item>(
   item: Codec<Item>,
-  { max = Number.POSITIVE_INFINITY, count }: { readonly max?: number; readonly count?: Unsigned } = {},
+  {
+    max = Number.POSITIVE_INFINITY,
+    count,
+  }: { readonly max?: number; readonly count?: Unsigned } = {},
 ): Codec<readonly Item[]> {
   return {
     write: (items, to) => {
@@ -171,10 +196,15 @@ export function record<Of extends Fields>(fields: Of): Codec<RecordOf<Of>> {
 
 type Variants = Readonly<Record<string, Fields | Codec<object>>>
 type VariantOf<Of> = Of extends Codec<infer Value> ? Value : RecordOf<Of>
-export type UnionOf<Of> = { [Kind in keyof Of]: { readonly kind: Kind } & VariantOf<Of[Kind]> }[keyof Of]
+export type UnionOf<Of> = {
+  [Kind in keyof Of]: { readonly kind: Kind } & VariantOf<Of[Kind]>
+}[keyof Of]
 
 export interface UnionOptions<Kind extends PropertyKey> {
-  /** The type byte of each kind. Without it, kinds are numbered in the order listed, starting at `first`. */
+  /**
+   * The type byte of each kind. Without it, kinds are numbered in the order listed, starting at
+   * `first`.
+   */
   readonly numbers?: Readonly<Record<Kind, number>>
   readonly first?: number
   /** Puts the length of the fields between the type byte and the fields. */
@@ -182,22 +212,27 @@ export interface UnionOptions<Kind extends PropertyKey> {
 }
 
 /**
- * Encodes a tagged union as a type byte followed by the fields of that type. Decoded values have the name of their type in `kind`.
- * A variant is either a set of fields or a codec. Such a codec must return a new object, because `kind` is added to its result.
+ * Encodes a tagged union as a type byte followed by the fields of that type. Decoded values have
+ * the name of their type in `kind`. A variant is either a set of fields or a codec. Such a codec
+ * must return a new object, because `kind` is added to its result.
  */
 export function union<Of extends Variants>(
   variants: Of,
   { numbers, first = 0, length }: UnionOptions<NoInfer<keyof Of>> = {},
 ): Codec<UnionOf<Of>> {
   const all = Object.entries(variants).map(([kind, variant], index) => {
-    const body = (typeof variant.read === 'function' ? variant : record(variant as Fields)) as Codec<object>
+    const body = (
+      typeof variant.read === 'function' ? variant : record(variant as Fields)
+    ) as Codec<object>
     return {
       kind,
       number: numbers?.[kind as keyof Of] ?? first + index,
       body: length ? sized(body, length) : body,
     }
   })
-  const byKind = new Map<unknown, (typeof all)[number]>(all.map((variant) => [variant.kind, variant]))
+  const byKind = new Map<unknown, (typeof all)[number]>(
+    all.map((variant) => [variant.kind, variant]),
+  )
   const byNumber = new Map(all.map((variant) => [variant.number, variant]))
   return {
     write: (value, to) => {
@@ -214,7 +249,10 @@ export function union<Of extends Variants>(
   }
 }
 
-/** Throws if the length does not fit its field, because a wrapped length would make the receiver misread every later field. */
+/**
+ * Throws if the length does not fit its field, because a wrapped length would make the receiver
+ * misread every later field.
+ */
 function writeLength(codec: Unsigned, length: number, to: Writer): void {
   if (length > codec.max)
     throw new RangeError(`a length of ${length} exceeds the field's maximum of ${codec.max}`)

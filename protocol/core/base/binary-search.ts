@@ -1,8 +1,8 @@
 // Binary search in anything that is sorted.
 
 /**
- * Returns the first index below `length` at which `condition` holds, or `length` if there is none. Once the condition holds at an
- * index, it must also hold at all later ones.
+ * Returns the first index below `length` at which `condition` holds, or `length` if there is none.
+ * Once the condition holds at an index, it must also hold at all later ones.
  */
 export function firstIndex(length: number, condition: (index: number) => boolean): number {
   let [low, high] = [0, length]

@@ -1,8 +1,9 @@
 // A Map with a maximum size, for tables whose keys come from the network.
 
 /**
- * When the map is full, `set` evicts the entry that was set longest ago. Setting an existing key makes it the newest entry, while
- * `get` leaves the order alone. For an LRU cache, set the entry again on each hit.
+ * When the map is full, `set` evicts the entry that was set longest ago. Setting an existing key
+ * makes it the newest entry, while `get` leaves the order alone. For an LRU cache, set the entry
+ * again on each hit.
  */
 export class BoundedMap<Key, Value> extends Map<Key, Value> {
   readonly #sizeMax: number

@@ -1,4 +1,5 @@
-// Reads and writes big-endian binary data. A Reader never reads past the end of its input, and throws only WireError.
+// Reads and writes big-endian binary data. A Reader never reads past the end of its input, and
+// throws only WireError.
 
 export type WireProblem =
   | 'empty' // the input has no bytes
@@ -19,8 +20,8 @@ export class WireError extends Error {
 }
 
 const encoder = new TextEncoder()
-// `ignoreBOM` keeps a leading U+FEFF in the text. Without that option, a string that starts with this character would change when encoded
-// and decoded.
+// `ignoreBOM` keeps a leading U+FEFF in the text. Without that option, a string that starts with
+// this character would change when encoded and decoded.
 const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 
 export class Reader {
@@ -95,7 +96,10 @@ export class Writer {
   #view: DataView
   #length = 0
 
-  /** Takes either an initial capacity or an existing buffer to write into. The writer grows when it runs out of space. */
+  /**
+   * Takes either an initial capacity or an existing buffer to write into. The writer grows when it
+   * runs out of space.
+   */
   constructor(buffer: number | Uint8Array<ArrayBuffer> = 64) {
     this.#bytes = typeof buffer === 'number' ? new Uint8Array(buffer) : buffer
     this.#view = new DataView(this.#bytes.buffer, this.#bytes.byteOffset, this.#bytes.length)

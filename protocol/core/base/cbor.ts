@@ -1,21 +1,26 @@
-// Serializes application values as CBOR (RFC 8949). A value either arrives exactly as it was sent, or is rejected when
-// it is encoded.
+// Serializes application values as CBOR (RFC 8949). A value either arrives exactly as it was sent,
+// or is rejected when it is encoded.
 
 import { Reader, WireError } from './bytes.ts'
 import { fromHex, toHex } from './encoding.ts'
 
-/** Maximum nesting depth of arrays and objects. It is enough for any real document, and far too shallow to overflow the stack. */
+/**
+ * Maximum nesting depth of arrays and objects. It is enough for any real document, and far too
+ * shallow to overflow the stack.
+ */
 const DEPTH_MAX = 200
 
-const [INTEGER, NEGATIVE, BYTES, TEXT, ARRAY, OBJECT, TAG, OTHER] = [0, 1, 2, 3, 4, 5, 6, 7] as const
+const [INTEGER, NEGATIVE, BYTES, TEXT, ARRAY, OBJECT, TAG, OTHER] = [
+  0, 1, 2, 3, 4, 5, 6, 7,
+] as const
 /** The simple values of major type 7, starting at number 20. */
 const SIMPLE = [false, true, null, undefined]
 const FLOAT64 = 0xfb
 
 const [DATE, BIGINT, NEGATIVE_BIGINT, SET, MAP] = [1, 2, 3, 258, 259] as const
 /**
- * The tags of little-endian typed arrays (RFC 8746). A Uint8Array is encoded as an untagged byte string, which leaves its tag (64) free for
- * ArrayBuffer.
+ * The tags of little-endian typed arrays (RFC 8746). A Uint8Array is encoded as an untagged byte
+ * string, which leaves its tag (64) free for ArrayBuffer.
  */
 const BINARY = [
   [64, ArrayBuffer],
@@ -37,17 +42,17 @@ const encoder = new TextEncoder()
 const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 
 /**
- * Encodes a sequence of values. It supports strings, numbers, booleans, null, undefined, bigint, Date, Map, Set, bytes,
- * typed arrays, and plain objects and arrays of these. For any other value, it throws a TypeError that contains the path to the offending
- * field. The path starts with `name`.
+ * Encodes a sequence of values. It supports strings, numbers, booleans, null, undefined, bigint,
+ * Date, Map, Set, bytes, typed arrays, and plain objects and arrays of these. For any other value,
+ * it throws a TypeError that contains the path to the offending field. The path starts with `name`.
  */
 export function encodeCbor(values: readonly unknown[], name: string): Uint8Array<ArrayBuffer> {
   return new Encoder(name).encode(values)
 }
 
 /**
- * Decodes a sequence of values. Bytes and typed arrays are copied. Throws a WireError for input that `encodeCbor` could
- * not have produced.
+ * Decodes a sequence of values. Bytes and typed arrays are copied. Throws a WireError for input
+ * that `encodeCbor` could not have produced.
  */
 export function decodeCbor(bytes: Uint8Array): readonly unknown[] {
   const from = new Reader(bytes)
@@ -102,7 +107,9 @@ class Encoder {
     return at
   }
 
-  /** Writes the header of a CBOR item, using a field that is wide enough for any count up to `max`. */
+  /**
+   * Writes the header of a CBOR item, using a field that is wide enough for any count up to `max`.
+   */
   #writeHead(type: number, count: number, max = count): void {
     const info = max < 24 ? count : max < 2 ** 16 ? 25 : 27
     const at = this.#reserve(max < 24 ? 1 : max < 2 ** 16 ? 3 : 9)
@@ -125,7 +132,10 @@ class Encoder {
     this.#length += written
   }
 
-  /** A fast path for short ASCII strings, three times as fast as TextEncoder. Returns false for any other string. */
+  /**
+   * A fast path for short ASCII strings, three times as fast as TextEncoder. Returns false for any
+   * other string.
+   */
   #writeShortText(text: string): boolean {
     const { length } = text
     if (length > SHORT_TEXT) return false
@@ -146,7 +156,8 @@ class Encoder {
       return value < 0 ? this.#writeHead(NEGATIVE, -1 - value) : this.#writeHead(INTEGER, value)
     const at = this.#reserve(9)
     this.#view.setUint8(at, FLOAT64)
-    // Only some engines preserve the payload of a NaN, and peers must get the same bytes for a value that they hash.
+    // Only some engines preserve the payload of a NaN, and peers must get the same bytes for a
+    // value that they hash.
     this.#view.setFloat64(at + 1, Number.isNaN(value) ? Number.NaN : value)
   }
 
@@ -166,12 +177,14 @@ class Encoder {
   #writeObject(value: object): void {
     const parents = this.#parents
     if (parents.includes(value)) throw this.#refusal(value, 'contains itself')
-    if (parents.length === DEPTH_MAX) throw this.#refusal(value, `is nested more than ${DEPTH_MAX} deep`)
+    if (parents.length === DEPTH_MAX)
+      throw this.#refusal(value, `is nested more than ${DEPTH_MAX} deep`)
     const prototype: unknown = Object.getPrototypeOf(value)
     parents.push(value)
     if (Array.isArray(value)) this.#writeItems(ARRAY, value.length, value)
     // This also accepts object literals from another realm, such as an iframe.
-    else if (prototype === null || Object.getPrototypeOf(prototype) === null) this.#writeFields(value)
+    else if (prototype === null || Object.getPrototypeOf(prototype) === null)
+      this.#writeFields(value)
     else if (value instanceof Map) {
       this.#writeHead(TAG, MAP)
       this.#writeItems(OBJECT, value.size, [...value].flat())
@@ -226,7 +239,11 @@ class Encoder {
 /** Returns the path segment that leads to the child, such as `.name` or `[0]`. */
 function stepTo(parent: object, child: unknown): string {
   const entries =
-    parent instanceof Set ? [...parent].entries() : parent instanceof Map ? parent : Object.entries(parent)
+    parent instanceof Set
+      ? [...parent].entries()
+      : parent instanceof Map
+        ? parent
+        : Object.entries(parent)
   for (const [key, value] of entries) {
     if (value !== child && key !== child) continue
     if (/^[a-z_$][\w$]*$/i.test(String(key))) return `.${key}`
@@ -235,7 +252,10 @@ function stepTo(parent: object, child: unknown): string {
   return ''
 }
 
-/** Malformed input may throw any error, which `decodeCbor` converts to a WireError. `head` is the first byte of the value. */
+/**
+ * Malformed input may throw any error, which `decodeCbor` converts to a WireError. `head` is the
+ * first byte of the value.
+ */
 function readValue(from: Reader, depth: number, head = from.u8()): unknown {
   if (head === FLOAT64) return from.f64()
   const count = readCount(from, head)

@@ -1,5 +1,5 @@
-// Describes binary formats. One description gives a format its encoder, its decoder and its TypeScript type,
-// so the three cannot drift apart:
+// Describes binary formats. One description gives a format its encoder, its decoder and its
+// TypeScript type, so the three cannot drift apart:
 //
 //   import * as t from './codec.ts'
 //
@@ -12,9 +12,10 @@
 //   const bytes = t.encode(FRAME, { kind: 'ping', token: 7 })
 //   const frame = t.tryDecode(FRAME, bytes)
 //
-// Numbers are big-endian, and fields are written in the order in which they are listed. Decoders treat their
-// input as hostile: they never read past its end, and they throw nothing but WireError. Encoders do not validate their input. Decoded byte
-// fields are views of the input, so copy any that you hold on to for long.
+// Numbers are big-endian, and fields are written in the order in which they are listed. Decoders
+// treat their input as hostile: they never read past its end, and they throw nothing but WireError.
+// Encoders do not validate their input. Decoded byte fields are views of the input, so copy any
+// that you hold on to for long.
 
 import { badValue, bytes, type Codec, type Infer, type Unsigned } from './basic-codecs.ts'
 import type { Reader } from './bytes.ts'
@@ -48,7 +49,10 @@ export {
 } from './basic-codecs.ts'
 
 /** An eight-byte unsigned integer. Numbers above 2^53 lose precision. */
-export const u64: Codec<number> = { write: (value, to) => to.u64(value), read: (from) => from.u64() }
+export const u64: Codec<number> = {
+  write: (value, to) => to.u64(value),
+  read: (from) => from.u64(),
+}
 
 /** A fixed number of bytes that the program handles as hexadecimal text. */
 export function hex(length: number): Codec<string> {
@@ -66,11 +70,17 @@ export function mapped<Raw, Value>(
   fromRaw: (raw: Raw) => Value,
   toRaw: (value: Value) => Raw,
 ): Codec<Value> {
-  return { write: (value, to) => codec.write(toRaw(value), to), read: (from) => fromRaw(codec.read(from)) }
+  return {
+    write: (value, to) => codec.write(toRaw(value), to),
+    read: (from) => fromRaw(codec.read(from)),
+  }
 }
 
 /** Rejects decoded values that fail the test. Encoding does not run the test. */
-export function checked<Of extends Codec<unknown>>(codec: Of, isValid: (value: Infer<Of>) => boolean): Of {
+export function checked<Of extends Codec<unknown>>(
+  codec: Of,
+  isValid: (value: Infer<Of>) => boolean,
+): Of {
   const read = (from: Reader) => {
     const value = codec.read(from) as Infer<Of>
     return isValid(value) ? value : badValue()
@@ -83,7 +93,10 @@ export function atMost(codec: Unsigned, max: number): Unsigned {
   return checked(codec, (value) => value <= max)
 }
 
-/** Makes a field optional. It must be the last field, because its absence is detected by the end of the input. */
+/**
+ * Makes a field optional. It must be the last field, because its absence is detected by the end of
+ * the input.
+ */
 export function optional<Value>(codec: Codec<Value>): Codec<Value | undefined> {
   return {
     write: (value, to) => value === undefined || codec.write(value, to),

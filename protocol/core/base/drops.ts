@@ -1,5 +1,6 @@
-// The reasons for which the core ignores something that a peer sent. Such input is dropped and counted, and never causes an exception.
-// Features define their own reasons, and count them with `DropCounts` too.
+// The reasons for which the core ignores something that a peer sent. Such input is dropped and
+// counted, and never causes an exception. Features define their own reasons, and count them with
+// `DropCounts` too.
 
 export type DropReason =
   | 'malformed' // not a known frame, or not in that frame's layout
@@ -21,8 +22,11 @@ export type DropReason =
   | 'signature' // a handshake, broadcast or presence has an invalid signature
   | 'mac' // a request to add a path has the wrong MAC
   // Handshakes, records and encrypted broadcasts
-  | 'unopened' // decryption failed, because the message was modified or was encrypted with other keys
-  | 'replayed' // a path number or record was seen before, or the record is too old for the replay window
+  //
+  // decryption failed, because the message was modified or was encrypted with other keys
+  | 'unopened'
+  // a path number or record was seen before, or the record is too old for the replay window
+  | 'replayed'
   // Records
   | 'closed' // the path or the link has been closed
   | 'epoch' // the record's keys are not known yet, or have been erased
@@ -33,13 +37,16 @@ export type DropReason =
   | 'no-key' // the key did not arrive in time
   | 'too-much-held' // too many messages are waiting for a key, or for their sender to join
   | 'overloaded' // frames arrive faster than they can be decrypted
-  | 'earlier' // sent before the point at which our copy of the key chain starts, probably before we joined
+  // sent before the point at which our copy of the key chain starts, probably before we joined
+  | 'earlier'
   | 'passed' // this frame or a later one has already been received
   | 'too-far' // too many preceding broadcasts were lost
   | 'key-erased' // the frame's key has been replaced and erased
   | 'key-unsent' // our own key or key request did not reach the member
   | 'key-known' // a key that we already have
-  | 'unwanted' // a key request from a former member, or one that arrives while we have no key or too soon after the previous one
+  // a key request from a former member, or one that arrives while we have no key or too soon after
+  // the previous one
+  | 'unwanted'
 
 export class DropCounts {
   readonly #counts = new Map<string, number>()

@@ -14,15 +14,18 @@ export function toBase64url(bytes: Uint8Array): string {
 }
 
 /**
- * Maps character codes to base64url digits. Decoding must be fast, because the edge decodes 7,000 characters of each new client's request
- * before it can validate anything.
+ * Maps character codes to base64url digits. Decoding must be fast, because the edge decodes 7,000
+ * characters of each new client's request before it can validate anything.
  */
 const NO_VALUE = 255
 const VALUES = new Uint8Array(128).fill(NO_VALUE)
 for (let value = 0; value < BASE64URL_ALPHABET.length; value++)
   VALUES[BASE64URL_ALPHABET.charCodeAt(value)] = value
 
-/** Returns undefined unless the text is exactly what `toBase64url` would produce. Every value therefore has only one valid encoding. */
+/**
+ * Returns undefined unless the text is exactly what `toBase64url` would produce. Every value
+ * therefore has only one valid encoding.
+ */
 export function fromBase64url(text: string): Uint8Array | undefined {
   const bytes = new Uint8Array((text.length * 3) >>> 2)
   let pending = 0
@@ -42,7 +45,9 @@ export function fromBase64url(text: string): Uint8Array | undefined {
   return bits === 6 || pending !== 0 ? undefined : bytes
 }
 
-const HEX = /* @__PURE__ */ Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, '0'))
+const HEX = /* @__PURE__ */ Array.from({ length: 256 }, (_, byte) =>
+  byte.toString(16).padStart(2, '0'),
+)
 
 export function toHex(bytes: Uint8Array): string {
   const pairs: string[] = []
@@ -55,7 +60,10 @@ export function fromHex(text: string): Uint8Array {
   return Uint8Array.from(text.match(/../g) ?? [], (pair) => Number.parseInt(pair, 16))
 }
 
-/** Converts a few bytes to a Map key, with one character per byte. Spreading the bytes into the call would run a slow iterator. */
+/**
+ * Converts a few bytes to a Map key, with one character per byte. Spreading the bytes into the call
+ * would run a slow iterator.
+ */
 export function toMapKey(bytes: Uint8Array): string {
   return Reflect.apply(String.fromCharCode, undefined, bytes)
 }

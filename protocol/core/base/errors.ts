@@ -1,9 +1,13 @@
-// Defines `WaypostError`, the only error class that applications need to handle. Its codes are stable across versions.
+// Defines `WaypostError`, the only error class that applications need to handle. Its codes are
+// stable across versions.
 //
-// Two kinds of failure do not use it: misuse of the API throws TypeError or RangeError, and an invalid message from a peer is dropped
-// and counted (drops.ts).
+// Two kinds of failure do not use it: misuse of the API throws TypeError or RangeError, and an
+// invalid message from a peer is dropped and counted (drops.ts).
 
-/** The default advice for each error code. The codes of identities have theirs in identity-errors.ts. */
+/**
+ * The default advice for each error code. The codes of identities have theirs in
+ * identity-errors.ts.
+ */
 export const HINTS = {
   aborted: 'Call again if you still need the result.',
   closed: 'Connect, join or open it again.',
@@ -21,12 +25,16 @@ export const HINTS = {
   'peer-unreachable':
     'Try again when the peer is back. Only mail (`waypost.channel().send` with an `identity`) waits for it.',
   declined: 'The peer rejected the request, or could not answer it.',
-  'storage-failed': 'Check that the disk has space and that storage is permitted. `cause` has the details.',
+  'storage-failed':
+    'Check that the disk has space and that storage is permitted. `cause` has the details.',
   unverified: 'A peer sent data that failed verification. Ask another peer.',
   'identity-replaced': 'Connect again, which calls `secret()` again.',
 } as const
 
-/** Codes that only documents, streams and other features report. Each such error brings its own hint, so that other pages do not download the text. */
+/**
+ * Codes that only documents, streams and other features report. Each such error brings its own
+ * hint, so that other pages do not download the text.
+ */
 type DocumentCode =
   | 'removed'
   | 'deleted'
@@ -36,7 +44,13 @@ type DocumentCode =
   | 'damaged'
   | 'checkpoint-mismatch'
   | 'internal'
-type LazyCode = 'reset' | 'too-few-peers' | 'rejected' | 'mailbox-full' | 'identity-conflict' | 'not-found'
+type LazyCode =
+  | 'reset'
+  | 'too-few-peers'
+  | 'rejected'
+  | 'mailbox-full'
+  | 'identity-conflict'
+  | 'not-found'
 type SignOutCode = 'signed-out' | 'unsent-work'
 
 export type IdentityCode =
@@ -51,11 +65,15 @@ export type IdentityCode =
   | 'wrong-passphrase'
   | 'backup-damaged'
 
-/** The `code` of a `WaypostError`, such as `timeout` or `room-full`. docs/reference/errors.md gives the cause and remedy of each one. */
+/**
+ * The `code` of a `WaypostError`, such as `timeout` or `room-full`. docs/reference/errors.md gives
+ * the cause and remedy of each one.
+ */
 export type ErrorCode = keyof typeof HINTS | IdentityCode | DocumentCode | LazyCode | SignOutCode
 
 /**
- * A failure that the application may want to handle. Branch on `code`, because the wording of the message can change.
+ * A failure that the application may want to handle. Branch on `code`, because the wording of the
+ * message can change.
  *
  * @example
  * try {
@@ -77,7 +95,10 @@ export class WaypostError extends Error {
   readonly retryAfterMs: number | undefined
   /** Set when sending mail times out. Later `receipt` events for that message carry this `id`. */
   declare readonly messageId?: string
-  /** Set when a proposal in an agreement is `rejected` or times out. It lists the members who approved, refused, or have not answered. */
+  /**
+   * Set when a proposal in an agreement is `rejected` or times out. It lists the members who
+   * approved, refused, or have not answered.
+   */
   declare readonly tally?: Readonly<Record<'yes' | 'no' | 'missing', readonly string[]>>
 
   constructor(
@@ -87,7 +108,8 @@ export class WaypostError extends Error {
   ) {
     const { retryAfterMs, hint = HINTS[code as keyof typeof HINTS] } = options
     super(problem, options)
-    this.stack += `\nHint: ${hint}` // Consoles show the stack of an uncaught error, but not always its fields.
+    // Consoles show the stack of an uncaught error, but not always its fields.
+    this.stack += `\nHint: ${hint}`
     WaypostError.onError?.(code)
     this.code = code
     this.hint = hint

@@ -3,13 +3,18 @@
 import { WireError } from './bytes.ts'
 import { KIB, NO_BYTES } from './units.ts'
 
-/** Frames up to this size are allocated in full. Larger frames grow as their bytes arrive, so a forged length wastes little memory. */
+/**
+ * Frames up to this size are allocated in full. Larger frames grow as their bytes arrive, so a
+ * forged length wastes little memory.
+ */
 const PREALLOCATED_BYTES_MAX = 64 * KIB
 
 /**
  * @example
  * // Each frame begins with the length of its payload in two bytes.
- * const splitter = new FrameSplitter(2, (header) => (header.length < 2 ? undefined : 2 + new Reader(header).u16()))
+ * const splitter = new FrameSplitter(2, (header) =>
+ *   header.length < 2 ? undefined : 2 + new Reader(header).u16(),
+ * )
  * for (const frame of splitter.push(chunk)) onPayload(frame.subarray(2))
  */
 export class FrameSplitter {
@@ -20,8 +25,9 @@ export class FrameSplitter {
   #received = 0
 
   /**
-   * @param frameLength Receives the first bytes of a frame, between 1 and `headerBytesMax` of them. Returns the length of the
-   * whole frame including its header, or undefined if it needs more bytes. It should throw if the frame is invalid or too long.
+   * @param frameLength Receives the first bytes of a frame, between 1 and `headerBytesMax` of them.
+   * Returns the length of the whole frame including its header, or undefined if it needs more
+   * bytes. It should throw if the frame is invalid or too long.
    */
   constructor(headerBytesMax: number, frameLength: (header: Uint8Array) => number | undefined) {
     this.#header = new Uint8Array(headerBytesMax)
@@ -34,7 +40,8 @@ export class FrameSplitter {
   }
 
   /**
-   * Yields each frame that the chunk completes, including its header. Each frame has its own buffer. After an error, discard the splitter.
+   * Yields each frame that the chunk completes, including its header. Each frame has its own
+   * buffer. After an error, discard the splitter.
    */
   *push(chunk: Uint8Array): Generator<Uint8Array<ArrayBuffer>, void> {
     for (let unread = chunk; unread.length > 0; ) {
@@ -53,7 +60,8 @@ export class FrameSplitter {
   }
 
   /**
-   * Returns the frame's length once enough of the header has arrived. Until then, the bytes are consumed and buffered as a partial header.
+   * Returns the frame's length once enough of the header has arrived. Until then, the bytes are
+   * consumed and buffered as a partial header.
    */
   #readHeader(unread: Uint8Array): number | undefined {
     const part = unread.subarray(0, this.#header.length - this.#received)

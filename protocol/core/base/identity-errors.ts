@@ -1,4 +1,5 @@
-// The errors of persistent identities and users. Their hints are kept apart from errors.ts, so that a page's first script omits them.
+// The errors of persistent identities and users. Their hints are kept apart from errors.ts, so that
+// a page's first script omits them.
 
 import { type IdentityCode, WaypostError } from './errors.ts'
 

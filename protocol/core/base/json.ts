@@ -2,7 +2,8 @@
 
 export type JsonFields = Readonly<Record<string, unknown>>
 
-const isObject = (value: unknown): value is JsonFields => typeof value === 'object' && value !== null
+const isObject = (value: unknown): value is JsonFields =>
+  typeof value === 'object' && value !== null
 
 /** Returns an empty object if the value is not an object. */
 export function jsonFields(value: unknown): JsonFields {

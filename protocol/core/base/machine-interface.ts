@@ -1,10 +1,13 @@
 // The interface of the state machines that make all of Waypost's decisions.
 //
-// A machine receives an input together with the current time, and returns effects for its host to perform. It never
-// uses a timer, a socket, a clock or `await`. As a result, a Durable Object cannot interleave other work with a
-// decision, tests control the time, and the simulator runs the same code as the edge.
+// A machine receives an input together with the current time, and returns effects for its host to
+// perform. It never uses a timer, a socket, a clock or `await`. As a result, a Durable Object
+// cannot interleave other work with a decision, tests control the time, and the simulator runs the
+// same code as the edge.
 
-/** `Input` and `Effect` are unions discriminated by `kind`. The host performs the effects in order. */
+/**
+ * `Input` and `Effect` are unions discriminated by `kind`. The host performs the effects in order.
+ */
 export interface Machine<Input, Effect> {
   receive(input: Input, nowMs: number): readonly Effect[]
   /** When the machine next needs a `wake` input, or undefined if it has no deadline. */
@@ -12,9 +15,10 @@ export interface Machine<Input, Effect> {
 }
 
 /**
- * Converts a machine's current time to milliseconds since 1970. A client runs its machines on a monotonic clock, so a machine that needs
- * the wall-clock time takes this function as an option. If the option is omitted, as in the simulator, the machine assumes that `nowMs` is
- * the wall-clock time.
+ * Converts a machine's current time to milliseconds since 1970. A client runs its machines on a
+ * monotonic clock, so a machine that needs the wall-clock time takes this function as an option. If
+ * the option is omitted, as in the simulator, the machine assumes that `nowMs` is the wall-clock
+ * time.
  */
 export type DateOf = (nowMs: number) => number
 

@@ -1,42 +1,58 @@
 // Validates the names of networks and rooms, and maps them to the names of Durable Objects.
 
 /**
- * Maximum length of a room or network name, which must fit into a URL and a log line. The edge rejects a longer name with HTTP 400
- * `bad-name`.
+ * Maximum length of a room or network name, which must fit into a URL and a log line. The edge
+ * rejects a longer name with HTTP 400 `bad-name`.
  */
 export const NAME_LENGTH_MAX = 128
 
 export const DEFAULT_NETWORK = 'default'
 
-/** Network names are restricted to characters that need no escaping in URLs, logs and object names. */
+/**
+ * Network names are restricted to characters that need no escaping in URLs, logs and object names.
+ */
 export function isNetworkName(text: string): boolean {
   return text.length <= NAME_LENGTH_MAX && /^[A-Za-z0-9][A-Za-z0-9._~:@-]*$/.test(text)
 }
 
 /**
- * A room name may be any single line of text, and is escaped where necessary. `.` and `..` are excluded because a URL
- * path cannot represent them.
+ * A room name may be any single line of text, and is escaped where necessary. `.` and `..` are
+ * excluded because a URL path cannot represent them.
  */
 export function isRoomName(text: string): boolean {
   if (text === '.' || text === '..') return false
-  return text.length >= 1 && text.length <= NAME_LENGTH_MAX && text.isWellFormed() && !/\p{Cc}/u.test(text)
+  return (
+    text.length >= 1 &&
+    text.length <= NAME_LENGTH_MAX &&
+    text.isWellFormed() &&
+    !/\p{Cc}/u.test(text)
+  )
 }
 
 export function roomObjectName(network: string, room: string): string {
   return `${network}/${room}`
 }
 
-/** Returns the network that a room's Durable Object belongs to. Network names contain no slash, so the first slash ends the name. */
+/**
+ * Returns the network that a room's Durable Object belongs to. Network names contain no slash, so
+ * the first slash ends the name.
+ */
 export function networkOfRoom(objectName: string): string {
   return objectName.slice(0, Math.max(0, objectName.indexOf('/')))
 }
 
-/** Returns true for the internal rooms that features use to find peers. Applications cannot join them. */
+/**
+ * Returns true for the internal rooms that features use to find peers. Applications cannot join
+ * them.
+ */
 export function isReservedName(text: string): boolean {
   return text.startsWith('waypost/')
 }
 
-/** Spreads names over `count` objects. The hash is not keyed, so an attacker can pick a name that maps to a particular object. */
+/**
+ * Spreads names over `count` objects. The hash is not keyed, so an attacker can pick a name that
+ * maps to a particular object.
+ */
 export function shardOf(name: string, count: number): number {
   let hash = 0
   for (let at = 0; at < name.length; at++) hash = (hash * 131 + name.charCodeAt(at)) % 65_521

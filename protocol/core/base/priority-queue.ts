@@ -1,19 +1,25 @@
-// A weighted fair queue with four priorities. When all are backlogged, they are by default served in the ratio 8 : 4 : 2 : 1, so a
-// low priority is slow but never starved.
+// A weighted fair queue with four priorities. When all are backlogged, they are by default served
+// in the ratio 8 : 4 : 2 : 1, so a low priority is slow but never starved.
 
 import { Queue } from './queue.ts'
 
 export const PRIORITIES = ['critical', 'high', 'normal', 'low'] as const
-/** One of `critical`, `high`, `normal` and `low`. When messages queue up, each priority is served twice as often as the next by default. */
+/**
+ * One of `critical`, `high`, `normal` and `low`. When messages queue up, each priority is served
+ * twice as often as the next by default.
+ */
 export type Priority = (typeof PRIORITIES)[number]
 
 /**
- * The cost of serving one item of each priority, which is inversely proportional to that priority's share. The priority with the lowest
- * total cost is served next.
+ * The cost of serving one item of each priority, which is inversely proportional to that priority's
+ * share. The priority with the lowest total cost is served next.
  */
 export const COST: Readonly<Record<Priority, number>> = { critical: 1, high: 2, normal: 4, low: 8 }
 
-/** Each priority is served `priorityRatio` times as often as the next lower one. The default is the ratio of `COST`. */
+/**
+ * Each priority is served `priorityRatio` times as often as the next lower one. The default is the
+ * ratio of `COST`.
+ */
 export interface PrioritySettings {
   readonly priorityRatio?: number
 }
@@ -27,15 +33,20 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
   }
   readonly #paid: Record<Priority, number> = { critical: 0, high: 0, normal: 0, low: 0 }
   /**
-   * The total cost of the priority that was served last. When an idle priority becomes active, its total is raised to this level, so that
-   * idling gives the priority no advantage.
+   * The total cost of the priority that was served last. When an idle priority becomes active, its
+   * total is raised to this level, so that idling gives the priority no advantage.
    */
   #level = 0
-  /** The priority that is served next. The choice is fixed until its item is removed, because that item may be partly sent. */
+  /**
+   * The priority that is served next. The choice is fixed until its item is removed, because that
+   * item may be partly sent.
+   */
   #next: Priority | undefined
   readonly #settings: PrioritySettings | undefined
 
-  /** `settings` is read for each item, so a change also applies to items that are already waiting. */
+  /**
+   * `settings` is read for each item, so a change also applies to items that are already waiting.
+   */
   constructor(settings?: PrioritySettings) {
     this.#settings = settings
   }
@@ -61,7 +72,8 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
     if (this.#next === undefined) return undefined
     this.#queues[this.#next].shift()
     this.#level = this.#paid[this.#next]
-    this.#paid[this.#next] += (this.#settings?.priorityRatio ?? COST.high) ** PRIORITIES.indexOf(this.#next)
+    this.#paid[this.#next] +=
+      (this.#settings?.priorityRatio ?? COST.high) ** PRIORITIES.indexOf(this.#next)
     this.#next = undefined
     return item
   }

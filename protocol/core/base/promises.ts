@@ -1,13 +1,15 @@
-// Promise helpers for the hosts: the client, the Worker and the Durable Objects. They live here because protocol/ is the only layer
-// that all three may import. Unlike the rest of protocol/, this file may use timers, so machines never import it.
+// Promise helpers for the hosts: the client, the Worker and the Durable Objects. They live here
+// because protocol/ is the only layer that all three may import. Unlike the rest of protocol/, this
+// file may use timers, so machines never import it.
 
 declare function setTimeout(callback: () => void, ms: number): unknown
 declare function clearTimeout(timer: unknown): void
 
 /**
- * Waits at most `ms` for a promise. On timeout, the call rejects by default. If `onTimeout` is given, the call settles with whatever that
- * function returns or throws. The work is not cancelled, and may still take effect. The timer is cleared as soon as the promise settles, so
- * it never keeps a Durable Object awake.
+ * Waits at most `ms` for a promise. On timeout, the call rejects by default. If `onTimeout` is
+ * given, the call settles with whatever that function returns or throws. The work is not cancelled,
+ * and may still take effect. The timer is cleared as soon as the promise settles, so it never keeps
+ * a Durable Object awake.
  *
  * @example
  * const stats = await withDeadline(shard.stats(), 2_000, () => undefined)
@@ -24,7 +26,9 @@ export function withDeadline<Value, Fallback = never>(
   return Promise.race([promise, expiry.promise.then(onTimeout)]).finally(() => clearTimeout(timer))
 }
 
-/** The part of `AbortSignal` that these helpers use. protocol/ is compiled without the DOM's types. */
+/**
+ * The part of `AbortSignal` that these helpers use. protocol/ is compiled without the DOM's types.
+ */
 interface Signal {
   readonly aborted: boolean
   readonly reason: unknown
@@ -32,25 +36,32 @@ interface Signal {
   removeEventListener(type: 'abort', listener: () => void): void
 }
 
-/** Waits for the promise, but rejects with the signal's reason if the signal is aborted first. The work itself is not cancelled. */
+/**
+ * Waits for the promise, but rejects with the signal's reason if the signal is aborted first. The
+ * work itself is not cancelled.
+ */
 export function orAborted<Value>(promise: PromiseLike<Value>, signal: Signal): Promise<Value> {
   const aborted = Promise.withResolvers<never>()
   const abort = () => aborted.reject(signal.reason)
   if (signal.aborted) abort()
   signal.addEventListener('abort', abort)
-  return Promise.race([aborted.promise, promise]).finally(() => signal.removeEventListener('abort', abort))
+  return Promise.race([aborted.promise, promise]).finally(() =>
+    signal.removeEventListener('abort', abort),
+  )
 }
 
 /** Resolves after a delay. If a signal is given and is aborted first, rejects with its reason. */
 export function sleep(ms: number, signal?: Signal): Promise<void> {
   const { promise, resolve } = Promise.withResolvers<void>()
   const timer = setTimeout(resolve, ms)
-  return signal === undefined ? promise : orAborted(promise, signal).finally(() => clearTimeout(timer))
+  return signal === undefined
+    ? promise
+    : orAborted(promise, signal).finally(() => clearTimeout(timer))
 }
 
 /**
- * Returns a function that calls `load` on first use and shares the result with all later callers. A failure is not cached, so the
- * next call tries again, for example after the network has come back.
+ * Returns a function that calls `load` on first use and shares the result with all later callers. A
+ * failure is not cached, so the next call tries again, for example after the network has come back.
  *
  * @example
  * const loadStreams = lazy(() => import('./streams.ts').then(({ Streams }) => new Streams(host)))
@@ -71,6 +82,9 @@ export function lazy<Value>(load: () => Promise<Value>): Lazy<Value> {
 
 export interface Lazy<Value> {
   (): Promise<Value>
-  /** The promise of the load that is in progress or has succeeded. Reading this property does not start a load. */
+  /**
+   * The promise of the load that is in progress or has succeeded. Reading this property does not
+   * start a load.
+   */
   readonly promise: Promise<Value> | undefined
 }

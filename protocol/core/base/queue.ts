@@ -1,7 +1,10 @@
-// A FIFO queue with constant-time operations. `Array.shift` moves all remaining items, which is slow with thousands of
-// queued messages.
+// A FIFO queue with constant-time operations. `Array.shift` moves all remaining items, which is
+// slow with thousands of queued messages.
 
-/** The array is compacted once at least this many items have been removed, and the removed items make up half of it. */
+/**
+ * The array is compacted once at least this many items have been removed, and the removed items
+ * make up half of it.
+ */
 const GAP_MIN = 256
 
 export class Queue<T> {

@@ -1,4 +1,5 @@
-// Random choices. They are only as unpredictable as the `Random` source, so private routes must pass a cryptographic one.
+// Random choices. They are only as unpredictable as the `Random` source, so private routes must
+// pass a cryptographic one.
 
 import type { Random } from './machine-interface.ts'
 

@@ -1,8 +1,11 @@
-// Reads a stream of untrusted length into memory. Like promises.ts, this is a helper for hosts, and machines never import it.
+// Reads a stream of untrusted length into memory. Like promises.ts, this is a helper for hosts, and
+// machines never import it.
 
 import { concat } from './bytes.ts'
 
-/** The part of `ReadableStream` that is needed here. protocol/ is compiled without the DOM's types. */
+/**
+ * The part of `ReadableStream` that is needed here. protocol/ is compiled without the DOM's types.
+ */
 export interface ByteStream {
   getReader(): {
     read(): Promise<{ readonly value?: Uint8Array | undefined }>
@@ -11,7 +14,8 @@ export interface ByteStream {
 }
 
 /**
- * Returns all bytes of a stream. As soon as they exceed `bytesMax`, it cancels the stream and returns undefined instead.
+ * Returns all bytes of a stream. As soon as they exceed `bytesMax`, it cancels the stream and
+ * returns undefined instead.
  *
  * @param stream May be null, like the `body` of an empty response.
  */

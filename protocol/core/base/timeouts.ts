@@ -1,8 +1,9 @@
-// The two durations that docs/guarantees.md promises to applications. Several other timeouts are derived from them.
+// The two durations that docs/guarantees.md promises to applications. Several other timeouts are
+// derived from them.
 
 /**
- * Default timeout for calls without a `timeoutMs`. When the timeout expires, the call rejects with `timeout`, although the operation may
- * still have taken effect.
+ * Default timeout for calls without a `timeoutMs`. When the timeout expires, the call rejects with
+ * `timeout`, although the operation may still have taken effect.
  */
 export const DEFAULT_TIMEOUT_MS = 30_000
 

@@ -1,5 +1,5 @@
-// A token bucket stored as a single number: the time at which it will be full again (the GCRA algorithm). This fits
-// into a socket's attachment, and needs no timer for refills.
+// A token bucket stored as a single number: the time at which it will be full again (the GCRA
+// algorithm). This fits into a socket's attachment, and needs no timer for refills.
 
 export interface Rate {
   readonly perSecond: number
@@ -14,8 +14,8 @@ export type TakeResult =
   | { readonly ok: false; readonly retryAfterMs: number }
 
 /**
- * Takes `cost` tokens, or returns how long to wait for them. A cost larger than the burst size is allowed if the bucket is full. The bucket
- * then takes correspondingly longer to refill.
+ * Takes `cost` tokens, or returns how long to wait for them. A cost larger than the burst size is
+ * allowed if the bucket is full. The bucket then takes correspondingly longer to refill.
  */
 export function take(paidUntilMs: number, rate: Rate, cost: number, nowMs: number): TakeResult {
   const from = Math.max(paidUntilMs, nowMs)
@@ -23,5 +23,7 @@ export function take(paidUntilMs: number, rate: Rate, cost: number, nowMs: numbe
   const savedMs = (Math.max(rate.burst, cost) / rate.perSecond) * 1_000
   const overMs = until - nowMs - savedMs
   // The tolerance absorbs floating-point rounding.
-  return overMs <= 0.001 ? { ok: true, paidUntilMs: until } : { ok: false, retryAfterMs: Math.ceil(overMs) }
+  return overMs <= 0.001
+    ? { ok: true, paidUntilMs: until }
+    : { ok: false, retryAfterMs: Math.ceil(overMs) }
 }

@@ -2,7 +2,10 @@
 
 /** When a feature limits the bandwidth, each kind of traffic gets its own share. */
 export const SHARES = ['bulk', 'live', 'consensus', 'telemetry', 'control'] as const
-/** A class of traffic: `bulk`, `live`, `consensus`, `telemetry` or `control`. Each gets its own share of a limited bandwidth. */
+/**
+ * A class of traffic: `bulk`, `live`, `consensus`, `telemetry` or `control`. Each gets its own
+ * share of a limited bandwidth.
+ */
 export type Share = (typeof SHARES)[number]
 
 /** `webrtc` stands for any direct path, including a TCP connection between Node peers. */

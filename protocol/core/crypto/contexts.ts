@@ -1,30 +1,44 @@
-// Domain separation strings for signatures and derived keys. A signature is valid only in its own context, so a peer
-// cannot be tricked into signing something for a different purpose. The number is the protocol version. Features have
-// their own files, such as protocol/mail/crypto/labels.ts.
+// Domain separation strings for signatures and derived keys. A signature is valid only in its own
+// context, so a peer cannot be tricked into signing something for a different purpose. The number
+// is the protocol version. Features have their own files, such as protocol/mail/crypto/labels.ts.
 
 import { utf8 } from '../base/bytes.ts'
 
 /** ML-DSA contexts. */
 export const CONTEXTS = {
-  pass: utf8('waypost/1 pass'), // The edge chooses what is signed, so the signature must not be valid for any other purpose.
-  handshakeResponder: utf8('waypost/1 handshake responder'), // Each role has its own context, so that a peer's signature
-  handshakeInitiator: utf8('waypost/1 handshake initiator'), // cannot be sent back to it as the other side's signature.
+  // The edge chooses what is signed, so the signature must not be valid for any other purpose.
+  pass: utf8('waypost/1 pass'),
+  // Each role has its own context, so that a peer's signature
+  handshakeResponder: utf8('waypost/1 handshake responder'),
+  // cannot be sent back to it as the other side's signature.
+  handshakeInitiator: utf8('waypost/1 handshake initiator'),
 } as const
 
-// Labels for HKDF and hashes. The labels for links are in protocol/core/session/handshake/key-schedule.ts, and those of persistent
-// identities are in protocol/core/identity/root-key.ts. Each label is a separate constant,
-// so that a bundler can drop the unused ones.
+// Labels for HKDF and hashes. The labels for links are in
+// protocol/core/session/handshake/key-schedule.ts, and those of persistent identities are in
+// protocol/core/identity/root-key.ts. Each label is a separate constant, so that a bundler can drop
+// the unused ones.
 
-/** The salt for HKDF-Extract, which is needed because the operator's secret may not be uniformly random. */
+/**
+ * The salt for HKDF-Extract, which is needed because the operator's secret may not be uniformly
+ * random.
+ */
 export const EDGE_SECRET_LABEL = /* @__PURE__ */ utf8('waypost/1 edge secret')
-/** This label is combined with the day, so that a leaked key cannot forge challenges on a later day. */
+/**
+ * This label is combined with the day, so that a leaked key cannot forge challenges on a later day.
+ */
 export const CHALLENGE_KEY_LABEL = /* @__PURE__ */ utf8('waypost/1 challenge key')
 /** Passes use a different key from challenges, which the edge hands out to anyone. */
 export const PASS_KEY_LABEL = /* @__PURE__ */ utf8('waypost/1 pass key')
 export const AUDIENCE_LABEL = /* @__PURE__ */ utf8('waypost/1 audience')
 export const NETWORK_LABEL = /* @__PURE__ */ utf8('waypost/1 network')
-/** This label is hashed together with the peer id, so that two peers never have the same session id. */
+/**
+ * This label is hashed together with the peer id, so that two peers never have the same session id.
+ */
 export const SESSION_LABEL = /* @__PURE__ */ utf8('waypost/1 session')
 export const PROOF_OF_WORK_LABEL = /* @__PURE__ */ utf8('waypost/1 proof of work')
-/** This label is combined with the network and the room, so that each guess at a password tests only one room. */
+/**
+ * This label is combined with the network and the room, so that each guess at a password tests only
+ * one room.
+ */
 export const ROOM_PASSWORD_LABEL = /* @__PURE__ */ utf8('waypost/1 room password')

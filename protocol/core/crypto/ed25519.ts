@@ -1,5 +1,5 @@
-// Ed25519, for messages that are too small and too frequent for an ML-DSA signature of 3,309 bytes. It is not post-quantum, so it never
-// signs anything that must last.
+// Ed25519, for messages that are too small and too frequent for an ML-DSA signature of 3,309 bytes.
+// It is not post-quantum, so it never signs anything that must last.
 
 import { concat } from '../base/bytes.ts'
 import { fromBase64url, fromHex } from '../base/encoding.ts'
@@ -32,7 +32,8 @@ export function nativeEd25519(subtle: Subtle): Ed25519 {
       }
     },
     async verify(publicKey, signature, signed) {
-      const key = imported.get(publicKey) ?? subtle.importKey('raw', publicKey, 'Ed25519', false, ['verify'])
+      const key =
+        imported.get(publicKey) ?? subtle.importKey('raw', publicKey, 'Ed25519', false, ['verify'])
       imported.set(publicKey, key)
       return subtle.verify('Ed25519', await key, signature, signed)
     },

@@ -21,7 +21,8 @@ export interface Sealing {
 }
 
 /**
- * Returns the encapsulated key followed by the ciphertext, or undefined if the recipient's key is invalid.
+ * Returns the encapsulated key followed by the ciphertext, or undefined if the recipient's key is
+ * invalid.
  */
 export async function seal(
   suite: Suite,
@@ -36,7 +37,9 @@ export async function seal(
   return concat([encapsulated.ciphertext, await key.seal(nonce, how.aad ?? EMPTY, plaintext)])
 }
 
-/** Returns undefined if the bytes were not encrypted to this key with the same info, aad and psk. */
+/**
+ * Returns undefined if the bytes were not encrypted to this key with the same info, aad and psk.
+ */
 export async function open(
   suite: Suite,
   recipient: KemKeyPair,
@@ -50,7 +53,10 @@ export async function open(
   return key.open(nonce, how.aad ?? EMPTY, sealed.subarray(SIZES.kemCiphertext))
 }
 
-/** The key schedule of RFC 9180, section 5.1, without the exporter. It erases what it derives, and the caller erases `sharedSecret`. */
+/**
+ * The key schedule of RFC 9180, section 5.1, without the exporter. It erases what it derives, and
+ * the caller erases `sharedSecret`.
+ */
 export async function schedule(suite: Suite, sharedSecret: Uint8Array, { info, psk }: Sealing) {
   const { hash, aead } = suite
   const labeledExtract = (salt: Uint8Array, label: string, secret: Uint8Array) => {

@@ -1,5 +1,6 @@
-// JavaScript implementations of SHA-256, and of X-Wing including its X25519 half. Only pages on plain HTTP and browsers without X25519 need
-// them, so they are separate from noble.ts, which most phones download before their first message.
+// JavaScript implementations of SHA-256, and of X-Wing including its X25519 half. Only pages on
+// plain HTTP and browsers without X25519 need them, so they are separate from noble.ts, which most
+// phones download before their first message.
 
 import { expand, extract } from '@noble/hashes/hkdf.js'
 import { hmac } from '@noble/hashes/hmac.js'

@@ -1,5 +1,5 @@
-// JavaScript implementations of the algorithms that are new to WebCrypto, from the noble libraries. They are loaded only if the platform
-// lacks an algorithm, or by tests that need fixed randomness.
+// JavaScript implementations of the algorithms that are new to WebCrypto, from the noble libraries.
+// They are loaded only if the platform lacks an algorithm, or by tests that need fixed randomness.
 
 import { chacha20poly1305 } from '@noble/ciphers/chacha.js'
 import { sha3_256, shake256 } from '@noble/hashes/sha3.js'
@@ -38,7 +38,8 @@ export function pureSignatures(random: (length: number) => Uint8Array): Signatur
       }
     },
     verify: async (publicKey, context, message, signature) => {
-      if (publicKey.length !== SIZES.signaturePublicKey || signature.length !== SIZES.signature) return false
+      if (publicKey.length !== SIZES.signaturePublicKey || signature.length !== SIZES.signature)
+        return false
       try {
         return ml_dsa65.verify(signature, message, publicKey, { context })
       } catch {
@@ -50,7 +51,8 @@ export function pureSignatures(random: (length: number) => Uint8Array): Signatur
 
 // ---- parts of X-Wing, for hybrid-kem.ts ------------------------------------------------
 
-const XWING_LABEL = Uint8Array.of(0x5c, 0x2e, 0x2f, 0x2f, 0x5e, 0x5c) // The ASCII string \.//^\ from the X-Wing specification
+// The ASCII string \.//^\ from the X-Wing specification
+const XWING_LABEL = Uint8Array.of(0x5c, 0x2e, 0x2f, 0x2f, 0x5e, 0x5c)
 
 /** Derives the ML-KEM seed and the X25519 seed from an X-Wing seed. */
 export function expandKemSeed(seed: Uint8Array): {
@@ -62,7 +64,10 @@ export function expandKemSeed(seed: Uint8Array): {
   return { lattice: expanded.slice(0, 64), curve: expanded.slice(64) }
 }
 
-/** Combines the ML-KEM secret and the X25519 secret as the X-Wing specification prescribes, and erases both. */
+/**
+ * Combines the ML-KEM secret and the X25519 secret as the X-Wing specification prescribes, and
+ * erases both.
+ */
 export function combineKem(
   latticeSecret: Uint8Array,
   curveSecret: Uint8Array,
@@ -88,7 +93,10 @@ export function nobleLattice(random: (length: number) => Uint8Array): Lattice {
   return {
     keyPair: async (seed) => {
       const { publicKey, secretKey } = ml_kem768.keygen(seed)
-      return { publicKey, decapsulate: async (ciphertext) => ml_kem768.decapsulate(ciphertext, secretKey) }
+      return {
+        publicKey,
+        decapsulate: async (ciphertext) => ml_kem768.decapsulate(ciphertext, secretKey),
+      }
     },
     encapsulate: async (publicKey) => {
       const { cipherText, sharedSecret } = ml_kem768.encapsulate(publicKey, random(32))

@@ -1,18 +1,20 @@
-// Derives a key from text that a person types: the passphrase of an identity, or the password of a room.
+// Derives a key from text that a person types: the passphrase of an identity, or the password of a
+// room.
 
 import { utf8 } from '../base/bytes.ts'
 import type { Subtle } from './subtle-crypto.ts'
 import { SIZES } from './suite.ts'
 
 /**
- * The number of PBKDF2 rounds that OWASP recommends. Changing it changes every key that is derived from a password, so clients with
- * different values could not share a room, topic or document.
+ * The number of PBKDF2 rounds that OWASP recommends. Changing it changes every key that is derived
+ * from a password, so clients with different values could not share a room, topic or document.
  */
 export const PASSPHRASE_ROUNDS = 600_000
 
 /**
- * Derives a key with PBKDF2. A memory-hard function would resist guessing better, but WebCrypto has none, and a JavaScript implementation
- * would slow down the user more than it slows down an attacker.
+ * Derives a key with PBKDF2. A memory-hard function would resist guessing better, but WebCrypto has
+ * none, and a JavaScript implementation would slow down the user more than it slows down an
+ * attacker.
  */
 export async function passphraseKey(
   subtle: Subtle,
@@ -20,7 +22,8 @@ export async function passphraseKey(
   salt: Uint8Array,
   rounds = PASSPHRASE_ROUNDS,
 ): Promise<Uint8Array> {
-  // Characters such as é have several Unicode encodings, and the passphrase must work whichever one a keyboard produces.
+  // Characters such as é have several Unicode encodings, and the passphrase must work whichever one
+  // a keyboard produces.
   const secret = utf8(passphrase.normalize('NFKC'))
   const imported = await subtle.importKey('raw', secret, 'PBKDF2', false, ['deriveBits'])
   secret.fill(0)

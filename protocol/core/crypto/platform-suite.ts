@@ -1,5 +1,6 @@
-// The edge's cryptography. The edge needs only hashes and signatures, and uses the platform's implementation of both. There is deliberately
-// no JavaScript fallback, because a single signature in JavaScript would exceed a Worker's CPU limit on the Free plan.
+// The edge's cryptography. The edge needs only hashes and signatures, and uses the platform's
+// implementation of both. There is deliberately no JavaScript fallback, because a single signature
+// in JavaScript would exceed a Worker's CPU limit on the Free plan.
 
 import { utf8 } from '../base/bytes.ts'
 import { toHex } from '../base/encoding.ts'
@@ -17,7 +18,8 @@ async function passesHashTest(hash: Hash): Promise<boolean> {
 
 async function passesSignatureTest(signatures: Signatures): Promise<boolean> {
   const key = await signatures.signingKey(SEED)
-  if (hex(key.publicKey.subarray(0, 8), key.publicKey.subarray(-8)) !== KNOWN.signature) return false
+  if (hex(key.publicKey.subarray(0, 8), key.publicKey.subarray(-8)) !== KNOWN.signature)
+    return false
   const signature = await key.sign(utf8('context'), utf8('message'))
   const good = await signatures.verify(key.publicKey, utf8('context'), utf8('message'), signature)
   const bad = await signatures.verify(key.publicKey, utf8('another'), utf8('message'), signature)
@@ -25,8 +27,8 @@ async function passesSignatureTest(signatures: Signatures): Promise<boolean> {
 }
 
 /**
- * The expected results of the self-tests, computed with noble. A mismatch reveals a platform that implements a different draft of an
- * algorithm.
+ * The expected results of the self-tests, computed with noble. A mismatch reveals a platform that
+ * implements a different draft of an algorithm.
  */
 const KNOWN = {
   hash: 'ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015adf6d2fcc47cb939deafe3853a1e641a27e6924aff7a63d09cb04ccfffbe4776efdda39ae362b1346092d8',
@@ -40,10 +42,13 @@ export type PlatformSuite = Pick<Suite, 'hash' | 'signatures'>
 /** Rejects with a CryptoError if the platform lacks an algorithm or fails a known-answer test. */
 export async function platformSuite(subtle: Subtle): Promise<PlatformSuite> {
   const suite = { hash: nativeHash(subtle), signatures: nativeSignatures(subtle) }
-  const right = await Promise.all([passesHashTest(suite.hash), passesSignatureTest(suite.signatures)]).catch(
-    () => [false],
-  )
+  const right = await Promise.all([
+    passesHashTest(suite.hash),
+    passesSignatureTest(suite.signatures),
+  ]).catch(() => [false])
   if (right.includes(false))
-    throw new CryptoError('this platform lacks a working native implementation of SHA-256 or ML-DSA-65')
+    throw new CryptoError(
+      'this platform lacks a working native implementation of SHA-256 or ML-DSA-65',
+    )
   return suite
 }

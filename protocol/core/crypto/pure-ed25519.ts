@@ -1,4 +1,5 @@
-// Ed25519 in JavaScript, for pages on plain HTTP and browsers that lack the algorithm. Other clients never load this file.
+// Ed25519 in JavaScript, for pages on plain HTTP and browsers that lack the algorithm. Other
+// clients never load this file.
 
 import { ed25519 } from '@noble/curves/ed25519.js'
 import { bytesToNumberLE } from '@noble/curves/utils.js'
@@ -14,12 +15,18 @@ export const pureEd25519: Ed25519 = {
     publicKey: ed25519.getPublicKey(seed),
     sign: async (bytes) => ed25519.sign(bytes, seed),
   }),
-  // RFC 8032 (section 5.1.7) allows two verification equations. WebCrypto uses the one without the cofactor, and noble's `verify` uses the
-  // other, which accepts more. A publisher could exploit that with a message that we forward and our neighbours hold against us as forged.
+  // RFC 8032 (section 5.1.7) allows two verification equations. WebCrypto uses the one without the
+  // cofactor, and noble's `verify` uses the other, which accepts more. A publisher could exploit
+  // that with a message that we forward and our neighbours hold against us as forged.
   async verify(publicKey, signature, signed) {
-    const [r, s] = [signature.subarray(0, POINT_BYTES), bytesToNumberLE(signature.subarray(POINT_BYTES))]
+    const [r, s] = [
+      signature.subarray(0, POINT_BYTES),
+      bytesToNumberLE(signature.subarray(POINT_BYTES)),
+    ]
     const k = Point.Fn.create(bytesToNumberLE(sha512(concat([r, publicKey, signed]))))
-    const expected = Point.BASE.multiplyUnsafe(s).subtract(Point.fromBytes(publicKey).multiplyUnsafe(k))
+    const expected = Point.BASE.multiplyUnsafe(s).subtract(
+      Point.fromBytes(publicKey).multiplyUnsafe(k),
+    )
     return equalBytes(expected.toBytes(), r)
   },
 }

@@ -1,5 +1,5 @@
-// Lets a client prove that it knows a room's password. An eavesdropper can test guesses against a proof, so the key is
-// deliberately slow to derive.
+// Lets a client prove that it knows a room's password. An eavesdropper can test guesses against a
+// proof, so the key is deliberately slow to derive.
 
 import { concat, utf8 } from '../base/bytes.ts'
 import { ROOM_PASSWORD_LABEL } from './contexts.ts'
@@ -8,8 +8,8 @@ import type { Subtle } from './subtle-crypto.ts'
 import type { Hash } from './suite.ts'
 
 /**
- * The type bytes of the two signals with which peers verify a password. A challenge carries a nonce. A proof carries an HMAC and the nonce
- * that it answers.
+ * The type bytes of the two signals with which peers verify a password. A challenge carries a
+ * nonce. A proof carries an HMAC and the nonce that it answers.
  */
 export const PASSWORD_SIGNAL = { challenge: 0x44, proof: 0x45 } as const
 export const PASSWORD_NONCE_BYTES = 16
@@ -29,7 +29,10 @@ export function roomPasswordKey(
   return passphraseKey(subtle, password, salt)
 }
 
-/** The proof covers both endpoints and the receiver's nonce, so it cannot be copied, reflected or replayed. */
+/**
+ * The proof covers both endpoints and the receiver's nonce, so it cannot be copied, reflected or
+ * replayed.
+ */
 export function passwordProof(
   hash: Hash,
   key: Uint8Array,
@@ -37,5 +40,9 @@ export function passwordProof(
   to: ProvingEndpoint,
   nonce: Uint8Array,
 ): Promise<Uint8Array> {
-  return hash.hmac(key, utf8(JSON.stringify([from.id, from.connectionId, to.id, to.connectionId])), nonce)
+  return hash.hmac(
+    key,
+    utf8(JSON.stringify([from.id, from.connectionId, to.id, to.connectionId])),
+    nonce,
+  )
 }

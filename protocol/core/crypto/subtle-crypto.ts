@@ -1,6 +1,6 @@
-// Declares the subset of the WebCrypto API that we use. protocol/ depends on no platform, so each host passes in its own
-// implementation. The names of the newer algorithms (WICG webcrypto-modern-algos) are those that workerd, Node and
-// Chromium agreed on in November 2026.
+// Declares the subset of the WebCrypto API that we use. protocol/ depends on no platform, so each
+// host passes in its own implementation. The names of the newer algorithms (WICG
+// webcrypto-modern-algos) are those that workerd, Node and Chromium agreed on in November 2026.
 
 export type SubtleKey = object
 
@@ -32,11 +32,16 @@ export interface Subtle {
     extractable: boolean,
     usages: string[],
   ): Promise<{ readonly publicKey: SubtleKey; readonly privateKey: SubtleKey }>
-  // Platforms without ML-KEM lack these methods. Calling one then throws a TypeError, which suite-selector.ts catches.
+  // Platforms without ML-KEM lack these methods. Calling one then throws a TypeError, which
+  // suite-selector.ts catches.
   encapsulateBits(
     algorithm: string | object,
     key: SubtleKey,
   ): Promise<{ readonly sharedKey: ArrayBuffer; readonly ciphertext: ArrayBuffer }>
-  decapsulateBits(algorithm: string | object, key: SubtleKey, ciphertext: Uint8Array): Promise<ArrayBuffer>
+  decapsulateBits(
+    algorithm: string | object,
+    key: SubtleKey,
+    ciphertext: Uint8Array,
+  ): Promise<ArrayBuffer>
   getPublicKey(key: SubtleKey, usages: string[]): Promise<SubtleKey>
 }

@@ -1,5 +1,5 @@
-// Chooses an implementation for each algorithm. It uses WebCrypto for the algorithms that the platform supports, and JavaScript for the
-// rest.
+// Chooses an implementation for each algorithm. It uses WebCrypto for the algorithms that the
+// platform supports, and JavaScript for the rest.
 
 import { curveKey, mixedKem, nativeLattice } from './hybrid-kem.ts'
 import { nobleLattice, pureAead, pureSignatures } from './noble.ts'
@@ -21,7 +21,8 @@ interface Chosen<Part> {
 const PROBE = /* @__PURE__ */ new Uint8Array(32)
 
 /** Creating a key is not enough, because Deno 2.9 has ML-DSA but refuses to sign with a context. */
-const signProbe = async (signatures: Signatures) => (await signatures.signingKey(PROBE)).sign(PROBE, PROBE)
+const signProbe = async (signatures: Signatures) =>
+  (await signatures.signingKey(PROBE)).sign(PROBE, PROBE)
 
 export async function chooseSuite({ subtle, random }: SuiteOptions): Promise<Suite> {
   // Probe all algorithms in parallel, because the platform runs them on several threads.
@@ -37,7 +38,12 @@ export async function chooseSuite({ subtle, random }: SuiteOptions): Promise<Sui
     kem: kem.part,
     signatures: signatures.part,
     random,
-    status: { hash: hash.backend, aead: aead.backend, kem: kem.backend, signature: signatures.backend },
+    status: {
+      hash: hash.backend,
+      aead: aead.backend,
+      kem: kem.backend,
+      signature: signatures.backend,
+    },
   }
 }
 
@@ -56,7 +62,10 @@ async function choose<Part>(
   return part === undefined ? { part: pure, backend: 'pure' } : { part, backend: 'native' }
 }
 
-/** Tests whether the platform supports an algorithm by creating a key. Resolves to undefined if it does not. */
+/**
+ * Tests whether the platform supports an algorithm by creating a key. Resolves to undefined if it
+ * does not.
+ */
 async function tryPlatform<Part>(
   subtle: Subtle | undefined,
   open: (subtle: Subtle) => Part,
@@ -71,14 +80,25 @@ async function tryPlatform<Part>(
   }
 }
 
-/** Many platforms have X25519 but no ML-KEM, so the two halves of X-Wing may come from different backends. */
-async function chooseKem(subtle: Subtle | undefined, random: SuiteOptions['random']): Promise<Chosen<Kem>> {
+/**
+ * Many platforms have X25519 but no ML-KEM, so the two halves of X-Wing may come from different
+ * backends.
+ */
+async function chooseKem(
+  subtle: Subtle | undefined,
+  random: SuiteOptions['random'],
+): Promise<Chosen<Kem>> {
   const makeKey = (kem: Kem) => kem.keyPair(PROBE)
   const part = await tryPlatform(subtle, nativeKem, makeKey)
   if (part !== undefined) return { part, backend: 'native' }
   const mixed =
-    (await tryPlatform(subtle, (subtle) => mixedKem(subtle, nativeLattice(subtle), random), makeKey)) ??
-    // Only the X25519 half needs a test here. Creating an ML-KEM key in JavaScript would delay the first message on a slow phone.
+    (await tryPlatform(
+      subtle,
+      (subtle) => mixedKem(subtle, nativeLattice(subtle), random),
+      makeKey,
+    )) ??
+    // Only the X25519 half needs a test here. Creating an ML-KEM key in JavaScript would delay the
+    // first message on a slow phone.
     (await tryPlatform(
       subtle,
       (subtle) => mixedKem(subtle, nobleLattice(random), random),

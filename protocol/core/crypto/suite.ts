@@ -1,9 +1,13 @@
-// The interfaces of all cryptographic primitives that the protocol uses. webcrypto.ts and noble.ts implement them.
+// The interfaces of all cryptographic primitives that the protocol uses. webcrypto.ts and noble.ts
+// implement them.
 
 export const ALGORITHMS = ['hash', 'aead', 'kem', 'signature'] as const
 export type Algorithm = (typeof ALGORITHMS)[number]
 
-/** `mixed` means that X25519 (and ML-KEM, if available) comes from the platform, and the rest runs in JavaScript. */
+/**
+ * `mixed` means that X25519 (and ML-KEM, if available) comes from the platform, and the rest runs
+ * in JavaScript.
+ */
 export type Backend = 'native' | 'mixed' | 'pure'
 
 export const SIZES = {
@@ -44,8 +48,8 @@ export interface Aead {
 export interface KemKeyPair {
   readonly publicKey: Uint8Array
   /**
-   * Returns undefined if the ciphertext has the wrong length, or if its curve point has small order. Any other ciphertext yields a secret,
-   * even if it is forged. The promise never rejects.
+   * Returns undefined if the ciphertext has the wrong length, or if its curve point has small
+   * order. Any other ciphertext yields a secret, even if it is forged. The promise never rejects.
    */
   decapsulate(ciphertext: Uint8Array): Promise<Uint8Array | undefined>
 }
@@ -64,7 +68,9 @@ export interface Encapsulated {
 
 export interface SigningKey {
   readonly publicKey: Uint8Array
-  /** Signatures are randomized. A signature is valid only for the context with which it was created. */
+  /**
+   * Signatures are randomized. A signature is valid only for the context with which it was created.
+   */
   sign(context: Uint8Array, message: Uint8Array): Promise<Uint8Array>
 }
 
@@ -94,5 +100,6 @@ export class CryptoError extends Error {
 }
 
 export function checkSize(bytes: Uint8Array, size: number): void {
-  if (bytes.length !== size) throw new CryptoError(`expected ${size} bytes, but got ${bytes.length}`)
+  if (bytes.length !== size)
+    throw new CryptoError(`expected ${size} bytes, but got ${bytes.length}`)
 }

@@ -1,20 +1,29 @@
-// Implements all algorithms with WebCrypto. If the platform lacks one, creating a key throws, and suite-selector.ts
-// falls back to JavaScript.
+// Implements all algorithms with WebCrypto. If the platform lacks one, creating a key throws, and
+// suite-selector.ts falls back to JavaScript.
 
 import { BoundedMap } from '../base/bounded-map.ts'
 import { concat } from '../base/bytes.ts'
 import { fromBase64url, toMapKey } from '../base/encoding.ts'
 import type { Subtle, SubtleKey } from './subtle-crypto.ts'
-import { type Aead, checkSize, type Hash, type Kem, SIZES, type Signatures, type Suite } from './suite.ts'
+import {
+  type Aead,
+  checkSize,
+  type Hash,
+  type Kem,
+  SIZES,
+  type Signatures,
+  type Suite,
+} from './suite.ts'
 
 /**
- * Builds a suite entirely from WebCrypto. Rejects if the platform lacks an algorithm, in which case the client loads
- * suite-selector.ts.
+ * Builds a suite entirely from WebCrypto. Rejects if the platform lacks an algorithm, in which case
+ * the client loads suite-selector.ts.
  */
 export async function nativeSuite(subtle: Subtle, random: Suite['random']): Promise<Suite> {
   const [aead, kem, signatures] = [nativeAead(subtle), nativeKem(subtle), nativeSignatures(subtle)]
   const probe = new Uint8Array(32) // Any 32 bytes are a valid key for each algorithm.
-  // Creating a key is not enough for signatures, because Deno 2.9 has ML-DSA but refuses to sign with a context.
+  // Creating a key is not enough for signatures, because Deno 2.9 has ML-DSA but refuses to sign
+  // with a context.
   const signing = signatures.signingKey(probe).then((key) => key.sign(probe, probe))
   await Promise.all([aead.key(probe), kem.keyPair(probe), signing])
   const status = { hash: 'native', aead: 'native', kem: 'native', signature: 'native' } as const
@@ -22,8 +31,8 @@ export async function nativeSuite(subtle: Subtle, random: Suite['random']): Prom
 }
 
 /**
- * Caches the most recently imported HMAC keys. The edge signs with the same few keys all the time, and importing a key
- * costs as much as signing.
+ * Caches the most recently imported HMAC keys. The edge signs with the same few keys all the time,
+ * and importing a key costs as much as signing.
  */
 export function cachedHmacKeys(subtle: Subtle, sizeMax: number): ImportHmacKey {
   const byBytes = new BoundedMap<string, SubtleKey>(sizeMax)
@@ -32,8 +41,8 @@ export function cachedHmacKeys(subtle: Subtle, sizeMax: number): ImportHmacKey {
     const name = toMapKey(key)
     return (
       byBytes.get(name) ??
-      // Cache the key rather than its promise. In a Worker, a promise created by one request may never resolve for
-      // another.
+      // Cache the key rather than its promise. In a Worker, a promise created by one request may
+      // never resolve for another.
       importKey(key).then((imported) => {
         byBytes.set(name, imported)
         return imported
@@ -71,10 +80,14 @@ export function nativeHash(subtle: Subtle, importKey: ImportHmacKey = hmacImport
 export function hmacImport(subtle: Subtle): (key: Uint8Array) => Promise<SubtleKey> {
   const how = { name: 'HMAC', hash: 'SHA-256' }
   // WebCrypto refuses an empty key. HMAC pads keys with zeros, so a single zero byte is equivalent.
-  return (key) => subtle.importKey('raw', key.length === 0 ? new Uint8Array(1) : key, how, false, ['sign'])
+  return (key) =>
+    subtle.importKey('raw', key.length === 0 ? new Uint8Array(1) : key, how, false, ['sign'])
 }
 
-/** Concatenates the parts. A single part is passed on without a copy, which is safe because WebCrypto copies its input synchronously. */
+/**
+ * Concatenates the parts. A single part is passed on without a copy, which is safe because
+ * WebCrypto copies its input synchronously.
+ */
 function joined(parts: readonly Uint8Array[]): Uint8Array {
   return parts.length === 1 ? (parts[0] as Uint8Array) : concat(parts)
 }
@@ -126,7 +139,9 @@ export function nativeKem(subtle: Subtle): Kem {
     encapsulate: async (publicKey) => {
       if (publicKey.length !== SIZES.kemPublicKey) return undefined
       try {
-        const key = await subtle.importKey('raw-public', publicKey, XWING, false, ['encapsulateBits'])
+        const key = await subtle.importKey('raw-public', publicKey, XWING, false, [
+          'encapsulateBits',
+        ])
         const { sharedKey, ciphertext } = await subtle.encapsulateBits(XWING, key)
         return { ciphertext: new Uint8Array(ciphertext), sharedSecret: new Uint8Array(sharedKey) }
       } catch {
@@ -161,7 +176,8 @@ export function nativeSignatures(subtle: Subtle): Signatures {
       }
     },
     verify: async (publicKey, context, message, signature) => {
-      if (publicKey.length !== SIZES.signaturePublicKey || signature.length !== SIZES.signature) return false
+      if (publicKey.length !== SIZES.signaturePublicKey || signature.length !== SIZES.signature)
+        return false
       try {
         const key = await subtle.importKey('raw-public', publicKey, MLDSA, false, ['verify'])
         return await subtle.verify({ name: MLDSA, context }, key, signature, message)

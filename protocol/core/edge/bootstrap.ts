@@ -1,10 +1,13 @@
-// Parts of the responses to GET /v1/bootstrap and GET /v1/turn, which the Worker writes and clients read.
+// Parts of the responses to GET /v1/bootstrap and GET /v1/turn, which the Worker writes and clients
+// read.
 
 import type { RoomConfig } from '../room/server/config.ts'
 import { PATH_CENTS_MAX } from '../webrtc/paths/limits.ts'
 import type { Region } from './regions.ts'
 
-/** An edge that peers have recommended. Clients use such an edge only when no other edge responds. */
+/**
+ * An edge that peers have recommended. Clients use such an edge only when no other edge responds.
+ */
 export interface ReferredEdge {
   readonly url: string
   /** Some of the peers that recommended this edge, oldest first. */
@@ -28,7 +31,10 @@ export interface Relay {
 export interface PathInfo {
   readonly centsMax: number
   readonly turnCents: number
-  /** A short keyed hash of the caller's IP address. It is absent if the edge does not know the address. */
+  /**
+   * A short keyed hash of the caller's IP address. It is absent if the edge does not know the
+   * address.
+   */
   readonly site?: string
 }
 
@@ -37,11 +43,16 @@ export const DEFAULT_PATH_INFO: PathInfo = { centsMax: PATH_CENTS_MAX, turnCents
 /** Present if the edge collects statistics about direct connection attempts. */
 export interface AttemptInfo {
   readonly ticket: string
-  /** The kinds of connection attempt that have rarely succeeded for the caller's internet provider. */
+  /**
+   * The kinds of connection attempt that have rarely succeeded for the caller's internet provider.
+   */
   readonly rarelyWorking: readonly string[]
 }
 
-/** One of the operator's own TURN servers. A higher score means that the server is likely to be better for the caller. */
+/**
+ * One of the operator's own TURN servers. A higher score means that the server is likely to be
+ * better for the caller.
+ */
 export interface TurnServer {
   readonly host: string
   readonly score: number
@@ -84,7 +95,8 @@ export function parseIceServers(value: unknown): readonly IceServer[] | undefine
 /** Returns the valid entries of a list of TURN servers, and ignores the others. */
 export function parseTurnServers(value: unknown): readonly TurnServer[] {
   return (Array.isArray(value) ? value : []).filter(
-    (each) => typeof each?.host === 'string' && Number.isFinite(each.score) && isIceServer(each.server),
+    (each) =>
+      typeof each?.host === 'string' && Number.isFinite(each.score) && isIceServer(each.server),
   )
 }
 
@@ -96,7 +108,9 @@ export function parsePathInfo(value: unknown): PathInfo {
 
 export function parseAttemptInfo(value: unknown): AttemptInfo | undefined {
   const { ticket, rarelyWorking } = (value ?? {}) as Record<string, unknown>
-  return typeof ticket === 'string' && Array.isArray(rarelyWorking) ? { ticket, rarelyWorking } : undefined
+  return typeof ticket === 'string' && Array.isArray(rarelyWorking)
+    ? { ticket, rarelyWorking }
+    : undefined
 }
 
 function isIceServer(value: unknown): value is IceServer {
@@ -104,6 +118,10 @@ function isIceServer(value: unknown): value is IceServer {
   const { urls, username, credential } = value as Record<string, unknown>
   const list = Array.isArray(urls) ? urls : [urls]
   const urlsGood =
-    list.length > 0 && list.every((url) => typeof url === 'string' && /^(stuns?|turns?):\S+$/.test(url))
-  return urlsGood && [username, credential].every((text) => text === undefined || typeof text === 'string')
+    list.length > 0 &&
+    list.every((url) => typeof url === 'string' && /^(stuns?|turns?):\S+$/.test(url))
+  return (
+    urlsGood &&
+    [username, credential].every((text) => text === undefined || typeof text === 'string')
+  )
 }

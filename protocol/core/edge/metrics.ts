@@ -1,12 +1,13 @@
-// The common format of the edge's metrics, and the reports that objects send to the metrics service. protocol/monitoring/README.md explains
-// the whole system. This part is in the core so that any feature can report without depending on the monitoring feature, which hosts the
-// service.
+// The common format of the edge's metrics, and the reports that objects send to the metrics
+// service. protocol/monitoring/README.md explains the whole system. This part is in the core so
+// that any feature can report without depending on the monitoring feature, which hosts the service.
 
 import type { Payer } from './budget/budget.ts'
 
 /**
- * Metric values keyed by name. A name is a kind, optionally followed by a space and a label: `bytes`, `errors weur`. Metrics can always be
- * summed, so the same format describes an isolate, a room, a network, a minute and a day.
+ * Metric values keyed by name. A name is a kind, optionally followed by a space and a label:
+ * `bytes`, `errors weur`. Metrics can always be summed, so the same format describes an isolate, a
+ * room, a network, a minute and a day.
  */
 export type Metrics = Record<string, number>
 
@@ -14,15 +15,27 @@ export const METRICS_SERVICE = 'metrics'
 
 export type SourceKind = 'room' | 'mailbox' | 'shard' | 'topic'
 
-/** The state that an object reports about itself. Each report replaces the previous one, so a lost report does no lasting harm. */
+/**
+ * The state that an object reports about itself. Each report replaces the previous one, so a lost
+ * report does no lasting harm.
+ */
 export interface SourceState {
   /** Current values, such as the number of members in a room. Undefined removes the source. */
   readonly gauges: Metrics | undefined
-  /** JSON that is stored with the gauges, for data that cannot be summed, such as the ids of the members. */
+  /**
+   * JSON that is stored with the gauges, for data that cannot be summed, such as the ids of the
+   * members.
+   */
   readonly detail?: unknown
-  /** The source is dropped if it does not report again within this time. By default it stays until it is removed. */
+  /**
+   * The source is dropped if it does not report again within this time. By default it stays until
+   * it is removed.
+   */
   readonly lifetimeMs?: number
-  /** The number of events of each kind that have not been reported before. They are added to the metrics history. */
+  /**
+   * The number of events of each kind that have not been reported before. They are added to the
+   * metrics history.
+   */
   readonly counts?: Metrics | undefined
 }
 
@@ -35,11 +48,14 @@ export interface SourceId {
 /** The part of the metrics service that other features use. */
 export interface SourceService {
   /**
-   * `payer` is whoever caused the change. It is undefined if the payment for a write already covered this report, or if the client's IP
-   * address is unknown.
+   * `payer` is whoever caused the change. It is undefined if the payment for a write already
+   * covered this report, or if the client's IP address is unknown.
    */
   report(source: SourceId, state: SourceState, payer?: Payer): void
-  /** Returns the details of the sources with the highest `size` gauge. Also returns the total number of sources of that kind. */
+  /**
+   * Returns the details of the sources with the highest `size` gauge. Also returns the total number
+   * of sources of that kind.
+   */
   largest(kind: SourceKind, network: string, limit: number): { details: unknown[]; total: number }
 }
 

@@ -1,8 +1,12 @@
-// Scores a relay server from the facts that the edge knows, before a client has measured the server.
+// Scores a relay server from the facts that the edge knows, before a client has measured the
+// server.
 
 import { milesBetween, type Region } from './regions.ts'
 
-/** The criteria by which a relay is scored. If a value is unknown, the relay gets half of the maximum points for that criterion. */
+/**
+ * The criteria by which a relay is scored. If a value is unknown, the relay gets half of the
+ * maximum points for that criterion.
+ */
 export interface RelayFacts {
   readonly region?: Region | undefined
   readonly latencyMs?: number | undefined
@@ -16,11 +20,15 @@ export interface RelayFacts {
 /** The values at which a server gets half of the points for each criterion. */
 const HALF = { latencyMs: 100, bandwidthMbps: 50, miles: 3_000 } as const
 
-/** Returns 0 to 100 points: 40 for latency, 25 for bandwidth, 20 for distance, 10 for load, 5 for reliability. */
+/**
+ * Returns 0 to 100 points: 40 for latency, 25 for bandwidth, 20 for distance, 10 for load, 5 for
+ * reliability.
+ */
 export function relayScore(relay: RelayFacts, client: Region | undefined): number {
   const { region, latencyMs, bandwidthMbps, load, reliability = 0.5 } = relay
   const latency = latencyMs === undefined ? 0.5 : HALF.latencyMs / (HALF.latencyMs + latencyMs)
-  const bandwidth = bandwidthMbps === undefined ? 0.5 : bandwidthMbps / (HALF.bandwidthMbps + bandwidthMbps)
+  const bandwidth =
+    bandwidthMbps === undefined ? 0.5 : bandwidthMbps / (HALF.bandwidthMbps + bandwidthMbps)
   const isLocated = client !== undefined && region !== undefined
   const near = isLocated ? HALF.miles / (HALF.miles + milesBetween(client, region)) : 0.5
   const idle = load === undefined ? 0.5 : 1 - Math.min(1, Math.max(0, load))

@@ -1,10 +1,12 @@
-// How often clients, rooms and shards report their metrics. A deployment sets it as REPORT_EVERY_MS.
+// How often clients, rooms and shards report their metrics. A deployment sets it as
+// REPORT_EVERY_MS.
 
 import { integer } from './settings/setting-types.ts'
 
 /**
- * Default interval at which clients report their links and rooms report their counts. Rooms report membership changes immediately. At this
- * interval, client reports cost one object request per user-hour, and room reports cost two.
+ * Default interval at which clients report their links and rooms report their counts. Rooms report
+ * membership changes immediately. At this interval, client reports cost one object request per
+ * user-hour, and room reports cost two.
  */
 export const REPORT_EVERY_MS = 180_000
 /** Minimum report interval. A shorter interval in the settings is raised to this value. */

@@ -1,6 +1,6 @@
-// How the Worker and other objects call the edge's services, such as the blacklist and the metrics. All services share the
-// class `ServiceObject`, because an account may have only 100 Durable Object classes. Each object of that class hosts one service, which is
-// determined by the object's name.
+// How the Worker and other objects call the edge's services, such as the blacklist and the metrics.
+// All services share the class `ServiceObject`, because an account may have only 100 Durable Object
+// classes. Each object of that class hosts one service, which is determined by the object's name.
 
 export interface ServiceStub {
   run(method: string, args: readonly unknown[]): Promise<unknown>
@@ -18,19 +18,25 @@ export type Remote<Service> = {
 }
 
 /**
- * Returns a client for one instance of a service. `name` starts with `network/` if the instance belongs to a network, and is empty for
- * a service that exists once per deployment. Every call uses a new stub, because a stub stays broken after its object has failed.
+ * Returns a client for one instance of a service. `name` starts with `network/` if the instance
+ * belongs to a network, and is empty for a service that exists once per deployment. Every call uses
+ * a new stub, because a stub stays broken after its object has failed.
  *
  * @example
  * const leaveInMs = await serviceClient<DrainSwitch>(env, 'drain').leaveInMs()
  */
-export function serviceClient<Service>(env: ServiceEnv, service: string, name = ''): Remote<Service> {
+export function serviceClient<Service>(
+  env: ServiceEnv,
+  service: string,
+  name = '',
+): Remote<Service> {
   const objectName = serviceObjectName(service, name)
   return new Proxy({} as Remote<Service>, {
     get(_, method) {
       // The proxy must not have a `then` method, or `await` would treat it as a promise.
       if (typeof method !== 'string' || method === 'then') return undefined
-      return (...args: readonly unknown[]) => env.SERVICE_OBJECTS.getByName(objectName).run(method, args)
+      return (...args: readonly unknown[]) =>
+        env.SERVICE_OBJECTS.getByName(objectName).run(method, args)
     },
   })
 }

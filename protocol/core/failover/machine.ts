@@ -1,48 +1,59 @@
-// Chooses the edge that a client uses: the first healthy one in the order that the application listed them. Each edge has a circuit
-// breaker, which is closed while the edge responds, opens after three failures, and is half open while the edge is being tested. Edges that
-// the client has discovered through other edges or through peers are used only as a last resort. See README.md.
+// Chooses the edge that a client uses: the first healthy one in the order that the application
+// listed them. Each edge has a circuit breaker, which is closed while the edge responds, opens
+// after three failures, and is half open while the edge is being tested. Edges that the client has
+// discovered through other edges or through peers are used only as a last resort. See README.md.
 //
 // Invariants
-// 1. Exactly one edge is in use at any time, and a `use` effect always names a different edge than the current one.
+// 1. Exactly one edge is in use at any time, and a `use` effect always names a different edge than
+//    the current one.
 // 2. At most one health check per edge is in progress at a time.
-// 3. The client returns to a failed edge only after several successful health checks over a period of time. If no other edge responds, one
-//    successful check is enough.
-// 4. A discovered edge that is not in use is tested only while all listed edges have failed, because a health check reveals the client's IP
-//    address to that edge.
+// 3. The client returns to a failed edge only after several successful health checks over a period
+//    of time. If no other edge responds, one successful check is enough.
+// 4. A discovered edge that is not in use is tested only while all listed edges have failed,
+//    because a health check reveals the client's IP address to that edge.
 
 import { backoffMs } from '../base/backoff.ts'
 import type { DateOf, Machine, Random } from '../base/machine-interface.ts'
 import { NEVER } from '../base/units.ts'
 import { EDGE_RETURN_MS } from './limits.ts'
 
-/** Number of consecutive failures after which an edge counts as failed. One failure could be a lost packet, and two could be a restart. */
+/**
+ * Number of consecutive failures after which an edge counts as failed. One failure could be a lost
+ * packet, and two could be a restart.
+ */
 export const EDGE_FAILURES_MAX = 3
 /**
- * The interval between health checks of a suspect edge. An edge that is merely restarting is back within about three of these intervals.
+ * The interval between health checks of a suspect edge. An edge that is merely restarting is back
+ * within about three of these intervals.
  */
 export const SUSPECT_CHECK_MS = 400
 /** The bounds of the backoff between health checks of a failed edge. */
 export const EDGE_PAUSE_MIN_MS = 1_000
 export const EDGE_PAUSE_MAX_MS = 20_000
-/** The client returns to an edge after `EDGE_SUCCESSES` consecutive successful checks, spread over at least `EDGE_STEADY_MS`. */
+/**
+ * The client returns to an edge after `EDGE_SUCCESSES` consecutive successful checks, spread over
+ * at least `EDGE_STEADY_MS`.
+ */
 const EDGE_SUCCESSES = 3
 export const EDGE_STEADY_MS = 5_000
 /**
- * An edge that fails again within this time after the client's return must stay healthy four times as long before the next return, up to
- * `EDGE_STEADY_MAX_MS`. An edge that lasts longer starts afresh. Only a return from a working edge counts, because the delay exists to
- * prevent needless moves, and every client that waits longer than its peers is apart from its rooms meanwhile.
+ * An edge that fails again within this time after the client's return must stay healthy four times
+ * as long before the next return, up to `EDGE_STEADY_MAX_MS`. An edge that lasts longer starts
+ * afresh. Only a return from a working edge counts, because the delay exists to prevent needless
+ * moves, and every client that waits longer than its peers is apart from its rooms meanwhile.
  */
 const EDGE_RELAPSE_MS = 600_000
 const EDGE_STEADY_MAX_MS = 600_000
 /**
- * Clients return to a recovered edge at a random moment within this time, to avoid a thundering herd. A client that returns one
- * `EDGE_RETURN_MS` period later than its peers still arrives before they consider it gone (`RECONNECT_GRACE_MS`).
+ * Clients return to a recovered edge at a random moment within this time, to avoid a thundering
+ * herd. A client that returns one `EDGE_RETURN_MS` period later than its peers still arrives before
+ * they consider it gone (`RECONNECT_GRACE_MS`).
  */
 export const EDGE_RETURN_SPREAD_MS = 10_000
 
 /**
- * An edge is `untried` until we first contact it, and `suspect` while we test it after a failure. A `failed` edge that
- * answers again is `recovering` until it has been stable for long enough.
+ * An edge is `untried` until we first contact it, and `suspect` while we test it after a failure. A
+ * `failed` edge that answers again is `recovering` until it has been stable for long enough.
  */
 export type EdgeState = 'untried' | 'healthy' | 'suspect' | 'failed' | 'recovering'
 
@@ -56,23 +67,39 @@ export type FailoverInput =
   /** The device's network has changed, so what we know about the edges may be out of date. */
   | { readonly kind: 'networkChanged' }
   /**
-   * Adds a discovered edge, or changes the rank of an existing one. A new edge either takes a new index or replaces an edge that is not in
-   * use. The edge with the lowest rank is tried first, and an edge with the rank NEVER is not tried at all.
+   * Adds a discovered edge, or changes the rank of an existing one. A new edge either takes a new
+   * index or replaces an edge that is not in use. The edge with the lowest rank is tried first, and
+   * an edge with the rank NEVER is not tried at all.
    */
-  | { readonly kind: 'discovered'; readonly edge: number; readonly rank: number; readonly isNew: boolean }
+  | {
+      readonly kind: 'discovered'
+      readonly edge: number
+      readonly rank: number
+      readonly isNew: boolean
+    }
   | { readonly kind: 'wake' }
 
 export type FailoverEffect =
-  /** `test` asks the host to check whether the edge answers, and to report the result as `tested`. */
+  /**
+   * `test` asks the host to check whether the edge answers, and to report the result as `tested`.
+   */
   { readonly kind: 'test'; readonly edge: number } | { readonly kind: 'use'; readonly edge: number }
 
 export interface FailoverConfig {
-  /** For each edge, true if the application did not list it. Such edges are used only when no other works. */
+  /**
+   * For each edge, true if the application did not list it. Such edges are used only when no other
+   * works.
+   */
   readonly discovered: readonly boolean[]
   readonly random: Random
-  /** An offset derived from the network's name, so that the clients of different networks return to a recovered edge at different times. */
+  /**
+   * An offset derived from the network's name, so that the clients of different networks return to
+   * a recovered edge at different times.
+   */
   readonly phaseMs: number
-  /** Provides the wall clock, which lets peers that share a room return to an edge at the same time. */
+  /**
+   * Provides the wall clock, which lets peers that share a room return to an edge at the same time.
+   */
   readonly dateOf?: DateOf
 }
 
@@ -83,11 +110,17 @@ interface EdgeHealth {
   state: EdgeState
   /** True if the edge has answered a test or accepted a socket since this client started. */
   isKnown: boolean
-  /** The number of unanswered health checks and the number of refused sockets since the last success. */
+  /**
+   * The number of unanswered health checks and the number of refused sockets since the last
+   * success.
+   */
   silences: number
   refusals: number
   refusedAtMs: number
-  /** When a socket last ended because its pings were unanswered. NEVER if the edge has answered since. */
+  /**
+   * When a socket last ended because its pings were unanswered. NEVER if the edge has answered
+   * since.
+   */
   silentAtMs: number
   answeredAtMs: number
   /** The number of consecutive successful health checks, and the time of the first one. */
@@ -96,7 +129,10 @@ interface EdgeHealth {
   isTesting: boolean
   testAtMs: number
   pauses: number
-  /** How long the edge must be healthy before the client returns, and when the client returned, unless the edge has failed since. */
+  /**
+   * How long the edge must be healthy before the client returns, and when the client returned,
+   * unless the edge has failed since.
+   */
   steadyMs: number
   returnedAtMs: number | undefined
   returnAtMs: number
@@ -179,7 +215,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     return health
   }
 
-  // ---- inputs ---------------------------------------------------------------------------------------------
+  // ---- inputs -----------------------------------------------------------------------------------
 
   #discovered(index: number, rank: number, isNew: boolean, nowMs: number): void {
     if (!isNew) {
@@ -231,10 +267,12 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
 
   #silent(edge: EdgeHealth, nowMs: number): void {
     edge.silences++
-    // A single failed check marks the edge as failed if it has never responded, or if it was still recovering from an earlier failure.
-    if (!edge.isKnown || !isUsable(edge) || edge.silences >= EDGE_FAILURES_MAX) return this.#fail(edge, nowMs)
-    // A single failed check is also enough if the edge stopped answering pings and another edge has responded since then. That response
-    // shows that our own network works.
+    // A single failed check marks the edge as failed if it has never responded, or if it was still
+    // recovering from an earlier failure.
+    if (!edge.isKnown || !isUsable(edge) || edge.silences >= EDGE_FAILURES_MAX)
+      return this.#fail(edge, nowMs)
+    // A single failed check is also enough if the edge stopped answering pings and another edge has
+    // responded since then. That response shows that our own network works.
     if (this.#edges.some(({ answeredAtMs }) => answeredAtMs >= edge.silentAtMs))
       return this.#fail(edge, nowMs)
     edge.state = 'suspect'
@@ -267,8 +305,8 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   }
 
   /**
-   * Checks the edge's health immediately. If the next best edge has never been contacted, it is checked too, so that we know early whether
-   * we can fall back to it.
+   * Checks the edge's health immediately. If the next best edge has never been contacted, it is
+   * checked too, so that we know early whether we can fall back to it.
    */
   #suspect(index: number, nowMs: number): void {
     const edge = this.#at(index)
@@ -280,7 +318,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     if (next !== undefined && next.state === 'untried') next.testAtMs = nowMs
   }
 
-  // ---- decisions ------------------------------------------------------------------------------------------
+  // ---- decisions --------------------------------------------------------------------------------
 
   #fail(edge: EdgeHealth, nowMs: number): void {
     // If the edge failed soon after we returned to it, wait longer before the next return.
@@ -309,7 +347,8 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     const usable = (discovered: boolean) =>
       this.#edges
         .flatMap((edge, index) => {
-          const isCandidate = index !== except && edge.discovered === discovered && edge.rank !== NEVER
+          const isCandidate =
+            index !== except && edge.discovered === discovered && edge.rank !== NEVER
           return isCandidate && (isUsable(edge) || edge.state === 'recovering')
             ? [{ index, rank: edge.rank }]
             : []

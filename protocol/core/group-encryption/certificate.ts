@@ -1,5 +1,6 @@
-// Certifies the temporary Ed25519 key with which a connection signs its presence. As in topics, the identity's ML-DSA key signs that key
-// once, so that each update needs a signature of only 64 bytes. README.md has the layout.
+// Certifies the temporary Ed25519 key with which a connection signs its presence. As in topics, the
+// identity's ML-DSA key signs that key once, so that each update needs a signature of only 64
+// bytes. README.md has the layout.
 
 import { concat, utf8 } from '../base/bytes.ts'
 import { SIZES, type SigningKey } from '../crypto/suite.ts'
@@ -19,14 +20,20 @@ type Author = Readonly<Record<'id' | 'connectionId', string>>
 export const addressOf = ({ id, connectionId }: Author) => utf8(`${id} ${connectionId}`)
 
 /** Generates a key and its certificate. */
-export async function createSigner({ suite, ed25519 }: RoomContext, self: Author & { key: SigningKey }) {
+export async function createSigner(
+  { suite, ed25519 }: RoomContext,
+  self: Author & { key: SigningKey },
+) {
   const key = await ed25519.signingKey(suite.random(SIZES.signatureSeed))
   const signature = await self.key.sign(CONTEXT, concat([key.publicKey, addressOf(self)]))
   const type = Uint8Array.of(PRESENCE_CERTIFICATE)
   return { key, certificate: concat([type, key.publicKey, self.key.publicKey, signature]) }
 }
 
-/** Resolves to the Ed25519 public key if the author has certified it for its connection, and to undefined otherwise. */
+/**
+ * Resolves to the Ed25519 public key if the author has certified it for its connection, and to
+ * undefined otherwise.
+ */
 export async function certifiedKey({ suite }: RoomContext, author: Author, bytes: Uint8Array) {
   const [key, owner] = [bytes.slice(1, IDENTITY_KEY_AT), bytes.slice(IDENTITY_KEY_AT, SIGNATURE_AT)]
   const claim = concat([key, addressOf(author)])

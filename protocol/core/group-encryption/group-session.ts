@@ -1,11 +1,12 @@
-// Encrypts and decrypts the broadcasts of one room, using sender keys. Each member encrypts with its own hash ratchet,
-// and sends the current key to every other member over their pairwise link. The edge can then fan out a single
-// ciphertext to the whole room. Frames are signed, so that a member cannot use that key to forge them. A sender starts
-// a new chain when a member that has received the sender's current key leaves.
+// Encrypts and decrypts the broadcasts of one room, using sender keys. Each member encrypts with
+// its own hash ratchet, and sends the current key to every other member over their pairwise link.
+// The edge can then fan out a single ciphertext to the whole room. Frames are signed, so that a
+// member cannot use that key to forge them. A sender starts a new chain when a member that has
+// received the sender's current key leaves.
 //
-// Delivery is best effort. A frame that cannot be decrypted is reported with a `drop` effect, and the host is
-// responsible for recovering it. Calls are queued and resolve in order, and their effects must be performed in that
-// order.
+// Delivery is best effort. A frame that cannot be decrypted is reported with a `drop` effect, and
+// the host is responsible for recovering it. Calls are queued and resolve in order, and their
+// effects must be performed in that order.
 
 import { equalBytes, utf8 } from '../base/bytes.ts'
 import type { DropReason } from '../base/drops.ts'
@@ -20,8 +21,8 @@ import { BroadcastReceiver, BufferBudget } from './receiver.ts'
 import { BroadcastSender, type RoomContext } from './sender.ts'
 
 /**
- * Maximum number of bytes that may wait for decryption. This is what a socket can deliver in one second at its rate limit. Further frames
- * are dropped as `overloaded`.
+ * Maximum number of bytes that may wait for decryption. This is what a socket can deliver in one
+ * second at its rate limit. Further frames are dropped as `overloaded`.
  */
 export const BROADCAST_OPENING_BYTES_MAX = 4 * MIB
 
@@ -41,7 +42,10 @@ export class GroupSession {
   #openingBytes = 0
   #closed = false
 
-  /** `self` is our own name. Names must include the peer id, because the edge can give one connection id to different peers. */
+  /**
+   * `self` is our own name. Names must include the peer id, because the edge can give one
+   * connection id to different peers.
+   */
   constructor(context: RoomContext, self: string) {
     this.#context = context
     this.#self = self
@@ -49,7 +53,9 @@ export class GroupSession {
     this.#sender = new BroadcastSender(context, utf8(self))
   }
 
-  /** When `wake` must be called next. The value does not yet reflect calls that are still queued. */
+  /**
+   * When `wake` must be called next. The value does not yet reflect calls that are still queued.
+   */
   get wakeAtMs(): number | undefined {
     let next: number | undefined
     for (const { wakeAtMs } of this.#waking)
@@ -63,7 +69,8 @@ export class GroupSession {
       this.#sender.arrived(member)
       const receiver = this.#receiver(member, nowMs)
       const effects: BroadcastEffect[] = []
-      for (const message of receiver.arrived()) effects.push(...(await this.#service(member, message, nowMs)))
+      for (const message of receiver.arrived())
+        effects.push(...(await this.#service(member, message, nowMs)))
       return this.#settled(receiver, effects)
     })
   }
@@ -78,19 +85,22 @@ export class GroupSession {
   }
 
   /**
-   * Encrypts a broadcast for the current members, after all earlier calls have run. Throws a `too-large` WaypostError if the data does not
-   * fit into one frame.
+   * Encrypts a broadcast for the current members, after all earlier calls have run. Throws a
+   * `too-large` WaypostError if the data does not fit into one frame.
    */
   broadcast(data: Uint8Array, nowMs: number): Promise<Effects> {
     if (data.length > BROADCAST_BYTES_MAX)
-      throw new WaypostError('too-large', `a broadcast may contain at most ${BROADCAST_BYTES_MAX} bytes`)
+      throw new WaypostError(
+        'too-large',
+        `a broadcast may contain at most ${BROADCAST_BYTES_MAX} bytes`,
+      )
     const ours = data.slice()
     return this.#queue(() => this.#sender.broadcast(ours, nowMs))
   }
 
   /**
-   * Handles a service message from a member's link. The promise never rejects, and the link may acknowledge the message once the promise
-   * resolves.
+   * Handles a service message from a member's link. The promise never rejects, and the link may
+   * acknowledge the message once the promise resolves.
    */
   receiveService(from: string, bytes: Uint8Array, nowMs: number): Promise<Effects> {
     const ours = bytes.slice()
@@ -103,7 +113,9 @@ export class GroupSession {
       if (from === this.#self) return [drop(from, 'not-a-member')]
       const receiver = this.#receiver(from, nowMs)
       const effects =
-        receiver.presence === 'early' ? receiver.wait(message) : await this.#service(from, message, nowMs)
+        receiver.presence === 'early'
+          ? receiver.wait(message)
+          : await this.#service(from, message, nowMs)
       return this.#settled(receiver, effects)
     })
   }
@@ -119,7 +131,8 @@ export class GroupSession {
       const frame = readFrame(ours)
       if (frame === undefined) return [drop(from, 'malformed')]
       const receiver = this.#members.get(from)
-      if (receiver === undefined || receiver.presence === 'early') return [drop(from, 'not-a-member')]
+      if (receiver === undefined || receiver.presence === 'early')
+        return [drop(from, 'not-a-member')]
       return this.#settled(receiver, await receiver.frame(frame, nowMs))
     })
   }
@@ -138,7 +151,10 @@ export class GroupSession {
     })
   }
 
-  /** Closes the session, so that later calls have no effect. The keys are erased once the calls in progress have finished. */
+  /**
+   * Closes the session, so that later calls have no effect. The keys are erased once the calls in
+   * progress have finished.
+   */
   close(): void {
     this.#closed = true
     this.#calls = this.#calls.then(() => {
@@ -175,7 +191,10 @@ export class GroupSession {
   }
 }
 
-/** Returns the `tag` of the room that a service message is for. The session checks the rest of the message. */
+/**
+ * Returns the `tag` of the room that a service message is for. The session checks the rest of the
+ * message.
+ */
 export function roomOfService(bytes: Uint8Array): string {
   return toBase64url(bytes.subarray(1, 1 + SIZES.hash))
 }

@@ -1,7 +1,9 @@
-// The hash ratchet behind encrypted broadcasts, for both the sender and the receivers. Each step derives the key of one message and the
-// next chain key. A chain key reveals all later keys, but no earlier ones.
+// The hash ratchet behind encrypted broadcasts, for both the sender and the receivers. Each step
+// derives the key of one message and the next chain key. A chain key reveals all later keys, but no
+// earlier ones.
 //
-// All members have the chain key, so it cannot show who wrote a frame. Each chain therefore has an Ed25519 key, which signs its frames.
+// All members have the chain key, so it cannot show who wrote a frame. Each chain therefore has an
+// Ed25519 key, which signs its frames.
 
 import { concat, utf8 } from '../base/bytes.ts'
 import type { DropReason } from '../base/drops.ts'
@@ -13,9 +15,11 @@ import { KEY_ID_BYTES, type Position, type SealedFrame } from './frames.ts'
 import { SIGNATURE_BYTES } from './limits.ts'
 
 /**
- * Maximum number of consecutive lost broadcasts that a receiver can skip. Skipping a broadcast takes one hash, so skipping the maximum
- * number takes 8 ms in JavaScript, or 40 ms with a slow WebCrypto. After a longer gap, the frame is dropped as `too-far` and the receiver
- * requests a newer key. Only the sender can cause that work, because the signature is verified first, and receiver.ts limits how often.
+ * Maximum number of consecutive lost broadcasts that a receiver can skip. Skipping a broadcast
+ * takes one hash, so skipping the maximum number takes 8 ms in JavaScript, or 40 ms with a slow
+ * WebCrypto. After a longer gap, the frame is dropped as `too-far` and the receiver requests a
+ * newer key. Only the sender can cause that work, because the signature is verified first, and
+ * receiver.ts limits how often.
  */
 export const BROADCAST_STEPS_MAX = 256
 
@@ -45,13 +49,19 @@ export class SenderChain {
     return { id: this.id, counter: this.#counter }
   }
 
-  /** Returns what a member needs to open our frames: a copy of the current chain key, followed by the Ed25519 public key. */
+  /**
+   * Returns what a member needs to open our frames: a copy of the current chain key, followed by
+   * the Ed25519 public key.
+   */
   get key(): Uint8Array {
     this.#check()
     return concat([this.#key, this.#signer.publicKey])
   }
 
-  /** Calls must not overlap. The chain advances before encrypting, so a key is never reused, even after a failure. */
+  /**
+   * Calls must not overlap. The chain advances before encrypting, so a key is never reused, even
+   * after a failure.
+   */
   async seal(aad: Uint8Array, padded: Uint8Array): Promise<Uint8Array> {
     this.#check()
     const { key, nonce } = await messageKey(this.#suite, this.#key)
@@ -68,15 +78,18 @@ export class SenderChain {
     wipe(this.#key)
   }
 
-  /** Throws if the key has been erased, because anyone could compute keys that are derived from zeros. */
+  /**
+   * Throws if the key has been erased, because anyone could compute keys that are derived from
+   * zeros.
+   */
   #check(): void {
     if (this.#erased) throw new TypeError('this key chain has already been erased')
   }
 }
 
 /**
- * The key chain of another member. It advances only after a frame has been decrypted. Keys of skipped frames are not retained,
- * because delivering such a frame later would break the order.
+ * The key chain of another member. It advances only after a frame has been decrypted. Keys of
+ * skipped frames are not retained, because delivering such a frame later would break the order.
  */
 export class ReceiverChain {
   readonly id: Uint8Array
@@ -106,7 +119,10 @@ export class ReceiverChain {
     return this.#lost
   }
 
-  /** Calls must not overlap. Invalid input returns a drop reason, and never rejects. `maySkip` is asked only about signed frames. */
+  /**
+   * Calls must not overlap. Invalid input returns a drop reason, and never rejects. `maySkip` is
+   * asked only about signed frames.
+   */
   async open(
     aad: Uint8Array,
     { counter, sealed }: SealedFrame,
@@ -115,7 +131,10 @@ export class ReceiverChain {
     if (this.#erased) return 'key-erased'
     if (counter < this.#first) return 'earlier'
     if (counter < this.#counter) return 'passed'
-    const [ciphertext, signature] = [sealed.subarray(0, -SIGNATURE_BYTES), sealed.subarray(-SIGNATURE_BYTES)]
+    const [ciphertext, signature] = [
+      sealed.subarray(0, -SIGNATURE_BYTES),
+      sealed.subarray(-SIGNATURE_BYTES),
+    ]
     const isSigned = this.#ed25519.verify(this.#verifyingKey, signature, concat([aad, ciphertext]))
     if (!(await isSigned.catch(() => false))) return 'signature'
     const steps = counter - this.#counter
@@ -131,7 +150,10 @@ export class ReceiverChain {
     return padded ?? 'unopened'
   }
 
-  /** Resumes with a newer key after too many frames were lost, and takes ownership of that key. Returns false if the key is not needed. */
+  /**
+   * Resumes with a newer key after too many frames were lost, and takes ownership of that key.
+   * Returns false if the key is not needed.
+   */
   skipTo(counter: number, key: Uint8Array): boolean {
     if (!this.#lost || this.#erased || counter <= this.#counter) return false
     this.#moveTo(key.subarray(0, SIZES.hash), counter)
@@ -143,7 +165,10 @@ export class ReceiverChain {
     wipe(this.#key)
   }
 
-  /** Returns the chain key the given number of steps ahead. The chain itself does not advance, because the frame may fail to decrypt. */
+  /**
+   * Returns the chain key the given number of steps ahead. The chain itself does not advance,
+   * because the frame may fail to decrypt.
+   */
   async #walk(steps: number): Promise<Uint8Array> {
     let key: Uint8Array = this.#key.slice()
     for (let step = 0; step < steps; step++) {
@@ -167,7 +192,13 @@ export async function messageKey(
   suite: Suite,
   chain: Uint8Array,
 ): Promise<{ key: AeadKey; nonce: Uint8Array }> {
-  const both = await expand(suite.hash, chain, BROADCAST_MESSAGE, NO_BYTES, SIZES.aeadKey + SIZES.nonce)
+  const both = await expand(
+    suite.hash,
+    chain,
+    BROADCAST_MESSAGE,
+    NO_BYTES,
+    SIZES.aeadKey + SIZES.nonce,
+  )
   const made = {
     key: await suite.aead.key(both.subarray(0, SIZES.aeadKey)),
     nonce: both.slice(SIZES.aeadKey),

@@ -1,5 +1,6 @@
-// Receives the broadcasts of one member. It finds the key for each frame, buffers frames whose key is missing, and
-// requests that key. Every frame results in exactly one `deliver` or `drop` effect within `BROADCAST_HELD_MS`.
+// Receives the broadcasts of one member. It finds the key for each frame, buffers frames whose key
+// is missing, and requests that key. Every frame results in exactly one `deliver` or `drop` effect
+// within `BROADCAST_HELD_MS`.
 
 import { equalBytes, utf8 } from '../base/bytes.ts'
 import type { DropReason } from '../base/drops.ts'
@@ -22,27 +23,44 @@ import { BROADCAST_HELD_MS } from './limits.ts'
 import type { RoomContext } from './sender.ts'
 
 /**
- * Maximum number of keys retained per sender for late frames. The same limit applies to the erased keys whose ids the receiver remembers.
+ * Maximum number of keys retained per sender for late frames. The same limit applies to the erased
+ * keys whose ids the receiver remembers.
  */
 export const BROADCAST_GENERATIONS_MAX = 8
 /**
- * How long a receiver keeps a key after its replacement arrived. Frames encrypted with the old key may still be in transit, because clients
- * hold broadcasts for 3 s after a reconnect. Later frames are dropped as `key-erased`.
+ * How long a receiver keeps a key after its replacement arrived. Frames encrypted with the old key
+ * may still be in transit, because clients hold broadcasts for 3 s after a reconnect. Later frames
+ * are dropped as `key-erased`.
  */
 export const BROADCAST_REPLACED_MS = 5_000
-/** How long a service message waits for the room to announce its sender. After that, the message is dropped as `not-a-member`. */
+/**
+ * How long a service message waits for the room to announce its sender. After that, the message is
+ * dropped as `not-a-member`.
+ */
 export const BROADCAST_EARLY_MS = 30_000
-/** Maximum number of frames per sender that may wait for a key. This covers a busy sender's burst while its link is being set up. */
+/**
+ * Maximum number of frames per sender that may wait for a key. This covers a busy sender's burst
+ * while its link is being set up.
+ */
 export const BROADCAST_HELD_MAX = 128
-/** Maximum number of bytes per room that may wait for keys. This is half of the burst that the edge allows one socket to send. */
+/**
+ * Maximum number of bytes per room that may wait for keys. This is half of the burst that the edge
+ * allows one socket to send.
+ */
 export const BROADCAST_HELD_BYTES_MAX = 4 * MIB
-/** The minimum interval between key requests to the same sender, because the response can take as long as the original key did. */
+/**
+ * The minimum interval between key requests to the same sender, because the response can take as
+ * long as the original key did.
+ */
 export const KEY_REQUEST_INTERVAL_MS = 10_000
-/** Messages from a member that has left are accepted for this long, because some may still be in transit on its link. */
+/**
+ * Messages from a member that has left are accepted for this long, because some may still be in
+ * transit on its link.
+ */
 export const BROADCAST_DEPARTED_MS = DEPARTED_GRACE_MS
 /**
- * How many lost frames we skip per sender, across all its chains. Otherwise a member could make each of its tiny frames cost hundreds of
- * hashes, while the frames of all other members wait.
+ * How many lost frames we skip per sender, across all its chains. Otherwise a member could make
+ * each of its tiny frames cost hundreds of hashes, while the frames of all other members wait.
  */
 const SKIP_RATE: Rate = { perSecond: BROADCAST_STEPS_MAX, burst: 2 * BROADCAST_STEPS_MAX }
 
@@ -53,8 +71,9 @@ interface Generation {
 }
 
 /**
- * The key chains of one sender, oldest first. A replaced chain is kept only for frames that are still in flight. It is erased once a
- * frame of a newer chain has been decrypted, or after `BROADCAST_REPLACED_MS`.
+ * The key chains of one sender, oldest first. A replaced chain is kept only for frames that are
+ * still in flight. It is erased once a frame of a newer chain has been decrypted, or after
+ * `BROADCAST_REPLACED_MS`.
  */
 class Generations {
   readonly #generations: Generation[] = []
@@ -79,7 +98,10 @@ class Generations {
     if (this.#generations.length > BROADCAST_GENERATIONS_MAX) this.#eraseOldest(1)
   }
 
-  /** The room relays a sender's frames in order, so once this chain is in use, no frames of older chains will follow. */
+  /**
+   * The room relays a sender's frames in order, so once this chain is in use, no frames of older
+   * chains will follow.
+   */
   eraseBefore(chain: ReceiverChain): void {
     this.#eraseOldest(this.#generations.findIndex((generation) => generation.chain === chain))
   }
@@ -101,8 +123,8 @@ class Generations {
 }
 
 /**
- * Limits the bytes that a room buffers. All senders share one limit, because a malicious edge could bypass per-sender limits by attributing
- * frames to different members.
+ * Limits the bytes that a room buffers. All senders share one limit, because a malicious edge could
+ * bypass per-sender limits by attributing frames to different members.
  */
 export class BufferBudget {
   #bytes = 0
@@ -111,7 +133,10 @@ export class BufferBudget {
     return this.#bytes
   }
 
-  /** Reserves space, or returns false if the limit is reached. A fixed overhead is added for each item, so that empty items count too. */
+  /**
+   * Reserves space, or returns false if the limit is reached. A fixed overhead is added for each
+   * item, so that empty items count too.
+   */
   take(bytes: number): boolean {
     if (this.#bytes + bytes + LINK_OVERHEAD_BYTES > BROADCAST_HELD_BYTES_MAX) return false
     this.#bytes += bytes + LINK_OVERHEAD_BYTES
@@ -143,14 +168,17 @@ export class FrameBuffer {
 
   /** Returns false if the buffer is full. */
   hold(frame: SealedFrame, nowMs: number): boolean {
-    if (this.#held.length >= BROADCAST_HELD_MAX || !this.#budget.take(frame.sealed.length)) return false
+    if (this.#held.length >= BROADCAST_HELD_MAX || !this.#budget.take(frame.sealed.length))
+      return false
     this.#held.push({ frame, untilMs: nowMs + BROADCAST_HELD_MS })
     return true
   }
 
   /** Removes and returns the frames for this key, sorted by counter. */
   release(id: Uint8Array): readonly SealedFrame[] {
-    const frames = [...this.#held].map(({ frame }) => frame).filter((frame) => equalBytes(frame.id, id))
+    const frames = [...this.#held]
+      .map(({ frame }) => frame)
+      .filter((frame) => equalBytes(frame.id, id))
     this.#held.retain(({ frame }) => !equalBytes(frame.id, id))
     for (const { sealed } of frames) this.#budget.release(sealed.length)
     return frames.sort((one, other) => one.counter - other.counter)
@@ -172,8 +200,8 @@ export class FrameBuffer {
 type Effects = readonly BroadcastEffect[]
 
 /**
- * `early` means that messages have arrived over the link before the room announced the member. `gone` means that the
- * member has left, but its link may still deliver messages.
+ * `early` means that messages have arrived over the link before the room announced the member.
+ * `gone` means that the member has left, but its link may still deliver messages.
  */
 type Presence =
   | { readonly is: 'here' }
@@ -197,7 +225,10 @@ export class BroadcastReceiver {
   #requestedAtMs = Number.NEGATIVE_INFINITY
   #skipsPaidUntilMs = FULL
 
-  /** A new receiver buffers service messages until `arrived` is called, which happens when the room announces the member. */
+  /**
+   * A new receiver buffers service messages until `arrived` is called, which happens when the room
+   * announces the member.
+   */
   constructor(context: RoomContext, from: string, budget: BufferBudget, nowMs: number) {
     this.#context = context
     this.from = from
@@ -226,7 +257,8 @@ export class BroadcastReceiver {
   }
 
   departed(nowMs: number): void {
-    if (this.#presence.is === 'here') this.#presence = { is: 'gone', untilMs: nowMs + BROADCAST_DEPARTED_MS }
+    if (this.#presence.is === 'here')
+      this.#presence = { is: 'gone', untilMs: nowMs + BROADCAST_DEPARTED_MS }
   }
 
   /** Holds a service message until the room announces the member. */
@@ -239,7 +271,10 @@ export class BroadcastReceiver {
     return []
   }
 
-  /** Installs a key from the sender, taking ownership of it, and decrypts the frames that were waiting for it. */
+  /**
+   * Installs a key from the sender, taking ownership of it, and decrypts the frames that were
+   * waiting for it.
+   */
   async key({ id, counter, body }: ServiceMessage, nowMs: number): Promise<Effects> {
     const known = this.#generations.chain(id)
     if (known?.skipTo(counter, body)) return []
@@ -259,24 +294,31 @@ export class BroadcastReceiver {
   async frame(frame: SealedFrame, nowMs: number): Promise<Effects> {
     const chain = this.#generations.chain(frame.id)
     if (chain === undefined) return this.#hold(frame, nowMs)
-    const opened = await chain.open(associatedData(this.#context.tag, this.#id, frame), frame, (steps) => {
-      const taken = take(this.#skipsPaidUntilMs, SKIP_RATE, steps, nowMs)
-      if (taken.ok) this.#skipsPaidUntilMs = taken.paidUntilMs
-      return taken.ok
-    })
+    const opened = await chain.open(
+      associatedData(this.#context.tag, this.#id, frame),
+      frame,
+      (steps) => {
+        const taken = take(this.#skipsPaidUntilMs, SKIP_RATE, steps, nowMs)
+        if (taken.ok) this.#skipsPaidUntilMs = taken.paidUntilMs
+        return taken.ok
+      },
+    )
     if (typeof opened === 'string') {
       if (opened === 'too-far') this.#scheduleKeyRequest(frame, nowMs)
       return [this.#drop(opened)]
     }
     this.#generations.eraseBefore(chain)
     const data = unpad(opened)
-    return [data === undefined ? this.#drop('malformed') : { kind: 'deliver', from: this.from, data }]
+    return [
+      data === undefined ? this.#drop('malformed') : { kind: 'deliver', from: this.from, data },
+    ]
   }
 
   wake(nowMs: number): Effects {
     this.#generations.eraseExpired(nowMs)
     const effects: BroadcastEffect[] = []
-    for (let expired = this.#held.expire(nowMs); expired > 0; expired--) effects.push(this.#drop('no-key'))
+    for (let expired = this.#held.expire(nowMs); expired > 0; expired--)
+      effects.push(this.#drop('no-key'))
     const keyRequest = this.#keyRequest
     if (keyRequest !== undefined && keyRequest.atMs <= nowMs)
       effects.push(...this.#requestKey(keyRequest, nowMs))
@@ -295,9 +337,15 @@ export class BroadcastReceiver {
     return this.#held.hold(frame, nowMs) ? [] : [this.#drop('too-much-held')]
   }
 
-  /** Schedules a key request. Only the newest missing key is requested, because the sender never sends any key but its current one. */
+  /**
+   * Schedules a key request. Only the newest missing key is requested, because the sender never
+   * sends any key but its current one.
+   */
   #scheduleKeyRequest({ id, counter }: Position, nowMs: number): void {
-    const soonest = Math.max(nowMs + BROADCAST_HELD_MS, this.#requestedAtMs + KEY_REQUEST_INTERVAL_MS)
+    const soonest = Math.max(
+      nowMs + BROADCAST_HELD_MS,
+      this.#requestedAtMs + KEY_REQUEST_INTERVAL_MS,
+    )
     this.#keyRequest = { position: { id, counter }, atMs: this.#keyRequest?.atMs ?? soonest }
   }
 

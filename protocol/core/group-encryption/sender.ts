@@ -8,14 +8,16 @@ import { SenderChain } from './key-chain.ts'
 import { BROADCAST_HELD_MS } from './limits.ts'
 
 /**
- * A sender replaces its key after `BROADCAST_GENERATION_MS` or after `BROADCAST_GENERATION_MAX` broadcasts, whichever comes first. That
- * limits how long a stolen key is useful. Replacing a key requires one message to every member.
+ * A sender replaces its key after `BROADCAST_GENERATION_MS` or after `BROADCAST_GENERATION_MAX`
+ * broadcasts, whichever comes first. That limits how long a stolen key is useful. Replacing a key
+ * requires one message to every member.
  */
 export const BROADCAST_GENERATION_MS = 3_600_000
 export const BROADCAST_GENERATION_MAX = 2 ** 14
 /**
- * Minimum interval between responses to one member's key requests. More frequent requests are dropped as `unwanted`. An honest member is
- * never refused, because a receiver always waits at least `BROADCAST_HELD_MS` before it sends a request.
+ * Minimum interval between responses to one member's key requests. More frequent requests are
+ * dropped as `unwanted`. An honest member is never refused, because a receiver always waits at
+ * least `BROADCAST_HELD_MS` before it sends a request.
  */
 export const KEY_RESPONSE_INTERVAL_MS = BROADCAST_HELD_MS / 2
 
@@ -60,12 +62,14 @@ export class BroadcastSender {
   }
 
   /**
-   * Responds to a key request with our current key and position. We respond even if the member was sent a key before, because the member
-   * may have lost its state since then. Returns undefined if the member must not get a key now.
+   * Responds to a key request with our current key and position. We respond even if the member was
+   * sent a key before, because the member may have lost its state since then. Returns undefined if
+   * the member must not get a key now.
    */
   respondToKeyRequest(member: string, nowMs: number): BroadcastEffect | undefined {
     const answerAtMs = this.#members.get(member)
-    if (this.#chain === undefined || answerAtMs === undefined || nowMs < answerAtMs) return undefined
+    if (this.#chain === undefined || answerAtMs === undefined || nowMs < answerAtMs)
+      return undefined
     this.#members.set(member, nowMs + KEY_RESPONSE_INTERVAL_MS)
     return this.#sendKey(member, this.#chain)
   }
@@ -80,7 +84,11 @@ export class BroadcastSender {
     const { sinceMs = 0, position } = this.#chain ?? {}
     const old = nowMs - sinceMs >= BROADCAST_GENERATION_MS
     if (position !== undefined && (old || position.counter >= BROADCAST_GENERATION_MAX)) this.#end()
-    this.#chain ??= new SenderChain(suite, await ed25519.signingKey(suite.random(SIZES.signatureSeed)), nowMs)
+    this.#chain ??= new SenderChain(
+      suite,
+      await ed25519.signingKey(suite.random(SIZES.signatureSeed)),
+      nowMs,
+    )
     return this.#chain
   }
 

@@ -1,4 +1,5 @@
-// The codec for peer ids. It has its own file because only features use it, so it stays out of a page's first script.
+// The codec for peer ids. It has its own file because only features use it, so it stays out of a
+// page's first script.
 
 import type { Codec } from '../base/basic-codecs.ts'
 import { PEER_ID_BYTES, type PeerId, parsePeerId, peerIdText } from './peer-id.ts'

@@ -1,5 +1,5 @@
-// A peer id is the SHA-256 hash of the peer's public signing key. It takes 32 bytes on the wire. As text, it is the multibase base32
-// form of that multihash, which is how IPFS tools print it.
+// A peer id is the SHA-256 hash of the peer's public signing key. It takes 32 bytes on the wire. As
+// text, it is the multibase base32 form of that multihash, which is how IPFS tools print it.
 
 declare const peerIdBrand: unique symbol
 /**
@@ -12,8 +12,8 @@ export const PEER_ID_BYTES = 32
 const MULTIHASH_SHA256 = [0x12, 0x20] as const
 const BASE32_ALPHABET = 'abcdefghijklmnopqrstuvwxyz234567'
 /**
- * Matches a peer id. `bciq` and the next character encode the multihash prefix. The last character must end in three zero bits, so that
- * each id has only one valid text form.
+ * Matches a peer id. `bciq` and the next character encode the multihash prefix. The last character
+ * must end in three zero bits, so that each id has only one valid text form.
  */
 export const PEER_ID_FORM = /^bciq[a-p][a-z2-7]{50}[aiqy]$/
 
@@ -41,7 +41,10 @@ export function isPeerId(text: string): text is PeerId {
   return typeof text === 'string' && PEER_ID_FORM.test(text)
 }
 
-/** Builds the string in one step, because appending each character would allocate a new string every time. */
+/**
+ * Builds the string in one step, because appending each character would allocate a new string every
+ * time.
+ */
 function toBase32(bytes: Uint8Array): string {
   const codes: number[] = []
   let bits = 0

@@ -1,4 +1,5 @@
-// The root seed of a persistent identity, and the labels of the keys that depend on it. A page's first script does not need them.
+// The root seed of a persistent identity, and the labels of the keys that depend on it. A page's
+// first script does not need them.
 
 import { utf8 } from '../base/bytes.ts'
 import { checkSize, SIZES, type Suite } from '../crypto/suite.ts'
@@ -16,8 +17,9 @@ export const STORED_KEYS_LABEL = /* @__PURE__ */ utf8('waypost/1 stored keys')
 export const STORED_VALUES_LABEL = /* @__PURE__ */ utf8('waypost/1 stored values')
 
 /**
- * A persistent identity derives its signing key from a root seed, which is what a backup contains. Prekeys and session keys are never
- * derived from the root seed, because forward secrecy requires that they can be erased.
+ * A persistent identity derives its signing key from a root seed, which is what a backup contains.
+ * Prekeys and session keys are never derived from the root seed, because forward secrecy requires
+ * that they can be erased.
  */
 export const ROOT_SEED_BYTES = 32
 

@@ -3,27 +3,36 @@
 import { KIB, MIB } from '../base/units.ts'
 
 /**
- * Maximum payload of one link frame. A payload of this size, with all its headers, nearly fills a WebSocket message. Large fragments are
- * cheaper, because the edge's cost is mostly per message.
+ * Maximum payload of one link frame. A payload of this size, with all its headers, nearly fills a
+ * WebSocket message. Large fragments are cheaper, because the edge's cost is mostly per message.
  */
 export const FRAGMENT_BYTES_MAX = 64 * KIB - 128
 /**
- * Maximum size of an application message. Both peers hold the whole message in memory, so larger data needs a stream. Sending a larger
- * message fails with `too-large`.
+ * Maximum size of an application message. Both peers hold the whole message in memory, so larger
+ * data needs a stream. Sending a larger message fails with `too-large`.
  */
 export const LINK_MESSAGE_BYTES_MAX = 16 * MIB
-/** Maximum number of unacknowledged bytes per lane. This is enough for 200 Mbit/s at a round-trip time of 80 ms. */
+/**
+ * Maximum number of unacknowledged bytes per lane. This is enough for 200 Mbit/s at a round-trip
+ * time of 80 ms.
+ */
 export const LINK_WINDOW_BYTES = 2 * MIB
 /**
- * Number of extra bytes that each fragment and each unread message counts against the window, to account for the memory that tracks it. A
- * window therefore holds at most 32,768 fragments or messages.
+ * Number of extra bytes that each fragment and each unread message counts against the window, to
+ * account for the memory that tracks it. A window therefore holds at most 32,768 fragments or
+ * messages.
  */
 export const LINK_OVERHEAD_BYTES = 64
 /** Maximum number of queued messages per link. Further sends fail with `queue-full`. */
 export const LINK_QUEUE_MESSAGES_MAX = 10_000
-/** Timeout for messages that no caller is waiting for. Such a message is abandoned if it is still unacknowledged after this time. */
+/**
+ * Timeout for messages that no caller is waiting for. Such a message is abandoned if it is still
+ * unacknowledged after this time.
+ */
 export const LINK_TTL_MS = 300_000
-/** The limits that an application can change with `configure()`, which documents and validates them. */
+/**
+ * The limits that an application can change with `configure()`, which documents and validates them.
+ */
 export interface LinkSettings {
   readonly queueMessagesMax: number
   readonly messageTtlMs: number
@@ -32,23 +41,34 @@ export interface LinkSettings {
   readonly pingIntervalMs?: number
   readonly redundancy?: 'auto' | 'off'
 }
-/** The bounds of the retransmission timeout. The timeout starts at twice the round-trip time, and doubles each time it expires. */
+/**
+ * The bounds of the retransmission timeout. The timeout starts at twice the round-trip time, and
+ * doubles each time it expires.
+ */
 export const RESEND_MIN_MS = 500
 export const RESEND_MAX_MS = 8_000
 /**
- * How long messages wait for a peer that has left every room, since the peer may be reloading its page. This is longer than
- * it takes to notice a dead socket (14 s) and see the peer again.
+ * How long messages wait for a peer that has left every room, since the peer may be reloading its
+ * page. This is longer than it takes to notice a dead socket (14 s) and see the peer again.
  */
 export const DEPARTED_GRACE_MS = 20_000
-/** How long a message from an unknown peer waits for the roster to show that peer. After that, the message is rejected. */
+/**
+ * How long a message from an unknown peer waits for the roster to show that peer. After that, the
+ * message is rejected.
+ */
 export const STRANGER_WAITS_MS = 5_000
-/** An unused link is deleted this long after its peer has left, by which time all its messages have expired. */
+/**
+ * An unused link is deleted this long after its peer has left, by which time all its messages have
+ * expired.
+ */
 export const LINK_LINGER_MS = LINK_TTL_MS + 60_000
 
 /**
- * A path counts as silent when a response is overdue. The timeout is 4 × (round-trip time + jitter), clamped between `PATH_SILENCE_MIN_MS`
- * and `PATH_SILENCE_USUAL_MAX_MS`. On a very slow path it is extended to two round trips, but never beyond `PATH_SILENCE_MS`. A broken path
- * is therefore noticed within a second while there is traffic. The minimum gives a busy page time to respond.
+ * A path counts as silent when a response is overdue. The timeout is 4 × (round-trip time +
+ * jitter), clamped between `PATH_SILENCE_MIN_MS` and `PATH_SILENCE_USUAL_MAX_MS`. On a very slow
+ * path it is extended to two round trips, but never beyond `PATH_SILENCE_MS`. A broken path is
+ * therefore noticed within a second while there is traffic. The minimum gives a busy page time to
+ * respond.
  */
 export const PATH_SILENCE_MIN_MS = 500
 export const PATH_SILENCE_USUAL_MAX_MS = 900

@@ -1,7 +1,9 @@
-// Measures a link's reliability and bandwidth from the messages that it sends anyway. The meter sends no probes.
+// Measures a link's reliability and bandwidth from the messages that it sends anyway. The meter
+// sends no probes.
 //
-// A link that sends little says nothing about its capacity. Bandwidth is therefore sampled only over intervals in which a backlog built
-// up. An interval starts with a send and ends with an acknowledgement, so it includes a round trip, and the result is a lower bound.
+// A link that sends little says nothing about its capacity. Bandwidth is therefore sampled only
+// over intervals in which a backlog built up. An interval starts with a send and ends with an
+// acknowledgement, so it includes a round trip, and the result is a lower bound.
 
 import { KIB } from '../base/units.ts'
 import { smoothed } from './round-trip.ts'
@@ -19,7 +21,10 @@ export interface LinkQuality {
   readonly jitterMs?: number | undefined
   /** The fraction of recent pings on the direct path that were not answered in time. */
   readonly loss?: number | undefined
-  /** The throughput that the current path achieved when it last had a backlog. Its capacity is at least this high. */
+  /**
+   * The throughput that the current path achieved when it last had a backlog. Its capacity is at
+   * least this high.
+   */
   readonly bandwidthKbps?: number | undefined
   /** The fraction of recent reliable messages that the peer acknowledged in time. */
   readonly reliability?: number | undefined
@@ -44,7 +49,10 @@ export class LinkMeter {
     this.#interval.peakBytes = Math.max(this.#interval.peakBytes, this.#pendingBytes)
   }
 
-  /** `outcome` is the path that delivered the message, or `cancelled` if the message ended for a reason that is not the link's fault. */
+  /**
+   * `outcome` is the path that delivered the message, or `cancelled` if the message ended for a
+   * reason that is not the link's fault.
+   */
   settled(bytes: number, outcome: Via | 'failed' | 'cancelled', nowMs: number): void {
     this.#pendingBytes -= bytes
     if (outcome === 'cancelled') return
@@ -56,7 +64,10 @@ export class LinkMeter {
     const { sinceMs, peakBytes, bytes: acknowledged } = this.#interval
     if (this.#pendingBytes > 0 && nowMs - sinceMs < INTERVAL_MS) return
     if (peakBytes >= BACKLOG_BYTES)
-      this.#kbps[outcome] = smoothed(this.#kbps[outcome], (8 * acknowledged) / Math.max(1, nowMs - sinceMs))
+      this.#kbps[outcome] = smoothed(
+        this.#kbps[outcome],
+        (8 * acknowledged) / Math.max(1, nowMs - sinceMs),
+      )
     this.#interval = { sinceMs: nowMs, bytes: 0, peakBytes: this.#pendingBytes }
   }
 }

@@ -1,14 +1,16 @@
-// A link connects two endpoints. It delivers each message exactly once and in order, over whichever path works: a
-// direct connection or the relay.
+// A link connects two endpoints. It delivers each message exactly once and in order, over whichever
+// path works: a direct connection or the relay.
 //
-// Each lane is a small reliable transport of its own. sender.ts splits messages into numbered fragments and keeps them
-// until they are acknowledged, and receiver.ts reorders and reassembles them. Because this happens above the paths, the
-// link can switch paths at any time and simply resend what is unacknowledged. path-health.ts decides which path to use.
-// README.md has the details.
+// Each lane is a small reliable transport of its own. sender.ts splits messages into numbered
+// fragments and keeps them until they are acknowledged, and receiver.ts reorders and reassembles
+// them. Because this happens above the paths, the link can switch paths at any time and simply
+// resend what is unacknowledged. path-health.ts decides which path to use. README.md has the
+// details.
 //
 // Invariants
 // 1. A message is delivered at most once per epoch, in the order of its lane.
-// 2. Unacknowledged fragments are retained, and are resent when the path changes or after a timeout.
+// 2. Unacknowledged fragments are retained, and are resent when the path changes or after a
+//    timeout.
 // 3. Each message is settled exactly once, as acknowledged, rejected, timed out or abandoned.
 // 4. Memory is bounded by the window, the largest message, and the host's queue limit.
 // 5. A `wake` input at `wakeAtMs` always changes the state, so the machine cannot spin.
@@ -33,23 +35,34 @@ import type { Unpacked } from './redundancy.ts'
 import { smoothed } from './round-trip.ts'
 import { type Gate, SendingLane } from './sender.ts'
 
-/** The minimum interval between acknowledgements on a lane. The first acknowledgement after a pause is sent immediately. */
+/**
+ * The minimum interval between acknowledgements on a lane. The first acknowledgement after a pause
+ * is sent immediately.
+ */
 const ACK_SPACING_MS = 10
 /**
- * Stream data is acknowledged less often, because no caller waits for these acknowledgements, and sending one costs as much as sending a
- * small message.
+ * Stream data is acknowledged less often, because no caller waits for these acknowledgements, and
+ * sending one costs as much as sending a small message.
  */
 const STREAMS_ACK_SPACING_MS = 40
 /**
- * An acknowledgement is sent immediately once this number of bytes has arrived since the previous one, so that a fast sender does not stall
- * on a full window.
+ * An acknowledgement is sent immediately once this number of bytes has arrived since the previous
+ * one, so that a fast sender does not stall on a full window.
  */
 const ACK_AFTER_BYTES = LINK_WINDOW_BYTES / 2
 
-/** A direct path has one channel for datagrams, and two ordered channels so that large data does not delay small messages. */
+/**
+ * A direct path has one channel for datagrams, and two ordered channels so that large data does not
+ * delay small messages.
+ */
 export type ChannelName = 'control' | 'bulk' | 'gossip'
 
-const CHANNEL_OF = { replies: 'control', control: 'control', streams: 'bulk', service: 'control' } as const
+const CHANNEL_OF = {
+  replies: 'control',
+  control: 'control',
+  streams: 'bulk',
+  service: 'control',
+} as const
 
 export type LinkInput =
   | {
@@ -64,16 +77,26 @@ export type LinkInput =
   | { readonly kind: 'cancel'; readonly token: number }
   | { readonly kind: 'datagram'; readonly data: Uint8Array }
   | { readonly kind: 'frame'; readonly path: PathName; readonly bytes: Uint8Array }
-  /** `roundTripMs` was measured by the handshake, and sets the first timeout of the messages that have waited for it. */
+  /**
+   * `roundTripMs` was measured by the handshake, and sets the first timeout of the messages that
+   * have waited for it.
+   */
   | { readonly kind: 'pathUp'; readonly path: 'relay'; readonly roundTripMs?: number | undefined }
   /**
-   * `health` monitors the direct path. The host creates it and passes it in, so that the monitoring code is downloaded only when a link
-   * first gets a direct path.
+   * `health` monitors the direct path. The host creates it and passes it in, so that the monitoring
+   * code is downloaded only when a link first gets a direct path.
    */
   | { readonly kind: 'pathUp'; readonly path: 'webrtc'; readonly health: PathHealth }
   | { readonly kind: 'pathDown'; readonly path: PathName }
-  /** The host's decision about a received message. The application will get the message unless `rejection` is set. */
-  | { readonly kind: 'verdict'; readonly ticket: Ticket; readonly rejection?: Rejection | undefined }
+  /**
+   * The host's decision about a received message. The application will get the message unless
+   * `rejection` is set.
+   */
+  | {
+      readonly kind: 'verdict'
+      readonly ticket: Ticket
+      readonly rejection?: Rejection | undefined
+    }
   /** The application has consumed a message of this size. */
   | { readonly kind: 'consumed'; readonly lane: Lane; readonly bytes: number }
   | { readonly kind: 'abandon' }
@@ -108,7 +131,10 @@ export type LinkEffect =
   | { readonly kind: 'pathChanged'; readonly path: PathName | undefined }
   /** The direct path is open but unresponsive, and may need an ICE restart. */
   | { readonly kind: 'directSilent' }
-  /** Messages on the relay have been unacknowledged for a long time, so the peer may be unable to decrypt them. */
+  /**
+   * Messages on the relay have been unacknowledged for a long time, so the peer may be unable to
+   * decrypt them.
+   */
   | { readonly kind: 'unanswered' }
   /** The direct path has started or resumed working. */
   | { readonly kind: 'directResponsive' }
@@ -122,15 +148,18 @@ export interface Ticket {
 }
 
 /**
- * The position up to which a link has received the `control` lane. If the link is later recreated, the new link uses this position to
- * discard duplicates that the peer resends.
+ * The position up to which a link has received the `control` lane. If the link is later recreated,
+ * the new link uses this position to discard duplicates that the peer resends.
  */
 export interface ReadPosition extends Acknowledgement {
   readonly epoch: number
 }
 
 export interface LinkOptions {
-  /** If true, messages on the `control` and `replies` lanes are acknowledged only after the host's `verdict`. */
+  /**
+   * If true, messages on the `control` and `replies` lanes are acknowledged only after the host's
+   * `verdict`.
+   */
   readonly needsVerdicts?: boolean
   readonly resumeAt?: ReadPosition | undefined
   readonly settings?: PrioritySettings
@@ -144,13 +173,16 @@ interface Receiving {
 }
 
 export class LinkMachine implements Machine<LinkInput, LinkEffect> {
-  /** Limits each lane's unacknowledged bytes further than the receiver's window does. The host lowers it for a relay with small buffers. */
+  /**
+   * Limits each lane's unacknowledged bytes further than the receiver's window does. The host
+   * lowers it for a relay with small buffers.
+   */
   windowBytesMax = Number.POSITIVE_INFINITY
   readonly #epoch: number
   readonly #needsVerdicts: boolean
   /**
-   * True if the current input has delivered a message to the host. The host usually accepts or rejects the message immediately, so the
-   * acknowledgement waits for that verdict.
+   * True if the current input has delivered a message to the host. The host usually accepts or
+   * rejects the message immediately, so the acknowledgement waits for that verdict.
    */
   #expectsVerdict = false
   #isDirectAlive = false
@@ -235,14 +267,24 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     switch (input.kind) {
       case 'send': {
         const { token, lane, data, deadlineMs, gate, priority = 'normal' } = input
-        return this.#sendingOn(lane).push({ token, data, deadlineMs, gate, priority, cut: 0, expired: false })
+        return this.#sendingOn(lane).push({
+          token,
+          data,
+          deadlineMs,
+          gate,
+          priority,
+          cut: 0,
+          expired: false,
+        })
       }
       case 'cancel':
         for (const lane of LANES) this.#sending[lane]?.cancel(input.token)
         return
       case 'datagram':
         if (this.#path === undefined) return
-        for (const data of (this.#path === 'webrtc' && this.#direct?.pack(input.data, nowMs)) || [input.data])
+        for (const data of (this.#path === 'webrtc' && this.#direct?.pack(input.data, nowMs)) || [
+          input.data,
+        ])
           this.#transmit(this.#path, 'gossip', { kind: 'linkDatagram', data }, nowMs)
         return
       case 'frame':
@@ -303,19 +345,27 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   }
 
   #pump(sending: SendingLane, nowMs: number): void {
-    const path = sending.lane === 'streams' && this.#direct?.keepsStreams(nowMs) ? 'webrtc' : this.#path
+    const path =
+      sending.lane === 'streams' && this.#direct?.keepsStreams(nowMs) ? 'webrtc' : this.#path
     const moved = sending.moveTo(this.#epoch, path, this.windowBytesMax, nowMs)
     if (path === undefined) return
     this.#transmitAll(path, moved, nowMs)
     const roundTripMs = this.roundTripMs(path) ?? RESEND_MIN_MS
-    this.#transmitAll(path, sending.resend(this.#epoch, path, roundTripMs, this.windowBytesMax, nowMs), nowMs)
+    this.#transmitAll(
+      path,
+      sending.resend(this.#epoch, path, roundTripMs, this.windowBytesMax, nowMs),
+      nowMs,
+    )
     if (sending.takeUnanswered() && path === 'relay') this.#emit({ kind: 'unanswered' })
     for (;;) {
       const frame = sending.next(this.#epoch, path, this.windowBytesMax, nowMs)
       if (frame === undefined) return
       this.#transmitAll(path, [frame], nowMs)
       if (this.#relayUp && this.#direct)
-        this.#transmitAll(path === 'relay' ? 'webrtc' : 'relay', this.#direct.copiesOf(sending, this.#epoch))
+        this.#transmitAll(
+          path === 'relay' ? 'webrtc' : 'relay',
+          this.#direct.copiesOf(sending, this.#epoch),
+        )
     }
   }
 
@@ -330,7 +380,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       case 'linkAck':
         return this.#acknowledged(frame, path, nowMs)
       case 'linkDatagram': {
-        const { data, report }: Unpacked = path === 'relay' ? frame : (this.#direct?.unpack(frame.data) ?? {})
+        const { data, report }: Unpacked =
+          path === 'relay' ? frame : (this.#direct?.unpack(frame.data) ?? {})
         if (report) this.#transmit(path, 'control', { kind: 'linkDatagram', data: report })
         return data && this.#emit({ kind: 'deliverDatagram', data, via: path })
       }
@@ -339,7 +390,10 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       case 'linkPong':
         return this.#measured(path, this.#direct?.ponged(path, frame.token, nowMs))
       default:
-        return this.#emit({ kind: 'drop', reason: frame === undefined ? 'malformed' : 'unexpected' })
+        return this.#emit({
+          kind: 'drop',
+          reason: frame === undefined ? 'malformed' : 'unexpected',
+        })
     }
   }
 
@@ -347,7 +401,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     if (frame.base > frame.seq) return this.#emit({ kind: 'drop', reason: 'malformed' })
     const receiving = this.#receivingFor(frame.epoch)
     if (receiving === undefined) return this.#emit({ kind: 'drop', reason: 'stale' })
-    const needsVerdicts = this.#needsVerdicts && (frame.lane === 'control' || frame.lane === 'replies')
+    const needsVerdicts =
+      this.#needsVerdicts && (frame.lane === 'control' || frame.lane === 'replies')
     const lane =
       receiving.lanes[frame.lane] ??
       new ReceivingLane({ next: frame.base, rejected: [] }, this.#held[frame.lane], needsVerdicts)
@@ -366,7 +421,9 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       })
   }
 
-  /** A higher epoch means that the peer has restarted the link. A frame with a lower epoch is stale. */
+  /**
+   * A higher epoch means that the peer has restarted the link. A frame with a lower epoch is stale.
+   */
   #receivingFor(epoch: number): Receiving | undefined {
     if (this.#receiving !== undefined && epoch < this.#receiving.epoch) return undefined
     if (this.#receiving?.epoch !== epoch) {
@@ -382,7 +439,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     const { settled, roundTrip, drop } = sending.acknowledge(frame.next, frame.windowBytes, nowMs)
     if (drop === undefined) this.#direct?.answered(path, nowMs, this.bytesInFlight > 0)
     else this.#emit({ kind: 'drop', reason: drop })
-    // Round-trip times on the streams lane are ignored, because they mostly consist of time spent behind other stream data.
+    // Round-trip times on the streams lane are ignored, because they mostly consist of time spent
+    // behind other stream data.
     if (roundTrip !== undefined && CHANNEL_OF[frame.lane] === 'control')
       this.#measured(roundTrip.via, roundTrip.ms)
     const rejections = new Map(frame.rejected.map(({ seq, reason }) => [seq, reason]))
@@ -399,8 +457,9 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   }
 
   /**
-   * Frees part of the receive window. If the window that we last advertised is below half of the maximum, we advertise the new size right
-   * away. If the advertised window is still large, the new size is sent with the next acknowledgement.
+   * Frees part of the receive window. If the window that we last advertised is below half of the
+   * maximum, we advertise the new size right away. If the advertised window is still large, the new
+   * size is sent with the next acknowledgement.
    */
   #consumed(lane: Lane, bytes: number): void {
     const held = this.#held[lane]
@@ -440,7 +499,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     if (to === undefined) return
     const { acknowledgement, windowBytes } = state
     this.#advertised[lane] = windowBytes
-    // Acknowledgements always use the `control` channel, because on the `bulk` channel they would wait behind our own stream data.
+    // Acknowledgements always use the `control` channel, because on the `bulk` channel they would
+    // wait behind our own stream data.
     this.#transmit(to, 'control', {
       kind: 'linkAck',
       epoch: receiving.epoch,

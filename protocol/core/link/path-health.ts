@@ -1,13 +1,19 @@
-// Monitors a direct path and decides whether to use it. The path must be open and responsive, meaning that the peer
-// answers data with acknowledgements and pings with pongs. While the relay also works, `PathChoice` compares the two.
-// It also decides what is sent redundantly, because that too needs a direct path. See README.md.
+// Monitors a direct path and decides whether to use it. The path must be open and responsive,
+// meaning that the peer answers data with acknowledgements and pings with pongs. While the relay
+// also works, `PathChoice` compares the two. It also decides what is sent redundantly, because that
+// too needs a direct path. See README.md.
 
 import { backoffMs } from '../base/backoff.ts'
 import type { PathName } from '../base/traffic.ts'
 import { RELAY_CENTS } from '../webrtc/paths/limits.ts'
 import { PATHS, PathChoice, type PathPrices, silentAfterMs } from '../webrtc/paths/path-choice.ts'
 import type { Frame, LinkDataFrame } from '../wire/frames.ts'
-import { FRAGMENT_BYTES_MAX, type LinkSettings, PATH_SILENCE_MIN_MS, PATH_SILENCE_MS } from './limits.ts'
+import {
+  FRAGMENT_BYTES_MAX,
+  type LinkSettings,
+  PATH_SILENCE_MIN_MS,
+  PATH_SILENCE_MS,
+} from './limits.ts'
 import { DatagramReceiver, DatagramSender, type Unpacked } from './redundancy.ts'
 import { smoothed } from './round-trip.ts'
 import type { SendingLane } from './sender.ts'
@@ -15,13 +21,14 @@ import type { SendingLane } from './sender.ts'
 /** By default, a direct path is pinged if nothing has arrived on it for this long. */
 export const PATH_PING_MS = 2_000
 /**
- * Streams move to the relay only after the direct path has not responded for this long. A saturated connection also looks silent, since one
- * fragment takes 2 s at 250 kbit/s. Switching paths would resend a whole window, and congest that connection even more.
+ * Streams move to the relay only after the direct path has not responded for this long. A saturated
+ * connection also looks silent, since one fragment takes 2 s at 250 kbit/s. Switching paths would
+ * resend a whole window, and congest that connection even more.
  */
 export const STREAMS_SILENCE_MS = 6_000
 /**
- * A direct path that has recovered must keep working for this long before it is used again. This probation time doubles with each failure,
- * up to `PATH_PROVING_MAX_MS`.
+ * A direct path that has recovered must keep working for this long before it is used again. This
+ * probation time doubles with each failure, up to `PATH_PROVING_MAX_MS`.
  */
 export const PATH_PROVING_MS = 500
 const PATH_PROVING_MAX_MS = 16_000
@@ -30,7 +37,10 @@ const PATH_STEADY_MS = 60_000
 
 type State =
   | { readonly kind: 'down' }
-  /** The path is open, but nothing has arrived recently. If the relay is available, only pings are sent here. */
+  /**
+   * The path is open, but nothing has arrived recently. If the relay is available, only pings are
+   * sent here.
+   */
   | { readonly kind: 'silent' }
   /** The path has recovered from a silence, and is on probation until `untilMs`. */
   | { readonly kind: 'proving'; readonly untilMs: number }
@@ -39,7 +49,10 @@ type State =
 /** Approximate number of pings over which the loss rate is averaged. */
 const LOSS_PINGS = 8
 
-/** Above this round-trip time, each datagram is repeated at least once, because a report of loss would take long to arrive. */
+/**
+ * Above this round-trip time, each datagram is repeated at least once, because a report of loss
+ * would take long to arrive.
+ */
 const FAR_MS = 200
 
 export class PathHealth {
@@ -49,9 +62,15 @@ export class PathHealth {
   #token = 0
   /** When we sent the oldest data or ping that is still unanswered. */
   #owedSinceMs: number | undefined
-  /** When we began waiting for a response. Unlike `#owedSinceMs`, it stays set when the path goes silent, until a response arrives. */
+  /**
+   * When we began waiting for a response. Unlike `#owedSinceMs`, it stays set when the path goes
+   * silent, until a response arrives.
+   */
   #unansweredSinceMs: number | undefined
-  /** How often the path has gone silent in quick succession. Each occurrence doubles its probation period. */
+  /**
+   * How often the path has gone silent in quick succession. Each occurrence doubles its probation
+   * period.
+   */
   #relapses = 0
   #everAlive = false
   #roundTripMs: number | undefined
@@ -101,7 +120,10 @@ export class PathHealth {
     return relay ?? (this.up ? 'webrtc' : undefined)
   }
 
-  /** True if streams should stay on the direct path, even though messages may have moved to the relay. */
+  /**
+   * True if streams should stay on the direct path, even though messages may have moved to the
+   * relay.
+   */
   keepsStreams(nowMs: number): boolean {
     const isWithinTimeout = nowMs < (this.#unansweredSinceMs ?? nowMs) + STREAMS_SILENCE_MS
     return this.#everAlive && this.#choice.path === 'webrtc' && isWithinTimeout
@@ -111,14 +133,18 @@ export class PathHealth {
     return this.#roundTripMs
   }
 
-  /** The smoothed variation of the round-trip time, and the fraction of recent pings that were not answered before the next one was sent. */
+  /**
+   * The smoothed variation of the round-trip time, and the fraction of recent pings that were not
+   * answered before the next one was sent.
+   */
   get quality(): { readonly jitterMs?: number; readonly loss?: number } {
     return this.#roundTripMs === undefined ? {} : { jitterMs: this.#jitterMs, loss: this.#loss }
   }
 
   opened(nowMs: number): void {
     this.#choice.opened()
-    this.#receiver = new DatagramReceiver() // The peer may have a new link, which numbers its datagrams from the start.
+    // The peer may have a new link, which numbers its datagrams from the start.
+    this.#receiver = new DatagramReceiver()
     this.#state = { kind: 'silent' }
     this.#pingedAtMs = Number.NEGATIVE_INFINITY
     this.#receivedAtMs = nowMs
@@ -161,8 +187,8 @@ export class PathHealth {
 
   #count(frame: Frame | undefined, nowMs: number): void {
     if (frame?.kind === 'linkData') {
-      // Large fragments mean that a stream has more data waiting, so it counts as bulk traffic however slow the
-      // connection is.
+      // Large fragments mean that a stream has more data waiting, so it counts as bulk traffic
+      // however slow the connection is.
       const isBulk = frame.lane === 'streams' && frame.fragment.length > FRAGMENT_BYTES_MAX / 2
       this.#choice.carried(isBulk ? Number.POSITIVE_INFINITY : frame.fragment.length, nowMs)
     }
@@ -180,9 +206,10 @@ export class PathHealth {
   }
 
   /**
-   * Returns the frames to send on the other path, after a fragment has been sent. A critical message of the application is copied together
-   * with the unacknowledged fragments before it, because the receiver could not deliver it without them. Nothing is copied if that would
-   * take more than one full fragment.
+   * Returns the frames to send on the other path, after a fragment has been sent. A critical
+   * message of the application is copied together with the unacknowledged fragments before it,
+   * because the receiver could not deliver it without them. Nothing is copied if that would take
+   * more than one full fragment.
    */
   copiesOf(sending: SendingLane, epoch: number): LinkDataFrame[] {
     const { inFlight, lane, bytesInFlight } = sending
@@ -202,7 +229,8 @@ export class PathHealth {
 
   /** Records an acknowledgement. `moreOwed` is true if other data is still unacknowledged. */
   answered(path: PathName, nowMs: number, moreOwed: boolean): void {
-    // If both copies of a message arrive, only one of them may be acknowledged. A ping then keeps the direct path from looking silent.
+    // If both copies of a message arrive, only one of them may be acknowledged. A ping then keeps
+    // the direct path from looking silent.
     if (path === 'relay' && this.#hasCopied && this.#pendingPing === undefined)
       this.#isPingDue = this.#owedSinceMs !== undefined
     if (path === 'relay') this.#choice.answeredOnRelay(nowMs, moreOwed)
@@ -231,7 +259,8 @@ export class PathHealth {
   /** Returns true if the path has just become silent. */
   check(nowMs: number): boolean {
     const state = this.#state
-    if (state.kind === 'proving' && nowMs >= state.untilMs) this.#state = { kind: 'alive', sinceMs: nowMs }
+    if (state.kind === 'proving' && nowMs >= state.untilMs)
+      this.#state = { kind: 'alive', sinceMs: nowMs }
     this.#unansweredSinceMs ??= state.kind === 'silent' ? nowMs : this.#owedSinceMs
     if (nowMs < this.#suspectAtMs()) return false
     if (state.kind !== 'alive' && state.kind !== 'proving') return false
@@ -244,9 +273,10 @@ export class PathHealth {
 
   /** Returns the pings to send now. */
   pingsDue(isRelayUp: boolean, nowMs: number): readonly (readonly [PathName, token: number])[] {
-    // High jitter suggests packet loss. Adding the jitter to the estimated round-trip time makes a comparison with the relay more likely,
-    // and that comparison measures the loss.
-    const directMs = this.#state.kind === 'alive' ? (this.#roundTripMs ?? 0) + 2 * this.#jitterMs : undefined
+    // High jitter suggests packet loss. Adding the jitter to the estimated round-trip time makes a
+    // comparison with the relay more likely, and that comparison measures the loss.
+    const directMs =
+      this.#state.kind === 'alive' ? (this.#roundTripMs ?? 0) + 2 * this.#jitterMs : undefined
     const token = this.#choice.check(directMs, isRelayUp, nowMs)
     if (token !== undefined) {
       this.#owedSinceMs ??= nowMs
@@ -271,11 +301,12 @@ export class PathHealth {
   }
 
   /**
-   * Returns when the path will count as silent. That happens after a few round trips without any incoming frames. If frames still arrive
-   * but our own go unanswered, the timeout is longer.
+   * Returns when the path will count as silent. That happens after a few round trips without any
+   * incoming frames. If frames still arrive but our own go unanswered, the timeout is longer.
    */
   #suspectAtMs(): number {
-    if (this.#owedSinceMs === undefined || this.#state.kind === 'silent') return Number.POSITIVE_INFINITY
+    if (this.#owedSinceMs === undefined || this.#state.kind === 'silent')
+      return Number.POSITIVE_INFINITY
     const timeoutMs = silentAfterMs(this.#roundTripMs ?? PATH_SILENCE_MS, this.#jitterMs)
     const silentMs = Math.max(this.#owedSinceMs, this.#receivedAtMs) + timeoutMs
     return Math.min(silentMs, this.#owedSinceMs + 3 * PATH_SILENCE_MS)
@@ -285,6 +316,9 @@ export class PathHealth {
     const { kind } = this.#state
     if (this.#isPingDue) return this.#pingedAtMs
     if (kind === 'silent' || kind === 'proving') return this.#pingedAtMs + PATH_SILENCE_MIN_MS
-    return Math.max(this.#receivedAtMs, this.#pingedAtMs) + (this.#settings.pingIntervalMs ?? PATH_PING_MS)
+    return (
+      Math.max(this.#receivedAtMs, this.#pingedAtMs) +
+      (this.#settings.pingIntervalMs ?? PATH_PING_MS)
+    )
   }
 }

@@ -1,7 +1,9 @@
-// The receiving side of one lane. It reorders fragments, reassembles them into messages, and drops duplicates.
+// The receiving side of one lane. It reorders fragments, reassembles them into messages, and drops
+// duplicates.
 //
-// On lanes that carry application messages, the host accepts or rejects each message. We call that decision its *verdict*. A message is not
-// acknowledged until it has a verdict, and the acknowledgement lists the messages that were rejected.
+// On lanes that carry application messages, the host accepts or rejects each message. We call that
+// decision its *verdict*. A message is not acknowledged until it has a verdict, and the
+// acknowledgement lists the messages that were rejected.
 
 import { concat } from '../base/bytes.ts'
 import type { DropReason } from '../base/drops.ts'
@@ -14,22 +16,28 @@ import {
   LINK_WINDOW_BYTES,
 } from './limits.ts'
 
-/** Maximum distance between an out-of-order fragment and the next expected one. A window cannot hold more fragments than this. */
+/**
+ * Maximum distance between an out-of-order fragment and the next expected one. A window cannot hold
+ * more fragments than this.
+ */
 const AHEAD_MAX = Math.ceil(LINK_WINDOW_BYTES / LINK_OVERHEAD_BYTES)
-/** Maximum number of fragments per message. It is four times what the largest message needs, and stops floods of empty fragments. */
+/**
+ * Maximum number of fragments per message. It is four times what the largest message needs, and
+ * stops floods of empty fragments.
+ */
 const PIECES_MAX = 4 * Math.ceil(LINK_MESSAGE_BYTES_MAX / FRAGMENT_BYTES_MAX)
 
 /**
- * The bytes that the application has not consumed yet. The count is not reset between epochs, because a peer could otherwise bypass flow
- * control by starting a new epoch.
+ * The bytes that the application has not consumed yet. The count is not reset between epochs,
+ * because a peer could otherwise bypass flow control by starting a new epoch.
  */
 export interface UnreadBytes {
   bytes: number
 }
 
 /**
- * Maximum number of rejections per acknowledgement. If there are more, the acknowledgement covers only the messages before the first
- * rejection that does not fit.
+ * Maximum number of rejections per acknowledgement. If there are more, the acknowledgement covers
+ * only the messages before the first rejection that does not fit.
  */
 const REJECTIONS_MAX = 1_024
 
@@ -60,8 +68,8 @@ export class ReceivingLane {
   /** The messages that are waiting for a verdict, oldest first. */
   readonly #undecided = new Set<number>()
   /**
-   * The rejections to list in each acknowledgement. Each rejection is repeated until the `base` field in the sender's frames shows that the
-   * sender has seen it.
+   * The rejections to list in each acknowledgement. Each rejection is repeated until the `base`
+   * field in the sender's frames shows that the sender has seen it.
    */
   #rejected: RejectedMessage[]
 
@@ -74,7 +82,9 @@ export class ReceivingLane {
 
   get acknowledgement(): Acknowledgement {
     const [decidedUntil = this.#next] = this.#undecided
-    const rejected = this.#rejected.filter(({ seq }) => seq < decidedUntil).sort((a, b) => a.seq - b.seq)
+    const rejected = this.#rejected
+      .filter(({ seq }) => seq < decidedUntil)
+      .sort((a, b) => a.seq - b.seq)
     return {
       next: rejected[REJECTIONS_MAX]?.seq ?? decidedUntil,
       rejected: rejected.slice(0, REJECTIONS_MAX),
@@ -92,10 +102,14 @@ export class ReceivingLane {
   take(frame: LinkDataFrame): ReceiveResult {
     this.#forgetBefore(frame.base)
     if (frame.base > this.#next) this.#skipTo(frame.base)
-    if (frame.seq < this.#next || this.#early.has(frame.seq)) return { messages: [], drop: 'duplicate' }
-    const ahead = frame.seq - this.#next // The next expected fragment is exempt from the reorder limit.
-    const full = this.#held.bytes >= LINK_WINDOW_BYTES || (ahead > 0 && this.#earlyBytes > LINK_WINDOW_BYTES)
-    // A sender that ignores our rejections must not be able to grow the rejection list without bound.
+    if (frame.seq < this.#next || this.#early.has(frame.seq))
+      return { messages: [], drop: 'duplicate' }
+    // The next expected fragment is exempt from the reorder limit.
+    const ahead = frame.seq - this.#next
+    const full =
+      this.#held.bytes >= LINK_WINDOW_BYTES || (ahead > 0 && this.#earlyBytes > LINK_WINDOW_BYTES)
+    // A sender that ignores our rejections must not be able to grow the rejection list without
+    // bound.
     if (full || ahead > AHEAD_MAX || this.#rejected.length > AHEAD_MAX)
       return { messages: [], drop: 'over-window' }
     if (frame.fragment.length > FRAGMENT_BYTES_MAX) return { messages: [], drop: 'too-large' }
@@ -110,7 +124,10 @@ export class ReceivingLane {
     return tooLarge ? { messages, drop: 'too-large' } : { messages }
   }
 
-  /** Discards the state of messages before `base`, because the sender no longer waits for their outcome. */
+  /**
+   * Discards the state of messages before `base`, because the sender no longer waits for their
+   * outcome.
+   */
   #forgetBefore(base: number): void {
     if (this.#rejected.some(({ seq }) => seq < base))
       this.#rejected = this.#rejected.filter(({ seq }) => seq >= base)
@@ -146,7 +163,8 @@ export class ReceivingLane {
       this.#pieces = []
       this.#piecesBytes = 0
     } else if (this.#pieces.length === 0) {
-      this.#discard(frame) // This continues a message that was too large, or whose start we never saw.
+      // This continues a message that was too large, or whose start we never saw.
+      this.#discard(frame)
       return true
     }
     this.#pieces.push(frame.fragment)

@@ -1,4 +1,5 @@
-// The sending side of one lane. It splits messages into fragments, and retains them until they are acknowledged.
+// The sending side of one lane. It splits messages into fragments, and retains them until they are
+// acknowledged.
 
 import type { DropReason } from '../base/drops.ts'
 import { type Priority, PriorityQueue, type PrioritySettings } from '../base/priority-queue.ts'
@@ -14,8 +15,9 @@ import {
 } from './limits.ts'
 
 /**
- * Returns true if a fragment of this size may be sent now. After it has returned false, its owner must wake the link when the answer
- * changes. A message that is held back stays in its queue, so its order, timeout and cancellation work as usual.
+ * Returns true if a fragment of this size may be sent now. After it has returned false, its owner
+ * must wake the link when the answer changes. A message that is held back stays in its queue, so
+ * its order, timeout and cancellation work as usual.
  */
 export type Gate = (bytes: number) => boolean
 
@@ -40,24 +42,37 @@ interface Fragment {
   readonly last: boolean
   sentAtMs: number
   via: PathName
-  /** True if the fragment was resent, in which case its acknowledgement is not a valid round-trip sample (Karn's algorithm). */
+  /**
+   * True if the fragment was resent, in which case its acknowledgement is not a valid round-trip
+   * sample (Karn's algorithm).
+   */
   repeated: boolean
 }
 
-/** The state of loss recovery. Each time a batch of resent fragments is acknowledged, the next batch is twice as large. */
+/**
+ * The state of loss recovery. Each time a batch of resent fragments is acknowledged, the next batch
+ * is twice as large.
+ */
 interface Recovery {
   /** All fragments before this sequence number have been resent. */
   sentTo: number
   fragments: number
-  /** True if the next batch of fragments should be resent now, either after a timeout or because the previous batch was acknowledged. */
+  /**
+   * True if the next batch of fragments should be resent now, either after a timeout or because the
+   * previous batch was acknowledged.
+   */
   due: boolean
 }
 
-/** Number of fragments that are resent after a timeout. It is small so as not to overload a bad path. */
+/**
+ * Number of fragments that are resent after a timeout. It is small so as not to overload a bad
+ * path.
+ */
 const RESEND_FRAGMENTS = 8
 /**
- * A lane is unanswered once its timeouts add up to this without any progress. From the shortest timeout, that takes four of them, or 7.5 s.
- * A single timeout is never enough, because nothing has been resent during it.
+ * A lane is unanswered once its timeouts add up to this without any progress. From the shortest
+ * timeout, that takes four of them, or 7.5 s. A single timeout is never enough, because nothing has
+ * been resent during it.
  */
 const UNANSWERED_MS = 7_000
 
@@ -88,7 +103,10 @@ export class SendingLane {
   #recovery: Recovery | undefined
   /** The sum of the timeouts that have expired since the last progress. */
   #waitedMs = 0
-  /** The earliest deadline of any message. It can be too early, because it is not updated when a message is acknowledged. */
+  /**
+   * The earliest deadline of any message. It can be too early, because it is not updated when a
+   * message is acknowledged.
+   */
   #soonestMs = Number.POSITIVE_INFINITY
 
   constructor(lane: Lane, settings?: PrioritySettings) {
@@ -113,8 +131,9 @@ export class SendingLane {
   }
 
   /**
-   * Returns true if the lane has made no progress for a long time, and then starts counting again. A long timeout alone is not enough,
-   * because the timeout also grows on a path that is merely slow or lossy.
+   * Returns true if the lane has made no progress for a long time, and then starts counting again.
+   * A long timeout alone is not enough, because the timeout also grows on a path that is merely
+   * slow or lossy.
    */
   takeUnanswered(): boolean {
     if (this.#waitedMs < UNANSWERED_MS) return false
@@ -128,14 +147,15 @@ export class SendingLane {
   }
 
   /**
-   * Returns the next fragment that fits into the window. If nothing is in flight, one fragment is always allowed, as a
-   * probe for whether the window has reopened.
+   * Returns the next fragment that fits into the window. If nothing is in flight, one fragment is
+   * always allowed, as a probe for whether the window has reopened.
    */
   next(epoch: number, via: PathName, bytesMax: number, nowMs: number): LinkDataFrame | undefined {
     const message = this.#waiting.first()
     if (message === undefined) return undefined
     const bytes = message.data.subarray(message.cut, message.cut + FRAGMENT_BYTES_MAX)
-    const cost = this.#bytesInFlight + bytes.length + (this.inFlight.length + 1) * LINK_OVERHEAD_BYTES
+    const cost =
+      this.#bytesInFlight + bytes.length + (this.inFlight.length + 1) * LINK_OVERHEAD_BYTES
     if (this.inFlight.length > 0 && cost > Math.min(this.#windowBytes, bytesMax)) return undefined
     if (message.gate?.(bytes.length) === false) return undefined
     const first = message.cut === 0
@@ -151,19 +171,26 @@ export class SendingLane {
   }
 
   acknowledge(next: number, windowBytes: number, nowMs: number): Acknowledged {
-    if (next > this.#nextSeq) return { settled: [], drop: 'unexpected' } // The peer acknowledges a fragment that was never sent.
-    if (next < this.base) return { settled: [] } // A later acknowledgement arrived first, so this window is outdated.
+    // The peer acknowledges a fragment that was never sent.
+    if (next > this.#nextSeq) return { settled: [], drop: 'unexpected' }
+    // A later acknowledgement arrived first, so this window is outdated.
+    if (next < this.base) return { settled: [] }
     this.#windowBytes = Math.min(windowBytes, LINK_WINDOW_BYTES)
     const settled: Settled[] = []
     let roundTrip: Acknowledged['roundTrip']
     let progress = false
-    for (let fragment = this.inFlight.at(0); fragment !== undefined; fragment = this.inFlight.at(0)) {
+    for (
+      let fragment = this.inFlight.at(0);
+      fragment !== undefined;
+      fragment = this.inFlight.at(0)
+    ) {
       if (fragment.seq >= next) break
       this.inFlight.shift()
       this.#bytesInFlight -= fragment.bytes.length
       progress = true
       if (!fragment.repeated) roundTrip = { ms: nowMs - fragment.sentAtMs, via: fragment.via }
-      if (fragment.last) settled.push({ message: fragment.message, seq: fragment.seq, via: fragment.via })
+      if (fragment.last)
+        settled.push({ message: fragment.message, seq: fragment.seq, via: fragment.via })
     }
     this.measured(roundTrip?.ms)
     if (progress) this.#progressed(next, nowMs)
@@ -171,8 +198,8 @@ export class SendingLane {
   }
 
   /**
-   * The timeout is reduced only after a valid round-trip sample. If every acknowledgement reset it, a slow path would retransmit every
-   * fragment.
+   * The timeout is reduced only after a valid round-trip sample. If every acknowledgement reset it,
+   * a slow path would retransmit every fragment.
    */
   measured(roundTripMs: number | undefined): void {
     if (roundTripMs !== undefined)
@@ -198,13 +225,23 @@ export class SendingLane {
       frames.push(this.again(fragment, epoch, via, nowMs))
     }
     recovery.sentTo += frames.length
-    // In a small window, each acknowledgement ends exactly at `sentTo`, so recovery would go on and send every new fragment twice.
-    if (bytesMax < LINK_WINDOW_BYTES && recovery.sentTo === this.#nextSeq) this.#recovery = undefined
+    // In a small window, each acknowledgement ends exactly at `sentTo`, so recovery would go on and
+    // send every new fragment twice.
+    if (bytesMax < LINK_WINDOW_BYTES && recovery.sentTo === this.#nextSeq)
+      this.#recovery = undefined
     return frames
   }
 
-  /** Switches to a path. If the path has changed, returns all unacknowledged fragments for resending, unless they exceed `bytesMax`. */
-  moveTo(epoch: number, via: PathName | undefined, bytesMax: number, nowMs: number): LinkDataFrame[] {
+  /**
+   * Switches to a path. If the path has changed, returns all unacknowledged fragments for
+   * resending, unless they exceed `bytesMax`.
+   */
+  moveTo(
+    epoch: number,
+    via: PathName | undefined,
+    bytesMax: number,
+    nowMs: number,
+  ): LinkDataFrame[] {
     if (via && via === this.#via) return []
     this.#via = via
     this.#waitedMs = 0
@@ -220,8 +257,8 @@ export class SendingLane {
   }
 
   /**
-   * Abandons all unsettled messages and returns them. Their sequence numbers are never reused, and the receiver learns
-   * of the gap from `base`.
+   * Abandons all unsettled messages and returns them. Their sequence numbers are never reused, and
+   * the receiver learns of the gap from `base`.
    */
   abandon(): Message[] {
     const messages = this.#unsettled()
@@ -237,7 +274,8 @@ export class SendingLane {
   }
 
   /**
-   * Returns the messages that have just timed out. An expired message is removed from the queue, unless part of it has already been sent.
+   * Returns the messages that have just timed out. An expired message is removed from the queue,
+   * unless part of it has already been sent.
    */
   expire(nowMs: number): Message[] {
     if (nowMs < this.#soonestMs) return []
@@ -267,8 +305,8 @@ export class SendingLane {
   }
 
   /**
-   * A data channel is reliable, so overdue stream data is almost always stuck in a queue rather than lost. Resending the data would only
-   * make that queue longer.
+   * A data channel is reliable, so overdue stream data is almost always stuck in a queue rather
+   * than lost. Resending the data would only make that queue longer.
    */
   get #timeoutMs(): number {
     return this.lane === 'streams' && this.#via === 'webrtc' ? RESEND_MAX_MS : this.#resendMs
@@ -291,7 +329,10 @@ export class SendingLane {
     this.#waiting.retain((message) => !message.expired || message.cut > 0)
   }
 
-  /** Returns the unsettled messages in sending order. One message can be both partly in flight and partly queued. */
+  /**
+   * Returns the unsettled messages in sending order. One message can be both partly in flight and
+   * partly queued.
+   */
   #unsettled(): Message[] {
     const messages = new Set<Message>()
     for (const { message } of this.inFlight) messages.add(message)
@@ -308,6 +349,15 @@ export class SendingLane {
   }
 
   #frame({ seq, first, last, bytes }: Fragment, epoch: number): LinkDataFrame {
-    return { kind: 'linkData', epoch, lane: this.lane, first, last, seq, base: this.base, fragment: bytes }
+    return {
+      kind: 'linkData',
+      epoch,
+      lane: this.lane,
+      first,
+      last,
+      seq,
+      base: this.base,
+      fragment: bytes,
+    }
   }
 }

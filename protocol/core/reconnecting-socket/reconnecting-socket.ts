@@ -1,8 +1,10 @@
-// Keeps a socket to the edge open. It obtains a pass, connects, pings, and reconnects with backoff. Rooms, mailboxes
-// and other features all use it, and each owner handles the frames on its socket itself.
+// Keeps a socket to the edge open. It obtains a pass, connects, pings, and reconnects with backoff.
+// Rooms, mailboxes and other features all use it, and each owner handles the frames on its socket
+// itself.
 //
-// Only the newest socket counts, and events from older ones are ignored. Whatever the edge has sent, calling `wake` at `wakeAtMs` always
-// changes the state, so the machine cannot enter a busy loop.
+// Only the newest socket counts, and events from older ones are ignored. Whatever the edge has
+// sent, calling `wake` at `wakeAtMs` always changes the state, so the machine cannot enter a busy
+// loop.
 
 import { backoffMs } from '../base/backoff.ts'
 import { nameOf } from '../base/bytes.ts'
@@ -24,25 +26,32 @@ import {
   RECONNECT_MAX_MS,
 } from './limits.ts'
 
-/** Timeout for the edge to accept a socket. This is twice the time needed to connect on a slow mobile network. */
+/**
+ * Timeout for the edge to accept a socket. This is twice the time needed to connect on a slow
+ * mobile network.
+ */
 export const JOIN_TIMEOUT_MS = 10_000
-/** If the edge has been silent for this long after we sent a message, we ping early, so that a sender soon notices a dead edge. */
+/**
+ * If the edge has been silent for this long after we sent a message, we ping early, so that a
+ * sender soon notices a dead edge.
+ */
 const UNANSWERED_MS = 1_000
 /**
- * The shorter pong timeout that applies after a network change, or after a direct path has gone silent. It allows for one round trip on a
- * slow mobile network.
+ * The shorter pong timeout that applies after a network change, or after a direct path has gone
+ * silent. It allows for one round trip on a slow mobile network.
  */
 export const PONG_SUSPECT_MS = 1_200
 /** A timer that fires more than this late shows that the event loop was blocked. */
 const LATE_TIMER_MS = 50
 /**
- * The maximum backoff while the other peers are still waiting for this client to reconnect. With a longer backoff, the client would often
- * return too late, although its network had recovered in time.
+ * The maximum backoff while the other peers are still waiting for this client to reconnect. With a
+ * longer backoff, the client would often return too late, although its network had recovered in
+ * time.
  */
 const RECONNECT_EAGER_MAX_MS = 4_000
 /**
- * The backoff is reset only after a socket has lived this long, so that we do not flood an edge that accepts sockets
- * and then drops them.
+ * The backoff is reset only after a socket has lived this long, so that we do not flood an edge
+ * that accepts sockets and then drops them.
  */
 const STEADY_MS = 5_000
 /** The bounds of the ping interval that the edge may choose. */
@@ -52,8 +61,8 @@ const KEEP_ALIVE_MAX_MS = 60_000
 /** Delay before a client retries a request for a new pass from the same room. */
 export const PASS_RENEWAL_RETRY_MS = 60_000
 /**
- * Maximum number of consecutive refused passes before a client that has never been accepted gives up. A few refusals are normal while a
- * new secret propagates through the edge.
+ * Maximum number of consecutive refused passes before a client that has never been accepted gives
+ * up. A few refusals are normal while a new secret propagates through the edge.
  */
 export const PASS_REFUSALS_MAX = 2
 
@@ -73,7 +82,9 @@ export type SocketInput =
   | { readonly kind: 'start' }
   /** The pass for the next socket, and the time at which to renew it. */
   | { readonly kind: 'pass'; readonly pass: string; readonly renewAtMs: number }
-  /** No pass could be obtained. If `isPermanent` is set, the machine gives up instead of retrying. */
+  /**
+   * No pass could be obtained. If `isPermanent` is set, the machine gives up instead of retrying.
+   */
   | { readonly kind: 'noPass'; readonly isPermanent: boolean }
   | { readonly kind: 'socketText'; readonly socket: number; readonly text: string }
   | {
@@ -84,8 +95,8 @@ export type SocketInput =
       readonly reason?: string
     }
   /**
-   * This client has just abandoned another socket to the same object. The abandoned socket's connection attempt may still reach the edge,
-   * which would then close this socket as superseded.
+   * This client has just abandoned another socket to the same object. The abandoned socket's
+   * connection attempt may still reach the edge, which would then close this socket as superseded.
    */
   | { readonly kind: 'preceded' }
   /** The device has changed networks, or has woken from sleep. */
@@ -96,9 +107,15 @@ export type SocketInput =
   | { readonly kind: 'suspected' }
 
 export type SocketEffect =
-  /** Obtain a pass, and respond with a `pass` or `noPass` input. The machine applies no timeout to this step. */
+  /**
+   * Obtain a pass, and respond with a `pass` or `noPass` input. The machine applies no timeout to
+   * this step.
+   */
   | { readonly kind: 'obtainPass' }
-  /** The edge has refused this pass. If the edge sent a `challenge`, use it to request the next pass. */
+  /**
+   * The edge has refused this pass. If the edge sent a `challenge`, use it to request the next
+   * pass.
+   */
   | { readonly kind: 'passRefused'; readonly pass: string; readonly challenge: string | undefined }
   /** `isLeaving` is false if we are only replacing the socket. */
   | { readonly kind: 'closeSocket'; readonly socket: number; readonly isLeaving: boolean }
@@ -120,8 +137,9 @@ export type SocketEnd =
   | 'bad-request'
   | 'too-large'
   /**
-   * The remaining reasons concern the pass. In order, they mean that the edge issued no pass, that it repeatedly refused our passes, that
-   * our pass belongs to another peer, and that our pass is malformed.
+   * The remaining reasons concern the pass. In order, they mean that the edge issued no pass, that
+   * it repeatedly refused our passes, that our pass belongs to another peer, and that our pass is
+   * malformed.
    */
   | 'no-pass'
   | 'pass-refused'
@@ -131,7 +149,10 @@ export type SocketEnd =
 export interface SocketOwner {
   do(effect: SocketEffect): void
   connect(socket: number, pass: string): void
-  /** Lets the owner replace a ping with another message that the edge answers immediately. Returns true if the owner did so. */
+  /**
+   * Lets the owner replace a ping with another message that the edge answers immediately. Returns
+   * true if the owner did so.
+   */
   replacePing?(socket: number): boolean
   /** Requests a new pass over the socket. */
   wantPass(): void
@@ -167,7 +188,10 @@ export class ReconnectingSocket {
   #socket = 0
   #pass = ''
   #attempts = 0
-  /** Until this time, we are within the grace period in which peers wait for us, so we reconnect with a shorter backoff. */
+  /**
+   * Until this time, we are within the grace period in which peers wait for us, so we reconnect
+   * with a shorter backoff.
+   */
   #eagerUntilMs = 0
   #giveUpAtMs = NEVER
   /** When the current attempt times out, or the current backoff ends. */
@@ -178,22 +202,29 @@ export class ReconnectingSocket {
   #pingAtMs = 0
   #earlyPingAtMs = NEVER
   #pongByMs = NEVER
-  /** The latest pong deadline that resulted from an extension. Such a deadline is not extended again. */
+  /**
+   * The latest pong deadline that resulted from an extension. Such a deadline is not extended
+   * again.
+   */
   #extendedToMs = 0
   #renewAtMs = NEVER
   /**
-   * The number of consecutive refused passes. The count is reset when an attempt fails for another reason, because that attempt has
-   * consumed the challenge, so the next attempt may be refused again.
+   * The number of consecutive refused passes. The count is reset when an attempt fails for another
+   * reason, because that attempt has consumed the challenge, so the next attempt may be refused
+   * again.
    */
   #passRefusals = 0
   /** Number of expired tokens that the edge has refused since it last accepted a socket. */
   #expiredTokens = 0
-  /** Until this time, an abandoned connection attempt can still reach the edge and replace our newer socket. */
+  /**
+   * Until this time, an abandoned connection attempt can still reach the edge and replace our newer
+   * socket.
+   */
   #lateAttemptUntilMs = 0
 
   /**
-   * The machine gives up if the edge accepts no socket within `firstWithinMs`. After a socket has been accepted, it gives up only on a
-   * permanent refusal.
+   * The machine gives up if the edge accepts no socket within `firstWithinMs`. After a socket has
+   * been accepted, it gives up only on a permanent refusal.
    */
   constructor(random: Random, firstWithinMs: number, owner: SocketOwner) {
     this.#random = random
@@ -242,8 +273,10 @@ export class ReconnectingSocket {
       case 'moved':
         if (state === 'waiting' || input.kind === 'moved') this.#attempts = 0
         // A pass that is still being obtained would be for the edge that we are leaving.
-        if (state === 'waiting' || (state === 'admitting' && input.kind === 'moved')) this.#obtainPass()
-        else if (input.kind === 'moved') return this.#isCurrent(this.#socket) ? this.renew(nowMs) : undefined
+        if (state === 'waiting' || (state === 'admitting' && input.kind === 'moved'))
+          this.#obtainPass()
+        else if (input.kind === 'moved')
+          return this.#isCurrent(this.#socket) ? this.renew(nowMs) : undefined
         return this.#suspected(nowMs)
       case 'suspected':
         return this.#suspected(nowMs)
@@ -263,27 +296,34 @@ export class ReconnectingSocket {
   }
 
   /**
-   * Returns true in the second half of the ping interval. The owner can then save a message by sending the ping early, together with other
-   * frames.
+   * Returns true in the second half of the ping interval. The owner can then save a message by
+   * sending the ping early, together with other frames.
    */
   isPingNear(nowMs: number): boolean {
     return this.#pingAtMs - nowMs <= this.#keepAliveMs / 2
   }
 
-  /** Records that the owner has sent something that the edge answers immediately, which counts as a ping. */
+  /**
+   * Records that the owner has sent something that the edge answers immediately, which counts as a
+   * ping.
+   */
   pinged(nowMs: number): void {
     this.#pingAtMs = nowMs + this.#keepAliveMs
     this.#earlyPingAtMs = NEVER
     this.#pongByMs = Math.min(this.#pongByMs, nowMs + PONG_TIMEOUT_MS)
   }
 
-  /** Records that the edge has accepted the socket, along with the ping interval that the edge requires. */
+  /**
+   * Records that the edge has accepted the socket, along with the ping interval that the edge
+   * requires.
+   */
   joined(keepAliveMs: number, nowMs: number): void {
     this.#state = 'joined'
     this.#keepAliveMs = Math.min(KEEP_ALIVE_MAX_MS, Math.max(KEEP_ALIVE_MIN_MS, keepAliveMs))
     this.#wasAccepted = true
     this.#joinedAtMs = nowMs
-    // Jitter the first ping, so that an edge that has restarted is not pinged by all clients at once.
+    // Jitter the first ping, so that an edge that has restarted is not pinged by all clients at
+    // once.
     this.#pingAtMs = nowMs + this.#keepAliveMs * this.#random()
     this.#pongByMs = NEVER
     this.#giveUpAtMs = NEVER
@@ -298,7 +338,8 @@ export class ReconnectingSocket {
       if (nowMs < this.#overAtMs) return
       return state === 'waiting' ? this.#obtainPass() : this.renew(nowMs)
     }
-    // After a long task or an `alert()`, the pong may be waiting in the event queue behind this timer, so we extend the deadline once.
+    // After a long task or an `alert()`, the pong may be waiting in the event queue behind this
+    // timer, so we extend the deadline once.
     if (nowMs - this.#pongByMs > LATE_TIMER_MS && this.#pongByMs !== this.#extendedToMs)
       this.#pongByMs = this.#extendedToMs = nowMs + PONG_SUSPECT_MS
     if (nowMs >= this.#pongByMs) return this.renew(nowMs)
@@ -349,17 +390,20 @@ export class ReconnectingSocket {
     const refusal = nameOf(REFUSAL, code - CLOSE_CODE_BASE)
     const isLateAttempt = refusal === 'superseded' && nowMs < this.#lateAttemptUntilMs
     if (FINAL.includes(refusal) && !isLateAttempt) return this.#end(refusal as SocketEnd)
-    // A token can expire on its way to the edge, so we give up only if the next token has expired too.
+    // A token can expire on its way to the edge, so we give up only if the next token has expired
+    // too.
     if (refusal === 'token-expired' && ++this.#expiredTokens > 1) return this.#end('not-allowed')
     if (refusal === 'pass-expired' || refusal === 'pass-forged') {
       this.#owner.do({ kind: 'passRefused', pass: this.#pass, challenge: reason.split(' ')[1] })
-      // If the edge has accepted us before, it is probably rotating its secret. The new secret takes a while to reach all of the edge's
-      // servers.
-      if (++this.#passRefusals > PASS_REFUSALS_MAX && !this.#wasAccepted) return this.#end('pass-refused')
+      // If the edge has accepted us before, it is probably rotating its secret. The new secret
+      // takes a while to reach all of the edge's servers.
+      if (++this.#passRefusals > PASS_REFUSALS_MAX && !this.#wasAccepted)
+        return this.#end('pass-refused')
       // A new pass usually helps, so the first retry is immediate.
       if (this.#passRefusals === 1) return this.#obtainPass()
     } else this.#passRefusals = 0
-    // The edge uses the normal code only to answer a close. We did not ask for this one, so the browser did.
+    // The edge uses the normal code only to answer a close. We did not ask for this one, so the
+    // browser did.
     this.#interrupted(nowMs, code === CLOSE_NORMAL ? NAVIGATION_WAIT_MS : 0)
   }
 

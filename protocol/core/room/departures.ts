@@ -1,17 +1,19 @@
-// The recent departures from a room. They let a reconnecting member detect whether another peer joined and left during the outage. If so,
-// the member may have missed messages from a sender that it will never see.
+// The recent departures from a room. They let a reconnecting member detect whether another peer
+// joined and left during the outage. If so, the member may have missed messages from a sender that
+// it will never see.
 //
-// The room counts its `left` frames, and records the members that left most recently. The record is stored in the members' socket
-// attachments rather than in storage. A room that has lost the record, because it was empty or restarted, starts counting from the current
-// time. The new count matches no earlier one, so members assume that they have missed messages.
+// The room counts its `left` frames, and records the members that left most recently. The record is
+// stored in the members' socket attachments rather than in storage. A room that has lost the
+// record, because it was empty or restarted, starts counting from the current time. The new count
+// matches no earlier one, so members assume that they have missed messages.
 
 import { equalBytes } from '../base/bytes.ts'
 
 /** A departed member is identified by the first bytes of its session. */
 const TAG_BYTES = 4
 /**
- * Number of departed members that are recorded. After more departures than this, a reconnecting member assumes that it has missed messages
- * from an unknown sender.
+ * Number of departed members that are recorded. After more departures than this, a reconnecting
+ * member assumes that it has missed messages from an unknown sender.
  */
 const REMEMBERED = 16
 export const DEPARTED_BYTES = REMEMBERED * TAG_BYTES
@@ -39,7 +41,10 @@ export function withDeparture(before: Departures, session: Uint8Array): Departur
   return { departures: (before.departures + 1) >>> 0, departed }
 }
 
-/** Returns true if everyone who departed after the first `seen` departures has one of these sessions. */
+/**
+ * Returns true if everyone who departed after the first `seen` departures has one of these
+ * sessions.
+ */
 export function knowsAllDeparted(
   { departures, departed }: Departures,
   seen: number,

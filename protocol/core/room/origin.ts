@@ -1,6 +1,7 @@
-// A member's origin is its approximate location, its network provider and its join time, as observed by the edge.
-// Origins are used in groups, the hidden rooms in which peers choose neighbours. The edge writes the origin in front of
-// the member's metadata, so a member cannot forge it.
+// A member's origin is its approximate location, its network provider and its join time, as
+// observed by the edge. Origins are used in groups, the hidden rooms in which peers choose
+// neighbours. The edge writes the origin in front of the member's metadata, so a member cannot
+// forge it.
 
 import { Reader, Writer } from '../base/bytes.ts'
 import { SESSION_BYTES } from '../wire/frame-registry.ts'
@@ -38,7 +39,10 @@ export function readOrigin(metadata: Uint8Array): Origin | undefined {
   return { cell: from.u16(), network: (from.u8() << 16) | from.u16(), joinedAtSeconds: from.u32() }
 }
 
-/** A group also sends each member its own origin, in a roster entry with an all-zero session that no endpoint can have. */
+/**
+ * A group also sends each member its own origin, in a roster entry with an all-zero session that no
+ * endpoint can have.
+ */
 export function ownEntry(member: RosterMember): RosterMember {
   return { ...member, session: new Uint8Array(SESSION_BYTES) }
 }
@@ -54,7 +58,10 @@ export function cellOf(latitude: number, longitude: number): number {
   return 1 + row * COLUMNS + Math.floor((longitude + 180) / SQUARE_DEGREES)
 }
 
-/** Returns the great-circle distance between two grid squares. An unknown location counts as a quarter of the way around the globe. */
+/**
+ * Returns the great-circle distance between two grid squares. An unknown location counts as a
+ * quarter of the way around the globe.
+ */
 export function distanceKm(one: number, other: number): number {
   if (one === other) return 0
   if (one === 0 || other === 0) return (EARTH_RADIUS_KM * Math.PI) / 2
@@ -65,4 +72,5 @@ export function distanceKm(one: number, other: number): number {
 }
 
 const radians = (degrees: number) => (degrees * Math.PI) / 180
-const latitudeOf = (cell: number) => radians((Math.floor((cell - 1) / COLUMNS) + 0.5) * SQUARE_DEGREES - 90)
+const latitudeOf = (cell: number) =>
+  radians((Math.floor((cell - 1) / COLUMNS) + 0.5) * SQUARE_DEGREES - 90)

@@ -1,21 +1,36 @@
-// Defines how a join travels in the WebSocket upgrade request, from the client to the Worker and on to the room.
+// Defines how a join travels in the WebSocket upgrade request, from the client to the Worker and on
+// to the room.
 //
-// A client offers its `join` frame and its pass as WebSocket subprotocols. A client without a pass offers a signed pass request instead.
-// The Worker checks that the pass belongs to the peer in the frame. It then forwards the frame to the room, in a header
-// that only the Worker can set, so the room never has to trust the client.
+// A client offers its `join` frame and its pass as WebSocket subprotocols. A client without a pass
+// offers a signed pass request instead. The Worker checks that the pass belongs to the peer in the
+// frame. It then forwards the frame to the room, in a header that only the Worker can set, so the
+// room never has to trust the client.
 
 import { fromBase64url, toBase64url } from '../base/encoding.ts'
-import { JOIN_SUBPROTOCOL_PREFIX, PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../wire/frame-registry.ts'
+import {
+  JOIN_SUBPROTOCOL_PREFIX,
+  PASS_SUBPROTOCOL_PREFIX,
+  SUBPROTOCOL,
+} from '../wire/frame-registry.ts'
 import { encode, type JoinFrame, tryDecode } from '../wire/frames.ts'
 
-/** Returns the subprotocols that a client offers: the protocol's name, its join, and either its pass or a pass request. */
+/**
+ * Returns the subprotocols that a client offers: the protocol's name, its join, and either its pass
+ * or a pass request.
+ */
 export function joinSubprotocols(join: JoinFrame, pass: string): string[] {
-  return [SUBPROTOCOL, JOIN_SUBPROTOCOL_PREFIX + toBase64url(encode(join)), PASS_SUBPROTOCOL_PREFIX + pass]
+  return [
+    SUBPROTOCOL,
+    JOIN_SUBPROTOCOL_PREFIX + toBase64url(encode(join)),
+    PASS_SUBPROTOCOL_PREFIX + pass,
+  ]
 }
 
 /** The admitted `join` frame in base64url. */
 export const JOIN_HEADER = 'x-waypost-join'
-/** A pass that the Worker has just issued to the peer, which the room sends along with the welcome. */
+/**
+ * A pass that the Worker has just issued to the peer, which the room sends along with the welcome.
+ */
 export const NEW_PASS_HEADER = 'x-waypost-new-pass'
 
 /** The peer's region (protocol/core/edge/regions.ts). Empty if the platform does not know it. */

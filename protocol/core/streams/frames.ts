@@ -1,10 +1,14 @@
-// The frames of streams. Many frames share one message on the streams lane. Unlike the frames on a socket, each stream frame therefore
-// encodes its own length. This code is loaded only when streams are used.
+// The frames of streams. Many frames share one message on the streams lane. Unlike the frames on a
+// socket, each stream frame therefore encodes its own length. This code is loaded only when streams
+// are used.
 
 import type { Writer } from '../base/bytes.ts'
 import * as t from '../base/codec.ts'
 
-/** The type numbers and layouts. These numbers are distinct from those of all other frames. README.md has an example of each. */
+/**
+ * The type numbers and layouts. These numbers are distinct from those of all other frames.
+ * README.md has an example of each.
+ */
 export const STREAM_FRAME = {
   open: 0x50, //          4 stream + 1 length + label
   data: 0x51, //          4 stream + 2 length + bytes
@@ -13,7 +17,9 @@ export const STREAM_FRAME = {
   stop: 0x54, // 4 stream + 4 code. The sender has stopped reading the stream
   refuse: 0x55, // 4 stream + 1 reason. The stream is not accepted
   window: 0x56, // 4 stream + 4 bytes. The peer may send this number of additional bytes
-  over: 0x57, // 4 receiver's instance + 4 + 4. All streams numbered below these limits have ended (one limit for each opener)
+  // 4 receiver's instance + 4 + 4. All streams numbered below these limits have ended (one limit
+  // for each opener)
+  over: 0x57,
   accept: 0x58, // 4 stream. The receiver will pass the stream to its application
   confirm: 0x59, // 4 stream. The sender has received all of the peer's data, including its `end`
 } as const
@@ -47,8 +53,8 @@ const FRAME = t.union(
 )
 
 /**
- * `from` and `to` are the instance numbers of the sender and the receiver (see machine.ts). `to` is 0 until the sender has learned the
- * receiver's number.
+ * `from` and `to` are the instance numbers of the sender and the receiver (see machine.ts). `to` is
+ * 0 until the sender has learned the receiver's number.
  */
 const MESSAGE = t.record({ from: t.u32, to: t.u32, frames: t.list(FRAME) })
 

@@ -1,18 +1,22 @@
-// Multiplexes the byte streams of one link over its `streams` lane. The lane provides reliability and order, and this
-// machine adds flow control per stream and fair scheduling between streams, much as QUIC does.
+// Multiplexes the byte streams of one link over its `streams` lane. The lane provides reliability
+// and order, and this machine adds flow control per stream and fair scheduling between streams,
+// much as QUIC does.
 //
-// Each side has a random instance number. When the peer's number changes, we know that the peer has restarted and lost its streams.
-// stream.ts holds the state of one stream, and message-builder.ts decides what goes into each message. See README.md.
+// Each side has a random instance number. When the peer's number changes, we know that the peer has
+// restarted and lost its streams. stream.ts holds the state of one stream, and message-builder.ts
+// decides what goes into each message. See README.md.
 //
 // Invariants
 // 1. The bytes of a stream are sent once and in order.
 // 2. A stream never has more unread bytes than its window.
 // 3. A blocked stream does not slow down the others.
-// 4. Each stream has at most one pending control frame of each kind, so the number of pending frames is bounded.
-// 5. If one side abandons a stream, the other side finds out: from a frame for that stream, from an `over` frame, or from a new instance
-//    number.
-// 6. A stream's sending side is `acknowledged` only if the peer has accepted the stream, has received all its bytes, and had not stopped
-//    reading. The link's own acknowledgement proves none of that.
+// 4. Each stream has at most one pending control frame of each kind, so the number of pending
+//    frames is bounded.
+// 5. If one side abandons a stream, the other side finds out: from a frame for that stream, from an
+//    `over` frame, or from a new instance number.
+// 6. A stream's sending side is `acknowledged` only if the peer has accepted the stream, has
+//    received all its bytes, and had not stopped reading. The link's own acknowledgement proves
+//    none of that.
 
 import { unlessMalformed } from '../base/basic-codecs.ts'
 import type { DropReason } from '../base/drops.ts'
@@ -25,23 +29,29 @@ import { MessageBuilder } from './message-builder.ts'
 import { type GrowthPool, Stream } from './stream.ts'
 
 /**
- * Maximum number of streams that a peer may have open on a link. Each stream can fill its initial window, so a hostile peer can make us
- * buffer 64 MiB if the application accepts every stream and reads none. Further streams are refused as `too-many`, and our own `open`
- * throws `queue-full`.
+ * Maximum number of streams that a peer may have open on a link. Each stream can fill its initial
+ * window, so a hostile peer can make us buffer 64 MiB if the application accepts every stream and
+ * reads none. Further streams are refused as `too-many`, and our own `open` throws `queue-full`.
  */
 export const STREAMS_MAX = 8_192
-/** Maximum total growth of all stream windows on a link. Once this limit is reached, no window grows until another stream ends. */
+/**
+ * Maximum total growth of all stream windows on a link. Once this limit is reached, no window grows
+ * until another stream ends.
+ */
 export const STREAMS_GROWTH_BYTES_MAX = 16 * MIB
-/** Maximum number of unacknowledged bytes in the lane. This is enough to keep the lane busy, and further data waits in its stream. */
+/**
+ * Maximum number of unacknowledged bytes in the lane. This is enough to keep the lane busy, and
+ * further data waits in its stream.
+ */
 export const STREAMS_UNSETTLED_BYTES_MAX = LINK_WINDOW_BYTES + 256 * KIB
 /**
- * Maximum number of unacknowledged messages in the lane. Below this limit, each small write is sent immediately. At the limit, small writes
- * wait and are combined.
+ * Maximum number of unacknowledged messages in the lane. Below this limit, each small write is sent
+ * immediately. At the limit, small writes wait and are combined.
  */
 export const STREAMS_UNSETTLED_MESSAGES_MAX = 64
 /**
- * Maximum number of queued refusals. Further refusals are discarded. Only a peer that opens streams and acknowledges nothing reaches this
- * limit.
+ * Maximum number of queued refusals. Further refusals are discarded. Only a peer that opens streams
+ * and acknowledges nothing reaches this limit.
  */
 export const STREAM_REFUSALS_MAX = 1_024
 
@@ -56,7 +66,10 @@ export type StreamsInput =
   | { readonly kind: 'reset'; readonly stream: number; readonly code: number }
   /** The application has stopped reading the stream. */
   | { readonly kind: 'stop'; readonly stream: number; readonly code: number }
-  /** Every `opened` effect is answered with `accept` or `refuse`. The peer's `end` is not confirmed until then. */
+  /**
+   * Every `opened` effect is answered with `accept` or `refuse`. The peer's `end` is not confirmed
+   * until then.
+   */
   | { readonly kind: 'accept'; readonly stream: number }
   | { readonly kind: 'refuse'; readonly stream: number; readonly reason: StreamRefusal }
   /** The application has read the given number of bytes. */
@@ -85,7 +98,10 @@ export type StreamsEffect =
   | { readonly kind: 'ended'; readonly stream: number }
   /** Most of the queued data has been sent, so the application can write more. */
   | { readonly kind: 'drained'; readonly stream: number }
-  /** The peer has received all of our data, including its end, and will deliver it to its application. */
+  /**
+   * The peer has received all of our data, including its end, and will deliver it to its
+   * application.
+   */
   | { readonly kind: 'acknowledged'; readonly stream: number }
   | {
       readonly kind: 'failed'
@@ -98,7 +114,10 @@ export type StreamsEffect =
 export interface StreamsOptions {
   /** A non-zero number that no other machine on this link has ever used. */
   readonly instance: number
-  /** True for exactly one of the two peers. That peer uses even numbers for the streams that it opens. */
+  /**
+   * True for exactly one of the two peers. That peer uses even numbers for the streams that it
+   * opens.
+   */
   readonly even: boolean
 }
 
@@ -111,8 +130,9 @@ const IDS_END = 2 ** 32
 
 export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   /**
-   * Set after a full message has been sent. The remainder of that write waits until this time, so that it can share a message with the next
-   * write. Without this delay, every write of 64 KiB would need two messages.
+   * Set after a full message has been sent. The remainder of that write waits until this time, so
+   * that it can share a message with the next write. Without this delay, every write of 64 KiB
+   * would need two messages.
    */
   wakeAtMs: number | undefined
   readonly #instance: number
@@ -124,7 +144,10 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   #unsettledBytes = 0
   /** When the link last acknowledged a message of ours. */
   #settledAtMs = Number.NEGATIVE_INFINITY
-  /** When the peer last sent us a message of the maximum size, which indicates that it has more data queued. */
+  /**
+   * When the peer last sent us a message of the maximum size, which indicates that it has more data
+   * queued.
+   */
   #peerBusyAtMs = Number.NEGATIVE_INFINITY
   #tokens = 0
   #peer: number | undefined
@@ -174,14 +197,16 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   }
 
   /**
-   * Returns when the stream last made progress. The stream's timeout is measured from that time. While a stream waits behind other streams,
-   * their progress counts as its own, so that many transfers can share a slow link without timing out. If `expectsData` is true, the same
-   * applies while the stream's incoming data waits behind other streams at the peer.
+   * Returns when the stream last made progress. The stream's timeout is measured from that time.
+   * While a stream waits behind other streams, their progress counts as its own, so that many
+   * transfers can share a slow link without timing out. If `expectsData` is true, the same applies
+   * while the stream's incoming data waits behind other streams at the peer.
    */
   progressAtMs(id: number, expectsData: boolean): number {
     const stream = this.#streams.get(id)
     if (stream === undefined) return Number.NEGATIVE_INFINITY
-    const isInOurQueue = stream.ready || stream.openDue !== undefined || stream.unsettledMessages > 0
+    const isInOurQueue =
+      stream.ready || stream.openDue !== undefined || stream.unsettledMessages > 0
     const ours = isInOurQueue ? this.#settledAtMs : stream.settledAtMs
     const isInTheirQueue = expectsData || !stream.isAccepted || stream.sending === 'unconfirmed'
     return isInTheirQueue ? Math.max(ours, this.#peerBusyAtMs) : ours
@@ -215,7 +240,10 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
   // ---- calls of the application --------------------------------------------------------------
 
-  #applicationCall(stream: Stream, input: Extract<StreamsInput, { readonly stream: number }>): void {
+  #applicationCall(
+    stream: Stream,
+    input: Extract<StreamsInput, { readonly stream: number }>,
+  ): void {
     switch (input.kind) {
       case 'open':
         stream.openDue = input.label
@@ -275,8 +303,9 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   }
 
   /**
-   * Handles a change of the peer's instance number, which means that the peer has restarted and lost its streams. If we had already
-   * abandoned all streams, the streams opened since then are kept, because their frames were not addressed to a particular instance.
+   * Handles a change of the peer's instance number, which means that the peer has restarted and
+   * lost its streams. If we had already abandoned all streams, the streams opened since then are
+   * kept, because their frames were not addressed to a particular instance.
    */
   #peerInstanceChanged(peer: number): void {
     if (this.#peer !== undefined && this.#isPeerActive) this.#loseAll()
@@ -357,7 +386,10 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     if (view.length > 0) this.#emit({ kind: 'data', stream: stream.id, bytes: view.slice() })
   }
 
-  /** Returns true if a stream with this number has already ended. Late frames for it may still arrive. */
+  /**
+   * Returns true if a stream with this number has already ended. Late frames for it may still
+   * arrive.
+   */
   #isPast(id: number): boolean {
     return id < (id % 2 === this.#firstOfPeer ? this.#nextOfPeer : this.#nextOfMine)
   }
@@ -370,16 +402,19 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   // ---- ending many streams -------------------------------------------------------------------
 
   #over({ instance, mineBelow, yoursBelow }: Extract<StreamFrame, { kind: 'over' }>): void {
-    const mineToo = instance === this.#instance // Stream numbers that refer to another instance do not apply to our streams.
+    // Stream numbers that refer to another instance do not apply to our streams.
+    const mineToo = instance === this.#instance
     for (const stream of this.#streams.values()) {
-      if (stream.mine ? mineToo && stream.id < yoursBelow : stream.id < mineBelow) this.#lose(stream)
+      if (stream.mine ? mineToo && stream.id < yoursBelow : stream.id < mineBelow)
+        this.#lose(stream)
     }
-    if (mineBelow % 2 === this.#firstOfPeer) this.#nextOfPeer = Math.max(this.#nextOfPeer, mineBelow)
+    if (mineBelow % 2 === this.#firstOfPeer)
+      this.#nextOfPeer = Math.max(this.#nextOfPeer, mineBelow)
   }
 
   /**
-   * Called when the link has abandoned its unacknowledged messages, which makes all streams fail. An `over` frame notifies the peer once it
-   * is reachable again.
+   * Called when the link has abandoned its unacknowledged messages, which makes all streams fail.
+   * An `over` frame notifies the peer once it is reachable again.
    */
   #abandoned(): void {
     this.#unsettled.clear()
@@ -413,7 +448,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     this.#builder.forget(stream)
   }
 
-  // ---- to the lane --------------------------------------------------------------------------------------------
+  // ---- to the lane ------------------------------------------------------------------------------
 
   #pump(nowMs: number): void {
     if (this.#unsettled.size === 0) this.wakeAtMs = undefined
@@ -424,9 +459,13 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       // While the lane is busy, small writes wait so that they can be coalesced.
       const mayCoalesce =
         this.wakeAtMs !== undefined || this.#unsettledBytes >= STREAMS_UNSETTLED_BYTES_MAX / 2
-      // After we have abandoned all streams, the peer may have restarted, so we use the instance number 0, which every instance accepts.
+      // After we have abandoned all streams, the peer may have restarted, so we use the instance
+      // number 0, which every instance accepts.
       const to = this.#isPeerActive ? (this.#peer ?? 0) : 0
-      const made = this.#builder.next(this.#instance, to, { mayCoalesce, evenEmpty: this.#helloDue })
+      const made = this.#builder.next(this.#instance, to, {
+        mayCoalesce,
+        evenEmpty: this.#helloDue,
+      })
       if (made === undefined) return
       this.#helloDue = false
       const { message, senders, drained, maybeEnded } = made

@@ -1,6 +1,6 @@
-// Builds the messages of the streams lane. Control frames come first, followed by data from the streams in round-robin
-// order. In each turn, a stream may send as many bytes as fit into one message, so the bandwidth is shared equally. Idle streams are not in
-// the rotation.
+// Builds the messages of the streams lane. Control frames come first, followed by data from the
+// streams in round-robin order. In each turn, a stream may send as many bytes as fit into one
+// message, so the bandwidth is shared equally. Idle streams are not in the rotation.
 
 import { Writer } from '../base/bytes.ts'
 import { Queue } from '../base/queue.ts'
@@ -22,12 +22,15 @@ const STREAM_LABEL_BYTES_MAX = 255
 const HEADER_BYTES = 8
 const REFUSE_BYTES = 6
 /**
- * Maximum total size of one stream's pending control frames: `open` with its label; `reset`, `stop` and `window` (9 bytes each); `accept`
- * and `confirm` (5 bytes each).
+ * Maximum total size of one stream's pending control frames: `open` with its label; `reset`, `stop`
+ * and `window` (9 bytes each); `accept` and `confirm` (5 bytes each).
  */
 const CONTROL_BYTES_MAX = 6 + STREAM_LABEL_BYTES_MAX + 27 + 10
 const TURN_BYTES = STREAMS_MESSAGE_BYTES_MAX - HEADER_BYTES - DATA_HEADER_BYTES
-/** Ended streams are purged from the queues once there are at least this many, and they make up half of the entries. */
+/**
+ * Ended streams are purged from the queues once there are at least this many, and they make up half
+ * of the entries.
+ */
 const GONE_MAX = 1_024
 /** The initial buffer size for a message with little data. The buffer grows if needed. */
 const SMALL_BYTES = 256
@@ -70,7 +73,9 @@ export class MessageBuilder {
     this.#ring.push(stream)
   }
 
-  /** Marks an ended stream. Its queue entries are skipped, and purged once there are many of them. */
+  /**
+   * Marks an ended stream. Its queue entries are skipped, and purged once there are many of them.
+   */
   forget(stream: Stream): void {
     stream.gone = true
     if (!stream.urgent && !stream.isScheduled) return
@@ -88,8 +93,9 @@ export class MessageBuilder {
   }
 
   /**
-   * Returns the next message, if there is anything to send. If `mayCoalesce` is true and only one stream has data, that stream waits until
-   * it can fill a message. With `evenEmpty`, the header is sent even if there are no frames.
+   * Returns the next message, if there is anything to send. If `mayCoalesce` is true and only one
+   * stream has data, that stream waits until it can fill a message. With `evenEmpty`, the header is
+   * sent even if there are no frames.
    */
   next(
     from: number,
@@ -118,7 +124,10 @@ export class MessageBuilder {
     }
   }
 
-  /** Returns false if a control frame did not fit. No data may follow in that case, because a stream's `open` frame must come first. */
+  /**
+   * Returns false if a control frame did not fit. No data may follow in that case, because a
+   * stream's `open` frame must come first.
+   */
   #writeControlFrames({ writer, senders, maybeEnded }: Draft): boolean {
     for (let stream = this.#urgent.at(0); stream !== undefined; stream = this.#urgent.at(0)) {
       if (STREAMS_MESSAGE_BYTES_MAX - writer.length < CONTROL_BYTES_MAX) return false
@@ -134,15 +143,18 @@ export class MessageBuilder {
 
   #writeDueFrames(stream: Stream, writer: Writer): void {
     const { id, openDue, resetDue, stopDue } = stream
-    if (openDue !== undefined) writeStreamFrame({ kind: 'open', stream: id, label: openDue }, writer)
+    if (openDue !== undefined)
+      writeStreamFrame({ kind: 'open', stream: id, label: openDue }, writer)
     if (stream.acceptDue) writeStreamFrame({ kind: 'accept', stream: id }, writer)
     if (stream.confirmDue && stream.mayConfirm) {
       writeStreamFrame({ kind: 'confirm', stream: id }, writer)
       stream.confirmDue = false
     }
-    if (resetDue !== undefined) writeStreamFrame({ kind: 'reset', stream: id, code: resetDue }, writer)
+    if (resetDue !== undefined)
+      writeStreamFrame({ kind: 'reset', stream: id, code: resetDue }, writer)
     if (stopDue !== undefined) writeStreamFrame({ kind: 'stop', stream: id, code: stopDue }, writer)
-    if (stream.windowDue) writeStreamFrame({ kind: 'window', stream: id, moreBytes: stream.grant() }, writer)
+    if (stream.windowDue)
+      writeStreamFrame({ kind: 'window', stream: id, moreBytes: stream.grant() }, writer)
     stream.openDue = stream.resetDue = stream.stopDue = undefined
     stream.windowDue = stream.acceptDue = false
   }

@@ -1,4 +1,5 @@
-// One side's state of a single stream: its queued data, its flow-control windows, and its pending control frames.
+// One side's state of a single stream: its queued data, its flow-control windows, and its pending
+// control frames.
 
 import type { Writer } from '../base/bytes.ts'
 import { Queue } from '../base/queue.ts'
@@ -6,17 +7,24 @@ import { KIB } from '../base/units.ts'
 import { LINK_WINDOW_BYTES } from '../link/limits.ts'
 import { STREAM_PENDING_BYTES_MAX } from './limits.ts'
 
-/** The initial window of a stream. It lets a small request be sent without waiting for a round trip. */
+/**
+ * The initial window of a stream. It lets a small request be sent without waiting for a round trip.
+ */
 export const STREAM_WINDOW_BYTES_MIN = 8 * KIB
-/** Maximum window of a stream. It equals the lane's window, so that one stream can use the whole lane. */
+/**
+ * Maximum window of a stream. It equals the lane's window, so that one stream can use the whole
+ * lane.
+ */
 export const STREAM_WINDOW_BYTES_MAX = LINK_WINDOW_BYTES
 /**
- * The factor by which a window grows. A window starts at 8 KiB, and grows to 64 KiB, 512 KiB and finally the maximum of 2 MiB. A stream
- * reaches full speed after three round trips.
+ * The factor by which a window grows. A window starts at 8 KiB, and grows to 64 KiB, 512 KiB and
+ * finally the maximum of 2 MiB. A stream reaches full speed after three round trips.
  */
 const STREAM_WINDOW_GROWTH = 8
 
-/** The overhead that is counted for each write, so that a million tiny writes cannot exhaust memory. */
+/**
+ * The overhead that is counted for each write, so that a million tiny writes cannot exhaust memory.
+ */
 const PIECE_BYTES = 64
 const CREDIT_BYTES_MAX = 2 ** 32 - 1
 
@@ -29,8 +37,8 @@ export class Stream {
   readonly id: number
   readonly mine: boolean
   /**
-   * `ending` means that the application has finished writing, but some data is still queued. `unconfirmed` means that the `end` frame was
-   * sent, and the peer has not confirmed it yet.
+   * `ending` means that the application has finished writing, but some data is still queued.
+   * `unconfirmed` means that the `end` frame was sent, and the peer has not confirmed it yet.
    */
   sending: 'open' | 'ending' | 'unconfirmed' | 'done' = 'open'
   receiving: 'open' | 'done' = 'open'
@@ -144,8 +152,9 @@ export class Stream {
   }
 
   /**
-   * Records a read, and returns true if it is time to send a window update. Normally that is when half the window is free. A peer that is
-   * already blocked gets an update after every read, so that it can distinguish a slow reader from one that has stopped.
+   * Records a read, and returns true if it is time to send a window update. Normally that is when
+   * half the window is free. A peer that is already blocked gets an update after every read, so
+   * that it can distinguish a slow reader from one that has stopped.
    */
   read(bytes: number): boolean {
     this.#unreadBytes = Math.max(0, this.#unreadBytes - bytes)

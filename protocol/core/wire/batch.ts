@@ -1,23 +1,30 @@
-// A WebSocket message contains either one frame or a batch of frames. Batching saves money, because Cloudflare charges
-// per message.
+// A WebSocket message contains either one frame or a batch of frames. Batching saves money, because
+// Cloudflare charges per message.
 
 import { unlessMalformed } from '../base/basic-codecs.ts'
 import { Reader, WireError, Writer } from '../base/bytes.ts'
 import { FRAME } from './frame-registry.ts'
 
 /**
- * Maximum size of a WebSocket message. It is one byte below 64 KiB, so that the length of a batched frame fits into 16 bits. Large messages
- * are more efficient, because each message costs the Durable Object about 50 µs regardless of its size. However, no single message may
- * block the object for long. Larger messages are refused as `too-large`.
+ * Maximum size of a WebSocket message. It is one byte below 64 KiB, so that the length of a batched
+ * frame fits into 16 bits. Large messages are more efficient, because each message costs the
+ * Durable Object about 50 µs regardless of its size. However, no single message may block the
+ * object for long. Larger messages are refused as `too-large`.
  */
 export const MESSAGE_BYTES_MAX = 65_535
 
-/** Maximum number of frames per batch. A busy sender produces 64 small frames in 5 ms. A larger batch is malformed. */
+/**
+ * Maximum number of frames per batch. A busy sender produces 64 small frames in 5 ms. A larger
+ * batch is malformed.
+ */
 export const BATCH_FRAMES_MAX = 64
 
 const LENGTH_BYTES = 2
 
-/** Returns the frames of a message, as views of it. Throws a WireError if a batch is empty, nested or too long. */
+/**
+ * Returns the frames of a message, as views of it. Throws a WireError if a batch is empty, nested
+ * or too long.
+ */
 export function framesOf(message: Uint8Array): readonly Uint8Array[] {
   if (message[0] !== FRAME.batch) {
     if (message.length === 0) throw new WireError('empty')
@@ -28,7 +35,8 @@ export function framesOf(message: Uint8Array): readonly Uint8Array[] {
   while (from.remaining > 0) {
     const frame = from.bytes(from.u16())
     if (frame.length === 0) throw new WireError('empty')
-    if (frame[0] === FRAME.batch || frames.length === BATCH_FRAMES_MAX) throw new WireError('bad-value')
+    if (frame[0] === FRAME.batch || frames.length === BATCH_FRAMES_MAX)
+      throw new WireError('bad-value')
     frames.push(frame)
   }
   if (frames.length === 0) throw new WireError('empty')
@@ -43,21 +51,26 @@ export function tryFramesOf(message: Uint8Array): readonly Uint8Array[] | undefi
 export type Pieces = readonly Uint8Array[]
 type Frame = Uint8Array | Pieces
 
-/** Packs the frames, in order, into as few messages as possible. A frame that is alone in its message is not copied. */
+/**
+ * Packs the frames, in order, into as few messages as possible. A frame that is alone in its
+ * message is not copied.
+ */
 export function messagesOf(frames: readonly Uint8Array[]): Uint8Array[] {
   const messages: Uint8Array[] = []
   for (let from = 0; from < frames.length; ) {
     const { to, bytes } = fitting(frames, from, MESSAGE_BYTES_MAX)
     const isAlone = to - from === 1
-    messages.push(isAlone ? (frames[from] as Uint8Array) : join(frames, from, to, new Uint8Array(bytes)))
+    messages.push(
+      isAlone ? (frames[from] as Uint8Array) : join(frames, from, to, new Uint8Array(bytes)),
+    )
     from = to
   }
   return messages
 }
 
 /**
- * Packs the leading frames into a single message. It takes as many frames as fit into `bytesMax`, but at least one. `allocate`
- * provides the message's buffer.
+ * Packs the leading frames into a single message. It takes as many frames as fit into `bytesMax`,
+ * but at least one. `allocate` provides the message's buffer.
  */
 export function packMessage(
   frames: readonly Pieces[],
@@ -69,8 +82,8 @@ export function packMessage(
 }
 
 /**
- * Finds the frames that fit into one message, starting at `from`. Returns the index after the last frame that fits, and the message's
- * length.
+ * Finds the frames that fit into one message, starting at `from`. Returns the index after the last
+ * frame that fits, and the message's length.
  */
 function fitting(frames: readonly Frame[], from: number, bytesMax: number) {
   let to = from

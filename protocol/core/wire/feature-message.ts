@@ -1,10 +1,13 @@
-// A message from a feature to the same feature on another peer. It carries the feature's name, so the core needs no
-// registry of features.
+// A message from a feature to the same feature on another peer. It carries the feature's name, so
+// the core needs no registry of features.
 
 import * as t from '../base/codec.ts'
 import { SERVICE_FEATURE } from './frame-registry.ts'
 
-const MESSAGE = t.prefixed(SERVICE_FEATURE, t.record({ feature: t.sized(t.text, t.u8), bytes: t.rest }))
+const MESSAGE = t.prefixed(
+  SERVICE_FEATURE,
+  t.record({ feature: t.sized(t.text, t.u8), bytes: t.rest }),
+)
 
 export type FeatureMessage = t.Infer<typeof MESSAGE>
 
@@ -12,7 +15,9 @@ export function encodeFeatureMessage(message: FeatureMessage): Uint8Array {
   return t.encode(MESSAGE, message, 2 + message.feature.length + message.bytes.length)
 }
 
-/** Returns undefined if this is not a feature message. The returned bytes are a view of the input. */
+/**
+ * Returns undefined if this is not a feature message. The returned bytes are a view of the input.
+ */
 export function tryDecodeFeatureMessage(message: Uint8Array): FeatureMessage | undefined {
   // Other messages are common here, and checking their type first avoids the cost of an exception.
   return message[0] === SERVICE_FEATURE ? t.tryDecode(MESSAGE, message) : undefined

@@ -1,4 +1,5 @@
-// Encodes and decodes the frames of the core. frame-registry.ts assigns their type numbers, and WIRE.md has an example of each.
+// Encodes and decodes the frames of the core. frame-registry.ts assigns their type numbers, and
+// WIRE.md has an example of each.
 
 import * as t from '../base/basic-codecs.ts'
 import { nameOf, WireError } from '../base/bytes.ts'
@@ -26,7 +27,10 @@ export interface LinkDataFrame {
   readonly first: boolean
   readonly last: boolean
   readonly seq: number
-  /** The sender's oldest unacknowledged sequence number. A receiver that has not seen this epoch before starts there. */
+  /**
+   * The sender's oldest unacknowledged sequence number. A receiver that has not seen this epoch
+   * before starts there.
+   */
   readonly base: number
   readonly fragment: Uint8Array
 }
@@ -91,7 +95,10 @@ const FRAMES = t.union(
     join: {
       version: t.u8,
       peer,
-      /** The client sends its session secret here, and the Worker replaces it with the session id (see `sessionOf`). */
+      /**
+       * The client sends its session secret here, and the Worker replaces it with the session id
+       * (see `sessionOf`).
+       */
       session,
       /** The first handshake message, which the room forwards to every member. It may be empty. */
       hello: t.sized(t.rest),
@@ -120,7 +127,10 @@ const FRAMES = t.union(
       lane: t.code(LANE),
       next: t.u32,
       windowBytes: t.u32,
-      /** The messages before `next` that the receiver will not deliver, each identified by the sequence number of its last fragment. */
+      /**
+       * The messages before `next` that the receiver will not deliver, each identified by the
+       * sequence number of its last fragment.
+       */
       rejected: t.list(rejectedMessage),
     },
     linkDatagram: { data: t.rest },
@@ -148,16 +158,26 @@ export function encode(frame: Frame): Uint8Array<ArrayBuffer> {
   return t.encode(FRAMES, frame)
 }
 
-/** Returns a data frame as its header and its data, so that the data is not copied. Other frames are a single piece. */
+/**
+ * Returns a data frame as its header and its data, so that the data is not copied. Other frames are
+ * a single piece.
+ */
 export function encodeInPieces(frame: Frame): readonly Uint8Array[] {
   return frame.kind === 'linkData'
     ? [encode({ ...frame, fragment: NO_BYTES }), frame.fragment]
     : [encode(frame)]
 }
 
-/** Builds a relay frame without copying the payload, by writing the header into the reserved bytes in front of it. */
+/**
+ * Builds a relay frame without copying the payload, by writing the header into the reserved bytes
+ * in front of it.
+ */
 export function relayInPlace(address: number, payload: Uint8Array): Uint8Array {
-  const frame = new Uint8Array(payload.buffer, payload.byteOffset - PAYLOAD_AT, PAYLOAD_AT + payload.length)
+  const frame = new Uint8Array(
+    payload.buffer,
+    payload.byteOffset - PAYLOAD_AT,
+    PAYLOAD_AT + payload.length,
+  )
   const view = new DataView(frame.buffer, frame.byteOffset, PAYLOAD_AT)
   view.setUint8(0, FRAME.relay)
   view.setUint32(1, address)

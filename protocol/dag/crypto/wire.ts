@@ -1,7 +1,7 @@
 // The formats and hashes of a DAG. ../README.md describes the layouts.
 //
-// A vertex is signed and encoded like a proposal of the agreement. It names the DAG's scope in place of the agreement's id, so it cannot be
-// replayed as a proposal, or in another DAG.
+// A vertex is signed and encoded like a proposal of the agreement. It names the DAG's scope in
+// place of the agreement's id, so it cannot be replayed as a proposal, or in another DAG.
 
 import { sha256 } from '@noble/hashes/sha2.js'
 import { type Crypto, isSignedFor } from '../../agreement/crypto/signatures.ts'
@@ -19,29 +19,47 @@ const HASH = t.base64url(SIZES.hash)
 const BYTES = t.sized(t.rest, t.u32)
 
 /** What an author signs. `value` is CBOR. */
-export const CONTENT = t.record({ parents: t.list(ID, { count: t.u8, max: PARENTS_MAX }), value: t.rest })
+export const CONTENT = t.record({
+  parents: t.list(ID, { count: t.u8, max: PARENTS_MAX }),
+  value: t.rest,
+})
 
 export interface Vertex extends t.Infer<typeof CONTENT>, Pick<Signed, 'seen' | 'timeMs' | 'bytes'> {
-  /** `seen`, which is the number of the author's newest checkpoint, a dot, and the hash of `bytes`. */
+  /**
+   * `seen`, which is the number of the author's newest checkpoint, a dot, and the hash of `bytes`.
+   */
   readonly id: string
   readonly author: string
 }
 
-/** All that a member needs in order to continue after a decision. `recent` lists the final vertices that have not expired yet. */
-export const CHECKPOINT = t.record({ number: t.u32, recent: t.list(ID, { count: t.u32 }), data: BYTES })
+/**
+ * All that a member needs in order to continue after a decision. `recent` lists the final vertices
+ * that have not expired yet.
+ */
+export const CHECKPOINT = t.record({
+  number: t.u32,
+  recent: t.list(ID, { count: t.u32 }),
+  data: BYTES,
+})
 export type Checkpoint = t.Infer<typeof CHECKPOINT>
 
 /** The vertices of one decision, in their final order. */
 export const ORDER = t.list(t.record({ id: ID, isAccepted: t.flag }))
 const TIPS = t.list(ID, { max: TIPS_MAX })
-/** The value on which the agreement decides. It holds the tips, and the hashes of the order and the checkpoint that follow from them. */
+/**
+ * The value on which the agreement decides. It holds the tips, and the hashes of the order and the
+ * checkpoint that follow from them.
+ */
 export const SUMMARY = t.record({ number: t.u32, order: HASH, checkpoint: HASH, tips: TIPS })
 export const PROOF = t.record({ vertex: BYTES, order: BYTES, decision: t.rest })
 
 export const MESSAGE = t.union({
   vertices: { vertices: t.list(BYTES, { max: BATCH_BYTES_MAX / SIZES.signaturePublicKey }) },
   checkpoint: { checkpoint: CHECKPOINT },
-  /** Requests the vertices that are not in `have`: those of the batch with this digest, or else pending ones. */
+  /**
+   * Requests the vertices that are not in `have`: those of the batch with this digest, or else
+   * pending ones.
+   */
   sync: { reason: t.oneOf('fetch', 'gossip', 'behind'), digest: TEXT, have: t.list(ID) },
 })
 /** A message whose vertices have been verified. */
@@ -55,7 +73,8 @@ export function encodeMessage(message: Message): Uint8Array {
 }
 
 export const digestOf = (bytes: Uint8Array): string => toBase64url(sha256(bytes))
-export const scopeOf = (agreement: string, name: string): string => digestOf(utf8(`${agreement}/${name}`))
+export const scopeOf = (agreement: string, name: string): string =>
+  digestOf(utf8(`${agreement}/${name}`))
 /** Decodes a value of the agreement, which a hostile proposer may have chosen. */
 export const decodeValue = <Value>(codec: t.Codec<Value>, value: unknown): Value | undefined =>
   value instanceof Uint8Array ? t.tryDecode(codec, value) : undefined
@@ -67,7 +86,10 @@ export function fromSigned(signed: Signed): Vertex | undefined {
   return content && { ...content, id: `${seen}.${id}`, author: proposer, seen, timeMs, bytes }
 }
 
-/** Resolves to undefined if the vertex is malformed or forged. `known` holds vertices whose signatures have already been verified. */
+/**
+ * Resolves to undefined if the vertex is malformed or forged. `known` holds vertices whose
+ * signatures have already been verified.
+ */
 export async function checkVertex(
   crypto: Crypto,
   scope: string,
@@ -76,5 +98,7 @@ export async function checkVertex(
 ): Promise<Vertex | undefined> {
   const signed = await decodeVertex(crypto.hash, bytes).catch(() => undefined)
   const vertex = signed && fromSigned(signed)
-  return vertex && (known?.has(vertex.id) || (await isSignedFor(crypto, scope, signed))) ? vertex : undefined
+  return vertex && (known?.has(vertex.id) || (await isSignedFor(crypto, scope, signed)))
+    ? vertex
+    : undefined
 }

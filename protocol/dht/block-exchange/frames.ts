@@ -1,4 +1,5 @@
-// The frames of a block exchange stream. One peer sends requests, and the other responds to them in the same order.
+// The frames of a block exchange stream. One peer sends requests, and the other responds to them in
+// the same order.
 //
 //   want     1 kind (1) ‖ 1 hash code ‖ 32 digest
 //   block    1 kind (2) ‖ 4 length ‖ bytes
@@ -15,8 +16,8 @@ import { KEY_BYTES } from '../key-space.ts'
 import { BLAKE3, type HashCode, SHA2_256 } from '../types.ts'
 
 /**
- * Maximum size of a block, which matches the largest chunk size in common use. No more blocks are requested from a peer that sends
- * a larger one.
+ * Maximum size of a block, which matches the largest chunk size in common use. No more blocks are
+ * requested from a peer that sends a larger one.
  */
 export const BLOCK_BYTES_MAX = MIB
 
@@ -24,7 +25,10 @@ const KIND = { want: 1, block: 2, missing: 3 } as const
 const WANT_BYTES = 2 + KEY_BYTES
 export const BLOCK_HEAD_BYTES = 5
 
-/** Identifies a block by its hash. Unlike a CID, it has no codec, because the codec does not affect the block's bytes. */
+/**
+ * Identifies a block by its hash. Unlike a CID, it has no codec, because the codec does not affect
+ * the block's bytes.
+ */
 export interface BlockName {
   readonly code: HashCode
   readonly digest: Uint8Array
@@ -57,8 +61,8 @@ export type BlockAnswer =
 export type FrameProblem = 'malformed' | 'too-large'
 
 /**
- * Returns a function that takes the next chunk of a stream and returns the frames that the chunk completes. Once that function has
- * returned a `FrameProblem`, it must not be called again.
+ * Returns a function that takes the next chunk of a stream and returns the frames that the chunk
+ * completes. Once that function has returned a `FrameProblem`, it must not be called again.
  */
 function frameReader<Frame>(
   lengthOf: (header: Uint8Array) => number | undefined,
@@ -77,7 +81,10 @@ function frameReader<Frame>(
 }
 
 export const wantReader = () =>
-  frameReader<BlockName>(wantLength, (frame) => ({ code: frame[1] as HashCode, digest: frame.subarray(2) }))
+  frameReader<BlockName>(wantLength, (frame) => ({
+    code: frame[1] as HashCode,
+    digest: frame.subarray(2),
+  }))
 
 function wantLength([kind, code]: Uint8Array): number | undefined {
   if (kind !== KIND.want || (code !== undefined && !isHashCode(code))) badValue()

@@ -1,13 +1,15 @@
 // Schedules a download from several peers by deciding which peer to ask for which block.
 //
-// Each peer may have a limited number of outstanding requests (its window), and a block is normally requested from a single peer.
-// The request moves to another peer if the first one lacks the block, disconnects, stalls or sends corrupt data. When a block is
-// overdue, an idle peer is asked for it too, so that one slow peer cannot hold up the end of the download. client/dht/README.md
-// describes the protocol.
+// Each peer may have a limited number of outstanding requests (its window), and a block is normally
+// requested from a single peer. The request moves to another peer if the first one lacks the block,
+// disconnects, stalls or sends corrupt data. When a block is overdue, an idle peer is asked for it
+// too, so that one slow peer cannot hold up the end of the download. client/dht/README.md describes
+// the protocol.
 //
 // Invariants
 // 1. Every wanted block ends with exactly one `completed` or `failed` effect.
-// 2. A peer never has more than one window of outstanding requests, and a block is requested from at most two peers at a time.
+// 2. A peer never has more than one window of outstanding requests, and a block is requested from
+//    at most two peers at a time.
 // 3. A peer that sent invalid data is never asked again.
 
 import { backoffMs } from '../../core/base/backoff.ts'
@@ -40,25 +42,30 @@ export type ExchangeEffect =
   | { readonly kind: 'close'; readonly peer: string }
   /** The block has arrived, so the host can pass its bytes to the caller. */
   | { readonly kind: 'completed'; readonly block: string; readonly peer: string }
-  /** `missing`: the reachable peers do not have the block. `unreachable`: no peer can be reached. */
+  /**
+   * `missing`: the reachable peers do not have the block. `unreachable`: no peer can be reached.
+   */
   | { readonly kind: 'failed'; readonly block: string; readonly why: 'missing' | 'unreachable' }
   /**
-   * The known peers lack some blocks. The host should search for more providers and then report `searched`. This effect is
-   * emitted at most once per download.
+   * The known peers lack some blocks. The host should search for more providers and then report
+   * `searched`. This effect is emitted at most once per download.
    */
   | { readonly kind: 'search' }
   | { readonly kind: 'drop'; readonly reason: DhtDrop }
 
 /**
- * Maximum number of outstanding block requests per peer. Together, the requested blocks are twice as much data as a link keeps in
- * flight, so the link never goes idle.
+ * Maximum number of outstanding block requests per peer. Together, the requested blocks are twice
+ * as much data as a link keeps in flight, so the link never goes idle.
  */
 export const EXCHANGE_WINDOW = 8
-/** A block that has not arrived within this time is also requested from an idle peer. The delay equals about thirty slow round trips. */
+/**
+ * A block that has not arrived within this time is also requested from an idle peer. The delay
+ * equals about thirty slow round trips.
+ */
 export const EXCHANGE_STEAL_MS = 3_000
 /**
- * A stream is closed if the peer has outstanding requests and sends nothing for this long. This is twice the time that a
- * device needs to switch networks.
+ * A stream is closed if the peer has outstanding requests and sends nothing for this long. This is
+ * twice the time that a device needs to switch networks.
  */
 export const EXCHANGE_STALL_MS = 10_000
 /** Initial backoff after a stream to a peer fails, and the total number of attempts per peer. */
@@ -78,7 +85,10 @@ interface Provider {
 }
 
 export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
-  /** Blocks that are still missing, in the order of their `want` inputs. The content is read in the same order. */
+  /**
+   * Blocks that are still missing, in the order of their `want` inputs. The content is read in the
+   * same order.
+   */
   readonly #wanted = new Set<string>()
   readonly #providers = new Map<string, Provider>()
   #searched = false
@@ -171,12 +181,16 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
     // Hand out requests round-robin, so that the first peer does not get all of them.
     for (let hasSent = true; hasSent; ) {
       hasSent = false
-      for (const provider of this.#providers.values()) hasSent = this.#requestOne(provider, nowMs) || hasSent
+      for (const provider of this.#providers.values())
+        hasSent = this.#requestOne(provider, nowMs) || hasSent
     }
     this.#failUnavailable()
   }
 
-  /** Opens a stream only while blocks are still needed, because even an idle stream counts against the provider's limit on streams. */
+  /**
+   * Opens a stream only while blocks are still needed, because even an idle stream counts against
+   * the provider's limit on streams.
+   */
   #open(provider: Provider, nowMs: number): void {
     if (provider.state !== 'backing-off' || nowMs < provider.retryAtMs) return
     if (this.#wanted.size === 0) return
@@ -201,9 +215,14 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
       if (provider.requested.has(block) || provider.missing.has(block)) continue
       const others = this.#requestTimes(block)
       if (others.length === 0) return block
-      // A block that is already requested from one peer is requested a second time only from an idle peer.
+      // A block that is already requested from one peer is requested a second time only from an
+      // idle peer.
       const [sinceMs = NEVER] = others
-      if (others.length === 1 && provider.requested.size === 0 && nowMs >= sinceMs + EXCHANGE_STEAL_MS)
+      if (
+        others.length === 1 &&
+        provider.requested.size === 0 &&
+        nowMs >= sinceMs + EXCHANGE_STEAL_MS
+      )
         late ??= block
     }
     return late
@@ -243,11 +262,15 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
     return atMs
   }
 
-  /** Returns the time at which this peer's oldest outstanding block may also be requested from an idle peer. */
+  /**
+   * Returns the time at which this peer's oldest outstanding block may also be requested from an
+   * idle peer.
+   */
   #stealAtMs({ requested }: Provider): number {
     for (const [block, sinceMs] of requested) {
       const free = [...this.#providers.values()].some(
-        (other) => other.state === 'open' && other.requested.size === 0 && !other.missing.has(block),
+        (other) =>
+          other.state === 'open' && other.requested.size === 0 && !other.missing.has(block),
       )
       if (free && this.#wanted.has(block) && this.#requestTimes(block).length === 1)
         return sinceMs + EXCHANGE_STEAL_MS
@@ -260,7 +283,10 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
   }
 }
 
-/** Returns the time at which the peer counts as stalled. A peer with no outstanding requests never stalls. */
+/**
+ * Returns the time at which the peer counts as stalled. A peer with no outstanding requests never
+ * stalls.
+ */
 function stalledAtMs({ state, requested, lastProgressAtMs }: Provider): number {
   return state === 'open' && requested.size > 0 ? lastProgressAtMs + EXCHANGE_STALL_MS : NEVER
 }

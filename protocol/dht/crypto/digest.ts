@@ -1,4 +1,5 @@
-// Computes the digests of values, using either the platform's SHA-256 or BLAKE3, which is loaded on first use.
+// Computes the digests of values, using either the platform's SHA-256 or BLAKE3, which is loaded on
+// first use.
 
 import type { Hash } from '../../core/crypto/suite.ts'
 import { encodeValue } from '../records/record.ts'

@@ -1,11 +1,13 @@
 // The Merkle tree that lets one signature cover all keys of a provider list. It follows RFC 6962.
 //
-// Leaves and inner nodes are hashed with different prefixes, so a node cannot be passed off as a leaf. If a level has an odd number of
-// nodes, the last one moves up unchanged. The verifier must know the number of leaves, because that number and a leaf's index determine
-// the length of the path and the side of each sibling.
+// Leaves and inner nodes are hashed with different prefixes, so a node cannot be passed off as a
+// leaf. If a level has an odd number of nodes, the last one moves up unchanged. The verifier must
+// know the number of leaves, because that number and a leaf's index determine the length of the
+// path and the side of each sibling.
 //
-// We reuse the proof-of-work solver's SHA-256 implementation, because a tree needs many hashes of short inputs. For these, noble is
-// more than twice as slow, and WebCrypto spends more time on promises than on hashing.
+// We reuse the proof-of-work solver's SHA-256 implementation, because a tree needs many hashes of
+// short inputs. For these, noble is more than twice as slow, and WebCrypto spends more time on
+// promises than on hashing.
 
 import { type Sha256Block, sha256Block } from '../../core/admission/proof-of-work-solver.ts'
 import { concat, equalBytes } from '../../core/base/bytes.ts'
@@ -22,7 +24,9 @@ let sha256: Sha256Block | undefined
 
 /** Returns SHA-256(LEAF ‖ left) for a leaf, and SHA-256(NODE ‖ left ‖ right) for an inner node. */
 function hashOf(left: Uint8Array, right?: Uint8Array): Uint8Array {
-  const [length, padded] = right ? [1 + 2 * HASH_BYTES, 2 * BLOCK_BYTES] : [1 + HASH_BYTES, BLOCK_BYTES]
+  const [length, padded] = right
+    ? [1 + 2 * HASH_BYTES, 2 * BLOCK_BYTES]
+    : [1 + HASH_BYTES, BLOCK_BYTES]
   input.fill(0)
   input[0] = right ? NODE : LEAF
   input.set(left, 1)
@@ -71,7 +75,8 @@ export function isInTree(
   index: number,
   path: Uint8Array,
 ): boolean {
-  if (key.length !== HASH_BYTES || !Number.isInteger(index) || index < 0 || index >= count) return false
+  if (key.length !== HASH_BYTES || !Number.isInteger(index) || index < 0 || index >= count)
+    return false
   let node = hashOf(key)
   let at = 0
   for (let position = index, width = count; width > 1; position >>= 1, width = (width + 1) >> 1) {

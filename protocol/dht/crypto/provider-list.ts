@@ -1,5 +1,6 @@
-// Signs and verifies provider lists. A single signature covers the Merkle root of all keys in a list. The edge receives and
-// verifies the whole list, while a reader only needs one key and its Merkle path.
+// Signs and verifies provider lists. A single signature covers the Merkle root of all keys in a
+// list. The edge receives and verifies the whole list, while a reader only needs one key and its
+// Merkle path.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import { SIZES } from '../../core/crypto/suite.ts'
@@ -34,8 +35,9 @@ export interface ProviderListOptions {
 }
 
 /**
- * Returns the encoded list, consisting of the signed head and the sorted keys. Throws a RangeError if there are no keys or too
- * many, if a key is repeated or has the wrong length, or if the TTL is out of range.
+ * Returns the encoded list, consisting of the signed head and the sorted keys. Throws a RangeError
+ * if there are no keys or too many, if a key is repeated or has the wrong length, or if the TTL is
+ * out of range.
  */
 export async function signProvided(
   { key }: Identity,
@@ -44,7 +46,9 @@ export async function signProvided(
 ): Promise<Uint8Array> {
   const sorted = [...keys].sort(compareBytes)
   if (sorted.length === 0 || sorted.length > DHT_PROVIDED_KEYS_MAX)
-    throw new RangeError(`a provider list must have 1 to ${DHT_PROVIDED_KEYS_MAX} keys, not ${keys.length}`)
+    throw new RangeError(
+      `a provider list must have 1 to ${DHT_PROVIDED_KEYS_MAX} keys, not ${keys.length}`,
+    )
   if (sorted.some(({ length }) => length !== SIZES.hash))
     throw new RangeError(`each key must be ${SIZES.hash} bytes`)
   if (sorted.some((one, i) => i > 0 && compareBytes(sorted[i - 1] as Uint8Array, one) === 0))
@@ -64,8 +68,8 @@ export interface VerifiedList {
 }
 
 /**
- * Verifies a list that a peer sent to the edge. The signature is checked before the Merkle tree is built, because checking it with
- * WebCrypto is ten times cheaper than building the tree.
+ * Verifies a list that a peer sent to the edge. The signature is checked before the Merkle tree is
+ * built, because checking it with WebCrypto is ten times cheaper than building the tree.
  */
 export async function verifyProvided(
   suite: VerifyingSuite,
@@ -79,7 +83,10 @@ export async function verifyProvided(
   if (typeof head === 'string') return head
   const tree = treeOf(list.keys)
   if (!equalBytes(tree.root, head.root)) return 'wrong-key'
-  return { head, keys: list.keys.map((key, index) => ({ key: key.slice(), index, path: tree.path(index) })) }
+  return {
+    head,
+    keys: list.keys.map((key, index) => ({ key: key.slice(), index, path: tree.path(index) })),
+  }
 }
 
 /** Verifies a list's head. A reader only has to do this once for all keys that share the head. */
@@ -93,7 +100,10 @@ export async function verifyProvidedHead(
   return head === undefined ? 'malformed' : proveHead(suite, head, nowMs)
 }
 
-export function isProvided(head: Verified<ProvidedTree>, { key, index, path }: ProvidedKey): boolean {
+export function isProvided(
+  head: Verified<ProvidedTree>,
+  { key, index, path }: ProvidedKey,
+): boolean {
   return isInTree(head, key, index, path)
 }
 
@@ -117,6 +127,15 @@ async function proveHead(
   if (!(await signatures.verify(publicKey, SIGN_LIST, covered, signature))) return 'wrong-signature'
   const [peer, id] = [await peerIdOf(hash, publicKey), await hash.sha256(bytes)]
   // The bytes are copied, because their original buffer also holds up to 1,024 keys.
-  const head = { peer, id, createdMs, ttlSeconds, region, count, root: root.slice(), bytes: bytes.slice() }
+  const head = {
+    peer,
+    id,
+    createdMs,
+    ttlSeconds,
+    region,
+    count,
+    root: root.slice(),
+    bytes: bytes.slice(),
+  }
   return head as Verified<ProvidedTree>
 }

@@ -1,5 +1,5 @@
-// Signs and verifies records, and derives their keys. Checks run cheapest first: length, layout, time, key and finally the
-// signature.
+// Signs and verifies records, and derives their keys. Checks run cheapest first: length, layout,
+// time, key and finally the signature.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
@@ -15,7 +15,10 @@ import { IPNS, NAME_LABEL, SIGN_RECORD } from './labels.ts'
 
 // ---- keys of names (a value's key is its digest, and an announcement's key is the PeerId)
 
-/** Returns the DHT key of a name. Anyone who knows the owner and the salt can look the name up, but only the owner can sign it. */
+/**
+ * Returns the DHT key of a name. Anyone who knows the owner and the salt can look the name up, but
+ * only the owner can sign it.
+ */
 export function nameKey(hash: Hash, peer: Uint8Array, salt: Uint8Array): Promise<Uint8Array> {
   return hash.sha256(NAME_LABEL, peer, salt)
 }
@@ -25,7 +28,8 @@ export function ipnsKey(hash: Hash, name: Uint8Array): Promise<Uint8Array> {
   return hash.sha256(IPNS, name)
 }
 
-// ---- lifetimes (a record is valid from slightly before its creation time, to allow for clock skew, until its TTL ends)
+// ---- lifetimes (a record is valid from slightly before its creation time, to allow for clock
+// skew, until its TTL ends)
 
 type TtlKind = keyof typeof DHT_TTL_SECONDS_MAX
 
@@ -43,7 +47,10 @@ export function isCurrent(kind: TtlKind, { createdMs, ttlSeconds }: Times, nowMs
   return createdMs <= nowMs + DHT_AHEAD_MS && createdMs + ttlSeconds * 1_000 > nowMs
 }
 
-export type VerifyingSuite = { readonly hash: Hash; readonly signatures: Pick<Signatures, 'verify'> }
+export type VerifyingSuite = {
+  readonly hash: Hash
+  readonly signatures: Pick<Signatures, 'verify'>
+}
 
 export type NewRecord = Omit<SignedTerms, 'salt'> & { readonly salt?: Uint8Array }
 
@@ -74,7 +81,8 @@ export async function verifyRecord(
   if (bytesMax > 0 && bytes.length > bytesMax) return 'too-large'
   const read = key.length === SIZES.hash ? readRecord(bytes) : undefined
   if (read === undefined) return 'malformed'
-  // IPNS signatures cannot be verified here. The edge accepts IPNS records only at /routing/v1/ipns.
+  // IPNS signatures cannot be verified here. The edge accepts IPNS records only at
+  // /routing/v1/ipns.
   if (read.kind === 'ipns')
     return equalBytes(await ipnsKey(hash, read.name), key) ? 'wrong-signature' : 'wrong-key'
   if (read.kind === 'value') {
@@ -83,11 +91,17 @@ export async function verifyRecord(
     if (!equalBytes(await digestOf(hash, code, value), key)) return 'wrong-key'
     return { kind: 'value', key, ttlSeconds, bytes } as Verified<StoredRecord>
   }
-  if (read.kind === 'announcement' && tryDecodeAnnouncement(read.value) === undefined) return 'malformed'
+  if (read.kind === 'announcement' && tryDecodeAnnouncement(read.value) === undefined)
+    return 'malformed'
   if (!isCurrent(read.kind, read, nowMs)) return 'expired'
   const record = await signedRecord(hash, await peerIdOf(hash, read.publicKey), read, bytes)
   if (!equalBytes(record.key, key)) return 'wrong-key'
-  const isSigned = await signatures.verify(read.publicKey, SIGN_RECORD, read.covered, read.signature)
+  const isSigned = await signatures.verify(
+    read.publicKey,
+    SIGN_RECORD,
+    read.covered,
+    read.signature,
+  )
   return isSigned ? (record as Verified<StoredRecord>) : 'wrong-signature'
 }
 
@@ -98,5 +112,14 @@ async function signedRecord(
   bytes: Uint8Array,
 ): Promise<SignedRecord> {
   const key = kind === 'name' ? await nameKey(hash, peer, salt) : peer
-  return { kind, key, peer, sequence, digest: await hash.sha256(bytes), createdMs, ttlSeconds, bytes }
+  return {
+    kind,
+    key,
+    peer,
+    sequence,
+    digest: await hash.sha256(bytes),
+    createdMs,
+    ttlSeconds,
+    bytes,
+  }
 }

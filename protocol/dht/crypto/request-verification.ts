@@ -1,5 +1,5 @@
-// Verifies incoming DHT writes and converts them to shard requests. This happens in the Worker, so that shards spend no time
-// on signatures.
+// Verifies incoming DHT writes and converts them to shard requests. This happens in the Worker, so
+// that shards spend no time on signatures.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import type { DhtRefusal, DhtRequest, ShardRequest } from '../types.ts'
@@ -7,8 +7,9 @@ import { verifyProvided } from './provider-list.ts'
 import { type VerifyingSuite, verifyRecord } from './record-signature.ts'
 
 /**
- * Verifies a write from `sender`, the peer that the pass was issued to. A peer may store name records that other peers signed, and
- * these count against its own quota. Announcements and provider lists must be signed by the sender itself.
+ * Verifies a write from `sender`, the peer that the pass was issued to. A peer may store name
+ * records that other peers signed, and these count against its own quota. Announcements and
+ * provider lists must be signed by the sender itself.
  */
 export async function verifyWrite(
   suite: VerifyingSuite,

@@ -1,5 +1,5 @@
-// Keeps the routing table up to date as links open, close or stop responding, and tells the host which additional links the
-// mesh needs.
+// Keeps the routing table up to date as links open, close or stop responding, and tells the host
+// which additional links the mesh needs.
 
 import { type Random, randomU32 } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
@@ -8,9 +8,15 @@ import { encodeMesh } from './messages.ts'
 import { type RoutingEntry, RoutingTable } from './routing-table.ts'
 import type { MeshEffect, Neighbour, NodeId } from './types.ts'
 
-/** Ping timeout. A neighbour that does not answer in time is used only as a last resort until it sends another message. */
+/**
+ * Ping timeout. A neighbour that does not answer in time is used only as a last resort until it
+ * sends another message.
+ */
 export const MESH_PONG_MS = 3_000
-/** How often empty buckets are reported to the host. To fill a bucket, the host may have to join a room temporarily. */
+/**
+ * How often empty buckets are reported to the host. To fill a bucket, the host may have to join a
+ * room temporarily.
+ */
 export const MESH_REFRESH_MS = 30_000
 
 /** A newly linked peer, which is not in the routing table yet. */
@@ -21,8 +27,9 @@ interface Candidate {
 }
 
 /**
- * An outstanding ping. A node pings a neighbour that left a request unanswered. When a newly linked peer belongs in a full bucket,
- * the node also pings that bucket's least recently seen neighbour, to see whether it should be replaced.
+ * An outstanding ping. A node pings a neighbour that left a request unanswered. When a newly linked
+ * peer belongs in a full bucket, the node also pings that bucket's least recently seen neighbour,
+ * to see whether it should be replaced.
  */
 interface Ping {
   readonly entry: RoutingEntry
@@ -61,7 +68,8 @@ export class MeshLinks {
 
   unlinked(neighbour: Neighbour, nowMs: number): void {
     const pings = [...this.#pings]
-    for (const [, ping] of pings) if (ping.candidate?.neighbour === neighbour) ping.candidate = undefined
+    for (const [, ping] of pings)
+      if (ping.candidate?.neighbour === neighbour) ping.candidate = undefined
     if (!this.neighbours.remove(neighbour)) return
     for (const [token, { entry, candidate }] of pings) {
       if (entry.neighbour !== neighbour) continue
@@ -76,14 +84,16 @@ export class MeshLinks {
     if (ping?.entry.neighbour !== entry.neighbour) return false
     this.#pings.delete(token)
     const roundTripMs = nowMs - ping.sentAtMs
-    entry.roundTripMs = entry.roundTripMs === undefined ? roundTripMs : (entry.roundTripMs + roundTripMs) / 2
-    if (ping.candidate !== undefined) this.#emit({ kind: 'spare', neighbour: ping.candidate.neighbour })
+    entry.roundTripMs =
+      entry.roundTripMs === undefined ? roundTripMs : (entry.roundTripMs + roundTripMs) / 2
+    if (ping.candidate !== undefined)
+      this.#emit({ kind: 'spare', neighbour: ping.candidate.neighbour })
     return true
   }
 
   /**
-   * Called when a neighbour leaves a request unanswered. A ping then shows whether the neighbour itself is offline or the
-   * failure lies further along the path.
+   * Called when a neighbour leaves a request unanswered. A ping then shows whether the neighbour
+   * itself is offline or the failure lies further along the path.
    */
   timedOut(entry: RoutingEntry, nowMs: number): void {
     this.neighbours.faulted(entry)
@@ -126,7 +136,11 @@ export class MeshLinks {
     let token = randomU32(this.#random)
     while (this.#pings.has(token)) token = (token + 1) >>> 0
     this.#pings.set(token, { entry, sentAtMs: nowMs, candidate })
-    this.#emit({ kind: 'send', neighbour: entry.neighbour, bytes: encodeMesh({ kind: 'ping', token }) })
+    this.#emit({
+      kind: 'send',
+      neighbour: entry.neighbour,
+      bytes: encodeMesh({ kind: 'ping', token }),
+    })
   }
 
   #scheduleRefresh(nowMs: number): void {

@@ -1,6 +1,7 @@
-// The state of one lookup that this node started. A lookup runs several paths in parallel, each starting at a different
-// neighbour, so that a malicious node on one path cannot hide a record. This class counts the paths and their results, and
-// decides when to start another path and when the lookup is complete.
+// The state of one lookup that this node started. A lookup runs several paths in parallel, each
+// starting at a different neighbour, so that a malicious node on one path cannot hide a record.
+// This class counts the paths and their results, and decides when to start another path and when
+// the lookup is complete.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import { toBase64url } from '../../core/base/encoding.ts'
@@ -10,23 +11,32 @@ import { MESH_NODES_MAX } from './limits.ts'
 import type { RequestKind } from './messages.ts'
 import type { OwnPath } from './request-table.ts'
 import { isPut } from './router.ts'
-import { byDistance, type LookupResult, type Neighbour, type NodeId, type VerifiedItem } from './types.ts'
+import {
+  byDistance,
+  type LookupResult,
+  type Neighbour,
+  type NodeId,
+  type VerifiedItem,
+} from './types.ts'
 
 /**
- * Each path that finds nothing lets this many more paths run in parallel, so that a lookup of a missing record does not try its
- * paths one by one.
+ * Each path that finds nothing lets this many more paths run in parallel, so that a lookup of a
+ * missing record does not try its paths one by one.
  */
 const MESH_PATHS_AFTER_NOTHING = 2
-/** A lookup that stores a record starts no further paths once this many copies exist (Kademlia's k). */
+/**
+ * A lookup that stores a record starts no further paths once this many copies exist (Kademlia's k).
+ */
 const MESH_COPIES = 20
 /**
- * After storing a record, a lookup reads it back. If the record is not found, this number is subtracted from the count of reported
- * copies, so that the lookup stores the record along about two more paths.
+ * After storing a record, a lookup reads it back. If the record is not found, this number is
+ * subtracted from the count of reported copies, so that the lookup stores the record along about
+ * two more paths.
  */
 const MESH_COPIES_DISCOUNTED = 10
 /**
- * A lookup of a versioned record ends early once this many paths have a result. Two results would not be enough, because both
- * paths could have missed the latest version.
+ * A lookup of a versioned record ends early once this many paths have a result. Two results would
+ * not be enough, because both paths could have missed the latest version.
  */
 const MESH_QUORUM = 3
 /** Timeout for a whole lookup. */
@@ -34,8 +44,8 @@ export const MESH_LOOKUP_MS = 10_000
 
 export interface LookupPlan {
   /**
-   * The host's id for the lookup. It is undefined if the lookup republishes a record, because such lookups are not reported to the
-   * host.
+   * The host's id for the lookup. It is undefined if the lookup republishes a record, because such
+   * lookups are not reported to the host.
    */
   readonly host: number | undefined
   readonly number: bigint
@@ -73,7 +83,10 @@ export class Lookup {
   readonly #providers = new Map<string, VerifiedItem>()
   readonly #nodes = new Map<string, NodeId>()
 
-  /** State of the read-back, an extra path that checks whether a record that we stored can really be found. */
+  /**
+   * State of the read-back, an extra path that checks whether a record that we stored can really be
+   * found.
+   */
   #readBack: 'pending' | 'running' | 'done' = 'pending'
   #hops = 0
   #hopsOfFirst: number | undefined
@@ -92,11 +105,15 @@ export class Lookup {
   }
 
   get wantsPath(): boolean {
-    if (!this.#mayBeginMore || this.#active >= this.#allowed || this.#readBack === 'running') return false
+    if (!this.#mayBeginMore || this.#active >= this.#allowed || this.#readBack === 'running')
+      return false
     return this.#agreed === 0 || this.#agreed + this.#active + this.verifying < MESH_QUORUM
   }
 
-  /** True if this lookup stores a record and still has to read it back to confirm that it can be found. */
+  /**
+   * True if this lookup stores a record and still has to read it back to confirm that it can be
+   * found.
+   */
   get wantsReadBack(): boolean {
     return isPut(this.plan.kind) && this.#readBack === 'pending' && this.#mayBeginMore
   }
@@ -106,8 +123,9 @@ export class Lookup {
   }
 
   /**
-   * Records the outcome of the read-back. The record also counts as found if no unused neighbour was left to ask for it. If the
-   * record was not found, the count of reported copies is reduced so that more paths start.
+   * Records the outcome of the read-back. The record also counts as found if no unused neighbour
+   * was left to ask for it. If the record was not found, the count of reported copies is reduced so
+   * that more paths start.
    */
   endReadBack(wasFound: boolean): void {
     this.#readBack = wasFound ? 'done' : 'pending'
@@ -140,7 +158,9 @@ export class Lookup {
     this.exhausted = true
   }
 
-  /** Allows one more parallel path if the running paths have not responded within `hedgeAfterMs`. */
+  /**
+   * Allows one more parallel path if the running paths have not responded within `hedgeAfterMs`.
+   */
   hedgeIfDue(nowMs: number, hedgeAfterMs: number): void {
     if (nowMs < this.#hedgeAtMs) return
     this.#allowed++
@@ -148,7 +168,8 @@ export class Lookup {
   }
 
   isOver(nowMs: number): boolean {
-    if (nowMs >= this.deadlineMs || (this.#graceAtMs !== undefined && nowMs >= this.#graceAtMs)) return true
+    if (nowMs >= this.deadlineMs || (this.#graceAtMs !== undefined && nowMs >= this.#graceAtMs))
+      return true
     if (this.#readBack === 'running') return false
     if (this.#active === 0 && this.verifying === 0 && !this.wantsPath) return true
     if (isPut(this.plan.kind)) return this.copies >= MESH_COPIES
@@ -162,8 +183,8 @@ export class Lookup {
   }
 
   /**
-   * Counts a path that returned a valid result. After the first result, the other paths have only a short grace period in which
-   * to answer.
+   * Counts a path that returned a valid result. After the first result, the other paths have only a
+   * short grace period in which to answer.
    */
   countResult(hops: number, nowMs: number, hedgeAfterMs: number): void {
     this.#agreed++
@@ -171,7 +192,10 @@ export class Lookup {
     this.#graceAtMs ??= nowMs + hedgeAfterMs
   }
 
-  /** Adds an item to the result. Returns false if the item is already known, or is not newer than the best one so far. */
+  /**
+   * Adds an item to the result. Returns false if the item is already known, or is not newer than
+   * the best one so far.
+   */
   addItem(item: VerifiedItem): boolean {
     if (this.plan.kind === 'getProviders') {
       const name = toBase64url(item.peer ?? item.digest)

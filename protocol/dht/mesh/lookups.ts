@@ -1,5 +1,5 @@
-// Runs the lookups that this node starts, by launching their paths and reporting their results. It also republishes the node's
-// own records.
+// Runs the lookups that this node starts, by launching their paths and reporting their results. It
+// also republishes the node's own records.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import { toBase64url } from '../../core/base/encoding.ts'
@@ -22,49 +22,61 @@ import { isPut, itemKindOf, nextHop, type RequestRouter } from './router.ts'
 import type { RoutingEntry } from './routing-table.ts'
 import { type MeshConfig, NODE_BYTES, type PublicationKind, type VerifiedItem } from './types.ts'
 
-/** Number of detours allowed when storing a record. Every node on the path that is near the key keeps a copy. */
+/**
+ * Number of detours allowed when storing a record. Every node on the path that is near the key
+ * keeps a copy.
+ */
 const MESH_STORE_DETOURS = 4
 /**
- * Number of detours allowed in a thorough lookup. As long as a request has more than MESH_DETOURS detours left, a node that gets
- * an empty answer tries another neighbour too.
+ * Number of detours allowed in a thorough lookup. As long as a request has more than MESH_DETOURS
+ * detours left, a node that gets an empty answer tries another neighbour too.
  */
 const MESH_DETOURS_THOROUGH = 3
 /** Number of parallel paths that a lookup starts with. This is one more than Kademlia's alpha. */
 const MESH_PATHS = 4
 /**
- * Maximum number of paths per lookup, which is one for each of a client's links. A lookup may need all of them: if 20% of the nodes
- * are malicious, two thirds of all five-hop paths fail. Paths also fail when they reach a node that has already forwarded the same
- * lookup.
+ * Maximum number of paths per lookup, which is one for each of a client's links. A lookup may need
+ * all of them: if 20% of the nodes are malicious, two thirds of all five-hop paths fail. Paths also
+ * fail when they reach a node that has already forwarded the same lookup.
  */
 const MESH_PATHS_MAX = 20
-/** Number of parallel paths that a write starts with. Each begins at a different neighbour and leaves its own chain of copies. */
+/**
+ * Number of parallel paths that a write starts with. Each begins at a different neighbour and
+ * leaves its own chain of copies.
+ */
 const MESH_STORE_PATHS = 4
 /**
- * Maximum number of copies credited to one path: one at its end and one per detour. The cap is needed because malicious nodes
- * can claim any number.
+ * Maximum number of copies credited to one path: one at its end and one per detour. The cap is
+ * needed because malicious nodes can claim any number.
  */
 const MESH_COPIES_OF_PATH = 5
 /**
- * Bounds on how long a lookup waits for its paths before starting another. Until the duration of a path has been measured, the
- * wait is MESH_HEDGE_ROUND_TRIPS times the median round-trip time to the neighbours.
+ * Bounds on how long a lookup waits for its paths before starting another. Until the duration of a
+ * path has been measured, the wait is MESH_HEDGE_ROUND_TRIPS times the median round-trip time to
+ * the neighbours.
  */
 export const MESH_HEDGE_MS_MIN = 400
 export const MESH_HEDGE_MS_MAX = 3_000
 const MESH_HEDGE_ROUND_TRIPS = 6
 /**
- * Interval at which our own records are republished, with 25% jitter. After this interval, 15 of the 20 nodes that hold a copy
- * are still online on average, assuming that session lengths follow a Weibull distribution with a mean of 24 minutes.
+ * Interval at which our own records are republished, with 25% jitter. After this interval, 15 of
+ * the 20 nodes that hold a copy are still online on average, assuming that session lengths follow a
+ * Weibull distribution with a mean of 24 minutes.
  */
 export const MESH_REPUBLISH_MS = 600_000
 /** Maximum number of records that a node republishes. Adding another throws a RangeError. */
 const MESH_PUBLISHED_MAX = 256
-/** Maximum number of records that are republished at the same time, so that the node has capacity left for other work. */
+/**
+ * Maximum number of records that are republished at the same time, so that the node has capacity
+ * left for other work.
+ */
 const MESH_PUBLISHING_MAX = 4
 
 // ---- republishing
 //
-// Only a record's owner republishes it. Other nodes do not replicate records among themselves. Once the owner is offline, a
-// record therefore lasts only until it expires or the nodes that hold it have left.
+// Only a record's owner republishes it. Other nodes do not replicate records among themselves. Once
+// the owner is offline, a record therefore lasts only until it expires or the nodes that hold it
+// have left.
 
 interface MeshPublication {
   readonly itemKind: PublicationKind
@@ -85,7 +97,8 @@ export class MeshRepublisher {
 
   /** Adds a record, which is due for publication immediately. */
   add(publication: MeshPublication, nowMs: number): void {
-    // A key can have both a record and a provider entry, for example when a peer publishes a value and also provides it.
+    // A key can have both a record and a provider entry, for example when a peer publishes a value
+    // and also provides it.
     const name = publication.itemKind + toBase64url(publication.key)
     if (!this.#publications.has(name) && this.#publications.size >= MESH_PUBLISHED_MAX)
       throw new RangeError(`more than ${MESH_PUBLISHED_MAX} records are published`)
@@ -99,8 +112,8 @@ export class MeshRepublisher {
   }
 
   /**
-   * Returns a record that is due and schedules its next publication. `chance` is a random number that adds jitter, so that
-   * records are not all republished at the same moment.
+   * Returns a record that is due and schedules its next publication. `chance` is a random number
+   * that adds jitter, so that records are not all republished at the same moment.
    */
   takeDue(nowMs: number, dateMs: number, chance: number): MeshPublication | undefined {
     for (const [name, publication] of this.#publications) {
@@ -114,7 +127,10 @@ export class MeshRepublisher {
   }
 }
 
-/** The result of one path. It may contain several items to verify, but counts only once towards the quorum. */
+/**
+ * The result of one path. It may contain several items to verify, but counts only once towards the
+ * quorum.
+ */
 interface PathResult {
   readonly hops: number
   agreed: boolean
@@ -140,14 +156,21 @@ export class Lookups {
   /** Number of running lookups that republish a record. These are not reported to the host. */
   #publishing = 0
 
-  constructor(state: NodeState, router: RequestRouter, config: Pick<MeshConfig, 'paths' | 'pathsMax'>) {
+  constructor(
+    state: NodeState,
+    router: RequestRouter,
+    config: Pick<MeshConfig, 'paths' | 'pathsMax'>,
+  ) {
     this.#state = state
     this.#router = router
     this.#config = config
   }
 
   get wakeAtMs(): number {
-    return Math.min(this.#published.wakeAtMs, ...Array.from(this.#lookups, ({ wakeAtMs }) => wakeAtMs))
+    return Math.min(
+      this.#published.wakeAtMs,
+      ...Array.from(this.#lookups, ({ wakeAtMs }) => wakeAtMs),
+    )
   }
 
   find(host: number, kind: RequestKind, key: Key, isThorough: boolean): void {
@@ -156,7 +179,8 @@ export class Lookups {
     const { held, links, nowMs, dateMs } = this.#state
     if (kind === 'findNode') return lookup.addNodes(links.neighbours.nodesNear(key, MESH_NODES_MAX))
     const record = kind === 'findValue' ? held.record(key, dateMs) : undefined
-    const here = kind === 'getProviders' ? held.providers(key, dateMs) : record === undefined ? [] : [record]
+    const here =
+      kind === 'getProviders' ? held.providers(key, dateMs) : record === undefined ? [] : [record]
     for (const item of here) this.#addItem(lookup, item)
     if (here.length > 0) lookup.countResult(0, nowMs, this.#hedgeAfterMs)
   }
@@ -186,7 +210,10 @@ export class Lookups {
     this.#published.postpone(nowMs)
   }
 
-  /** Starts any new paths that are due, and reports the lookups that have finished. The machine calls this after every input. */
+  /**
+   * Starts any new paths that are due, and reports the lookups that have finished. The machine
+   * calls this after every input.
+   */
   settle(): void {
     const { nowMs } = this.#state
     for (const lookup of this.#lookups) {
@@ -197,19 +224,36 @@ export class Lookups {
       if (!lookup.isOver(nowMs)) continue
       this.#forget(lookup)
       const { host } = lookup.plan
-      if (host !== undefined) this.#state.emit({ kind: 'done', lookup: host, result: lookup.result })
+      if (host !== undefined)
+        this.#state.emit({ kind: 'done', lookup: host, result: lookup.result })
     }
   }
 
-  #begin(host: number | undefined, kind: RequestKind, key: Key, bytes: Uint8Array, detours: number): Lookup {
-    if (key.length !== NODE_BYTES) throw new RangeError(`key has ${key.length} bytes, not ${NODE_BYTES}`)
+  #begin(
+    host: number | undefined,
+    kind: RequestKind,
+    key: Key,
+    bytes: Uint8Array,
+    detours: number,
+  ): Lookup {
+    if (key.length !== NODE_BYTES)
+      throw new RangeError(`key has ${key.length} bytes, not ${NODE_BYTES}`)
     if (host !== undefined && this.#lookups.size - this.#publishing >= MESH_LOOKUPS_MAX)
       throw new RangeError(`more than ${MESH_LOOKUPS_MAX} lookups`)
     if (host === undefined) this.#publishing++
     const { paths = MESH_PATHS, pathsMax = MESH_PATHS_MAX } = isPut(kind)
       ? { paths: MESH_STORE_PATHS }
       : this.#config
-    const plan = { host, number: this.#number(), kind, key: key.slice(), bytes, detours, paths, pathsMax }
+    const plan = {
+      host,
+      number: this.#number(),
+      kind,
+      key: key.slice(),
+      bytes,
+      detours,
+      paths,
+      pathsMax,
+    }
     const lookup = new Lookup(plan, this.#state.nowMs, this.#hedgeAfterMs)
     this.#lookups.add(lookup)
     return lookup
@@ -227,7 +271,10 @@ export class Lookups {
     })
   }
 
-  /** Searches for the stored record through an unused neighbour. This exposes nodes that only claim to have stored it. */
+  /**
+   * Searches for the stored record through an unused neighbour. This exposes nodes that only claim
+   * to have stored it.
+   */
   #startReadBack(lookup: Lookup): void {
     const kind = lookup.plan.kind === 'store' ? 'findValue' : 'getProviders'
     const search = { kind, number: this.#number(), bytes: NO_BYTES, detours: MESH_DETOURS } as const
@@ -239,8 +286,14 @@ export class Lookups {
     })
   }
 
-  /** Starts one path. The router handles it like a neighbour's request with a full budget of hops. */
-  #sendRequest(lookup: Lookup, { kind, number, bytes, detours }: PathRequest, listener: PathListener): void {
+  /**
+   * Starts one path. The router handles it like a neighbour's request with a full budget of hops.
+   */
+  #sendRequest(
+    lookup: Lookup,
+    { kind, number, bytes, detours }: PathRequest,
+    listener: PathListener,
+  ): void {
     const { used, paths, plan } = lookup
     const usedBefore = used.size
     const path: OwnPath = {
@@ -257,12 +310,24 @@ export class Lookups {
     paths.add(path)
     const withinMs = Math.min(MESH_PATH_MS, lookup.deadlineMs - this.#state.nowMs)
     this.#router.begin(
-      { kind, token: 0, lookup: number, hops: MESH_HOPS_MAX, detours, withinMs, key: plan.key, bytes },
+      {
+        kind,
+        token: 0,
+        lookup: number,
+        hops: MESH_HOPS_MAX,
+        detours,
+        withinMs,
+        key: plan.key,
+        bytes,
+      },
       path,
     )
   }
 
-  /** Generates a lookup id, and registers it so that the router refuses the lookup if it loops back to this node. */
+  /**
+   * Generates a lookup id, and registers it so that the router refuses the lookup if it loops back
+   * to this node.
+   */
   #number(): bigint {
     const { random } = this.#state
     const number = (BigInt(randomU32(random)) << 32n) | BigInt(randomU32(random))
@@ -285,12 +350,19 @@ export class Lookups {
       if (lookup.knows(bytes)) this.#countResult(lookup, result)
       else {
         lookup.verifying++
-        this.#state.verify(itemKindOf(kind), key, bytes, (item) => this.#found(lookup, from, result, item))
+        this.#state.verify(itemKindOf(kind), key, bytes, (item) =>
+          this.#found(lookup, from, result, item),
+        )
       }
     }
   }
 
-  #found(lookup: Lookup, from: RoutingEntry, result: PathResult, item: VerifiedItem | undefined): void {
+  #found(
+    lookup: Lookup,
+    from: RoutingEntry,
+    result: PathResult,
+    item: VerifiedItem | undefined,
+  ): void {
     if (!this.#lookups.has(lookup)) return
     lookup.verifying--
     if (item === undefined) return this.#state.reject(from, 'unverified')
@@ -300,7 +372,8 @@ export class Lookups {
 
   #addItem(lookup: Lookup, item: VerifiedItem): void {
     const { host } = lookup.plan
-    if (lookup.addItem(item) && host !== undefined) this.#state.emit({ kind: 'found', lookup: host, item })
+    if (lookup.addItem(item) && host !== undefined)
+      this.#state.emit({ kind: 'found', lookup: host, item })
   }
 
   #countResult(lookup: Lookup, result: PathResult): void {
@@ -322,8 +395,8 @@ export class Lookups {
 const UNKNOWN_ROUND_TRIP_MS = 200
 
 /**
- * Estimates how long to wait for a path before starting another. Like TCP's retransmission timeout, it is the smoothed mean
- * plus four times the deviation.
+ * Estimates how long to wait for a path before starting another. Like TCP's retransmission timeout,
+ * it is the smoothed mean plus four times the deviation.
  */
 export class PathTimeout {
   #meanMs: number | undefined

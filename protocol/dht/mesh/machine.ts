@@ -1,17 +1,18 @@
-// The state machine of a mesh node. The mesh is a Kademlia-style DHT among peers. A browser cannot contact arbitrary nodes, so
-// lookups are recursive: each node forwards a request to the neighbour closest to the key, and the answer travels back along
-// the same path.
+// The state machine of a mesh node. The mesh is a Kademlia-style DHT among peers. A browser cannot
+// contact arbitrary nodes, so lookups are recursive: each node forwards a request to the neighbour
+// closest to the key, and the answer travels back along the same path.
 //
-// `Lookups` runs this node's own lookups, `RequestRouter` forwards requests, and `NodeState` holds what they share. README.md
-// has the details.
+// `Lookups` runs this node's own lookups, `RequestRouter` forwards requests, and `NodeState` holds
+// what they share. README.md has the details.
 //
 // Invariants
-// 1. Requests go only to neighbours, whose node ids have been verified. A node forwards each lookup at most once.
-// 2. An unanswered request is removed at its deadline. Every lookup that the host starts ends with one `done`, unless the host cancels
-//    it.
+// 1. Requests go only to neighbours, whose node ids have been verified. A node forwards each lookup
+//    at most once.
+// 2. An unanswered request is removed at its deadline. Every lookup that the host starts ends with
+//    one `done`, unless the host cancels it.
 // 3. Only verified records are stored or reported as found.
-// 4. Neighbours can make this node use only a bounded amount of memory. There are limits on the number of neighbours, pending
-//    requests, running verifications and stored records.
+// 4. Neighbours can make this node use only a bounded amount of memory. There are limits on the
+//    number of neighbours, pending requests, running verifications and stored records.
 
 import type { DateOf } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
@@ -38,7 +39,8 @@ export class MeshNode implements MeshMachine {
 
   constructor(config: MeshConfig) {
     const { self, random } = config
-    if (self.length !== NODE_BYTES) throw new RangeError(`self has ${self.length} bytes, not ${NODE_BYTES}`)
+    if (self.length !== NODE_BYTES)
+      throw new RangeError(`self has ${self.length} bytes, not ${NODE_BYTES}`)
     this.#dateOf = config.dateOf
     this.#state = new NodeState(self, random)
     this.#router = new RequestRouter(this.#state)
@@ -79,7 +81,12 @@ export class MeshNode implements MeshMachine {
       case 'message':
         return this.#message(input.neighbour, input.bytes)
       case 'find':
-        return this.#lookups.find(input.lookup, FINDS[input.wanted], input.key, input.thorough ?? false)
+        return this.#lookups.find(
+          input.lookup,
+          FINDS[input.wanted],
+          input.key,
+          input.thorough ?? false,
+        )
       case 'put':
         return this.#lookups.put(input.lookup, input.itemKind, input.key, input.item)
       case 'cancel':

@@ -1,4 +1,5 @@
-// Encodes and decodes mesh messages. Trailing bytes make a message malformed. README.md has an example of each message.
+// Encodes and decodes mesh messages. Trailing bytes make a message malformed. README.md has an
+// example of each message.
 
 import * as t from '../../core/base/codec.ts'
 import { KIB } from '../../core/base/units.ts'
@@ -9,21 +10,25 @@ import { NODE_BYTES } from './types.ts'
 
 /** Maximum number of detours that a request may specify. */
 const MESH_DETOURS_MAX = 8
-/** Maximum size of a record. It is enough for a 64 KiB value with its header, or for a signed name record. */
+/**
+ * Maximum size of a record. It is enough for a 64 KiB value with its header, or for a signed name
+ * record.
+ */
 const MESH_RECORD_BYTES_MAX = 64 * KIB + 8 * KIB
 
-// ---- message types (other features may reuse these numbers, because each message also names its feature)
+// ---- message types (other features may reuse these numbers, because each message also names its
+// feature)
 
 /**
- * Type byte of the first message between neighbours. It is followed by a reply-requested flag (1 byte), the era (4) and the
- * proof of work (4).
+ * Type byte of the first message between neighbours. It is followed by a reply-requested flag (1
+ * byte), the era (4) and the proof of work (4).
  */
 export const MESH_HELLO = 0xcf
 
 /**
- * Type bytes of the other messages. The numbers in these comments are field sizes in bytes. In a request, the type is followed
- * by 4 token + 8 lookup + 1 hops left + 1 detours left + 2 ms left + 32 key. "Exact" means that trailing bytes are not allowed.
- * README.md shows each message.
+ * Type bytes of the other messages. The numbers in these comments are field sizes in bytes. In a
+ * request, the type is followed by 4 token + 8 lookup + 1 hops left + 1 detours left + 2 ms left +
+ * 32 key. "Exact" means that trailing bytes are not allowed. README.md shows each message.
  */
 export const MESH_FRAME = {
   ping: 0xd0, //          4 token. Exact
@@ -33,11 +38,13 @@ export const MESH_FRAME = {
   getProviders: 0xd4, //  no further fields. Exact
   store: 0xd5, //         a record
   addProvider: 0xd6, //   a provided key
-  nodes: 0xd8, //         4 token + 1 hops + repeated: 32 node. Exact. Ends a path, listing the nearest known nodes
+  // 4 token + 1 hops + repeated: 32 node. Exact. Ends a path, listing the nearest known nodes
+  nodes: 0xd8,
   record: 0xd9, //        4 token + 1 hops + a record
   providers: 0xda, //     4 token + 1 hops + repeated: 2 length + a provided key. Exact
   stored: 0xdb, //        4 token + 1 hops + 1 copies. Exact
-  refused: 0xdc, //       4 token + 1 reason. Exact. The sender of the request may ask another neighbour
+  // 4 token + 1 reason. Exact. The sender of the request may ask another neighbour
+  refused: 0xdc,
 } as const
 
 export const MESH_REFUSAL = {
@@ -68,7 +75,10 @@ export interface MeshRequest {
 
 export type Answer = t.UnionOf<typeof ANSWERS>
 
-export type MeshMessage = MeshRequest | Answer | { readonly kind: 'ping' | 'pong'; readonly token: number }
+export type MeshMessage =
+  | MeshRequest
+  | Answer
+  | { readonly kind: 'ping' | 'pong'; readonly token: number }
 
 export function isRequest(message: MeshMessage): message is MeshRequest {
   return 'lookup' in message

@@ -1,4 +1,5 @@
-// The state that all parts of a node share: its id, links, stored records, and the effects of the current input.
+// The state that all parts of a node share: its id, links, stored records, and the effects of the
+// current input.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import type { Key } from '../types.ts'
@@ -6,7 +7,14 @@ import { MeshLinks } from './links.ts'
 import { encodeMesh, type MeshMessage } from './messages.ts'
 import { RecordStore } from './record-store.ts'
 import type { RoutingEntry } from './routing-table.ts'
-import type { MeshDrop, MeshEffect, Neighbour, NodeId, PublicationKind, VerifiedItem } from './types.ts'
+import type {
+  MeshDrop,
+  MeshEffect,
+  Neighbour,
+  NodeId,
+  PublicationKind,
+  VerifiedItem,
+} from './types.ts'
 
 type Verified = (item: VerifiedItem | undefined) => void
 
@@ -43,7 +51,9 @@ export class NodeState {
     this.emit({ kind: 'drop', reason, neighbour })
   }
 
-  /** Drops a message that no honest node would send, and counts it as a fault against the neighbour. */
+  /**
+   * Drops a message that no honest node would send, and counts it as a fault against the neighbour.
+   */
   reject(entry: RoutingEntry, reason: MeshDrop): void {
     this.links.neighbours.faulted(entry)
     this.drop(reason, entry.neighbour)

@@ -1,5 +1,5 @@
-// Stores verified records and provider entries on behalf of other nodes. When the store is full, it evicts the keys that are
-// farthest from this node's id.
+// Stores verified records and provider entries on behalf of other nodes. When the store is full, it
+// evicts the keys that are farthest from this node's id.
 
 import { toBase64url } from '../../core/base/encoding.ts'
 import type { Random } from '../../core/base/machine-interface.ts'
@@ -12,13 +12,16 @@ import { MESH_PROVIDERS_MAX } from './limits.ts'
 import type { NodeId, PublicationKind, VerifiedItem } from './types.ts'
 
 /**
- * How much a node stores for others, sized for a browser tab. Beyond either limit, the keys farthest from the node are
- * evicted.
+ * How much a node stores for others, sized for a browser tab. Beyond either limit, the keys
+ * farthest from the node are evicted.
  */
 export const MESH_HELD_RECORDS_MAX = 1_024
 export const MESH_HELD_BYTES_MAX = 8 * MIB
 
-/** The items under one key. In `items`, each provider is stored under its PeerId, and the record is stored under RECORD. */
+/**
+ * The items under one key. In `items`, each provider is stored under its PeerId, and the record is
+ * stored under RECORD.
+ */
 interface Slot {
   readonly key: Key
   readonly items: Map<string, VerifiedItem>
@@ -40,8 +43,8 @@ export class RecordStore {
   }
 
   /**
-   * Stores a copy of the item. Returns false if the item has expired or is too large, if a newer version is stored, or if the store
-   * is full of keys that are closer to this node.
+   * Stores a copy of the item. Returns false if the item has expired or is too large, if a newer
+   * version is stored, or if the store is full of keys that are closer to this node.
    */
   put(itemKind: PublicationKind, key: Key, item: VerifiedItem, nowMs: number): boolean {
     if (item.expiresAtMs <= nowMs || item.bytes.length > MESH_HELD_BYTES_MAX) return false
@@ -50,12 +53,14 @@ export class RecordStore {
     const id = itemKind === 'record' ? RECORD : toBase64url(item.peer ?? item.digest)
     const known = slot.items.get(id)
     if (known !== undefined && known.expiresAtMs > nowMs) {
-      const isOlder = id === RECORD ? compareVersions(known, item) > 0 : known.expiresAtMs > item.expiresAtMs
+      const isOlder =
+        id === RECORD ? compareVersions(known, item) > 0 : known.expiresAtMs > item.expiresAtMs
       if (isOlder) return false
     }
     if (known === undefined && id !== RECORD) {
       const providers = new Map([...slot.items].filter(([other]) => other !== RECORD))
-      if (providers.size >= MESH_PROVIDERS_MAX) this.#remove(slot, this.#selection.toEvict(providers, nowMs))
+      if (providers.size >= MESH_PROVIDERS_MAX)
+        this.#remove(slot, this.#selection.toEvict(providers, nowMs))
     }
     this.records += known === undefined ? 1 : 0
     this.bytes += item.bytes.length - (known?.bytes.length ?? 0)
@@ -82,7 +87,8 @@ export class RecordStore {
   /** Deletes all expired items, and then the farthest keys until the store is within its limits. */
   #evict(nowMs: number): void {
     for (const slot of this.#slots.values())
-      for (const [id, { expiresAtMs }] of slot.items) if (expiresAtMs <= nowMs) this.#remove(slot, id)
+      for (const [id, { expiresAtMs }] of slot.items)
+        if (expiresAtMs <= nowMs) this.#remove(slot, id)
     while (this.#isFull) {
       const farthest = [...this.#slots.values()].reduce((a, b) =>
         compareDistance(a.key, b.key, this.#self) < 0 ? b : a,

@@ -1,5 +1,6 @@
-// Tracks the requests that are awaiting an answer, both those of our own lookups and those forwarded for neighbours. Because
-// this table knows where each answer has to go, requests need no sender address and answers need no route.
+// Tracks the requests that are awaiting an answer, both those of our own lookups and those
+// forwarded for neighbours. Because this table knows where each answer has to go, requests need no
+// sender address and answers need no route.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { NEVER } from '../../core/base/units.ts'
@@ -8,8 +9,8 @@ import type { RoutingEntry } from './routing-table.ts'
 import type { Neighbour } from './types.ts'
 
 /**
- * Maximum number of forwarded requests that may await an answer; further ones are refused as `busy`. A waiting request takes
- * about 100 bytes of memory, plus the record if it is a write.
+ * Maximum number of forwarded requests that may await an answer; further ones are refused as
+ * `busy`. A waiting request takes about 100 bytes of memory, plus the record if it is a write.
  */
 const MESH_FORWARDED_MAX = 512
 /** Maximum number of forwarded requests from a single neighbour that may await an answer. */
@@ -17,12 +18,17 @@ const MESH_FORWARDED_PER_NEIGHBOUR_MAX = 64
 
 export type PathAnswer = Exclude<Answer, { kind: 'refused' }>
 
-/** One path of a lookup that this node started. Exactly one of the two methods is called, unless the lookup ends first. */
+/**
+ * One path of a lookup that this node started. Exactly one of the two methods is called, unless the
+ * lookup ends first.
+ */
 export interface OwnPath {
   /** Neighbours that have already been the first hop of a path in this lookup. */
   readonly used: Set<Neighbour>
   answered(answer: PathAnswer, from: RoutingEntry): void
-  /** The path ended without an answer. This is called synchronously if no unused neighbour was left. */
+  /**
+   * The path ended without an answer. This is called synchronously if no unused neighbour was left.
+   */
   ended(): void
 }
 
@@ -32,7 +38,10 @@ export interface ForwardedRequest {
   readonly for: { readonly entry: RoutingEntry; readonly token: number } | OwnPath
   readonly deadlineMs: number
   readonly tried: Neighbour[]
-  /** How often the request was rerouted because a neighbour did not answer, sent a forged record, or found nothing. */
+  /**
+   * How often the request was rerouted because a neighbour did not answer, sent a forged record, or
+   * found nothing.
+   */
   reroutes: number
   /** Number of copies that this node has stored itself. */
   copies: 0 | 1
@@ -46,18 +55,27 @@ export interface ForwardedRequest {
 interface Sent {
   readonly request: ForwardedRequest
   readonly to: RoutingEntry
-  /** When to send the request to a second neighbour too. Undefined if that has already happened, or is not allowed for this request. */
+  /**
+   * When to send the request to a second neighbour too. Undefined if that has already happened, or
+   * is not allowed for this request.
+   */
   hedgeAtMs: number | undefined
 }
 
-/** `hedge` means that the neighbour is slow and another should be tried too. `expired` means that the deadline has passed. */
+/**
+ * `hedge` means that the neighbour is slow and another should be tried too. `expired` means that
+ * the deadline has passed.
+ */
 export interface RequestTimer {
   readonly kind: 'hedge' | 'expired'
   readonly request: ForwardedRequest
   readonly to: RoutingEntry
 }
 
-/** Number of finished requests whose tokens are remembered, so that a late answer is not counted as a fault. */
+/**
+ * Number of finished requests whose tokens are remembered, so that a late answer is not counted as
+ * a fault.
+ */
 const LATE_MAX = 256
 
 export class RequestTable {
@@ -67,14 +85,21 @@ export class RequestTable {
   wakeAtMs = NEVER
 
   canForward(entry: RoutingEntry): boolean {
-    return this.#sent.size < MESH_FORWARDED_MAX && entry.forwarded < MESH_FORWARDED_PER_NEIGHBOUR_MAX
+    return (
+      this.#sent.size < MESH_FORWARDED_MAX && entry.forwarded < MESH_FORWARDED_PER_NEIGHBOUR_MAX
+    )
   }
 
   isFree(token: number): boolean {
     return !this.#sent.has(token) && !this.#late.has(token)
   }
 
-  wait(token: number, request: ForwardedRequest, to: RoutingEntry, hedgeAtMs: number | undefined): void {
+  wait(
+    token: number,
+    request: ForwardedRequest,
+    to: RoutingEntry,
+    hedgeAtMs: number | undefined,
+  ): void {
     const sent = { request, to, hedgeAtMs }
     this.#sent.set(token, sent)
     if ('entry' in request.for && request.inFlight === 0) request.for.entry.forwarded++
@@ -83,8 +108,8 @@ export class RequestTable {
   }
 
   /**
-   * Removes and returns the request that a neighbour is answering. Returns `late` if the request has already finished, and
-   * undefined if it was never sent to that neighbour.
+   * Removes and returns the request that a neighbour is answering. Returns `late` if the request
+   * has already finished, and undefined if it was never sent to that neighbour.
    */
   take(token: number, neighbour: Neighbour): ForwardedRequest | 'late' | undefined {
     const sent = this.#sent.get(token)

@@ -1,6 +1,7 @@
-// Routes requests through the mesh, both for neighbours and for our own lookups. A request is forwarded to the neighbour
-// closest to its key, and the answer is relayed back. If that neighbour refuses, stays silent or returns a forged record, the
-// router tries another, within the request's budget of hops, detours and time.
+// Routes requests through the mesh, both for neighbours and for our own lookups. A request is
+// forwarded to the neighbour closest to its key, and the answer is relayed back. If that neighbour
+// refuses, stays silent or returns a forged record, the router tries another, within the request's
+// budget of hops, detours and time.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { randomU32 } from '../../core/base/machine-interface.ts'
@@ -8,26 +9,42 @@ import { compareDistance } from '../key-space.ts'
 import { MESH_DETOURS, MESH_HOPS_MAX, MESH_NEAR, MESH_NODES_MAX } from './limits.ts'
 import type { Answer, MeshRefusal, MeshRequest, RequestKind } from './messages.ts'
 import type { NodeState } from './node-state.ts'
-import { type ForwardedRequest, type OwnPath, type PathAnswer, RequestTable } from './request-table.ts'
+import {
+  type ForwardedRequest,
+  type OwnPath,
+  type PathAnswer,
+  RequestTable,
+} from './request-table.ts'
 import type { RoutingEntry } from './routing-table.ts'
 import type { Neighbour, PublicationKind, VerifiedItem } from './types.ts'
 
-/** Each node subtracts this margin from the timeout that it passes on, to leave time for its own answer to travel back. */
+/**
+ * Each node subtracts this margin from the timeout that it passes on, to leave time for its own
+ * answer to travel back.
+ */
 const MESH_HOP_MS = 250
-/** A request that has less than this time left is not forwarded, because no answer could come back in time. */
+/**
+ * A request that has less than this time left is not forwarded, because no answer could come back
+ * in time.
+ */
 const MESH_HOP_MS_MIN = 50
 /**
- * If a neighbour does not answer, a node waits for this time multiplied by the request's remaining hops, and then tries a second
- * neighbour. As a result, nodes near the end of the path retry first, while earlier nodes are still waiting.
+ * If a neighbour does not answer, a node waits for this time multiplied by the request's remaining
+ * hops, and then tries a second neighbour. As a result, nodes near the end of the path retry first,
+ * while earlier nodes are still waiting.
  */
 const MESH_SILENCE_MS = 150
-/** Maximum number of neighbours that a node tries for one request, including those that refuse at once. */
+/**
+ * Maximum number of neighbours that a node tries for one request, including those that refuse at
+ * once.
+ */
 const MESH_TRIES_MAX = 4
 /** Number of lookup ids that a node remembers, so that it forwards each lookup only once. */
 const MESH_SEEN_MAX = 1_024
 /**
- * Maximum number of records that a node verifies for its neighbours at the same time. A verification takes about 2 ms. Beyond
- * this, writes are refused as `busy` and records in answers are ignored.
+ * Maximum number of records that a node verifies for its neighbours at the same time. A
+ * verification takes about 2 ms. Beyond this, writes are refused as `busy` and records in answers
+ * are ignored.
  */
 const MESH_VERIFYING_MAX = 32
 
@@ -48,7 +65,10 @@ export const nextHop = (hops: number) => Math.min(MESH_HOPS_MAX, hops + 1)
 
 export class RequestRouter {
   readonly #state: NodeState
-  /** The most recent lookups that this node has forwarded. Forwarding each only once prevents routing loops. */
+  /**
+   * The most recent lookups that this node has forwarded. Forwarding each only once prevents
+   * routing loops.
+   */
   readonly #seen = new BoundedMap<bigint, true>(MESH_SEEN_MAX)
   readonly #pending = new RequestTable()
   /** Number of verifications in progress, for records to store and for records in answers. */
@@ -91,8 +111,9 @@ export class RequestRouter {
       this.#state.drop('rate-limited', entry.neighbour)
       return refuse('busy')
     }
-    // Answer from the local store even if this lookup was seen before. If we refused instead, an attacker who knows the lookup's id
-    // could hide a record by sending us a request with that id first.
+    // Answer from the local store even if this lookup was seen before. If we refused instead, an
+    // attacker who knows the lookup's id could hide a record by sending us a request with that id
+    // first.
     if (this.#answerLocally(entry, message)) return
     if (!this.#pending.canForward(entry)) return refuse('busy')
     if (this.#seen.has(message.lookup)) return refuse('served')
@@ -117,12 +138,20 @@ export class RequestRouter {
     }
     if (kind !== 'getProviders') return false
     const provided = held.providers(key, dateMs).map(({ bytes }) => bytes)
-    if (provided.length > 0) this.#state.send(entry, { kind: 'providers', token, hops: 0, provided })
+    if (provided.length > 0)
+      this.#state.send(entry, { kind: 'providers', token, hops: 0, provided })
     return provided.length > 0
   }
 
-  /** Stores a verified record and forwards the request. An invalid record is refused and goes no further. */
-  #storeAndForward(request: ForwardedRequest, entry: RoutingEntry, item: VerifiedItem | undefined): void {
+  /**
+   * Stores a verified record and forwards the request. An invalid record is refused and goes no
+   * further.
+   */
+  #storeAndForward(
+    request: ForwardedRequest,
+    entry: RoutingEntry,
+    item: VerifiedItem | undefined,
+  ): void {
     const { kind, key, token } = request.message
     this.#verifying--
     if (item === undefined) {
@@ -143,26 +172,29 @@ export class RequestRouter {
     if (message.hops === 0 || tried.length >= MESH_TRIES_MAX) return this.#end(request)
     const next = links.neighbours.next(message.key, isExcluded(request))
     const isOwn = !('entry' in request.for)
-    // Our own paths may start with a hop away from the key, because each must start at a different neighbour.
+    // Our own paths may start with a hop away from the key, because each must start at a different
+    // neighbour.
     const isFarther =
       !isOwn && next !== undefined && compareDistance(next.node, this.#state.self, message.key) >= 0
     const detours = message.detours - Math.max(request.reroutes, isFarther ? 1 : 0)
     if (next === undefined || detours < 0) return this.#end(request)
-    // Near the key, a neighbour refuses because another path of this lookup has already reached it. Trying a neighbour that is
-    // farther from the key would therefore find nothing new.
+    // Near the key, a neighbour refuses because another path of this lookup has already reached it.
+    // Trying a neighbour that is farther from the key would therefore find nothing new.
     if (isFarther && tried.length > 0 && !isPut(message.kind)) return this.#end(request)
     const token = this.#token()
     tried.push(next.neighbour)
     if (!('entry' in request.for)) request.for.used.add(next.neighbour)
     const hedgeAtMs =
-      isOwn || isPut(message.kind) || detours === 0 ? undefined : nowMs + message.hops * MESH_SILENCE_MS
+      isOwn || isPut(message.kind) || detours === 0
+        ? undefined
+        : nowMs + message.hops * MESH_SILENCE_MS
     this.#pending.wait(token, request, next, hedgeAtMs)
     this.#state.send(next, { ...message, token, hops: message.hops - 1, detours, withinMs })
   }
 
   /**
-   * Tries another neighbour after one stayed silent, sent a forged record, or found nothing in a thorough lookup. Each attempt
-   * uses up a detour.
+   * Tries another neighbour after one stayed silent, sent a forged record, or found nothing in a
+   * thorough lookup. Each attempt uses up a detour.
    */
   #reroute(request: ForwardedRequest): void {
     if (request.over) return
@@ -188,14 +220,16 @@ export class RequestRouter {
       return request.for.answered(answer, entry)
     }
     const isNothing = answer.kind === 'nodes' && request.message.kind !== 'findNode'
-    if (isNothing && request.message.detours - request.reroutes > MESH_DETOURS) return this.#reroute(request)
+    if (isNothing && request.message.detours - request.reroutes > MESH_DETOURS)
+      return this.#reroute(request)
     if (answer.kind === 'record') return this.#verifyAnswer(request, entry, answer)
     this.#relayAnswer(request, answer)
   }
 
   /**
-   * Verifies a record before relaying it, so that a forgery travels only one hop and counts against its sender. Nodes near the
-   * key also cache immutable records. They do not cache versioned records, because the publisher would not update the cached copies.
+   * Verifies a record before relaying it, so that a forgery travels only one hop and counts against
+   * its sender. Nodes near the key also cache immutable records. They do not cache versioned
+   * records, because the publisher would not update the cached copies.
    */
   #verifyAnswer(
     request: ForwardedRequest,
@@ -231,7 +265,9 @@ export class RequestRouter {
     this.#state.send(to, { kind: 'stored', token, hops, copies })
   }
 
-  /** Marks a request as answered, and stops waiting for any other neighbours that it was sent to. */
+  /**
+   * Marks a request as answered, and stops waiting for any other neighbours that it was sent to.
+   */
   #markAnswered(request: ForwardedRequest): void {
     request.over = true
     if (request.inFlight > 0) this.#pending.forget((other) => other === request)
@@ -249,7 +285,8 @@ export class RequestRouter {
     if (isPut(message.kind))
       return this.#state.send(entry, { kind: 'stored', token, hops: 0, copies: request.copies })
     const { neighbours } = this.#state.links
-    const nodes = message.kind === 'findNode' ? neighbours.nodesNear(message.key, MESH_NODES_MAX) : []
+    const nodes =
+      message.kind === 'findNode' ? neighbours.nodesNear(message.key, MESH_NODES_MAX) : []
     this.#state.send(entry, { kind: 'nodes', token, hops: 0, nodes })
   }
 
@@ -263,7 +300,9 @@ export class RequestRouter {
   }
 
   unlinked(neighbour: Neighbour): void {
-    this.#pending.forget((request) => 'entry' in request.for && request.for.entry.neighbour === neighbour)
+    this.#pending.forget(
+      (request) => 'entry' in request.for && request.for.entry.neighbour === neighbour,
+    )
     for (const request of this.#pending.takeSentTo(neighbour)) this.#forward(request)
   }
 

@@ -1,6 +1,7 @@
-// The routing table groups neighbours into buckets by the number of leading bits that their node ids share with ours. It holds
-// only linked peers, because a node cannot send to anyone else. As in Kademlia, a full bucket prefers its existing members,
-// since nodes that have been online for a long time tend to stay online.
+// The routing table groups neighbours into buckets by the number of leading bits that their node
+// ids share with ours. It holds only linked peers, because a node cannot send to anyone else. As in
+// Kademlia, a full bucket prefers its existing members, since nodes that have been online for a
+// long time tend to stay online.
 
 import { FULL, type Rate, take } from '../../core/base/token-bucket.ts'
 import { KIB, MIB } from '../../core/base/units.ts'
@@ -9,29 +10,32 @@ import { MESH_NEAREST_WANTED } from './limits.ts'
 import { byDistance, type Neighbour, type NodeId } from './types.ts'
 
 /**
- * Maximum number of neighbours per bucket (Kademlia's k). When a bucket is full, its least recently seen neighbour is pinged, and
- * replaced if it does not answer.
+ * Maximum number of neighbours per bucket (Kademlia's k). When a bucket is full, its least recently
+ * seen neighbour is pinged, and replaced if it does not answer.
  */
 export const MESH_BUCKET_MAX = 20
 /**
- * Maximum number of neighbours in total; further links are reported as `spare`. Browsers have fewer links than this, so only
- * servers reach the limit.
+ * Maximum number of neighbours in total; further links are reported as `spare`. Browsers have fewer
+ * links than this, so only servers reach the limit.
  */
 export const MESH_NEIGHBOURS_MAX = 64
 /**
- * Rate limit for requests from one neighbour; excess requests are refused as `busy`. A lookup sends one or two requests to each
- * node on its path.
+ * Rate limit for requests from one neighbour; excess requests are refused as `busy`. A lookup sends
+ * one or two requests to each node on its path.
  */
 export const MESH_REQUEST_RATE: Rate = { perSecond: 20, burst: 200 }
 /**
- * Rate limit for all messages from one neighbour, including answers and pings. Excess messages are dropped without being
- * parsed.
+ * Rate limit for all messages from one neighbour, including answers and pings. Excess messages are
+ * dropped without being parsed.
  */
 const MESSAGE_RATE: Rate = { perSecond: 100, burst: 1_000 }
 /** Bandwidth limit for one neighbour, with a burst large enough for many 64 KiB records. */
 const BYTE_RATE: Rate = { perSecond: 128 * KIB, burst: 2 * MIB }
 
-/** A neighbour that has accumulated this many faults (see `RoutingEntry.faults`) is used only if no other neighbour is available. */
+/**
+ * A neighbour that has accumulated this many faults (see `RoutingEntry.faults`) is used only if no
+ * other neighbour is available.
+ */
 const FAULTS_MANY = 3
 const FAULTS_MAX = 6
 
@@ -73,15 +77,18 @@ export class RoutingTable {
   }
 
   /**
-   * Adds a neighbour. The result `full` means that the neighbour was not added. It may still replace `oldest` later, if `oldest`
-   * fails to answer a ping.
+   * Adds a neighbour. The result `full` means that the neighbour was not added. It may still
+   * replace `oldest` later, if `oldest` fails to answer a ping.
    */
   add(neighbour: Neighbour, node: NodeId, roundTripMs: number | undefined, nowMs: number): Added {
     const bucket = sharedBits(this.#self, node)
     if (this.#entries.size >= MESH_NEIGHBOURS_MAX) return { kind: 'full', oldest: undefined }
     const others = [...this.#entries.values()].filter((entry) => entry.bucket === bucket)
     if (others.length >= MESH_BUCKET_MAX)
-      return { kind: 'full', oldest: others.reduce((a, b) => (b.lastSeenAtMs < a.lastSeenAtMs ? b : a)) }
+      return {
+        kind: 'full',
+        oldest: others.reduce((a, b) => (b.lastSeenAtMs < a.lastSeenAtMs ? b : a)),
+      }
     this.#entries.set(neighbour, {
       neighbour,
       node,
@@ -103,7 +110,9 @@ export class RoutingTable {
     return this.#entries.delete(neighbour)
   }
 
-  /** Charges a message to the neighbour's rate limits. Returns false if the message exceeds a limit. */
+  /**
+   * Charges a message to the neighbour's rate limits. Returns false if the message exceeds a limit.
+   */
   admitMessage(entry: RoutingEntry, bytes: number, nowMs: number): boolean {
     const messages = take(entry.messagesUntilMs, MESSAGE_RATE, 1, nowMs)
     if (!messages.ok) return false
@@ -116,7 +125,10 @@ export class RoutingTable {
     return true
   }
 
-  /** Charges a request to the neighbour's rate limit. Returns false if the request exceeds the limit. */
+  /**
+   * Charges a request to the neighbour's rate limit. Returns false if the request exceeds the
+   * limit.
+   */
   admitRequest(entry: RoutingEntry, nowMs: number): boolean {
     const requests = take(entry.requestsUntilMs, MESH_REQUEST_RATE, 1, nowMs)
     if (requests.ok) entry.requestsUntilMs = requests.paidUntilMs
@@ -131,7 +143,10 @@ export class RoutingTable {
     entry.faults = Math.max(0, entry.faults - 1)
   }
 
-  /** Returns the neighbour nearest to the key. An unresponsive or faulty neighbour is returned only if no other is available. */
+  /**
+   * Returns the neighbour nearest to the key. An unresponsive or faulty neighbour is returned only
+   * if no other is available.
+   */
   next(key: Uint8Array, isExcluded: (entry: RoutingEntry) => boolean): RoutingEntry | undefined {
     let best: RoutingEntry | undefined
     for (const entry of this.#entries.values()) {
@@ -146,11 +161,15 @@ export class RoutingTable {
 
   nearerThanUs(key: Uint8Array): number {
     let count = 0
-    for (const { node } of this.#entries.values()) if (compareDistance(node, this.#self, key) < 0) count++
+    for (const { node } of this.#entries.values())
+      if (compareDistance(node, this.#self, key) < 0) count++
     return count
   }
 
-  /** Returns the node ids closest to the key. Our own id is included, because the originator of the lookup may not know it. */
+  /**
+   * Returns the node ids closest to the key. Our own id is included, because the originator of the
+   * lookup may not know it.
+   */
   nodesNear(key: Uint8Array, limit: number): NodeId[] {
     const nodes = [this.#self, ...[...this.#entries.values()].map(({ node }) => node)]
     return nodes.sort(byDistance(key)).slice(0, limit)
@@ -162,11 +181,16 @@ export class RoutingTable {
     return times[times.length >>> 1]
   }
 
-  /** The indexes of the empty buckets that are farther from this node than its MESH_NEAREST_WANTED nearest neighbours. */
+  /**
+   * The indexes of the empty buckets that are farther from this node than its MESH_NEAREST_WANTED
+   * nearest neighbours.
+   */
   get empty(): number[] {
     const buckets = [...this.#entries.values()].map(({ bucket }) => bucket).sort((a, b) => b - a)
     const depth = buckets[MESH_NEAREST_WANTED - 1] ?? 0
-    return Array.from({ length: depth }, (_, bucket) => bucket).filter((bucket) => !buckets.includes(bucket))
+    return Array.from({ length: depth }, (_, bucket) => bucket).filter(
+      (bucket) => !buckets.includes(bucket),
+    )
   }
 }
 

@@ -9,7 +9,10 @@ import type { Key } from '../types.ts'
 
 export const NODE_BYTES = 32
 
-/** The SHA-256 hash of a PeerId and its proof of work. The host verifies the node id before it reports the neighbour as linked. */
+/**
+ * The SHA-256 hash of a PeerId and its proof of work. The host verifies the node id before it
+ * reports the neighbour as linked.
+ */
 export type NodeId = Uint8Array
 
 /** Returns a comparator that sorts the nodes closest to the key first. */
@@ -26,13 +29,15 @@ export type Neighbour = number
 export interface MeshConfig {
   readonly self: NodeId
   /**
-   * Generates lookup ids. It must be unpredictable, because an attacker who guesses an id can make other nodes refuse that
-   * lookup.
+   * Generates lookup ids. It must be unpredictable, because an attacker who guesses an id can make
+   * other nodes refuse that lookup.
    */
   readonly random: Random
   /** Converts the machine's time to wall-clock time, which is used to expire records. */
   readonly dateOf?: DateOf
-  /** Initial and maximum number of paths per lookup. The defaults are MESH_PATHS and MESH_PATHS_MAX. */
+  /**
+   * Initial and maximum number of paths per lookup. The defaults are MESH_PATHS and MESH_PATHS_MAX.
+   */
   readonly paths?: number
   readonly pathsMax?: number
 }
@@ -43,7 +48,10 @@ export interface VerifiedItem {
   readonly expiresAtMs: number
   /** True for values, which are immutable because their key is their hash. */
   readonly final: boolean
-  /** The higher sequence number wins, and the greater digest breaks ties. Both fields are irrelevant for immutable records. */
+  /**
+   * The higher sequence number wins, and the greater digest breaks ties. Both fields are irrelevant
+   * for immutable records.
+   */
   readonly sequence: bigint
   readonly digest: Uint8Array
   /** The PeerId of the provider, for a provided key. */
@@ -54,7 +62,10 @@ export type Wanted = 'nodes' | 'value' | 'providers'
 export type PublicationKind = 'record' | 'provided'
 
 export type MeshInput =
-  /** A peer has become a neighbour. The host has verified its node id, and must not modify `node` afterwards. */
+  /**
+   * A peer has become a neighbour. The host has verified its node id, and must not modify `node`
+   * afterwards.
+   */
   | {
       readonly kind: 'linked'
       readonly neighbour: Neighbour
@@ -64,8 +75,8 @@ export type MeshInput =
   | { readonly kind: 'unlinked'; readonly neighbour: Neighbour }
   | { readonly kind: 'message'; readonly neighbour: Neighbour; readonly bytes: Uint8Array }
   /**
-   * Starts a search, which the host identifies by a number of its choice. With `thorough`, nodes try further neighbours after an
-   * empty answer.
+   * Starts a search, which the host identifies by a number of its choice. With `thorough`, nodes
+   * try further neighbours after an empty answer.
    */
   | {
       readonly kind: 'find'
@@ -74,7 +85,10 @@ export type MeshInput =
       readonly key: Key
       readonly thorough?: boolean
     }
-  /** Stores an item at the nodes nearest to its key. The host must have created or verified the item. */
+  /**
+   * Stores an item at the nodes nearest to its key. The host must have created or verified the
+   * item.
+   */
   | {
       readonly kind: 'put'
       readonly lookup: number
@@ -83,7 +97,9 @@ export type MeshInput =
       readonly item: VerifiedItem
     }
   | { readonly kind: 'cancel'; readonly lookup: number }
-  /** Republishes the item periodically until it expires. This produces no `found` or `done` effects. */
+  /**
+   * Republishes the item periodically until it expires. This produces no `found` or `done` effects.
+   */
   | {
       readonly kind: 'publish'
       readonly itemKind: PublicationKind
@@ -95,7 +111,10 @@ export type MeshInput =
 
 export type MeshEffect =
   | { readonly kind: 'send'; readonly neighbour: Neighbour; readonly bytes: Uint8Array }
-  /** The host must verify the item and reply with exactly one `verified` input, even if the item is invalid. */
+  /**
+   * The host must verify the item and reply with exactly one `verified` input, even if the item is
+   * invalid.
+   */
   | {
       readonly kind: 'verify'
       readonly task: number
@@ -108,18 +127,25 @@ export type MeshEffect =
   | { readonly kind: 'done'; readonly lookup: number; readonly result: LookupResult }
   /** The mesh needs links to nodes in these buckets.  */
   | { readonly kind: 'wanted'; readonly buckets: readonly number[] }
-  /** The mesh does not need this link, because the bucket is full or the neighbour does not answer. */
+  /**
+   * The mesh does not need this link, because the bucket is full or the neighbour does not answer.
+   */
   | { readonly kind: 'spare'; readonly neighbour: Neighbour }
   | { readonly kind: 'drop'; readonly reason: MeshDrop; readonly neighbour: Neighbour }
 
 export interface LookupResult {
-  /** The best record, if a value lookup found any, or all the providers that a provider lookup found. */
+  /**
+   * The best record, if a value lookup found any, or all the providers that a provider lookup
+   * found.
+   */
   readonly items: readonly VerifiedItem[]
   /** The nearest nodes that the paths reported, nearest first. Their ids are not verified. */
   readonly nodes: readonly NodeId[]
   /** Number of copies that other nodes reported storing. */
   readonly copies: number
-  /** Number of hops of the first path that returned a result, or of the longest path if none did. */
+  /**
+   * Number of hops of the first path that returned a result, or of the longest path if none did.
+   */
   readonly hops: number
   readonly paths: number
 }

@@ -1,17 +1,19 @@
-// Decides which of two records with the same key wins. The result does not depend on the order in which the records arrive, so
-// all replicas converge. Shards have an extra rule for a record that was signed again only to extend its lifetime (see
-// shard/request-handler.ts).
+// Decides which of two records with the same key wins. The result does not depend on the order in
+// which the records arrive, so all replicas converge. Shards have an extra rule for a record that
+// was signed again only to extend its lifetime (see shard/request-handler.ts).
 
 import { compareBytes } from '../key-space.ts'
 import type { StoredRecord } from '../types.ts'
 
 /**
- * Returns a positive number if `a` wins, a negative number if `b` wins, and 0 if they are equal. The higher sequence number
- * wins, and ties are broken by digest. The outcome of a tie is effectively random, so an owner must increment the sequence
- * number to change a record. Two values with the same key are always equal.
+ * Returns a positive number if `a` wins, a negative number if `b` wins, and 0 if they are equal.
+ * The higher sequence number wins, and ties are broken by digest. The outcome of a tie is
+ * effectively random, so an owner must increment the sequence number to change a record. Two values
+ * with the same key are always equal.
  */
 export function compareRecords(a: StoredRecord, b: StoredRecord): number {
-  if (a.kind === 'value' || b.kind === 'value') return Number(a.kind === 'value') - Number(b.kind === 'value')
+  if (a.kind === 'value' || b.kind === 'value')
+    return Number(a.kind === 'value') - Number(b.kind === 'value')
   return compareVersions(a, b)
 }
 

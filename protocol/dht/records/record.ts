@@ -1,5 +1,6 @@
-// The formats of values and IPNS records, and a parser that recognizes any kind of record by its first byte. Only the layout
-// is checked here; digests, signatures and lifetimes are verified in protocol/dht/crypto/.
+// The formats of values and IPNS records, and a parser that recognizes any kind of record by its
+// first byte. Only the layout is checked here; digests, signatures and lifetimes are verified in
+// protocol/dht/crypto/.
 
 import * as t from '../../core/base/codec.ts'
 import { DHT_IPNS_BYTES_MAX, DHT_VALUE_BYTES_MAX } from '../limits.ts'
@@ -19,7 +20,8 @@ const DHT_IPNS_NAME_BYTES_MAX = 64
 
 // ---- values
 //
-// A value is stored under its own digest. Its header is unsigned, so whoever stores the value chooses the TTL.
+// A value is stored under its own digest. Its header is unsigned, so whoever stores the value
+// chooses the TTL.
 //
 //   1 tag (1) ‖ 1 hash code ‖ 4 TTL in seconds ‖ bytes
 
@@ -48,16 +50,23 @@ export function readValue(bytes: Uint8Array): ReadValue | undefined {
   return fields && { kind: 'value', ...fields }
 }
 
-export function encodeValue({ code, ttlSeconds, value }: Omit<ReadValue, 'kind'>): Uint8Array<ArrayBuffer> {
+export function encodeValue({
+  code,
+  ttlSeconds,
+  value,
+}: Omit<ReadValue, 'kind'>): Uint8Array<ArrayBuffer> {
   checkArgument(isTtl(ttlSeconds), 'the TTL must be a whole number of seconds')
-  checkArgument(value.length <= DHT_VALUE_BYTES_MAX, `a value must not exceed ${DHT_VALUE_BYTES_MAX} bytes`)
+  checkArgument(
+    value.length <= DHT_VALUE_BYTES_MAX,
+    `a value must not exceed ${DHT_VALUE_BYTES_MAX} bytes`,
+  )
   return t.encode(VALUE, { code, ttlSeconds, value }, VALUE_HEAD_BYTES + value.length)
 }
 
 // ---- IPNS records
 //
-// The record itself is in libp2p's format and is not parsed here. The IPNS name is stored with the record, because the name is
-// often the only place that contains the public key.
+// The record itself is in libp2p's format and is not parsed here. The IPNS name is stored with the
+// record, because the name is often the only place that contains the public key.
 //
 //   1 tag (3) ‖ 1 length ‖ the name's multihash ‖ record
 
@@ -91,10 +100,16 @@ export function encodeIpns({ name, record }: Omit<ReadIpns, 'kind'>): Uint8Array
 
 export type ReadRecord = ReadValue | ReadSigned | ReadIpns
 
-/** Maximum size of a record of any kind. A reader applies this limit before it knows the record's kind. */
+/**
+ * Maximum size of a record of any kind. A reader applies this limit before it knows the record's
+ * kind.
+ */
 export const RECORD_BYTES_MAX = VALUE_RECORD_BYTES_MAX
 
-/** Returns the maximum size of a record that begins with these bytes, or 0 if no record begins with them. */
+/**
+ * Returns the maximum size of a record that begins with these bytes, or 0 if no record begins with
+ * them.
+ */
 export function recordBytesMax(bytes: Uint8Array): number {
   switch (bytes[0]) {
     case VALUE_TAG:

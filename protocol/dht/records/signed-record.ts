@@ -1,5 +1,5 @@
-// The format of names and announcements. Both are a value with a sequence number, signed by a peer. The signature covers the
-// kind, so a name cannot be passed off as an announcement.
+// The format of names and announcements. Both are a value with a sequence number, signed by a peer.
+// The signature covers the kind, so a name cannot be passed off as an announcement.
 //
 //   1 tag (2) ‖ "WPM1" ‖ 1 kind ‖ 1 flags (0) ‖ 1 suite (1) ‖ 8 sequence ‖ 8 created in ms
 //   ‖ 4 TTL in seconds ‖ 1 length ‖ salt ‖ 2 length ‖ value
@@ -29,8 +29,12 @@ export type SignedKind = keyof typeof SIGNED_KIND
 const MAGIC = 'WPM1'
 /** Offset of the kind in a record. `recordBytesMax` reads it before the record is parsed. */
 export const SIGNED_KIND_AT = 1 + MAGIC.length
-const FIXED_BYTES = SIGNED_KIND_AT + 3 + 8 + 8 + 4 + 1 + 2 + PUBLIC_KEY_BYTES + SIGNATURE_BYTES // 5,292
-const VALUE_BYTES_MAX = { name: DHT_NAME_BYTES_MAX, announcement: DHT_ANNOUNCEMENT_BYTES_MAX } as const
+// 5,292
+const FIXED_BYTES = SIGNED_KIND_AT + 3 + 8 + 8 + 4 + 1 + 2 + PUBLIC_KEY_BYTES + SIGNATURE_BYTES
+const VALUE_BYTES_MAX = {
+  name: DHT_NAME_BYTES_MAX,
+  announcement: DHT_ANNOUNCEMENT_BYTES_MAX,
+} as const
 const SALT_BYTES_MAX = { name: DHT_SALT_BYTES_MAX, announcement: 0 } as const
 export const SIGNED_RECORD_BYTES_MAX = {
   name: FIXED_BYTES + DHT_SALT_BYTES_MAX + DHT_NAME_BYTES_MAX,
@@ -66,12 +70,16 @@ const COVERED = withMagic(
       value: t.sized(t.rest),
       publicKey: t.bytes(PUBLIC_KEY_BYTES),
     }),
-    ({ kind, salt, value }) => salt.length <= SALT_BYTES_MAX[kind] && value.length <= VALUE_BYTES_MAX[kind],
+    ({ kind, salt, value }) =>
+      salt.length <= SALT_BYTES_MAX[kind] && value.length <= VALUE_BYTES_MAX[kind],
   ),
 )
 
 /** Returns the bytes to sign. */
-export function signedBytesOfRecord(terms: SignedTerms, publicKey: Uint8Array): Uint8Array<ArrayBuffer> {
+export function signedBytesOfRecord(
+  terms: SignedTerms,
+  publicKey: Uint8Array,
+): Uint8Array<ArrayBuffer> {
   const { kind, sequence, createdMs, ttlSeconds, salt, value } = terms
   checkArgument(isU64(sequence), 'the sequence number must fit in 64 bits')
   checkArgument(isMs(createdMs), 'the creation time must be a whole number of milliseconds')
@@ -84,17 +92,26 @@ export function signedBytesOfRecord(terms: SignedTerms, publicKey: Uint8Array): 
     value.length <= VALUE_BYTES_MAX[kind],
     `the value of this ${kind} must not exceed ${VALUE_BYTES_MAX[kind]} bytes`,
   )
-  checkArgument(publicKey.length === PUBLIC_KEY_BYTES, `the public key must be ${PUBLIC_KEY_BYTES} bytes`)
+  checkArgument(
+    publicKey.length === PUBLIC_KEY_BYTES,
+    `the public key must be ${PUBLIC_KEY_BYTES} bytes`,
+  )
   return t.encode(COVERED, { ...terms, publicKey }, FIXED_BYTES + salt.length + value.length)
 }
 
 export function encodeSigned(covered: Uint8Array, signature: Uint8Array): Uint8Array<ArrayBuffer> {
-  checkArgument(signature.length === SIGNATURE_BYTES, `the signature must be ${SIGNATURE_BYTES} bytes`)
+  checkArgument(
+    signature.length === SIGNATURE_BYTES,
+    `the signature must be ${SIGNATURE_BYTES} bytes`,
+  )
   return concat([Uint8Array.of(SIGNED_TAG), covered, signature])
 }
 
 export function readSigned(bytes: Uint8Array): ReadSigned | undefined {
-  const [covered, signature] = [bytes.subarray(1, -SIGNATURE_BYTES), bytes.subarray(-SIGNATURE_BYTES)]
+  const [covered, signature] = [
+    bytes.subarray(1, -SIGNATURE_BYTES),
+    bytes.subarray(-SIGNATURE_BYTES),
+  ]
   const terms = bytes[0] === SIGNED_TAG ? t.tryDecode(COVERED, covered) : undefined
   return terms && { ...terms, covered, signature }
 }

@@ -1,5 +1,6 @@
-// Deletes a shard's expired rows by sweeping its tables one page at a time. An index on the expiry time would double the
-// number of rows written, whereas an occasional scan of all rows costs only about 1% as much as those extra writes.
+// Deletes a shard's expired rows by sweeping its tables one page at a time. An index on the expiry
+// time would double the number of rows written, whereas an occasional scan of all rows costs only
+// about 1% as much as those extra writes.
 
 import { NEVER } from '../../core/base/units.ts'
 import type { ShardConfig } from './config.ts'
@@ -7,18 +8,23 @@ import { Quota } from './quota.ts'
 import type { ShardStore, SweepCursor } from './types.ts'
 
 /**
- * Number of rows that a sweep examines at a time. Each such page takes a few milliseconds, during which the shard answers no
- * requests.
+ * Number of rows that a sweep examines at a time. Each such page takes a few milliseconds, during
+ * which the shard answers no requests.
  */
 const SHARD_SWEEP_ROWS = 1_000
-/** Minimum time between sweeps. Expired records are never served, so deleting them is not urgent. */
+/**
+ * Minimum time between sweeps. Expired records are never served, so deleting them is not urgent.
+ */
 export const SHARD_SWEEP_REST_MS = 900_000
 
 const START: SweepCursor = { table: 'records', after: undefined }
 
 export interface SweepResult {
   readonly gone: number
-  /** The number of rows that remain once the sweep is complete. It is undefined until the sweep has reached its last page. */
+  /**
+   * The number of rows that remain once the sweep is complete. It is undefined until the sweep has
+   * reached its last page.
+   */
   readonly counted: number | undefined
 }
 
@@ -31,8 +37,8 @@ export class ExpirySweeper {
   #earliestEndMs = NEVER
   #restUntilMs = 0
   /**
-   * True until the first page has been swept. After a restart, an alarm set by the previous instance may fire for rows that
-   * this instance knows nothing about.
+   * True until the first page has been swept. After a restart, an alarm set by the previous
+   * instance may fire for rows that this instance knows nothing about.
    */
   #isFirst = true
 
@@ -42,7 +48,9 @@ export class ExpirySweeper {
   }
 
   get atMs(): number {
-    return this.#cursor === undefined ? Math.max(this.#earliestEndMs, this.#restUntilMs) : this.#restUntilMs
+    return this.#cursor === undefined
+      ? Math.max(this.#earliestEndMs, this.#restUntilMs)
+      : this.#restUntilMs
   }
 
   noteEnd(endsAtMs: number, nowMs: number): void {
@@ -76,10 +84,15 @@ export class ExpirySweeper {
     this.#earliestEndMs = Math.min(this.#earliestEndMs, swept.earliestEndMs)
     this.#cursor = swept.next
     this.#restUntilMs = nowMs + (swept.next === undefined ? SHARD_SWEEP_REST_MS : 0)
-    return { gone: swept.gone.length, counted: swept.next === undefined ? this.#counted : undefined }
+    return {
+      gone: swept.gone.length,
+      counted: swept.next === undefined ? this.#counted : undefined,
+    }
   }
 
-  /** Abandons any sweep in progress, and schedules a new one to start after `SHARD_SWEEP_REST_MS`. */
+  /**
+   * Abandons any sweep in progress, and schedules a new one to start after `SHARD_SWEEP_REST_MS`.
+   */
   restart(nowMs: number): void {
     this.#cursor = START
     this.#restUntilMs = nowMs + SHARD_SWEEP_REST_MS

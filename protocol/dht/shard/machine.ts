@@ -1,15 +1,19 @@
 // The state machine of a DHT shard, which holds the records whose keys start with its prefix.
 //
-// A shard that grows too large or too busy splits into two children. No data is copied: the parent keeps its rows until they
-// expire, redirects callers to its children, and answers the children's lookups for older records. Once the parent has no rows
-// left it is "drained", and the children stop asking it.
+// A shard that grows too large or too busy splits into two children. No data is copied: the parent
+// keeps its rows until they expire, redirects callers to its children, and answers the children's
+// lookups for older records. Once the parent has no rows left it is "drained", and the children
+// stop asking it.
 //
 // Invariants
-// 1. A record that was acknowledged with `stored` can be found until it expires, either in this shard or in its parent.
-// 2. An expired record is never served, even before it is deleted, and no older record reappears in its place.
-// 3. A shard accepts writes only if it has not split itself, and is a root or has a parent that has split.
-// 4. A shard that has split stores no new records, and answers requests that were still waiting for its parent with `moved`.
-//    Rows that a child has read from it therefore stay valid.
+// 1. A record that was acknowledged with `stored` can be found until it expires, either in this
+//    shard or in its parent.
+// 2. An expired record is never served, even before it is deleted, and no older record reappears in
+//    its place.
+// 3. A shard accepts writes only if it has not split itself, and is a root or has a parent that has
+//    split.
+// 4. A shard that has split stores no new records, and answers requests that were still waiting for
+//    its parent with `moved`. Rows that a child has read from it therefore stay valid.
 // 5. The in-memory state mirrors the store. A failed write changes neither.
 
 import { backoffMs } from '../../core/base/backoff.ts'
@@ -32,12 +36,15 @@ import type { ParentAnswer, ShardEffect, ShardInput, ShardLookup, ShardStore } f
 
 // ---- rate limit and load measurement
 
-/** The request rate is averaged over this period. Splits are permanent, so a short burst should not cause one. */
+/**
+ * The request rate is averaged over this period. Splits are permanent, so a short burst should not
+ * cause one.
+ */
 const SHARD_RATE_MS = 60_000
 
 /**
- * For rate limiting, this many keys in a provider list count as one extra request. Each key writes only a single row, which is
- * cheap compared to the overhead of a request.
+ * For rate limiting, this many keys in a provider list count as one extra request. Each key writes
+ * only a single row, which is cheap compared to the overhead of a request.
  */
 const KEYS_OF_A_REQUEST = 32
 
@@ -52,15 +59,16 @@ class Load {
   }
 
   /**
-   * Charges the requests to the rate limit. Returns undefined if they are accepted. If they are refused, it returns the number of
-   * milliseconds to wait before retrying.
+   * Charges the requests to the rate limit. Returns undefined if they are accepted. If they are
+   * refused, it returns the number of milliseconds to wait before retrying.
    */
   refuse(requests: readonly ShardRequest[], nowMs: number): number | undefined {
     let cost = 0
     for (const request of requests)
       cost += request.kind === 'provide' ? 1 + request.keys.length / KEYS_OF_A_REQUEST : 1
     const taken = take(this.#paidUntilMs, this.#rate, cost, nowMs)
-    // Refused requests also count towards the measured load, because they are a sign that the shard should split.
+    // Refused requests also count towards the measured load, because they are a sign that the shard
+    // should split.
     this.#perSecond = this.perSecond(nowMs) + cost / (SHARD_RATE_MS / 1_000)
     this.#atMs = nowMs
     if (!taken.ok) return taken.retryAfterMs
@@ -68,7 +76,10 @@ class Load {
     return undefined
   }
 
-  /** Returns an exponentially weighted average of the request rate. The average is not inflated if the clock jumps backwards. */
+  /**
+   * Returns an exponentially weighted average of the request rate. The average is not inflated if
+   * the clock jumps backwards.
+   */
   perSecond(nowMs: number): number {
     return this.#perSecond * Math.exp(Math.min(0, this.#atMs - nowMs) / SHARD_RATE_MS)
   }
@@ -76,7 +87,10 @@ class Load {
 
 // ---- reporting splits to the parent, with retries until it confirms them
 
-/** Backoff for reporting a split to the parent. Until the report gets through, callers need one extra redirect. */
+/**
+ * Backoff for reporting a split to the parent. Until the report gets through, callers need one
+ * extra redirect.
+ */
 const SHARD_SPLIT_REPORT_BASE_MS = 2_000
 const SHARD_SPLIT_REPORT_MAX_MS = 300_000
 
@@ -108,22 +122,24 @@ class SplitNotifier {
   }
 
   postpone(nowMs: number): void {
-    this.#atMs = nowMs + backoffMs(this.#tries++, SHARD_SPLIT_REPORT_BASE_MS, SHARD_SPLIT_REPORT_MAX_MS)
+    this.#atMs =
+      nowMs + backoffMs(this.#tries++, SHARD_SPLIT_REPORT_BASE_MS, SHARD_SPLIT_REPORT_MAX_MS)
   }
 }
 
 /**
- * Maximum number of requests in one call. Their answers total at most 16 MiB, half of the RPC size limit. Only our own code
- * calls shards, so exceeding this throws a RangeError.
+ * Maximum number of requests in one call. Their answers total at most 16 MiB, half of the RPC size
+ * limit. Only our own code calls shards, so exceeding this throws a RangeError.
  */
 export const SHARD_CALL_REQUESTS_MAX = 256
 /**
- * Maximum number of requests that may wait for an answer from the parent shard. Each takes a few KiB of memory. Further requests
- * get `busy`.
+ * Maximum number of requests that may wait for an answer from the parent shard. Each takes a few
+ * KiB of memory. Further requests get `busy`.
  */
 export const SHARD_HELD_MAX = 1_024
 /**
- * Maximum number of round trips to the parent for one call. A second round trip is needed only if a record expired during the first.
+ * Maximum number of round trips to the parent for one call. A second round trip is needed only if a
+ * record expired during the first.
  */
 const SHARD_ROUNDS_MAX = 3
 /**
@@ -132,14 +148,18 @@ const SHARD_ROUNDS_MAX = 3
 export const SHARD_RETRY_MS = 250
 
 /**
- * What is known about the parent. `unknown`: it has not been asked yet. `split`: it may still have rows. `drained`: it has no
- * rows left, or this is a root shard.
+ * What is known about the parent. `unknown`: it has not been asked yet. `split`: it may still have
+ * rows. `drained`: it has no rows left, or this is a root shard.
  */
 type Parent = 'unknown' | 'split' | 'drained'
 
 interface Held<Origin, Child> {
   readonly of:
-    | { readonly kind: 'outside'; readonly origin: Origin; readonly requests: readonly ShardRequest[] }
+    | {
+        readonly kind: 'outside'
+        readonly origin: Origin
+        readonly requests: readonly ShardRequest[]
+      }
     | { readonly kind: 'child'; readonly child: Child; readonly lookups: readonly ShardLookup[] }
   readonly findings: Findings
   lookups: readonly ShardLookup[]
@@ -216,11 +236,15 @@ export class ShardMachine<Origin, Child>
     return this.#splits.has(this.#prefix)
   }
 
-  /** Returns the shard's gauges for monitoring. This reads from storage, and propagates the store's errors. */
+  /**
+   * Returns the shard's gauges for monitoring. This reads from storage, and propagates the store's
+   * errors.
+   */
   gauges(): ShardGauges {
-    // The stored row count may be off by up to `#writtenEvery`. That error is too large for a small shard, so a small shard counts
-    // its rows once.
-    if (!this.#isCounted && this.#records < 8 * this.#writtenEvery) this.#records = this.#store.counted()
+    // The stored row count may be off by up to `#writtenEvery`. That error is too large for a small
+    // shard, so a small shard counts its rows once.
+    if (!this.#isCounted && this.#records < 8 * this.#writtenEvery)
+      this.#records = this.#store.counted()
     this.#isCounted = true
     return { records: this.#records, bytes: this.#store.bytes, isSplit: this.isSplit }
   }
@@ -274,7 +298,7 @@ export class ShardMachine<Origin, Child>
     return movedTo(this.#prefix, this.#splits)
   }
 
-  // ---- requests ---------------------------------------------------------------------------------------------
+  // ---- requests ---------------------------------------------------------------------------------
 
   #onRequests(origin: Origin, requests: readonly ShardRequest[], nowMs: number): void {
     if (requests.length > SHARD_CALL_REQUESTS_MAX)
@@ -291,16 +315,26 @@ export class ShardMachine<Origin, Child>
   }
 
   /**
-   * Answers the requests if no data is needed from the parent. If data is needed, it queries the parent and holds the requests
-   * until the reply arrives.
+   * Answers the requests if no data is needed from the parent. If data is needed, it queries the
+   * parent and holds the requests until the reply arrives.
    */
   #answerOrHold(held: Held<Origin, Child>, nowMs: number): void {
     const { of } = held
-    const hasMoved = of.kind === 'outside' ? this.isSplit : this.#parent !== 'unknown' && !this.isSplit
+    const hasMoved =
+      of.kind === 'outside' ? this.isSplit : this.#parent !== 'unknown' && !this.isSplit
     if (hasMoved) return this.#reject(held, this.#moved())
-    const view = new View(this.#store, this.#prefix, held.findings, this.#parent !== 'drained', nowMs)
+    const view = new View(
+      this.#store,
+      this.#prefix,
+      held.findings,
+      this.#parent !== 'drained',
+      nowMs,
+    )
     const missing = this.#missing(of, view)
-    if (missing.length === 0 && (this.#parent !== 'unknown' || (of.kind === 'child' && this.isSplit)))
+    if (
+      missing.length === 0 &&
+      (this.#parent !== 'unknown' || (of.kind === 'child' && this.isSplit))
+    )
       return this.#answer(held, view, nowMs)
     const size = of.kind === 'outside' ? of.requests.length : 1
     if (held.rounds >= SHARD_ROUNDS_MAX || this.#heldRequests + size > SHARD_HELD_MAX)
@@ -324,25 +358,27 @@ export class ShardMachine<Origin, Child>
   #answer({ of }: Held<Origin, Child>, view: View, nowMs: number): void {
     if (of.kind === 'child') {
       const findings = of.lookups.map((lookup) => view.find(lookup))
-      const isDrained = this.#parent === 'drained' && (this.#isDrained || this.#drainedAtMs <= nowMs)
+      const isDrained =
+        this.#parent === 'drained' && (this.#isDrained || this.#drainedAtMs <= nowMs)
       const answer = { kind: 'split', isDrained, findings } as const
       return void this.#effects.push({ kind: 'answerChild', to: of.child, answer })
     }
     const answers = this.#decide(of.requests, view, nowMs)
-    if (answers === undefined) this.#answerAll(of.origin, of.requests, refusal('internal', SHARD_RETRY_MS))
+    if (answers === undefined)
+      this.#answerAll(of.origin, of.requests, refusal('internal', SHARD_RETRY_MS))
     else this.#effects.push({ kind: 'answer', to: of.origin, answers })
   }
 
   /**
-   * Executes the requests in order, in one transaction. Returns undefined if the store failed, in which case nothing has
-   * changed.
+   * Executes the requests in order, in one transaction. Returns undefined if the store failed, in
+   * which case nothing has changed.
    */
   #decide(requests: readonly ShardRequest[], view: View, nowMs: number): ShardAnswer[] | undefined {
     const [prefix, store] = [this.#prefix, this.#store]
     const quota = new Quota(store, this.#config)
     const isFull = this.#isAtMaxDepth && this.#isTooBig
-    // Reads are synchronous and cannot be interleaved, so they skip the transaction, which would cost more than the read
-    // itself.
+    // Reads are synchronous and cannot be interleaved, so they skip the transaction, which would
+    // cost more than the read itself.
     const isWritten = requests.some(isWrite)
     const decideAll = () => {
       const context = { store, quota, view, selection: this.#selection, prefix, isFull, nowMs }
@@ -356,7 +392,8 @@ export class ShardMachine<Origin, Child>
       this.#records += quota.records
       this.#hasGrown ||= isWritten
       for (const answer of answers)
-        if (answer.kind === 'stored' && answer.isNew) this.#sweeper.noteEnd(answer.expiresAtMs, nowMs)
+        if (answer.kind === 'stored' && answer.isNew)
+          this.#sweeper.noteEnd(answer.expiresAtMs, nowMs)
       return answers
     } catch (error) {
       this.#effects.push({ kind: 'storeFailed', error })
@@ -369,8 +406,8 @@ export class ShardMachine<Origin, Child>
   }
 
   /**
-   * Redirects the caller if `moved` is given, and answers `busy` if it is not. `busy` means that the parent is unreachable, or that
-   * too many requests are already waiting for the parent.
+   * Redirects the caller if `moved` is given, and answers `busy` if it is not. `busy` means that
+   * the parent is unreachable, or that too many requests are already waiting for the parent.
    */
   #reject({ of }: Held<Origin, Child>, moved?: Moved): void {
     if (of.kind === 'outside')
@@ -378,7 +415,7 @@ export class ShardMachine<Origin, Child>
     else this.#effects.push({ kind: 'answerChild', to: of.child, answer: moved })
   }
 
-  // ---- the parent -------------------------------------------------------------------------------------------
+  // ---- the parent -------------------------------------------------------------------------------
 
   #parentAnswered(token: number, answer: ParentAnswer | undefined, nowMs: number): void {
     const held = this.#held.get(token)
@@ -389,7 +426,8 @@ export class ShardMachine<Origin, Child>
     if (answer?.kind !== 'split') return this.#reject(held, answer)
     if (this.#parent === 'unknown') this.#parent = 'split'
     held.findings.add(held.lookups, answer.findings)
-    // Marking the parent as drained is safe even while other requests are waiting for it, because it has no rows for them either.
+    // Marking the parent as drained is safe even while other requests are waiting for it, because
+    // it has no rows for them either.
     if (answer.isDrained && this.#parent === 'split') this.#parentIsDrained()
     this.#answerOrHold(held, nowMs)
     this.#splitIfDue(nowMs)
@@ -402,7 +440,8 @@ export class ShardMachine<Origin, Child>
 
   #reportSplits(nowMs: number): void {
     const prefixes = this.#notifier.due(nowMs)
-    if (prefixes.length > 0) this.#effects.push({ kind: 'reportSplit', parent: this.#parentPrefix, prefixes })
+    if (prefixes.length > 0)
+      this.#effects.push({ kind: 'reportSplit', parent: this.#parentPrefix, prefixes })
   }
 
   #splitReported(prefixes: readonly string[], ok: boolean, nowMs: number): void {
@@ -416,10 +455,13 @@ export class ShardMachine<Origin, Child>
     this.#notifier.acknowledged(prefixes)
   }
 
-  // ---- splits -----------------------------------------------------------------------------------------------
+  // ---- splits -----------------------------------------------------------------------------------
 
   get #isTooBig(): boolean {
-    return this.#records > this.#config.DHT_SPLIT_RECORDS || this.#store.bytes > this.#config.DHT_SPLIT_BYTES
+    return (
+      this.#records > this.#config.DHT_SPLIT_RECORDS ||
+      this.#store.bytes > this.#config.DHT_SPLIT_BYTES
+    )
   }
 
   get #isAtMaxDepth(): boolean {
@@ -428,7 +470,8 @@ export class ShardMachine<Origin, Child>
 
   #splitIfDue(nowMs: number): void {
     if (this.isSplit || this.#isAtMaxDepth || this.#parent === 'unknown') return
-    // Reading the database's size costs as much as a `get`, so the size is checked only after writes.
+    // Reading the database's size costs as much as a `get`, so the size is checked only after
+    // writes.
     const isTooBig = this.#hasGrown && this.#isTooBig
     this.#hasGrown = isTooBig
     if (isTooBig || this.#load.perSecond(nowMs) > this.#config.DHT_SPLIT_PER_SECOND)
@@ -436,11 +479,13 @@ export class ShardMachine<Origin, Child>
   }
 
   /**
-   * Records splits of this shard or its descendants. If the store throws, the error propagates and the child will report the
-   * split again.
+   * Records splits of this shard or its descendants. If the store throws, the error propagates and
+   * the child will report the split again.
    */
   #noteSplits(prefixes: readonly string[], nowMs: number): void {
-    const fresh = prefixes.filter((prefix) => prefix.startsWith(this.#prefix) && !this.#splits.has(prefix))
+    const fresh = prefixes.filter(
+      (prefix) => prefix.startsWith(this.#prefix) && !this.#splits.has(prefix),
+    )
     if (fresh.length === 0) return
     const reported = isRoot(this.#prefix)
     this.#store.atomically(() => {
@@ -452,12 +497,13 @@ export class ShardMachine<Origin, Child>
       if (!reported) this.#notifier.add(prefix)
       if (prefix !== this.#prefix) continue
       this.#drainedAtMs = nowMs + DHT_TTL_MS_MAX.value
-      // A sweep in progress may have missed rows written before the split. Restart it, so that its row count is accurate.
+      // A sweep in progress may have missed rows written before the split. Restart it, so that its
+      // row count is accurate.
       this.#sweeper.restart(nowMs)
     }
   }
 
-  // ---- sweeps -----------------------------------------------------------------------------------------------
+  // ---- sweeps -----------------------------------------------------------------------------------
 
   #sweep(nowMs: number): void {
     if (!this.#store.exists || !this.#sweeper.isDue(nowMs)) return
@@ -484,8 +530,8 @@ export class ShardMachine<Origin, Child>
   }
 
   /**
-   * Persists the row count only after it has changed substantially, because persisting every change would double the cost of a
-   * `put`.
+   * Persists the row count only after it has changed substantially, because persisting every change
+   * would double the cost of a `put`.
    */
   #writeRecords(records: number): void {
     if (Math.abs(records - this.#recordsWritten) >= this.#writtenEvery) this.#writeState(records)

@@ -1,19 +1,24 @@
-// Collects a shard's metrics, which are plain counts and never include keys or owners. A shard reports whenever its number of
-// records changes. A shard that serves only reads reports only if it stays awake long enough. If it serves one read and then
-// hibernates, that read is never counted.
+// Collects a shard's metrics, which are plain counts and never include keys or owners. A shard
+// reports whenever its number of records changes. A shard that serves only reads reports only if it
+// stays awake long enough. If it serves one read and then hibernates, that read is never counted.
 
 import { addMetric, type Metrics, type SourceState } from '../../core/edge/metrics.ts'
 import type { ShardAnswer, ShardRequest } from '../types.ts'
 import { hasResult, isWrite } from '../types.ts'
 
-/** A shard that has only served reads sends its first report once it has been awake for this long. */
+/**
+ * A shard that has only served reads sends its first report once it has been awake for this long.
+ */
 export const READS_REPORTED_AFTER_MS = 10_000
 
 export interface ShardGauges {
   readonly records: number
   /** Size on disk, or 0 if the shard has never been written to. */
   readonly bytes: number
-  /** True if new records go to the shard's children. The shard keeps its existing records until they expire. */
+  /**
+   * True if new records go to the shard's children. The shard keeps its existing records until they
+   * expire.
+   */
   readonly isSplit: boolean
 }
 
@@ -25,7 +30,10 @@ export class ShardMonitor {
   #contents: Contents
   #counts: Metrics | undefined
 
-  /** `contents` is what the shard held when it woke up, which is assumed to have been reported already. */
+  /**
+   * `contents` is what the shard held when it woke up, which is assumed to have been reported
+   * already.
+   */
   constructor(everyMs: number, { records, isSplit }: Contents, nowMs: number) {
     this.#everyMs = everyMs
     this.#contents = { records, isSplit }
@@ -44,7 +52,10 @@ export class ShardMonitor {
     }
   }
 
-  /** Returns true once each time a report becomes due. This runs after every event, so it has to stay cheap. */
+  /**
+   * Returns true once each time a report becomes due. This runs after every event, so it has to
+   * stay cheap.
+   */
   takeDue({ records, isSplit }: Contents, nowMs: number): boolean {
     const hasChanged = records !== this.#contents.records || isSplit !== this.#contents.isSplit
     if (!hasChanged && (this.#counts === undefined || nowMs < this.#countsDueAtMs)) return false
@@ -54,7 +65,8 @@ export class ShardMonitor {
   }
 
   /**
-   * Returns the report and resets the counts. Every region holds all records, so replicas report zero records to avoid double counting.
+   * Returns the report and resets the counts. Every region holds all records, so replicas report
+   * zero records to avoid double counting.
    */
   report({ records, bytes, isSplit }: ShardGauges, isReplica: boolean): SourceState {
     const counts = this.#counts

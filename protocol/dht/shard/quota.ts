@@ -1,5 +1,6 @@
-// Accumulates one call's changes to the owners' quota usage and to the reference count of each provider list's signed head. Each
-// row is read once and written once at the end of the call, so a call with a thousand keys updates a single usage row.
+// Accumulates one call's changes to the owners' quota usage and to the reference count of each
+// provider list's signed head. Each row is read once and written once at the end of the call, so a
+// call with a thousand keys updates a single usage row.
 
 import { isSource } from '../client-source.ts'
 import { keyText } from '../key-space.ts'
@@ -7,11 +8,13 @@ import type { ShardConfig } from './config.ts'
 import type { HeadRow, ShardStore, ShardUsage } from './types.ts'
 
 /**
- * A local edge sees no client addresses, so all of its IPNS records share one quota. That quota is this many times the quota of a
- * single peer.
+ * A local edge sees no client addresses, so all of its IPNS records share one quota. That quota is
+ * this many times the quota of a single peer.
  */
 export const SHARD_ANONYMOUS_SHARES = 16
-/** Per-row overhead that counts against the quota, covering keys, timestamps and the index entry. */
+/**
+ * Per-row overhead that counts against the quota, covering keys, timestamps and the index entry.
+ */
 export const SHARD_ROW_BYTES = 160
 
 interface Account {
@@ -75,7 +78,8 @@ export class Quota {
 
   flush(): void {
     for (const { owner, before, usage } of this.#accounts.values())
-      if (usage.records !== before.records || usage.bytes !== before.bytes) this.#store.setUsage(owner, usage)
+      if (usage.records !== before.records || usage.bytes !== before.bytes)
+        this.#store.setUsage(owner, usage)
     for (const { head, before, now } of this.#heads.values()) {
       if (before === 0 && now > 0) this.#store.putHead(head, now)
       else if (before !== now) this.#store.setUses(head.id, now)

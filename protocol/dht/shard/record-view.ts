@@ -1,8 +1,16 @@
-// A shard's view of the data. Until the parent is drained, the shard's own rows are overlaid on the parent's rows. Even an expired
-// local row hides the parent's row, because it was written to replace that row.
+// A shard's view of the data. Until the parent is drained, the shard's own rows are overlaid on the
+// parent's rows. Even an expired local row hides the parent's row, because it was written to
+// replace that row.
 
 import { NO_BYTES } from '../../core/base/units.ts'
-import { compareDistance, firstBelow, KEY_BITS, keyBelow, keyText, sharedBits } from '../key-space.ts'
+import {
+  compareDistance,
+  firstBelow,
+  KEY_BITS,
+  keyBelow,
+  keyText,
+  sharedBits,
+} from '../key-space.ts'
 import { DHT_CLOSEST_MAX } from '../limits.ts'
 import type { Key, ShardRequest } from '../types.ts'
 
@@ -57,7 +65,13 @@ export class View {
   readonly #providerRows = new Map<string, ProviderRow | undefined>()
 
   /** Pass true for `hasParent` if the shard has a parent that may still hold rows. */
-  constructor(store: ShardStore, prefix: string, findings: Findings, hasParent: boolean, nowMs: number) {
+  constructor(
+    store: ShardStore,
+    prefix: string,
+    findings: Findings,
+    hasParent: boolean,
+    nowMs: number,
+  ) {
     this.#store = store
     this.#prefix = prefix
     this.#findings = findings
@@ -147,7 +161,9 @@ export class View {
     }
   }
 
-  /** Returns the record from this shard or its parent, or undefined if it is missing or has expired. */
+  /**
+   * Returns the record from this shard or its parent, or undefined if it is missing or has expired.
+   */
   record(slot: Slot, key: Key): RecordRow | undefined {
     return this.#record({ kind: 'record', slot, key, withBytes: true })
   }
@@ -157,7 +173,8 @@ export class View {
     request: ShardRequest & { readonly kind: 'get' },
   ): Pick<RecordRow, 'bytes' | 'expiresAtMs'> | undefined {
     const { key, of = 'any' } = request
-    // Most shards have no parent to consult, and can use a single query that reads only the fields of the answer.
+    // Most shards have no parent to consult, and can use a single query that reads only the fields
+    // of the answer.
     if (!this.#hasParent) return this.#store.live(key, of, this.#nowMs)
     for (const slot of SLOTS_OF[of]) {
       const row = this.record(slot, key)
@@ -171,10 +188,15 @@ export class View {
     return this.#record(recordLookup(slot, key))
   }
 
-  /** Returns the time until which a new row must be retained. Deleting it earlier would expose an older record in the parent. */
+  /**
+   * Returns the time until which a new row must be retained. Deleting it earlier would expose an
+   * older record in the parent.
+   */
   recordHidesUntilMs(slot: Slot, key: Key): number {
     const own = this.ownRecord(slot, key)
-    return own?.endsAtMs ?? this.#findings.get(recordLookup(slot, key))?.records[0]?.expiresAtMs ?? 0
+    return (
+      own?.endsAtMs ?? this.#findings.get(recordLookup(slot, key))?.records[0]?.expiresAtMs ?? 0
+    )
   }
 
   provider(key: Key, peer: Uint8Array): ProviderRow | undefined {
@@ -187,7 +209,9 @@ export class View {
   providerHidesUntilMs(key: Key, peer: Uint8Array): number {
     const own = this.ownProvider(key, peer)
     return (
-      own?.endsAtMs ?? this.#findings.get({ kind: 'provider', key, peer })?.providers[0]?.expiresAtMs ?? 0
+      own?.endsAtMs ??
+      this.#findings.get({ kind: 'provider', key, peer })?.providers[0]?.expiresAtMs ??
+      0
     )
   }
 
@@ -238,8 +262,9 @@ export class View {
 export const NOTHING: Finding = { records: [], providers: [], heads: [] }
 
 /**
- * Builds the lookup for the record that a `put` would replace. A value's bytes are determined by its key, so only its timestamps
- * are fetched. For a signed record, the bytes are fetched too, in order to tell a renewal from a change.
+ * Builds the lookup for the record that a `put` would replace. A value's bytes are determined by
+ * its key, so only its timestamps are fetched. For a signed record, the bytes are fetched too, in
+ * order to tell a renewal from a change.
  */
 function recordLookup(slot: Slot, key: Key): ShardLookup & { readonly kind: 'record' } {
   return { kind: 'record', slot, key, withBytes: slot !== 'value' }
@@ -249,12 +274,15 @@ function isLive(row: { readonly expiresAtMs: number } | undefined, nowMs: number
   return row !== undefined && row.expiresAtMs > nowMs
 }
 
-/** Returns up to `limit` keys in a range, in the given direction. `from` is excluded when scanning down. */
+/**
+ * Returns up to `limit` keys in a range, in the given direction. `from` is excluded when scanning
+ * down.
+ */
 export type Scan = (from: Key, to: Key, direction: 'up' | 'down', limit: number) => Key[]
 
 /**
- * Returns the keys with the given prefix that are closest to the target by XOR distance, closest first. The target does not
- * need to have that prefix.
+ * Returns the keys with the given prefix that are closest to the target by XOR distance, closest
+ * first. The target does not need to have that prefix.
  */
 export function nearest(prefix: string, target: Key, limit: number, scan: Scan): Key[] {
   const found: Key[] = []
@@ -272,12 +300,13 @@ export function nearest(prefix: string, target: Key, limit: number, scan: Scan):
       found.push(...around.slice(0, wanted))
       break
     }
-    // Keys that share more than `shared` bits with `aim` are all in this scan, and are closer than any others.
+    // Keys that share more than `shared` bits with `aim` are all in this scan, and are closer than
+    // any others.
     const nearer = around.filter((key) => sharedBits(key, aim) > shared)
     found.push(...nearer)
     wanted -= nearer.length
-    // The remaining keys differ from `aim` in the next bit. Flipping that bit in `aim` does not change their order by distance, and
-    // moves the next scan into their range.
+    // The remaining keys differ from `aim` in the next bit. Flipping that bit in `aim` does not
+    // change their order by distance, and moves the next scan into their range.
     aim = aim.slice()
     aim[shared >>> 3] = (aim[shared >>> 3] ?? 0) ^ (0x80 >>> (shared & 7))
     depth = shared + 1

@@ -1,5 +1,5 @@
-// Executes a single request on a leaf shard and writes the resulting rows. By this point, the view already holds everything
-// that is needed from the parent.
+// Executes a single request on a leaf shard and writes the resulting rows. By this point, the view
+// already holds everything that is needed from the parent.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import { NO_BYTES, SECOND_MS } from '../../core/base/units.ts'
@@ -23,8 +23,9 @@ import type { ProviderRow, RecordRow, ShardStore } from './types.ts'
 
 // ---- replacing and refreshing records
 //
-// Writing a row costs a thousand times as much as reading one, and peers refresh their records constantly. A refresh is
-// therefore skipped while the stored record still has enough lifetime left.
+// Writing a row costs a thousand times as much as reading one, and peers refresh their records
+// constantly. A refresh is therefore skipped while the stored record still has enough lifetime
+// left.
 
 // The byte range of the creation time and TTL in a signed record (see records/signed-record.ts).
 const TIMES_AT = 16
@@ -57,12 +58,16 @@ function endOf(record: StoredRecord, nowMs: number): number {
   }
 }
 
-/** `leave` means that the stored record has the same content and enough lifetime left, so nothing needs to be written. */
+/**
+ * `leave` means that the stored record has the same content and enough lifetime left, so nothing
+ * needs to be written.
+ */
 type WriteVerdict = 'write' | 'leave' | 'stale'
 
 /** Compares a new row with the stored one. The stored row must not have expired. */
 function compare(next: RecordRow, existing: RecordRow, nowMs: number): WriteVerdict {
-  if (next.sequence !== existing.sequence) return next.sequence > existing.sequence ? 'write' : 'stale'
+  if (next.sequence !== existing.sequence)
+    return next.sequence > existing.sequence ? 'write' : 'stale'
   const order = compareBytes(next.digest, existing.digest)
   if (next.slot === 'value' || (next.slot !== 'ipns' && hasSameContent(next.bytes, existing.bytes)))
     return isWorthWriting(next.expiresAtMs, existing.expiresAtMs, nowMs) ? 'write' : 'leave'
@@ -74,7 +79,10 @@ function compare(next: RecordRow, existing: RecordRow, nowMs: number): WriteVerd
   return order > 0 ? 'write' : 'stale'
 }
 
-/** Returns true if a refresh extends the record, and the stored record has at most a quarter of the new lifetime left. */
+/**
+ * Returns true if a refresh extends the record, and the stored record has at most a quarter of the
+ * new lifetime left.
+ */
 function isWorthWriting(nextEndMs: number, existingEndMs: number, nowMs: number): boolean {
   return nextEndMs > existingEndMs && (existingEndMs - nowMs) * 4 <= nextEndMs - nowMs
 }
@@ -83,15 +91,16 @@ function isWorthWriting(nextEndMs: number, existingEndMs: number, nowMs: number)
 function hasSameContent(a: Uint8Array, b: Uint8Array): boolean {
   if (a.length !== b.length) return false
   const end = a.length - SIGNATURE_BYTES
-  for (let at = 0; at < end; at = at === TIMES_AT - 1 ? TIMES_END : at + 1) if (a[at] !== b[at]) return false
+  for (let at = 0; at < end; at = at === TIMES_AT - 1 ? TIMES_END : at + 1)
+    if (a[at] !== b[at]) return false
   return true
 }
 
 /** The retry delay for writes to a full shard that cannot split. */
 export const SHARD_FULL_RETRY_MS = 60_000
 /**
- * Maximum number of providers stored per key. No client tries to contact that many. When the list is full, adding a provider
- * evicts an existing one.
+ * Maximum number of providers stored per key. No client tries to contact that many. When the list
+ * is full, adding a provider evicts an existing one.
  */
 export const SHARD_PROVIDERS_MAX = 64
 
@@ -134,7 +143,10 @@ function closestEntry({ key, bytes, owner }: RecordRow): ClosestEntry {
   return isSource(owner) ? { key, bytes, region: regionOfSource(owner) } : { key, bytes }
 }
 
-/** Returns a redirect to the key's root shard if any key in the request does not belong to this shard. */
+/**
+ * Returns a redirect to the key's root shard if any key in the request does not belong to this
+ * shard.
+ */
 function misplaced(prefix: string, request: ShardRequest): ShardAnswer | undefined {
   for (const key of keysOf(request)) {
     if (hasPrefix(prefix, key)) continue
@@ -150,7 +162,10 @@ function* keysOf(request: ShardRequest): Iterable<Uint8Array> {
   else if (request.kind === 'provide') for (const { key } of request.keys) yield key
 }
 
-function get({ view }: ShardContext, request: ShardRequest & { readonly kind: 'get' }): ShardAnswer {
+function get(
+  { view }: ShardContext,
+  request: ShardRequest & { readonly kind: 'get' },
+): ShardAnswer {
   const row = view.first(request)
   return row === undefined
     ? { kind: 'nothing' }
@@ -172,7 +187,8 @@ function put(
   const before = view.ownRecord(next.slot, next.key)
   if (before === undefined && context.isFull) return refusal('busy', SHARD_FULL_RETRY_MS)
   const isSameOwner = before !== undefined && equalBytes(before.owner, next.owner)
-  const more = bytesOfRecord(next) - (isSameOwner && before !== undefined ? bytesOfRecord(before) : 0)
+  const more =
+    bytesOfRecord(next) - (isSameOwner && before !== undefined ? bytesOfRecord(before) : 0)
   if (!quota.canStore(next.owner, isSameOwner ? 0 : 1, more)) return refusal('over-quota')
   if (before !== undefined) quota.note(before.owner, -1, -bytesOfRecord(before))
   quota.note(next.owner, 1, bytesOfRecord(next))
@@ -186,7 +202,11 @@ function providers(
   request: ShardRequest & { readonly kind: 'providers' },
 ): ShardAnswer {
   const found = view.find({ kind: 'providers', key: request.key })
-  const chosen = selection.sample(found.providers, Math.min(request.limit, SHARD_PROVIDERS_MAX), request.near)
+  const chosen = selection.sample(
+    found.providers,
+    Math.min(request.limit, SHARD_PROVIDERS_MAX),
+    request.near,
+  )
   const heads: Uint8Array[] = []
   const headIndexes = new Map<string, number>()
   const entries = chosen.flatMap((row) => {
@@ -212,8 +232,14 @@ interface Planned {
   readonly out: ProviderRow | undefined
 }
 
-/** Records that a peer provides the given keys. Each key gets its own row, and the signed head is stored only once. */
-function provide(context: ShardContext, request: ShardRequest & { readonly kind: 'provide' }): ShardAnswer {
+/**
+ * Records that a peer provides the given keys. Each key gets its own row, and the signed head is
+ * stored only once.
+ */
+function provide(
+  context: ShardContext,
+  request: ShardRequest & { readonly kind: 'provide' },
+): ShardAnswer {
   const { head } = request
   const expiresAtMs = Math.min(expiryOf(head), context.nowMs + DHT_TTL_MS_MAX.provided)
   if (expiresAtMs <= context.nowMs) return refusal('expired')
@@ -230,7 +256,9 @@ function provide(context: ShardContext, request: ShardRequest & { readonly kind:
   }
   if (accepted === 0) return refusal('stale')
   const rejected = planned.length === 0 ? undefined : write(context, head, planned)
-  return rejected ?? { kind: 'stored', expiresAtMs: firstEndMs, isNew: planned.length > 0, accepted }
+  return (
+    rejected ?? { kind: 'stored', expiresAtMs: firstEndMs, isNew: planned.length > 0, accepted }
+  )
 }
 
 function planFor(
@@ -251,10 +279,16 @@ function planFor(
   }
   const { peer, id, region, createdMs } = head
   const endsAtMs = Math.max(expiresAtMs, view.providerHidesUntilMs(key, peer))
-  return { row: { key, peer, head: id, index, path, region, createdMs, expiresAtMs, endsAtMs }, before, out }
+  return {
+    row: { key, peer, head: id, index, path, region, createdMs, expiresAtMs, endsAtMs },
+    before,
+    out,
+  }
 }
 
-/** Writes all planned rows. If they would exceed a limit, it writes nothing and returns a refusal. */
+/**
+ * Writes all planned rows. If they would exceed a limit, it writes nothing and returns a refusal.
+ */
 function write(
   { view, quota, isFull }: ShardContext,
   head: ProvidedHead,

@@ -1,10 +1,11 @@
-// Types of a DHT shard: its rows and store, its messages to its parent, and the inputs and effects of its machine.
+// Types of a DHT shard: its rows and store, its messages to its parent, and the inputs and effects
+// of its machine.
 
 import type { Key, Moved, ShardAnswer, ShardRequest } from '../types.ts'
 
 /**
- * A key can hold one record per slot. A name's key is a hash, so anyone could store the hash's preimage as a value under the same
- * key. Separate slots keep that value from displacing the name.
+ * A key can hold one record per slot. A name's key is a hash, so anyone could store the hash's
+ * preimage as a value under the same key. Separate slots keep that value from displacing the name.
  */
 export const SLOTS = ['announcement', 'name', 'ipns', 'value'] as const
 export type Slot = (typeof SLOTS)[number]
@@ -22,8 +23,8 @@ export interface RecordRow {
   readonly slot: Slot
   readonly key: Key
   /**
-   * The peer or client address (see client-source.ts) whose quota this row counts against. It is empty for an IPNS record from an
-   * unknown address.
+   * The peer or client address (see client-source.ts) whose quota this row counts against. It is
+   * empty for an IPNS record from an unknown address.
    */
   readonly owner: Uint8Array
   readonly sequence: bigint
@@ -31,7 +32,10 @@ export interface RecordRow {
   readonly digest: Uint8Array
   /** The time after which the record is no longer served. */
   readonly expiresAtMs: number
-  /** When the row may be deleted. This is later than `expiresAtMs` if the row hides an older record in the parent. */
+  /**
+   * When the row may be deleted. This is later than `expiresAtMs` if the row hides an older record
+   * in the parent.
+   */
   readonly endsAtMs: number
   readonly bytes: Uint8Array
 }
@@ -100,8 +104,8 @@ export interface Swept {
 }
 
 /**
- * A shard's storage. It is synchronous, so nothing can run between a decision and its writes. A method that throws leaves the
- * data unchanged.
+ * A shard's storage. It is synchronous, so nothing can run between a decision and its writes. A
+ * method that throws leaves the data unchanged.
  */
 export interface ShardStore {
   /** Runs `work` in a transaction. Transactions cannot be nested. */
@@ -109,9 +113,16 @@ export interface ShardStore {
 
   record(slot: Slot, key: Key): RecordRow | undefined
   /** Returns the first record in the wanted slots that has not expired. */
-  live(key: Key, of: LookupKind, nowMs: number): Pick<RecordRow, 'bytes' | 'expiresAtMs'> | undefined
+  live(
+    key: Key,
+    of: LookupKind,
+    nowMs: number,
+  ): Pick<RecordRow, 'bytes' | 'expiresAtMs'> | undefined
   putRecord(row: RecordRow): void
-  /** Returns up to `limit` keys of unexpired announcements in a range. `from` is included only if `direction` is `up`. */
+  /**
+   * Returns up to `limit` keys of unexpired announcements in a range. `from` is included only if
+   * `direction` is `up`.
+   */
   announced(from: Key, to: Key, direction: 'up' | 'down', limit: number, nowMs: number): Key[]
 
   provider(key: Key, peer: Uint8Array): ProviderRow | undefined
@@ -122,7 +133,10 @@ export interface ShardStore {
 
   head(id: Uint8Array): (HeadRow & { readonly uses: number }) | undefined
   putHead(head: HeadRow, uses: number): void
-  /** Sets the number of provider rows that refer to a head, and deletes the head if that number is 0. */
+  /**
+   * Sets the number of provider rows that refer to a head, and deletes the head if that number
+   * is 0.
+   */
   setUses(id: Uint8Array, uses: number): void
 
   usage(owner: Uint8Array): ShardUsage
@@ -131,7 +145,9 @@ export interface ShardStore {
   /** Counts the records and providers by adding up the usage of all owners. */
   counted(): number
 
-  /** Examines the next `rows` rows after the cursor, and deletes those that are due for deletion. */
+  /**
+   * Examines the next `rows` rows after the cursor, and deletes those that are due for deletion.
+   */
   sweep(cursor: SweepCursor, rows: number, nowMs: number): Swept
 
   state(): ShardState
@@ -139,11 +155,13 @@ export interface ShardStore {
   splits(): Split[]
   putSplit(split: Split): void
   readonly bytes: number
-  /** True if the shard has ever been written to. Reading this property does not create the tables. */
+  /**
+   * True if the shard has ever been written to. Reading this property does not create the tables.
+   */
   readonly exists: boolean
 }
 
-// ---- between a shard and its parent ---------------------------------------------------------------------------
+// ---- between a shard and its parent -------------------------------------------------------------
 
 /** A lookup of rows that the parent had before its split. */
 export type ShardLookup =
@@ -165,14 +183,26 @@ export type ParentAnswer =
   /** The parent has not split, so the child is not in use yet and must redirect its callers. */
   | Moved
 
-// ---- the machine ----------------------------------------------------------------------------------------------
+// ---- the machine --------------------------------------------------------------------------------
 
 /** `Origin` and `Child` are opaque handles with which the host identifies the caller to answer. */
 export type ShardInput<Origin, Child> =
-  | { readonly kind: 'requests'; readonly origin: Origin; readonly requests: readonly ShardRequest[] }
-  | { readonly kind: 'childLookups'; readonly child: Child; readonly lookups: readonly ShardLookup[] }
+  | {
+      readonly kind: 'requests'
+      readonly origin: Origin
+      readonly requests: readonly ShardRequest[]
+    }
+  | {
+      readonly kind: 'childLookups'
+      readonly child: Child
+      readonly lookups: readonly ShardLookup[]
+    }
   /** `answer` is undefined if the parent is busy or cannot be reached. */
-  | { readonly kind: 'parentAnswered'; readonly token: number; readonly answer: ParentAnswer | undefined }
+  | {
+      readonly kind: 'parentAnswered'
+      readonly token: number
+      readonly answer: ParentAnswer | undefined
+    }
   /** A child, or a shard below it, has split. */
   | { readonly kind: 'childSplit'; readonly prefixes: readonly string[] }
   | { readonly kind: 'splitReported'; readonly prefixes: readonly string[]; readonly ok: boolean }

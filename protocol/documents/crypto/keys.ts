@@ -1,9 +1,11 @@
 // Derives the keys of members and epochs, and encrypts edits, checkpoints and live frames.
 //
-// Each epoch has a read key, which all members get, and a write key, which only writers and admins get. Stored entries are signed by their
-// author (signatures.ts), but an ML-DSA signature is too large and too slow for every keystroke. A live edit therefore proves only that it
-// was made with the write key. Writers check that with a MAC. Readers must be able to check it without being able to forge it, so they get
-// the public half of an Ed25519 key that is derived from the write key. That check is the only part of documents that is not post-quantum.
+// Each epoch has a read key, which all members get, and a write key, which only writers and admins
+// get. Stored entries are signed by their author (signatures.ts), but an ML-DSA signature is too
+// large and too slow for every keystroke. A live edit therefore proves only that it was made with
+// the write key. Writers check that with a MAC. Readers must be able to check it without being able
+// to forge it, so they get the public half of an Ed25519 key that is derived from the write key.
+// That check is the only part of documents that is not post-quantum.
 
 import { concat, equalBytes, utf8 } from '../../core/base/bytes.ts'
 import { lazy } from '../../core/base/promises.ts'
@@ -12,7 +14,13 @@ import type { Ed25519 } from '../../core/crypto/ed25519.ts'
 import * as hpke from '../../core/crypto/hpke.ts'
 import { passphraseKey } from '../../core/crypto/passphrase-key.ts'
 import type { Subtle } from '../../core/crypto/subtle-crypto.ts'
-import { type AeadKey, type KemKeyPair, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
+import {
+  type AeadKey,
+  type KemKeyPair,
+  SIZES,
+  type SigningKey,
+  type Suite,
+} from '../../core/crypto/suite.ts'
 import { identityFromSeed } from '../../core/identity/keys.ts'
 import { type MemberRecord, ROLES } from '../entry.ts'
 import { type DocumentRoster, KEY_ENVELOPE_BYTES, type RosterSlot } from '../roster.ts'
@@ -20,14 +28,21 @@ import { type DocumentRoster, KEY_ENVELOPE_BYTES, type RosterSlot } from '../ros
 const KEY_BYTES = SIZES.aeadKey
 
 export interface DocumentSuite extends Suite {
-  /** Called only in documents that have readers, because some platforms have to download the algorithm. */
+  /**
+   * Called only in documents that have readers, because some platforms have to download the
+   * algorithm.
+   */
   ed25519(): Promise<Ed25519>
 }
 
 /** Used as associated data, so that one kind of ciphertext cannot be passed off as another. */
 type Use = 'edit' | 'checkpoint' | 'live' | 'awareness' | 'peer' | 'previous key'
 
-export function deriveDocumentKey({ hash }: Suite, secret: Uint8Array, label: string): Promise<Uint8Array> {
+export function deriveDocumentKey(
+  { hash }: Suite,
+  secret: Uint8Array,
+  label: string,
+): Promise<Uint8Array> {
   return hash.hmac(secret, utf8(`waypost/1 document ${label}`))
 }
 
@@ -36,24 +51,37 @@ export function passwordSeed(subtle: Subtle, network: string, name: string, pass
   return passphraseKey(subtle, password, salt)
 }
 
-/** The secret keys of a member or an invitation. In a password-protected document, everyone who knows the password shares these keys. */
+/**
+ * The secret keys of a member or an invitation. In a password-protected document, everyone who
+ * knows the password shares these keys.
+ */
 export interface MemberKeys {
   readonly id: Uint8Array
   readonly key: SigningKey
   readonly seed: Uint8Array
-  /** Authenticates the document's socket. The edge sees this key, but cannot decrypt anything with it. */
+  /**
+   * Authenticates the document's socket. The edge sees this key, but cannot decrypt anything with
+   * it.
+   */
   readonly accessKey: Uint8Array
-  /** Resolves to the identity's published sealing key, which an admin uses to add the identity directly. */
+  /**
+   * Resolves to the identity's published sealing key, which an admin uses to add the identity
+   * directly.
+   */
   published?(): Promise<KemKeyPair>
 }
 
-/** Derives a member's keys from a seed. If `identity` is given, its signing key is used instead of a derived one. */
+/**
+ * Derives a member's keys from a seed. If `identity` is given, its signing key is used instead of a
+ * derived one.
+ */
 export async function memberKeys(
   suite: Suite,
   seed: Uint8Array,
   identity?: Pick<MemberKeys, 'id' | 'key' | 'published'>,
 ): Promise<MemberKeys> {
-  const signer = identity ?? (await identityFromSeed(suite, await deriveDocumentKey(suite, seed, 'signing')))
+  const signer =
+    identity ?? (await identityFromSeed(suite, await deriveDocumentKey(suite, seed, 'signing')))
   return { ...signer, seed, accessKey: await deriveDocumentKey(suite, seed, 'access') }
 }
 
@@ -71,7 +99,10 @@ export async function memberRecord(suite: Suite, member: MemberKeys): Promise<Me
 
 type Recipient = Pick<RosterSlot, 'id' | 'sealingKey' | 'role'>
 
-/** `previous` is the hash of the roster entry before the one that holds the envelope, so it identifies the document and the epoch. */
+/**
+ * `previous` is the hash of the roster entry before the one that holds the envelope, so it
+ * identifies the document and the epoch.
+ */
 const envelopeContext = ({ id, role }: Recipient, previous: Uint8Array) => ({
   info: concat([utf8('waypost/1 document keys'), previous, id, Uint8Array.of(ROLES.indexOf(role))]),
 })
@@ -79,9 +110,15 @@ const envelopeContext = ({ id, role }: Recipient, previous: Uint8Array) => ({
 export class EpochKeys {
   readonly #suite: DocumentSuite
   readonly readKey: Uint8Array
-  /** The write key or, for a reader, the public key that verifies live edits. It is empty for earlier epochs. */
+  /**
+   * The write key or, for a reader, the public key that verifies live edits. It is empty for
+   * earlier epochs.
+   */
   readonly #roleKey: Uint8Array
-  /** This is the role for which the keys were issued. The roster's role changes first, and may be another one for a moment. */
+  /**
+   * This is the role for which the keys were issued. The roster's role changes first, and may be
+   * another one for a moment.
+   */
   readonly #isWriter: boolean
   readonly #cipher: AeadKey
   readonly #mac = lazy(async () =>
@@ -93,13 +130,27 @@ export class EpochKeys {
     return (await this.#suite.ed25519()).signingKey(seed.fill(1, 0, 1))
   })
 
-  /** `secret` is the read key, followed by the write key if `isWriter` is set, and by the public key for live edits if it is not. */
-  static async from(suite: DocumentSuite, secret: Uint8Array, isWriter: boolean): Promise<EpochKeys> {
-    const cipher = await suite.aead.key(await deriveDocumentKey(suite, secret.slice(0, KEY_BYTES), 'content'))
+  /**
+   * `secret` is the read key, followed by the write key if `isWriter` is set, and by the public key
+   * for live edits if it is not.
+   */
+  static async from(
+    suite: DocumentSuite,
+    secret: Uint8Array,
+    isWriter: boolean,
+  ): Promise<EpochKeys> {
+    const cipher = await suite.aead.key(
+      await deriveDocumentKey(suite, secret.slice(0, KEY_BYTES), 'content'),
+    )
     return new EpochKeys(suite, secret, isWriter, cipher)
   }
 
-  private constructor(suite: DocumentSuite, secret: Uint8Array, isWriter: boolean, cipher: AeadKey) {
+  private constructor(
+    suite: DocumentSuite,
+    secret: Uint8Array,
+    isWriter: boolean,
+    cipher: AeadKey,
+  ) {
     this.#suite = suite
     this.readKey = secret.slice(0, KEY_BYTES)
     this.#roleKey = secret.slice(KEY_BYTES)
@@ -107,7 +158,11 @@ export class EpochKeys {
     this.#cipher = cipher
   }
 
-  async seal(use: Use, plaintext: Uint8Array, nonce = this.#suite.random(SIZES.nonce)): Promise<Uint8Array> {
+  async seal(
+    use: Use,
+    plaintext: Uint8Array,
+    nonce = this.#suite.random(SIZES.nonce),
+  ): Promise<Uint8Array> {
     return concat([nonce, await this.#cipher.seal(nonce, utf8(use), plaintext)])
   }
 
@@ -118,17 +173,21 @@ export class EpochKeys {
   }
 
   /**
-   * Derives the nonce from the content, so that all members produce the same ciphertext and can vote on its
-   * hash.
+   * Derives the nonce from the content, so that all members produce the same ciphertext and can
+   * vote on its hash.
    */
   async sealCheckpoint(state: Uint8Array): Promise<Uint8Array> {
     const key = await deriveDocumentKey(this.#suite, this.readKey, 'checkpoint nonce')
-    return this.seal('checkpoint', state, (await this.#suite.hash.hmac(key, state)).slice(0, SIZES.nonce))
+    return this.seal(
+      'checkpoint',
+      state,
+      (await this.#suite.hash.hmac(key, state)).slice(0, SIZES.nonce),
+    )
   }
 
   /**
-   * Encrypts a live edit, and adds a MAC for writers and, if `hasReaders` is set, a signature for readers. The signature covers the
-   * ciphertext, so that it tells the edge nothing about the edit.
+   * Encrypts a live edit, and adds a MAC for writers and, if `hasReaders` is set, a signature for
+   * readers. The signature covers the ciphertext, so that it tells the edge nothing about the edit.
    */
   async sealLive(update: Uint8Array, hasReaders: boolean): Promise<Uint8Array> {
     const nonce = this.#suite.random(SIZES.nonce)
@@ -143,31 +202,43 @@ export class EpochKeys {
   /** Resolves to undefined unless the live edit was made with this epoch's write key. */
   async openLive(frame: Uint8Array): Promise<Uint8Array | undefined> {
     const signature = frame.subarray(1, 1 + (frame[0] ?? 0))
-    const [sealed, mac] = [frame.subarray(1 + signature.length, -SIZES.tag), frame.slice(-SIZES.tag)]
+    const [sealed, mac] = [
+      frame.subarray(1 + signature.length, -SIZES.tag),
+      frame.slice(-SIZES.tag),
+    ]
     const update = await this.open('live', sealed)
     if (update === undefined) return undefined
     const isAuthentic = this.#isWriter
       ? await (await this.#mac()).open(sealed.slice(0, SIZES.nonce), update, mac)
-      : await (await this.#suite.ed25519()).verify(this.#roleKey, signature, sealed).catch(() => false)
+      : await (await this.#suite.ed25519())
+          .verify(this.#roleKey, signature, sealed)
+          .catch(() => false)
     return isAuthentic ? update : undefined
   }
 
   /**
-   * Encrypts the keys for a member, in the roster entry that follows the one with the hash `previous`. If the member's public key is
-   * invalid, the result is all zeros rather than an error, so that such a member cannot prevent the key rotation that removes someone else.
+   * Encrypts the keys for a member, in the roster entry that follows the one with the hash
+   * `previous`. If the member's public key is invalid, the result is all zeros rather than an
+   * error, so that such a member cannot prevent the key rotation that removes someone else.
    */
   async envelopeFor(recipient: Recipient, previous: Uint8Array): Promise<Uint8Array> {
     const { role, sealingKey } = recipient
-    const roleKey = role === 'read' && this.#isWriter ? (await this.#signer()).publicKey : this.#roleKey
+    const roleKey =
+      role === 'read' && this.#isWriter ? (await this.#signer()).publicKey : this.#roleKey
     const secret = concat([this.readKey, roleKey])
-    const envelope = await hpke.seal(this.#suite, sealingKey, secret, envelopeContext(recipient, previous))
+    const envelope = await hpke.seal(
+      this.#suite,
+      sealingKey,
+      secret,
+      envelopeContext(recipient, previous),
+    )
     return envelope ?? new Uint8Array(KEY_ENVELOPE_BYTES)
   }
 }
 
 /**
- * Decrypts the keys of every epoch that a slot can access, indexed by epoch. Each epoch's read key decrypts the read key of the epoch
- * before it.
+ * Decrypts the keys of every epoch that a slot can access, indexed by epoch. Each epoch's read key
+ * decrypts the read key of the epoch before it.
  */
 export async function openEpochs(
   suite: DocumentSuite,

@@ -21,16 +21,19 @@ import type { DocumentRoster, RosterChange } from '../roster.ts'
 
 const ENTRY_CONTEXT = utf8('waypost/1 document entry')
 const proofContext = (kind: EntryKind) => utf8(`waypost/1 document ${kind}`)
-const proofMessage = ({ previous, signer }: Pick<EntryFields, 'previous' | 'signer'>, claim: Uint8Array) =>
-  new Writer().bytes(previous).u16(signer).bytes(claim).done()
+const proofMessage = (
+  { previous, signer }: Pick<EntryFields, 'previous' | 'signer'>,
+  claim: Uint8Array,
+) => new Writer().bytes(previous).u16(signer).bytes(claim).done()
 
 export function documentId(hash: Hash, creator: Uint8Array, salt: Uint8Array): Promise<Uint8Array> {
   return hash.sha256(utf8('waypost/1 document id'), creator, salt)
 }
 
 /**
- * An identity's catalogue, which lists its documents, is the one document with a fixed salt. The edge can therefore recognise it, and admit
- * its owner even if the owner's token restricts documents.
+ * An identity's catalogue, which lists its documents, is the one document with a fixed salt. The
+ * edge can therefore recognise it, and admit its owner even if the owner's token restricts
+ * documents.
  */
 export const CATALOGUE_SALT = new Uint8Array(32)
 
@@ -46,8 +49,8 @@ export class EntrySignatures {
   }
 
   /**
-   * Parses an entry without verifying it. The hash includes the document's id, so the entry cannot be
-   * replayed in another document.
+   * Parses an entry without verifying it. The hash includes the document's id, so the entry cannot
+   * be replayed in another document.
    */
   async parse(bytes: Uint8Array): Promise<LogEntry> {
     const entry = parseLogEntry(bytes)
@@ -61,8 +64,9 @@ export class EntrySignatures {
   }
 
   /**
-   * Returns the body of a `join` or `replace` entry, which the slot `signer` will sign. The new member signs its own record, so that
-   * nobody can join under another peer's id. It also signs its envelope, so that nobody can exchange that for one with false keys.
+   * Returns the body of a `join` or `replace` entry, which the slot `signer` will sign. The new
+   * member signs its own record, so that nobody can join under another peer's id. It also signs its
+   * envelope, so that nobody can exchange that for one with false keys.
    */
   async joinBody(
     key: SigningKey,
@@ -73,7 +77,10 @@ export class EntrySignatures {
   ): Promise<Uint8Array> {
     const claim = concat([encodeMemberRecord(record), envelope])
     const previous = this.#roster.hashAt(this.#roster.version)
-    return concat([claim, await key.sign(proofContext(kind), proofMessage({ previous, signer }, claim))])
+    return concat([
+      claim,
+      await key.sign(proofContext(kind), proofMessage({ previous, signer }, claim)),
+    ])
   }
 
   async advance({ seq, digest }: LogPosition, { hash }: LogEntry): Promise<LogPosition> {
@@ -81,8 +88,8 @@ export class EntrySignatures {
   }
 
   /**
-   * Checks the roles and signatures of edits or votes. An entry needs no signature if its hash is the `previous` field of a later
-   * entry by the same signer.
+   * Checks the roles and signatures of edits or votes. An entry needs no signature if its hash is
+   * the `previous` field of a later entry by the same signer.
    */
   async verify(entries: readonly LogEntry[]): Promise<boolean> {
     const covered = new Set<string>()
@@ -100,7 +107,8 @@ export class EntrySignatures {
     const { hash, signatures } = this.#suite
     const change = this.#roster.check(entry)
     const signer = entry.kind === 'create' ? change?.added : this.#roster.signerOf(entry)
-    if (change === undefined || signer === undefined || !(await this.#isSignedBy(signer, entry))) return
+    if (change === undefined || signer === undefined || !(await this.#isSignedBy(signer, entry)))
+      return
     const { added, proof = NO_BYTES } = change
     if (added === undefined) return change
     if (!(await isKeyOf(hash, added.id, added.signingKey))) return undefined
@@ -115,14 +123,21 @@ export class EntrySignatures {
   }
 
   /**
-   * Resolves to true if the identity has signed this sealing key, now or for an earlier slot. Otherwise an admin could list a key of its own
-   * under another member's id, and would still get every new key after its removal. Nobody but the admin signs an invitation's keys.
+   * Resolves to true if the identity has signed this sealing key, now or for an earlier slot.
+   * Otherwise an admin could list a key of its own under another member's id, and would still get
+   * every new key after its removal. Nobody but the admin signs an invitation's keys.
    */
-  async #ownsSealingKey({ id, signingKey, sealingKey }: MemberRecord, proof: Uint8Array): Promise<boolean> {
+  async #ownsSealingKey(
+    { id, signingKey, sealingKey }: MemberRecord,
+    proof: Uint8Array,
+  ): Promise<boolean> {
     const isKnown = this.#roster.slots.some(
-      (slot) => !slot.invitation && equalBytes(slot.id, id) && equalBytes(slot.sealingKey, sealingKey),
+      (slot) =>
+        !slot.invitation && equalBytes(slot.id, id) && equalBytes(slot.sealingKey, sealingKey),
     )
-    return isKnown || this.#suite.signatures.verify(signingKey, SEALING_KEY_CONTEXT, sealingKey, proof)
+    return (
+      isKnown || this.#suite.signatures.verify(signingKey, SEALING_KEY_CONTEXT, sealingKey, proof)
+    )
   }
 
   #isSignedBy({ signingKey }: MemberRecord, { hash, signature }: LogEntry): Promise<boolean> {

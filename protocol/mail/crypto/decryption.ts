@@ -1,9 +1,11 @@
 // Decrypts envelopes.
 //
-// An envelope does not name its sender. To find its session, we compute one HMAC for each ratchet turn that it could belong to, and
-// compare it with the envelope's tag. If none matches, the envelope may be a first message, so we try our prekeys.
+// An envelope does not name its sender. To find its session, we compute one HMAC for each ratchet
+// turn that it could belong to, and compare it with the envelope's tag. If none matches, the
+// envelope may be a first message, so we try our prekeys.
 //
-// Nothing here mutates state. The caller must commit the returned state before acknowledging the envelope.
+// Nothing here mutates state. The caller must commit the returned state before acknowledging the
+// envelope.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -58,10 +60,14 @@ export interface Opened {
   readonly from: Uint8Array
   readonly content: Uint8Array
   /**
-   * The updated state for this sender. Commit it together with the prekeys before acknowledging the envelope.
+   * The updated state for this sender. Commit it together with the prekeys before acknowledging the
+   * envelope.
    */
   readonly sessionRecord: SessionRecord
-  /** The updated prekeys. They change only if the message began a session. For any other message, this is the object that was passed in. */
+  /**
+   * The updated prekeys. They change only if the message began a session. For any other message,
+   * this is the object that was passed in.
+   */
   readonly prekeys: Prekeys
   /** True if this message began a session. */
   readonly introduced: boolean
@@ -69,7 +75,9 @@ export interface Opened {
 
 type OpenResult = Opened | Dropped<MailDrop>
 
-/** Returns the content, or the reason why the envelope was dropped. Never throws on invalid input. */
+/**
+ * Returns the content, or the reason why the envelope was dropped. Never throws on invalid input.
+ */
 export async function openEnvelope(
   suite: Suite,
   me: Recipient,
@@ -84,10 +92,12 @@ export async function openEnvelope(
   const prekeys = forgetOldPrekeys(me.prekeys, nowMs)
   const found = await findPrekey(suite, me.id, prekeys, envelope)
   if (found === undefined) return dropped('not-for-us')
-  return openFirst(suite, me, prekeys, found, outside, envelope, nowMs).finally(() => found.shared.fill(0))
+  return openFirst(suite, me, prekeys, found, outside, envelope, nowMs).finally(() =>
+    found.shared.fill(0),
+  )
 }
 
-// ---- later messages ---------------------------------------------------------------------------------------------
+// ---- later messages -----------------------------------------------------------------------------
 
 interface Candidate {
   readonly sessionRecord: SessionRecord
@@ -98,8 +108,8 @@ interface Candidate {
 }
 
 /**
- * Number of HMACs that are computed in parallel. A batch is large enough to keep all threads busy, but small enough that little
- * work is wasted after a match.
+ * Number of HMACs that are computed in parallel. A batch is large enough to keep all threads busy,
+ * but small enough that little work is wasted after a match.
  */
 const TAG_BATCH_SIZE = 64
 
@@ -111,7 +121,9 @@ async function findTurn(
   const candidates = sessionRecords.flatMap(candidatesOf)
   for (let at = 0; at < candidates.length; at += TAG_BATCH_SIZE) {
     const tried = candidates.slice(at, at + TAG_BATCH_SIZE)
-    const tags = await Promise.all(tried.map(({ headerKeys }) => tagOf(hash, headerKeys.tags, salt)))
+    const tags = await Promise.all(
+      tried.map(({ headerKeys }) => tagOf(hash, headerKeys.tags, salt)),
+    )
     const found = tags.findIndex((one) => equalMacs(one, tag))
     if (found >= 0) return tried[found]
   }
@@ -145,7 +157,9 @@ async function openLater(
   const header = bytes && t.tryDecode(HEADER, bytes)
   if (header === undefined) return dropped('unopened')
   const session =
-    candidate.chain === undefined ? await nextTurn(suite, candidate, header, nowMs) : candidate.session
+    candidate.chain === undefined
+      ? await nextTurn(suite, candidate, header, nowMs)
+      : candidate.session
   if (typeof session === 'string') return dropped(session)
   const turn = candidate.chain?.turn ?? session.turn
   return openWithChain(
@@ -159,7 +173,8 @@ async function openLater(
 }
 
 /**
- * Advances the session to the peer's next turn. The caller only keeps the result if the message's body can then be decrypted.
+ * Advances the session to the peer's next turn. The caller only keeps the result if the message's
+ * body can then be decrypted.
  */
 async function nextTurn(
   suite: Suite,
@@ -184,7 +199,8 @@ async function nextTurn(
     turn,
     root,
     peerCreatedAtMs:
-      session.peerCreatedAtMs || Math.max(1, Math.min(header.createdAtMs, nowMs + MAIL_CLOCK_SKEW_MS)),
+      session.peerCreatedAtMs ||
+      Math.max(1, Math.min(header.createdAtMs, nowMs + MAIL_CLOCK_SKEW_MS)),
     phase: { kind: 'receiving', peerKey: header.ratchetKey.slice(), before: phase.next },
     receiving: previous === undefined ? [begun] : [begun, previous, ...older],
   }
@@ -210,10 +226,15 @@ async function openWithChain(
   nowMs: number,
 ): Promise<OpenResult> {
   const chain = session.receiving.find((one) => one.turn === turn)
-  const received = chain === undefined ? 'replayed' : await receivingKey(suite.hash, chain, number, nowMs)
+  const received =
+    chain === undefined ? 'replayed' : await receivingKey(suite.hash, chain, number, nowMs)
   if (typeof received === 'string') return dropped(received)
   const at = bodyAt(turn === 0 ? 'first' : 'later', envelope.length)
-  const content = await openBody(await salted(suite, received.messageKey, SEAL_BODY, salt), envelope, at)
+  const content = await openBody(
+    await salted(suite, received.messageKey, SEAL_BODY, salt),
+    envelope,
+    at,
+  )
   if (typeof content === 'string') return dropped(content)
   const receiving = session.receiving.map((one) => (one === chain ? received.chain : one))
   return {
@@ -226,7 +247,7 @@ async function openWithChain(
   }
 }
 
-// ---- first messages ---------------------------------------------------------------------------------------------
+// ---- first messages -----------------------------------------------------------------------------
 
 async function openFirst(
   suite: Suite,
@@ -241,7 +262,14 @@ async function openFirst(
   for (const sessionRecord of me.sessionRecords) {
     const session = sessionRecord.sessions.find((one) => equalBytes(one.id, id))
     if (session !== undefined)
-      return openWithChain(suite, me, { sessionRecord, session, turn: 0, number }, salt, envelope, nowMs)
+      return openWithChain(
+        suite,
+        me,
+        { sessionRecord, session, turn: 0, number },
+        salt,
+        envelope,
+        nowMs,
+      )
   }
   if (isRemembered(prekeys, id)) return dropped('replayed')
   const accepted = await openIntroduction(suite, me.id, prekeys, found, envelope, nowMs)
@@ -249,7 +277,8 @@ async function openFirst(
   const { from, mailbox, session } = accepted
   const { oneTimeId } = found.address
   if (isZero(oneTimeId) && !canRememberSender(prekeys, from)) return dropped('too-much-held')
-  // Each of the sender's devices has a different mailbox id, so we keep a separate session record for each.
+  // Each of the sender's devices has a different mailbox id, so we keep a separate session record
+  // for each.
   const known = me.sessionRecords.find(
     (one) => equalBytes(one.peer, from) && equalBytes(one.mailbox ?? mailbox, mailbox),
   )
@@ -263,7 +292,11 @@ async function openFirst(
     nowMs,
   )
   if (opened.kind === 'drop') return opened
-  return { ...opened, prekeys: consumePrekey(prekeys, found.signed, oneTimeId, id, from), introduced: true }
+  return {
+    ...opened,
+    prekeys: consumePrekey(prekeys, found.signed, oneTimeId, id, from),
+    introduced: true,
+  }
 }
 
 type Address = t.Infer<typeof ADDRESS>
@@ -276,8 +309,8 @@ interface PrekeyMatch {
 }
 
 /**
- * Finds the signed prekey by trial decryption, newest first. The envelope does not name the prekey, because observers could then
- * recognise the envelope as a first message.
+ * Finds the signed prekey by trial decryption, newest first. The envelope does not name the prekey,
+ * because observers could then recognise the envelope as a first message.
  */
 async function findPrekey(
   suite: Suite,
@@ -317,9 +350,16 @@ async function openIntroduction(
   const sealed = envelope.slice(INTRODUCTION_AT, end)
   const bytes = await key.open(nonce, envelope.slice(0, INTRODUCTION_AT), sealed)
   const initialMessage = bytes && t.tryDecode(INITIAL_MESSAGE, bytes)
-  const to = { recipient: id, signedPrekey: signedKey, oneTimeKey: pair?.publicKey, oneTimeId, ciphertext }
+  const to = {
+    recipient: id,
+    signedPrekey: signedKey,
+    oneTimeKey: pair?.publicKey,
+    oneTimeId,
+    ciphertext,
+  }
   const accepted =
-    initialMessage && (await acceptSession(suite, to, session.slice(), secret, initialMessage, nowMs))
+    initialMessage &&
+    (await acceptSession(suite, to, session.slice(), secret, initialMessage, nowMs))
   for (const used of [secret, psk.key]) used.fill(0)
   return accepted ?? 'unopened'
 }

@@ -1,5 +1,5 @@
-// The reasons for dropping a prekey bundle or an envelope. Drops are counted rather than thrown, and never
-// change prekeys or sessions.
+// The reasons for dropping a prekey bundle or an envelope. Drops are counted rather than thrown,
+// and never change prekeys or sessions.
 
 /** Why the edge rejected a publication, or a sender rejected a bundle. */
 export type PrekeyDrop =
@@ -15,8 +15,10 @@ export type PrekeyDrop =
 /** Why the recipient dropped an envelope. */
 export type MailDrop =
   | 'malformed' // The size or version is unknown, or the decrypted content has the wrong layout.
-  | 'not-for-us' // No session or prekey matches. The envelope is misdirected, forged, or from a deleted session.
-  | 'unopened' // A session or prekey matches, but the envelope was tampered with and cannot be decrypted.
+  // No session or prekey matches. The envelope is misdirected, forged, or from a deleted session.
+  | 'not-for-us'
+  // A session or prekey matches, but the envelope was tampered with and cannot be decrypted.
+  | 'unopened'
   | 'replayed' // The envelope has already been received.
   | 'prekey-used' // The envelope's one-time prekey is already used, erased or unknown.
   | 'misaddressed' // The introduction is addressed to another peer or to other keys.

@@ -1,11 +1,20 @@
-// The format of envelopes. They come in four sizes and look like random bytes. Where a first message has a
-// KEM ciphertext, a later message of the same size has a decoy, so an observer cannot tell them apart.
+// The format of envelopes. They come in four sizes and look like random bytes. Where a first
+// message has a KEM ciphertext, a later message of the same size has a decoy, so an observer cannot
+// tell them apart.
 
 import { concat } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
 import { type AeadKey, type Hash, SIZES, type Suite } from '../../core/crypto/suite.ts'
 import { MAIL_ENVELOPE_CLASSES } from '../limits.ts'
-import { CREATED_AT_BYTES, expand, ID_BYTES, isZero, MAILBOX_BYTES, SESSION_ID_BYTES, u32 } from './layout.ts'
+import {
+  CREATED_AT_BYTES,
+  expand,
+  ID_BYTES,
+  isZero,
+  MAILBOX_BYTES,
+  SESSION_ID_BYTES,
+  u32,
+} from './layout.ts'
 
 export const VERSION = 1
 export const SALT_BYTES = 16
@@ -14,7 +23,12 @@ export const SLOT_AT = 1 + SALT_BYTES + TAG_BYTES
 export const HEADER_BYTES = SIZES.kemCiphertext + SIZES.kemPublicKey + CREATED_AT_BYTES + 4 + 4
 const ADDRESS_BYTES = ID_BYTES + SIZES.kemCiphertext + SESSION_ID_BYTES + 4
 export const INTRODUCTION_BYTES =
-  SIZES.signaturePublicKey + SIZES.signature + 4 + CREATED_AT_BYTES + MAILBOX_BYTES + SIZES.kemPublicKey
+  SIZES.signaturePublicKey +
+  SIZES.signature +
+  4 +
+  CREATED_AT_BYTES +
+  MAILBOX_BYTES +
+  SIZES.kemPublicKey
 
 export const ADDRESS_AT = SLOT_AT + SIZES.kemCiphertext
 export const INTRODUCTION_AT = ADDRESS_AT + ADDRESS_BYTES + SIZES.tag
@@ -40,8 +54,8 @@ export function bodyAt(kind: MessageKind, size: number): number {
 }
 
 /**
- * Returns how many bytes of content fit in an envelope of this size, or undefined if the envelope is too small for this kind of
- * message.
+ * Returns how many bytes of content fit in an envelope of this size, or undefined if the envelope
+ * is too small for this kind of message.
  */
 export function contentMax(kind: MessageKind, size: EnvelopeSize): number | undefined {
   const room = size - bodyAt(kind, size) - SIZES.tag - LENGTH_BYTES
@@ -56,7 +70,10 @@ export function sizeFor(kind: MessageKind, contentBytes: number): EnvelopeSize {
   throw new RangeError(`a ${kind} message holds at most ${max} bytes, not ${contentBytes}`)
 }
 
-/** The encrypted header of a `later` message. Messages of kind `first` carry an introduction instead. */
+/**
+ * The encrypted header of a `later` message. Messages of kind `first` carry an introduction
+ * instead.
+ */
 export const HEADER = t.record({
   ciphertext: t.bytes(SIZES.kemCiphertext),
   ratchetKey: t.bytes(SIZES.kemPublicKey),
@@ -65,7 +82,10 @@ export const HEADER = t.record({
   before: t.u32,
 })
 
-/** The part of a first message that names its one-time prekey and its session, and encapsulates the session's secret. */
+/**
+ * The part of a first message that names its one-time prekey and its session, and encapsulates the
+ * session's secret.
+ */
 export const ADDRESS = t.record({
   oneTimeId: t.bytes(ID_BYTES),
   ciphertext: t.bytes(SIZES.kemCiphertext),
@@ -105,8 +125,8 @@ export interface SealingKey {
 }
 
 /**
- * Derives a key and a nonce from a secret and the envelope's random salt. The salt prevents nonce reuse if a
- * host encrypts twice from the same state.
+ * Derives a key and a nonce from a secret and the envelope's random salt. The salt prevents nonce
+ * reuse if a host encrypts twice from the same state.
  */
 export async function salted(
   { hash, aead }: { readonly hash: Hash; readonly aead: Suite['aead'] },
@@ -123,7 +143,10 @@ export async function salted(
   return made
 }
 
-/** Returns the whole envelope, which consists of `before` followed by the encrypted content. The content is padded to fill `size` bytes. */
+/**
+ * Returns the whole envelope, which consists of `before` followed by the encrypted content. The
+ * content is padded to fill `size` bytes.
+ */
 export async function sealBody(
   { key, nonce }: SealingKey,
   before: Uint8Array,

@@ -1,9 +1,10 @@
-// Starts a session. The sender's introduction proves its identity, and is encrypted to the recipient's
-// prekeys. Its signature covers the recipient and those prekeys, so it cannot be forwarded to anyone else.
-// The signature does not cover the message content.
+// Starts a session. The sender's introduction proves its identity, and is encrypted to the
+// recipient's prekeys. Its signature covers the recipient and those prekeys, so it cannot be
+// forwarded to anyone else. The signature does not cover the message content.
 //
-// The session's secret is encapsulated to the one-time prekey, or to the signed prekey if there is none. The sender stores and repeats only
-// the ciphertext, which it cannot decapsulate itself, so a thief of its storage cannot derive the keys of messages that it has sent.
+// The session's secret is encapsulated to the one-time prekey, or to the signed prekey if there is
+// none. The sender stores and repeats only the ciphertext, which it cannot decapsulate itself, so a
+// thief of its storage cannot derive the keys of messages that it has sent.
 
 import { concat, equalBytes } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -14,7 +15,13 @@ import { type Identity, peerIdOf } from '../../core/identity/keys.ts'
 import { MAIL_CLOCK_SKEW_MS, MAIL_LATE_MS, MAIL_REPEAT_MS } from '../limits.ts'
 import type { MailDrop } from './drops.ts'
 import { INITIAL_MESSAGE, type SealingKey } from './envelope.ts'
-import { BOX_ADDRESS, BOX_INTRODUCTION, INTRODUCTION_PSK, SIGN_FIRST, TRANSCRIPT } from './labels.ts'
+import {
+  BOX_ADDRESS,
+  BOX_INTRODUCTION,
+  INTRODUCTION_PSK,
+  SIGN_FIRST,
+  TRANSCRIPT,
+} from './labels.ts'
 import { expand, hourOf, ID_BYTES, SESSION_ID_BYTES, u32, u48 } from './layout.ts'
 import type { Bundle } from './prekey-publication.ts'
 import { firstTurn, headerKeysOf } from './ratchet.ts'
@@ -29,14 +36,20 @@ export interface Sender {
 
 type InitialMessage = t.Infer<typeof INITIAL_MESSAGE>
 
-/** The recipient and the prekeys to which a first message is encrypted. Both sides know these values. */
+/**
+ * The recipient and the prekeys to which a first message is encrypted. Both sides know these
+ * values.
+ */
 export interface Addressed {
   readonly recipient: Uint8Array
   readonly signedPrekey: Uint8Array
   /** Undefined if no one-time prekey is used. */
   readonly oneTimeKey: Uint8Array | undefined
   readonly oneTimeId: Uint8Array
-  /** Encapsulates the session's secret to the one-time prekey, or to the signed prekey if there is none. */
+  /**
+   * Encapsulates the session's secret to the one-time prekey, or to the signed prekey if there is
+   * none.
+   */
   readonly ciphertext: Uint8Array
 }
 
@@ -55,14 +68,22 @@ function transcriptOf(
 }
 
 /**
- * Derives the key that encrypts a first message's address. The address identifies the message's session and one-time prekey. The
- * address is small, so the recipient can cheaply try to decrypt it with each of its signed prekeys.
+ * Derives the key that encrypts a first message's address. The address identifies the message's
+ * session and one-time prekey. The address is small, so the recipient can cheaply try to decrypt it
+ * with each of its signed prekeys.
  */
-export function addressBox(suite: Suite, shared: Uint8Array, recipient: Uint8Array): Promise<SealingKey> {
+export function addressBox(
+  suite: Suite,
+  shared: Uint8Array,
+  recipient: Uint8Array,
+): Promise<SealingKey> {
   return schedule(suite, shared, { info: concat([BOX_ADDRESS, recipient]) })
 }
 
-/** Derives HPKE's pre-shared key for the introduction. The sender stores this key, which does not reveal the session's secret. */
+/**
+ * Derives HPKE's pre-shared key for the introduction. The sender stores this key, which does not
+ * reveal the session's secret.
+ */
 export function introductionPsk({ hash }: Suite, secret: Uint8Array): Promise<Uint8Array> {
   return expand(hash, secret, INTRODUCTION_PSK, [])
 }
@@ -102,7 +123,11 @@ export async function initiateSession(
     oneTimeId: to.oneTimeId,
     ciphertext,
     psk: await introductionPsk(suite, secret),
-    initialMessage: t.encode(INITIAL_MESSAGE, { ...unsigned, publicKey: identity.key.publicKey, signature }),
+    initialMessage: t.encode(INITIAL_MESSAGE, {
+      ...unsigned,
+      publicKey: identity.key.publicKey,
+      signature,
+    }),
     untilMs: nowMs + MAIL_REPEAT_MS,
   }
   const { root, chain } = await firstTurn(suite.hash, secret, transcript)
@@ -142,8 +167,8 @@ interface AcceptedSession {
 }
 
 /**
- * Verifies the peer's introduction and returns the new session. `secret` is what `to.ciphertext` encapsulates. The cheap checks run before
- * the signature check.
+ * Verifies the peer's introduction and returns the new session. `secret` is what `to.ciphertext`
+ * encapsulates. The cheap checks run before the signature check.
  */
 export async function acceptSession(
   suite: Suite,
@@ -154,20 +179,22 @@ export async function acceptSession(
   nowMs: number,
 ): Promise<AcceptedSession | MailDrop> {
   const from = await peerIdOf(suite.hash, initialMessage.publicKey)
-  // An introduction with a timestamp in the future is accepted. The sender's clock is probably just wrong, and the sender has already
-  // been told that the message was stored.
+  // An introduction with a timestamp in the future is accepted. The sender's clock is probably just
+  // wrong, and the sender has already been told that the message was stored.
   if (initialMessage.hour * HOUR_MS < nowMs - MAIL_REPEAT_MS - MAIL_LATE_MS - MAIL_CLOCK_SKEW_MS)
     return 'hour'
   const transcript = await transcriptOf(suite, to, from, initialMessage)
   if (!equalBytes(transcript.subarray(0, SESSION_ID_BYTES), id)) return 'misaddressed'
   const { publicKey, signature } = initialMessage
-  if (!(await suite.signatures.verify(publicKey, SIGN_FIRST, transcript, signature))) return 'signature'
+  if (!(await suite.signatures.verify(publicKey, SIGN_FIRST, transcript, signature)))
+    return 'signature'
   if ((await suite.kem.encapsulate(initialMessage.ratchetKey)) === undefined) return 'not-a-key'
   const { root, chain } = await firstTurn(suite.hash, secret, transcript)
   const session: Session = {
     id,
     isVerified: false,
-    // Without the upper bound, a session with a timestamp in the far future would be preferred over every session that follows it.
+    // Without the upper bound, a session with a timestamp in the far future would be preferred over
+    // every session that follows it.
     peerCreatedAtMs: Math.max(1, Math.min(initialMessage.createdAtMs, nowMs + MAIL_CLOCK_SKEW_MS)),
     turn: 0,
     root,

@@ -19,7 +19,10 @@ export function hourOf(timeMs: number): number {
   return Math.floor(timeMs / HOUR_MS)
 }
 
-/** Like `t.bytes`, but decodes to a copy, because a view would keep the whole buffer and its old secrets in memory. */
+/**
+ * Like `t.bytes`, but decodes to a copy, because a view would keep the whole buffer and its old
+ * secrets in memory.
+ */
 export function copied(length: number): t.Codec<Uint8Array> {
   return { write: t.rest.write, read: (from) => from.bytes(length).slice() }
 }

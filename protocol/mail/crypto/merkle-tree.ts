@@ -1,6 +1,7 @@
-// A Merkle tree that lets one signature cover many prekeys. It always has 64 leaves, so all paths have the
-// same length. Leaves and inner nodes are hashed with different prefixes, so that a node cannot be passed off
-// as a leaf. Unused leaves are filled with zeros, because nobody knows an input that hashes to zero.
+// A Merkle tree that lets one signature cover many prekeys. It always has 64 leaves, so all paths
+// have the same length. Leaves and inner nodes are hashed with different prefixes, so that a node
+// cannot be passed off as a leaf. Unused leaves are filled with zeros, because nobody knows an
+// input that hashes to zero.
 
 import { concat, equalBytes } from '../../core/base/bytes.ts'
 import { type Hash, SIZES } from '../../core/crypto/suite.ts'
@@ -29,13 +30,19 @@ export async function treeOf(hash: Hash, leaves: readonly Uint8Array[]): Promise
   ]
   for (let depth = 0; depth < TREE_DEPTH; depth++) {
     const below = levels[depth] ?? []
-    const pairs = Array.from({ length: below.length / 2 }, (_, i) => [below[2 * i], below[2 * i + 1]])
-    levels.push(await Promise.all(pairs.map(([left = NONE, right = NONE]) => hash.sha256(NODE, left, right))))
+    const pairs = Array.from({ length: below.length / 2 }, (_, i) => [
+      below[2 * i],
+      below[2 * i + 1],
+    ])
+    levels.push(
+      await Promise.all(pairs.map(([left = NONE, right = NONE]) => hash.sha256(NODE, left, right))),
+    )
   }
   const sibling = (level: number, index: number) => levels[level]?.[(index >> level) ^ 1] ?? NONE
   return {
     root: levels[TREE_DEPTH]?.[0] ?? NONE,
-    path: (index) => concat(Array.from({ length: TREE_DEPTH }, (_, level) => sibling(level, index))),
+    path: (index) =>
+      concat(Array.from({ length: TREE_DEPTH }, (_, level) => sibling(level, index))),
   }
 }
 

@@ -1,8 +1,8 @@
 // Defines the format of published prekeys, and verifies them.
 //
-// An owner uploads a publication: a signed head, followed by a batch of one-time prekeys. The edge verifies the publication, and
-// gives each new sender a bundle that consists of the head and one of those prekeys. The sender verifies the bundle again before
-// using any key in it.
+// An owner uploads a publication: a signed head, followed by a batch of one-time prekeys. The edge
+// verifies the publication, and gives each new sender a bundle that consists of the head and one of
+// those prekeys. The sender verifies the bundle again before using any key in it.
 
 import { concat, equalBytes, utf8 } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -48,9 +48,13 @@ const ONE_TIME = t.record({
 
 export const readHead = (bytes: Uint8Array) => t.tryDecode(HEAD, bytes)
 const readOneTime = (bytes: Uint8Array) => t.tryDecode(ONE_TIME, bytes)
-export const writeOneTime = (prekey: t.Infer<typeof ONE_TIME>) => t.encode(ONE_TIME, prekey, ONE_TIME_BYTES)
+export const writeOneTime = (prekey: t.Infer<typeof ONE_TIME>) =>
+  t.encode(ONE_TIME, prekey, ONE_TIME_BYTES)
 
-/** Encodes the part of the head that the owner signs. `signedHead` prepends the owner's PeerId to form the signed message. */
+/**
+ * Encodes the part of the head that the owner signs. `signedHead` prepends the owner's PeerId to
+ * form the signed message.
+ */
 export function coveredHead(terms: t.RecordOf<typeof TERMS>): Uint8Array {
   return concat([MAGIC, t.encode(t.record(TERMS), terms, COVERED_BYTES)])
 }
@@ -66,8 +70,8 @@ export interface Split {
 }
 
 /**
- * Splits a publication into views of its bytes, checking only the layout. Returns undefined if it is
- * malformed.
+ * Splits a publication into views of its bytes, checking only the layout. Returns undefined if it
+ * is malformed.
  */
 export function splitPublication(bytes: Uint8Array): Split | undefined {
   const head = bytes.subarray(0, HEAD_BYTES)
@@ -83,8 +87,8 @@ export function joinBundle(head: Uint8Array, oneTime: Uint8Array | undefined): U
 type Checking = { readonly hash: Hash; readonly signatures: Pick<Signatures, 'verify'> }
 
 /**
- * Checks the owner, the validity period and the signature, cheapest first. Returns undefined if all are
- * valid.
+ * Checks the owner, the validity period and the signature, cheapest first. Returns undefined if all
+ * are valid.
  */
 async function checkHead(
   { hash, signatures }: Checking,
@@ -102,8 +106,8 @@ async function checkHead(
 }
 
 /**
- * Runs every check that the edge needs before storing a publication, and returns undefined if it is valid.
- * This costs one signature verification and two hashes per prekey.
+ * Runs every check that the edge needs before storing a publication, and returns undefined if it is
+ * valid. This costs one signature verification and two hashes per prekey.
  */
 export async function verifyPublication(
   suite: Checking,
@@ -118,7 +122,9 @@ export async function verifyPublication(
   if (new Set(oneTime.map(({ id }) => String(id))).size !== oneTime.length) return 'malformed'
   const wrong = await checkHead(suite, head, owner, nowMs)
   if (wrong !== undefined) return wrong
-  const leaves = await Promise.all(oneTime.map(({ id, publicKey }) => leafOf(suite.hash, id, publicKey)))
+  const leaves = await Promise.all(
+    oneTime.map(({ id, publicKey }) => leafOf(suite.hash, id, publicKey)),
+  )
   const tree = await treeOf(suite.hash, leaves)
   if (!equalBytes(tree.root, head.root)) return 'root'
   return oneTime.every(({ index, path }) => equalBytes(path, tree.path(index))) ? undefined : 'path'
@@ -143,7 +149,8 @@ export async function readBundle(
   const hasOneTime = bytes.length === HEAD_BYTES + ONE_TIME_BYTES
   const head = readHead(bytes.slice(0, HEAD_BYTES))
   const oneTime = hasOneTime ? readOneTime(bytes.slice(HEAD_BYTES)) : undefined
-  if (head === undefined || (!hasOneTime && bytes.length !== HEAD_BYTES)) return dropped('malformed')
+  if (head === undefined || (!hasOneTime && bytes.length !== HEAD_BYTES))
+    return dropped('malformed')
   const wrong = await checkHead(suite, head, owner, nowMs)
   if (wrong !== undefined) return dropped(wrong)
   if (oneTime !== undefined) {

@@ -1,6 +1,7 @@
-// Generates and erases an owner's prekeys. Only their seeds are stored. A prekey is erased once no message for it can arrive any more,
-// and a one-time prekey is also erased as soon as it has been used. Sessions that began without a one-time prekey are remembered, so
-// that their first message cannot be replayed.
+// Generates and erases an owner's prekeys. Only their seeds are stored. A prekey is erased once no
+// message for it can arrive any more, and a one-time prekey is also erased as soon as it has been
+// used. Sessions that began without a one-time prekey are remembered, so that their first message
+// cannot be replayed.
 
 import { concat, equalBytes } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -26,8 +27,8 @@ const VERSION = 1
 const seed = copied(SIZES.kemSeed)
 
 /**
- * An owner's secret prekeys, in the format in which the host stores them. An entry is erased at its `eraseHour`, when no message can
- * need it any more.
+ * An owner's secret prekeys, in the format in which the host stores them. An entry is erased at its
+ * `eraseHour`, when no message can need it any more.
  */
 export const PREKEYS = t.prefixed(
   VERSION,
@@ -36,8 +37,8 @@ export const PREKEYS = t.prefixed(
     signed: listOf(t.record({ seed, madeHour: t.u32, endHour: t.u32, eraseHour: t.u32 })),
     oneTime: listOf(t.record({ id: copied(ID_BYTES), seed, eraseHour: t.u32 })),
     /**
-     * Sessions that began without a one-time prekey. Each entry holds the first 10 bytes of the session id and the first 6 bytes of
-     * the sender's id.
+     * Sessions that began without a one-time prekey. Each entry holds the first 10 bytes of the
+     * session id and the first 6 bytes of the sender's id.
      */
     remembered: listOf(t.record({ session: copied(SESSION_ID_BYTES), eraseHour: t.u32 })),
   }),
@@ -59,8 +60,8 @@ const SENDER_PREFIX_BYTES = 6
 const LINGER_HOURS = (MAIL_REPEAT_MS + MAIL_LATE_MS) / HOUR_MS
 
 /**
- * Generates a new signed prekey with a batch of one-time prekeys. Earlier prekeys are retained while messages
- * for them can still arrive.
+ * Generates a new signed prekey with a batch of one-time prekeys. Earlier prekeys are retained
+ * while messages for them can still arrive.
  */
 export async function makePrekeys(
   suite: Suite,
@@ -74,11 +75,16 @@ export async function makePrekeys(
   const seed = suite.random(SIZES.kemSeed)
   const signed = { seed, madeHour, endHour, eraseHour: endHour + LINGER_HOURS }
   const retained = forgetOldPrekeys(before, nowMs)
-  const all = [signed, ...withEarlierErasure(retained.signed, madeHour)].slice(0, MAIL_SIGNED_RETAINED_MAX)
+  const all = [signed, ...withEarlierErasure(retained.signed, madeHour)].slice(
+    0,
+    MAIL_SIGNED_RETAINED_MAX,
+  )
   return publish(suite, owner, { ...retained, signed: all }, madeHour, count)
 }
 
-/** Makes more one-time prekeys for the current signed prekey. Call this when the edge has few left. */
+/**
+ * Makes more one-time prekeys for the current signed prekey. Call this when the edge has few left.
+ */
 export async function replenish(
   suite: Suite,
   owner: Identity,
@@ -111,11 +117,15 @@ async function publish(
     const pair = await suite.kem.keyPair(seed)
     generated.push({ id, seed, eraseHour: signed.eraseHour, publicKey: pair.publicKey })
   }
-  const leaves = await Promise.all(generated.map((one) => leafOf(suite.hash, one.id, one.publicKey)))
+  const leaves = await Promise.all(
+    generated.map((one) => leafOf(suite.hash, one.id, one.publicKey)),
+  )
   const tree = await treeOf(suite.hash, leaves)
   const covered = coveredHead({ ...signed, count, publicKey, root: tree.root })
   const signature = await key.sign(SIGN_PREKEYS, signedHead(owner, covered))
-  const parts = generated.map((one, index) => writeOneTime({ ...one, index, path: tree.path(index) }))
+  const parts = generated.map((one, index) =>
+    writeOneTime({ ...one, index, path: tree.path(index) }),
+  )
   const oneTime = [
     ...generated.map(({ id, seed, eraseHour }) => ({ id, seed, eraseHour })),
     ...withEarlierErasure(retained.oneTime, nowHour),
@@ -126,7 +136,10 @@ async function publish(
   }
 }
 
-/** Once a prekey is replaced, it only has to be retained while introductions encrypted to it may still be resent or arrive late. */
+/**
+ * Once a prekey is replaced, it only has to be retained while introductions encrypted to it may
+ * still be resent or arrive late.
+ */
 function withEarlierErasure<Key extends { readonly eraseHour: number }>(
   keys: readonly Key[],
   nowHour: number,
@@ -135,8 +148,8 @@ function withEarlierErasure<Key extends { readonly eraseHour: number }>(
 }
 
 /**
- * Erases expired prekeys, for forward secrecy. Call this once a day and commit the result. Returns the same
- * object if nothing has expired.
+ * Erases expired prekeys, for forward secrecy. Call this once a day and commit the result. Returns
+ * the same object if nothing has expired.
  */
 export function forgetOldPrekeys(prekeys: Prekeys, nowMs: number): Prekeys {
   const isLive = ({ eraseHour }: { readonly eraseHour: number }) => eraseHour > hourOf(nowMs)
@@ -162,16 +175,21 @@ export function canRemember({ remembered }: Prekeys): boolean {
   return remembered.length < MAIL_REMEMBERED_MAX
 }
 
-/** Returns false if we already remember the maximum number of sessions that this sender began without a one-time prekey. */
+/**
+ * Returns false if we already remember the maximum number of sessions that this sender began
+ * without a one-time prekey.
+ */
 export function canRememberSender({ remembered }: Prekeys, sender: Uint8Array): boolean {
   const prefix = sender.subarray(0, SENDER_PREFIX_BYTES)
-  const own = remembered.filter((one) => equalBytes(one.session.subarray(SESSION_PREFIX_BYTES), prefix))
+  const own = remembered.filter((one) =>
+    equalBytes(one.session.subarray(SESSION_PREFIX_BYTES), prefix),
+  )
   return own.length < MAIL_REMEMBERED_OF_PEER_MAX
 }
 
 /**
- * Erases the one-time prekey that began a session. If there was none, the session is remembered instead, so that its first message
- * cannot be replayed.
+ * Erases the one-time prekey that began a session. If there was none, the session is remembered
+ * instead, so that its first message cannot be replayed.
  */
 export function consumePrekey(
   prekeys: Prekeys,
@@ -190,10 +208,16 @@ export function consumePrekey(
   return { ...prekeys, remembered }
 }
 
-/** Caches key pairs by seed, because deriving them is slow. A pair is garbage-collected with its seed. */
+/**
+ * Caches key pairs by seed, because deriving them is slow. A pair is garbage-collected with its
+ * seed.
+ */
 const pairs = new WeakMap<Suite['kem'], WeakMap<Uint8Array, Promise<KemKeyPair>>>()
 
-export function keyPairOf({ kem }: Suite, { seed }: { readonly seed: Uint8Array }): Promise<KemKeyPair> {
+export function keyPairOf(
+  { kem }: Suite,
+  { seed }: { readonly seed: Uint8Array },
+): Promise<KemKeyPair> {
   const known = pairs.get(kem) ?? new WeakMap<Uint8Array, Promise<KemKeyPair>>()
   pairs.set(kem, known)
   const pair = known.get(seed) ?? kem.keyPair(seed)

@@ -1,12 +1,12 @@
-// Creates and verifies the proof that a sender may write to a mailbox: either an access MAC or a proof of
-// work. The MAC only shows that the owner trusts the sender, not who the sender is. Both proofs are bound to
-// the mailbox and the envelope.
+// Creates and verifies the proof that a sender may write to a mailbox: either an access MAC or a
+// proof of work. The MAC only shows that the owner trusts the sender, not who the sender is. Both
+// proofs are bound to the mailbox and the envelope.
 //
 //   MAC            HMAC(access key, ACCESS ‖ mailbox 32 ‖ day 4 ‖ SHA-256(envelope))[0..16)
 //   proof of work  over the resource from `mailResource` and SHA-256(envelope)
 //
-// The mailbox does not have to remember used proofs: a replayed proof comes with the same envelope, which the
-// mailbox recognises by its id.
+// The mailbox does not have to remember used proofs: a replayed proof comes with the same envelope,
+// which the mailbox recognises by its id.
 
 import { checkChallenge } from '../../core/admission/challenge.ts'
 import { type KeyRing, mac } from '../../core/admission/keys.ts'
@@ -21,14 +21,20 @@ import { MAIL_ENVELOPE_BYTES_MAX, MAIL_ENVELOPE_CLASSES } from '../limits.ts'
 import type { AccessRules, SenderKind } from '../mailbox/types.ts'
 import { ACCESS, PROOF_OF_WORK } from './labels.ts'
 
-/** Maximum number of days by which a MAC's date may differ from today, to allow for wrong clocks and delayed envelopes. */
+/**
+ * Maximum number of days by which a MAC's date may differ from today, to allow for wrong clocks and
+ * delayed envelopes.
+ */
 const DAYS_OFF_MAX = 1
 
 /** Returns the number of whole days since 1970. */
 export const dayOf = (nowMs: number): number => Math.floor(nowMs / DAY_MS)
 
-/** Proofs authenticate this hash of the whole envelope. Its first 16 bytes are the envelope's id. */
-export const envelopeHash = (hash: Hash, envelope: Uint8Array): Promise<Uint8Array> => hash.sha256(envelope)
+/**
+ * Proofs authenticate this hash of the whole envelope. Its first 16 bytes are the envelope's id.
+ */
+export const envelopeHash = (hash: Hash, envelope: Uint8Array): Promise<Uint8Array> =>
+  hash.sha256(envelope)
 export const envelopeIdOf = (digest: Uint8Array): Uint8Array => digest.slice(0, ENVELOPE_ID_BYTES)
 
 export function accessMac(
@@ -46,7 +52,10 @@ function isDayNear(day: number, nowMs: number): boolean {
   return Math.abs(day - dayOf(nowMs)) <= DAYS_OFF_MAX
 }
 
-/** Returns true if the MAC was made with one of the keys. All keys are tried, so that timing does not reveal which one matched. */
+/**
+ * Returns true if the MAC was made with one of the keys. All keys are tried, so that timing does
+ * not reveal which one matched.
+ */
 export async function checkAccess(
   hash: Hash,
   keys: readonly Uint8Array[],
@@ -65,19 +74,26 @@ export async function checkAccess(
 }
 
 /**
- * Returns the resource that a stranger's challenge must name. `audience` is the hash of the origin and the
- * network (protocol/core/admission/pass.ts).
+ * Returns the resource that a stranger's challenge must name. `audience` is the hash of the origin
+ * and the network (protocol/core/admission/pass.ts).
  */
-export function mailResource(hash: Hash, audience: Uint8Array, mailbox: Uint8Array): Promise<Uint8Array> {
+export function mailResource(
+  hash: Hash,
+  audience: Uint8Array,
+  mailbox: Uint8Array,
+): Promise<Uint8Array> {
   return hash.sha256(PROOF_OF_WORK, audience, mailbox)
 }
 
-/** A request for a one-time prekey has no envelope, so its proof of work is bound to these empty bytes instead. */
+/**
+ * A request for a one-time prekey has no envelope, so its proof of work is bound to these empty
+ * bytes instead.
+ */
 export const PREKEY_PROOF_CONTENT = new Uint8Array()
 
 /**
- * Converts the keyed hash of a network address to a number from 1 to 65,535. The same address gets different numbers in different
- * mailboxes.
+ * Converts the keyed hash of a network address to a number from 1 to 65,535. The same address gets
+ * different numbers in different mailboxes.
  */
 export async function senderSource(
   hash: Hash,
@@ -103,8 +119,9 @@ export interface Proven {
 }
 
 /**
- * Verifies a put's proof. The cheapest checks run first: the envelope's size, whether the mailbox accepts this kind of sender, and
- * whether the MAC's date or the challenge is valid. The envelope is hashed only if these checks pass.
+ * Verifies a put's proof. The cheapest checks run first: the envelope's size, whether the mailbox
+ * accepts this kind of sender, and whether the MAC's date or the challenge is valid. The envelope
+ * is hashed only if these checks pass.
  */
 export async function verifyProof(
   context: ProofContext,

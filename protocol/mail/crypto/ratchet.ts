@@ -1,6 +1,7 @@
-// The double ratchet. A turn is a run of messages from one side. Each turn gets new secrets from a key encapsulation, and each
-// message gets a new key from a hash chain. An attacker who steals the state can read the rest of the current turn. Earlier
-// messages stay secret, and later ones are secret again once both sides have begun a new turn.
+// The double ratchet. A turn is a run of messages from one side. Each turn gets new secrets from a
+// key encapsulation, and each message gets a new key from a hash chain. An attacker who steals the
+// state can read the rest of the current turn. Earlier messages stay secret, and later ones are
+// secret again once both sides have begun a new turn.
 
 import { type Hash, SIZES, type Suite } from '../../core/crypto/suite.ts'
 import { MAIL_LATE_MS, MAIL_SKIPPED_MAX } from '../limits.ts'
@@ -25,8 +26,8 @@ export async function firstTurn(hash: Hash, secret: Uint8Array, transcript: Uint
 }
 
 /**
- * Derives a turn's secrets from the previous root key and the secret that the turn's ciphertext encapsulates. Both sides get the
- * same result. `sharedSecret` is erased.
+ * Derives a turn's secrets from the previous root key and the secret that the turn's ciphertext
+ * encapsulates. Both sides get the same result. `sharedSecret` is erased.
  */
 export async function turnSecrets(
   hash: Hash,
@@ -46,10 +47,14 @@ export async function turnSecrets(
 }
 
 /**
- * Derives a turn's header keys from the previous turn's root key, so that the recipient can recognise the
- * turn before decrypting any of its messages.
+ * Derives a turn's header keys from the previous turn's root key, so that the recipient can
+ * recognise the turn before decrypting any of its messages.
  */
-export async function headerKeysOf(hash: Hash, root: Uint8Array, turn: number): Promise<HeaderKeys> {
+export async function headerKeysOf(
+  hash: Hash,
+  root: Uint8Array,
+  turn: number,
+): Promise<HeaderKeys> {
   return {
     tags: await expand(hash, root, NEXT_TAGS, [u32(turn)]),
     headers: await expand(hash, root, NEXT_HEADERS, [u32(turn)]),
@@ -87,7 +92,10 @@ async function beginTurn(suite: Suite, session: Session): Promise<Session> {
   if (encapsulated === undefined)
     throw new TypeError('invalid ratchet key: it should have been rejected when it was received')
   const { ciphertext, sharedSecret } = encapsulated
-  const secrets = await turnSecrets(suite.hash, session, turn, sharedSecret, { ciphertext, ratchetKey })
+  const secrets = await turnSecrets(suite.hash, session, turn, sharedSecret, {
+    ciphertext,
+    ratchetKey,
+  })
   const sending: SendingPhase = {
     kind: 'sending',
     key: secrets.chain,
@@ -111,8 +119,8 @@ async function step(hash: Hash, key: Uint8Array) {
 }
 
 /**
- * Advances the chain to a message number, retaining the keys of skipped messages. The chain must still have a
- * key, and `number` must be at least `next`.
+ * Advances the chain to a message number, retaining the keys of skipped messages. The chain must
+ * still have a key, and `number` must be at least `next`.
  */
 async function advanceTo(
   hash: Hash,
@@ -132,8 +140,8 @@ async function advanceTo(
 }
 
 /**
- * Closes one of the peer's turns, retaining the keys of its missing messages. `length` is the number of messages in that turn, which
- * the peer states in the header of its next turn.
+ * Closes one of the peer's turns, retaining the keys of its missing messages. `length` is the
+ * number of messages in that turn, which the peer states in the header of its next turn.
  */
 export async function closeChain(
   hash: Hash,
@@ -151,7 +159,10 @@ export interface ReceivingStep {
   readonly messageKey: Uint8Array
 }
 
-/** Returns the key that decrypts one message, together with an updated chain that can no longer produce that key. */
+/**
+ * Returns the key that decrypts one message, together with an updated chain that can no longer
+ * produce that key.
+ */
 export async function receivingKey(
   hash: Hash,
   chain: ReceivingChain,

@@ -1,5 +1,5 @@
-// Maintains the session record for one peer, and encrypts messages to that peer. Commit the updated record
-// before sending an envelope.
+// Maintains the session record for one peer, and encrypts messages to that peer. Commit the updated
+// record before sending an envelope.
 
 import { concat, equalBytes } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -21,7 +21,13 @@ import {
   TAG_BYTES,
   writeOutside,
 } from './envelope.ts'
-import { addressBox, encapsulated, initiateSession, introductionBox, type Sender } from './initial-message.ts'
+import {
+  addressBox,
+  encapsulated,
+  initiateSession,
+  introductionBox,
+  type Sender,
+} from './initial-message.ts'
 import { DEVICE_PROOF, SEAL_BODY, SEAL_HEADER } from './labels.ts'
 import { MAILBOX_BYTES } from './layout.ts'
 import type { Bundle } from './prekey-publication.ts'
@@ -32,8 +38,8 @@ export type { Sender } from './initial-message.ts'
 export type { SessionRecord } from './session.ts'
 
 /**
- * Creates the record for a new peer, or for one whose record was lost. Its creation time tells the peer which
- * of our records is newer.
+ * Creates the record for a new peer, or for one whose record was lost. Its creation time tells the
+ * peer which of our records is newer.
  */
 export function newSessionRecord(peer: Uint8Array, nowMs: number): SessionRecord {
   if (peer.length !== PEER_ID_BYTES)
@@ -50,9 +56,10 @@ export function newSessionRecord(peer: Uint8Array, nowMs: number): SessionRecord
 /**
  * Chooses the session to send on, or returns undefined if a new one is needed.
  *
- * Sessions in which the peer has sent a message are preferred. Of these, we only consider the ones that belong to the peer's newest
- * session record, because a peer that lost its state no longer has the sessions of its older records. If several remain, both sides
- * pick the one with the smallest id. If the peer has not sent anything yet, we use the session that we started, for as long as its
+ * Sessions in which the peer has sent a message are preferred. Of these, we only consider the ones
+ * that belong to the peer's newest session record, because a peer that lost its state no longer has
+ * the sessions of its older records. If several remain, both sides pick the one with the smallest
+ * id. If the peer has not sent anything yet, we use the session that we started, for as long as its
  * introduction is valid. A strict record leaves out all sessions that are not verified.
  */
 export function sessionToSendOn(record: SessionRecord, nowMs: number): Session | undefined {
@@ -63,7 +70,9 @@ export function sessionToSendOn(record: SessionRecord, nowMs: number): Session |
   )
   if (received.length > 0)
     return received.reduce((smallest, one) => (isLess(one.id, smallest.id) ? one : smallest))
-  return sessions.find(({ phase }) => phase.kind === 'sending' && nowMs < (phase.introduction?.untilMs ?? 0))
+  return sessions.find(
+    ({ phase }) => phase.kind === 'sending' && nowMs < (phase.introduction?.untilMs ?? 0),
+  )
 }
 
 function isLess(one: Uint8Array, other: Uint8Array): boolean {
@@ -72,9 +81,10 @@ function isLess(one: Uint8Array, other: Uint8Array): boolean {
 }
 
 /**
- * Returns the proof to include in our next message, if there is another session that the peer may trust. Only the two sides of a session
- * know its id, so the proof shows that the same device is in both. Without it, two strict peers would each send only in their own session,
- * and neither session's ratchet would advance.
+ * Returns the proof to include in our next message, if there is another session that the peer may
+ * trust. Only the two sides of a session know its id, so the proof shows that the same device is in
+ * both. Without it, two strict peers would each send only in their own session, and neither
+ * session's ratchet would advance.
  */
 export async function deviceProof({ hash }: Suite, record: SessionRecord, nowMs: number) {
   const used = sessionToSendOn(record, nowMs)
@@ -82,8 +92,15 @@ export async function deviceProof({ hash }: Suite, record: SessionRecord, nowMs:
   return used && other && hash.sha256(DEVICE_PROOF, other.id, used.id)
 }
 
-/** Marks the session that has just received a message as verified, if the message's proof refers to a verified session. */
-export async function withProof({ hash }: Suite, record: SessionRecord, proof: Uint8Array | undefined) {
+/**
+ * Marks the session that has just received a message as verified, if the message's proof refers to
+ * a verified session.
+ */
+export async function withProof(
+  { hash }: Suite,
+  record: SessionRecord,
+  proof: Uint8Array | undefined,
+) {
   const [used, ...others] = record.sessions as [Session, ...Session[]]
   for (const { id, isVerified } of others)
     if (proof && isVerified && equalBytes(proof, await hash.sha256(DEVICE_PROOF, id, used.id)))
@@ -92,8 +109,9 @@ export async function withProof({ hash }: Suite, record: SessionRecord, proof: U
 }
 
 /**
- * Stops sending in the existing sessions, after the peer has failed to decrypt a message. Their keys are kept for messages that are still
- * on their way to us. The later creation time makes the peer prefer the session that we begin next.
+ * Stops sending in the existing sessions, after the peer has failed to decrypt a message. Their
+ * keys are kept for messages that are still on their way to us. The later creation time makes the
+ * peer prefer the session that we begin next.
  */
 export function abandonSessions(record: SessionRecord, nowMs: number): SessionRecord {
   const sessions = record.sessions.map((session) => ({ ...session, isVerified: false }))
@@ -110,7 +128,9 @@ export function needsBundle(sessionRecord: SessionRecord, nowMs: number): boolea
   return sessionToSendOn(sessionRecord, nowMs) === undefined
 }
 
-/** Returns the kind of the next message, which determines how much content fits (see `contentMax`). */
+/**
+ * Returns the kind of the next message, which determines how much content fits (see `contentMax`).
+ */
 export function nextKind(sessionRecord: SessionRecord, nowMs: number): MessageKind {
   const session = sessionToSendOn(sessionRecord, nowMs)
   return session === undefined || isIntroducing(session) ? 'first' : 'later'
@@ -122,7 +142,10 @@ function isIntroducing({ phase }: Session): boolean {
 
 export interface Sealing {
   readonly nowMs: number
-  /** The peer's prekeys, fetched within the last hour or so. Used only if `needsBundle` returns true. */
+  /**
+   * The peer's prekeys, fetched within the last hour or so. Used only if `needsBundle` returns
+   * true.
+   */
   readonly bundle?: Bundle | undefined
 }
 
@@ -132,7 +155,10 @@ export interface Sealed {
   readonly envelope: Uint8Array
 }
 
-/** Encrypts a message. Throws a RangeError if the content is too large, and a TypeError if the bundle is missing or unsuitable. */
+/**
+ * Encrypts a message. Throws a RangeError if the content is too large, and a TypeError if the
+ * bundle is missing or unsuitable.
+ */
 export async function seal(
   suite: Suite,
   me: Sender,
@@ -163,7 +189,8 @@ function begin(
   nowMs: number,
 ): Promise<Session> {
   if (bundle === undefined) throw new TypeError('a first message needs a bundle')
-  if (!equalBytes(bundle.owner, peer)) throw new TypeError('the prekey bundle belongs to another peer')
+  if (!equalBytes(bundle.owner, peer))
+    throw new TypeError('the prekey bundle belongs to another peer')
   if (bundle.endHour * HOUR_MS <= nowMs) throw new TypeError('the prekey bundle has expired')
   return initiateSession(suite, me, bundle, createdAtMs, nowMs)
 }
@@ -198,36 +225,54 @@ async function sealLater(
   size: EnvelopeSize,
 ): Promise<Uint8Array> {
   const { headerKeys, ciphertext, ratchetKey, before } = sending
-  if (headerKeys === undefined) throw new TypeError('the session has neither header keys nor an introduction')
+  if (headerKeys === undefined)
+    throw new TypeError('the session has neither header keys nor an introduction')
   const salt = suite.random(SALT_BYTES)
   const outside = writeOutside({ salt, tag: await tagOf(suite.hash, headerKeys.tags, salt) })
-  // All KEM ciphertexts look alike, so the decoy can be encapsulated to any key. The resulting secret is discarded.
-  const decoy = hasSlot(size) ? (await encapsulated(suite, ratchetKey)).ciphertext : new Uint8Array()
+  // All KEM ciphertexts look alike, so the decoy can be encapsulated to any key. The resulting
+  // secret is discarded.
+  const decoy = hasSlot(size)
+    ? (await encapsulated(suite, ratchetKey)).ciphertext
+    : new Uint8Array()
   const open = concat([outside, decoy])
-  const header = t.encode(HEADER, { ciphertext, ratchetKey, createdAtMs, number, before }, HEADER_BYTES)
+  const header = t.encode(
+    HEADER,
+    { ciphertext, ratchetKey, createdAtMs, number, before },
+    HEADER_BYTES,
+  )
   const { key, nonce } = await salted(suite, headerKeys.headers, SEAL_HEADER, salt)
   const withHeader = concat([open, await key.seal(nonce, open, header)])
   return sealBody(await salted(suite, messageKey, SEAL_BODY, salt), withHeader, content, size)
 }
 
-/** Adds or replaces a session, marks it as the most recently used, and deletes any sessions and keys that exceed the limits. */
-export function withSession(sessionRecord: SessionRecord, session: Session, nowMs: number): SessionRecord {
+/**
+ * Adds or replaces a session, marks it as the most recently used, and deletes any sessions and keys
+ * that exceed the limits.
+ */
+export function withSession(
+  sessionRecord: SessionRecord,
+  session: Session,
+  nowMs: number,
+): SessionRecord {
   const others = sessionRecord.sessions.filter(({ id }) => !equalBytes(id, session.id))
   const sessions = [session, ...others].slice(0, MAIL_SESSIONS_MAX)
   return forgetOldKeys({ ...sessionRecord, sessions }, nowMs)
 }
 
 /**
- * Erases expired keys of skipped messages, for forward secrecy. Call this once a day and commit the result.
- * Returns the same object if nothing has expired.
+ * Erases expired keys of skipped messages, for forward secrecy. Call this once a day and commit the
+ * result. Returns the same object if nothing has expired.
  */
 export function forgetOldKeys(sessionRecord: SessionRecord, nowMs: number): SessionRecord {
-  const all = sessionRecord.sessions.flatMap(({ receiving }) => receiving.flatMap(({ skipped }) => skipped))
+  const all = sessionRecord.sessions.flatMap(({ receiving }) =>
+    receiving.flatMap(({ skipped }) => skipped),
+  )
   const live = all.filter(({ untilMs }) => untilMs > nowMs)
   const tooMany = live.length - MAIL_SKIPPED_MAX
   const isTidy = ({ receiving }: Session) =>
     receiving.length <= MAIL_CHAINS_MAX && receiving.slice(1).every(hasKeys)
-  if (live.length === all.length && tooMany <= 0 && sessionRecord.sessions.every(isTidy)) return sessionRecord
+  if (live.length === all.length && tooMany <= 0 && sessionRecord.sessions.every(isTidy))
+    return sessionRecord
   const byAge = [...live].sort((one, other) => one.untilMs - other.untilMs)
   const retained = new Set(tooMany > 0 ? byAge.slice(tooMany) : live)
   const tidied = (session: Session): Session => {
@@ -235,7 +280,9 @@ export function forgetOldKeys(sessionRecord: SessionRecord, nowMs: number): Sess
       ...chain,
       skipped: chain.skipped.filter((one) => retained.has(one)),
     }))
-    const receiving = chains.filter((chain, i) => i === 0 || hasKeys(chain)).slice(0, MAIL_CHAINS_MAX)
+    const receiving = chains
+      .filter((chain, i) => i === 0 || hasKeys(chain))
+      .slice(0, MAIL_CHAINS_MAX)
     return { ...session, receiving }
   }
   return { ...sessionRecord, sessions: sessionRecord.sessions.map(tidied) }

@@ -1,5 +1,5 @@
-// The state of the encrypted sessions with one peer, and the format in which the host stores it. The stored bytes contain secrets.
-// All objects are immutable: a change returns a new object.
+// The state of the encrypted sessions with one peer, and the format in which the host stores it.
+// The stored bytes contain secrets. All objects are immutable: a change returns a new object.
 
 import * as t from '../../core/base/codec.ts'
 import { SIZES } from '../../core/crypto/suite.ts'
@@ -21,14 +21,23 @@ const key = copied(32)
 const publicKey = copied(SIZES.kemPublicKey)
 const ciphertext = copied(SIZES.kemCiphertext)
 
-/** Two keys of a ratchet turn: `tags` is used to recognise the turn's messages, and `headers` encrypts their headers. */
+/**
+ * Two keys of a ratchet turn: `tags` is used to recognise the turn's messages, and `headers`
+ * encrypts their headers.
+ */
 const HEADER_KEYS = t.record({ tags: key, headers: key })
 export type HeaderKeys = t.Infer<typeof HEADER_KEYS>
 
-/** The receiving keys of one turn. A turn is a run of messages that one side sends before it receives a reply. */
+/**
+ * The receiving keys of one turn. A turn is a run of messages that one side sends before it
+ * receives a reply.
+ */
 const RECEIVING_CHAIN = t.record({
   turn: t.u32,
-  /** Undefined for turn 0, because we recognise that turn's messages by decrypting them with our prekeys. */
+  /**
+   * Undefined for turn 0, because we recognise that turn's messages by decrypting them with our
+   * prekeys.
+   */
   headerKeys: maybe(HEADER_KEYS),
   /** The chain key for message number `next`. It is undefined once the turn has ended. */
   key: maybe(key),
@@ -39,14 +48,17 @@ const RECEIVING_CHAIN = t.record({
 export type ReceivingChain = t.Infer<typeof RECEIVING_CHAIN>
 
 /**
- * Introduces this client to a new peer. It is included in every message until the peer replies. It must not contain the session's secret,
- * from which the keys of all those messages can be derived.
+ * Introduces this client to a new peer. It is included in every message until the peer replies. It
+ * must not contain the session's secret, from which the keys of all those messages can be derived.
  */
 const INTRODUCTION = t.record({
   signedPrekey: publicKey,
   /** If no one-time prekey was used, this field is all zeros. */
   oneTimeId: copied(ID_BYTES),
-  /** Encapsulates the session's secret to the one-time prekey, or to the signed prekey if there is none. */
+  /**
+   * Encapsulates the session's secret to the one-time prekey, or to the signed prekey if there is
+   * none.
+   */
   ciphertext,
   /** HPKE's pre-shared key for encrypting `initialMessage`. */
   psk: key,
@@ -74,7 +86,10 @@ const PHASE = t.union({
     /** Undefined for turn 0, which has an introduction instead. */
     headerKeys: maybe(HEADER_KEYS),
     introduction: maybe(INTRODUCTION),
-    /** A secret encapsulated to the peer's latest key. Every message of the turn includes it, together with our new `ratchetKey`. */
+    /**
+     * A secret encapsulated to the peer's latest key. Every message of the turn includes it,
+     * together with our new `ratchetKey`.
+     */
     ciphertext,
     ratchetKey: publicKey,
     /** The seed of our new ratchet key. It is deleted when the peer replies. */
@@ -88,11 +103,15 @@ export type SendingPhase = Extract<t.Infer<typeof PHASE>, { kind: 'sending' }>
 const SESSION = t.record({
   id: copied(SESSION_ID_BYTES),
   /**
-   * True if the other side is known to be the device that owns the mailbox, and not just someone with the identity's key. That holds for a
-   * session that we began with the mailbox's prekeys, and for one in which the peer has sent a `deviceProof`.
+   * True if the other side is known to be the device that owns the mailbox, and not just someone
+   * with the identity's key. That holds for a session that we began with the mailbox's prekeys, and
+   * for one in which the peer has sent a `deviceProof`.
    */
   isVerified: t.flag,
-  /** The creation time of the peer's session record, or 0 until the peer has sent a message in this session. */
+  /**
+   * The creation time of the peer's session record, or 0 until the peer has sent a message in this
+   * session.
+   */
   peerCreatedAtMs: t.u48,
   /** The number of the latest turn, whether it is ours or the peer's. */
   turn: t.u32,
@@ -109,7 +128,10 @@ export const SESSION_RECORD = t.prefixed(
   t.record({
     /** The 32 bytes of the peer's PeerId. */
     peer: copied(PEER_ID_BYTES),
-    /** When this record was created, by our clock. A client that has lost its state creates a new record with a later time. */
+    /**
+     * When this record was created, by our clock. A client that has lost its state creates a new
+     * record with a later time.
+     */
     createdAtMs: t.u48,
     /** The id of the peer's mailbox, from its latest introduction. */
     mailbox: maybe(copied(MAILBOX_BYTES)),

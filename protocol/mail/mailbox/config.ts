@@ -12,7 +12,8 @@ export interface MailboxConfig {
 }
 
 export const MAILBOX_SETTINGS = {
-  // Strangers can fill a quarter of a mailbox, so even the smallest allowed mailbox has room for one maximum-size envelope from a stranger.
+  // Strangers can fill a quarter of a mailbox, so even the smallest allowed mailbox has room for
+  // one maximum-size envelope from a stranger.
   MAILBOX_MESSAGES_MAX: integer(
     'Maximum number of messages in one mailbox. Further messages are refused as `over-quota`',
     {
@@ -77,7 +78,8 @@ export function mailboxConfig(env: MailboxSettings): MailboxConfig {
         envelopes: rate(settings.MAILBOX_CONTACTS_PER_SECOND, 10),
         bytes: rate(settings.MAILBOX_CONTACTS_BYTES_PER_SECOND, 8),
       },
-      // A stranger needs about a second to compute each proof of work, so the default rate does not slow down an honest sender.
+      // A stranger needs about a second to compute each proof of work, so the default rate does not
+      // slow down an honest sender.
       stranger: {
         envelopes: rate(settings.MAILBOX_STRANGERS_PER_SECOND, 50),
         bytes: rate(settings.MAILBOX_STRANGERS_BYTES_PER_SECOND, 32),

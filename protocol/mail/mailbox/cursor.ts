@@ -1,18 +1,20 @@
-// A read position in a mailbox: the last envelope read at each priority, and the scheduler state that decides which priority is next.
-// The object saves it with the owner's socket. Clients receive it as a cursor, together with a random number called the incarnation,
-// which changes whenever the object restarts.
+// A read position in a mailbox: the last envelope read at each priority, and the scheduler state
+// that decides which priority is next. The object saves it with the owner's socket. Clients receive
+// it as a cursor, together with a random number called the incarnation, which changes whenever the
+// object restarts.
 //
 //   cursor     incarnation 6 ‖ position 28
 //   position   4 × (seq 6 ‖ lead 1), most urgent priority first
 //
-// The scheduler state (`lead`) is included to prevent starvation. Without it, a client that reads one envelope at a time would
-// always get critical envelopes first, and might never get the others.
+// The scheduler state (`lead`) is included to prevent starvation. Without it, a client that reads
+// one envelope at a time would always get critical envelopes first, and might never get the others.
 
 import * as t from '../../core/base/codec.ts'
 import { COST, PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
 
 /**
- * Upper bound for sequence numbers and incarnations. Even at one envelope per microsecond, a mailbox would take nine years to reach it.
+ * Upper bound for sequence numbers and incarnations. Even at one envelope per microsecond, a
+ * mailbox would take nine years to reach it.
  */
 export const SEQ_LIMIT = 2 ** 48
 
@@ -20,8 +22,8 @@ interface QueuePosition {
   /** The last sequence number that was read, or 0. */
   seq: number
   /**
-   * How far this priority is ahead of the least served priority in the scheduler, from 0 to its `COST`. The priority with the
-   * lowest value is served next.
+   * How far this priority is ahead of the least served priority in the scheduler, from 0 to its
+   * `COST`. The priority with the lowest value is served next.
    */
   lead: number
 }
@@ -52,8 +54,8 @@ export class ReadPosition {
   }
 
   /**
-   * Advances past the envelope that `next` returned. A priority does not build up credit while it has no
-   * envelopes.
+   * Advances past the envelope that `next` returned. A priority does not build up credit while it
+   * has no envelopes.
    */
   read({ priority, seq }: { readonly priority: Priority; readonly seq: number }): void {
     const level = this.queues[priority].lead
@@ -62,7 +64,9 @@ export class ReadPosition {
     this.queues[priority].seq = seq
   }
 
-  /** Moves a priority's position back to `toSeq`. Does nothing if the position is not past `toSeq`. */
+  /**
+   * Moves a priority's position back to `toSeq`. Does nothing if the position is not past `toSeq`.
+   */
   stepBack(priority: Priority, toSeq: number): void {
     const queue = this.queues[priority]
     queue.seq = Math.min(queue.seq, toSeq)
@@ -74,7 +78,9 @@ function byPriority<Value>(of: (priority: Priority) => Value): Record<Priority, 
 }
 
 export const POSITION = t.mapped(
-  t.record(byPriority((priority) => t.record({ seq: t.u48, lead: t.atMost(t.u8, COST[priority]) }))),
+  t.record(
+    byPriority((priority) => t.record({ seq: t.u48, lead: t.atMost(t.u8, COST[priority]) })),
+  ),
   (queues) => new ReadPosition(queues),
   ({ queues }) => queues,
 )

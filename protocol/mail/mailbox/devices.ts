@@ -1,13 +1,14 @@
-// The devices of an identity. A device's index in the list is its slot, and each slot has its own mailbox
-// object. The mailbox in slot 0 stores the list, and handles requests that do not name a device.
+// The devices of an identity. A device's index in the list is its slot, and each slot has its own
+// mailbox object. The mailbox in slot 0 stores the list, and handles requests that do not name a
+// device.
 
 import { isNetworkName } from '../../core/base/names.ts'
 import { isPeerId, type PeerId, parsePeerId, peerIdText } from '../../core/identity/peer-id.ts'
 import { isFresh } from '../../users/directory.ts'
 import { MAIL_DEVICE_IDLE_MS, MAIL_DEVICES_MAX } from '../limits.ts'
 
-// The name of a mailbox object consists of the network and the owner's id, so the object can read both from its own name. For every
-// device but the first, the slot number is appended.
+// The name of a mailbox object consists of the network and the owner's id, so the object can read
+// both from its own name. For every device but the first, the slot number is appended.
 
 export interface MailboxAddress {
   readonly network: string
@@ -20,7 +21,10 @@ export function mailboxObjectName(network: string, id: Uint8Array | PeerId, slot
   return `${network}/${typeof id === 'string' ? id : peerIdText(id)}${slot === 0 ? '' : `#${slot}`}`
 }
 
-/** Returns undefined if the name is not a mailbox's name, as is the case for the health check's object. */
+/**
+ * Returns undefined if the name is not a mailbox's name, as is the case for the health check's
+ * object.
+ */
 export function parseMailboxName(name: string | null | undefined): MailboxAddress | undefined {
   const [network = '', id = '', ...more] = (name ?? '').replace(/#\d+$/, '').split('/')
   if (!isNetworkName(network) || !isPeerId(id) || more.length > 0) return undefined
@@ -35,7 +39,10 @@ export interface ListedDevice {
   readonly enrolledAtMs: number
   /** For a removed device, this is the time of its removal. */
   readonly seenAtMs: number
-  /** A removed device stays in the list until another one takes its slot, so that the other devices keep theirs. */
+  /**
+   * A removed device stays in the list until another one takes its slot, so that the other devices
+   * keep theirs.
+   */
   readonly isRemoved?: boolean
 }
 
@@ -48,9 +55,15 @@ export interface NewDevice extends Partial<Pick<ListedDevice, 'name' | 'loginId'
 export interface Removals {
   /** The devices that were removed last. They stay refused after their slots have been reused. */
   readonly ids: readonly string[]
-  /** A new device needs a token from this time or later. The Worker refuses older tokens too, but only after its cache has expired. */
+  /**
+   * A new device needs a token from this time or later. The Worker refuses older tokens too, but
+   * only after its cache has expired.
+   */
   readonly tokensFromMs: number
-  /** When a device was last removed by another one. It is 0 if devices have only signed themselves out. */
+  /**
+   * When a device was last removed by another one. It is 0 if devices have only signed themselves
+   * out.
+   */
   readonly atMs?: number | undefined
 }
 
@@ -58,7 +71,10 @@ export interface Removals {
 export interface DeviceList {
   readonly devices: readonly string[]
   readonly isMailOnly?: boolean
-  /** Set if a device has ever been removed or has signed out. It is `recent` while a device that another one removed may still be in rooms. */
+  /**
+   * Set if a device has ever been removed or has signed out. It is `recent` while a device that
+   * another one removed may still be in rooms.
+   */
   readonly removal?: 'recent' | 'past'
   /** The ids of the latest envelopes that a device could not decrypt. */
   readonly unreadable?: readonly string[]
@@ -71,8 +87,9 @@ export type DeviceRefusal = 'device-removed' | 'token-stale' | 'too-many-devices
 type Seen = Pick<ListedDevice, 'id' | 'seenAtMs' | 'isRemoved'>
 
 /**
- * Returns a device's slot. A new device gets a free slot. If none is free, it takes over the slot of the least recently seen device. A
- * logged-in user's device does that only if the other one has been idle for so long that it gets no mail anyway.
+ * Returns a device's slot. A new device gets a free slot. If none is free, it takes over the slot
+ * of the least recently seen device. A logged-in user's device does that only if the other one has
+ * been idle for so long that it gets no mail anyway.
  */
 export function slotFor(
   devices: readonly Seen[],
@@ -98,14 +115,21 @@ export function leastRecentlySeen(devices: readonly Seen[]): Seen {
   return devices.reduce((oldest, device) => (device.seenAtMs < oldest.seenAtMs ? device : oldest))
 }
 
-/** Returns the devices that should receive mail. The most recently seen device is always included. */
+/**
+ * Returns the devices that should receive mail. The most recently seen device is always included.
+ */
 export function activeDevices(all: readonly Seen[]): string[] {
   const devices = all.filter(({ isRemoved }) => !isRemoved)
   const latestMs = Math.max(...devices.map(({ seenAtMs }) => seenAtMs))
-  return devices.filter(({ seenAtMs }) => latestMs - seenAtMs <= MAIL_DEVICE_IDLE_MS).map(({ id }) => id)
+  return devices
+    .filter(({ seenAtMs }) => latestMs - seenAtMs <= MAIL_DEVICE_IDLE_MS)
+    .map(({ id }) => id)
 }
 
-/** Browsers also name the browsers and systems that they derive from, so the more specific patterns come first. */
+/**
+ * Browsers also name the browsers and systems that they derive from, so the more specific patterns
+ * come first.
+ */
 const PROGRAMS = {
   Edge: /Edg/,
   Firefox: /Firefox|FxiOS/,
@@ -122,7 +146,10 @@ const SYSTEMS = {
   Linux: /Linux/,
 }
 
-/** Returns a name such as 'Firefox on Android'. It uses only fixed words, so a device cannot put its own text in front of the user. */
+/**
+ * Returns a name such as 'Firefox on Android'. It uses only fixed words, so a device cannot put its
+ * own text in front of the user.
+ */
 export function deviceName(userAgent: string): string {
   const names = [PROGRAMS, SYSTEMS].map(
     (table) => Object.entries(table).find(([, form]) => form.test(userAgent))?.[0],
@@ -131,8 +158,8 @@ export function deviceName(userAgent: string): string {
 }
 
 /**
- * Identifies one device of a peer as `<peer>.<device>`, or as just `<peer>` if the peer has no device id. A device id is random, and is
- * formatted like a PeerId.
+ * Identifies one device of a peer as `<peer>.<device>`, or as just `<peer>` if the peer has no
+ * device id. A device id is random, and is formatted like a PeerId.
  */
 export type DeviceAddress = string
 
@@ -140,7 +167,10 @@ export function deviceAddress(peer: PeerId, device: PeerId): DeviceAddress {
   return device === peer ? peer : `${peer}.${device}`
 }
 
-export function splitAddress(address: DeviceAddress): { readonly peer: PeerId; readonly device: PeerId } {
+export function splitAddress(address: DeviceAddress): {
+  readonly peer: PeerId
+  readonly device: PeerId
+} {
   const [peer, device = peer] = address.split('.') as [PeerId, PeerId?]
   return { peer, device }
 }

@@ -1,5 +1,5 @@
-// An in-memory index of a mailbox's envelopes, by id and by priority in `seq` order. It holds only metadata, and takes 2 MB for
-// 10,000 envelopes.
+// An in-memory index of a mailbox's envelopes, by id and by priority in `seq` order. It holds only
+// metadata, and takes 2 MB for 10,000 envelopes.
 
 import { firstIndex } from '../../core/base/binary-search.ts'
 import { toMapKey } from '../../core/base/encoding.ts'
@@ -25,7 +25,8 @@ export class EnvelopeIndex {
     this.#byId.set(toMapKey(head.id), head)
     this.#queues[head.priority].push(head)
     this.usage.change(head, 1)
-    if (this.#nextExpiryMs !== undefined) this.#nextExpiryMs = Math.min(this.#nextExpiryMs, head.expiresAtMs)
+    if (this.#nextExpiryMs !== undefined)
+      this.#nextExpiryMs = Math.min(this.#nextExpiryMs, head.expiresAtMs)
   }
 
   remove(head: EnvelopeHead): void {
@@ -54,13 +55,16 @@ export class EnvelopeIndex {
   get nextExpiryMs(): number {
     if (this.#nextExpiryMs === undefined) {
       this.#nextExpiryMs = Number.POSITIVE_INFINITY
-      for (const { expiresAtMs } of this) this.#nextExpiryMs = Math.min(this.#nextExpiryMs, expiresAtMs)
+      for (const { expiresAtMs } of this)
+        this.#nextExpiryMs = Math.min(this.#nextExpiryMs, expiresAtMs)
     }
     return this.#nextExpiryMs
   }
 
   expiredBy(nowMs: number): readonly EnvelopeHead[] {
-    return this.nextExpiryMs > nowMs ? [] : [...this].filter(({ expiresAtMs }) => expiresAtMs <= nowMs)
+    return this.nextExpiryMs > nowMs
+      ? []
+      : [...this].filter(({ expiresAtMs }) => expiresAtMs <= nowMs)
   }
 
   [Symbol.iterator](): Iterator<EnvelopeHead> {

@@ -3,15 +3,18 @@
 import { KIB, MIB } from '../../core/base/units.ts'
 import { MAIL_ENVELOPE_BYTES_MAX } from '../limits.ts'
 
-/** Maximum size of a put request or a message on a mailbox socket. It allows for the largest envelope plus the accompanying fields. */
+/**
+ * Maximum size of a put request or a message on a mailbox socket. It allows for the largest
+ * envelope plus the accompanying fields.
+ */
 export const MAILBOX_FRAME_BYTES_MAX = MAIL_ENVELOPE_BYTES_MAX + KIB
 
 /** How long a sender is told to wait after `over-quota`. The owner may free space at any time. */
 export const MAILBOX_FULL_RETRY_MS = 60_000
 
 /**
- * The window limits the envelopes and bytes that have been pushed to the owner but not acknowledged. These
- * are its default and maximum sizes.
+ * The window limits the envelopes and bytes that have been pushed to the owner but not
+ * acknowledged. These are its default and maximum sizes.
  */
 export const DEFAULT_WINDOW = { envelopes: 64, bytes: MIB }
 export const MAILBOX_WINDOW_ENVELOPES_MAX = 1_024
@@ -27,11 +30,14 @@ export const MAILBOX_ACCESS_KEYS_MAX = 4
 export const MAILBOX_SOURCE_DRAWS_MAX = 8
 /** Number of one-time prekeys per publication that can be claimed without a proof of work. */
 export const MAILBOX_FREE_DRAWS = 16
-/** The mailbox notifies the owner when the number of remaining one-time prekeys drops to this threshold or below. */
+/**
+ * The mailbox notifies the owner when the number of remaining one-time prekeys drops to this
+ * threshold or below.
+ */
 export const MAILBOX_PREKEYS_LOW = 16
 
 /**
- * An empty mailbox is deleted once its owner has been offline this long. By then, the owner's prekeys have been expired for at
- * least two months.
+ * An empty mailbox is deleted once its owner has been offline this long. By then, the owner's
+ * prekeys have been expired for at least two months.
  */
 export const MAILBOX_ABANDONED_MS = 90 * 24 * 3_600_000

@@ -1,18 +1,20 @@
-// Decides which envelopes a mailbox stores, when it pushes them to the owner, and when it deletes them.
+// Decides which envelopes a mailbox stores, when it pushes them to the owner, and when it deletes
+// them.
 //
 // Invariants
-// 1. A put succeeds only if its envelope is stored, or was stored earlier and has since been acknowledged or
-//    has expired.
+// 1. A put succeeds only if its envelope is stored, or was stored earlier and has since been
+//    acknowledged or has expired.
 // 2. An envelope is deleted only when the owner acknowledges it or when it expires.
 // 3. No stored envelope is skipped, even across restarts: it is either in flight or will be pushed.
 // 4. An expired envelope is never pushed, read or counted, even if the alarm is late.
 // 5. Memory is updated only after the store has succeeded, so a failed write changes nothing.
 // 6. For each priority, accepted = acknowledged + expired + stored, even across restarts.
 //
-// Invariant 3 needs care, because sequence numbers of deleted envelopes can be reused after a restart.
-// Cursors are not affected, since they are only valid until the next restart. But the owner's socket survives
-// hibernation and brings its read position with it. That position is therefore capped at the highest sequence
-// number stored at the restart, and new envelopes always get higher numbers.
+// Invariant 3 needs care, because sequence numbers of deleted envelopes can be reused after a
+// restart. Cursors are not affected, since they are only valid until the next restart. But the
+// owner's socket survives hibernation and brings its read position with it. That position is
+// therefore capped at the highest sequence number stored at the restart, and new envelopes always
+// get higher numbers.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import * as t from '../../core/base/codec.ts'
@@ -50,18 +52,25 @@ import type {
 const MAILBOX_STORE_RETRY_MS = 5_000
 const MAILBOX_PAGE_BYTES_MAX = MIB
 /**
- * How many ids of deleted envelopes a mailbox remembers in order to recognise repeated puts. If a put is repeated after its id has
- * been forgotten, the envelope is stored again, and the owner's client drops the duplicate.
+ * How many ids of deleted envelopes a mailbox remembers in order to recognise repeated puts. If a
+ * put is repeated after its id has been forgotten, the envelope is stored again, and the owner's
+ * client drops the duplicate.
  */
 export const MAILBOX_DELETED_IDS_MAX = 4_096
 
-/** The part of the owner's connection that must survive hibernation. The rest is recomputed from the stored envelopes. */
+/**
+ * The part of the owner's connection that must survive hibernation. The rest is recomputed from the
+ * stored envelopes.
+ */
 const CONNECTION_STATE = t.record({
   window: t.record({ envelopes: t.u32, bytes: t.u32 }),
   position: POSITION,
 })
 
-/** The mailbox's view of the owner's connection: its read position, and the envelopes in flight (pushed but not yet deleted). */
+/**
+ * The mailbox's view of the owner's connection: its read position, and the envelopes in flight
+ * (pushed but not yet deleted).
+ */
 class OwnerConnection {
   readonly position: ReadPosition
   readonly #window: Window
@@ -78,10 +87,15 @@ class OwnerConnection {
   }
 
   /**
-   * Restores the connection after hibernation. The read position is capped at `seqAtStart`, because higher
-   * sequence numbers may be reused. If `state` is invalid, reading starts from the beginning.
+   * Restores the connection after hibernation. The read position is capped at `seqAtStart`, because
+   * higher sequence numbers may be reused. If `state` is invalid, reading starts from the
+   * beginning.
    */
-  static restore(state: Uint8Array, stored: Iterable<EnvelopeHead>, seqAtStart: number): OwnerConnection {
+  static restore(
+    state: Uint8Array,
+    stored: Iterable<EnvelopeHead>,
+    seqAtStart: number,
+  ): OwnerConnection {
     const { window = DEFAULT_WINDOW, position = new ReadPosition() } =
       t.tryDecode(CONNECTION_STATE, state) ?? {}
     for (const priority of PRIORITIES) position.stepBack(priority, seqAtStart)
@@ -94,8 +108,8 @@ class OwnerConnection {
   }
 
   /**
-   * Returns true if the envelope fits in the window. An envelope larger than the window is sent once nothing
-   * else is in flight.
+   * Returns true if the envelope fits in the window. An envelope larger than the window is sent
+   * once nothing else is in flight.
    */
   hasRoomFor({ bytes }: EnvelopeHead): boolean {
     if (this.#envelopes >= this.#window.envelopes) return false
@@ -115,7 +129,8 @@ class OwnerConnection {
   }
 
   /**
-   * Rewinds the read position so that these envelopes, and later ones of the same priority, are pushed again.
+   * Rewinds the read position so that these envelopes, and later ones of the same priority, are
+   * pushed again.
    */
   rewind(heads: Iterable<EnvelopeHead>, stored: Iterable<EnvelopeHead>): void {
     for (const { priority, seq } of heads) this.position.stepBack(priority, seq - 1)
@@ -134,11 +149,15 @@ class OwnerConnection {
 }
 
 export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
-  /** The number of envelopes that were stored or deleted since the object started. The host reports its metrics when this changes. */
+  /**
+   * The number of envelopes that were stored or deleted since the object started. The host reports
+   * its metrics when this changes.
+   */
   changes = 0
   /**
-   * Event counts since the mailbox was opened, for operators. To avoid extra row writes, they are only saved when envelopes are deleted,
-   * so a restart loses the counts of any deliveries, repeated puts and refusals since the last deletion.
+   * Event counts since the mailbox was opened, for operators. To avoid extra row writes, they are
+   * only saved when envelopes are deleted, so a restart loses the counts of any deliveries,
+   * repeated puts and refusals since the last deletion.
    */
   #counts: Metrics
   readonly #store: EnvelopeStore
@@ -146,7 +165,10 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   readonly #config: MailboxConfig
   readonly #rateLimits: RateLimits
   readonly #heads = new EnvelopeIndex()
-  /** The expiry times of recently deleted envelopes, so that a put that is retried is not stored twice. */
+  /**
+   * The expiry times of recently deleted envelopes, so that a put that is retried is not stored
+   * twice.
+   */
   readonly #deleted = new BoundedMap<string, number>(MAILBOX_DELETED_IDS_MAX)
   /** Expired envelopes that are still in the store. */
   readonly #expired = new Map<string, EnvelopeHead>()
@@ -155,17 +177,25 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   #seq = 0
   #owner: OwnerConnection | undefined
   /**
-   * Set after a storage failure. Until this time, no envelopes are pushed and no expired ones are deleted.
+   * Set after a storage failure. Until this time, no envelopes are pushed and no expired ones are
+   * deleted.
    */
   #retryAtMs: number | undefined
   #effects: MailboxEffect[] = []
-  /** True if the current input may have changed the owner's read position, which must then be saved. */
+  /**
+   * True if the current input may have changed the owner's read position, which must then be saved.
+   */
   #moved = false
 
-  /** `incarnation` must be a new random integer below 2^48 for each machine. Throws if the store fails. */
+  /**
+   * `incarnation` must be a new random integer below 2^48 for each machine. Throws if the store
+   * fails.
+   */
   constructor(store: EnvelopeStore, config: MailboxConfig, incarnation: number) {
     if (!Number.isInteger(incarnation) || incarnation < 0 || incarnation >= SEQ_LIMIT)
-      throw new RangeError(`incarnation must be an integer from 0 to 2^48 - 1, but was ${incarnation}`)
+      throw new RangeError(
+        `incarnation must be an integer from 0 to 2^48 - 1, but was ${incarnation}`,
+      )
     this.#store = store
     this.#incarnation = incarnation
     this.#config = config
@@ -201,7 +231,10 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
         )
         break
       case 'resumed':
-        this.#attachOwner(OwnerConnection.restore(input.state, this.#heads, this.#seqAtStart), nowMs)
+        this.#attachOwner(
+          OwnerConnection.restore(input.state, this.#heads, this.#seqAtStart),
+          nowMs,
+        )
         break
       case 'ack':
         this.#ack(input.ids, nowMs)
@@ -219,7 +252,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     return this.#effects
   }
 
-  // ---- queries ----------------------------------------------------------------------------------------------
+  // ---- queries ----------------------------------------------------------------------------------
 
   /** Returns the number and total size of the stored envelopes that have not expired. */
   stats(nowMs: number): Amount {
@@ -227,12 +260,16 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     return this.#heads.usage.total
   }
 
-  /** Returns the metrics that the mailbox reports. Routes only expose the sum over all mailboxes, which reveals nothing about an owner. */
+  /**
+   * Returns the metrics that the mailbox reports. Routes only expose the sum over all mailboxes,
+   * which reveals nothing about an owner.
+   */
   gauges(nowMs: number): Metrics {
     const gauges: Metrics = { ...this.#counts, bytes: this.stats(nowMs).bytes }
     for (const priority of PRIORITIES) {
       const depth = this.#heads.count(priority)
-      const deleted = (gauges[`acknowledged ${priority}`] ?? 0) + (gauges[`expired ${priority}`] ?? 0)
+      const deleted =
+        (gauges[`acknowledged ${priority}`] ?? 0) + (gauges[`expired ${priority}`] ?? 0)
       addMetric(gauges, `depth ${priority}`, depth)
       addMetric(gauges, `accepted ${priority}`, depth + deleted)
     }
@@ -248,9 +285,9 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   }
 
   /**
-   * Returns one page of envelopes after a cursor, or undefined if the cursor is malformed. A cursor from
-   * another incarnation starts from the beginning. Throws if the store fails, in which case nothing counts as
-   * delivered.
+   * Returns one page of envelopes after a cursor, or undefined if the cursor is malformed. A cursor
+   * from another incarnation starts from the beginning. Throws if the store fails, in which case
+   * nothing counts as delivered.
    */
   page(cursor: Uint8Array | undefined, limit: number, nowMs: number): Page | undefined {
     if (cursor !== undefined && t.tryDecode(CURSOR, cursor) === undefined) return undefined
@@ -277,7 +314,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     return { envelopes, cursor: this.#cursorOf(position), more: head !== undefined }
   }
 
-  // ---- storing ----------------------------------------------------------------------------------------------
+  // ---- storing ----------------------------------------------------------------------------------
 
   #put(put: Put, nowMs: number): void {
     const outcome = checkSizes(put) ?? this.#outcomeIfKnown(put) ?? this.#insert(put, nowMs)
@@ -290,7 +327,8 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
 
   #outcomeIfKnown({ id }: Put): PutOutcome | undefined {
     const key = toMapKey(id)
-    const expiresAtMs = (this.#heads.get(id) ?? this.#expired.get(key))?.expiresAtMs ?? this.#deleted.get(key)
+    const expiresAtMs =
+      (this.#heads.get(id) ?? this.#expired.get(key))?.expiresAtMs ?? this.#deleted.get(key)
     return expiresAtMs === undefined ? undefined : { ok: true, known: true, expiresAtMs }
   }
 
@@ -306,7 +344,8 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
       hour: Math.floor(nowMs / HOUR_MS),
       expiresAtMs: expiryOf(allowedTtlMs(put), nowMs),
     }
-    if (!this.#heads.usage.hasRoomFor(head, this.#config)) return refused('over-quota', MAILBOX_FULL_RETRY_MS)
+    if (!this.#heads.usage.hasRoomFor(head, this.#config))
+      return refused('over-quota', MAILBOX_FULL_RETRY_MS)
     const charge = this.#rateLimits.check(put, nowMs)
     if ('reason' in charge) return charge
     try {
@@ -321,10 +360,11 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     return { ok: true, known: false, expiresAtMs: head.expiresAtMs }
   }
 
-  // ---- pushing to the owner ---------------------------------------------------------------------------------
+  // ---- pushing to the owner ---------------------------------------------------------------------
 
   /**
-   * Returns a cursor's read position, or the beginning if the cursor is missing or from another incarnation.
+   * Returns a cursor's read position, or the beginning if the cursor is missing or from another
+   * incarnation.
    */
   #positionOf(bytes: Uint8Array | undefined): ReadPosition {
     const cursor = bytes && t.tryDecode(CURSOR, bytes)
@@ -345,16 +385,22 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   }
 
   /**
-   * Sends envelopes to the owner until its flow control window is full. `fresh` is an envelope that has just been stored, and so does
-   * not have to be read back from storage.
+   * Sends envelopes to the owner until its flow control window is full. `fresh` is an envelope that
+   * has just been stored, and so does not have to be read back from storage.
    */
   #push(nowMs: number, fresh?: Put): void {
     const owner = this.#owner
     if (owner === undefined) return
-    for (let head = this.#next(owner.position); head !== undefined; head = this.#next(owner.position)) {
+    for (
+      let head = this.#next(owner.position);
+      head !== undefined;
+      head = this.#next(owner.position)
+    ) {
       if (this.#retryAtMs !== undefined || !owner.hasRoomFor(head)) return
       const stored =
-        fresh && head.seq === this.#seq ? { ...head, envelope: fresh.envelope } : this.#read(head, nowMs)
+        fresh && head.seq === this.#seq
+          ? { ...head, envelope: fresh.envelope }
+          : this.#read(head, nowMs)
       if (stored === undefined) continue
       owner.pushed(head)
       this.#moved = true
@@ -364,8 +410,8 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   }
 
   /**
-   * Loads an envelope, or returns undefined if loading fails. A storage error pauses delivery, and a missing envelope is removed from the
-   * index.
+   * Loads an envelope, or returns undefined if loading fails. A storage error pauses delivery, and
+   * a missing envelope is removed from the index.
    */
   #read(head: EnvelopeHead, nowMs: number): StoredEnvelope | undefined {
     try {
@@ -394,7 +440,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     addMetric(this.#counts, `delivered ${head.priority}`)
   }
 
-  // ---- deleting ---------------------------------------------------------------------------------------------
+  // ---- deleting ---------------------------------------------------------------------------------
 
   #ack(ids: readonly Uint8Array[], nowMs: number): void {
     const deleted = new Set(ids.flatMap((id) => this.#heads.get(id) ?? []))
@@ -403,13 +449,16 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
       this.#effects.push({ kind: 'deleted', envelopes: deleted.size })
       return this.#push(nowMs)
     }
-    // The deletion failed, but the owner has no way of knowing that. Push the envelopes again after the retry delay, so that the owner
-    // acknowledges them again.
+    // The deletion failed, but the owner has no way of knowing that. Push the envelopes again after
+    // the retry delay, so that the owner acknowledges them again.
     this.#owner?.rewind(deleted, this.#heads)
     this.#moved = true
   }
 
-  /** Removes expired envelopes from the index, so that they are never pushed, read or counted. The alarm deletes them from the store. */
+  /**
+   * Removes expired envelopes from the index, so that they are never pushed, read or counted. The
+   * alarm deletes them from the store.
+   */
   #hideExpired(nowMs: number): void {
     for (const head of this.#heads.expiredBy(nowMs)) {
       this.#forget(head)

@@ -1,8 +1,10 @@
-// Hands out an owner's prekeys, using each one-time prekey only once. Claiming one is called a draw.
+// Hands out an owner's prekeys, using each one-time prekey only once. Claiming one is called a
+// draw.
 //
-// Three limits keep one sender from using up the one-time prekeys. Each network address has an allowance. Once the free draws are
-// gone, every draw needs a proof of work. An overall rate limit gives the owner time to publish more prekeys. A sender over a limit
-// still gets the signed prekey. The draws since the last publication are stored, so an attacker cannot reset its allowance by
+// Three limits keep one sender from using up the one-time prekeys. Each network address has an
+// allowance. Once the free draws are gone, every draw needs a proof of work. An overall rate limit
+// gives the owner time to publish more prekeys. A sender over a limit still gets the signed prekey.
+// The draws since the last publication are stored, so an attacker cannot reset its allowance by
 // waiting for the object to hibernate.
 
 import { equalBytes } from '../../core/base/bytes.ts'
@@ -27,13 +29,23 @@ export class PrekeyDispenser {
     return newest !== undefined && equalBytes(newest, head)
   }
 
-  /** Stores a publication that has already been verified, unless it is already stored as the newest one. Throws if the store fails. */
+  /**
+   * Stores a publication that has already been verified, unless it is already stored as the newest
+   * one. Throws if the store fails.
+   */
   publish(publication: Split): void {
     if (this.isNewest(publication)) return
     const { head, oneTime } = publication
-    const [before, now] = [this.#store.prekeyHead(), head].map((each) => each && readHead(each)?.publicKey)
-    // A different signed prekey may come from another device, which does not have the secrets of the existing one-time prekeys.
-    this.#store.publish(head, oneTime, before !== undefined && now !== undefined && equalBytes(before, now))
+    const [before, now] = [this.#store.prekeyHead(), head].map(
+      (each) => each && readHead(each)?.publicKey,
+    )
+    // A different signed prekey may come from another device, which does not have the secrets of
+    // the existing one-time prekeys.
+    this.#store.publish(
+      head,
+      oneTime,
+      before !== undefined && now !== undefined && equalBytes(before, now),
+    )
   }
 
   /** The result has no `head` if the owner has not published prekeys. Throws if the store fails. */
@@ -43,7 +55,8 @@ export class PrekeyDispenser {
     const draws = this.#store.draws()
     const own = draws.filter((draw) => source !== undefined && draw.source === source)
     if (own.length >= MAILBOX_SOURCE_DRAWS_MAX) return { head }
-    const hasNewProof = challenge !== undefined && draws.every((draw) => draw.challenge !== challenge)
+    const hasNewProof =
+      challenge !== undefined && draws.every((draw) => draw.challenge !== challenge)
     if (!hasNewProof && draws.length >= MAILBOX_FREE_DRAWS)
       return { head, proofOfWorkNeeded: this.#store.oneTimeLeft > 0 }
     const token = take(this.#paidUntilMs, DRAW_RATE, 1, nowMs)

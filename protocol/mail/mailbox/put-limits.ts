@@ -1,5 +1,6 @@
-// The limits that decide whether a mailbox accepts a put: valid sizes, lifetimes, rate limits and storage space.
-// Stored envelopes are never evicted to make room, because their senders have received a confirmation.
+// The limits that decide whether a mailbox accepts a put: valid sizes, lifetimes, rate limits and
+// storage space. Stored envelopes are never evicted to make room, because their senders have
+// received a confirmation.
 
 import { PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
 import { FULL, take } from '../../core/base/token-bucket.ts'
@@ -16,8 +17,8 @@ import type { MailboxConfig } from './config.ts'
 import type { Amount, EnvelopeHead, Put, Refused, SenderKind } from './types.ts'
 
 /**
- * The share of a mailbox that messages of this priority or lower can fill. The rest is reserved for more
- * urgent messages, because stored envelopes are never evicted.
+ * The share of a mailbox that messages of this priority or lower can fill. The rest is reserved for
+ * more urgent messages, because stored envelopes are never evicted.
  */
 export const MAILBOX_SHARES = { critical: 1, high: 0.9, normal: 0.75, low: 0.5 } as const
 /** The share of a mailbox that all strangers together can fill, at any priority. */
@@ -41,12 +42,14 @@ export function refused(reason: MailRefusal, retryAfterMs = 0): Refused {
 export function checkSizes({ id, envelope }: Pick<Put, 'id' | 'envelope'>): Refused | undefined {
   if (envelope.length > MAIL_ENVELOPE_BYTES_MAX) return refused('too-large')
   const sizes: readonly number[] = MAIL_ENVELOPE_CLASSES
-  return id.length === ENVELOPE_ID_BYTES && sizes.includes(envelope.length) ? undefined : refused('malformed')
+  return id.length === ENVELOPE_ID_BYTES && sizes.includes(envelope.length)
+    ? undefined
+    : refused('malformed')
 }
 
 /**
- * Returns the expiry time of an envelope that arrives now. Lifetimes of a day or more are rounded up to the
- * hour, so that the expiry does not reveal the exact time of arrival.
+ * Returns the expiry time of an envelope that arrives now. Lifetimes of a day or more are rounded
+ * up to the hour, so that the expiry does not reveal the exact time of arrival.
  */
 export function expiryOf(ttlMs: number, nowMs: number): number {
   const inBounds = Math.min(Math.max(ttlMs, MAIL_TTL_MIN_MS), MAIL_TTL_MAX_MS)
@@ -54,7 +57,10 @@ export function expiryOf(ttlMs: number, nowMs: number): number {
   return inBounds < DAY_MS ? endMs : Math.ceil(endMs / HOUR_MS) * HOUR_MS
 }
 
-/** Returns the TTL to use for a put. The requested TTL is capped if the envelope is large and comes from a stranger. */
+/**
+ * Returns the TTL to use for a put. The requested TTL is capped if the envelope is large and comes
+ * from a stranger.
+ */
 export function allowedTtlMs({ sender, envelope, ttlMs }: Put): number {
   const isLimited = sender === 'stranger' && envelope.length > MAILBOX_SMALL_BYTES_MAX
   return isLimited ? Math.min(ttlMs, MAILBOX_LARGE_TTL_MS) : ttlMs
@@ -69,7 +75,10 @@ interface Buckets {
 /** The state that the token buckets would have after a put. */
 type Charge = Map<SenderKind | number, Buckets>
 
-/** Enforces the senders' rate limits. A put is only charged once its envelope has been stored, so failed puts cost nothing. */
+/**
+ * Enforces the senders' rate limits. A put is only charged once its envelope has been stored, so
+ * failed puts cost nothing.
+ */
 export class RateLimits {
   readonly #rates: MailboxConfig['rates']
   readonly #buckets: Charge = new Map()
@@ -109,15 +118,17 @@ type Measured = Pick<EnvelopeHead, 'priority' | 'sender' | 'source' | 'bytes'>
 const NOTHING: Amount = { envelopes: 0, bytes: 0 }
 
 /**
- * A group of envelopes that share a quota. There are groups for each priority (including all lower ones), for all envelopes from
- * strangers, for large envelopes from strangers, and for each network address.
+ * A group of envelopes that share a quota. There are groups for each priority (including all lower
+ * ones), for all envelopes from strangers, for large envelopes from strangers, and for each network
+ * address.
  */
 type Group = Priority | 'strangers' | 'large' | number
 
 /**
- * Returns the groups that an envelope belongs to, together with the share of the mailbox that each group can fill. An envelope
- * counts towards its own priority and every more urgent one. A stranger's envelope always counts as `low`, so that a flood cannot
- * fill the space reserved for urgent messages.
+ * Returns the groups that an envelope belongs to, together with the share of the mailbox that each
+ * group can fill. An envelope counts towards its own priority and every more urgent one. A
+ * stranger's envelope always counts as `low`, so that a flood cannot fill the space reserved for
+ * urgent messages.
  */
 function quotasOf({ priority, sender, source, bytes }: Measured): [Group, share: number][] {
   const priorities =
@@ -126,7 +137,8 @@ function quotasOf({ priority, sender, source, bytes }: Measured): [Group, share:
   if (sender !== 'stranger') return quotas
   quotas.push(['strangers', MAILBOX_STRANGERS_SHARE])
   if (source !== undefined) quotas.push([source, MAILBOX_STRANGERS_SHARE * MAILBOX_SOURCE_SHARE])
-  if (bytes > MAILBOX_SMALL_BYTES_MAX) quotas.push(['large', MAILBOX_STRANGERS_SHARE * MAILBOX_LARGE_SHARE])
+  if (bytes > MAILBOX_SMALL_BYTES_MAX)
+    quotas.push(['large', MAILBOX_STRANGERS_SHARE * MAILBOX_LARGE_SHARE])
   return quotas
 }
 
@@ -139,12 +151,17 @@ export class Usage {
     return this.#groups.get('critical') ?? NOTHING
   }
 
-  /** Returns true if the envelope fits all its quotas. A group's first envelope always fits, even in the smallest mailbox. */
+  /**
+   * Returns true if the envelope fits all its quotas. A group's first envelope always fits, even in
+   * the smallest mailbox.
+   */
   hasRoomFor(head: Measured, { envelopesMax, bytesMax }: MailboxConfig): boolean {
     return quotasOf(head).every(([group, share]) => {
       const used = this.#groups.get(group)
       if (used === undefined) return true
-      return used.envelopes + 1 <= envelopesMax * share && used.bytes + head.bytes <= bytesMax * share
+      return (
+        used.envelopes + 1 <= envelopesMax * share && used.bytes + head.bytes <= bytesMax * share
+      )
     })
   }
 

@@ -4,21 +4,27 @@ import type { Priority } from '../../core/base/priority-queue.ts'
 import type { Metrics } from '../../core/edge/metrics.ts'
 import type { MailRefusal } from '../frames.ts'
 
-/** A contact has one of the owner's access keys. A stranger has none, and must provide a proof of work. */
+/**
+ * A contact has one of the owner's access keys. A stranger has none, and must provide a proof of
+ * work.
+ */
 export type SenderKind = 'contact' | 'stranger'
 
 /** The metadata of a stored envelope. The machine keeps it in memory. */
 export interface EnvelopeHead {
   /**
-   * The sequence number, which is higher than that of every envelope already stored. Numbers of deleted
-   * envelopes may be reused after a restart.
+   * The sequence number, which is higher than that of every envelope already stored. Numbers of
+   * deleted envelopes may be reused after a restart.
    */
   readonly seq: number
   /** SHA-256(envelope)[0..16). */
   readonly id: Uint8Array
   readonly priority: Priority
   readonly sender: SenderKind
-  /** A hash of a stranger's network address, from 1 to 65,535. It is absent if the edge does not apply limits per address. */
+  /**
+   * A hash of a stranger's network address, from 1 to 65,535. It is absent if the edge does not
+   * apply limits per address.
+   */
   readonly source?: number | undefined
   readonly bytes: number
   /** When the envelope was stored, in hours since 1970. */
@@ -31,12 +37,15 @@ export interface StoredEnvelope extends EnvelopeHead {
 }
 
 /**
- * Stores envelopes, in SQLite at the edge and in memory in tests. Every method is synchronous and atomic: it
- * either succeeds completely, or throws and changes nothing. Implementations must pass
+ * Stores envelopes, in SQLite at the edge and in memory in tests. Every method is synchronous and
+ * atomic: it either succeeds completely, or throws and changes nothing. Implementations must pass
  * test/mail/mailbox/store-compliance.ts.
  */
 export interface EnvelopeStore {
-  /** Returns the metadata of all envelopes, ordered by `seq`. The machine calls it once, before any other method. */
+  /**
+   * Returns the metadata of all envelopes, ordered by `seq`. The machine calls it once, before any
+   * other method.
+   */
   heads(): Iterable<EnvelopeHead>
   insert(envelope: StoredEnvelope): void
   /** Deletes envelopes, and replaces the stored counts. */
@@ -47,8 +56,8 @@ export interface EnvelopeStore {
 }
 
 /**
- * Stores an owner's access rules and prekeys. Every method either succeeds completely, or throws and changes
- * nothing.
+ * Stores an owner's access rules and prekeys. Every method either succeeds completely, or throws
+ * and changes nothing.
  */
 export interface OwnerStore {
   /** True if the owner has ever opened the mailbox. Reading this writes nothing. */
@@ -56,20 +65,24 @@ export interface OwnerStore {
   open(): void
   access(): AccessRules
   setAccess(rules: AccessRules): void
-  /** Returns the signed part of the newest publication, or undefined if nothing has been published. */
+  /**
+   * Returns the signed part of the newest publication, or undefined if nothing has been published.
+   */
   prekeyHead(): Uint8Array | undefined
   /**
-   * Stores a publication and clears the recorded draws. Earlier publications are deleted, but the most recent of them is retained if
-   * `keepsPrevious` is set.
+   * Stores a publication and clears the recorded draws. Earlier publications are deleted, but the
+   * most recent of them is retained if `keepsPrevious` is set.
    */
   publish(head: Uint8Array, oneTime: readonly Uint8Array[], keepsPrevious: boolean): void
   /** Returns the requests that have received a one-time prekey since the last publication. */
   draws(): readonly PrekeyDraw[]
   /**
-   * Removes the oldest one-time prekey, records the draw, and returns the prekey with the signed part of its publication.
-   * Returns undefined if none are left.
+   * Removes the oldest one-time prekey, records the draw, and returns the prekey with the signed
+   * part of its publication. Returns undefined if none are left.
    */
-  drawOneTime(draw: PrekeyDraw): { readonly head: Uint8Array; readonly oneTime: Uint8Array } | undefined
+  drawOneTime(
+    draw: PrekeyDraw,
+  ): { readonly head: Uint8Array; readonly oneTime: Uint8Array } | undefined
   readonly oneTimeLeft: number
 }
 
@@ -102,7 +115,10 @@ export interface Confirmation {
   readonly expiresAtMs: number
 }
 
-/** What a mailbox object returns for a batch: the leading envelopes that it has stored, or the refusal of the first one. */
+/**
+ * What a mailbox object returns for a batch: the leading envelopes that it has stored, or the
+ * refusal of the first one.
+ */
 export type PutResult = { readonly ok: true; readonly stored: readonly Confirmation[] } | Refused
 
 export interface Amount {
@@ -118,8 +134,8 @@ export type MailboxInput =
   /** The owner has connected. This replaces any earlier connection. */
   | { readonly kind: 'hello'; readonly window: Window; readonly cursor: Uint8Array | undefined }
   /**
-   * The object woke from hibernation with the owner's socket still open. `state` comes from the last `save`
-   * effect.
+   * The object woke from hibernation with the owner's socket still open. `state` comes from the
+   * last `save` effect.
    */
   | { readonly kind: 'resumed'; readonly state: Uint8Array }
   | { readonly kind: 'ack'; readonly ids: readonly Uint8Array[] }
@@ -131,12 +147,21 @@ export type MailboxEffect =
   | { readonly kind: 'outcome'; readonly outcome: PutOutcome }
   /** How many envelopes an `ack` deleted. Not emitted if the store failed. */
   | { readonly kind: 'deleted'; readonly envelopes: number }
-  /** Send the envelope to the owner. After a reconnect, the owner can send the cursor in `hello` to resume after this envelope. */
+  /**
+   * Send the envelope to the owner. After a reconnect, the owner can send the cursor in `hello` to
+   * resume after this envelope.
+   */
   | { readonly kind: 'push'; readonly stored: StoredEnvelope; readonly cursor: Uint8Array }
-  /** Save the state with the owner's socket, for the `resumed` input. It is smaller than 100 bytes. */
+  /**
+   * Save the state with the owner's socket, for the `resumed` input. It is smaller than 100 bytes.
+   */
   | { readonly kind: 'save'; readonly state: Uint8Array }
   /** Report a storage error. The machine has already handled it. */
-  | { readonly kind: 'storeFailed'; readonly doing: 'insert' | 'remove' | 'read'; readonly error: unknown }
+  | {
+      readonly kind: 'storeFailed'
+      readonly doing: 'insert' | 'remove' | 'read'
+      readonly error: unknown
+    }
 
 export interface Page {
   readonly envelopes: readonly StoredEnvelope[]

@@ -1,4 +1,5 @@
-// The two encrypted layers ("boxes") of a cell. Each is encrypted with HPKE to one hop, and is valid for one tick only.
+// The two encrypted layers ("boxes") of a cell. Each is encrypted with HPKE to one hop, and is
+// valid for one tick only.
 //
 //   middle box     18,747   delivery hop 32 ‖ delivery box
 //   delivery box   17,579   kind 1 ‖ mailbox 32 ‖ put header 26 ‖ envelope 16,384
@@ -13,7 +14,10 @@ import { peerIdCodec } from '../../core/identity/peer-id-codec.ts'
 import { LAYERS, type Layer } from '../directory.ts'
 import { DELIVERY_BOX_BYTES, MIDDLE_BOX_BYTES, PUT_HEADER_BYTES, SEAL_BYTES } from '../frames.ts'
 
-/** A delivery box for a user has zeros in place of the put header, so that the envelope always starts at the same offset. */
+/**
+ * A delivery box for a user has zeros in place of the put header, so that the envelope always
+ * starts at the same offset.
+ */
 const BARE_ENVELOPE = t.mapped(
   t.rest,
   (put) => put.subarray(PUT_HEADER_BYTES),
@@ -45,8 +49,8 @@ function infoOf(layer: Layer, tick: number) {
 }
 
 /**
- * Encrypts the payload for the delivery hop, then encrypts the result again for the middle hop. Resolves to undefined if either hop's key
- * is invalid.
+ * Encrypts the payload for the delivery hop, then encrypts the result again for the middle hop.
+ * Resolves to undefined if either hop's key is invalid.
  */
 export async function sealBoxes(suite: Suite, route: CellRoute, payload: Payload) {
   const { tick, middleKey, delivery, deliveryKey } = route
@@ -54,11 +58,15 @@ export async function sealBoxes(suite: Suite, route: CellRoute, payload: Payload
   PAYLOAD.write(payload, new Writer(plain))
   const inner = await seal(suite, deliveryKey, plain, infoOf('delivery', tick))
   return (
-    inner && seal(suite, middleKey, t.encode(FORWARD, { to: delivery, box: inner }), infoOf('middle', tick))
+    inner &&
+    seal(suite, middleKey, t.encode(FORWARD, { to: delivery, box: inner }), infoOf('middle', tick))
   )
 }
 
-/** Decrypts a box. Resolves to undefined if the box was tampered with, or was made for another key, layer or tick. */
+/**
+ * Decrypts a box. Resolves to undefined if the box was tampered with, or was made for another key,
+ * layer or tick.
+ */
 export async function openBox(
   suite: Suite,
   key: KemKeyPair,

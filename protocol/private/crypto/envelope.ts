@@ -1,5 +1,6 @@
-// The envelope that carries a message from sender to recipient. It is signed, and then encrypted with HPKE to the prekey in the
-// recipient's address. Every envelope is 16,384 bytes long, and can be opened without a session.
+// The envelope that carries a message from sender to recipient. It is signed, and then encrypted
+// with HPKE to the prekey in the recipient's address. Every envelope is 16,384 bytes long, and can
+// be opened without a session.
 //
 //   identity key 1952 ‖ signature 3309 ‖ body ‖ zeros    a loop has zeros as key and signature
 //   body     kind 1 ‖ id 16 ‖ time 8 ‖ sender's address 1348 ‖ length 2 ‖ data
@@ -19,8 +20,8 @@ export const BODY_ID_BYTES = 16
 
 export const BODY = t.record({
   /**
-   * A receipt carries the id of the message that it confirms. A loop is an envelope that a user sends to itself. It needs no signature,
-   * because only that user knows its id.
+   * A receipt carries the id of the message that it confirms. A loop is an envelope that a user
+   * sends to itself. It needs no signature, because only that user knows its id.
    */
   kind: t.oneOf('loop', 'message', 'receipt'),
   id: t.bytes(BODY_ID_BYTES),
@@ -46,13 +47,18 @@ export async function sealPrivateEnvelope(
   const plain = new Uint8Array(PRIVATE_ENVELOPE_BYTES - SEAL_BYTES)
   plain.set(body, BODY_AT)
   if (content.kind !== 'loop')
-    plain.set(concat([identity.publicKey, await identity.sign(CONTEXT, concat([parsePeerId(to.id), body]))]))
+    plain.set(
+      concat([
+        identity.publicKey,
+        await identity.sign(CONTEXT, concat([parsePeerId(to.id), body])),
+      ]),
+    )
   return seal(suite, to.prekey, plain, INFO)
 }
 
 /**
- * Resolves to the envelope's body, or to undefined if none of the prekeys decrypts it. Except for a loop, the body must also be
- * signed by its sender and addressed to `self`.
+ * Resolves to the envelope's body, or to undefined if none of the prekeys decrypts it. Except for a
+ * loop, the body must also be signed by its sender and addressed to `self`.
  */
 export async function openPrivateEnvelope(
   suite: Suite,
@@ -68,7 +74,11 @@ export async function openPrivateEnvelope(
   return undefined
 }
 
-async function readBody(suite: Suite, self: PeerId, plain: Uint8Array): Promise<EnvelopeBody | undefined> {
+async function readBody(
+  suite: Suite,
+  self: PeerId,
+  plain: Uint8Array,
+): Promise<EnvelopeBody | undefined> {
   const body = t.tryDecode(t.extensible(BODY), plain.subarray(BODY_AT))
   if (body === undefined || body.kind === 'loop') return body
   // A body has only one encoding, so encoding it again yields the signed bytes without the padding.
@@ -76,6 +86,11 @@ async function readBody(suite: Suite, self: PeerId, plain: Uint8Array): Promise<
   const identity = plain.subarray(0, SIZES.signaturePublicKey)
   const isSigned =
     (await isKeyOf(suite.hash, parsePeerId(body.from.id), identity)) &&
-    (await suite.signatures.verify(identity, CONTEXT, signed, plain.subarray(identity.length, BODY_AT)))
+    (await suite.signatures.verify(
+      identity,
+      CONTEXT,
+      signed,
+      plain.subarray(identity.length, BODY_AT),
+    ))
   return isSigned ? body : undefined
 }

@@ -1,5 +1,5 @@
-// A hop record holds a hop's encryption key for one period. The hop signs it, so the edge can publish the record but cannot
-// replace the key.
+// A hop record holds a hop's encryption key for one period. The hop signs it, so the edge can
+// publish the record but cannot replace the key.
 //
 //   X-Wing key 1216 ‖ period 4 ‖ identity key 1952 ‖ signature 3309 of key and period
 
@@ -11,7 +11,10 @@ import { type PeerId, parsePeerId } from '../../core/identity/peer-id.ts'
 
 const HOP_KEY = t.record({
   key: t.bytes(SIZES.kemPublicKey),
-  /** The period in which the key is valid. A period's number is the tick number divided by the number of ticks per key. */
+  /**
+   * The period in which the key is valid. A period's number is the tick number divided by the
+   * number of ticks per key.
+   */
   period: t.u32,
 })
 export type HopKey = t.Infer<typeof HOP_KEY>
@@ -30,7 +33,10 @@ export async function signHopRecord(identity: SigningKey, hopKey: HopKey): Promi
   return concat([signed, identity.publicKey, await identity.sign(CONTEXT, signed)])
 }
 
-/** Resolves to the key in a record, or to undefined if the hop did not sign the record or the key is invalid. */
+/**
+ * Resolves to the key in a record, or to undefined if the hop did not sign the record or the key is
+ * invalid.
+ */
 export async function readHopRecord(
   suite: Suite,
   hop: PeerId,
@@ -40,9 +46,14 @@ export async function readHopRecord(
   const { hopKey, identity, signature } = t.decode(RECORD, record)
   const isValid =
     (await isKeyOf(suite.hash, parsePeerId(hop), identity)) &&
-    (await suite.signatures.verify(identity, CONTEXT, record.subarray(0, SIGNED_BYTES), signature)) &&
-    // With an invalid key, a user could not send a cell in any tick whose route includes this hop. Those gaps would reveal the
-    // user's routes.
+    (await suite.signatures.verify(
+      identity,
+      CONTEXT,
+      record.subarray(0, SIGNED_BYTES),
+      signature,
+    )) &&
+    // With an invalid key, a user could not send a cell in any tick whose route includes this hop.
+    // Those gaps would reveal the user's routes.
     (await suite.kem.encapsulate(hopKey.key)) !== undefined
   return isValid ? hopKey : undefined
 }

@@ -8,17 +8,26 @@ import { type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
 const LABEL = utf8('waypost/1 private mailbox')
 
 /**
- * Derives the id of a user's mailbox for private messages. The user presents the salt to the edge and to its
- * delivery hop. Both have authenticated the user, so no other peer can claim the mailbox.
+ * Derives the id of a user's mailbox for private messages. The user presents the salt to the edge
+ * and to its delivery hop. Both have authenticated the user, so no other peer can claim the
+ * mailbox.
  */
-export async function privateMailboxId(hash: Hash, owner: Uint8Array, salt: Uint8Array): Promise<PeerId> {
+export async function privateMailboxId(
+  hash: Hash,
+  owner: Uint8Array,
+  salt: Uint8Array,
+): Promise<PeerId> {
   return peerIdText(await hash.sha256(LABEL, owner, salt))
 }
 
 /**
- * Identifies an envelope within one mailbox. The id depends on the mailbox, so a hop cannot fake a delivery by putting the envelope into a
- * different mailbox.
+ * Identifies an envelope within one mailbox. The id depends on the mailbox, so a hop cannot fake a
+ * delivery by putting the envelope into a different mailbox.
  */
-export async function storedId(hash: Hash, mailbox: string, envelopeId: Uint8Array): Promise<string> {
+export async function storedId(
+  hash: Hash,
+  mailbox: string,
+  envelopeId: Uint8Array,
+): Promise<string> {
   return toBase64url((await hash.sha256(utf8(mailbox), envelopeId)).subarray(0, envelopeId.length))
 }

@@ -1,5 +1,6 @@
-// The state machine of a hop. It collects the cells of each tick, and forwards them together in random order one, two or three
-// ticks later, depending on its layer. A delivery hop also sends each of its users exactly one cell per tick.
+// The state machine of a hop. It collects the cells of each tick, and forwards them together in
+// random order one, two or three ticks later, depending on its layer. A delivery hop also sends
+// each of its users exactly one cell per tick.
 
 import type { DropReason } from '../../core/base/drops.ts'
 import { toBase64url } from '../../core/base/encoding.ts'
@@ -48,7 +49,10 @@ export type HopEffect =
 interface Batch {
   /** How many cells each peer has sent. */
   readonly senders: Map<PeerId, number>
-  /** The first bytes of each box, used to detect replays. They are unique, because they are part of a KEM ciphertext. */
+  /**
+   * The first bytes of each box, used to detect replays. They are unique, because they are part of
+   * a KEM ciphertext.
+   */
   readonly seen: Set<string>
   /** Entry hops that have finished sending their cells for this tick. */
   readonly ended: Set<PeerId>
@@ -86,8 +90,9 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
 
   /** Number of users that have sent a hello recently. */
   get users(): number {
-    return [...this.#users.values()].filter(({ lastSeenTick }) => this.#tick - lastSeenTick <= SILENT_TICKS)
-      .length
+    return [...this.#users.values()].filter(
+      ({ lastSeenTick }) => this.#tick - lastSeenTick <= SILENT_TICKS,
+    ).length
   }
 
   receive(input: HopInput, nowMs: number): readonly HopEffect[] {
@@ -128,8 +133,8 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
   }
 
   /**
-   * Returns the batch that collects the cells of this tick, or undefined if the tick is over or too far ahead. A sender's clock
-   * may be up to one tick ahead of ours.
+   * Returns the batch that collects the cells of this tick, or undefined if the tick is over or too
+   * far ahead. A sender's clock may be up to one tick ahead of ours.
    */
   #batchOf(tick: number): Batch | undefined {
     const due = this.#tick + 1 - this.#delay
@@ -153,7 +158,8 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
     if (count >= (isEntry ? 1 : HOP_CELLS_MAX)) return drop('rate-limited')
     batch.senders.set(from, count + 1)
     if (isEntry) {
-      if (cell.next !== undefined) batch.contents.push({ kind: 'forward', to: cell.next, box: cell.box })
+      if (cell.next !== undefined)
+        batch.contents.push({ kind: 'forward', to: cell.next, box: cell.box })
       return []
     }
     // A replayed box would stand out as two cells with the same destination.
@@ -187,8 +193,14 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
     const sendAll = (peers: Iterable<PeerId>, frame: RouteFrame) =>
       [...peers].map((to): HopEffect => ({ kind: 'send', to, frame }))
     const digests = [this.#ports.listDigest(this.#tick), this.#ports.listDigest(this.#tick + 1)]
-    const status = sendAll(this.#users.keys(), { kind: 'status', users: this.users, digests, middles })
-    if (contents.length < TICK_USERS_MIN) return [...contents.flatMap(() => drop('too-few-peers')), ...status]
+    const status = sendAll(this.#users.keys(), {
+      kind: 'status',
+      users: this.users,
+      digests,
+      middles,
+    })
+    if (contents.length < TICK_USERS_MIN)
+      return [...contents.flatMap(() => drop('too-few-peers')), ...status]
     return [...this.#forward(tick, contents), ...sendAll(middles, { kind: 'end', tick }), ...status]
   }
 
@@ -208,13 +220,15 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
     for (const content of contents) {
       if (content.kind === 'mailbox')
         others.push(
-          ...(++puts > TICK_PUTS_MAX ? drop('rate-limited') : [{ ...content, kind: 'put' as const }]),
+          ...(++puts > TICK_PUTS_MAX
+            ? drop('rate-limited')
+            : [{ ...content, kind: 'put' as const }]),
         )
       if (content.kind !== 'user') continue
       const queue = queues.get(content.mailbox)
       if (queue === undefined) others.push(...drop('unknown-peer'))
-      // The user would mistake this envelope for cover traffic. It would then not know why its loop cells were delayed, and would
-      // blame its hops.
+      // The user would mistake this envelope for cover traffic. It would then not know why its loop
+      // cells were delayed, and would blame its hops.
       else if (isCover(content.envelope)) others.push(...drop('malformed'))
       else if (queue.length >= USER_QUEUE_MAX) others.push(...drop('too-much-held'))
       else queue.push(content.envelope)

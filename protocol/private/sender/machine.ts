@@ -1,6 +1,7 @@
-// The state machine of a user of private routes. The user sends exactly one cell per tick, so its traffic pattern does not depend on its
-// messages. A cell carries a message, a loop or cover traffic. It sends real messages only when it has a working route and the network has
-// reached its minimum size.
+// The state machine of a user of private routes. The user sends exactly one cell per tick, so its
+// traffic pattern does not depend on its messages. A cell carries a message, a loop or cover
+// traffic. It sends real messages only when it has a working route and the network has reached its
+// minimum size.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
@@ -27,7 +28,10 @@ export interface SenderPorts extends ChoicePorts {
   hops(tick: number): readonly Hop[]
   /** Returns a hash of those hops and their keys. */
   listDigest(tick: number): Uint8Array
-  /** Returns false if our own connection is down, in which case we do not blame the hop for being silent. */
+  /**
+   * Returns false if our own connection is down, in which case we do not blame the hop for being
+   * silent.
+   */
   isOnline(hop: PeerId): boolean
 }
 
@@ -35,8 +39,15 @@ export type SenderInput<Item> =
   /** `remove` means that the item was acknowledged, or that the application gave up on it. */
   | { readonly kind: 'add' | 'remove'; readonly item: Item }
   | (EntryStatus & { readonly from: PeerId })
-  /** A cell arrived from the delivery hop. If `content` is a number, the cell is our loop from that tick. */
-  | { readonly kind: 'cell'; readonly from: PeerId; readonly content: 'cover' | 'envelope' | number }
+  /**
+   * A cell arrived from the delivery hop. If `content` is a number, the cell is our loop from that
+   * tick.
+   */
+  | {
+      readonly kind: 'cell'
+      readonly from: PeerId
+      readonly content: 'cover' | 'envelope' | number
+    }
   | { readonly kind: 'gone'; readonly hop: PeerId }
   | { readonly kind: 'wake' }
 
@@ -57,7 +68,10 @@ export type SenderEffect<Item> =
 
 interface ChosenHop {
   readonly hop: Hop
-  /** True if the hop was chosen while its layer had too few hops. The user chooses again once the layer has enough. */
+  /**
+   * True if the hop was chosen while its layer had too few hops. The user chooses again once the
+   * layer has enough.
+   */
   readonly isProvisional: boolean
   /** Ticks since the hop's last frame, or undefined if it has not sent one yet. */
   silentTicks?: number
@@ -68,7 +82,9 @@ export const ENDS = ['entry', 'delivery'] as const
 /** The probability per tick that a user abandons an entry hop that cannot forward its cells. */
 const LEAVE_CHANCE = 1 / (2 * POLL_TICKS)
 
-export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput<Item>, SenderEffect<Item>> {
+export class SenderMachine<Item extends Outgoing>
+  implements Machine<SenderInput<Item>, SenderEffect<Item>>
+{
   /** True if the route was ready to carry a message in the most recent tick. */
   isReady = false
   readonly choice: HopChoice
@@ -79,7 +95,10 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
   readonly #chosen: Partial<Record<End, ChosenHop | undefined>> = {}
   /** The most recent status frame from the entry hop. */
   #status: EntryStatus | undefined
-  /** The last tick in which we replaced the entry hop, but not the delivery hop, because of lost loops. */
+  /**
+   * The last tick in which we replaced the entry hop, but not the delivery hop, because of lost
+   * loops.
+   */
   #triedEntryTick = Number.NEGATIVE_INFINITY
   #tick = 0
 
@@ -114,7 +133,9 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
         for (const end of ENDS) if (this.hopAt(end) === input.hop) this.#leave(end, 'absent')
         return []
       case 'wake': {
-        const expired = this.#outbox.expire(nowMs).map((item) => ({ kind: 'expired', item }) as const)
+        const expired = this.#outbox
+          .expire(nowMs)
+          .map((item) => ({ kind: 'expired', item }) as const)
         const tick = Math.floor(nowMs / this.#ports.tickMs)
         return tick > this.#tick ? [...expired, ...this.#begin(tick, nowMs)] : expired
       }
@@ -147,7 +168,10 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
     const isResponsive = (end: End) =>
       (this.#chosen[end]?.silentTicks ?? Number.POSITIVE_INFINITY) <= SILENT_TICKS
     this.isReady =
-      ENDS.every(isResponsive) && censusOf(hops).isEnough && this.#canMix(hops) && this.#hasCommonList()
+      ENDS.every(isResponsive) &&
+      censusOf(hops).isEnough &&
+      this.#canMix(hops) &&
+      this.#hasCommonList()
     const cell = this.#cell(tick, hops, nowMs)
     return cell === undefined ? effects : [...effects, cell]
   }
@@ -156,32 +180,46 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
     const lossy = this.#loops.evaluate(this.#tick)
     if (lossy === undefined) return
     if (lossy !== 'ends') return this.choice.avoid(lossy, this.#tick + AVOID_TICKS.lossy)
-    // Loops do not reveal which end drops cells. We replace the entry hop first and both hops the second time, so that a hostile
-    // delivery hop cannot make its user try every entry hop in turn.
+    // Loops do not reveal which end drops cells. We replace the entry hop first and both hops the
+    // second time, so that a hostile delivery hop cannot make its user try every entry hop in turn.
     const isBoth = this.#tick - this.#triedEntryTick < AVOID_TICKS.lossy
     this.#triedEntryTick = isBoth ? Number.NEGATIVE_INFINITY : this.#tick
     this.#leave('entry', 'lossy')
     if (isBoth) this.#leave('delivery', 'lossy')
   }
 
-  /** Returns the hop at this end of the route, after replacing it if it is silent or no longer listed. */
+  /**
+   * Returns the hop at this end of the route, after replacing it if it is silent or no longer
+   * listed.
+   */
   #ensureHop(end: End, hops: readonly Hop[]): PeerId | undefined {
-    const [chosen, other] = [this.#chosen[end], this.#chosen[end === 'entry' ? 'delivery' : 'entry']]
+    const [chosen, other] = [
+      this.#chosen[end],
+      this.#chosen[end === 'entry' ? 'delivery' : 'entry'],
+    ]
     if (chosen !== undefined && this.#ports.isOnline(chosen.hop.id)) {
       chosen.ageTicks++
       if (chosen.silentTicks !== undefined) chosen.silentTicks++
       const listed = hopsIn(hops, end)
-      // After an edge outage the list is incomplete for a while, so a hop counts as unlisted only if its layer has enough hops.
-      const isUnlisted = listed.length >= LAYER_HOPS_MIN && !listed.some(({ id }) => id === chosen.hop.id)
+      // After an edge outage the list is incomplete for a while, so a hop counts as unlisted only
+      // if its layer has enough hops.
+      const isUnlisted =
+        listed.length >= LAYER_HOPS_MIN && !listed.some(({ id }) => id === chosen.hop.id)
       const silentTicks = chosen.silentTicks ?? chosen.ageTicks - SILENT_TICKS
-      // If both ends are silent, our own connection may be down. We wait for the next directory poll to find out.
+      // If both ends are silent, our own connection may be down. We wait for the next directory
+      // poll to find out.
       const limit = SILENT_TICKS + ((other?.silentTicks ?? 0) >= SILENT_TICKS ? POLL_TICKS : 0)
       if (isUnlisted || silentTicks > limit) this.#leave(end, 'absent')
     }
-    if (chosen?.isProvisional && this.choice.ranking.includes(chosen.hop.id)) this.#leave(end, 'provisional')
+    if (chosen?.isProvisional && this.choice.ranking.includes(chosen.hop.id))
+      this.#leave(end, 'provisional')
     if (this.#chosen[end] === undefined) {
       const hop = this.choice.choose(end, hops, other?.hop)
-      this.#chosen[end] = hop && { hop, isProvisional: !this.choice.ranking.includes(hop.id), ageTicks: 0 }
+      this.#chosen[end] = hop && {
+        hop,
+        isProvisional: !this.choice.ranking.includes(hop.id),
+        ageTicks: 0,
+      }
     }
     return this.hopAt(end)
   }
@@ -194,23 +232,30 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
     this.#loops.clear()
     if (end === 'entry') this.#status = undefined
     if (why === 'lossy') return this.#outbox.lostSince(0)
-    // If the entry hop failed, our latest cells were lost. If the delivery hop failed, the receipts for them were lost.
-    this.#outbox.lostSince(this.#tick - (chosen.silentTicks ?? 0) - (end === 'entry' ? 1 : 2 * SILENT_TICKS))
+    // If the entry hop failed, our latest cells were lost. If the delivery hop failed, the receipts
+    // for them were lost.
+    this.#outbox.lostSince(
+      this.#tick - (chosen.silentTicks ?? 0) - (end === 'entry' ? 1 : 2 * SILENT_TICKS),
+    )
   }
 
   /**
-   * Returns false if the hops would drop our cells for lack of other traffic, or if the entry hop offers too
-   * few middle hops.
+   * Returns false if the hops would drop our cells for lack of other traffic, or if the entry hop
+   * offers too few middle hops.
    */
   #canMix(hops: readonly Hop[]): boolean {
     const busy = hopsIn(hops, 'entry').filter(({ users }) => users >= TICK_USERS_MIN)
-    const hasEnoughTraffic = (this.#status?.users ?? 0) >= TICK_USERS_MIN && busy.length >= TICK_ENTRIES_MIN
-    return hasEnoughTraffic && this.#reached(hops).length >= Math.max(2, hopsIn(hops, 'middle').length / 2)
+    const hasEnoughTraffic =
+      (this.#status?.users ?? 0) >= TICK_USERS_MIN && busy.length >= TICK_ENTRIES_MIN
+    return (
+      hasEnoughTraffic &&
+      this.#reached(hops).length >= Math.max(2, hopsIn(hops, 'middle').length / 2)
+    )
   }
 
   /**
-   * Checks that we have the same list as our entry hop. An edge that served us different keys than everyone else could recognize
-   * our cells.
+   * Checks that we have the same list as our entry hop. An edge that served us different keys than
+   * everyone else could recognize our cells.
    */
   #hasCommonList(): boolean {
     const own = this.#ports.listDigest(this.#tick)
@@ -223,8 +268,8 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
   }
 
   /**
-   * Returns the middle hops to choose from. Hops that lose cells are avoided only while at least two others remain, so that an entry hop
-   * cannot dictate the route by dropping cells.
+   * Returns the middle hops to choose from. Hops that lose cells are avoided only while at least
+   * two others remain, so that an entry hop cannot dictate the route by dropping cells.
    */
   #middles(hops: readonly Hop[]): PeerId[] {
     if (!this.isReady) return idsIn(hops, 'middle')
@@ -239,14 +284,17 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
     const middles = this.#middles(hops)
     const deliveries = idsIn(hops, 'delivery')
     const isLate = nowMs > (tick + SEND_UNTIL) * tickMs
-    if (isLate || entry === undefined || middles.length === 0 || deliveries.length === 0) return undefined
+    if (isLate || entry === undefined || middles.length === 0 || deliveries.length === 0)
+      return undefined
     const slots = this.#schedule.slots(tick, deliveries)
     const pickMiddle = (other?: PeerId) =>
       pickOne(
         middles.filter((id) => id !== other),
         random,
       ) as PeerId
-    const attempt = this.isReady ? this.#outbox.next(tick, slots, deliveries, pickMiddle) : undefined
+    const attempt = this.isReady
+      ? this.#outbox.next(tick, slots, deliveries, pickMiddle)
+      : undefined
     const { delivery, middle } = attempt ?? { delivery: slots[0] as PeerId, middle: pickMiddle() }
     this.#schedule.take(delivery)
     const isLoop = attempt === undefined && this.isReady && delivery === this.hopAt('delivery')

@@ -6,8 +6,9 @@ import type { PeerId } from '../../core/identity/peer-id.ts'
 import { LAYER_HOPS_MAX, RETRY_TICKS, SLOTS_PER_HOP } from '../limits.ts'
 
 /**
- * Schedules which delivery hop each cell goes to. Each cycle has the same number of slots for every hop, in
- * random order, so a user sends equally many cells to all hops whether or not it has messages.
+ * Schedules which delivery hop each cell goes to. Each cycle has the same number of slots for every
+ * hop, in random order, so a user sends equally many cells to all hops whether or not it has
+ * messages.
  */
 export class DeliverySchedule {
   readonly #random: Random
@@ -19,17 +20,19 @@ export class DeliverySchedule {
   }
 
   /**
-   * Returns the slots that are still unused. The first cycle starts at a random position and each missed tick
-   * consumes a slot, so that an observer cannot tell when a user's cycles begin.
+   * Returns the slots that are still unused. The first cycle starts at a random position and each
+   * missed tick consumes a slot, so that an observer cannot tell when a user's cycles begin.
    */
   slots(tick: number, hops: readonly PeerId[]): readonly PeerId[] {
     const cycle = hops.flatMap((hop) => Array<PeerId>(SLOTS_PER_HOP).fill(hop))
     const size = cycle.length
-    const missed = this.#tick === undefined ? Math.floor(this.#random() * size) : tick - this.#tick - 1
+    const missed =
+      this.#tick === undefined ? Math.floor(this.#random() * size) : tick - this.#tick - 1
     this.#tick = tick
     this.#slots = this.#slots.filter((slot) => hops.includes(slot))
     for (let left = Math.min(missed, LAYER_HOPS_MAX * SLOTS_PER_HOP); ; left--) {
-      // Append the next cycle early, so that a message can still find a slot near the end of a cycle.
+      // Append the next cycle early, so that a message can still find a slot near the end of a
+      // cycle.
       if (this.#slots.length < size) this.#slots.push(...shuffled(cycle, this.#random))
       if (left <= 0) return this.#slots
       this.#slots.shift()
@@ -43,8 +46,8 @@ export class DeliverySchedule {
 
 export interface Outgoing {
   /**
-   * A receipt is sent only once. Replies and receipts never go to a mailbox, because an observer who saw a prompt answer could
-   * link the sender's mailbox to the recipient's.
+   * A receipt is sent only once. Replies and receipts never go to a mailbox, because an observer
+   * who saw a prompt answer could link the sender's mailbox to the recipient's.
    */
   readonly kind: 'message' | 'reply' | 'receipt'
   readonly deadlineMs: number
@@ -67,8 +70,8 @@ interface Progress<Item> {
 }
 
 /**
- * Holds the messages that are waiting for a cell or for their receipt, and decides which one gets the next
- * cell.
+ * Holds the messages that are waiting for a cell or for their receipt, and decides which one gets
+ * the next cell.
  */
 export class PrivateOutbox<Item extends Outgoing> {
   readonly #items = new Map<Item, Progress<Item>>()
@@ -99,8 +102,8 @@ export class PrivateOutbox<Item extends Outgoing> {
   }
 
   /**
-   * Returns the oldest item that is due and whose delivery hop has a free slot. `pickMiddle` must return a middle hop other than
-   * its argument.
+   * Returns the oldest item that is due and whose delivery hop has a free slot. `pickMiddle` must
+   * return a middle hop other than its argument.
    */
   next(
     tick: number,
@@ -112,7 +115,8 @@ export class PrivateOutbox<Item extends Outgoing> {
       const { last } = progress
       const hop = item.delivery()
       if (!deliveries.includes(hop)) progress.mailTick ??= tick + RETRY_TICKS
-      const isMail = item.kind === 'message' && tick >= (progress.mailTick ?? Number.POSITIVE_INFINITY)
+      const isMail =
+        item.kind === 'message' && tick >= (progress.mailTick ?? Number.POSITIVE_INFINITY)
       const way = isMail ? 'mailbox' : 'user'
       const isRepeat = last?.way === way && (isMail || last.delivery === hop)
       if (isRepeat && tick < last.tick + RETRY_TICKS) continue

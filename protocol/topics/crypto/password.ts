@@ -1,5 +1,5 @@
-// Derives two things from a topic's password: the tag that locates its relay, and the key that encrypts
-// message bodies.
+// Derives two things from a topic's password: the tag that locates its relay, and the key that
+// encrypts message bodies.
 
 import { utf8 } from '../../core/base/bytes.ts'
 import { toBase64url } from '../../core/base/encoding.ts'
@@ -11,8 +11,8 @@ import { ID_BYTES } from '../message.ts'
 const TAG_BYTES = 16
 
 /**
- * Encrypts message bodies, using the message id as the nonce. The header is authenticated too, so another publisher cannot pass
- * off a copied body as its own.
+ * Encrypts message bodies, using the message id as the nonce. The header is authenticated too, so
+ * another publisher cannot pass off a copied body as its own.
  */
 export interface TopicCipher {
   /** The edge sees the tag, but cannot decrypt anything with it. */
@@ -22,7 +22,11 @@ export interface TopicCipher {
   open(header: Uint8Array, sealed: Uint8Array): Promise<Uint8Array | undefined>
 }
 
-export const PUBLIC: TopicCipher = { tag: '', seal: async (_, body) => body, open: async (_, body) => body }
+export const PUBLIC: TopicCipher = {
+  tag: '',
+  seal: async (_, body) => body,
+  open: async (_, body) => body,
+}
 
 export async function topicCipher(
   subtle: Subtle,

@@ -1,5 +1,5 @@
-// Signs and verifies the publisher keys and messages of one topic. Decision record 26 (docs/decisions) explains why messages use
-// Ed25519.
+// Signs and verifies the publisher keys and messages of one topic. Decision record 26
+// (docs/decisions) explains why messages use Ed25519.
 
 import { concat, equalBytes, Reader, utf8, Writer } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -21,11 +21,20 @@ import {
   type TopicMessage,
 } from '../message.ts'
 
-/** The values that a relay derives from the edge's secret: the key with which it endorses publishers, and the names of groups. */
+/**
+ * The values that a relay derives from the edge's secret: the key with which it endorses
+ * publishers, and the names of groups.
+ */
 export interface RelayKeys {
   readonly edgeKey: Ed25519Key
-  /** Assigns a peer to two of `count` groups. The assignment is stable, but the peer cannot predict it. */
-  groupsOf(peer: string, count: number): Promise<{ readonly home: string; readonly temporary: string }>
+  /**
+   * Assigns a peer to two of `count` groups. The assignment is stable, but the peer cannot predict
+   * it.
+   */
+  groupsOf(
+    peer: string,
+    count: number,
+  ): Promise<{ readonly home: string; readonly temporary: string }>
 }
 
 export async function relayKeys(
@@ -35,8 +44,12 @@ export async function relayKeys(
   { network, name, tag }: TopicAddress,
 ): Promise<RelayKeys> {
   const derive = (purpose: string, ...about: readonly unknown[]) =>
-    hash.hmac(secret, utf8(`waypost/1 topic ${purpose}${JSON.stringify([network, name, tag, ...about])}`))
-  const group = async (index: number) => toHex((await derive('group', index)).subarray(0, GROUP_BYTES))
+    hash.hmac(
+      secret,
+      utf8(`waypost/1 topic ${purpose}${JSON.stringify([network, name, tag, ...about])}`),
+    )
+  const group = async (index: number) =>
+    toHex((await derive('group', index)).subarray(0, GROUP_BYTES))
   return {
     edgeKey: await nativeEd25519(subtle).signingKey(await derive('edge key')),
     async groupsOf(peer, count) {
@@ -55,7 +68,10 @@ export interface SigningSession {
   sign(header: Uint8Array, body: Uint8Array): Promise<TopicMessage>
 }
 
-/** Returns the user JSON that the edge attached to a publisher key. Do not trust it until `isEndorsed` has resolved to true. */
+/**
+ * Returns the user JSON that the edge attached to a publisher key. Do not trust it until
+ * `isEndorsed` has resolved to true.
+ */
 export function userOf({ bytes }: PublisherKey): string {
   return t.decode(t.text, bytes.subarray(PUBLISHER_KEY_BYTES + ED25519.signature))
 }
@@ -63,7 +79,10 @@ export function userOf({ bytes }: PublisherKey): string {
 export class TopicSignatures {
   readonly #ed25519: Ed25519
   readonly #suite: Pick<Suite, 'hash' | 'signatures'>
-  /** Identifies the topic. The signature on each publisher key covers this value, so that the key is valid for this topic only. */
+  /**
+   * Identifies the topic. The signature on each publisher key covers this value, so that the key is
+   * valid for this topic only.
+   */
   readonly #scope: Uint8Array
 
   constructor(ed25519: Ed25519, suite: Pick<Suite, 'hash' | 'signatures'>, topic: TopicAddress) {
@@ -95,7 +114,10 @@ export class TopicSignatures {
   async isPublisherKey({ bytes }: PublisherKey): Promise<boolean> {
     const reader = new Reader(bytes)
     const claim = reader.bytes(CLAIM_BYTES)
-    const [identityKey, signature] = [reader.bytes(SIZES.signaturePublicKey), reader.bytes(SIZES.signature)]
+    const [identityKey, signature] = [
+      reader.bytes(SIZES.signaturePublicKey),
+      reader.bytes(SIZES.signature),
+    ]
     const fields = claim.subarray(SESSION_ID_BYTES)
     const { hash, signatures } = this.#suite
     return (
@@ -106,13 +128,26 @@ export class TopicSignatures {
   }
 
   isMessageOf({ key }: PublisherKey, { bytes }: TopicMessage): Promise<boolean> {
-    return this.#verify(key, bytes.subarray(-ED25519.signature), bytes.subarray(0, -ED25519.signature))
+    return this.#verify(
+      key,
+      bytes.subarray(-ED25519.signature),
+      bytes.subarray(0, -ED25519.signature),
+    )
   }
 
-  /** Adds the signature of a closed edge (one that requires tokens). It certifies that the key belongs to this user, who may publish. */
-  async endorse({ bytes }: PublisherKey, edgeKey: Ed25519Key, userJson: string): Promise<PublisherKey> {
+  /**
+   * Adds the signature of a closed edge (one that requires tokens). It certifies that the key
+   * belongs to this user, who may publish.
+   */
+  async endorse(
+    { bytes }: PublisherKey,
+    edgeKey: Ed25519Key,
+    userJson: string,
+  ): Promise<PublisherKey> {
     const user = utf8(userJson)
-    const signature = await edgeKey.sign(concat([this.#scope, bytes.subarray(0, CLAIM_BYTES), user]))
+    const signature = await edgeKey.sign(
+      concat([this.#scope, bytes.subarray(0, CLAIM_BYTES), user]),
+    )
     return parsePublisherKey(concat([bytes.subarray(0, PUBLISHER_KEY_BYTES), signature, user]))
   }
 
@@ -126,7 +161,10 @@ export class TopicSignatures {
     return (await this.#suite.hash.sha256(fields)).subarray(0, SESSION_ID_BYTES)
   }
 
-  /** Resolves to false for any invalid key or signature, including those for which the implementation throws. */
+  /**
+   * Resolves to false for any invalid key or signature, including those for which the
+   * implementation throws.
+   */
   #verify(publicKey: Uint8Array, signature: Uint8Array, signed: Uint8Array): Promise<boolean> {
     return this.#ed25519.verify(publicKey, signature, signed).catch(() => false)
   }

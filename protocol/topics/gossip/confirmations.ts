@@ -1,6 +1,7 @@
-// Implements the `confirmations` option of `send`. The publisher asks its neighbours whether they have a message, until enough different
-// peers have said so. It has to ask, because announcements skip the neighbour that supplied a message, and light peers make none. The
-// question also announces the message, so a neighbour that lacks it fetches it from the publisher.
+// Implements the `confirmations` option of `send`. The publisher asks its neighbours whether they
+// have a message, until enough different peers have said so. It has to ask, because announcements
+// skip the neighbour that supplied a message, and light peers make none. The question also
+// announces the message, so a neighbour that lacks it fetches it from the publisher.
 
 import { NEVER } from '../../core/base/units.ts'
 import { idFrames } from '../frames.ts'
@@ -10,7 +11,10 @@ type Ports = Pick<OutboxPorts, 'settings' | 'neighbours' | 'emit'>
 
 export class Confirmations {
   wakeAtMs = NEVER
-  /** For each message id, the number of confirmations that it needs, and the peers that have confirmed it. */
+  /**
+   * For each message id, the number of confirmations that it needs, and the peers that have
+   * confirmed it.
+   */
   readonly pending = new Map<string, { readonly needed: number; readonly peers: Set<string> }>()
   readonly #ports: Ports
 
@@ -37,7 +41,8 @@ export class Confirmations {
     this.wakeAtMs = this.pending.size === 0 ? NEVER : nowMs + this.#ports.settings.wantMs
     for (const [to, { peer }] of this.#ports.neighbours) {
       const ids = [...this.pending].flatMap(([id, { peers }]) => (peers.has(peer) ? [] : [id]))
-      for (const frame of idFrames('confirm', ids)) this.#ports.emit({ kind: 'send', to, frames: [frame] })
+      for (const frame of idFrames('confirm', ids))
+        this.#ports.emit({ kind: 'send', to, frames: [frame] })
     }
   }
 }

@@ -1,16 +1,19 @@
-// Decides when a subscriber must tell its application that messages may have been lost. There are two sources
-// of evidence.
+// Decides when a subscriber must tell its application that messages may have been lost. There are
+// two sources of evidence.
 //
-// The first source is the relay. A socket delivers in order, so each message or pong proves that we have received everything the
-// relay wrote before it. After a reconnect we request a replay from that point, and the relay answers `missed` if its log does
-// not reach back that far. The relay also sends `missed` when it withholds a message from us, or when it learns that messages from another
-// relay object were lost. This covers every message whose `send` resolved, because only the relay confirms messages.
+// The first source is the relay. A socket delivers in order, so each message or pong proves that we
+// have received everything the relay wrote before it. After a reconnect we request a replay from
+// that point, and the relay answers `missed` if its log does not reach back that far. The relay
+// also sends `missed` when it withholds a message from us, or when it learns that messages from
+// another relay object were lost. This covers every message whose `send` resolved, because only the
+// relay confirms messages.
 //
-// The second source is the publishers. Each message contains the id of its publisher's previous reliable message, so we can detect a gap
-// even if the edge withholds a message. We give the relay and the neighbours some time to fill a gap before we report it.
+// The second source is the publishers. Each message contains the id of its publisher's previous
+// reliable message, so we can detect a gap even if the edge withholds a message. We give the relay
+// and the neighbours some time to fill a gap before we report it.
 //
-// Parameters named `edgeMs`, and fields documented as edge time, are on the edge's clock. All other times are
-// on the local clock.
+// Parameters named `edgeMs`, and fields documented as edge time, are on the edge's clock. All other
+// times are on the local clock.
 
 import { NEVER } from '../../core/base/units.ts'
 import { REPLAY_MS } from '../limits.ts'
@@ -18,18 +21,24 @@ import { CLOCK_ERROR_MS } from './limits.ts'
 import { type Emit, RELAY } from './types.ts'
 
 /**
- * How long the relay and the neighbours have to deliver a missing message before the subscriber emits
- * `missed`.
+ * How long the relay and the neighbours have to deliver a missing message before the subscriber
+ * emits `missed`.
  */
 export const REPAIR_MS = 10_000
-/** Maximum number of missing messages that a subscriber waits for at once. Beyond this limit, the subscriber emits `missed`. */
+/**
+ * Maximum number of missing messages that a subscriber waits for at once. Beyond this limit, the
+ * subscriber emits `missed`.
+ */
 const MISSING_IDS_MAX = 2_000
-/** Minimum interval between `missed` events while a cause of loss, such as a slow connection, persists. */
+/**
+ * Minimum interval between `missed` events while a cause of loss, such as a slow connection,
+ * persists.
+ */
 const MISSED_EVERY_MS = 5_000
 
 /**
- * Maximum amount by which an honest publisher's timestamps run ahead of the edge's clock. This margin prevents a message sent
- * just before we subscribed from counting as a gap.
+ * Maximum amount by which an honest publisher's timestamps run ahead of the edge's clock. This
+ * margin prevents a message sent just before we subscribed from counting as a gap.
  */
 const TIMESTAMP_LEAD_MS = 1_000
 
@@ -38,20 +47,24 @@ export class Continuity {
   #relay: 'lost' | 'replaying' | 'live' = 'lost'
   #liveAtMs = NEVER
   /**
-   * The edge time from which we expect every message. Earlier messages predate the subscription, or their loss has already been
-   * reported.
+   * The edge time from which we expect every message. Earlier messages predate the subscription, or
+   * their loss has already been reported.
    */
   #expectedSinceMs = NEVER
   /** Edge time of the latest welcome. */
   #welcomedAtMs = NEVER
   /**
-   * The edge times up to which we have received everything from the relay. The first is the timestamp of the newest relayed message, and
-   * the second is when we sent the last ping that was answered.
+   * The edge times up to which we have received everything from the relay. The first is the
+   * timestamp of the newest relayed message, and the second is when we sent the last ping that was
+   * answered.
    */
   #relayedUpToMs = -NEVER
   #pingedAtMs = -NEVER
   #hasMoved = false
-  /** The ids of messages that we know to be missing, oldest first, each with the time at which we noticed the gap. */
+  /**
+   * The ids of messages that we know to be missing, oldest first, each with the time at which we
+   * noticed the gap.
+   */
   readonly #missing = new Map<string, number>()
   #reportAtMs = NEVER
   #reportedAtMs = -NEVER
@@ -85,9 +98,11 @@ export class Continuity {
     this.#relayedUpToMs = Math.max(this.#relayedUpToMs, this.#pingedAtMs + Math.min(0, stepMs))
     this.#pingedAtMs = -NEVER
     this.#relay = 'replaying'
-    // The margin allows for reconnecting to a different relay object, which may have received a message earlier than the previous object
-    // did.
-    const sinceMs = Math.floor(Math.max(this.#expectedSinceMs, this.#relayedUpToMs - CLOCK_ERROR_MS))
+    // The margin allows for reconnecting to a different relay object, which may have received a
+    // message earlier than the previous object did.
+    const sinceMs = Math.floor(
+      Math.max(this.#expectedSinceMs, this.#relayedUpToMs - CLOCK_ERROR_MS),
+    )
     this.#emit({ kind: 'send', to: RELAY, frames: [{ kind: 'resume', sinceMs }] })
     if (this.#hasMoved) this.lost(nowMs)
     this.#hasMoved = false
@@ -99,12 +114,18 @@ export class Continuity {
     this.#relayedUpToMs = this.#welcomedAtMs
   }
 
-  /** Called when the relay's socket closes, or when we have discarded a relayed message and need the relay to replay it. */
+  /**
+   * Called when the relay's socket closes, or when we have discarded a relayed message and need the
+   * relay to replay it.
+   */
   interrupted(): void {
     this.#relay = 'lost'
   }
 
-  /** Called when the client switches to another edge. The new relay cannot know what the previous relay delivered. */
+  /**
+   * Called when the client switches to another edge. The new relay cannot know what the previous
+   * relay delivered.
+   */
   moved(): void {
     this.#hasMoved = true
   }
@@ -120,8 +141,8 @@ export class Continuity {
   }
 
   /**
-   * Called when a message names a predecessor that we have not seen. `id` identifies that predecessor, and `edgeMs` is when it
-   * was sent.
+   * Called when a message names a predecessor that we have not seen. `id` identifies that
+   * predecessor, and `edgeMs` is when it was sent.
    */
   skipped(id: string, edgeMs: number, nowMs: number): void {
     if (edgeMs > this.#expectedSinceMs + TIMESTAMP_LEAD_MS) this.expect(id, nowMs)
@@ -139,7 +160,10 @@ export class Continuity {
 
   lost(nowMs: number): void {
     if (this.#relay === 'replaying') this.#expectedSinceMs = this.#welcomedAtMs
-    this.#reportAtMs = Math.min(this.#reportAtMs, Math.max(nowMs, this.#reportedAtMs + MISSED_EVERY_MS))
+    this.#reportAtMs = Math.min(
+      this.#reportAtMs,
+      Math.max(nowMs, this.#reportedAtMs + MISSED_EVERY_MS),
+    )
   }
 
   wake(nowMs: number): void {

@@ -10,27 +10,33 @@ import type { GossipSettings } from './limits.ts'
 import { type Emit, RELAY } from './types.ts'
 
 /**
- * Limits how many messages from one source may wait for their publisher's key, and for how long. Excess messages are dropped, and the
- * subscriber emits `missed` unless it receives another copy.
+ * Limits how many messages from one source may wait for their publisher's key, and for how long.
+ * Excess messages are dropped, and the subscriber emits `missed` unless it receives another copy.
  */
 const HELD = { costMax: 2_000, ms: REPLAY_MS, retryMs: 5_000 } as const
 
 interface Wanted {
-  /** Neighbours that have announced the message or key, and from which we have not requested it yet. */
+  /**
+   * Neighbours that have announced the message or key, and from which we have not requested it yet.
+   */
   readonly sources: string[]
   requestAtMs: number
 }
 
 /**
- * Tracks the messages and publisher keys that neighbours have announced and we still lack. It requests each
- * from one neighbour at a time, and reports which neighbours deliver what they announced.
+ * Tracks the messages and publisher keys that neighbours have announced and we still lack. It
+ * requests each from one neighbour at a time, and reports which neighbours deliver what they
+ * announced.
  */
 export class Wants {
   wakeAtMs = NEVER
   readonly #settings: GossipSettings
   readonly #emit: Emit
   readonly #wanted = new Map<string, Wanted>()
-  /** The deadline of each open request, keyed by id and neighbour. The entries are ordered by deadline. */
+  /**
+   * The deadline of each open request, keyed by id and neighbour. The entries are ordered by
+   * deadline.
+   */
   readonly #deadlines = new Map<string, number>()
 
   constructor(settings: GossipSettings, emit: Emit) {
@@ -38,7 +44,10 @@ export class Wants {
     this.#emit = emit
   }
 
-  /** `requestAtMs` delays the request, so that a working relay has time to deliver the message first. */
+  /**
+   * `requestAtMs` delays the request, so that a working relay has time to deliver the message
+   * first.
+   */
   announced(id: string, source: string, requestAtMs: number): void {
     const wanted = this.#wanted.get(id) ?? { sources: [], requestAtMs }
     this.#wanted.set(id, wanted)
@@ -62,7 +71,10 @@ export class Wants {
     this.#emit({ kind: 'send', to: neighbour, frames: [...publisherKeys, ...messages] })
   }
 
-  /** Records that a neighbour has sent a message or key. Returns true if we had requested it from that neighbour. */
+  /**
+   * Records that a neighbour has sent a message or key. Returns true if we had requested it from
+   * that neighbour.
+   */
   answered(id: string, neighbour: string): boolean {
     if (this.#deadlines.size === 0 || !this.#deadlines.delete(`${id} ${neighbour}`)) return false
     this.#emit({ kind: 'conduct', neighbour, conduct: 'delivered' })
@@ -93,7 +105,11 @@ export class Wants {
         break
       }
       this.#deadlines.delete(key)
-      this.#emit({ kind: 'conduct', neighbour: key.slice(key.indexOf(' ') + 1), conduct: 'undelivered' })
+      this.#emit({
+        kind: 'conduct',
+        neighbour: key.slice(key.indexOf(' ') + 1),
+        conduct: 'undelivered',
+      })
     }
   }
 }
@@ -112,15 +128,18 @@ interface Held {
 }
 
 /**
- * Caches a topic's verified publisher keys, and holds messages whose key has not arrived yet. A signed key
- * takes 5.3 kB, so it is not sent with each message. Instead, we request it from whoever sent us a message
- * with an unknown key.
+ * Caches a topic's verified publisher keys, and holds messages whose key has not arrived yet. A
+ * signed key takes 5.3 kB, so it is not sent with each message. Instead, we request it from whoever
+ * sent us a message with an unknown key.
  */
 export class PublisherKeys {
   readonly #wants: Wants
   readonly #emit: Emit
   readonly #known = new BoundedMap<string, PublisherKey>(PUBLISHER_KEYS_MAX)
-  /** The messages that are waiting for a publisher key, grouped by the key's session id, oldest first. */
+  /**
+   * The messages that are waiting for a publisher key, grouped by the key's session id, oldest
+   * first.
+   */
   readonly #held = new Map<string, Held>()
   readonly #heldCost = new Map<string, number>()
 
@@ -141,7 +160,8 @@ export class PublisherKeys {
   /** Only the relay may replace a known key, which it does when it adds the edge's endorsement. */
   received(from: string, publisherKey: PublisherKey, nowMs: number): void {
     const known = this.#known.get(publisherKey.session)
-    if (known !== undefined && (from !== RELAY || equalBytes(known.bytes, publisherKey.bytes))) return
+    if (known !== undefined && (from !== RELAY || equalBytes(known.bytes, publisherKey.bytes)))
+      return
     if (from === RELAY) this.#heldFor(publisherKey.session, nowMs).requestedAtMs = nowMs
     this.#emit({ kind: 'check', from, publisherKey })
   }

@@ -2,36 +2,52 @@
 
 import { RELAYED_AGE_MAX_MS, RELAYED_AHEAD_MAX_MS } from '../limits.ts'
 
-/** Tunes how the subscribers of a topic recover lost messages from each other. Durations are in milliseconds. */
+/**
+ * Tunes how the subscribers of a topic recover lost messages from each other. Durations are in
+ * milliseconds.
+ */
 export interface GossipSettings {
   /** Maximum delay before the ids of new messages are announced to neighbours. Default: 1,000. */
   readonly heartbeatMs: number
-  /** How long to wait for a missing message from one source before requesting it from the next one. Default: 300. */
+  /**
+   * How long to wait for a missing message from one source before requesting it from the next one.
+   * Default: 300.
+   */
   readonly wantMs: number
-  /** How long a publisher waits for the relay's confirmation before it sends the message directly to its neighbours. Default: 1,500. */
+  /**
+   * How long a publisher waits for the relay's confirmation before it sends the message directly to
+   * its neighbours. Default: 1,500.
+   */
   readonly relayTimeoutMs: number
   /**
-   * How long a publisher waits for any neighbour to announce a message that the relay has confirmed. If none does, the publisher sends the
-   * message directly to its neighbours. Default: 2,000.
+   * How long a publisher waits for any neighbour to announce a message that the relay has
+   * confirmed. If none does, the publisher sends the message directly to its neighbours. Default:
+   * 2,000.
    */
   readonly echoTimeoutMs: number
   /**
-   * How long the relay must deliver without gaps before a subscriber stops asking its neighbours for full
-   * messages. Default: 10,000.
+   * How long the relay must deliver without gaps before a subscriber stops asking its neighbours
+   * for full messages. Default: 10,000.
    */
   readonly stableMs: number
-  /** How often a subscriber tests its neighbours by requesting a message that it already has. Default: 60,000. */
+  /**
+   * How often a subscriber tests its neighbours by requesting a message that it already has.
+   * Default: 60,000.
+   */
   readonly probeMs: number
   /**
-   * How long a neighbour has to deliver a requested message before that counts against its score. Default:
-   * 3,000.
+   * How long a neighbour has to deliver a requested message before that counts against its score.
+   * Default: 3,000.
    */
   readonly promiseMs: number
-  /** How long the relay may lag behind a neighbour before we conclude that the relay has missed a message. Default: 1,000. */
+  /**
+   * How long the relay may lag behind a neighbour before we conclude that the relay has missed a
+   * message. Default: 1,000.
+   */
   readonly gapMs: number
   /**
-   * Maximum size of the cache of messages that neighbours can request. When it is full, the oldest messages are evicted, but
-   * their ids are remembered. Default: 8 MiB.
+   * Maximum size of the cache of messages that neighbours can request. When it is full, the oldest
+   * messages are evicted, but their ids are remembered. Default: 8 MiB.
    */
   readonly cacheBytesMax: number
 }
@@ -49,10 +65,13 @@ export const GOSSIP_DEFAULTS: GossipSettings = {
 }
 
 /**
- * Subscribers accept twice the range of timestamps that the relay does, so that a small clock error does not make them reject a
- * relayed message as stale.
+ * Subscribers accept twice the range of timestamps that the relay does, so that a small clock error
+ * does not make them reject a relayed message as stale.
  */
 export const AGE_MAX_MS = 2 * RELAYED_AGE_MAX_MS
 export const AHEAD_MAX_MS = 2 * RELAYED_AHEAD_MAX_MS
-/** The tolerated error of a publisher's clock when we decide whether a message predates our subscription. */
+/**
+ * The tolerated error of a publisher's clock when we decide whether a message predates our
+ * subscription.
+ */
 export const CLOCK_ERROR_MS = 5_000

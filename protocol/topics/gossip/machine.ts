@@ -1,15 +1,18 @@
-// The state machine of one subscriber. Normally the relay delivers every message. Neighbours also announce the
-// ids of their messages to each other, so that they can fetch whatever the relay failed to deliver.
+// The state machine of one subscriber. Normally the relay delivers every message. Neighbours also
+// announce the ids of their messages to each other, so that they can fetch whatever the relay
+// failed to deliver.
 //
 // 1. A message is delivered at most once, after the host has verified it. The first copy wins.
 // 2. Only verified messages are announced or forwarded.
-// 3. A subscriber whose relay is down or loses messages asks its neighbours to push full messages. When all
-//    subscribers do so, the protocol behaves like gossipsub.
-// 4. A neighbour's messages are charged to its rate limit before they are verified, even if we requested them.
-// 5. If a reliable message cannot be delivered, the machine emits the `missed` effect. continuity.ts explains how losses are detected.
+// 3. A subscriber whose relay is down or loses messages asks its neighbours to push full messages.
+//    When all subscribers do so, the protocol behaves like gossipsub.
+// 4. A neighbour's messages are charged to its rate limit before they are verified, even if we
+//    requested them.
+// 5. If a reliable message cannot be delivered, the machine emits the `missed` effect.
+//    continuity.ts explains how losses are detected.
 //
-// Timers run on the host's monotonic clock. Only the timestamps in message ids are on the edge's clock, which
-// we learn from each welcome.
+// Timers run on the host's monotonic clock. Only the timestamps in message ids are on the edge's
+// clock, which we learn from each welcome.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { equalBytes } from '../../core/base/bytes.ts'
@@ -29,24 +32,30 @@ import { MessageStore } from './store.ts'
 import { type GossipEffect, type GossipInput, type Neighbour, RELAY } from './types.ts'
 
 /**
- * The rate limit for each neighbour's frames. A second limit with the same rate applies to all messages whose first copy arrives
- * over a direct link. Anything beyond either limit is dropped.
+ * The rate limit for each neighbour's frames. A second limit with the same rate applies to all
+ * messages whose first copy arrives over a direct link. Anything beyond either limit is dropped.
  */
-export const MESH_RATE: Rate = { perSecond: 2 * PUBLISH_RATE.perSecond, burst: 2 * PUBLISH_RATE.burst }
+export const MESH_RATE: Rate = {
+  perSecond: 2 * PUBLISH_RATE.perSecond,
+  burst: 2 * PUBLISH_RATE.burst,
+}
 /** The cost of one announced id under `MESH_RATE`. */
 const ID_COST = 0.1
 /**
- * Limits how many messages a subscriber submits to the relay on behalf of its neighbours. Messages beyond this limit are only
- * forwarded to other neighbours.
+ * Limits how many messages a subscriber submits to the relay on behalf of its neighbours. Messages
+ * beyond this limit are only forwarded to other neighbours.
  */
 const SUBMIT_RATE: Rate = { perSecond: 6, burst: 36 }
 /**
- * A probe tests our neighbours by requesting a message that we already have. It uses a message of at most `bytesMax` bytes, and
- * waits `afterMs` so that the neighbours have received it too.
+ * A probe tests our neighbours by requesting a message that we already have. It uses a message of
+ * at most `bytesMax` bytes, and waits `afterMs` so that the neighbours have received it too.
  */
 const PROBE = { bytesMax: 4_096, afterMs: 5_000 } as const
 
-/** How many ids of invalid messages are remembered. At the highest publishing rate, this covers the default timeout of `send`. */
+/**
+ * How many ids of invalid messages are remembered. At the highest publishing rate, this covers the
+ * default timeout of `send`.
+ */
 const INVALID_IDS_MAX = 4_096
 
 export interface GossipOptions {
@@ -55,13 +64,15 @@ export interface GossipOptions {
 }
 
 /**
- * We correct our estimate of the edge's clock only if the time in a welcome differs from it by more than this. Smaller
- * differences are attributed to network delay.
+ * We correct our estimate of the edge's clock only if the time in a welcome differs from it by more
+ * than this. Smaller differences are attributed to network delay.
  */
 const CLOCK_STEP_MS = 1_000
 
 export class Gossip implements Machine<GossipInput, GossipEffect> {
-  /** True while we ask our neighbours to push full messages, instead of only announcing their ids. */
+  /**
+   * True while we ask our neighbours to push full messages, instead of only announcing their ids.
+   */
   wantsBodies = false
   readonly #settings: GossipSettings
   readonly #random: Random
@@ -76,11 +87,14 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   /** Messages that were seen but not delivered, and must therefore not be confirmed. */
   readonly #invalid = new BoundedMap<string, true>(INVALID_IDS_MAX)
   /**
-   * Messages that a neighbour delivered first, each with the deadline for the relay to deliver it too. The entries are ordered by
-   * deadline.
+   * Messages that a neighbour delivered first, each with the deadline for the relay to deliver it
+   * too. The entries are ordered by deadline.
    */
   readonly #gaps = new Map<string, number>()
-  /** The message ids to announce in the next heartbeat, each with the neighbours that already have the message. */
+  /**
+   * The message ids to announce in the next heartbeat, each with the neighbours that already have
+   * the message.
+   */
   #unannounced: { readonly id: string; readonly skipped: readonly string[] }[] = []
   #heartbeatAtMs = NEVER
   #probe: { readonly id: string; readonly atMs: number } | undefined
@@ -103,7 +117,11 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     this.#wants = new Wants(settings, this.#emit)
     this.#publisherKeys = new PublisherKeys(this.#wants, this.#emit)
     this.#continuity = new Continuity(this.#emit)
-    this.#confirmations = new Confirmations({ settings, neighbours: this.#neighbours, emit: this.#emit })
+    this.#confirmations = new Confirmations({
+      settings,
+      neighbours: this.#neighbours,
+      emit: this.#emit,
+    })
     this.#outbox = new Outbox({
       settings,
       neighbours: this.#neighbours,
@@ -116,13 +134,20 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   get wakeAtMs(): number | undefined {
     const gapAtMs = this.#gaps.size === 0 ? NEVER : (this.#gaps.values().next().value as number)
     const probeAtMs = this.#probe?.atMs ?? NEVER
-    const partsAtMs = Math.min(this.#wants.wakeAtMs, this.#outbox.wakeAtMs, this.#continuity.wakeAtMs)
+    const partsAtMs = Math.min(
+      this.#wants.wakeAtMs,
+      this.#outbox.wakeAtMs,
+      this.#continuity.wakeAtMs,
+    )
     const ownAtMs = Math.min(this.#heartbeatAtMs, this.#stableAtMs, gapAtMs, probeAtMs)
     const atMs = Math.min(ownAtMs, partsAtMs, this.#confirmations.wakeAtMs)
     return atMs === NEVER ? undefined : atMs
   }
 
-  /** Converts a time on the host's clock to the edge's clock, which all subscribers share regardless of their devices' clocks. */
+  /**
+   * Converts a time on the host's clock to the edge's clock, which all subscribers share regardless
+   * of their devices' clocks.
+   */
   edgeTime(nowMs: number): number {
     return nowMs + this.#offsetMs
   }
@@ -219,10 +244,11 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     if (this.#store.has(id)) return this.#outbox.confirmed(id, nowMs)
     if (isReliable && (!isTimely || this.#publisherKeys.get(session) === undefined))
       this.#continuity.expect(id, nowMs)
-    if (isTimely) return this.#publisherKeys.check({ from: RELAY, message, isUnrelayed: false }, nowMs)
+    if (isTimely)
+      return this.#publisherKeys.check({ from: RELAY, message, isUnrelayed: false }, nowMs)
     this.#emit({ kind: 'drop', reason: 'stale' })
-    // Our estimate of the edge's clock may be wrong. Reconnecting corrects the estimate and makes the relay replay the message, so we
-    // reconnect unless a replay is already running.
+    // Our estimate of the edge's clock may be wrong. Reconnecting corrects the estimate and makes
+    // the relay replay the message, so we reconnect unless a replay is already running.
     if (!this.#continuity.isLive) return
     this.#continuity.interrupted()
     this.#emit({ kind: 'reconnect' })
@@ -267,7 +293,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         return this.#serve(from, neighbour, frame.ids, nowMs)
       case 'publisherKey': {
         const { publisherKey } = frame
-        // A late key still counts if this neighbour's message is waiting for it, because during an outage there may be no other source.
+        // A late key still counts if this neighbour's message is waiting for it, because during an
+        // outage there may be no other source.
         const isWanted =
           this.#wants.answered(publisherKey.session, from) ||
           (this.#publisherKeys.isAwaited(publisherKey.session, from) &&
@@ -290,7 +317,11 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         })
         if (!isNew || !this.#charge(neighbour, MESH_RATE.burst / 10, nowMs)) return
         const ids = idFrames('have', this.#store.recentIds())
-        return this.#send(from, ...(frame.kind === 'hello' ? [this.#modeFrame('bodies')] : []), ...ids)
+        return this.#send(
+          from,
+          ...(frame.kind === 'hello' ? [this.#modeFrame('bodies')] : []),
+          ...ids,
+        )
       }
       default:
         return this.#emit({ kind: 'drop', reason: 'unexpected' })
@@ -353,11 +384,16 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     return timeOf(id, this.edgeTime(nowMs)) >= this.#subscribedAtMs - CLOCK_ERROR_MS
   }
 
-  #checked({ check, verdict, value }: Extract<GossipInput, { kind: 'checked' }>, nowMs: number): void {
+  #checked(
+    { check, verdict, value }: Extract<GossipInput, { kind: 'checked' }>,
+    nowMs: number,
+  ): void {
     const { from, publisherKey, message, isUnrelayed = false } = check
     if (verdict === 'forged') {
       this.#emit({ kind: 'drop', reason: 'signature' })
-      return from === RELAY ? undefined : this.#emit({ kind: 'conduct', neighbour: from, conduct: 'forged' })
+      return from === RELAY
+        ? undefined
+        : this.#emit({ kind: 'conduct', neighbour: from, conduct: 'forged' })
     }
     if (message === undefined)
       return verdict === 'valid'
@@ -369,7 +405,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     const edgeMs = this.edgeTime(nowMs)
     const timeMs = timeOf(id, edgeMs)
     const lifeMs = publisherKey.expiresAtMs - timeMs
-    if (lifeMs < 0 || lifeMs > PUBLISHER_KEY_LIFETIME_MS) return this.#emit({ kind: 'drop', reason: 'stale' })
+    if (lifeMs < 0 || lifeMs > PUBLISHER_KEY_LIFETIME_MS)
+      return this.#emit({ kind: 'drop', reason: 'stale' })
     if (from !== RELAY && this.#meshRate.take(publisherKey.peer, costOf(message), nowMs) > 0) {
       if (message.isReliable) this.#continuity.expect(id, nowMs)
       return this.#emit({ kind: 'drop', reason: 'rate-limited' })
@@ -395,7 +432,12 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   }
 
   #submitForNeighbour(publisherKey: PublisherKey, message: TopicMessage, nowMs: number): void {
-    const paid = take(this.#submitPaidUntilMs, SUBMIT_RATE, costOf(publisherKey) + costOf(message), nowMs)
+    const paid = take(
+      this.#submitPaidUntilMs,
+      SUBMIT_RATE,
+      costOf(publisherKey) + costOf(message),
+      nowMs,
+    )
     // The publisher already sends critical messages through both the relay and the links.
     if (!paid.ok || !this.#outbox.isConnected || message.priority === 'critical') return
     this.#submitPaidUntilMs = paid.paidUntilMs
@@ -418,15 +460,16 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     if (!message.isReliable) return
     this.#store.cache(message)
     this.#unannounced.push({ id: message.id, skipped })
-    // If our relay missed the message, our neighbours' relays may have too, so we announce the message without waiting for the
-    // heartbeat.
+    // If our relay missed the message, our neighbours' relays may have too, so we announce the
+    // message without waiting for the heartbeat.
     const delayMs = isRepair ? 0 : this.#random() * this.#settings.heartbeatMs
     if (isRepair || this.#heartbeatAtMs === NEVER) this.#heartbeatAtMs = nowMs + delayMs
   }
 
   /**
-   * Schedules a probe with this message. Peers that do not forward messages also probe, because their few neighbours may all be
-   * dropping messages. The message is cached so that replies can be compared with it.
+   * Schedules a probe with this message. Peers that do not forward messages also probe, because
+   * their few neighbours may all be dropping messages. The message is cached so that replies can be
+   * compared with it.
    */
   #planProbe(message: TopicMessage, nowMs: number): void {
     if (!message.isReliable || message.bytes.length > PROBE.bytesMax) return
@@ -438,7 +481,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   #shareOwn(message: TopicMessage, as: 'message' | 'unrelayed' | undefined): void {
     const isNew = message.isReliable && this.#store.cache(message)
     for (const [to, { wantsBodies }] of this.#neighbours)
-      if (as !== undefined || (isNew && wantsBodies)) this.#send(to, { kind: as ?? 'message', message })
+      if (as !== undefined || (isNew && wantsBodies))
+        this.#send(to, { kind: as ?? 'message', message })
   }
 
   #wake(nowMs: number): void {

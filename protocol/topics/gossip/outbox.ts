@@ -1,10 +1,11 @@
-// Holds our own messages until the relay has confirmed them. Only the relay can confirm a message, because
-// only the relay knows every subscriber and can notify each of them of a loss. A confirmation from neighbours
-// would be worthless if they all left before reaching the relay.
+// Holds our own messages until the relay has confirmed them. Only the relay can confirm a message,
+// because only the relay knows every subscriber and can notify each of them of a loss. A
+// confirmation from neighbours would be worthless if they all left before reaching the relay.
 //
-// Direct links speed up delivery, and keep it working without the relay. In a small topic, all neighbours receive each message
-// immediately. In a topic of any size, we flood a message if it is critical, if the relay does not answer, or if no neighbour announces it.
-// Flooding sends all neighbours an `unrelayed` frame, which asks them to forward the message.
+// Direct links speed up delivery, and keep it working without the relay. In a small topic, all
+// neighbours receive each message immediately. In a topic of any size, we flood a message if it is
+// critical, if the relay does not answer, or if no neighbour announces it. Flooding sends all
+// neighbours an `unrelayed` frame, which asks them to forward the message.
 
 import { NEVER } from '../../core/base/units.ts'
 import type { TopicFrame } from '../frames.ts'
@@ -14,8 +15,8 @@ import type { GossipSettings } from './limits.ts'
 import { type Emit, type Neighbour, RELAY } from './types.ts'
 
 /**
- * A relay that restarts may lose its most recent messages, so after reconnecting, a publisher resends even confirmed messages if they are
- * younger than this.
+ * A relay that restarts may lose its most recent messages, so after reconnecting, a publisher
+ * resends even confirmed messages if they are younger than this.
  */
 const RESENT_MS = 5_000
 
@@ -25,8 +26,8 @@ export interface OutboxPorts {
   readonly emit: Emit
   publisherKeyOf(session: string): PublisherKey | undefined
   /**
-   * Makes the message available to neighbours. If `as` is given, also sends it to all of them in a frame of
-   * that kind.
+   * Makes the message available to neighbours. If `as` is given, also sends it to all of them in a
+   * frame of that kind.
    */
   share(message: TopicMessage, as?: 'message' | 'unrelayed'): void
 }
@@ -55,8 +56,8 @@ export class Outbox {
   readonly #ports: OutboxPorts
   readonly #entries = new Map<string, Entry>()
   /**
-   * Both fields are session ids. The first identifies the publisher key that we have sent on this socket, and the second identifies the key
-   * that signed our last confirmed message.
+   * Both fields are session ids. The first identifies the publisher key that we have sent on this
+   * socket, and the second identifies the key that signed our last confirmed message.
    */
   #sessionSentToRelay: string | undefined
   #accepted: string | undefined
@@ -73,11 +74,13 @@ export class Outbox {
     this.#entries.set(message.id, entry)
     this.#toRelay([message])
     if (!this.isConnected || message.priority === 'critical') this.#flood(entry)
-    // The first message under a new key goes only to the relay, which decides whether we may publish.
+    // The first message under a new key goes only to the relay, which decides whether we may
+    // publish.
     else if (this.size < SMALL_TOPIC_BELOW && message.session === this.#accepted)
       // Earlier messages go first, so that this one does not overtake them.
       for (const each of this.#entries.values()) if (!each.isEchoed) this.#flood(each, 'message')
-    if (message.isReliable) return this.#schedule(entry, nowMs + this.#ports.settings.relayTimeoutMs)
+    if (message.isReliable)
+      return this.#schedule(entry, nowMs + this.#ports.settings.relayTimeoutMs)
     this.#settle(entry)
     this.#entries.delete(message.id)
   }
@@ -120,8 +123,9 @@ export class Outbox {
   }
 
   /**
-   * Handles the relay's request for our publisher key. The relay sends one request for each message that it dropped for lack of
-   * the key. We answer only the first request, and resend all unconfirmed messages with the key.
+   * Handles the relay's request for our publisher key. The relay sends one request for each message
+   * that it dropped for lack of the key. We answer only the first request, and resend all
+   * unconfirmed messages with the key.
    */
   publisherKeyWanted(nowMs: number): void {
     if (nowMs < this.#answeredAtMs + this.#ports.settings.relayTimeoutMs) return
@@ -146,7 +150,10 @@ export class Outbox {
     }
   }
 
-  /** Sends the message over the direct links if necessary, and returns the time at which the entry expires. */
+  /**
+   * Sends the message over the direct links if necessary, and returns the time at which the entry
+   * expires.
+   */
   #tryLinks(entry: Entry): number {
     const isEchoMissing =
       !entry.isEchoed && [...this.#ports.neighbours.values()].some(({ isRelayPeer }) => isRelayPeer)
@@ -159,7 +166,9 @@ export class Outbox {
     const frames: TopicFrame[] = []
     for (const message of messages) {
       const publisherKey =
-        message.session === this.#sessionSentToRelay ? undefined : this.#ports.publisherKeyOf(message.session)
+        message.session === this.#sessionSentToRelay
+          ? undefined
+          : this.#ports.publisherKeyOf(message.session)
       if (publisherKey !== undefined) frames.push({ kind: 'publisherKey', publisherKey })
       this.#sessionSentToRelay = message.session
       frames.push({ kind: 'message', message })

@@ -1,9 +1,10 @@
-// Tracks the messages that a subscriber has seen, and caches recent ones for its neighbours. Times are on the
-// edge's clock.
+// Tracks the messages that a subscriber has seen, and caches recent ones for its neighbours. Times
+// are on the edge's clock.
 //
-// An id is remembered until a copy of the message would be rejected as stale. After that, we store only a high-water mark for each
-// publisher session, which is the newest timestamp among its expired ids. All of the session's messages up to that mark count as seen. This
-// way, a clock that jumps ahead and is then corrected cannot cause a second delivery.
+// An id is remembered until a copy of the message would be rejected as stale. After that, we store
+// only a high-water mark for each publisher session, which is the newest timestamp among its
+// expired ids. All of the session's messages up to that mark count as seen. This way, a clock that
+// jumps ahead and is then corrected cannot cause a second delivery.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { sessionOf, type TopicMessage, timeOf } from '../message.ts'
@@ -13,8 +14,8 @@ import { AGE_MAX_MS, AHEAD_MAX_MS } from './limits.ts'
 const CATCH_UP_IDS_MAX = 256
 
 /**
- * Maximum number of sessions that have their own high-water mark. Beyond this limit, the least recently active sessions share a
- * single mark.
+ * Maximum number of sessions that have their own high-water mark. Beyond this limit, the least
+ * recently active sessions share a single mark.
  */
 const SESSIONS_MAX = 10_000
 
@@ -59,7 +60,8 @@ export class MessageStore {
     if (this.#bodies.has(message.id)) return false
     this.#bodies.set(message.id, message)
     this.#bytes += message.bytes.length
-    while (this.#bytes > this.#bytesMax) this.#deleteBody(this.#bodies.keys().next().value as string)
+    while (this.#bytes > this.#bytesMax)
+      this.#deleteBody(this.#bodies.keys().next().value as string)
     return true
   }
 
@@ -71,7 +73,10 @@ export class MessageStore {
     this.#seen.delete(id)
     this.#deleteBody(id)
     const session = sessionOf(id)
-    this.#forgottenUpToMs.set(session, Math.max(timeMs, this.#forgottenUpToMs.get(session) ?? timeMs))
+    this.#forgottenUpToMs.set(
+      session,
+      Math.max(timeMs, this.#forgottenUpToMs.get(session) ?? timeMs),
+    )
   }
 
   #deleteBody(id: string): void {

@@ -3,7 +3,10 @@
 import type { TopicFrame } from '../frames.ts'
 import type { PublisherKey, TopicMessage } from '../message.ts'
 
-/** Identifies the relay as a source or destination. Neighbours are identified by their connection ids. */
+/**
+ * Identifies the relay as a source or destination. Neighbours are identified by their connection
+ * ids.
+ */
 export const RELAY = ''
 
 /** Asks the host to verify `message`, or the publisher key itself if there is no message. */
@@ -16,8 +19,9 @@ export interface Check {
 }
 
 /**
- * `invalid` means that the signature is correct, but the message or key is unacceptable, for example because it fails the
- * application's schema. The neighbour that forwarded it is not penalized.
+ * `invalid` means that the signature is correct, but the message or key is unacceptable, for
+ * example because it fails the application's schema. The neighbour that forwarded it is not
+ * penalized.
  */
 export type Verdict = 'valid' | 'invalid' | 'forged'
 
@@ -30,18 +34,30 @@ export type GossipInput =
   | { readonly kind: 'pong'; readonly pingedAtMs: number }
   /** The client has switched to another edge. */
   | { readonly kind: 'moved' }
-  /** Reports whether we forward messages for others. Peers with limited resources, such as phones, do not. */
+  /**
+   * Reports whether we forward messages for others. Peers with limited resources, such as phones,
+   * do not.
+   */
   | { readonly kind: 'relayPeer'; readonly isRelayPeer: boolean }
-  | { readonly kind: 'publish'; readonly publisherKey: PublisherKey; readonly message: TopicMessage }
+  | {
+      readonly kind: 'publish'
+      readonly publisherKey: PublisherKey
+      readonly message: TopicMessage
+    }
   /** Collects this many confirmations for a message that the relay has accepted. */
   | { readonly kind: 'collect'; readonly id: string; readonly needed: number }
   /** The application has stopped waiting for this message to be sent. */
   | { readonly kind: 'cancel'; readonly id: string }
   /**
-   * The result of a `check`. The host must dispatch results in the order in which the checks were requested. `value` is the
-   * decoded message, which the machine passes on in the `deliver` effect.
+   * The result of a `check`. The host must dispatch results in the order in which the checks were
+   * requested. `value` is the decoded message, which the machine passes on in the `deliver` effect.
    */
-  | { readonly kind: 'checked'; readonly check: Check; readonly verdict: Verdict; readonly value?: unknown }
+  | {
+      readonly kind: 'checked'
+      readonly check: Check
+      readonly verdict: Verdict
+      readonly value?: unknown
+    }
   | { readonly kind: 'wake' }
 
 export type Conduct = 'delivered' | 'undelivered' | 'forged'
@@ -65,7 +81,10 @@ export type GossipEffect =
   | Extract<TopicFrame, { kind: 'refused' }>
   | { readonly kind: 'conduct'; readonly neighbour: string; readonly conduct: Conduct }
   | { readonly kind: 'drop'; readonly reason: string }
-  /** Our estimate of the edge's clock is wrong. The host should reconnect, because the relay's welcome carries the correct time. */
+  /**
+   * Our estimate of the edge's clock is wrong. The host should reconnect, because the relay's
+   * welcome carries the correct time.
+   */
   | { readonly kind: 'reconnect' }
 
 export type Emit = (effect: GossipEffect) => void

@@ -3,14 +3,14 @@
 import { integer, type ValuesOf } from '../../core/edge/settings/setting-types.ts'
 
 /**
- * The CPU time of one socket write, as measured in workerd by bench/topics.ts. The simulator and the cost estimates in
- * docs/cost.md use it too.
+ * The CPU time of one socket write, as measured in workerd by bench/topics.ts. The simulator and
+ * the cost estimates in docs/cost.md use it too.
  */
 export const WRITE_MS = 0.062
 
 export const TOPIC_SETTINGS = {
-  // An object writes to its sockets sequentially. With the default of 500, the last subscriber receives a message 31 ms after the
-  // first.
+  // An object writes to its sockets sequentially. With the default of 500, the last subscriber
+  // receives a message 31 ms after the first.
   TOPIC_SOCKETS_MAX: integer(
     'Maximum subscribers per relay object of a topic. Further subscribers are redirected to a child object',
     {
@@ -41,7 +41,7 @@ export type RelaySettings = ValuesOf<typeof TOPIC_SETTINGS>
 /** The timeout of a call to another object. The call is retried once. */
 export const RELAY_CALL_TIMEOUT_MS = 2_000
 /**
- * While an object has messages to forward, it sets an alarm this far ahead, so that it is restarted after a
- * crash.
+ * While an object has messages to forward, it sets an alarm this far ahead, so that it is restarted
+ * after a crash.
  */
 export const CRASH_CHECK_MS = 15_000

@@ -1,17 +1,20 @@
-// The state machine of one relay object. It admits messages, forwards them to other objects of the topic's
-// tree (see tree.ts), and writes them to its subscribers' sockets.
+// The state machine of one relay object. It admits messages, forwards them to other objects of the
+// topic's tree (see tree.ts), and writes them to its subscribers' sockets.
 //
-// 1. An object forwards a message once, and only after this object or another has verified its signature.
+// 1. An object forwards a message once, and only after this object or another has verified its
+//    signature.
 // 2. A publisher receives its own message back as the acknowledgement.
-// 3. An idle object sends immediately. A busy one pauses between writes, and batches whatever arrives in the
-//    meantime.
+// 3. An idle object sends immediately. A busy one pauses between writes, and batches whatever
+//    arrives in the meantime.
 // 4. Messages are never written to storage. Only the shape of the tree is.
-// 5. A subscriber either receives every reliable message, or receives a `missed` frame. That frame is sent when a replay does not
-//    cover the subscriber's absence, when the subscriber reads too slowly, and when a call between objects has failed.
-// 6. A crash may lose messages, so after a crash the object reports a loss to the whole tree. The object assumes that it crashed if it
-//    starts without sockets although its stored row marks it as active. While it has anything to forward, it keeps an alarm set, so that it
-//    is restarted even if no subscriber returns. An object without subscribers instead delays its reply to a call until it has forwarded
-//    the messages, so that the caller notices a crash.
+// 5. A subscriber either receives every reliable message, or receives a `missed` frame. That frame
+//    is sent when a replay does not cover the subscriber's absence, when the subscriber reads too
+//    slowly, and when a call between objects has failed.
+// 6. A crash may lose messages, so after a crash the object reports a loss to the whole tree. The
+//    object assumes that it crashed if it starts without sockets although its stored row marks it
+//    as active. While it has anything to forward, it keeps an alarm set, so that it is restarted
+//    even if no subscriber returns. An object without subscribers instead delays its reply to a
+//    call until it has forwarded the messages, so that the caller notices a crash.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { equalBytes } from '../../core/base/bytes.ts'
@@ -43,28 +46,28 @@ const CALL_PAUSE_MS = 1
 /** Interval between attempts to notify another object that messages for it were lost. */
 const LOSS_NOTICE_EVERY_MS = 5_000
 /**
- * How much of the replay log survives hibernation. A socket's attachment holds 16 KiB, of which a publisher
- * key takes up to 6.5 KiB.
+ * How much of the replay log survives hibernation. A socket's attachment holds 16 KiB, of which a
+ * publisher key takes up to 6.5 KiB.
  */
 export const HIBERNATED_LOG_BYTES_MAX = 8 * 1_024
 /**
- * Maximum combined size of the log and all publisher keys in one socket attachment. A subscriber emits `missed` if it needs a
- * key that did not fit.
+ * Maximum combined size of the log and all publisher keys in one socket attachment. A subscriber
+ * emits `missed` if it needs a key that did not fit.
  */
 const ATTACHED_BYTES_MAX = 15 * 1_024
 /**
- * A publisher key younger than this is pushed to all subscribers before its first message. Older keys are
- * sent on request.
+ * A publisher key younger than this is pushed to all subscribers before its first message. Older
+ * keys are sent on request.
  */
 const NEW_PUBLISHER_KEY_MS = 10_000
 /**
- * The rate limit of one socket. An honest client stays below it even when it resends a burst. Sockets that exceed it are closed
- * with `flooding`.
+ * The rate limit of one socket. An honest client stays below it even when it resends a burst.
+ * Sockets that exceed it are closed with `flooding`.
  */
 const SOCKET_RATE: Rate = { perSecond: 2 * PUBLISH_RATE.perSecond, burst: 5 * PUBLISH_RATE.burst }
 /**
- * The rate-limit cost of frames other than messages. A new publisher key is expensive because it needs an
- * ML-DSA verification.
+ * The rate-limit cost of frames other than messages. A new publisher key is expensive because it
+ * needs an ML-DSA verification.
  */
 const FRAME_COST = {
   newPublisherKey: 50,
@@ -75,8 +78,8 @@ const FRAME_COST = {
   other: 1,
 } as const
 /**
- * Thresholds for a socket's send buffer. Above `skipping`, low-priority and unreliable messages are skipped.
- * Above `closed`, the socket is closed with `slow-reader`.
+ * Thresholds for a socket's send buffer. Above `skipping`, low-priority and unreliable messages are
+ * skipped. Above `closed`, the socket is closed with `slow-reader`.
  */
 const UNREAD_BYTES = { skipping: 512 * 1_024, closed: 1_024 * 1_024 } as const
 
@@ -87,13 +90,19 @@ export interface NewSubscriber {
   readonly region: Region | ''
   /** The pass that the Worker has just issued to this subscriber, or an empty string. */
   readonly pass: string
-  /** The redirect that led the subscriber here. It is absent if the Worker started at the root, or at a node that it had cached. */
+  /**
+   * The redirect that led the subscriber here. It is absent if the Worker started at the root, or
+   * at a node that it had cached.
+   */
   readonly redirect?: Redirect | undefined
 }
 
 export interface Redirect {
   readonly node: string
-  /** The number of subscribers outside that node's subtree. Undefined if the Worker must start again at the root. */
+  /**
+   * The number of subscribers outside that node's subtree. Undefined if the Worker must start again
+   * at the root.
+   */
   readonly outside?: number
 }
 
@@ -105,11 +114,14 @@ export interface Subscriber extends Pick<NewSubscriber, 'peer' | 'connectionId' 
   paidUntilMs: number
   /** The subscriber's verified publisher key, saved here so that it survives hibernation. */
   publisherKey?: PublisherKey
-  /** The newest part of the replay log. Each object saves this part on one of its sockets, so that the log survives hibernation. */
+  /**
+   * The newest part of the replay log. Each object saves this part on one of its sockets, so that
+   * the log survives hibernation.
+   */
   log?: LogSnapshot
   /**
-   * The keys of logged messages whose publishers are not connected to this object. The socket that holds the log stores as many of these
-   * keys as fit.
+   * The keys of logged messages whose publishers are not connected to this object. The socket that
+   * holds the log stores as many of these keys as fit.
    */
   absentPublisherKeys?: readonly PublisherKey[]
 }
@@ -119,21 +131,24 @@ export interface RelayCall extends Tally {
   readonly from: string
   readonly messages: readonly TopicMessage[]
   /**
-   * The publisher keys of these messages. They are always included, because the receiver may have lost its
-   * cache by hibernating.
+   * The publisher keys of these messages. They are always included, because the receiver may have
+   * lost its cache by hibernating.
    */
   readonly publisherKeys: readonly PublisherKey[]
   /**
-   * True if the calling parent has capacity for all subscribers of the called child. The child then disconnects them, so that
-   * they reconnect to the parent.
+   * True if the calling parent has capacity for all subscribers of the called child. The child then
+   * disconnects them, so that they reconnect to the parent.
    */
   readonly mustMerge?: boolean
   /**
-   * The caller's replay log. It is sent to a child that is getting its first subscriber, because that subscriber may be
-   * reconnecting and need a replay.
+   * The caller's replay log. It is sent to a child that is getting its first subscriber, because
+   * that subscriber may be reconnecting and need a replay.
    */
   readonly log?: LogSnapshot | undefined
-  /** True if earlier messages failed to reach the called object. The objects downstream of it have then missed those messages too. */
+  /**
+   * True if earlier messages failed to reach the called object. The objects downstream of it have
+   * then missed those messages too.
+   */
   readonly hasLost?: boolean
 }
 
@@ -151,8 +166,16 @@ export type RelayInput<Socket> =
       readonly outside?: number | undefined
     }
   | { readonly kind: 'leave'; readonly socket: Socket; readonly attachment?: Subscriber }
-  | { readonly kind: 'frame'; readonly socket: Socket; readonly frame: TopicFrame; readonly maySend: boolean }
-  /** The result of a `verify` effect. The host must hold back that socket's later frames until it has dispatched this input. */
+  | {
+      readonly kind: 'frame'
+      readonly socket: Socket
+      readonly frame: TopicFrame
+      readonly maySend: boolean
+    }
+  /**
+   * The result of a `verify` effect. The host must hold back that socket's later frames until it
+   * has dispatched this input.
+   */
   | ({ readonly kind: 'verified' } & Verification<Socket>)
   | { readonly kind: 'call'; readonly call: RelayCall }
   /** The result of a `call` effect. `tally` is undefined if both the call and its retry failed. */
@@ -165,14 +188,23 @@ export type RelayInput<Socket> =
   | { readonly kind: 'wake' }
 
 export type RelayEffect<Socket> =
-  | { readonly kind: 'write'; readonly sockets: readonly Socket[]; readonly frames: readonly TopicFrame[] }
+  | {
+      readonly kind: 'write'
+      readonly sockets: readonly Socket[]
+      readonly frames: readonly TopicFrame[]
+    }
   /**
-   * Verify `message`, or the publisher key if there is no message. Close the socket if the signature is
-   * invalid.
+   * Verify `message`, or the publisher key if there is no message. Close the socket if the
+   * signature is invalid.
    */
   | ({ readonly kind: 'verify' } & Verification<Socket>)
   /** Assign the subscriber to two of the `count` groups, and send it their names. */
-  | { readonly kind: 'sendGroups'; readonly socket: Socket; readonly peer: string; readonly count: number }
+  | {
+      readonly kind: 'sendGroups'
+      readonly socket: Socket
+      readonly peer: string
+      readonly count: number
+    }
   | { readonly kind: 'call'; readonly to: string; readonly call: RelayCall }
   | { readonly kind: 'save'; readonly socket: Socket; readonly subscriber: Subscriber }
   | { readonly kind: 'store'; readonly stored: StoredTree | undefined }
@@ -184,8 +216,8 @@ const CHECK_EVERY_BYTES = 2 ** 15
 const SMALL_FRAME_BYTES = 16
 
 /**
- * The sockets of a relay object. A slow reader first loses its low-priority messages, and is eventually
- * disconnected.
+ * The sockets of a relay object. A slow reader first loses its low-priority messages, and is
+ * eventually disconnected.
  */
 class Subscribers<Socket> {
   readonly all = new Map<Socket, Subscriber>()
@@ -233,12 +265,13 @@ class Subscribers<Socket> {
 
   write(socket: Socket, frames: readonly TopicFrame[]): void {
     this.#check(socket)
-    if (this.all.has(socket) && frames.length > 0) this.#emit({ kind: 'write', sockets: [socket], frames })
+    if (this.all.has(socket) && frames.length > 0)
+      this.#emit({ kind: 'write', sockets: [socket], frames })
   }
 
   /**
-   * Writes the frames to all subscribers. Slow readers are not sent low-priority or unreliable messages. They receive `missed` if a skipped
-   * message was reliable.
+   * Writes the frames to all subscribers. Slow readers are not sent low-priority or unreliable
+   * messages. They receive `missed` if a skipped message was reliable.
    */
   writeAll(frames: readonly TopicFrame[]): void {
     const isDue = this.#uncheckedBytes >= CHECK_EVERY_BYTES
@@ -246,11 +279,17 @@ class Subscribers<Socket> {
     this.#uncheckedBytes = (isDue ? 0 : this.#uncheckedBytes) + bytesOf(frames)
     const sockets = [...this.all.keys()]
     if (this.#slow.size === 0) return this.#emit({ kind: 'write', sockets, frames })
-    this.#emit({ kind: 'write', sockets: sockets.filter((socket) => !this.#slow.has(socket)), frames })
+    this.#emit({
+      kind: 'write',
+      sockets: sockets.filter((socket) => !this.#slow.has(socket)),
+      frames,
+    })
     const isSkipped = ({ isReliable, priority }: TopicMessage) => !isReliable || priority === 'low'
     const needed = frames.filter((frame) => frame.kind !== 'message' || !isSkipped(frame.message))
     if (
-      frames.some((frame) => frame.kind === 'message' && frame.message.isReliable && isSkipped(frame.message))
+      frames.some(
+        (frame) => frame.kind === 'message' && frame.message.isReliable && isSkipped(frame.message),
+      )
     )
       needed.push({ kind: 'missed' })
     if (needed.length > 0) this.#emit({ kind: 'write', sockets: [...this.#slow], frames: needed })
@@ -268,7 +307,8 @@ function bytesOf(frames: readonly TopicFrame[]): number {
   let bytes = 0
   for (const frame of frames) {
     if (frame.kind === 'message') bytes += frame.message.bytes.length
-    else bytes += frame.kind === 'publisherKey' ? frame.publisherKey.bytes.length : SMALL_FRAME_BYTES
+    else
+      bytes += frame.kind === 'publisherKey' ? frame.publisherKey.bytes.length : SMALL_FRAME_BYTES
   }
   return bytes
 }
@@ -293,7 +333,10 @@ interface KnownPublisherKey {
 interface Queued {
   readonly message: TopicMessage
   readonly known: KnownPublisherKey
-  /** The object that sent us the message, and the regions to which that object has already forwarded it. */
+  /**
+   * The object that sent us the message, and the regions to which that object has already forwarded
+   * it.
+   */
   readonly call: Pick<RelayCall, 'from' | 'regions'> | undefined
 }
 
@@ -314,7 +357,10 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   #hasLogChanged = false
   /** Children that still have to be sent our replay log. */
   readonly #newChildren = new Set<string>()
-  /** The objects that we still have to notify of lost messages, each with the time of our next attempt. */
+  /**
+   * The objects that we still have to notify of lost messages, each with the time of our next
+   * attempt.
+   */
   readonly #lossNotices = new Map<string, number>()
   /** The number of pending calls whose failure would lose messages. */
   #openCalls = 0
@@ -324,13 +370,20 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   #pausedUntilMs = 0
   #announcedSize: number | undefined
   /**
-   * True if the last input triggered a message verification. The host already sets the alarm at that point, so that the alarm is
-   * stored before the publisher receives its acknowledgement.
+   * True if the last input triggered a message verification. The host already sets the alarm at
+   * that point, so that the alarm is stored before the publisher receives its acknowledgement.
    */
   #isVerifying = false
   #effects: RelayEffect<Socket>[] = []
 
-  constructor({ node, nowMs, settings, unreadBytes, subscribers = [], stored }: RelayOptions<Socket>) {
+  constructor({
+    node,
+    nowMs,
+    settings,
+    unreadBytes,
+    subscribers = [],
+    stored,
+  }: RelayOptions<Socket>) {
     const perSecond = settings.TOPIC_MESSAGES_PER_SECOND
     this.#settings = settings
     this.#rate = new FairRate({ perSecond, burst: 2 * perSecond })
@@ -354,8 +407,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   /**
-   * True if a crash now could lose messages that other objects need. The host then sets an alarm that restarts the object,
-   * because there is no guarantee that a subscriber will reconnect to it.
+   * True if a crash now could lose messages that other objects need. The host then sets an alarm
+   * that restarts the object, because there is no guarantee that a subscriber will reconnect to it.
    */
   get needsAlarm(): boolean {
     const hasMessages = this.#isVerifying || this.#queue.length > 0
@@ -373,8 +426,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   /**
-   * Returns the node to redirect a new subscriber to, or undefined if it may join here. Dispatch `wake` after
-   * a redirect.
+   * Returns the node to redirect a new subscriber to, or undefined if it may join here. Dispatch
+   * `wake` after a redirect.
    */
   redirectFor(
     { region, redirect }: Pick<NewSubscriber, 'region' | 'redirect'>,
@@ -383,8 +436,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     const { tree } = this
     const { TOPIC_SOCKETS_MAX, TOPIC_REGION_MIN } = this.#settings
     const isFull = tree.localSize >= TOPIC_SOCKETS_MAX
-    // The node that the Worker had cached may be full or empty by now. In that case the subscriber starts again from the root,
-    // which keeps the tree shallow.
+    // The node that the Worker had cached may be full or empty by now. In that case the subscriber
+    // starts again from the root, which keeps the tree shallow.
     if (tree.node !== ROOT && redirect === undefined)
       return isFull || tree.localSize === 0 ? { node: ROOT } : undefined
     let node: string | undefined
@@ -402,12 +455,13 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   /**
-   * Makes the subscribers of one region, or all subscribers, reconnect. The object that they reconnect to replays any messages
-   * that they miss in the meantime.
+   * Makes the subscribers of one region, or all subscribers, reconnect. The object that they
+   * reconnect to replays any messages that they miss in the meantime.
    */
   #evict(region?: string): void {
     for (const [socket, subscriber] of this.subscribers)
-      if (region === undefined || subscriber.region === region) this.#subscribers.remove(socket, 'edge-busy')
+      if (region === undefined || subscriber.region === region)
+        this.#subscribers.remove(socket, 'edge-busy')
   }
 
   /** Returns the reply to a call, after `receive` has handled it. */
@@ -421,9 +475,12 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     if (this.#hasCrashed && input.kind !== 'leave') this.#lost(undefined, nowMs)
     this.#hasCrashed = false
     this.#handle(input, nowMs)
-    // The first flush after hibernation calls the neighbouring objects, so a sweep that changes nothing would wake the whole tree.
-    const isIdleSweep = input.kind === 'frame' && input.frame.kind === 'sweep' && this.#effects.length === 0
-    if (!isIdleSweep && (this.#queue.length === 0 || nowMs >= this.#pausedUntilMs)) this.#flush(input, nowMs)
+    // The first flush after hibernation calls the neighbouring objects, so a sweep that changes
+    // nothing would wake the whole tree.
+    const isIdleSweep =
+      input.kind === 'frame' && input.frame.kind === 'sweep' && this.#effects.length === 0
+    if (!isIdleSweep && (this.#queue.length === 0 || nowMs >= this.#pausedUntilMs))
+      this.#flush(input, nowMs)
     this.#countSockets()
     if (wasEmpty !== this.tree.isEmpty())
       this.#updateCompleteness(input.kind === 'join' ? input.subscriber.joinedAtMs : nowMs)
@@ -433,7 +490,9 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     const row = this.tree.changedRow(this.#isActive)
     if (row !== undefined) this.#effects.unshift({ kind: 'store', ...row })
     const effects = this.#effects
-    this.#isVerifying = effects.some((effect) => effect.kind === 'verify' && effect.message !== undefined)
+    this.#isVerifying = effects.some(
+      (effect) => effect.kind === 'verify' && effect.message !== undefined,
+    )
     this.#effects = []
     return effects
   }
@@ -463,11 +522,12 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   /**
-   * If a close event woke the object, the socket is unknown here, so its state is recovered from the
-   * attachment.
+   * If a close event woke the object, the socket is unknown here, so its state is recovered from
+   * the attachment.
    */
   #leave(socket: Socket, attachment: Subscriber | undefined, nowMs: number): void {
-    if (attachment === undefined || this.subscribers.has(socket)) return this.#subscribers.remove(socket)
+    if (attachment === undefined || this.subscribers.has(socket))
+      return this.#subscribers.remove(socket)
     this.#restore(attachment)
     this.#hasLogChanged ||= (attachment.log ?? attachment.publisherKey) !== undefined
     if (attachment.log !== undefined) this.#updateCompleteness(nowMs)
@@ -480,8 +540,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   /**
-   * Every message passes through the root, but not through a child without subscribers. The log of such a child therefore counts
-   * as incomplete.
+   * Every message passes through the root, but not through a child without subscribers. The log of
+   * such a child therefore counts as incomplete.
    */
   #updateCompleteness(nowMs: number): void {
     const isBypassed = this.tree.node !== ROOT && this.tree.isEmpty()
@@ -495,8 +555,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   /**
-   * Saves the log on a socket attachment, because attachments survive hibernation and cost nothing. Saving is not needed while messages are
-   * queued, because the object cannot hibernate then.
+   * Saves the log on a socket attachment, because attachments survive hibernation and cost nothing.
+   * Saving is not needed while messages are queued, because the object cannot hibernate then.
    */
   #saveLog(nowMs: number): void {
     const hasHolder = this.#logHolder !== undefined && this.subscribers.has(this.#logHolder)
@@ -506,15 +566,19 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     const subscriber = this.subscribers.get(socket) as Subscriber
     subscriber.log = this.#log.snapshot(nowMs, HIBERNATED_LOG_BYTES_MAX)
     const usedBytes = subscriber.log.bytes.length + (subscriber.publisherKey?.bytes.length ?? 0)
-    subscriber.absentPublisherKeys = this.#absentPublisherKeys(ATTACHED_BYTES_MAX - usedBytes, nowMs)
+    subscriber.absentPublisherKeys = this.#absentPublisherKeys(
+      ATTACHED_BYTES_MAX - usedBytes,
+      nowMs,
+    )
     this.#logHolder = socket
     this.#hasLogChanged = false
     this.#effects.push({ kind: 'save', socket, subscriber })
   }
 
   /**
-   * Returns the keys of recent publishers that are not connected to this object. These keys are saved with the log, so that subscribers can
-   * still verify a replay after the object has hibernated.
+   * Returns the keys of recent publishers that are not connected to this object. These keys are
+   * saved with the log, so that subscribers can still verify a replay after the object has
+   * hibernated.
    */
   #absentPublisherKeys(bytesMax: number, nowMs: number): PublisherKey[] {
     const absent = new Set(
@@ -523,7 +587,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
         .map(({ session }) => session)
         .reverse(),
     )
-    for (const { publisherKey } of this.subscribers.values()) absent.delete(publisherKey?.session ?? '')
+    for (const { publisherKey } of this.subscribers.values())
+      absent.delete(publisherKey?.session ?? '')
     const publisherKeys = [...absent].flatMap(
       (session) => this.#publisherKeys.get(session)?.publisherKey ?? [],
     )
@@ -554,7 +619,9 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
         return void this.#effects.push({ kind: 'verify', socket, publisherKey: frame.publisherKey })
       case 'wantPublisherKey': {
         const publisherKey = this.#publisherKeys.get(frame.session)?.publisherKey
-        return publisherKey && this.#subscribers.write(socket, [{ kind: 'publisherKey', publisherKey }])
+        return (
+          publisherKey && this.#subscribers.write(socket, [{ kind: 'publisherKey', publisherKey }])
+        )
       }
       case 'wantGroups':
         return this.#sendGroups(socket, subscriber)
@@ -580,8 +647,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   /**
-   * Handles a published message. A subscriber, even one with read-only access, may also submit a neighbour's message that did not
-   * reach a relay.
+   * Handles a published message. A subscriber, even one with read-only access, may also submit a
+   * neighbour's message that did not reach a relay.
    */
   #publish(
     socket: Socket,
@@ -597,18 +664,27 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     if (!maySend && (known?.publisherKey.peer ?? subscriber.peer) === subscriber.peer)
       return refuse('not-allowed')
     if (this.#log.has(id)) return this.#subscribers.write(socket, [{ kind: 'have', ids: [id] }])
-    // Check the timestamp before requesting the key. A closed edge never accepts the key of a publisher whose clock is ahead, so
-    // that publisher must be told that its message is stale.
+    // Check the timestamp before requesting the key. A closed edge never accepts the key of a
+    // publisher whose clock is ahead, so that publisher must be told that its message is stale.
     const timeMs = timeOf(id, nowMs)
-    if (timeMs < nowMs - RELAYED_AGE_MAX_MS || timeMs > nowMs + RELAYED_AHEAD_MAX_MS) return refuse('stale')
-    if (known === undefined) return this.#subscribers.write(socket, [{ kind: 'wantPublisherKey', session }])
+    if (timeMs < nowMs - RELAYED_AGE_MAX_MS || timeMs > nowMs + RELAYED_AHEAD_MAX_MS)
+      return refuse('stale')
+    if (known === undefined)
+      return this.#subscribers.write(socket, [{ kind: 'wantPublisherKey', session }])
     const { publisherKey, isAnnounced } = known
     const lifeMs = publisherKey.expiresAtMs - timeMs
     if (lifeMs < 0 || lifeMs > PUBLISHER_KEY_LIFETIME_MS) return refuse('stale')
-    // Forwarded messages have a separate rate limit, so that they cannot use up the subscriber's own.
+    // Forwarded messages have a separate rate limit, so that they cannot use up the subscriber's
+    // own.
     const sender =
-      publisherKey.peer === subscriber.peer ? subscriber.address : `${subscriber.address} for others`
-    const waitMs = this.#rate.take(sender, costOf(message) + (isAnnounced ? 0 : costOf(publisherKey)), nowMs)
+      publisherKey.peer === subscriber.peer
+        ? subscriber.address
+        : `${subscriber.address} for others`
+    const waitMs = this.#rate.take(
+      sender,
+      costOf(message) + (isAnnounced ? 0 : costOf(publisherKey)),
+      nowMs,
+    )
     if (waitMs > 0) return refuse('rate-limited', waitMs)
     this.#effects.push({ kind: 'verify', socket, publisherKey, message })
   }
@@ -619,8 +695,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     const subscriber = this.subscribers.get(socket)
     if (subscriber?.peer !== publisherKey.peer) return
     subscriber.publisherKey = publisherKey
-    // The new key needs space on the attachment, and may replace a key that logged messages still need. Saving the log again
-    // solves both problems.
+    // The new key needs space on the attachment, and may replace a key that logged messages still
+    // need. Saving the log again solves both problems.
     subscriber.absentPublisherKeys = []
     this.#hasLogChanged = true
     // Return the endorsed key, so that the publisher can present it to neighbours that request it.
@@ -630,7 +706,10 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   #cacheKey(publisherKey: PublisherKey): KnownPublisherKey {
-    const known = this.#publisherKeys.get(publisherKey.session) ?? { publisherKey, isAnnounced: false }
+    const known = this.#publisherKeys.get(publisherKey.session) ?? {
+      publisherKey,
+      isAnnounced: false,
+    }
     this.#publisherKeys.set(publisherKey.session, known)
     return known
   }
@@ -639,33 +718,45 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     this.tree.update(call.from, call, nowMs)
     if (call.mustMerge && this.tree.objects === 1) this.#evict()
     const publisherKeys = new Map(
-      call.publisherKeys.map((publisherKey) => [publisherKey.session, this.#cacheKey(publisherKey)]),
+      call.publisherKeys.map((publisherKey) => [
+        publisherKey.session,
+        this.#cacheKey(publisherKey),
+      ]),
     )
     if (call.hasLost) this.#lost(call, nowMs)
     for (const message of call.messages) {
-      // A duplicate means that the caller timed out and retried. The caller will not retry again, so this object marks itself as active in
-      // order to detect its own crash.
+      // A duplicate means that the caller timed out and retried. The caller will not retry again,
+      // so this object marks itself as active in order to detect its own crash.
       this.#isActive ||= this.#log.has(message.id)
       this.#rate.count(costOf(message), nowMs)
       this.#enqueue(message, publisherKeys.get(message.session) as KnownPublisherKey, call, nowMs)
     }
-    // Restore the log last, because it contains this call's messages, which would otherwise count as
-    // duplicates.
+    // Restore the log last, because it contains this call's messages, which would otherwise count
+    // as duplicates.
     if (call.log === undefined) return
     if (this.tree.isEmpty()) this.#log.completeSinceMs = NEVER
     this.#log.restore(call.log)
     this.#hasLogChanged = true
   }
 
-  /** Notifies every subscriber and object that would have received the lost messages through this object. */
+  /**
+   * Notifies every subscriber and object that would have received the lost messages through this
+   * object.
+   */
   #lost(call: RelayCall | undefined, nowMs: number): void {
     this.#log.completeSinceMs = Math.max(this.#log.completeSinceMs, nowMs)
     this.#hasLogChanged = true
     this.#subscribers.writeAll([{ kind: 'missed' }])
-    for (const node of this.tree.nextHops(call?.from, call?.regions ?? [])) this.#lossNotices.set(node, nowMs)
+    for (const node of this.tree.nextHops(call?.from, call?.regions ?? []))
+      this.#lossNotices.set(node, nowMs)
   }
 
-  #enqueue(message: TopicMessage, known: KnownPublisherKey, call: Queued['call'], nowMs: number): void {
+  #enqueue(
+    message: TopicMessage,
+    known: KnownPublisherKey,
+    call: Queued['call'],
+    nowMs: number,
+  ): void {
     if (this.#log.has(message.id)) return
     this.#log.add(message, nowMs)
     this.#hasLogChanged ||= message.isReliable
@@ -680,14 +771,17 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     const calls = this.#callOthers(queue, cause, nowMs)
     const frames: TopicFrame[] = []
     const { size } = this.tree
-    const isSizeDue = queue.length > 0 ? size !== this.#announcedSize : hasDrifted(size, this.#announcedSize)
+    const isSizeDue =
+      queue.length > 0 ? size !== this.#announcedSize : hasDrifted(size, this.#announcedSize)
     if (isSizeDue || (size !== this.#announcedSize && size <= SMALL_TOPIC_BELOW)) {
       frames.push({ kind: 'size', size })
       this.#announcedSize = size
     }
     for (const { message, known } of queue) {
-      const isNew = known.publisherKey.expiresAtMs - PUBLISHER_KEY_LIFETIME_MS > nowMs - NEW_PUBLISHER_KEY_MS
-      if (isNew && !known.isAnnounced) frames.push({ kind: 'publisherKey', publisherKey: known.publisherKey })
+      const isNew =
+        known.publisherKey.expiresAtMs - PUBLISHER_KEY_LIFETIME_MS > nowMs - NEW_PUBLISHER_KEY_MS
+      if (isNew && !known.isAnnounced)
+        frames.push({ kind: 'publisherKey', publisherKey: known.publisherKey })
       known.isAnnounced = true
       frames.push({ kind: 'message', message })
     }
@@ -697,17 +791,21 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       this.#pausedUntilMs = nowMs + pauseMs + calls * CALL_PAUSE_MS
   }
 
-  /** Forwards queued messages, counts and loss notices to other objects. Returns the number of calls made. */
+  /**
+   * Forwards queued messages, counts and loss notices to other objects. Returns the number of calls
+   * made.
+   */
   #callOthers(queue: readonly Queued[], cause: RelayInput<Socket>, nowMs: number): number {
     const batches = new Map<string, Queued[]>()
     for (const queued of queue)
       for (const node of this.tree.nextHops(queued.call?.from, queued.call?.regions ?? []))
         batches.get(node)?.push(queued) ?? batches.set(node, [queued])
-    // An object that has just called us needs no separate call, because our reply carries the subscriber count. After a failed
-    // call, we wait for a later event before we send counts again.
+    // An object that has just called us needs no separate call, because our reply carries the
+    // subscriber count. After a failed call, we wait for a later event before we send counts again.
     const hasFailed = cause.kind === 'reply' && cause.tally === undefined
     for (const node of hasFailed ? [] : this.tree.outdated(nowMs))
-      if (!batches.has(node) && (cause.kind !== 'call' || cause.call.from !== node)) batches.set(node, [])
+      if (!batches.has(node) && (cause.kind !== 'call' || cause.call.from !== node))
+        batches.set(node, [])
     for (const [node, atMs] of this.#lossNotices)
       if (atMs <= nowMs && !batches.has(node)) batches.set(node, [])
     for (const node of this.#newChildren) if (!batches.has(node)) batches.set(node, [])

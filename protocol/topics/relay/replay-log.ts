@@ -1,8 +1,10 @@
-// The recent messages of a relay object, for subscribers that reconnect. The log also tracks how far back it is complete, so
-// that the object can tell a subscriber whether a replay covers its whole absence.
+// The recent messages of a relay object, for subscribers that reconnect. The log also tracks how
+// far back it is complete, so that the object can tell a subscriber whether a replay covers its
+// whole absence.
 //
-// The log lives in memory, because a storage write for each message would cost more than relaying it. A small snapshot of the log is saved
-// on a socket's attachment to survive hibernation. A new child object is sent a full snapshot.
+// The log lives in memory, because a storage write for each message would cost more than relaying
+// it. A small snapshot of the log is saved on a socket's attachment to survive hibernation. A new
+// child object is sent a full snapshot.
 
 import * as t from '../../core/base/codec.ts'
 import { MESSAGE } from '../frames.ts'
@@ -10,8 +12,8 @@ import { REPLAY_MS } from '../limits.ts'
 import type { TopicMessage } from '../message.ts'
 
 /**
- * Maximum size of the replay log, which is enough for ten seconds of small messages at the default rate. A subscriber that
- * needs older messages receives `missed`.
+ * Maximum size of the replay log, which is enough for ten seconds of small messages at the default
+ * rate. A subscriber that needs older messages receives `missed`.
  */
 const REPLAY_MAX = { messages: 1_000, bytes: 512 * 1_024 } as const
 
@@ -26,7 +28,10 @@ type Entry = t.Infer<typeof ENTRY>
 const ENTRY_HEADER_BYTES = 10
 
 export class ReplayLog {
-  /** The log holds every reliable message relayed since this time. The value is Infinity while messages may bypass the object. */
+  /**
+   * The log holds every reliable message relayed since this time. The value is Infinity while
+   * messages may bypass the object.
+   */
   completeSinceMs: number
   /** The logged messages by id, oldest first. */
   readonly #entries = new Map<string, Entry>()
@@ -47,11 +52,14 @@ export class ReplayLog {
       if (this.#entries.size <= REPLAY_MAX.messages && this.#bytes <= REPLAY_MAX.bytes) break
       this.#entries.delete(id)
       this.#bytes -= oldest.message.bytes.length
-      if (oldest.message.isReliable) this.completeSinceMs = Math.max(this.completeSinceMs, oldest.atMs + 1)
+      if (oldest.message.isReliable)
+        this.completeSinceMs = Math.max(this.completeSinceMs, oldest.atMs + 1)
     }
   }
 
-  /** Returns true if the log still holds every reliable message that arrived at or after `sinceMs`. */
+  /**
+   * Returns true if the log still holds every reliable message that arrived at or after `sinceMs`.
+   */
   covers(sinceMs: number, nowMs: number): boolean {
     return sinceMs >= Math.max(this.completeSinceMs, nowMs - REPLAY_MS)
   }
@@ -80,7 +88,10 @@ export class ReplayLog {
     return { completeSinceMs, bytes: t.encode(t.list(ENTRY), included.reverse()).slice() }
   }
 
-  /** Adds the messages of a snapshot. Afterwards, the log is complete at least as far back as the snapshot was. */
+  /**
+   * Adds the messages of a snapshot. Afterwards, the log is complete at least as far back as the
+   * snapshot was.
+   */
   restore({ completeSinceMs, bytes }: LogSnapshot): void {
     this.completeSinceMs = Math.min(this.completeSinceMs, completeSinceMs)
     for (const { message, atMs } of t.decode(t.list(ENTRY), bytes))

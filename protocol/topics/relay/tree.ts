@@ -1,35 +1,42 @@
-// One relay object's view of the tree: its parent and children, how many subscribers are behind each, and where a new
-// subscriber or a message goes next.
+// One relay object's view of the tree: its parent and children, how many subscribers are behind
+// each, and where a new subscriber or a message goes next.
 //
-// Regions are children of the root. Subscriber counts are exchanged only between parents and children. Messages also go directly
-// from region to region, because a detour through the root could cross an ocean twice.
+// Regions are children of the root. Subscriber counts are exchanged only between parents and
+// children. Messages also go directly from region to region, because a detour through the root
+// could cross an ocean twice.
 
 import { isRegion, milesBetween, type Region } from '../../core/edge/regions.ts'
 import { parentOf, ROOT } from '../address.ts'
 
 /**
- * Maximum number of children per object, because an object can make only six concurrent calls. It is also the maximum number of regions per
- * topic, counting the root's region.
+ * Maximum number of children per object, because an object can make only six concurrent calls. It
+ * is also the maximum number of regions per topic, counting the root's region.
  */
 const BRANCHES_MAX = 6
 /**
- * An object reports its subscriber count when the count has changed by more than this fraction. Calls that carry messages always include
- * the exact count.
+ * An object reports its subscriber count when the count has changed by more than this fraction.
+ * Calls that carry messages always include the exact count.
  */
 const COUNT_DRIFT = 0.1
 /**
- * A parent stops redirecting subscribers to a child once this fraction of the child's capacity is used. The headroom is needed because the
- * parent's count may be out of date.
+ * A parent stops redirecting subscribers to a child once this fraction of the child's capacity is
+ * used. The headroom is needed because the parent's count may be out of date.
  */
 const CHILD_FILL = 0.8
-/** A parent takes over a child's subscribers if the subscribers of both objects would fill at most this fraction of its capacity. */
+/**
+ * A parent takes over a child's subscribers if the subscribers of both objects would fill at most
+ * this fraction of its capacity.
+ */
 const MERGE_FILL = 0.5
 /**
- * After redirecting a subscriber to a child, the parent keeps forwarding to that child for this long, even if the child reports no
- * subscribers.
+ * After redirecting a subscriber to a child, the parent keeps forwarding to that child for this
+ * long, even if the child reports no subscribers.
  */
 const CHILD_RETENTION_MS = 10_000
-/** An object with subscribers resends its count on the first event after this interval, in case its parent has lost the count. */
+/**
+ * An object with subscribers resends its count on the first event after this interval, in case its
+ * parent has lost the count.
+ */
 const COUNT_REPEAT_MS = 60_000
 
 /** The counts that are included in every call and reply between relay objects. */
@@ -39,18 +46,22 @@ export interface Tally {
   /** Number of objects in the sender's subtree, including the sender. */
   readonly objects: number
   /**
-   * If the sender is the root, this lists all regions. If it is a regional node, this lists the regions to which that node
-   * forwards messages directly.
+   * If the sender is the root, this lists all regions. If it is a regional node, this lists the
+   * regions to which that node forwards messages directly.
    */
   readonly regions: readonly string[]
 }
 
-/** The single row that a relay object stores. It is written only if the topic has several objects. */
+/**
+ * The single row that a relay object stores. It is written only if the topic has several objects.
+ */
 export interface StoredTree {
   readonly children: readonly (readonly [node: string, size: number, objects: number])[]
   readonly outside: number
   readonly regions: readonly string[]
-  /** True if the object has subscribers, or has messages to forward that no caller is waiting for. */
+  /**
+   * True if the object has subscribers, or has messages to forward that no caller is waiting for.
+   */
   readonly isActive: boolean
 }
 
@@ -61,8 +72,8 @@ interface Child {
 }
 
 /**
- * Returns true if a count has changed enough to be reported again. `before` is undefined if the object has hibernated and
- * forgotten what it last reported.
+ * Returns true if a count has changed enough to be reported again. `before` is undefined if the
+ * object has hibernated and forgotten what it last reported.
  */
 export function hasDrifted(now: number, before: number | undefined): boolean {
   return before === undefined || Math.abs(now - before) > before * COUNT_DRIFT
@@ -80,8 +91,8 @@ export class Tree {
   /** For a regional node, the other regions as the root last listed them. */
   #siblings: readonly string[]
   /**
-   * The count that we last reported to the parent and to each child. Children are told the size of the whole
-   * topic.
+   * The count that we last reported to the parent and to each child. Children are told the size of
+   * the whole topic.
    */
   readonly #reported = new Map<string, number>()
   #repeatAtMs = 0
@@ -121,24 +132,29 @@ export class Tree {
   }
 
   /**
-   * Returns the objects to forward a message to. `from` is undefined if one of our own subscribers published
-   * it.
+   * Returns the objects to forward a message to. `from` is undefined if one of our own subscribers
+   * published it.
    */
   nextHops(from: string | undefined, covered: readonly string[]): string[] {
     const isFromBelow = from === undefined || parentOf(from) === this.node
     const above = isFromBelow && this.#parent !== undefined ? [this.#parent, ...this.#siblings] : []
-    const below = [...this.#children.keys()].filter((child) => child !== from && !covered.includes(child))
+    const below = [...this.#children.keys()].filter(
+      (child) => child !== from && !covered.includes(child),
+    )
     return [...above, ...below]
   }
 
   /** Returns the neighbours in the tree whose count is out of date. */
   outdated(nowMs: number): string[] {
     const { size } = this
-    const nodes = [...this.#children.keys()].filter((child) => hasDrifted(size, this.#reported.get(child)))
+    const nodes = [...this.#children.keys()].filter((child) =>
+      hasDrifted(size, this.#reported.get(child)),
+    )
     if (this.#parent === undefined) return nodes
     const inside = this.#inside
     const isDue =
-      hasDrifted(inside, this.#reported.get(this.#parent)) || (inside > 0 && nowMs >= this.#repeatAtMs)
+      hasDrifted(inside, this.#reported.get(this.#parent)) ||
+      (inside > 0 && nowMs >= this.#repeatAtMs)
     return isDue ? [this.#parent, ...nodes] : nodes
   }
 
@@ -160,22 +176,23 @@ export class Tree {
       if (isRegion(this.node)) this.#siblings = regions.filter((region) => region !== this.node)
     } else if (parentOf(node) === this.node) {
       const retainedUntilMs = this.#children.get(node)?.retainedUntilMs ?? 0
-      if (size > 0 || nowMs < retainedUntilMs) this.#children.set(node, { size, objects, retainedUntilMs })
+      if (size > 0 || nowMs < retainedUntilMs)
+        this.#children.set(node, { size, objects, retainedUntilMs })
       else this.#children.delete(node)
     }
   }
 
   /**
-   * Called when a call fails. If the call went to the parent, our subscriber count may not have arrived, so we resend it on the
-   * next event.
+   * Called when a call fails. If the call went to the parent, our subscriber count may not have
+   * arrived, so we resend it on the next event.
    */
   callFailed(node: string): void {
     if (node === this.#parent) this.#repeatAtMs = 0
   }
 
   /**
-   * Only the root calls this. It returns the regional node for a new subscriber, or undefined if the subscriber stays in the
-   * root's own subtree.
+   * Only the root calls this. It returns the regional node for a new subscriber, or undefined if
+   * the subscriber stays in the root's own subtree.
    */
   regionFor(region: Region, home: Region | undefined, isCrowded: boolean): string | undefined {
     if (this.#children.has(region)) return region
@@ -188,10 +205,14 @@ export class Tree {
     return nearest === home ? undefined : nearest
   }
 
-  /** Returns the first child with spare capacity. Each level is filled before the next, so the tree stays flat. */
+  /**
+   * Returns the first child with spare capacity. Each level is filled before the next, so the tree
+   * stays flat.
+   */
   childWithCapacity(): string {
     const names = Array.from({ length: BRANCHES_MAX }, (_, i) => `${this.node}.${i + 1}`)
-    // Prefer existing children, because a new one cannot replay what a subscriber missed while reconnecting.
+    // Prefer existing children, because a new one cannot replay what a subscriber missed while
+    // reconnecting.
     names.sort((a, b) => Number(this.#children.has(b)) - Number(this.#children.has(a)))
     for (let objects = 1; ; objects = objects * BRANCHES_MAX + 1) {
       const capacity = objects * Math.floor(this.#socketsMax * CHILD_FILL)
@@ -201,8 +222,8 @@ export class Tree {
   }
 
   /**
-   * Returns a child whose subscribers would fit into this object. Every object costs one request per message, so nearly empty
-   * ones are merged.
+   * Returns a child whose subscribers would fit into this object. Every object costs one request
+   * per message, so nearly empty ones are merged.
    */
   childToMerge(nowMs: number): string | undefined {
     for (const [node, { size, objects, retainedUntilMs }] of this.#children) {
@@ -212,26 +233,41 @@ export class Tree {
     return undefined
   }
 
-  /** Returns true if the given node and its descendants have no subscribers, in which case messages may bypass that node. */
+  /**
+   * Returns true if the given node and its descendants have no subscribers, in which case messages
+   * may bypass that node.
+   */
   isEmpty(node = this.node): boolean {
     return (node === this.node ? this.#inside : (this.#children.get(node)?.size ?? 0)) === 0
   }
 
   /**
-   * Counts a subscriber that we are redirecting to a child, so that messages are forwarded there immediately.
+   * Counts a subscriber that we are redirecting to a child, so that messages are forwarded there
+   * immediately.
    */
   expect(node: string, nowMs: number): void {
     const { size = 0, objects = 1 } = this.#children.get(node) ?? {}
-    this.#children.set(node, { size: size + 1, objects, retainedUntilMs: nowMs + CHILD_RETENTION_MS })
+    this.#children.set(node, {
+      size: size + 1,
+      objects,
+      retainedUntilMs: nowMs + CHILD_RETENTION_MS,
+    })
   }
 
-  /** Returns the row to store if the stored one is out of date. `stored` is undefined if the row can be deleted. */
+  /**
+   * Returns the row to store if the stored one is out of date. `stored` is undefined if the row can
+   * be deleted.
+   */
   changedRow(isActive: boolean): { readonly stored: StoredTree | undefined } | undefined {
     const before = this.#stored
     const isNeeded = this.#children.size > 0 || (this.#parent !== undefined && isActive)
-    if (isNeeded ? before?.isActive === isActive && !this.#differsFrom(before) : before === undefined)
+    if (
+      isNeeded ? before?.isActive === isActive && !this.#differsFrom(before) : before === undefined
+    )
       return undefined
-    const children = [...this.#children].map(([node, { size, objects }]) => [node, size, objects] as const)
+    const children = [...this.#children].map(
+      ([node, { size, objects }]) => [node, size, objects] as const,
+    )
     this.#stored = isNeeded
       ? { children, outside: this.outside, regions: this.#siblings, isActive }
       : undefined

@@ -1,4 +1,5 @@
-// Tests how long a cached blacklist is trusted, when it is fetched again, and what happens while it cannot be fetched.
+// Tests how long a cached blacklist is trusted, when it is fetched again, and what happens while it
+// cannot be fetched.
 
 import { describe, expect, it } from 'vitest'
 import {
@@ -21,7 +22,10 @@ describe('a cached list', () => {
     const copy = new BlacklistCache().of('n')
     expect(copy.needsFetch(COPY_FRESH_MS, NOW)).toBe(true)
     copy.pauseFetches(NOW - FETCH_PAUSE_MS)
-    expect([NOW - 1, NOW].map((atMs) => copy.needsFetch(COPY_FRESH_MS, atMs))).toEqual([false, true])
+    expect([NOW - 1, NOW].map((atMs) => copy.needsFetch(COPY_FRESH_MS, atMs))).toEqual([
+      false,
+      true,
+    ])
     copy.update(list, NOW)
     expect([-1, 0].map((ms) => copy.needsFetch(COPY_FRESH_MS, NOW + COPY_FRESH_MS + ms))).toEqual([
       false,
@@ -34,7 +38,10 @@ describe('a cached list', () => {
     copy.update(list, NOW)
     copy.update(undefined, NOW + 1)
     expect(copy.banOf(alice, NOW)).toBeUndefined()
-    expect([59_999, 60_000].map((ms) => copy.banOf(mallory, NOW + ms))).toEqual([list.peers[0], undefined])
+    expect([59_999, 60_000].map((ms) => copy.banOf(mallory, NOW + ms))).toEqual([
+      list.peers[0],
+      undefined,
+    ])
   })
 
   it('is evicted when the cache holds too many lists', () => {
@@ -47,7 +54,9 @@ describe('a cached list', () => {
   })
 
   it('retryAfterMsOf() converts the end of a ban into a delay that fits the 32-bit field of a refusal', () => {
-    expect([retryAfterMsOf(null, 5), retryAfterMsOf(9.5, 5), retryAfterMsOf(4, 5)]).toEqual([0, 5, 1])
+    expect([retryAfterMsOf(null, 5), retryAfterMsOf(9.5, 5), retryAfterMsOf(4, 5)]).toEqual([
+      0, 5, 1,
+    ])
     expect(retryAfterMsOf(1e15, 5)).toBe(2 ** 32 - 1)
   })
 })
@@ -87,7 +96,11 @@ describe('a table of rate limit buckets', () => {
   it('evicts the least recently used bucket', () => {
     const buckets = new BucketTable(2)
     for (const name of ['a', 'b', 'a', 'c']) buckets.take(name, rate, NOW)
-    expect(['a', 'b', 'c'].map((name) => buckets.used(name, rate, NOW) > 0)).toEqual([true, false, true])
+    expect(['a', 'b', 'c'].map((name) => buckets.used(name, rate, NOW) > 0)).toEqual([
+      true,
+      false,
+      true,
+    ])
   })
 
   it('evicts unused buckets first, and never holds more than the maximum number of buckets', () => {

@@ -29,8 +29,13 @@ it('join() rejects with the end time of the ban, whether or not the blacklisted 
   for (const client of [mallory, alice]) {
     await blacklist(client.id, untilMs)
     const error = await client.join('lobby').catch((problem: WaypostError) => problem)
-    expect(error).toMatchObject({ code: 'not-allowed', message: expect.stringContaining('until 20') })
-    expect(Math.abs(Date.now() + Number((error as WaypostError).retryAfterMs) - untilMs)).toBeLessThan(10_000)
+    expect(error).toMatchObject({
+      code: 'not-allowed',
+      message: expect.stringContaining('until 20'),
+    })
+    expect(
+      Math.abs(Date.now() + Number((error as WaypostError).retryAfterMs) - untilMs),
+    ).toBeLessThan(10_000)
   }
   await using bob = await connect(edge.url, { network: 'demo' })
   expect((await bob.join('lobby')).state).toBe('connected')

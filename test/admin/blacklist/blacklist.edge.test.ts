@@ -1,4 +1,5 @@
-// Tests the blacklist in workerd: manual and automatic bans, where they are enforced, and who may use the admin routes.
+// Tests the blacklist in workerd: manual and automatic bans, where they are enforced, and who may
+// use the admin routes.
 
 import { env } from 'cloudflare:workers'
 import fc from 'fast-check'
@@ -14,7 +15,11 @@ import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { JOIN_HEADER } from '../../../protocol/core/room/upgrade-headers.ts'
-import { CLOSE_CODE_BASE, REFUSAL, SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
+import {
+  CLOSE_CODE_BASE,
+  REFUSAL,
+  SUBPROTOCOL,
+} from '../../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../../protocol/core/wire/frames.ts'
 import { deployedWith, roomObject } from '../../core/signaling-room/rooms.edge.ts'
 import { ask, newPeer as newIdentity, putValue, randomBytes } from '../../dht/http.edge.ts'
@@ -26,14 +31,18 @@ import { offerOf, passFor } from '../../support/passes.ts'
 import { listingOf, lists, unlists } from './listings.edge.ts'
 
 const BLACKLISTED = { code: CLOSE_CODE_BASE + REFUSAL.blacklisted, reason: 'blacklisted' }
-const isListed = async (peer: Uint8Array, network: string) => (await listingOf(peer, network)) !== undefined
+const isListed = async (peer: Uint8Array, network: string) =>
+  (await listingOf(peer, network)) !== undefined
 
 describe('a peer that an administrator has banned', () => {
   it('is listed with the reason and expiry time of the ban, and cannot join rooms in that network', () =>
     administered(async () => {
       const [peer, network] = [newPeer(), 'by-hand']
       const untilMs = Date.now() + 3_600_000
-      const { status, body } = await lists(peer, network, { untilMs, note: 'spoke of nothing else' })
+      const { status, body } = await lists(peer, network, {
+        untilMs,
+        note: 'spoke of nothing else',
+      })
       const entry = {
         id: peerIdText(peer),
         reason: 'admin',
@@ -76,8 +85,12 @@ describe('a peer that an administrator has banned', () => {
       await mallory.welcomed()
       const home = await MailSocket.owner(owner)
       await home.next('ready')
-      // This bans the peer without notifying the room, as happens when another object reports the peer.
-      await blacklistClient(env as never, network).list(owner.id, { reason: 'flooding', untilMs: null })
+      // This bans the peer without notifying the room, as happens when another object reports the
+      // peer.
+      await blacklistClient(env as never, network).list(owner.id, {
+        reason: 'flooding',
+        untilMs: null,
+      })
       const now = Date.now.bind(Date)
       const clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + COPY_QUIET_MS)
       home.send({ kind: 'ack', ids: [] })
@@ -97,7 +110,8 @@ describe('a peer that an administrator has banned', () => {
     const alice = await RoomSocket.join('hall', owner.id, { network })
     const home = await MailSocket.owner(owner)
     await Promise.all([mallory.welcomed(), alice.welcomed(), home.next('ready')])
-    // This bans the peer without notifying the room, as happens when another object reports the peer.
+    // This bans the peer without notifying the room, as happens when another object reports the
+    // peer.
     await blacklistClient(env as never, network).list(peer, { reason: 'flooding', untilMs: null })
     const now = Date.now.bind(Date)
     const clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + COPY_FRESH_MS)
@@ -166,7 +180,12 @@ describe('a peer that commits offences', () => {
       expect(await mallory.closing()).toMatchObject(BLACKLISTED)
       const { body } = await asAdmin('GET', `/network/blacklist?network=${network}`)
       expect(body.entries).toMatchObject([
-        { id: peerIdText(peer), reason: 'malformed', source: 'automatic', offences: { malformed: 50 } },
+        {
+          id: peerIdText(peer),
+          reason: 'malformed',
+          source: 'automatic',
+          offences: { malformed: 50 },
+        },
       ])
       const [{ sinceMs, untilMs }] = body.entries as [{ sinceMs: number; untilMs: number }]
       expect(untilMs - sinceMs).toBe(60_000)
@@ -177,17 +196,20 @@ describe('a peer that commits offences', () => {
       const [peer, network] = [newPeer(), 'flooders']
       const mallory = await RoomSocket.join('flood', peer, { network })
       await mallory.welcomed()
-      // The clock is frozen, so that even on a slow machine all messages arrive within the same second.
+      // The clock is frozen, so that even on a slow machine all messages arrive within the same
+      // second.
       const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now())
       for (let n = 0; n < 1_010; n++) mallory.sendBytes(Uint8Array.of(0x20, 0, 0, 0, 0))
       expect((await mallory.closing()).reason).toBe('flooding')
       await expect.poll(() => isListed(peer, network)).toBe(true)
-      // With the clock frozen, the room still considers the empty blacklist that it fetched earlier to be fresh.
+      // With the clock frozen, the room still considers the empty blacklist that it fetched earlier
+      // to be fresh.
       const enters = async () => {
         const again = await RoomSocket.join('flood', peer, { network })
         return (await again.closing()).reason
       }
-      // The first attempt may be admitted and then disconnected. The second is refused, because the room now knows of the ban.
+      // The first attempt may be admitted and then disconnected. The second is refused, because the
+      // room now knows of the ban.
       expect(await enters()).toBe('blacklisted')
       expect(await enters()).toBe('blacklisted')
       clock.mockRestore()
@@ -202,7 +224,10 @@ describe('a peer that commits offences', () => {
 
   it('is not banned if someone else committed the offences with a forged pass in its name', async () => {
     const [peer, network] = [newPeer(), 'framed']
-    const offered = await offerOf(joinOf(peer, { metadata: peer }), { network, secret: 'B'.repeat(44) })
+    const offered = await offerOf(joinOf(peer, { metadata: peer }), {
+      network,
+      secret: 'B'.repeat(44),
+    })
     for (let n = 0; n < 12; n++) {
       const socket = RoomSocket.of(await upgrade(`/v1/rooms/framing?network=${network}`, offered))
       socket.sendBytes(Uint8Array.of(0xee))
@@ -213,11 +238,14 @@ describe('a peer that commits offences', () => {
 })
 
 async function badlyPut(as: Awaited<ReturnType<typeof newIdentity>>): Promise<string> {
-  const response = await ask('/v1/dht/records/bafkreihdwdcefgh4dqkjv67uzcmw7ojee6xedzdetojuzjevtenxquvyku', {
-    as,
-    method: 'PUT',
-    body: randomBytes(20),
-  } as Parameters<typeof ask>[1])
+  const response = await ask(
+    '/v1/dht/records/bafkreihdwdcefgh4dqkjv67uzcmw7ojee6xedzdetojuzjevtenxquvyku',
+    {
+      as,
+      method: 'PUT',
+      body: randomBytes(20),
+    } as Parameters<typeof ask>[1],
+  )
   return ((await response.json()) as { error: { code: string } }).error.code
 }
 

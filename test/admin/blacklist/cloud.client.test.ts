@@ -1,5 +1,5 @@
-// Measures what the blacklist costs and how soon a ban takes effect. The edge runs in its production-like mode, where each request may
-// reach a new isolate.
+// Measures what the blacklist costs and how soon a ban takes effect. The edge runs in its
+// production-like mode, where each request may reach a new isolate.
 
 import { expect, it } from 'vitest'
 import type { TestEdge } from '../../../cli/test-edge.ts'
@@ -16,7 +16,9 @@ const fetches = async (edge: TestEdge) =>
 
 async function ban(edge: TestEdge, id: string): Promise<void> {
   const body = JSON.stringify({ id, reason: 'admin' })
-  expect((await fetch(`${edge.url}/network/blacklist`, { method: 'POST', headers, body })).status).toBe(201)
+  expect(
+    (await fetch(`${edge.url}/network/blacklist`, { method: 'POST', headers, body })).status,
+  ).toBe(201)
 }
 
 let updates = 0
@@ -66,7 +68,8 @@ it('a banned peer is removed from its room immediately, even if nobody sends any
   const mallory = await peerOf(edge)
   const [ada, room] = [await (await peerOf(edge)).join('lobby'), await mallory.join('lobby')]
   await expect.poll(() => ada.peers.length).toBe(1)
-  const topology = () => fetch(`${edge.url}/network/topology`, { headers }).then((answer) => answer.text())
+  const topology = () =>
+    fetch(`${edge.url}/network/topology`, { headers }).then((answer) => answer.text())
   await expect.poll(topology).toContain(mallory.id)
   await ban(edge, mallory.id)
   await expect.poll(() => [room.state, ada.peers.length]).toEqual(['closed', 0])

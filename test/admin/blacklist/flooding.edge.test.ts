@@ -9,7 +9,8 @@ import { passFor } from '../../support/passes.ts'
 import { CLOSED } from '../../support/tokens.ts'
 import { listingOf } from './listings.edge.ts'
 
-// Only the per-peer limit is enabled, because exceeding the per-address limit does not count as an offence.
+// Only the per-peer limit is enabled, because exceeding the per-address limit does not count as an
+// offence.
 const limits = {
   RATE_PEER_PER_SECOND: 1,
   RATE_ADDRESS_PER_SECOND: 0,

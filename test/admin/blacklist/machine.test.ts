@@ -1,4 +1,5 @@
-// Tests the blacklist machine: which offences lead to a ban, how long it lasts, when offences expire, and how many peers it stores.
+// Tests the blacklist machine: which offences lead to a ban, how long it lasts, when offences
+// expire, and how many peers it stores.
 
 import { describe, expect, it } from 'vitest'
 import { OFFENCE_LISTED_AT } from '../../../protocol/admin/blacklist/limits.ts'
@@ -21,18 +22,27 @@ import {
 } from '../../../protocol/admin/blacklist/offences.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 
-const bytesOf = (n: number) => new Uint8Array(32).fill(n & 0xff).map((b, i) => (i === 0 ? n >> 8 : b))
+const bytesOf = (n: number) =>
+  new Uint8Array(32).fill(n & 0xff).map((b, i) => (i === 0 ? n >> 8 : b))
 const idOf = (n: number) => peerIdText(bytesOf(n))
 const MALLORY = idOf(1)
 const NOW = 1_000_000_000
 const DAY = 86_400_000
 
-const offends = (machine: BlacklistMachine, nowMs: number, counts: OffenceCounts, id: PeerId = MALLORY) =>
-  machine.receive({ kind: 'offended', id, counts }, nowMs)
+const offends = (
+  machine: BlacklistMachine,
+  nowMs: number,
+  counts: OffenceCounts,
+  id: PeerId = MALLORY,
+) => machine.receive({ kind: 'offended', id, counts }, nowMs)
 const listed = (effects: readonly BlacklistEffect[]) =>
   effects.flatMap((effect) => (effect.kind === 'listed' ? [effect.listing] : []))
-const lists = (machine: BlacklistMachine, nowMs: number, untilMs: number | null = null, id = MALLORY) =>
-  machine.receive({ kind: 'list', id, terms: { reason: 'admin', untilMs } }, nowMs)
+const lists = (
+  machine: BlacklistMachine,
+  nowMs: number,
+  untilMs: number | null = null,
+  id = MALLORY,
+) => machine.receive({ kind: 'list', id, terms: { reason: 'admin', untilMs } }, nowMs)
 
 describe('the blacklist machine', () => {
   it('bans a peer for one minute after a single flood', () => {
@@ -73,7 +83,8 @@ describe('the blacklist machine', () => {
       nowMs += Math.min(termMs, DAY - 1)
       if (termMs === DAY) nowMs += 1
     }
-    // An administrator cuts the last ban short, so that the peer is banned more times than there are entries in `LISTING_TERMS_MS`.
+    // An administrator cuts the last ban short, so that the peer is banned more times than there
+    // are entries in `LISTING_TERMS_MS`.
     lists(machine, nowMs - DAY, nowMs - DAY + 5)
     expect(listed(offends(machine, nowMs - DAY + 5, { flooding: 1 }))[0]?.untilMs).toBe(nowMs + 5)
   })
@@ -86,7 +97,9 @@ describe('the blacklist machine', () => {
     const [again] = listed(offends(machine, lastMs + DAY, { flooding: 1 }))
     expect(again?.untilMs).toBe(lastMs + DAY + LISTING_TERMS_MS[2])
     const later = lastMs + DAY + 10 * DAY
-    expect(listed(offends(machine, later, { flooding: 1 }))[0]?.untilMs).toBe(later + LISTING_TERMS_MS[0])
+    expect(listed(offends(machine, later, { flooding: 1 }))[0]?.untilMs).toBe(
+      later + LISTING_TERMS_MS[0],
+    )
   })
 
   it('does not extend a ban for offences that are committed during the ban', () => {
@@ -135,7 +148,9 @@ describe('the storage of the blacklist machine', () => {
     machine.receive({ kind: 'unlist', id: idOf(2) }, NOW)
     const again = new BlacklistMachine(kept)
     expect(again.listings(NOW)).toEqual(machine.listings(NOW))
-    expect(listed(offends(again, NOW + 60_000, { flooding: 1 }))[0]?.untilMs).toBe(NOW + 60_000 + 600_000)
+    expect(listed(offends(again, NOW + 60_000, { flooding: 1 }))[0]?.untilMs).toBe(
+      NOW + 60_000 + 600_000,
+    )
   })
 
   it('evicts the peers with the oldest offences first when it is full, and evicts previously banned peers last', () => {
@@ -144,10 +159,14 @@ describe('the storage of the blacklist machine', () => {
     const slips = (id?: PeerId) => listed(offends(machine, NOW, { malformed: 18 }, id)).length
     for (let n = 3; n > 0; n--) offends(machine, NOW - n * 10_000_000, { flooding: 1 }, struck)
     expect([one, other, one, third].map(slips)).toEqual([0, 0, 0, 0])
-    // Both peers are now reported for the third time, but the machine has forgotten the earlier reports about `other`.
+    // Both peers are now reported for the third time, but the machine has forgotten the earlier
+    // reports about `other`.
     expect([slips(one), slips(other), slips(other)]).toEqual([1, 0, 0])
     offends(machine, NOW, { flooding: 1 }, third)
-    expect(offends(machine, NOW, { flooding: 1 }, fourth)).toContainEqual({ kind: 'forget', id: struck })
+    expect(offends(machine, NOW, { flooding: 1 }, fourth)).toContainEqual({
+      kind: 'forget',
+      id: struck,
+    })
   })
 
   it('restores every ban made by an administrator, even if there are more than its capacity allows', () => {
@@ -168,7 +187,9 @@ describe('the storage of the blacklist machine', () => {
     offends(machine, NOW, { flooding: 1 }, idOf(11))
     for (let n = 20; n < 40; n++) offends(machine, NOW, { malformed: 1 }, idOf(n))
     expect(machine.listings(NOW).map(({ id }) => id)).toEqual([idOf(10), idOf(11)])
-    expect(offends(machine, NOW, { flooding: 1 }, idOf(12)).some(({ kind }) => kind === 'forget')).toBe(false)
+    expect(
+      offends(machine, NOW, { flooding: 1 }, idOf(12)).some(({ kind }) => kind === 'forget'),
+    ).toBe(false)
     lists(machine, NOW, null, idOf(13))
     expect(machine.listings(NOW).map(({ id }) => id)).toEqual([idOf(10), idOf(12), idOf(13)])
     lists(machine, NOW, null, idOf(14))
@@ -202,7 +223,10 @@ describe('offences', () => {
       expect(offences.count(mallory, 'malformed')).toBeUndefined()
       if (n < 4) expect(offences.count(alice, 'malformed')).toBeUndefined()
     }
-    expect(offences.count(mallory, 'malformed')).toEqual({ peer: mallory, counts: { malformed: needed } })
+    expect(offences.count(mallory, 'malformed')).toEqual({
+      peer: mallory,
+      counts: { malformed: needed },
+    })
     expect(offences.count(mallory, 'malformed')).toBeUndefined()
     expect((OFFENCE_LISTED_AT / OFFENCE_REPORTED_AT) % 1).toBe(0)
   })

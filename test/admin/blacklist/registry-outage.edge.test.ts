@@ -1,11 +1,15 @@
-// Tests that the edge stays available and enforces its cached bans while the blacklist cannot be read (decision 17).
+// Tests that the edge stays available and enforces its cached bans while the blacklist cannot be
+// read (decision 17).
 
 import { env, exports } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
 import { readChallenge } from '../../../protocol/core/admission/challenge.ts'
 import { PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
 import { encodePassRequest } from '../../../protocol/core/admission/pass-request.ts'
-import { nonceSearcher, sha256Block } from '../../../protocol/core/admission/proof-of-work-solver.ts'
+import {
+  nonceSearcher,
+  sha256Block,
+} from '../../../protocol/core/admission/proof-of-work-solver.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
@@ -18,7 +22,10 @@ import { lists } from './listings.edge.ts'
 const ORIGIN = 'https://edge.example'
 const { hash, signatures } = await platformSuite(crypto.subtle as unknown as Subtle)
 
-/** Runs a function while every call to a blacklist object fails, as when the platform cannot start the object. */
+/**
+ * Runs a function while every call to a blacklist object fails, as when the platform cannot start
+ * the object.
+ */
 async function withoutBlacklists<T>(run: () => Promise<T>): Promise<T> {
   const bindings = env as unknown as Record<string, unknown>
   const { SERVICE_OBJECTS } = bindings
@@ -37,15 +44,26 @@ const newKey = () => signatures.signingKey(crypto.getRandomValues(new Uint8Array
 async function asksForPass(network: string, signing = newKey()) {
   const key = await signing
   const boot = await exports.default.fetch(`${ORIGIN}/v1/bootstrap?network=${network}`)
-  const bytes = fromBase64url(((await boot.json()) as { challenge: string }).challenge) as Uint8Array
+  const bytes = fromBase64url(
+    ((await boot.json()) as { challenge: string }).challenge,
+  ) as Uint8Array
   const challenge = readChallenge(bytes)
   if (challenge === undefined) throw new Error('no challenge')
   const bid = await bidForPass(hash, ORIGIN, network, key.publicKey)
-  const searcher = nonceSearcher(sha256Block(), bytes, bid.binding, challenge.bits, PROOF_OF_WORK_PUZZLES)
+  const searcher = nonceSearcher(
+    sha256Block(),
+    bytes,
+    bid.binding,
+    challenge.bits,
+    PROOF_OF_WORK_PUZZLES,
+  )
   while (!searcher.step(10_000));
   const body = await encodePassRequest(challenge, bid.audience, searcher.proofOfWork(), key)
   const init = { method: 'POST', body, headers: { 'Content-Type': 'application/octet-stream' } }
-  const answer = await exports.default.fetch(`${ORIGIN}/v1/passes?network=${network}`, init as never)
+  const answer = await exports.default.fetch(
+    `${ORIGIN}/v1/passes?network=${network}`,
+    init as never,
+  )
   return {
     status: answer.status,
     body: (await answer.json()) as { error?: { code: string; message: string } },

@@ -1,5 +1,5 @@
-// Tests `waypost drain` with real clients. Most of the time is spent waiting for the drain's notice period to end. long-runs.ts repeats
-// this test with many clients, and also tests `--undo`.
+// Tests `waypost drain` with real clients. Most of the time is spent waiting for the drain's notice
+// period to end. long-runs.ts repeats this test with many clients, and also tests `--undo`.
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { drain } from '../../../cli/drain.ts'
 import { Crowd } from '../../core/failover/crowd.ts'
@@ -21,7 +21,10 @@ it('during a drain, clients switch edges together without losing messages, and a
   const stuck = await openClient([first.url, `http://127.0.0.1:${await freePort()}`])
   await stuck.join(newRoom())
   crowd.talk()
-  const [{ firstMs, lastMs }] = await Promise.all([crowd.timeToUse(second), drain(first.url, false)])
+  const [{ firstMs, lastMs }] = await Promise.all([
+    crowd.timeToUse(second),
+    drain(first.url, false),
+  ])
   expect(lastMs - firstMs).toBeLessThan(5_000)
 
   const newcomer = await openClient([first.url, second.url])

@@ -1,4 +1,5 @@
-// The long run of `waypost drain`: all clients move to the second edge and back, and lose no message.
+// The long run of `waypost drain`: all clients move to the second edge and back, and lose no
+// message.
 
 import { drain } from '../../../cli/drain.ts'
 import { Crowd, timesText } from '../../core/failover/crowd.ts'

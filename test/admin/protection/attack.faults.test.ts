@@ -1,4 +1,5 @@
-// Tests that an attack on a real edge triggers an alert to a real webhook. `npm run test:long -- protection` measures a whole flood.
+// Tests that an attack on a real edge triggers an alert to a real webhook.
+// `npm run test:long -- protection` measures a whole flood.
 
 import { expect, it } from 'vitest'
 import { LocalEdge } from '../../support/local-edge.ts'
@@ -6,13 +7,20 @@ import { Webhook } from '../../support/webhook.ts'
 
 it('the alert about an attack reaches the webhook, even if the edge is killed before the webhook accepts it', async () => {
   const webhook = await Webhook.start()
-  const edge = await LocalEdge.start({ vars: { ALERT_URL: webhook.url, ATTACK_SENSITIVITY: 'high' } })
+  const edge = await LocalEdge.start({
+    vars: { ALERT_URL: webhook.url, ATTACK_SENSITIVITY: 'high' },
+  })
   try {
     webhook.status = 500
-    const headers = { 'CF-Connecting-IP': '198.51.100.1', 'Test-CF': '{"country":"NZ","asn":64500}' }
+    const headers = {
+      'CF-Connecting-IP': '198.51.100.1',
+      'Test-CF': '{"country":"NZ","asn":64500}',
+    }
     while (webhook.received.length === 0)
       await Promise.all(
-        Array.from({ length: 20 }, async () => (await fetch(`${edge.url}/v1/turn`, { headers })).text()),
+        Array.from({ length: 20 }, async () =>
+          (await fetch(`${edge.url}/v1/turn`, { headers })).text(),
+        ),
       )
     await edge.kill()
     webhook.received.length = 0

@@ -1,5 +1,5 @@
-// Runs the flood from the core tests against an edge that has an alert webhook. It adds honest peers that have a pass, but whose requests
-// match the same pattern as the attackers' requests.
+// Runs the flood from the core tests against an edge that has an alert webhook. It adds honest
+// peers that have a pass, but whose requests match the same pattern as the attackers' requests.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { openSocket } from '../../../bench/socket.ts'
@@ -26,15 +26,27 @@ export async function attack(terms: FloodTerms) {
     }
   }
   try {
-    const story = await flood({ ...terms, vars: { ...terms.vars, ALERT_URL: webhook.url }, meanwhile })
+    const story = await flood({
+      ...terms,
+      vars: { ...terms.vars, ALERT_URL: webhook.url },
+      meanwhile,
+    })
     const first = webhook.received.find(({ body }) => JSON.parse(body).alert === 'attack')
-    return { ...story, joins, notices: webhook.notices, alertMs: first && Math.round(first.atMs - startMs) }
+    return {
+      ...story,
+      joins,
+      notices: webhook.notices,
+      alertMs: first && Math.round(first.atMs - startMs),
+    }
   } finally {
     webhook.stop()
   }
 }
 
-/** Joins a room. Resolves to the kind of the first frame received, or to the error code if that frame is a refusal. */
+/**
+ * Joins a room. Resolves to the kind of the first frame received, or to the error code if that
+ * frame is a refusal.
+ */
 async function join({ port }: LocalEdge, number: number): Promise<string> {
   const socket = await openSocket(port, `/v1/rooms/returning-${number % 10}`, {
     'Sec-WebSocket-Protocol': (await offerOf(newJoin())).join(', '),

@@ -1,4 +1,5 @@
-// The long runs for attack protection. Each flood lasts long enough for the edge to block its request patterns.
+// The long runs for attack protection. Each flood lasts long enough for the edge to block its
+// request patterns.
 
 import type { LongRun, LongRuns } from '../../support/long-run.ts'
 import { attack } from './attack.ts'
@@ -6,9 +7,15 @@ import { attack } from './attack.ts'
 const ALERT_MS_MAX = 60_000
 
 export const runs: LongRuns = {
-  /** Floods an edge with ten attackers per honest user. Some attackers have a pass, and send floods of frames and huge messages. */
+  /**
+   * Floods an edge with ten attackers per honest user. Some attackers have a pass, and send floods
+   * of frames and huge messages.
+   */
   flood: flooding(true),
-  /** Floods an edge with attackers that have no pass. These are the only attackers that the edge can block by pattern. */
+  /**
+   * Floods an edge with attackers that have no pass. These are the only attackers that the edge can
+   * block by pattern.
+   */
   strangers: flooding(false),
 }
 
@@ -31,7 +38,8 @@ function flooding(hasPasses: boolean): LongRun {
         !(alertMs !== undefined && alertMs < ALERT_MS_MAX) && 'no alert arrived within 60 s',
         during.p95Ms > 2 * before.p95Ms &&
           `the users' p95 latency grew from ${before.p95Ms} to ${during.p95Ms} ms`,
-        Object.keys(joins).some((outcome) => outcome !== 'welcome') && 'a peer with a pass was refused',
+        Object.keys(joins).some((outcome) => outcome !== 'welcome') &&
+          'a peer with a pass was refused',
         during.closed > 0 && `${during.closed} user sockets were closed`,
       ]
       const counts = {

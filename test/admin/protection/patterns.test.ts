@@ -22,7 +22,12 @@ describe('an address list', () => {
             .toString(16)
             .padStart(32, '0')
             .replace(/(.{4})(?=.)/g, '$1:')
-    const cases = fc.tuple(fc.constantFrom(32, 128), fc.bigInt(0n, 2n ** 128n - 1n), fc.nat(), fc.nat())
+    const cases = fc.tuple(
+      fc.constantFrom(32, 128),
+      fc.bigInt(0n, 2n ** 128n - 1n),
+      fc.nat(),
+      fc.nat(),
+    )
     fc.assert(
       fc.property(cases, ([bits, random, length, flipped]) => {
         const first = BigInt.asUintN(bits, random)
@@ -77,7 +82,8 @@ describe('the attack detector', () => {
   ) {
     let isAttack = false
     for (let atMs = fromMs; atMs < untilMs; atMs += 10)
-      if (detector.count(pattern, (atMs / 10) % servedEvery !== 0, 500, atMs, `${atMs}`)) isAttack = true
+      if (detector.count(pattern, (atMs / 10) % servedEvery !== 0, 500, atMs, `${atMs}`))
+        isAttack = true
     return isAttack
   }
 
@@ -91,12 +97,18 @@ describe('the attack detector', () => {
   it('requires proof of work from attackers for 60 s, and then blocks them for ten minutes', () => {
     const detector = new AttackDetector()
     send(detector, 0, 64_000)
-    expect([detector.isAttacker('bot', 64_000), detector.isAttacker('user', 64_000)]).toEqual([true, false])
+    expect([detector.isAttacker('bot', 64_000), detector.isAttacker('user', 64_000)]).toEqual([
+      true,
+      false,
+    ])
     expect(detector.blockedForMs(PATTERN, 64_000)).toBe(0)
     send(detector, 64_000, 100_000)
     expect(detector.blockedForMs(PATTERN, 100_000)).toBe(564_990)
     expect(detector.blockedForMs({ ...PATTERN, route: '/v1/rooms' }, 100_000)).toBe(0)
-    expect([detector.blockedForMs(PATTERN, 665_000), detector.isAttacker('bot', 665_000)]).toEqual([0, false])
+    expect([detector.blockedForMs(PATTERN, 665_000), detector.isAttacker('bot', 665_000)]).toEqual([
+      0,
+      false,
+    ])
   })
 
   it.each([
@@ -109,7 +121,10 @@ describe('the attack detector', () => {
       const attacks = Array.from({ length: 2_000 }, (_, at) =>
         detector.count(PATTERN, true, 500, 0, `${at % addresses}`),
       )
-      expect([attacks.at(-1) !== undefined, detector.isAttacker('bot', 0)]).toEqual([true, isPriced])
+      expect([attacks.at(-1) !== undefined, detector.isAttacker('bot', 0)]).toEqual([
+        true,
+        isPriced,
+      ])
     },
   )
 
@@ -124,7 +139,9 @@ describe('the attack detector', () => {
   it('detects an attack among 10,000 other request patterns, without false positives', () => {
     const detector = new AttackDetector()
     for (let number = 0; number < 10_000; number++) {
-      expect(detector.count({ ...PATTERN, client: `${number}` }, true, 100, 0, `${number}`)).toBe(undefined)
+      expect(detector.count({ ...PATTERN, client: `${number}` }, true, 100, 0, `${number}`)).toBe(
+        undefined,
+      )
       if (number % 20 === 0) detector.count(PATTERN, true, 100, 0, `${number}`)
     }
     expect(detector.isAttacker('bot', 0)).toBe(true)

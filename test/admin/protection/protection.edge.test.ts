@@ -1,8 +1,12 @@
-// Tests the protection feature in a real Worker: address lists, the stages of an attack, and the connection cap.
+// Tests the protection feature in a real Worker: address lists, the stages of an attack, and the
+// connection cap.
 
 import { afterEach, expect, it, vi } from 'vitest'
 import { SUM_EVERY_MS } from '../../../protocol/admin/protection/limits.ts'
-import { PROOF_OF_WORK_BITS_MAX, PROOF_OF_WORK_BYTES } from '../../../protocol/core/admission/limits.ts'
+import {
+  PROOF_OF_WORK_BITS_MAX,
+  PROOF_OF_WORK_BYTES,
+} from '../../../protocol/core/admission/limits.ts'
 import {
   audienceOf,
   encodePassRequest,
@@ -44,16 +48,18 @@ const alerts = async () => JSON.stringify((await asAdmin('GET', '/network/metric
 it('the ADDRESSES setting blocks HTTP requests and sockets from denied addresses, except for requests to /health', () =>
   deployedWith({ ADDRESSES: '!192.0.2.0/24' }, async () => {
     expect((await ask('/v1/bootstrap', { from: '192.0.2.9' })).code).toBe('address-denied')
-    expect((await refusedFor(await enters('lobby', { 'CF-Connecting-IP': '192.0.2.9' }))).code).toBe(
-      'forbidden',
-    )
+    expect(
+      (await refusedFor(await enters('lobby', { 'CF-Connecting-IP': '192.0.2.9' }))).code,
+    ).toBe('forbidden')
     expect((await ask('/v1/bootstrap', { from: '192.0.3.9' })).status).toBe(200)
     expect((await ask('/health', { from: '192.0.2.9' })).status).toBe(200)
   }))
 
 it('an invalid ADDRESSES setting is reported in every response', () =>
   deployedWith({ ADDRESSES: '192.0.2.0/40' }, async () => {
-    expect((await ask('/v1/bootstrap', { from: '192.0.2.9' })).error.message).toMatch(/^ADDRESSES must be/)
+    expect((await ask('/v1/bootstrap', { from: '192.0.2.9' })).error.message).toMatch(
+      /^ADDRESSES must be/,
+    )
   }))
 
 it('attackers must do the hardest proof of work and are then blocked, unless they have a pass or the admin token', () =>
@@ -62,7 +68,8 @@ it('attackers must do the hardest proof of work and are then blocked, unless the
       vi.useFakeTimers({ toFake: ['Date'] })
       const bot = { 'User-Agent': 'bot <!channel> `' }
       let sent = 0
-      const turn = (from: string, headers = {}) => ask('/v1/turn', { from, headers: { ...bot, ...headers } })
+      const turn = (from: string, headers = {}) =>
+        ask('/v1/turn', { from, headers: { ...bot, ...headers } })
       const attack = () => codes(() => turn(`198.51.100.${sent++ % 50}`), 100)
       const difficulty = async (headers: Record<string, string>) =>
         JSON.parse((await ask('/v1/bootstrap', { from: '192.0.2.1', headers })).text).difficulty
@@ -80,9 +87,9 @@ it('attackers must do the hardest proof of work and are then blocked, unless the
       }
       const tries = await codes(() => turn('192.0.2.2'), 9)
       expect(tries).toEqual([...Array(8).fill('pass-missing'), 'rate-limited'])
-      expect((await turn('192.0.2.2', { Authorization: `Bearer ${await passFor(newPeer())}` })).status).toBe(
-        200,
-      )
+      expect(
+        (await turn('192.0.2.2', { Authorization: `Bearer ${await passFor(newPeer())}` })).status,
+      ).toBe(200)
       expect(
         (
           await turn('192.0.2.2', {
@@ -104,7 +111,10 @@ it('a flood raises an alert even if every request has a different pattern', () =
     async () => {
       vi.useFakeTimers({ toFake: ['Date'], now: Date.now() + 3_600_000 })
       for (let sent = 0; sent < 400; sent++)
-        await ask('/v1/turn', { from: `198.51.100.${sent % 50}`, headers: { 'User-Agent': `${sent}` } })
+        await ask('/v1/turn', {
+          from: `198.51.100.${sent % 50}`,
+          headers: { 'User-Agent': `${sent}` },
+        })
       await expect.poll(alerts).toContain('A flood with no common pattern')
     },
     { ATTACK_SENSITIVITY: 'high' },
@@ -116,7 +126,9 @@ it('a full network admits only peers that already have a pass, and issues new pa
       vi.useFakeTimers({ toFake: ['Date'] })
       const newPass = async (network: string) => {
         vi.setSystemTime(Date.now() + SUM_EVERY_MS)
-        return (await ask(`/v1/passes?network=${network}`, await passRequest(network))).code ?? 'given'
+        return (
+          (await ask(`/v1/passes?network=${network}`, await passRequest(network))).code ?? 'given'
+        )
       }
       const join = async (room: string) => {
         const member = await RoomSocket.join(room, newPeer(), { network: 'capped' })
@@ -136,7 +148,10 @@ it('a full network admits only peers that already have a pass, and issues new pa
         'capped',
         socketOfRoom('a', await sessionOf(hash, visitor.peer, visitor.session)),
       )
-      const answer = await upgrade('/v1/rooms/a?network=capped', joinSubprotocols(visitor, toBase64url(body)))
+      const answer = await upgrade(
+        '/v1/rooms/a?network=capped',
+        joinSubprotocols(visitor, toBase64url(body)),
+      )
       expect((await refusedFor(RoomSocket.of(answer))).code).toBe('edge-busy')
       members.push(await join('d'))
 

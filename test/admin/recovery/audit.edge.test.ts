@@ -1,4 +1,5 @@
-// Tests the audit log, especially for the most dangerous uses of the admin token: reading and replacing storage.
+// Tests the audit log, especially for the most dangerous uses of the admin token: reading and
+// replacing storage.
 
 import { env } from 'cloudflare:workers'
 import { expect, it, onTestFinished, vi } from 'vitest'
@@ -36,22 +37,43 @@ it('the audit log records every admin route', () =>
     // The routes are called in an order that ends the drain after starting it.
     for (const action of actions.toSorted().toReversed()) {
       const [method = '', path = ''] = action.split(' ')
-      await asAdmin(method, path.replace(/:\w+/g, peerIdText(newPeer())), undefined, from('192.0.2.1'))
+      await asAdmin(
+        method,
+        path.replace(/:\w+/g, peerIdText(newPeer())),
+        undefined,
+        from('192.0.2.1'),
+      )
     }
-    expect((await entriesOf('192.0.2.1')).map(({ action }) => action).sort()).toEqual(actions.toSorted())
+    expect((await entriesOf('192.0.2.1')).map(({ action }) => action).sort()).toEqual(
+      actions.toSorted(),
+    )
   }))
 
 it('the audit log contains the parameters and outcome of a change, but neither the token nor any stored data', () =>
   administered(async () => {
     const [id, headers] = [peerIdText(newPeer()), from('192.0.2.2')]
     const content = { ...EMPTY, entries: [['key', 'private data']] }
-    await asAdmin('PUT', `${STORAGE}&replace=true&last=true&secret=${ADMIN_TOKEN}`, content, headers)
-    await asAdmin('POST', '/network/blacklist', { id, reason: 'admin', note: `oops ${ADMIN_TOKEN}` }, headers)
+    await asAdmin(
+      'PUT',
+      `${STORAGE}&replace=true&last=true&secret=${ADMIN_TOKEN}`,
+      content,
+      headers,
+    )
+    await asAdmin(
+      'POST',
+      '/network/blacklist',
+      { id, reason: 'admin', note: `oops ${ADMIN_TOKEN}` },
+      headers,
+    )
     await asAdmin('DELETE', STORAGE, undefined, headers)
     await asAdmin('DELETE', STORAGE, undefined, { ...headers, Authorization: 'Bearer wrong' })
     const object = { binding: 'MAILBOXES', name: 'audited/1' }
     expect(
-      (await entriesOf('192.0.2.2')).map(({ action, status, details }) => [action, status, details]),
+      (await entriesOf('192.0.2.2')).map(({ action, status, details }) => [
+        action,
+        status,
+        details,
+      ]),
     ).toEqual([
       ['DELETE /v1/backup/storage', 400, object],
       [
@@ -68,7 +90,8 @@ it('the audit log cannot be read, replaced or rolled back through the backup rou
     const path = `/v1/backup/storage?binding=SERVICE_OBJECTS&name=%23audit&replace=true&last=true&at=${Date.now() - 1}`
     for (const method of ['GET', 'PUT', 'POST', 'DELETE'])
       expect(
-        (await asAdmin(method, path, method === 'PUT' ? EMPTY : undefined, from('192.0.2.3'))).status,
+        (await asAdmin(method, path, method === 'PUT' ? EMPTY : undefined, from('192.0.2.3')))
+          .status,
       ).toBe(400)
     expect(await entriesOf('192.0.2.3')).toHaveLength(4)
   }))
@@ -77,7 +100,8 @@ it('an admin route does nothing if its audit entry cannot be stored', () =>
   administered(async () => {
     const bindings = env as unknown as { -readonly [Key in keyof ServiceEnv]: ServiceEnv[Key] }
     const { SERVICE_OBJECTS } = bindings
-    // The failure is a RangeError because that does not trip the circuit breakers, which the other tests share.
+    // The failure is a RangeError because that does not trip the circuit breakers, which the other
+    // tests share.
     const failing = { run: () => Promise.reject(new RangeError('no storage')) }
     bindings.SERVICE_OBJECTS = {
       getByName: (name) => (name === '#audit' ? failing : SERVICE_OBJECTS.getByName(name)),
@@ -103,7 +127,9 @@ it('the audit log records a repeated read only once every ten minutes, and delet
   administered(async () => {
     const read = () => asAdmin('GET', STORAGE, undefined, from('192.0.2.4'))
     await Promise.all([read(), read(), read()])
-    expect(await entriesOf('192.0.2.4')).toMatchObject([{ status: null, details: { name: 'audited/1' } }])
+    expect(await entriesOf('192.0.2.4')).toMatchObject([
+      { status: null, details: { name: 'audited/1' } },
+    ])
     moveClock(AUDIT_READS_EVERY_MS + 1_000)
     await read()
     expect(await entriesOf('192.0.2.4')).toHaveLength(2)

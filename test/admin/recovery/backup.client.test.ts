@@ -46,11 +46,14 @@ it('restore recovers mail, documents and the blacklist after the edge has lost i
     body: JSON.stringify({ network: 'default', id: spammer, reason: 'admin' }),
   })
 
-  expect((await runCli(['backup', edge.url, file])).output).toMatch(/^Saved \d+ rows of \d+ objects/)
+  expect((await runCli(['backup', edge.url, file])).output).toMatch(
+    /^Saved \d+ rows of \d+ objects/,
+  )
   expect(statSync(file).mode & 0o077).toBe(0)
   expect(readFileSync(file).length).toBeGreaterThan(4_096)
   await edge.kill()
-  for (const name of readdirSync(edge.objects)) rmSync(join(edge.objects, name), { recursive: true })
+  for (const name of readdirSync(edge.objects))
+    rmSync(join(edge.objects, name), { recursive: true })
   await edge.up()
   expect(await blacklist()).not.toContain(spammer)
 

@@ -12,7 +12,9 @@ export const runs: LongRuns = {
     size: 10_000,
     async run(count, { print }) {
       const edge = await LocalEdge.start({ vars: { ADMIN_TOKEN } })
-      const { output } = await runCli(['drill', edge.url, '--count', `${count}`]).finally(() => edge.stop())
+      const { output } = await runCli(['drill', edge.url, '--count', `${count}`]).finally(() =>
+        edge.stop(),
+      )
       print(output)
       const seconds = Number(/passed in ([\d.]+) s/.exec(output)?.[1])
       return {

@@ -17,7 +17,9 @@ const VALUE = {
 const ALARM_AT_MS = Date.UTC(2100, 0)
 
 const inside = <T>(name: string, use: (storage: DurableObjectStorage) => T) =>
-  runInDurableObject(SERVICE_OBJECTS.getByName(`${name}#blacklist`), (_, { storage }) => use(storage))
+  runInDurableObject(SERVICE_OBJECTS.getByName(`${name}#blacklist`), (_, { storage }) =>
+    use(storage),
+  )
 const path = (name: string, query = '') =>
   `/v1/backup/storage?binding=SERVICE_OBJECTS&name=${name}%23blacklist${query}`
 const put = async (name: string, content: unknown, query: string) => {
@@ -41,7 +43,11 @@ function fill(storage: DurableObjectStorage): Promise<void> {
     CREATE TABLE keyed (x BLOB, y TEXT, z BLOB, PRIMARY KEY (y, x)) WITHOUT ROWID`)
   for (let row = 0; row < 40; row++) {
     sql.exec('INSERT INTO "odd ""name" VALUES (?, ?)', row % 2 ? null : 1.5, `"\n${row % 3}`)
-    sql.exec('INSERT INTO keyed VALUES (?, ?, randomblob(100000))', Uint8Array.of(row).buffer, `${row % 2}`)
+    sql.exec(
+      'INSERT INTO keyed VALUES (?, ?, randomblob(100000))',
+      Uint8Array.of(row).buffer,
+      `${row % 2}`,
+    )
     kv.put(`key ${row}`, VALUE)
   }
   return storage.setAlarm(ALARM_AT_MS)
@@ -59,14 +65,22 @@ it('a backup copies arbitrary tables, indexes, values and the alarm in pages, an
       /page 0 is missing/,
     )
     expect(
-      await put('n/copy', { rows: [['none', 1]], entries: [] }, '&restore=b&replace=true&page=1&last=true'),
+      await put(
+        'n/copy',
+        { rows: [['none', 1]], entries: [] },
+        '&restore=b&replace=true&page=1&last=true',
+      ),
     ).toMatch(/no such table/)
     expect(await read('n/copy')).toMatchObject([{ schema: [], entries: [['newer', 1]] }])
 
-    expect(await put('n/copy', pages[1], '&restore=b&replace=true&page=1&last=true')).toBe('restored')
+    expect(await put('n/copy', pages[1], '&restore=b&replace=true&page=1&last=true')).toBe(
+      'restored',
+    )
     expect(JSON.stringify(await read('n/copy')) === JSON.stringify(pages)).toBe(true)
     expect(
-      await inside('n/copy', (storage) => Promise.all([storage.kv.get('key 7'), storage.getAlarm()])),
+      await inside('n/copy', (storage) =>
+        Promise.all([storage.kv.get('key 7'), storage.getAlarm()]),
+      ),
     ).toEqual([VALUE, ALARM_AT_MS])
   }))
 
@@ -88,7 +102,9 @@ it('the backup routes refuse a missing admin token, a binding that is not backed
       expect((await fetchEdge(path('n/source'), { method })).status).toBe(401)
     expect((await fetchEdge('/v1/backup/objects')).status).toBe(401)
     for (const binding of ['ROOMS', 'ADMIN_TOKEN', 'constructor'])
-      expect((await asAdmin('GET', `/v1/backup/storage?binding=${binding}&name=a`)).status).toBe(400)
+      expect((await asAdmin('GET', `/v1/backup/storage?binding=${binding}&name=a`)).status).toBe(
+        400,
+      )
     expect((await asAdmin('GET', path('n/source', '&cursor=nonsense'))).status).toBe(400)
     expect((await asAdmin('DELETE', path('n/source'))).body.error.message).toMatch(
       /only objects in the network of a drill/,

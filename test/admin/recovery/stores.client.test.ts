@@ -1,5 +1,6 @@
-// An object is added to the backup catalog only if its class reports its first write (durable-objects/core/storage-events.ts). This test
-// uses every store in BACKED_UP as an application would, so it detects any class that omits this report.
+// An object is added to the backup catalog only if its class reports its first write
+// (durable-objects/core/storage-events.ts). This test uses every store in BACKED_UP as an
+// application would, so it detects any class that omits this report.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -51,7 +52,9 @@ it('the backup catalog lists an object of every backed-up store after its first 
   await openAgreement(room, { members: [ada.id] })
   const body = JSON.stringify({ id: peerIdText(new Uint8Array(32)), reason: 'admin' })
   await fetch(`${edge.url}/network/blacklist`, { method: 'POST', headers, body })
-  await expect.poll(() => listed()).toEqual(BACKED_UP.filter((store) => store !== 'users').toSorted())
+  await expect
+    .poll(() => listed())
+    .toEqual(BACKED_UP.filter((store) => store !== 'users').toSorted())
 
   // Only a closed edge has users.
   const closed = await LocalEdge.start({ vars: { ADMIN_TOKEN, ...CLOSED } })

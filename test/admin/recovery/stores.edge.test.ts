@@ -1,5 +1,5 @@
-// Each Durable Object class and each service must be backed up, or be excluded for a stated reason. stores.client.test.ts checks
-// that those in BACKED_UP really appear in a backup.
+// Each Durable Object class and each service must be backed up, or be excluded for a stated reason.
+// stores.client.test.ts checks that those in BACKED_UP really appear in a backup.
 
 import { expect, it } from 'vitest'
 import { CORE } from '../../../durable-objects/core/service-object.ts'

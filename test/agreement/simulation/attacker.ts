@@ -1,5 +1,5 @@
-// Models the hostile members and a dishonest edge as one attacker that sees every vote. Its goal is to obtain two conflicting certificates
-// for the same decision.
+// Models the hostile members and a dishonest edge as one attacker that sees every vote. Its goal is
+// to obtain two conflicting certificates for the same decision.
 
 import { Epoch } from '../../../protocol/agreement/ledger.ts'
 import {
@@ -16,8 +16,9 @@ import {
 import { type Adversary, EDGE_KEY, type Peer, voteOf, type World } from './world.ts'
 
 /**
- * `split`: the edge offers two vertices, and hostile members back both. `withhold`: a leader collects a certificate and hides it, or
- * shows it to a few. `censor`: the edge drops everything. `disagree` and `silent`: only the members are hostile.
+ * `split`: the edge offers two vertices, and hostile members back both. `withhold`: a leader
+ * collects a certificate and hides it, or shows it to a few. `censor`: the edge drops everything.
+ * `disagree` and `silent`: only the members are hostile.
  */
 export const TACTICS = ['split', 'withhold', 'censor', 'disagree', 'silent'] as const
 export type Tactic = (typeof TACTICS)[number]
@@ -32,7 +33,10 @@ interface Attack {
   readonly targets: ReadonlySet<string>
   /** The rounds in which the attacker is the leader. */
   readonly led: Set<number>
-  /** The last round whose request a hostile member has echoed, for each pair of hostile member and requester. */
+  /**
+   * The last round whose request a hostile member has echoed, for each pair of hostile member and
+   * requester.
+   */
   readonly asked: Map<string, number>
   isOver: boolean
 }
@@ -41,7 +45,8 @@ export class Attacker implements Adversary {
   /** Decision numbers for which the signed votes are enough to certify two vertices. */
   readonly forks = new Set<number>()
   /**
-   * Decision numbers with a quorum of precommits for two vertices. In that case, only a favourable selection of signers prevents a fork.
+   * Decision numbers with a quorum of precommits for two vertices. In that case, only a favourable
+   * selection of signers prevents a fork.
    */
   readonly twoPrecommitted = new Set<number>()
   readonly #world: World
@@ -60,7 +65,10 @@ export class Attacker implements Adversary {
     this.#isLarge = this.#epoch.isLarge
   }
 
-  /** Starts an attack on a decision. Both vertices have the same key, so only one of them may become final. */
+  /**
+   * Starts an attack on a decision. Both vertices have the same key, so only one of them may become
+   * final.
+   */
   begin(
     number: number,
     tactic: Tactic,
@@ -69,8 +77,8 @@ export class Attacker implements Adversary {
   ): void {
     const world = this.#world
     const honest = members.filter((id) => world.byId.get(id)?.machine)
-    // Add spare targets, so that a single member's refusal does not always spoil an attack on a large
-    // agreement.
+    // Add spare targets, so that a single member's refusal does not always spoil an attack on a
+    // large agreement.
     const spare = this.#isLarge ? world.random.pick([0, 12]) : 0
     const targets = new Set(honest.slice(0, this.#missing('prepare', number) + spare))
     const attack = {
@@ -159,7 +167,11 @@ export class Attacker implements Adversary {
       })
     else if (message.kind === 'status' && message.number === number && !this.#isLarge)
       this.#echo(attack, to, from, message)
-    else if (message.kind === 'certificate' && message.phase !== 'commit' && message.number === number) {
+    else if (
+      message.kind === 'certificate' &&
+      message.phase !== 'commit' &&
+      message.number === number
+    ) {
       const phase = this.#phaseAfter(message)
       if (phase === 'commit' && !world.isSigner(to.id, number)) return
       if (!attack.isOver && !world.random.chance(0.7)) return
@@ -173,7 +185,10 @@ export class Attacker implements Adversary {
     return this.#isLarge && phase === 'prepare' ? 'precommit' : 'commit'
   }
 
-  /** Supports every request for a new leader, so that the rounds advance until the leader is a hostile member. */
+  /**
+   * Supports every request for a new leader, so that the rounds advance until the leader is a
+   * hostile member.
+   */
   #echo(attack: Attack, self: Peer, from: string, status: Status): void {
     const { number, members, asked, led } = attack
     const key = self.id + from
@@ -201,8 +216,8 @@ export class Attacker implements Adversary {
   }
 
   /**
-   * Attacks a large agreement by making the edge send final offers without a lock. With the `split` tactic, the edge later offers each
-   * target the other vertex too.
+   * Attacks a large agreement by making the edge send final offers without a lock. With the `split`
+   * tactic, the edge later offers each target the other vertex too.
    */
   #offerFinally(attack: Attack, isAgain = false): void {
     const { number, vertices, targets, members, tactic } = attack
@@ -222,10 +237,17 @@ export class Attacker implements Adversary {
 
   #offer(to: string, signer: string, offer: Omit<Certificate, 'kind' | 'votes'>): void {
     const votes = [voteOf(signer, { ...offer, vertex: offer.vertex.id })]
-    this.#world.send(signer === EDGE_KEY ? EDGE : signer, to, { kind: 'certificate', ...offer, votes })
+    this.#world.send(signer === EDGE_KEY ? EDGE : signer, to, {
+      kind: 'certificate',
+      ...offer,
+      votes,
+    })
   }
 
-  /** Adds the hostile votes to form a certificate, and sends it to a fraction of the peers, sometimes late. */
+  /**
+   * Adds the hostile votes to form a certificate, and sends it to a fraction of the peers,
+   * sometimes late.
+   */
   #certify({ vertices, isOver, tactic }: Attack, honest: readonly Vote[], share: number): void {
     const world = this.#world
     const ballot = honest[0] as Ballot
@@ -241,25 +263,35 @@ export class Attacker implements Adversary {
     const from = world.hostile[0]?.id ?? EDGE
     if (isOver && phase !== 'precommit') world.send(from, EDGE, certificate)
     if (phase === 'precommit') {
-      // The certificates for the two vertices each go to just enough signers, taken from opposite ends of the signer list.
+      // The certificates for the two vertices each go to just enough signers, taken from opposite
+      // ends of the signer list.
       const signers = world.honest.filter(({ id }) => world.isSigner(id, number))
       const count = isOver ? signers.length : this.#missing('commit', number)
       for (const { id } of vertex === vertices[0] ? signers.slice(0, count) : signers.slice(-count))
         world.send(EDGE, id, certificate)
       return
     }
-    // After two conflicting offers, each lock is sent only to the members that were offered its vertex.
-    const isForSide = tactic === 'split' && phase === 'prepare' && !isOver && world.random.chance(0.7)
+    // After two conflicting offers, each lock is sent only to the members that were offered its
+    // vertex.
+    const isForSide =
+      tactic === 'split' && phase === 'prepare' && !isOver && world.random.chance(0.7)
     const peers = isForSide ? honest.map(({ signer }) => signer) : world.honest.map(({ id }) => id)
     const lateShare = isOver ? 0 : world.random.pick([0, 0, 0.3])
     for (const id of isOver && this.#isLarge ? [] : peers)
       if (world.random.chance(share))
-        world.send(from, id, certificate, world.random.chance(lateShare) ? world.random.below(8_000) : 0)
+        world.send(
+          from,
+          id,
+          certificate,
+          world.random.chance(lateShare) ? world.random.below(8_000) : 0,
+        )
   }
 
   #hostileVoters(phase: Phase, number: number): readonly Peer[] {
     const world = this.#world
-    return phase === 'commit' ? world.hostile.filter(({ id }) => world.isSigner(id, number)) : world.hostile
+    return phase === 'commit'
+      ? world.hostile.filter(({ id }) => world.isSigner(id, number))
+      : world.hostile
   }
 
   /** Returns how many honest votes a certificate needs besides the hostile ones. */

@@ -1,4 +1,5 @@
-// Runs many decisions from a seed, either under attack or, in order to measure latency, without any faults.
+// Runs many decisions from a seed, either under attack or, in order to measure latency, without any
+// faults.
 
 import { TWO_PHASE_MEMBERS_MAX } from '../../../protocol/agreement/limits.ts'
 import type { MemberMachine } from '../../../protocol/agreement/member/machine.ts'
@@ -19,7 +20,10 @@ export interface Setup extends WorldOptions {
   ended?(world: World): void
 }
 
-/** Number of decisions after which an agreement is replaced by a new one, because every reload replays the whole history. */
+/**
+ * Number of decisions after which an agreement is replaced by a new one, because every reload
+ * replays the whole history.
+ */
 const HISTORY = 40
 
 const newCounts = () => ({
@@ -29,7 +33,10 @@ const newCounts = () => ({
   twoPrecommitted: 0,
   /** Decisions that were still open five minutes after the attack had ended. */
   undecided: 0,
-  /** Decisions that stayed open because the edge of a large agreement made final offers without a lock. There is no recovery from this. */
+  /**
+   * Decisions that stayed open because the edge of a large agreement made final offers without a
+   * lock. There is no recovery from this.
+   */
   haltedByEdge: 0,
   ledByMembers: 0,
   edgeAccused: 0,
@@ -87,7 +94,10 @@ function watch(world: World, counts: Counts): void {
 
 const machineOf = ({ machine }: Peer) => machine as MemberMachine
 
-/** Makes a proposal from an honest member that knows all decisions. Returns undefined if no such member exists. */
+/**
+ * Makes a proposal from an honest member that knows all decisions. Returns undefined if no such
+ * member exists.
+ */
 function propose(
   world: World,
   key: string,
@@ -116,7 +126,12 @@ function decideOne(world: World, attacker: Attacker, setup: Setup, counts: Count
   const key = hasFaults && !isLarge && random.chance(0.05) ? 'members' : `key ${random.below(3)}`
   const makeValue = () => (key === 'members' ? swapOne(world, members) : random.below(1_000))
   const own = () => {
-    const vertex = world.vertex(world.hostile[0]?.id ?? (members[0] as string), number - 1, key, makeValue())
+    const vertex = world.vertex(
+      world.hostile[0]?.id ?? (members[0] as string),
+      number - 1,
+      key,
+      makeValue(),
+    )
     world.send(vertex.proposer, EDGE, { kind: 'proposal', vertex })
     return vertex
   }
@@ -125,12 +140,15 @@ function decideOne(world: World, attacker: Attacker, setup: Setup, counts: Count
   attacker.begin(number, random.pick(setup.tactics ?? TACTICS), members, [first, second])
   const attackMs =
     setup.attackMs ??
-    (isLarge ? random.pick([500, 500, 1_000, 1_000, 1_500, 5_000]) : random.pick([2_000, 8_000, 40_000]))
+    (isLarge
+      ? random.pick([500, 500, 1_000, 1_000, 1_500, 5_000])
+      : random.pick([2_000, 8_000, 40_000]))
   if (hasFaults) addFaults(world, counts, isLarge ? attackMs : 8_000)
   const isOver = () => world.decisions.length >= number || attacker.forks.size > 0
   if (queue.runUntil(isOver, attackMs)) return true
   attacker.relent()
-  // Proposes again if needed, because the proposers may have reloaded, or too few members may have approved.
+  // Proposes again if needed, because the proposers may have reloaded, or too few members may have
+  // approved.
   for (let waits = 0; waits < 15; waits++) {
     if (queue.runUntil(isOver, 20_000)) return true
     propose(world, key, makeValue)
@@ -168,7 +186,11 @@ function addFaults(world: World, counts: Counts, withinMs: number): void {
 }
 
 /** Measures the time from `propose` until the proposer has the certificate. */
-export function undisturbed({ members, decisions, seed }: Pick<Setup, 'members' | 'decisions' | 'seed'>) {
+export function undisturbed({
+  members,
+  decisions,
+  seed,
+}: Pick<Setup, 'members' | 'decisions' | 'seed'>) {
   const times: number[] = []
   for (let run = 0; times.length < decisions; run++) {
     const world = new World({ members, hostile: 0 }, new Random(`${seed}/${run}`))

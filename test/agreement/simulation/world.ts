@@ -1,7 +1,9 @@
-// Simulates one agreement in virtual time. It runs the real state machines of the members and the edge, with latencies drawn from a seed.
+// Simulates one agreement in virtual time. It runs the real state machines of the members and the
+// edge, with latencies drawn from a seed.
 //
-// Signatures are simulated: a vote carries its signer's name, and only this file creates votes in the name of an honest member. An attacker
-// therefore sees every vote that was signed, but cannot forge any. Bandwidth and verification time are not simulated.
+// Signatures are simulated: a vote carries its signer's name, and only this file creates votes in
+// the name of an honest member. An attacker therefore sees every vote that was signed, but cannot
+// forge any. Bandwidth and verification time are not simulated.
 
 import {
   Epoch,
@@ -13,7 +15,11 @@ import {
 import { SIGNERS_MAX } from '../../../protocol/agreement/limits.ts'
 import { isForSigners, LogMachine } from '../../../protocol/agreement/log/machine.ts'
 import { MemberMachine } from '../../../protocol/agreement/member/machine.ts'
-import type { MemberEffect, MemberInput, VotingRecord } from '../../../protocol/agreement/member/types.ts'
+import type {
+  MemberEffect,
+  MemberInput,
+  VotingRecord,
+} from '../../../protocol/agreement/member/types.ts'
 import {
   type Ballot,
   type Certificate,
@@ -34,7 +40,9 @@ const SYNC_DECISIONS = 8
 
 export interface Peer {
   readonly id: string
-  /** The latency to the edge. Messages between peers take the slower path through the room's relay. */
+  /**
+   * The latency to the edge. Messages between peers take the slower path through the room's relay.
+   */
   readonly latencyMs: number
   /** The member's machine, or undefined for a hostile member. */
   machine: MemberMachine | undefined
@@ -49,7 +57,9 @@ export interface Peer {
 export interface Adversary {
   /** Called with each message that is sent to a hostile member. */
   receive(to: Peer, from: string, message: Message): void
-  /** Returns true if the dishonest edge drops this message instead of passing it to its log machine. */
+  /**
+   * Returns true if the dishonest edge drops this message instead of passing it to its log machine.
+   */
   intercepts(from: string, message: Message): boolean
   /** Called with each vote that an honest member signs. */
   signed(vote: Vote): void
@@ -58,7 +68,10 @@ export interface Adversary {
 export interface WorldOptions {
   readonly members: number
   readonly hostile: number
-  /** The number of hostile members in each selection of signers. By default, the selection is random. */
+  /**
+   * The number of hostile members in each selection of signers. By default, the selection is
+   * random.
+   */
   readonly hostileSigners?: number | undefined
 }
 
@@ -134,14 +147,25 @@ export class World {
 
   vertex(proposer: string, seen: number, key: string, value: unknown): Vertex {
     const id = interned(`vertex ${this.#vertices++}`)
-    return { id, agreement: '', proposer, timeMs: this.queue.nowMs, seen, key, value, bytes: NO_BYTES }
+    return {
+      id,
+      agreement: '',
+      proposer,
+      timeMs: this.queue.nowMs,
+      seen,
+      key,
+      value,
+      bytes: NO_BYTES,
+    }
   }
 
   /** Reloads the peer, which keeps only the state that it has saved. */
   reload(peer: Peer): void {
     const saved = peer.machine?.decisions ?? []
-    peer.machine = new MemberMachine(peer.id, new Ledger(this.founding, new Map(), 1, this.#firstEpoch), () =>
-      this.random.unit(),
+    peer.machine = new MemberMachine(
+      peer.id,
+      new Ledger(this.founding, new Map(), 1, this.#firstEpoch),
+      () => this.random.unit(),
     )
     for (const message of saved) this.dispatch(peer, { kind: 'message', from: EDGE, message })
     this.dispatch(peer, { kind: 'restore', record: peer.record, device: peer.device })
@@ -175,7 +199,8 @@ export class World {
   dispatch(peer: Peer, input: MemberInput): void {
     const { machine } = peer
     if (machine === undefined) return
-    for (const effect of machine.receive(input, this.queue.nowMs)) this.#perform(peer, machine, effect)
+    for (const effect of machine.receive(input, this.queue.nowMs))
+      this.#perform(peer, machine, effect)
     const atMs = machine.wakeAtMs ?? NEVER
     if (atMs >= peer.wakeAtMs) return
     peer.wakeAtMs = atMs
@@ -186,7 +211,10 @@ export class World {
     })
   }
 
-  /** Sends a message unless a partition blocks it. Hostile members can reach both sides of a partition. */
+  /**
+   * Sends a message unless a partition blocks it. Hostile members can reach both sides of a
+   * partition.
+   */
   send(from: string, to: string, message: Message, delayMs = 0): void {
     const [sender, receiver] = [this.byId.get(from), this.byId.get(to)]
     const isHostile = (sender && !sender.machine) || (receiver && !receiver.machine)
@@ -202,14 +230,23 @@ export class World {
   #perform(peer: Peer, machine: MemberMachine, effect: MemberEffect): void {
     if (effect.kind === 'send') return this.#sendAll(peer, machine, effect.to, effect.message)
     if (effect.kind === 'save') peer.record = effect.record
-    else if (effect.kind === 'decided') this.decisions[effect.certificate.number - 1] ??= effect.certificate
+    else if (effect.kind === 'decided')
+      this.decisions[effect.certificate.number - 1] ??= effect.certificate
     else if (effect.kind === 'requestApproval') {
       const kind =
-        isHousekeeping(effect.vertex.key) || this.approves(peer, effect.vertex) ? 'approved' : 'refused'
+        isHousekeeping(effect.vertex.key) || this.approves(peer, effect.vertex)
+          ? 'approved'
+          : 'refused'
       this.queue.after(1, () => this.dispatch(peer, { kind, vertex: effect.vertex.id }))
     } else if (effect.kind === 'withdraw') {
-      const vertex = this.vertex(peer.id, machine.ledger.number - 1, withdrawalKey(effect.vertex), null)
-      if (this.withdraws) this.queue.after(0, () => this.dispatch(peer, { kind: 'propose', vertex }))
+      const vertex = this.vertex(
+        peer.id,
+        machine.ledger.number - 1,
+        withdrawalKey(effect.vertex),
+        null,
+      )
+      if (this.withdraws)
+        this.queue.after(0, () => this.dispatch(peer, { kind: 'propose', vertex }))
     } else if (
       effect.kind === 'vote' &&
       (effect.ballot.phase !== 'commit' || this.isSigner(peer.id, effect.ballot.number))
@@ -255,7 +292,8 @@ export class World {
       } else if (effect.kind === 'storeLock') this.#lock = effect.certificate
       else if (effect.kind === 'sendLock') this.send(EDGE, from, this.#lock as Certificate)
       else if (effect.kind === 'storeDecision') this.#stored.push(effect.certificate)
-      else if (effect.kind === 'vote') this.#receiveAtEdge(EDGE_KEY, voteOf(EDGE_KEY, effect.ballot))
+      else if (effect.kind === 'vote')
+        this.#receiveAtEdge(EDGE_KEY, voteOf(EDGE_KEY, effect.ballot))
     }
   }
 }

@@ -1,4 +1,5 @@
-// The long runs for the parties feature: a test with eight pages, 20,000 hostile frames, and slow readers.
+// The long runs for the parties feature: a test with eight pages, 20,000 hostile frames, and slow
+// readers.
 
 import { compatRuns } from '../../support/compat/shared-runs.ts'
 import { app, wire } from './library.ts'

@@ -1,4 +1,5 @@
-// A partysocket application for test pages. The room does not store messages, so each page sends its text repeatedly.
+// A partysocket application for test pages. The room does not store messages, so each page sends
+// its text repeatedly.
 
 import { PartySocket } from 'partysocket'
 

@@ -1,4 +1,5 @@
-// Tests an application's partyserver classes behind a real edge: routing, limits, tokens, the blacklist and metrics.
+// Tests an application's partyserver classes behind a real edge: routing, limits, tokens, the
+// blacklist and metrics.
 
 import { PartySocket } from 'partysocket'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
@@ -19,7 +20,8 @@ beforeAll(async () => {
 afterAll(() => edge.stop())
 
 const restart = (vars: EdgeVars) => edge.restart({ ADMIN_TOKEN, ...vars })
-const open = (path: string, address?: string) => RawSocket.open(`${edge.url}/parties/${path}`, [], address)
+const open = (path: string, address?: string) =>
+  RawSocket.open(`${edge.url}/parties/${path}`, [], address)
 
 async function closeReasonOf(opening: RawSocket | Promise<RawSocket>): Promise<string> {
   const socket = await opening
@@ -30,7 +32,11 @@ async function closeReasonOf(opening: RawSocket | Promise<RawSocket>): Promise<s
 describe('on an open edge', () => {
   it('forwards a request to its room, without the internal headers of the router', async () => {
     const room = { host: `127.0.0.1:${edge.port}`, party: 'chat', room: 'a%20b', path: 'more/path' }
-    const init = { method: 'POST', body: 'hello', headers: { 'x-partykit-props': '{"admin":true}' } }
+    const init = {
+      method: 'POST',
+      body: 'hello',
+      headers: { 'x-partykit-props': '{"admin":true}' },
+    }
     const answer = await PartySocket.fetch(room, init)
     expect(await answer.json()).toEqual({
       room: 'a%20b',
@@ -42,7 +48,9 @@ describe('on an open edge', () => {
 
   it("does not expose the edge's own Durable Objects as parties", async () => {
     expect((await fetch(`${edge.url}/parties/rooms/lobby`)).status).toBe(404)
-    expect(await closeReasonOf(open('main/lobby'))).toContain('set the option party to chat or game-room')
+    expect(await closeReasonOf(open('main/lobby'))).toContain(
+      'set the option party to chat or game-room',
+    )
   })
 
   it('applies the custom limits of a class that does not hibernate, and never passes it a forged user', async () => {
@@ -55,12 +63,18 @@ describe('on an open edge', () => {
   })
 
   it('a socket whose onConnect throws does not count against the limits of the room', async () => {
-    for (let i = 0; i < 3; i++) expect(await closeReasonOf(open('game-room/2?fail'))).toMatch(/^Uncaught/)
+    for (let i = 0; i < 3; i++)
+      expect(await closeReasonOf(open('game-room/2?fail'))).toMatch(/^Uncaught/)
   })
 
   it('slow readers that share one IP address cannot make a room restart', async () => {
-    const [alice, bob] = [await open('chat/big', '203.0.113.1'), await open('chat/big', '203.0.113.2')]
-    const readers = await Promise.all(Array.from({ length: 55 }, () => open('chat/big', '203.0.113.3')))
+    const [alice, bob] = [
+      await open('chat/big', '203.0.113.1'),
+      await open('chat/big', '203.0.113.2'),
+    ]
+    const readers = await Promise.all(
+      Array.from({ length: 55 }, () => open('chat/big', '203.0.113.3')),
+    )
     const last = await open('chat/big', '203.0.113.4')
     for (const reader of readers) reader.stopsReading()
     alice.send('x'.repeat(1_000_000))
@@ -77,10 +91,9 @@ describe('on an open edge', () => {
   it('completes the close handshake if the client sends no close code', async () => {
     const socket = new WebSocket(`ws://127.0.0.1:${edge.port}/parties/chat/close`)
     socket.onopen = () => socket.close()
-    expect(await new Promise((resolve) => socket.addEventListener('close', resolve))).toHaveProperty(
-      'wasClean',
-      true,
-    )
+    expect(
+      await new Promise((resolve) => socket.addEventListener('close', resolve)),
+    ).toHaveProperty('wasClean', true)
   })
 
   it('hostile frames and a slow reader do not disturb honest clients', async () => {
@@ -91,7 +104,9 @@ describe('on an open edge', () => {
   it('/metrics counts the sockets', async () => {
     await open('chat/counted')
     const text = await (await fetch(`${edge.url}/metrics`, { headers })).text()
-    expect(text).toMatch(/waypost_upgrades_total\{.*route="\/parties\/:server\/:room\/\*",outcome="accepted"/)
+    expect(text).toMatch(
+      /waypost_upgrades_total\{.*route="\/parties\/:server\/:room\/\*",outcome="accepted"/,
+    )
   })
 })
 

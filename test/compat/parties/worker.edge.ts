@@ -33,6 +33,10 @@ export class GameRoom extends Server {
   }
 }
 
-const edge = edgeWith(async () => ({ files: {}, headers: {} }), features, Object.values(objectFeatures))
+const edge = edgeWith(
+  async () => ({ files: {}, headers: {} }),
+  features,
+  Object.values(objectFeatures),
+)
 
 export default edge({ parties: { Chat, GameRoom } })

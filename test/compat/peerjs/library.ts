@@ -1,4 +1,5 @@
-// Describes PeerJS for the shared tests and the benchmark: its frames, its test application, and its original server.
+// Describes PeerJS for the shared tests and the benchmark: its frames, its test application, and
+// its original server.
 
 import type { CompatApp } from '../../support/compat/pages.ts'
 import type { CompatWire } from '../../support/compat/wire.ts'
@@ -14,7 +15,12 @@ export const wire: CompatWire = {
   message: (_from, to, _group, text) => candidate(to, text),
   echo: (client, text) => [candidate(client, text)],
   samples: [
-    { type: 'OFFER', src: 'alice', dst: 'bob', payload: { connectionId: 'c', sdp: { sdp: 'v=0' } } },
+    {
+      type: 'OFFER',
+      src: 'alice',
+      dst: 'bob',
+      payload: { connectionId: 'c', sdp: { sdp: 'v=0' } },
+    },
     { type: 'LEAVE', src: 'bob', dst: 'alice' },
     { type: 'EXPIRE', dst: 'bob', payload: null },
   ],

@@ -1,5 +1,5 @@
-// A PeerJS application for test pages. A message counts as received once it has arrived over a data connection and a call with its sender
-// shows video.
+// A PeerJS application for test pages. A message counts as received once it has arrived over a data
+// connection and a call with its sender shows video.
 
 import { type DataConnection, Peer } from 'peerjs'
 
@@ -13,7 +13,12 @@ export async function start(host: string): Promise<void> {
   // Do not request a microphone, because processing audio for eight pages takes most of a CPU core.
   camera = await navigator.mediaDevices.getUserMedia({ video })
   const { hostname, port } = new URL(`http://${host}`)
-  peer = new Peer({ host: hostname, port: Number(port), path: '/compat/peerjs', config: { iceServers: [] } })
+  peer = new Peer({
+    host: hostname,
+    port: Number(port),
+    path: '/compat/peerjs',
+    config: { iceServers: [] },
+  })
   peer.on('connection', (connection) => connection.on('open', () => connection.send(said)))
   peer.on('call', (call) => call.answer(camera))
   peer.on('disconnected', () => setTimeout(() => peer.reconnect(), 300))

@@ -1,4 +1,5 @@
-// Tests the unmodified PeerJS client in two Chromium pages, against a real edge. The long run has eight pages.
+// Tests the unmodified PeerJS client in two Chromium pages, against a real edge. The long run has
+// eight pages.
 
 import { it } from 'vitest'
 import { pagesRun } from '../../support/compat/pages.ts'

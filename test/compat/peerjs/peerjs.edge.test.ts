@@ -1,11 +1,16 @@
-// Tests the PeerJS server with raw sockets: ids, queued signals, hibernation, access control and hostile frames.
+// Tests the PeerJS server with raw sockets: ids, queued signals, hibernation, access control and
+// hostile frames.
 
 import { abortAllDurableObjects, evictDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
 import { createToken } from '../../../client/token.ts'
 import type { PeerjsShard } from '../../../durable-objects/compat/peerjs/index.ts'
-import { PEERJS_RESERVED_MS, PEERJS_WAIT_MS, peerjsShardOf } from '../../../protocol/compat/peerjs/signals.ts'
+import {
+  PEERJS_RESERVED_MS,
+  PEERJS_WAIT_MS,
+  peerjsShardOf,
+} from '../../../protocol/compat/peerjs/signals.ts'
 import { FLOOD, SIGNALING_LIMITS } from '../../../protocol/core/edge/compat/limits.ts'
 import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
 import { later, testCompatRules } from '../../support/edge/compat-rules.ts'
@@ -53,7 +58,8 @@ it('an offer is delivered to a peer that connects late, and expires if the peer 
   await expect.poll(async () => (await shardOf('late').probe()).waiting).toBe(1)
   expect(await (await peer('late')).next()).toEqual({ ...offer('late'), src: 'caller' })
   caller.send(offer('absent'))
-  // The caller also sends an offer to itself. Its arrival shows that the caller's shard has handled the first offer.
+  // The caller also sends an offer to itself. Its arrival shows that the caller's shard has handled
+  // the first offer.
   await expect.poll(async () => (await shardOf('absent').probe()).waiting).toBe(1)
   caller.send(offer('caller'))
   await caller.next()
@@ -66,7 +72,12 @@ it('an offer is delivered to a peer that connects late, and expires if the peer 
 })
 
 it('hostile frames reach no peer, and a flood closes only the socket that sent it', async () => {
-  const [alice, bob, mallory, large] = await Promise.all([peer('a'), peer('b'), peer('m'), peer('l')])
+  const [alice, bob, mallory, large] = await Promise.all([
+    peer('a'),
+    peer('b'),
+    peer('m'),
+    peer('l'),
+  ])
   for (const wrong of [
     { type: 'EXPIRE' },
     { type: 'ERROR' },
@@ -103,13 +114,18 @@ it('signals above the rate limit are dropped, but their sender keeps its socket'
       return victim.unread.at(-1)
     })
     .toMatchObject({ type: 'LEAVE' })
-  expect(victim.unread.filter((each) => (each as { type: string }).type === 'OFFER').length).toBeLessThan(60)
+  expect(
+    victim.unread.filter((each) => (each as { type: string }).type === 'OFFER').length,
+  ).toBeLessThan(60)
 })
 
 it('a client whose token has expired loses its id when another user requests that id', () =>
   deployedWith({ TOKEN_SECRET }, async () => {
     const expiresAt = new Date(Date.now() + 10_000)
-    const expired = await peer('lease', await createToken(TOKEN_SECRET, { userId: 'old', expiresAt }))
+    const expired = await peer(
+      'lease',
+      await createToken(TOKEN_SECRET, { userId: 'old', expiresAt }),
+    )
     const token = await createToken(TOKEN_SECRET, { userId: 'new' })
     await later(11_000, () => open('lease', token))
     expect(await expired.closeReason).toBe('lease-ended')
@@ -139,7 +155,9 @@ it('each PeerJS key has a separate namespace of ids', async () => {
 
 it('a PeerJS key is treated as a network name, and is refused unless NETWORKS lists it', () =>
   deployedWith({ NETWORKS: '' }, async () => {
-    expect(await (await open('ada', 'token', 'invented')).closeReason).toContain('NETWORKS = "invented"')
+    expect(await (await open('ada', 'token', 'invented')).closeReason).toContain(
+      'NETWORKS = "invented"',
+    )
   }))
 
 it('refuses an invalid id, and issues no ids while the feature is disabled', async () => {

@@ -1,4 +1,5 @@
-// Attacks the PeerJS route over real connections. The long runs repeat these attacks at a larger scale.
+// Attacks the PeerJS route over real connections. The long runs repeat these attacks at a larger
+// scale.
 
 import { expect, it } from 'vitest'
 import { hostileFrames } from '../../support/compat/attacks.ts'

@@ -1,4 +1,5 @@
-// The decoders of this folder's code that read bytes from a peer or the network. `npm run test:long -- fuzz` fuzzes them.
+// The decoders of this folder's code that read bytes from a peer or the network.
+// `npm run test:long -- fuzz` fuzzes them.
 
 import { type Memberships, readTrackerRequest } from '../../../protocol/compat/tracker/requests.ts'
 import { parseJsonFields } from '../../../protocol/core/base/json.ts'
@@ -10,7 +11,9 @@ export const decoders: Decoders = {
       // Each line is one request on the same socket.
       const joined: Memberships = new Map()
       const requests = text.split('\n').map((line) => parseJsonFields(line) ?? {})
-      return unlessEmpty(requests.flatMap((fields) => readTrackerRequest(fields, joined, 0, () => 0.5) ?? []))
+      return unlessEmpty(
+        requests.flatMap((fields) => readTrackerRequest(fields, joined, 0, () => 0.5) ?? []),
+      )
     }),
   },
 }

@@ -1,4 +1,5 @@
-// Describes the WebTorrent tracker for the shared tests and the benchmark: its frames, its test applications, and its original server.
+// Describes the WebTorrent tracker for the shared tests and the benchmark: its frames, its test
+// applications, and its original server.
 
 import type { CompatApp } from '../../support/compat/pages.ts'
 import type { CompatWire } from '../../support/compat/wire.ts'
@@ -29,8 +30,8 @@ export const wire: CompatWire = {
   greeting: (client, group) => JSON.stringify(announce(client, group)),
   message: (from, to, group, text) => JSON.stringify(announce(from, group, answer(to, text))),
   echo: (client, text) =>
-    [announce(client, `e${client}`), announce(client, `e${client}`, answer(client, text))].map((frame) =>
-      JSON.stringify(frame),
+    [announce(client, `e${client}`), announce(client, `e${client}`, answer(client, text))].map(
+      (frame) => JSON.stringify(frame),
     ),
   samples: [
     announce('mallory', 'honest', { left: 0, ...offers('v=0') }),
@@ -40,7 +41,10 @@ export const wire: CompatWire = {
   ],
 }
 
-/** In a swarm of two members, an offer that is attached to an announce always reaches the other member. */
+/**
+ * In a swarm of two members, an offer that is attached to an announce always reaches the other
+ * member.
+ */
 export const announcingWire: CompatWire = {
   ...wire,
   message: (from, _to, group, text) => JSON.stringify(announce(from, group, offers(text))),

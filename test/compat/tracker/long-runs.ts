@@ -1,4 +1,5 @@
-// The long runs for the tracker: tests with eight Trystero pages and eight WebTorrent pages, 20,000 hostile frames, and slow readers.
+// The long runs for the tracker: tests with eight Trystero pages and eight WebTorrent pages, 20,000
+// hostile frames, and slow readers.
 
 import { installFolder } from '../../../scripts/install-folder.ts'
 import { pagesRun } from '../../support/compat/pages.ts'

@@ -1,4 +1,5 @@
-// Tests the WebTorrent tracker with raw sockets: offers, counts, hibernation, limits and hostile frames.
+// Tests the WebTorrent tracker with raw sockets: offers, counts, hibernation, limits and hostile
+// frames.
 
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
@@ -57,7 +58,9 @@ it('a scrape does not count members that stopped or closed their sockets', async
   closed.socket.close(1000)
   await Promise.all([stopped.next(), closed.closeReason])
   seeder.send({ action: 'scrape', info_hash: id('swarm') })
-  expect(await seeder.next()).toMatchObject({ files: { [id('swarm')]: { complete: 1, incomplete: 0 } } })
+  expect(await seeder.next()).toMatchObject({
+    files: { [id('swarm')]: { complete: 1, incomplete: 0 } },
+  })
   seeder.send({ action: 'scrape' })
   expect(await seeder.next()).toEqual({ action: 'scrape', files: {} })
 })
@@ -95,7 +98,8 @@ it('limits the number of swarms per socket, even after hibernation', async () =>
   const client = await member('many', 'many')
   const join = (i: number) => client.send(announce('€', { info_hash: id(`€${i}`) }))
   for (let i = 1; i < TRACKER_SWARMS_MAX; i++) join(i)
-  for (let i = 1; i < TRACKER_SWARMS_MAX; i++) expect(await client.next()).toHaveProperty('interval')
+  for (let i = 1; i < TRACKER_SWARMS_MAX; i++)
+    expect(await client.next()).toHaveProperty('interval')
   await evictDurableObject(TRACKERS.getByName('many/0'))
   join(0)
   expect(await client.next()).toHaveProperty('failure reason')
@@ -105,7 +109,9 @@ it('limits the number of open sockets per address, and does not count silent soc
   async function statusFor(address: string) {
     const url = new URL('https://edge.example')
     setSocketCaller(url, { address })
-    const answer = await TRACKERS.getByName('address/0').fetch(url, { headers: { Upgrade: 'websocket' } })
+    const answer = await TRACKERS.getByName('address/0').fetch(url, {
+      headers: { Upgrade: 'websocket' },
+    })
     answer.webSocket?.accept()
     return answer.status
   }
@@ -118,9 +124,12 @@ it('a swarm spans several objects, even after all of them have hibernated', () =
   deployedWith({ TRACKER_SHARDS: 3 }, async () => {
     const objects = [0, 1, 2].map((at) => TRACKERS.getByName(`wide/${at}`))
     const socketCounts = () =>
-      Promise.all(objects.map((each) => runInDurableObject(each, (_, ctx) => ctx.getWebSockets().length)))
+      Promise.all(
+        objects.map((each) => runInDurableObject(each, (_, ctx) => ctx.getWebSockets().length)),
+      )
     const members = [await member('wide', 'm0'), await member('wide', 'm1')]
-    while ((await socketCounts()).includes(0)) members.push(await member('wide', `m${members.length}`))
+    while ((await socketCounts()).includes(0))
+      members.push(await member('wide', `m${members.length}`))
     for (const each of objects) await evictDurableObject(each)
 
     const alice = await member('wide', 'alice')
@@ -134,7 +143,8 @@ it('a swarm spans several objects, even after all of them have hibernated', () =
       expect(await alice.next()).toEqual(announce(`m${at}`, ANSWER))
       other.socket.close(1000)
     }
-    const other = ['a', 'b', 'c'].map(id).find((hash) => shardOf(hash, 3) !== shardOf(id('swarm'), 3)) ?? ''
+    const other =
+      ['a', 'b', 'c'].map(id).find((hash) => shardOf(hash, 3) !== shardOf(id('swarm'), 3)) ?? ''
     alice.send(announce('alice', { info_hash: other, left: 0 }))
     await alice.next()
     const scrape = () => {

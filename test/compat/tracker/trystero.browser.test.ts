@@ -1,4 +1,5 @@
-// Tests Trystero's unmodified torrent strategy in two Chromium pages, against a real edge. The long run has eight pages.
+// Tests Trystero's unmodified torrent strategy in two Chromium pages, against a real edge. The long
+// run has eight pages.
 
 import { it } from 'vitest'
 import { pagesRun } from '../../support/compat/pages.ts'

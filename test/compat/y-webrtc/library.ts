@@ -1,4 +1,5 @@
-// Describes y-webrtc for the shared tests and the benchmark: its frames, its test application, and its original server.
+// Describes y-webrtc for the shared tests and the benchmark: its frames, its test application, and
+// its original server.
 
 import type { CompatApp } from '../../support/compat/pages.ts'
 import type { CompatWire } from '../../support/compat/wire.ts'

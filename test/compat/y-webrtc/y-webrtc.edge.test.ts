@@ -9,7 +9,12 @@ import { compatClient } from '../../support/edge/compat-client.ts'
 import { later, testCompatRules } from '../../support/edge/compat-rules.ts'
 
 const { Y_WEBRTC_HUBS } = env as unknown as { Y_WEBRTC_HUBS: DurableObjectNamespace }
-const published = (topic: string, clients: number) => ({ type: 'publish', topic, data: 'hi', clients })
+const published = (topic: string, clients: number) => ({
+  type: 'publish',
+  topic,
+  data: 'hi',
+  clients,
+})
 
 async function subscriber(first: string, ...others: readonly string[]) {
   const client = await compatClient('y-webrtc')
@@ -23,7 +28,11 @@ async function subscriber(first: string, ...others: readonly string[]) {
 }
 
 it('subscriptions and subscriber counts survive hibernation', async () => {
-  const alice = await subscriber('a', 'b', ...Array.from({ length: 98 }, (_, i) => `${i}`.padEnd(40, '語')))
+  const alice = await subscriber(
+    'a',
+    'b',
+    ...Array.from({ length: 98 }, (_, i) => `${i}`.padEnd(40, '語')),
+  )
   const bob = await subscriber('a', 'b')
   bob.send({ type: 'unsubscribe', topics: ['a'] })
   bob.publish('a')
@@ -54,7 +63,10 @@ it('a hostile frame closes only the socket that sent it', async () => {
       JSON.stringify({ type: 'publish', topic: 'honest', data: { from: 'x'.repeat(200) } }),
       new Uint8Array(3),
     ],
-    'too-large': [' '.repeat(1_100_000), JSON.stringify({ type: 'subscribe', topics: ['x'.repeat(20_000)] })],
+    'too-large': [
+      ' '.repeat(1_100_000),
+      JSON.stringify({ type: 'subscribe', topics: ['x'.repeat(20_000)] }),
+    ],
   }
   for (const [reason, frames] of Object.entries(hostile))
     for (const frame of frames) {
@@ -73,8 +85,8 @@ it('a client cannot amplify its frames without limit by subscribing on many sock
   )
   const hub = Y_WEBRTC_HUBS.getByName('fan/compat/y-webrtc')
   for (const { socket } of clients) socket.send('{"type":"subscribe","topics":["fan"]}')
-  // The clock is frozen, so that the rate limit buckets do not refill. Each frame is so large that the limit counts it as 15 copies per
-  // subscriber.
+  // The clock is frozen, so that the rate limit buckets do not refill. Each frame is so large that
+  // the limit counts it as 15 copies per subscriber.
   await later(0, async () => {
     const frame = JSON.stringify({ type: 'publish', topic: 'fan', data: 'x'.repeat(60_000) })
     for (let round = 0; round < 30; round++) {
@@ -82,7 +94,9 @@ it('a client cannot amplify its frames without limit by subscribing on many sock
       await runInDurableObject(hub, () => {})
     }
     for (const { socket } of clients) socket.send('{"type":"ping","answered":"by the object"}')
-    await expect.poll(() => clients.every(({ frames }) => frames.includes('{"type":"pong"}'))).toBe(true)
+    await expect
+      .poll(() => clients.every(({ frames }) => frames.includes('{"type":"pong"}')))
+      .toBe(true)
   })
   const copies = clients.flatMap(({ frames }) => frames).length - clients.length
   expect(copies).toBeGreaterThan(1_000)

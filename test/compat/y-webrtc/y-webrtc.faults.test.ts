@@ -1,4 +1,5 @@
-// Attacks the y-webrtc route over real connections. The long runs repeat these attacks at a larger scale.
+// Attacks the y-webrtc route over real connections. The long runs repeat these attacks at a larger
+// scale.
 
 import { expect, it } from 'vitest'
 import { hostileFrames, slowReaders } from '../../support/compat/attacks.ts'

@@ -1,5 +1,5 @@
-// Measures the heap usage of the largest y-websocket documents that the edge accepts. It uses the kinds of content that need the most
-// memory per encoded byte.
+// Measures the heap usage of the largest y-websocket documents that the edge accepts. It uses the
+// kinds of content that need the most memory per encoded byte.
 
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
@@ -28,7 +28,8 @@ const SHAPES: Record<string, (doc: Y.Doc, count: number) => unknown> = {
   'XML elements': listOf(() => new Y.XmlElement('p')),
   subdocuments: listOf((index) => new Y.Doc({ guid: `${index}` })),
   'objects with unique keys': listOf((index) => ({ [`k${index}`]: 0.5 })),
-  'byte arrays in a value': (doc, count) => doc.getArray().insert(0, [times(count, () => new Uint8Array())]),
+  'byte arrays in a value': (doc, count) =>
+    doc.getArray().insert(0, [times(count, () => new Uint8Array())]),
   'objects in an embed': (doc, count) =>
     doc.getText().insertEmbed(
       0,
@@ -62,7 +63,8 @@ it.each(Object.keys(SHAPES))(
     console.log(
       `${shape}: ${parts * count} take ${(bytes / MIB).toFixed(1)} MiB, and ${parts * snapshot.length} bytes in storage`,
     )
-    // Before the room refuses an update, it may hold both a full document and an update of the same size in memory.
+    // Before the room refuses an update, it may hold both a full document and an update of the same
+    // size in memory.
     expect(2 * bytes).toBeLessThan(64_000_000)
     expect(doc.store.clients.size).toBe(1)
   },

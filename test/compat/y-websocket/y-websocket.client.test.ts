@@ -107,7 +107,9 @@ it('a malformed frame closes only the socket that sent it, and does not change t
     const socket = new WebSocket(`${url()}/${room}`)
     socket.onopen = () => socket.send(frame)
     expect(
-      await new Promise((resolve) => socket.addEventListener('close', ({ reason }) => resolve(reason))),
+      await new Promise((resolve) =>
+        socket.addEventListener('close', ({ reason }) => resolve(reason)),
+      ),
     ).toBe('malformed')
     alice.text.insert(0, 'a')
   }

@@ -23,9 +23,11 @@ const objectOf = (room: string) =>
 
 async function open(room: string) {
   const client = await compatClient(`y-websocket/${room}`)
-  const frames = () => client.frames.map((data) => parseYjsFrame(new Uint8Array(data as ArrayBuffer)))
+  const frames = () =>
+    client.frames.map((data) => parseYjsFrame(new Uint8Array(data as ArrayBuffer)))
   const count = (kind: string) => frames().filter((frame) => frame?.kind === kind).length
-  const entries = () => frames().flatMap((frame) => (frame?.kind === 'awareness' ? frame.entries : []))
+  const entries = () =>
+    frames().flatMap((frame) => (frame?.kind === 'awareness' ? frame.entries : []))
   return { ...client, frames, count, entries }
 }
 
@@ -42,7 +44,8 @@ it('after hibernation a new client gets the awareness states, and a closed socke
   const entry = { client: 4_000_000_000, clock: 3, state: '{}' }
   alice.socket.send(awarenessFrame([entry]))
   await expect.poll(bob.entries).toEqual([entry])
-  // Real clients echo the awareness states that they receive. After Bob's echo, the state must still belong to Alice's socket.
+  // Real clients echo the awareness states that they receive. After Bob's echo, the state must
+  // still belong to Alice's socket.
   bob.socket.send(awarenessFrame([entry]))
   bob.socket.send(AWARENESS_QUERY)
   await expect.poll(bob.entries).toEqual([entry, entry])
@@ -62,7 +65,8 @@ it('a burst of updates is stored with only a few writes, and small changes share
   for (const frame of keystrokes(510)) alice.socket.send(frame)
   await expect
     .poll(() => {
-      for (const frame of alice.frames()) if (frame?.kind === 'update') applyUpdate(copy, frame.bytes)
+      for (const frame of alice.frames())
+        if (frame?.kind === 'update') applyUpdate(copy, frame.bytes)
       return copy.getText().length
     })
     .toBe(510)
@@ -75,7 +79,9 @@ it('a burst of updates is stored with only a few writes, and small changes share
 
 it('opening an empty document stores nothing', async () => {
   await open('empty')
-  expect(await runInDurableObject(objectOf('empty'), (_, { storage }) => [...storage.kv.list()])).toEqual([])
+  expect(
+    await runInDurableObject(objectOf('empty'), (_, { storage }) => [...storage.kv.list()]),
+  ).toEqual([])
 })
 
 it('the room requests the missing edits when an update depends on edits that it does not have', async () => {
@@ -88,7 +94,9 @@ it('the room requests the missing edits when an update depends on edits that it 
 it('a socket receives no update after its access has ended', () =>
   deployedWith(CLOSED, async () => {
     const until = async (ms: number) =>
-      open(`expiry?token=${await createToken(TOKEN_SECRET, { expiresAt: new Date(Date.now() + ms) })}`)
+      open(
+        `expiry?token=${await createToken(TOKEN_SECRET, { expiresAt: new Date(Date.now() + ms) })}`,
+      )
     const [expired, alice] = [await until(10_000), await until(60_000)]
     await evictDurableObject(objectOf('expiry'))
     await later(11_000, async () => {
@@ -107,7 +115,10 @@ testCompatRules({
   malformed: 'text',
 })
 
-/** Stores an edit. Returns a function that advances the clock by some days, and resolves to true if the edit is still stored. */
+/**
+ * Stores an edit. Returns a function that advances the clock by some days, and resolves to true if
+ * the edit is still stored.
+ */
 async function storeEdit(room: string, staysConnected = false) {
   const alice = await open(room)
   for (const frame of keystrokes(1)) alice.socket.send(frame)
@@ -143,7 +154,9 @@ it('a document with a connected client does not expire', async () => {
 
 it('setting Y_WEBSOCKET_IDLE_DAYS to 0 preserves a document whose expiry alarm is already set', async () => {
   const isStoredAfter = await storeEdit('kept')
-  await deployedWith({ Y_WEBSOCKET_IDLE_DAYS: '0' }, async () => expect(await isStoredAfter(31)).toBe(true))
+  await deployedWith({ Y_WEBSOCKET_IDLE_DAYS: '0' }, async () =>
+    expect(await isStoredAfter(31)).toBe(true),
+  )
 })
 
 it('a document does not expire after it was opened on a closed edge', async () => {

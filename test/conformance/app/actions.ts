@@ -1,7 +1,9 @@
-// What one peer of the conformance suite can do in every environment. Arguments and results travel as JSON.
+// What one peer of the conformance suite can do in every environment. Arguments and results travel
+// as JSON.
 //
-// The files in this folder import the sources of the package's entry points, so that the compiler checks them. installed-app.ts replaces
-// those imports with `waypost/…`, so what runs is the packed package.
+// The files in this folder import the sources of the package's entry points, so that the compiler
+// checks them. installed-app.ts replaces those imports with `waypost/…`, so what runs is the packed
+// package.
 
 import { type Agreement, openAgreement, verifyDecision } from '../../../client/agreement/index.ts'
 import { type Compute, openCompute } from '../../../client/compute/index.ts'
@@ -88,13 +90,17 @@ export const actions = {
       return `${name} got ${text}`
     })
     chat.on('file', async (offer) => {
-      received.push(`file: ${summaryOf(new Uint8Array(await (await offer.accept()).arrayBuffer()))}`)
+      received.push(
+        `file: ${summaryOf(new Uint8Array(await (await offer.accept()).arrayBuffer()))}`,
+      )
     })
   },
   peers: () => room.peers.map(({ presence }) => presence.name),
   request: (text: string) => room.channel('chat').request(text, { to: room.peers[0]! }),
   sendFile: async (size: number) =>
-    void (await room.channel('chat').sendFile(new File([bytesOf(size)], 'test.bin'), { to: room.peers[0]! })),
+    void (await room
+      .channel('chat')
+      .sendFile(new File([bytesOf(size)], 'test.bin'), { to: room.peers[0]! })),
   link: (id: PeerId) => waypost.status().links.find(({ peer }) => peer === id),
 
   async hold(peer: PeerId) {
@@ -152,7 +158,8 @@ export const actions = {
   },
   routes: () => routes.status(),
   address: () => routes.address(),
-  sendPrivately: async (text: string, to: string) => void (await routes.channel('tips').send(text, { to })),
+  sendPrivately: async (text: string, to: string) =>
+    void (await routes.channel('tips').send(text, { to })),
   closeRoutes: () => routes.close(),
 
   enablePush: async () => codeOf(enablePush(waypost, await environment.registerServiceWorker())),
@@ -170,7 +177,9 @@ export const actions = {
 
   createRecoveryPhrase,
   async recover(edge: string, name: string, phrase: string) {
-    const client = await connect(edge, { identity: { name, secret: () => recoveryPhraseSecret(phrase) } })
+    const client = await connect(edge, {
+      identity: { name, secret: () => recoveryPhraseSecret(phrase) },
+    })
     await client.close()
     return client.id
   },

@@ -25,11 +25,16 @@ export const pageActions = {
   whyNotRestored: () =>
     JSON.stringify(performance.getEntriesByType('navigation')[0]?.toJSON().notRestoredReasons),
   hasWebrtc: () => typeof RTCPeerConnection === 'function',
-  render: (roomName: string) => createRoot(container).render(createElement(Roster, { waypost, roomName })),
+  render: (roomName: string) =>
+    createRoot(container).render(createElement(Roster, { waypost, roomName })),
   rendered: () => container.textContent,
   watchCalls() {
     room.on('media', (srcObject) => {
-      const video = Object.assign(document.createElement('video'), { srcObject, autoplay: true, muted: true })
+      const video = Object.assign(document.createElement('video'), {
+        srcObject,
+        autoplay: true,
+        muted: true,
+      })
       video.addEventListener('loadeddata', () =>
         received.push(`video: ${video.videoWidth > 0 ? 'plays' : 'empty'}`),
       )
@@ -38,7 +43,9 @@ export const pageActions = {
   },
   async shareCamera() {
     room.addMedia(
-      await navigator.mediaDevices.getUserMedia({ video: { width: 160, height: 120, frameRate: 5 } }),
+      await navigator.mediaDevices.getUserMedia({
+        video: { width: 160, height: 120, frameRate: 5 },
+      }),
     )
   },
 }

@@ -19,7 +19,8 @@ let peer: AlwaysOnPeer
 export const processActions = {
   ...actions,
   hasWebrtc: () => nodeStatus(waypost).webrtc === 'on',
-  renderToString: (roomName: string) => renderToString(createElement(Roster, { waypost, roomName })),
+  renderToString: (roomName: string) =>
+    renderToString(createElement(Roster, { waypost, roomName })),
   async startPeer(edge: string, topic: string) {
     peer = await startPeer(edge, { topics: [topic], rooms: [topic] })
     return peer.waypost.id

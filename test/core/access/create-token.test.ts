@@ -8,10 +8,16 @@ import { TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
 import { IDENTITY_SECRET_PREFIX } from '../../../protocol/core/identity/secret-format.ts'
 
 const SECRET = 's'.repeat(32)
-const verified = async (token: Promise<string>) => jwtVerify(await token, new TextEncoder().encode(SECRET))
+const verified = async (token: Promise<string>) =>
+  jwtVerify(await token, new TextEncoder().encode(SECRET))
 
 it('signs the access as a JWT', async () => {
-  const access = { userId: 'ada', rooms: ['a'], issuedAt: new Date(1_500), expiresAt: new Date(4e12 + 999) }
+  const access = {
+    userId: 'ada',
+    rooms: ['a'],
+    issuedAt: new Date(1_500),
+    expiresAt: new Date(4e12 + 999),
+  }
   const { payload, protectedHeader } = await verified(createToken(SECRET, access))
   expect(protectedHeader).toEqual({ alg: 'HS256', typ: 'JWT' })
   expect(payload).toEqual({
@@ -33,7 +39,9 @@ it('makes a token last an hour by default', async () => {
 it('refuses a weak secret and an invalid access', async () => {
   for (const secret of [SECRET.slice(1), undefined as never]) {
     await expect(createToken(secret, {})).rejects.toThrow('at least 32 characters')
-    await expect(createIdentitySecret(secret, { userId: 'ada' })).rejects.toThrow('at least 32 characters')
+    await expect(createIdentitySecret(secret, { userId: 'ada' })).rejects.toThrow(
+      'at least 32 characters',
+    )
   }
   await expect(createToken(SECRET, { room: 'a' } as never)).rejects.toThrow('unknown field')
 })
@@ -56,5 +64,7 @@ it("derives an identity's secret from the user and the version", async () => {
   for (const userId of ['', undefined as never])
     await expect(createIdentitySecret(SECRET, { userId })).rejects.toThrow('userId must be')
   for (const version of [0, 1.5])
-    await expect(createIdentitySecret(SECRET, { userId: 'ada', version })).rejects.toThrow('version must be')
+    await expect(createIdentitySecret(SECRET, { userId: 'ada', version })).rejects.toThrow(
+      'version must be',
+    )
 })

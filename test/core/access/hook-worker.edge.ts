@@ -1,5 +1,5 @@
-// An application Worker with an `authorize` hook. Tokens are plain user names, and `PUT /users/NAME` sets what the hook returns for
-// that user or peer id.
+// An application Worker with an `authorize` hook. Tokens are plain user names, and
+// `PUT /users/NAME` sets what the hook returns for that user or peer id.
 
 import type { Access } from '../../../protocol/core/access/access.ts'
 import * as features from '../../../workers/features.ts'

@@ -8,7 +8,10 @@ import { ACCESS_LEASE_MS } from '../../support/tokens.ts'
 let edge: LocalEdge
 
 beforeAll(async () => {
-  edge = await LocalEdge.start({ entry: 'test/core/access/hook-worker.edge.ts', vars: { ACCESS_LEASE_MS } })
+  edge = await LocalEdge.start({
+    entry: 'test/core/access/hook-worker.edge.ts',
+    vars: { ACCESS_LEASE_MS },
+  })
 })
 afterAll(() => edge.stop())
 
@@ -35,12 +38,15 @@ it.each([true, { room: ['kitchen'] }, { rooms: 'kitchen' }])(
 it('changing the result of the authorize hook updates a member’s claims and rights, and `false` removes the member', async () => {
   await Promise.all([setAnswer('anonymous', {}), setAnswer('bob', { claims: { role: 'editor' } })])
   const name = newRoom()
-  const watcher = await (await openClient(`${edge.url}/edge`)).join(name) // This client has no token, like an application that uses cookies.
+  // This client has no token, like an application that uses cookies.
+  const watcher = await (await openClient(`${edge.url}/edge`)).join(name)
   const bob = await join('bob', name)
   await expect.poll(() => watcher.peers[0]?.claims).toEqual({ role: 'editor' })
   await setAnswer('bob', { claims: { role: 'reader' }, rights: ['join'] })
   await expect.poll(() => watcher.peers[0]?.claims).toEqual({ role: 'reader' })
   await expect.poll(() => codeOf(bob.channel('chat').send('hello'))).toBe('not-allowed')
   await setAnswer('bob', false)
-  await expect.poll(() => [bob.state, watcher.state, watcher.peers]).toEqual(['closed', 'connected', []])
+  await expect
+    .poll(() => [bob.state, watcher.state, watcher.peers])
+    .toEqual(['closed', 'connected', []])
 })

@@ -1,4 +1,5 @@
-// Tests who may call each kind of route. It runs the Worker's access checks in Node, in front of a handler that reports what they recorded.
+// Tests who may call each kind of route. It runs the Worker's access checks in Node, in front of a
+// handler that reports what they recorded.
 
 import { Hono } from 'hono'
 import { describe, expect, it, vi } from 'vitest'
@@ -7,8 +8,16 @@ import { TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import { DENIED, PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
-import { accessMode, leaseRoute, splitCredentials } from '../../../workers/core/access/authorization.ts'
+import {
+  DENIED,
+  PASS_SUBPROTOCOL_PREFIX,
+  SUBPROTOCOL,
+} from '../../../protocol/core/wire/frame-registry.ts'
+import {
+  accessMode,
+  leaseRoute,
+  splitCredentials,
+} from '../../../workers/core/access/authorization.ts'
 import { checkAccess } from '../../../workers/core/access/route-access.ts'
 import { isAdminToken } from '../../../workers/core/admin-token.ts'
 import type { Edge, EdgeContext, Env, Route, RouteAccess } from '../../../workers/core/feature.ts'
@@ -31,12 +40,24 @@ interface Call {
   readonly route?: Partial<Route>
 }
 
-/** Returns the outcome, which is the handler's status or the refusal's status and code, and the context that the checks filled in. */
-async function call(access: RouteAccess, { env, url = '/', bearer, headers, variables, route }: Call = {}) {
+/**
+ * Returns the outcome, which is the handler's status or the refusal's status and code, and the
+ * context that the checks filled in.
+ */
+async function call(
+  access: RouteAccess,
+  { env, url = '/', bearer, headers, variables, route }: Call = {},
+) {
   const audit = vi.fn(async () => 0)
   const SERVICE_OBJECTS = { getByName: () => ({ run: audit }) }
   const bindings = { PASS_SECRET: TEST_SECRET, SERVICE_OBJECTS, ...env } as unknown as Env
-  const full: Route = { summary: '', access, responses: {}, handler: (c) => c.body(null, 200), ...route }
+  const full: Route = {
+    summary: '',
+    access,
+    responses: {},
+    handler: (c) => c.body(null, 200),
+    ...route,
+  }
   const all = {
     settings: settings(bindings),
     network: 'default',
@@ -55,7 +76,9 @@ async function call(access: RouteAccess, { env, url = '/', bearer, headers, vari
     headers: { ...headers, ...(bearer && { Authorization: `Bearer ${bearer}` }) },
   }
   const response = await app.request(url, init, bindings)
-  const { error } = response.ok ? {} : ((await response.json()) as { error?: Record<string, string> })
+  const { error } = response.ok
+    ? {}
+    : ((await response.json()) as { error?: Record<string, string> })
   const outcome = error ? `${response.status} ${error.code}` : response.status
   return { outcome, error, context, audit, ...context.var }
 }
@@ -67,14 +90,19 @@ const credentials = async (access: Access, peer = ada) =>
 describe('a route for operators', () => {
   const env = { ADMIN_TOKEN }
 
-  it.each(['admin', 'viewer', 'viewerIfClosed'] as const)('%s needs the admin token', async (access) => {
-    const closed = { ...env, ...CLOSED }
-    expect(await outcomeOf(access, { env: CLOSED, bearer: ADMIN_TOKEN })).toBe('501 admin-off')
-    expect(await outcomeOf(access, { env: closed })).toBe('401 admin-missing')
-    expect(await outcomeOf(access, { env: closed, bearer: `${ADMIN_TOKEN}A` })).toBe('403 admin-wrong')
-    const { outcome, audit } = await call(access, { env: closed, bearer: ADMIN_TOKEN })
-    expect([outcome, audit.mock.calls.length]).toEqual([200, 1])
-  })
+  it.each(['admin', 'viewer', 'viewerIfClosed'] as const)(
+    '%s needs the admin token',
+    async (access) => {
+      const closed = { ...env, ...CLOSED }
+      expect(await outcomeOf(access, { env: CLOSED, bearer: ADMIN_TOKEN })).toBe('501 admin-off')
+      expect(await outcomeOf(access, { env: closed })).toBe('401 admin-missing')
+      expect(await outcomeOf(access, { env: closed, bearer: `${ADMIN_TOKEN}A` })).toBe(
+        '403 admin-wrong',
+      )
+      const { outcome, audit } = await call(access, { env: closed, bearer: ADMIN_TOKEN })
+      expect([outcome, audit.mock.calls.length]).toEqual([200, 1])
+    },
+  )
 
   it('is open to viewers only if the settings say so, and never to a public page on a local edge', async () => {
     const open = { ...env, ...CLOSED, NETWORK_VIEW: 'open' }
@@ -105,9 +133,13 @@ describe('a route for peers', () => {
     expect(await outcomeOf({}, { bearer: await passFor(ada, { secret: ADMIN_TOKEN }) })).toBe(
       '401 pass-forged',
     )
-    expect(await outcomeOf({}, { bearer, variables: { network: 'other' } })).toBe('403 pass-foreign')
+    expect(await outcomeOf({}, { bearer, variables: { network: 'other' } })).toBe(
+      '403 pass-foreign',
+    )
     expect(await outcomeOf({ owner: () => ada }, { bearer })).toBe(200)
-    expect(await outcomeOf({ owner: () => new Uint8Array(32) }, { bearer })).toBe('403 pass-foreign')
+    expect(await outcomeOf({ owner: () => new Uint8Array(32) }, { bearer })).toBe(
+      '403 pass-foreign',
+    )
   })
 
   it("takes a socket's pass from its subprotocols", async () => {
@@ -130,7 +162,11 @@ describe('a route for peers', () => {
     expect(await outcomeOf({ anonymous: true })).toBe(200)
     const hook = { variables: { authorize: () => ({}) } }
     expect(accessMode((await call('public', hook)).context)).toBe('hook')
-    for (const closed of [{ env: CLOSED }, { env: { TOKEN_JWKS_URL: 'https://login.example' } }, hook])
+    for (const closed of [
+      { env: CLOSED },
+      { env: { TOKEN_JWKS_URL: 'https://login.example' } },
+      hook,
+    ])
       expect(await outcomeOf({ anonymous: true }, closed)).toBe('401 pass-missing')
   })
 
@@ -139,7 +175,9 @@ describe('a route for peers', () => {
     const peer = crypto.getRandomValues(new Uint8Array(32))
     const env = { ...CLOSED, RATE_LIMIT_LOCAL: 'on', RATE_PEER_PER_SECOND: 1 }
     const variables = { features: [{ name: 'blacklist', admit }] }
-    expect(await outcomeOf({}, { env, variables, bearer: await passFor(peer) })).toBe('403 not-allowed')
+    expect(await outcomeOf({}, { env, variables, bearer: await passFor(peer) })).toBe(
+      '403 not-allowed',
+    )
     expect(admit).not.toHaveBeenCalled()
     const allowed = { env, variables, bearer: await credentials({}, peer) }
     expect(await outcomeOf({}, allowed)).toBe('403 blacklisted')
@@ -156,7 +194,12 @@ async function firstRateLimit(access: RouteAccess, how: Call) {
 }
 
 describe('on a closed edge', () => {
-  const asUser = async (access: Access, room = '', rule: RouteAccess = { right: 'join' }, more: Call = {}) =>
+  const asUser = async (
+    access: Access,
+    room = '',
+    rule: RouteAccess = { right: 'join' },
+    more: Call = {},
+  ) =>
     call(rule, {
       env: CLOSED,
       bearer: await credentials(access),
@@ -172,14 +215,25 @@ describe('on a closed edge', () => {
       lifetimeMs: 600_000,
     }
     const access = { userId: 'ada', readOnly: ['lobby'] }
-    expect(await asUser(access, 'lobby')).toMatchObject({ lease, access, signed: access, userId: 'ada' })
-    expect((await asUser({ expiresAt: new Date(Date.now() + 50_000) })).lease?.lifetimeMs).toBe(60_000)
+    expect(await asUser(access, 'lobby')).toMatchObject({
+      lease,
+      access,
+      signed: access,
+      userId: 'ada',
+    })
+    expect((await asUser({ expiresAt: new Date(Date.now() + 50_000) })).lease?.lifetimeMs).toBe(
+      60_000,
+    )
   })
 
   it.each<[string, Access, Access]>([
     ['lobby', { rooms: ['lobby'], rights: ['join'] }, { rooms: ['other'] }],
     ['lobby', { networks: ['default'] }, { rights: ['dht'] }],
-    ['waypost/document:abc/key', { rooms: [], documents: ['abc'], rights: ['join'] }, { documents: ['x'] }],
+    [
+      'waypost/document:abc/key',
+      { rooms: [], documents: ['abc'], rights: ['join'] },
+      { documents: ['x'] },
+    ],
     ['waypost/document:abc', { networks: ['default'] }, { rights: ['dht'] }],
     ['waypost/group/abc', { rooms: [], rights: ['join'] }, { rights: ['dht'] }],
     ['waypost/mesh', { rooms: [], rights: ['dht'] }, { rights: ['join'] }],
@@ -205,7 +259,10 @@ describe('on a closed edge', () => {
 
   it('a token that is empty, too long or not base64url counts as missing', () => {
     const longest = 'x'.repeat(TOKEN_LENGTH_MAX)
-    expect(splitCredentials(`pass.${toBase64url(utf8(longest))}`)).toEqual({ pass: 'pass', token: longest })
+    expect(splitCredentials(`pass.${toBase64url(utf8(longest))}`)).toEqual({
+      pass: 'pass',
+      token: longest,
+    })
     for (const suffix of ['', '.', '.!', `.${toBase64url(utf8(`${longest}x`))}`])
       expect(splitCredentials(`pass${suffix}`)).toEqual({ pass: 'pass' })
   })
@@ -216,7 +273,12 @@ describe('on a closed edge', () => {
   it('the hook sees the request and the verified token, and its lease is short', async () => {
     const authorize = vi.fn(() => ({}))
     const { lease } = await asUser({ userId: 'ada' }, 'lobby', {}, { variables: { authorize } })
-    const question = { peer: peerIdText(ada), network: 'default', room: 'lobby', access: { userId: 'ada' } }
+    const question = {
+      peer: peerIdText(ada),
+      network: 'default',
+      room: 'lobby',
+      access: { userId: 'ada' },
+    }
     expect(authorize.mock.calls).toMatchObject([[{ ...question, token: expect.any(String) }]])
     expect(lease?.lifetimeMs).toBe(60_000)
   })
@@ -240,7 +302,9 @@ describe('on a closed edge', () => {
     expect(renewLease).not.toHaveBeenCalled()
     const { lease } = await asUser({}, '', {}, { route, url: '/?lease=id' })
     expect(renewLease.mock.calls).toEqual([['id', lease]])
-    expect((await asUser({}, '', {}, { route: leaseRoute(socket, () => undefined) })).outcome).toBe(204)
+    expect((await asUser({}, '', {}, { route: leaseRoute(socket, () => undefined) })).outcome).toBe(
+      204,
+    )
     expect(route).toMatchObject({
       access: {},
       priority: 'high',
@@ -261,7 +325,10 @@ describe("a route for another library's clients", () => {
     const from = async (address: string) =>
       (await call(rule, { headers: { 'CF-Connecting-IP': address } })).compat
     const [one, other] = [await from('192.0.2.1'), await from('192.0.2.2')]
-    expect(one).toMatchObject({ access: undefined, client: { untilMs: undefined, peer: one.client.address } })
+    expect(one).toMatchObject({
+      access: undefined,
+      client: { untilMs: undefined, peer: one.client.address },
+    })
     expect(one.client.peer).not.toBe(other.client.peer)
     expect((await call(rule)).compat.client.peer).toBeUndefined()
   })
@@ -316,7 +383,9 @@ describe("a route for another library's clients", () => {
       variables: { features: [{ name: 'blacklist', admit }] },
     }
     expect(await outcomeOf(rule, how)).toBe('403 blacklisted')
-    expect(admit.mock.calls[0]?.[1]).toEqual(await hash.sha256(utf8(`waypost/1 compat user ${userId}`)))
+    expect(admit.mock.calls[0]?.[1]).toEqual(
+      await hash.sha256(utf8(`waypost/1 compat user ${userId}`)),
+    )
     expect(await firstRateLimit(rule, how)).toMatchObject({ retryAfterMs: expect.any(Number) })
   })
 })

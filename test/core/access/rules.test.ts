@@ -1,4 +1,5 @@
-// Tests the rules of a closed edge: which values are a valid `Access`, what an `Access` allows, and which lease it results in.
+// Tests the rules of a closed edge: which values are a valid `Access`, what an `Access` allows, and
+// which lease it results in.
 
 import { describe, expect, it } from 'vitest'
 import {
@@ -24,12 +25,20 @@ import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 const NEED: AccessNeed = { network: 'demo', right: 'join' }
 
 describe('an access', () => {
-  const names = { valid: [[], ['a', 'b*']], invalid: ['a', ['a', 1], null], expected: 'a list of strings' }
+  const names = {
+    valid: [[], ['a', 'b*']],
+    invalid: ['a', ['a', 1], null],
+    expected: 'a list of strings',
+  }
   const date = { valid: [new Date(0)], invalid: [0, new Date(Number.NaN)], expected: 'a Date' }
   it.each(
     Object.entries({
       userId: { valid: ['ada'], invalid: [1], expected: 'a string' },
-      loginId: { valid: ['x'.repeat(128)], invalid: ['x'.repeat(129), []], expected: 'a string of at most' },
+      loginId: {
+        valid: ['x'.repeat(128)],
+        invalid: ['x'.repeat(129), []],
+        expected: 'a string of at most',
+      },
       claims: { valid: [{ a: 1 }], invalid: [[], null, 'a'], expected: 'an object' },
       networks: names,
       rooms: names,
@@ -45,7 +54,8 @@ describe('an access', () => {
       issuedAt: date,
     }),
   )('has a type for %s', (name, { valid, invalid, expected }) => {
-    for (const value of [undefined, ...valid]) expect(accessProblem({ [name]: value })).toBeUndefined()
+    for (const value of [undefined, ...valid])
+      expect(accessProblem({ [name]: value })).toBeUndefined()
     for (const value of invalid)
       expect(accessProblem({ [name]: value })).toContain(`${name} must be ${expected}`)
   })
@@ -85,15 +95,31 @@ describe('an access', () => {
 
 it('a pattern matches a whole name, or a prefix if it ends with an asterisk', () => {
   const names = ['lobby', 'lobby2', 'lobb', 'team-', 'team-a', 'teams', 'my-team-']
-  expect(names.filter((name) => matches(['lobby', 'team-*'], name))).toEqual(['lobby', 'team-', 'team-a'])
+  expect(names.filter((name) => matches(['lobby', 'team-*'], name))).toEqual([
+    'lobby',
+    'team-',
+    'team-a',
+  ])
   expect([matches(undefined, 'a'), matches([], 'a')]).toEqual([true, false])
 })
 
 it('a prefix makes rooms read-only, but a document needs its whole id or an asterisk', () => {
   const access = { readOnly: ['news-*', 'doc'] }
-  const needs = [{ room: 'news-1' }, { room: 'chat' }, { document: 'doc' }, { document: 'news-1' }, {}]
+  const needs = [
+    { room: 'news-1' },
+    { room: 'chat' },
+    { document: 'doc' },
+    { document: 'news-1' },
+    {},
+  ]
   expect(needs.map((need) => isReadOnly(access, need))).toEqual([true, false, true, false, false])
-  expect(needs.map((need) => isReadOnly({ readOnly: ['*'] }, need))).toEqual([true, true, true, true, false])
+  expect(needs.map((need) => isReadOnly({ readOnly: ['*'] }, need))).toEqual([
+    true,
+    true,
+    true,
+    true,
+    false,
+  ])
   expect(needs.some((need) => isReadOnly({}, need))).toBe(false)
 })
 
@@ -134,7 +160,9 @@ describe('a lease', () => {
 
   it('survives its header, which is absent on an open edge', () => {
     const lease = leaseOf('peer', { userId: 'Åda ☃' }, 1, room)
-    const received = [lease, undefined].map((each) => new Headers(leaseHeader(each)).get('x-waypost-lease'))
+    const received = [lease, undefined].map((each) =>
+      new Headers(leaseHeader(each)).get('x-waypost-lease'),
+    )
     expect(received.map(parseLease)).toEqual([lease, undefined])
   })
 })

@@ -12,10 +12,18 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { reportOf } from '../../support/report.ts'
-import { CLOSED, TOKEN_SECRET, TokenEndpoint, withAccess, withAccessFor } from '../../support/tokens.ts'
+import {
+  CLOSED,
+  TOKEN_SECRET,
+  TokenEndpoint,
+  withAccess,
+  withAccessFor,
+} from '../../support/tokens.ts'
 
 const keys = { ES256: await generateKeyPair('ES256'), EdDSA: await generateKeyPair('EdDSA') }
-const jwks = { keys: await Promise.all(Object.values(keys).map(({ publicKey }) => exportJWK(publicKey))) }
+const jwks = {
+  keys: await Promise.all(Object.values(keys).map(({ publicKey }) => exportJWK(publicKey))),
+}
 let downloads = 0
 const keyServer = createServer((_, response) => {
   downloads++
@@ -26,7 +34,9 @@ let edge: LocalEdge
 beforeAll(async () => {
   await new Promise<void>((resolve) => keyServer.listen(0, '127.0.0.1', resolve))
   const TOKEN_JWKS_URL = `http://127.0.0.1:${(keyServer.address() as AddressInfo).port}`
-  edge = await LocalEdge.start({ vars: { ...CLOSED, TOKEN_JWKS_URL, TOKENS_REVOKED: 'mallory, stolen' } })
+  edge = await LocalEdge.start({
+    vars: { ...CLOSED, TOKEN_JWKS_URL, TOKENS_REVOKED: 'mallory, stolen' },
+  })
 })
 afterAll(async () => {
   await edge.stop()
@@ -98,7 +108,8 @@ it.each([
     const waypost = await openClient(edge.url, { token: new TokenEndpoint(status).token })
 
     // On a slow machine, a call can time out before it has asked for a token.
-    const attempt = () => waypost.join(newRoom(), { timeoutMs: 300 }).catch((error: unknown) => error)
+    const attempt = () =>
+      waypost.join(newRoom(), { timeoutMs: 300 }).catch((error: unknown) => error)
     await expect.poll(attempt).toMatchObject({
       code: 'edge-unreachable',
       message: expect.stringContaining(cause),
@@ -111,7 +122,10 @@ it('status() reports an ended login until token() succeeds again, but not the re
   const waypost = await openClient(edge.url, { token: endpoint.token })
   const errors: unknown[] = []
   waypost.on('status', ({ error }) => errors.push(error))
-  expect([await codeOf(waypost.join(newRoom())), waypost.status().error]).toEqual(['not-allowed', undefined])
+  expect([await codeOf(waypost.join(newRoom())), waypost.status().error]).toEqual([
+    'not-allowed',
+    undefined,
+  ])
   endpoint.status = 401
   expect(await codeOf(waypost.join(newRoom()))).toBe('not-allowed')
   await expect
@@ -135,13 +149,20 @@ it('join() reports a cryptographic failure on this device instead of blaming the
   const waypost = await openClient(edge.url, withAccess({}))
   const failure = new DOMException('Non-empty context is not supported', 'NotSupportedError')
   vi.spyOn(clientOf(waypost).parts.identity.key, 'sign').mockRejectedValue(failure)
-  await expect(waypost.join(newRoom())).rejects.toMatchObject({ code: 'unsupported', cause: failure })
+  await expect(waypost.join(newRoom())).rejects.toMatchObject({
+    code: 'unsupported',
+    cause: failure,
+  })
 })
 
 it('createToken rejects a short secret, a misspelt field and oversized claims', async () => {
   await expect(createToken('short', {})).rejects.toThrow('32 characters')
-  await expect(createToken(TOKEN_SECRET, { room: ['a'] } as Access)).rejects.toThrow("unknown field 'room'")
-  await expect(createToken(TOKEN_SECRET, { claims: { a: 'a'.repeat(600) } })).rejects.toThrow('512 bytes')
+  await expect(createToken(TOKEN_SECRET, { room: ['a'] } as Access)).rejects.toThrow(
+    "unknown field 'room'",
+  )
+  await expect(createToken(TOKEN_SECRET, { claims: { a: 'a'.repeat(600) } })).rejects.toThrow(
+    '512 bytes',
+  )
 })
 
 it('a request for TURN credentials needs a token in addition to the pass', async () => {
@@ -152,7 +173,9 @@ it('a request for TURN credentials needs a token in addition to the pass', async
 
 it('tokens signed with unknown keys cause at most one key download every five seconds', async () => {
   const token = () =>
-    new SignJWT({ exp }).setProtectedHeader({ alg: 'ES256', kid: 'unknown' }).sign(keys.ES256.privateKey)
+    new SignJWT({ exp })
+      .setProtectedHeader({ alg: 'ES256', kid: 'unknown' })
+      .sign(keys.ES256.privateKey)
   const host = hostOf(await openClient(edge.url, { token }), 'test')
   const [before, startMs] = [downloads, Date.now()]
   const answers = await Promise.all(
@@ -174,7 +197,10 @@ it('members see each other’s user id and claims', async () => {
   await expect.poll(() => first.peers).toMatchObject([{ userId: 'bob' }])
   bob.channel('who').on('message', (_, { from }) => from)
   // Claims belong to a room, so the client's own channels have none on any path.
-  expect(await zoe.channel('who').request('', { to: bob.id })).toEqual({ id: zoe.id, userId: 'zoë' })
+  expect(await zoe.channel('who').request('', { to: bob.id })).toEqual({
+    id: zoe.id,
+    userId: 'zoë',
+  })
 })
 
 it('a spectator receives messages, but cannot send or publish presence, even with a modified client', async () => {
@@ -215,14 +241,19 @@ it('an expiring token is renewed without reconnecting, and a member that cannot 
   const expiring = await (await openClient(edge.url, withAccessFor(5_000))).join(renewing.name)
   const states: string[] = []
   renewing.on('state', (state) => states.push(state))
-  const error = await new Promise((resolve) => expiring.on('state', (_, error) => error && resolve(error)))
+  const error = await new Promise((resolve) =>
+    expiring.on('state', (_, error) => error && resolve(error)),
+  )
   expect(error).toMatchObject({ code: 'not-allowed', message: expect.stringContaining('expired') })
   await expect.poll(() => tokens).toBeGreaterThan(2)
   expect([states, renewing.peers]).toEqual([[], []])
 })
 
 it('a peer that has left the room cannot message the application through a shared internal room', async () => {
-  const [ada, eve] = [await openClient(edge.url, withAccess({})), await openClient(edge.url, withAccess({}))]
+  const [ada, eve] = [
+    await openClient(edge.url, withAccess({})),
+    await openClient(edge.url, withAccess({})),
+  ]
   for (const client of [ada, eve]) await hostOf(client, 'test').rooms.join('waypost/test').wait()
   const received: unknown[] = []
   ada.channel('chat').on('message', (text) => received.push(text))
@@ -247,7 +278,8 @@ it('room passwords work together with tokens', async () => {
 
 it('a member is shown as reconnecting, not as having left, if its token endpoint is down when its access expires', async () => {
   let isDown = false
-  const token = () => (isDown ? Promise.reject(new Error('status 502')) : withAccessFor(2_000).token())
+  const token = () =>
+    isDown ? Promise.reject(new Error('status 502')) : withAccessFor(2_000).token()
   const watcher = await (await openClient(edge.url, withAccess({}))).join(newRoom())
   const room = await (await openClient(edge.url, { token })).join(watcher.name)
   const received: unknown[] = []

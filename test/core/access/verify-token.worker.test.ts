@@ -1,4 +1,5 @@
-// Tests how the Worker verifies tokens and caches the public keys at TOKEN_JWKS_URL. It runs in Node, with a fake clock and a fake `fetch`.
+// Tests how the Worker verifies tokens and caches the public keys at TOKEN_JWKS_URL. It runs in
+// Node, with a fake clock and a fake `fetch`.
 
 import { exportJWK, generateKeyPair, type JWTPayload, SignJWT } from 'jose'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
@@ -15,14 +16,22 @@ const ACCEPTED = { expiresAt: new Date(exp * 1_000) }
 const INVALID = expect.stringContaining('it must be a JWT')
 const OTHER_AUDIENCE = expect.stringContaining('another audience')
 
-const verify = async (token: Promise<string> | string | undefined, raw: object = { TOKEN_SECRET }) =>
-  verifyToken(await token, settings({ PASS_SECRET: TEST_SECRET, ...raw }))
+const verify = async (
+  token: Promise<string> | string | undefined,
+  raw: object = { TOKEN_SECRET },
+) => verifyToken(await token, settings({ PASS_SECRET: TEST_SECRET, ...raw }))
 const signed = (payload: JWTPayload, secret = TOKEN_SECRET, alg = 'HS256') =>
   new SignJWT({ exp, ...payload }).setProtectedHeader({ alg }).sign(utf8(secret))
 
 describe('a token that is signed with TOKEN_SECRET', () => {
   it('grants the access that it describes', async () => {
-    const lists = { networks: ['n'], rooms: ['r'], documents: ['d'], readOnly: ['o'], rights: ['join'] }
+    const lists = {
+      networks: ['n'],
+      rooms: ['r'],
+      documents: ['d'],
+      readOnly: ['o'],
+      rights: ['join'],
+    }
     const fields = { ...lists, loginId: 'login', claims: { a: 1 }, mayReplaceIdentity: false }
     const access = await verify(signed({ ...fields, sub: 'ada', iat: 1.5, unknown: 1 }))
     expect(access).toEqual({ ...fields, ...ACCEPTED, userId: 'ada', issuedAt: new Date(1_500) })
@@ -35,7 +44,9 @@ describe('a token that is signed with TOKEN_SECRET', () => {
     expect(await verify(signed({}, TOKEN_SECRET, 'HS512'))).toEqual(INVALID)
     expect(await verify(signed({ exp: 1 }))).toBe(EXPIRED.token)
     expect(await verify(signed({ exp: undefined as never }))).toBe('the token needs a valid `exp`')
-    expect(await verify(signed({ rooms: 'a' }))).toBe('invalid token: rooms must be a list of strings')
+    expect(await verify(signed({ rooms: 'a' }))).toBe(
+      'invalid token: rooms must be a list of strings',
+    )
   })
 
   it("needs no audience, but must not have another application's", async () => {
@@ -73,7 +84,9 @@ describe('a token that is signed with a key at TOKEN_JWKS_URL', () => {
     raw = { TOKEN_JWKS_URL: `https://login.example/${crypto.randomUUID()}` }
     download.mockReset()
     download.mockImplementation(async () =>
-      published === 'down' ? new Response('down', { status: 503 }) : Response.json({ keys: published }),
+      published === 'down'
+        ? new Response('down', { status: 503 })
+        : Response.json({ keys: published }),
     )
     vi.spyOn(Date, 'now').mockImplementation(() => nowMs)
     vi.spyOn(globalThis, 'fetch').mockImplementation(download)

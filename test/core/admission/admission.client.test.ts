@@ -1,5 +1,5 @@
-// Tests admission to the rooms of a real edge. One pass is valid for all rooms, and any room can renew it. The edge may require a proof of
-// work before it issues a pass.
+// Tests admission to the rooms of a real edge. One pass is valid for all rooms, and any room can
+// renew it. The edge may require a proof of work before it issues a pass.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest'
 import { Edge } from '../../../client/core/edge/edge.ts'
@@ -7,7 +7,11 @@ import { codeOf, newRoom, openClient } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { reportOf } from '../../support/report.ts'
 
-const [first, second, third] = ['A', 'B', 'C'].map((letter) => letter.repeat(44)) as [string, string, string]
+const [first, second, third] = ['A', 'B', 'C'].map((letter) => letter.repeat(44)) as [
+  string,
+  string,
+  string,
+]
 
 /**
  * Returns the number of passes that the edge issued since it started. Renewals by rooms do not
@@ -106,7 +110,9 @@ describe('rotation of PASS_SECRET', () => {
     const rooms = [await alice.join(name), await bob.join(name)]
     const together = () => rooms.map(({ state, peers }) => [state, peers.length])
     const areBack = () =>
-      expect.poll(together, { timeout: 30_000 }).toEqual(Array.from({ length: 2 }, () => ['connected', 1]))
+      expect
+        .poll(together, { timeout: 30_000 })
+        .toEqual(Array.from({ length: 2 }, () => ['connected', 1]))
     await areBack()
     expect(await passesGiven(edge)).toBe(2)
 

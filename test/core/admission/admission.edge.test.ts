@@ -1,5 +1,5 @@
-// Tests admission to rooms in workerd. A room admits a peer only with a valid pass that was issued to that peer for this network. Rooms
-// also renew the passes of their members.
+// Tests admission to rooms in workerd. A room admits a peer only with a valid pass that was issued
+// to that peer for this network. Rooms also renew the passes of their members.
 
 import { evictDurableObject } from 'cloudflare:test'
 import { describe, expect, it } from 'vitest'
@@ -38,7 +38,11 @@ async function enters(
   return RoomSocket.of(await upgrade(path, offered), join)
 }
 
-async function expectRefused(offered: readonly string[], code: RefusalCode, path?: string): Promise<void> {
+async function expectRefused(
+  offered: readonly string[],
+  code: RefusalCode,
+  path?: string,
+): Promise<void> {
   const closed = { code: CLOSE_CODE_BASE + REFUSAL[code], reason: code, wasClean: true }
   expect(await refusedFor(await enters(joinOf(), offered, path))).toEqual({ code, closed })
 }
@@ -61,7 +65,10 @@ describe('admission to a room', () => {
     const offered = joinSubprotocols(joinOf(victim.peer), await passFor(newPeer()))
     await expectRefused(offered, 'pass-foreign', '/v1/rooms/victim')
     await victim.settled()
-    expect([victim.closed, victim.frames.map(({ kind }) => kind)]).toEqual([undefined, ['welcome', 'roster']])
+    expect([victim.closed, victim.frames.map(({ kind }) => kind)]).toEqual([
+      undefined,
+      ['welcome', 'roster'],
+    ])
   })
 
   it('refuses a pass for another network', async () => {
@@ -177,7 +184,9 @@ describe('a renewed pass', () => {
     member.send({ kind: 'passWanted' })
     const { pass } = await member.next('pass')
     expect(readPass(pass)?.subject).toEqual(member.peer)
-    await (await enters(joinOf(member.peer), joinSubprotocols(joinOf(member.peer), pass))).welcomed()
+    await (
+      await enters(joinOf(member.peer), joinSubprotocols(joinOf(member.peer), pass))
+    ).welcomed()
   })
 
   it('cannot be requested faster than the rate limit', async () => {

@@ -1,4 +1,5 @@
-// Tests that the proof-of-work difficulty rises with the load, and that the replay cache remembers which challenges have been used.
+// Tests that the proof-of-work difficulty rises with the load, and that the replay cache remembers
+// which challenges have been used.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -58,7 +59,8 @@ describe('the load estimate', () => {
 })
 
 describe('the replay cache', () => {
-  const challenge = (i: number) => Uint8Array.from({ length: 32 }, (_, at) => (i >> (8 * (at & 3))) & 255)
+  const challenge = (i: number) =>
+    Uint8Array.from({ length: 32 }, (_, at) => (i >> (8 * (at & 3))) & 255)
 
   it('remembers a spent challenge until the challenge expires', () => {
     const spent = new ReplayCache()
@@ -78,7 +80,8 @@ describe('the replay cache', () => {
     const full = new ReplayCache()
     for (let i = 0; i < CHALLENGE_TRIES_MAX; i++)
       for (const spent of [late, full]) spent.take(challenge(1), 1)
-    for (let turn = 1; turn <= 2; turn++) late.take(challenge(2), 2 + turn * (CHALLENGE_LIFETIME_MS + 1))
+    for (let turn = 1; turn <= 2; turn++)
+      late.take(challenge(2), 2 + turn * (CHALLENGE_LIFETIME_MS + 1))
     expect(late.isSpent(challenge(1))).toBe(false)
     for (let i = 2; i < 2 + 2 * SPENT_REMEMBERED_MAX; i++) full.take(challenge(i), 1)
     expect(full.isSpent(challenge(1))).toBe(false)

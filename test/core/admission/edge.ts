@@ -1,11 +1,23 @@
-// Fixtures for the admission tests: an edge with a secret, a peer with a key, and helpers that compute proofs of work.
+// Fixtures for the admission tests: an edge with a secret, a peer with a key, and helpers that
+// compute proofs of work.
 
-import { type Challenge, makeChallenge, readChallenge } from '../../../protocol/core/admission/challenge.ts'
+import {
+  type Challenge,
+  makeChallenge,
+  readChallenge,
+} from '../../../protocol/core/admission/challenge.ts'
 import { type EdgeKeys, edgeKeys } from '../../../protocol/core/admission/keys.ts'
 import { PROOF_OF_WORK_PUZZLES, SCOPE } from '../../../protocol/core/admission/limits.ts'
-import { decidePass, type PassIssuer, ReplayCache } from '../../../protocol/core/admission/pass-issuer.ts'
+import {
+  decidePass,
+  type PassIssuer,
+  ReplayCache,
+} from '../../../protocol/core/admission/pass-issuer.ts'
 import { audienceOf, encodePassRequest } from '../../../protocol/core/admission/pass-request.ts'
-import { nonceSearcher, sha256Block } from '../../../protocol/core/admission/proof-of-work-solver.ts'
+import {
+  nonceSearcher,
+  sha256Block,
+} from '../../../protocol/core/admission/proof-of-work-solver.ts'
 import type { SigningKey } from '../../../protocol/core/crypto/suite.ts'
 import { bidForPass } from '../../support/passes.ts'
 import { random, suiteOf } from '../crypto/suites.ts'
@@ -17,10 +29,12 @@ export const NOW_MS = Date.UTC(2026, 10, 21, 12)
 export const ORIGIN = 'https://edge.example'
 export const NETWORK = 'demo'
 
-export const counting = (length: number, from = 0) => Uint8Array.from({ length }, (_, i) => (from + i) & 255)
+export const counting = (length: number, from = 0) =>
+  Uint8Array.from({ length }, (_, i) => (from + i) & 255)
 export const hex = (bytes: Uint8Array) => Buffer.from(bytes).toString('hex')
 
-export const keysOf = (fill: number): Promise<EdgeKeys> => edgeKeys(hash, new Uint8Array(32).fill(fill))
+export const keysOf = (fill: number): Promise<EdgeKeys> =>
+  edgeKeys(hash, new Uint8Array(32).fill(fill))
 
 export function proofOfWorkOf(challenge: Challenge, binding: Uint8Array): Uint8Array {
   const searcher = nonceSearcher(
@@ -43,15 +57,27 @@ export interface Asked {
   readonly key: SigningKey
   readonly nowMs?: number
   readonly bits?: number
-  /** The origin and the network that the request is signed for. They default to ORIGIN and NETWORK. */
+  /**
+   * The origin and the network that the request is signed for. They default to ORIGIN and NETWORK.
+   */
   readonly origin?: string
   readonly network?: string
 }
 
-/** Builds the pass request of an honest client, using a challenge that the edge at ORIGIN issued for NETWORK. */
+/**
+ * Builds the pass request of an honest client, using a challenge that the edge at ORIGIN issued for
+ * NETWORK.
+ */
 export async function requestOf({ keys, key, nowMs = NOW_MS, bits = 4, origin, network }: Asked) {
   const resource = await audienceOf(hash, ORIGIN, NETWORK)
-  const given = await makeChallenge(hash, keys, { scope: SCOPE.pass, resource }, bits, nowMs, random)
+  const given = await makeChallenge(
+    hash,
+    keys,
+    { scope: SCOPE.pass, resource },
+    bits,
+    nowMs,
+    random,
+  )
   const challenge = readChallenge(given)!
   const bid = await bidForPass(hash, origin ?? ORIGIN, network ?? NETWORK, key.publicKey)
   return encodePassRequest(challenge, bid.audience, proofOfWorkOf(challenge, bid.binding), key)

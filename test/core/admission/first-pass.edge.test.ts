@@ -1,9 +1,13 @@
-// Tests that a first-time visitor needs only one socket to join a room: it signs a pass request, and the room issues the pass.
+// Tests that a first-time visitor needs only one socket to join a room: it signs a pass request,
+// and the room issues the pass.
 
 import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
 import { type Challenge, readChallenge } from '../../../protocol/core/admission/challenge.ts'
-import { PROOF_OF_WORK_BYTES, PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
+import {
+  PROOF_OF_WORK_BYTES,
+  PROOF_OF_WORK_PUZZLES,
+} from '../../../protocol/core/admission/limits.ts'
 import {
   audienceOf,
   encodePassRequest,
@@ -11,7 +15,10 @@ import {
   socketOfRoom,
 } from '../../../protocol/core/admission/pass-request.ts'
 import { proofOfWorkBinding } from '../../../protocol/core/admission/proof-of-work.ts'
-import { nonceSearcher, sha256Block } from '../../../protocol/core/admission/proof-of-work-solver.ts'
+import {
+  nonceSearcher,
+  sha256Block,
+} from '../../../protocol/core/admission/proof-of-work-solver.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
@@ -44,7 +51,13 @@ async function newVisitor(): Promise<Visitor> {
   const join = joinOf(peer)
   return {
     join,
-    request: async ({ room = 'lobby', network = 'default', origin = ORIGIN, session, challenge } = {}) => {
+    request: async ({
+      room = 'lobby',
+      network = 'default',
+      origin = ORIGIN,
+      session,
+      challenge,
+    } = {}) => {
       const answered = challenge ?? makeClientChallenge(Date.now(), random)
       const audience = await audienceOf(hash, origin, network)
       const proofOfWork = await proofOfWorkOf(answered, audience, peer)
@@ -123,9 +136,9 @@ describe('a first-time visitor', () => {
       const challenge = await challengeOf(await enter(join, await request(), address))
       expect(challenge.bits).toBeGreaterThanOrEqual(3)
       const idle = { ...challenge, bits: 0 }
-      expect((await refusedFor(await enter(join, await request({ challenge: idle }), address))).code).toBe(
-        'pass-malformed',
-      )
+      expect(
+        (await refusedFor(await enter(join, await request({ challenge: idle }), address))).code,
+      ).toBe('pass-malformed')
       await (await enter(join, await request({ challenge }), address)).welcomed()
       const other = await newVisitor()
       await (await enter(other.join, await other.request(), '192.0.2.78')).welcomed()
@@ -161,7 +174,9 @@ describe('a signed pass request', () => {
       { origin: 'https://another.example' },
     ]
     for (const elsewhere of made)
-      expect((await refusedFor(await enter(join, await request(elsewhere)))).code).toBe('pass-malformed')
+      expect((await refusedFor(await enter(join, await request(elsewhere)))).code).toBe(
+        'pass-malformed',
+      )
     const thief = { ...join, peer: newPeer() }
     expect((await refusedFor(await enter(thief, await request()))).code).toBe('pass-malformed')
   })

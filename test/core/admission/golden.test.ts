@@ -1,5 +1,5 @@
-// Checks the test vectors for admission against an independent implementation, which uses Node’s crypto module and follows the byte layouts
-// in README.md.
+// Checks the test vectors for admission against an independent implementation, which uses Node’s
+// crypto module and follows the byte layouts in README.md.
 
 import { createHash, createHmac } from 'node:crypto'
 import { expect, it } from 'vitest'
@@ -37,10 +37,18 @@ const SECRET = counting(32)
 const root = hmac(Buffer.from('waypost/1 edge secret'), SECRET)
 const key = await signatures.signingKey(counting(32, 100))
 const keys = await edgeKeys(hash, SECRET)
-const audience = sha256('waypost/1 audience', u16(ORIGIN.length), ORIGIN, u16(NETWORK.length), NETWORK)
+const audience = sha256(
+  'waypost/1 audience',
+  u16(ORIGIN.length),
+  ORIGIN,
+  u16(NETWORK.length),
+  NETWORK,
+)
 const id = sha256(Uint8Array.of(0x91, 0x24), key.publicKey)
 const made = () =>
-  makeChallenge(hash, keys, { scope: SCOPE.pass, resource: audience }, 6, NOW_MS + 999, (n) => counting(n, 7))
+  makeChallenge(hash, keys, { scope: SCOPE.pass, resource: audience }, 6, NOW_MS + 999, (n) =>
+    counting(n, 7),
+  )
 
 it('a peer id is the hash of the multicodec prefix and the public key', async () => {
   expect(hex(await peerIdOf(hash, key.publicKey))).toBe(hex(id))
@@ -79,7 +87,8 @@ it('a proof of work consists of the first valid nonce of each puzzle', async () 
   expect(hex(binding)).toBe(hex(sha256('waypost/1 proof of work', audience, id)))
   const nonces = Array.from({ length: 16 }, (_, i) => {
     for (let nonce = 0; ; nonce++) {
-      if ((sha256(bytes, Uint8Array.of(i), binding, u32(nonce))[0] ?? 0) >> 2 === 0) return u32(nonce)
+      if ((sha256(bytes, Uint8Array.of(i), binding, u32(nonce))[0] ?? 0) >> 2 === 0)
+        return u32(nonce)
     }
   })
   expect(hex(proofOfWorkOf(challenge, binding))).toBe(hex(Buffer.concat(nonces)))
@@ -97,7 +106,9 @@ it('a pass request is signed over the challenge and the audience', async () => {
     hex(Buffer.concat([bytes, proofOfWork, key.publicKey])),
   )
   const signed = Buffer.concat([bytes, audience])
-  expect(await signatures.verify(key.publicKey, CONTEXTS.pass, signed, request.subarray(-3309))).toBe(true)
+  expect(
+    await signatures.verify(key.publicKey, CONTEXTS.pass, signed, request.subarray(-3309)),
+  ).toBe(true)
 })
 
 it('a pass matches its documented layout', async () => {
@@ -120,7 +131,11 @@ it('a pass matches its documented layout', async () => {
 
 it('every use of a signature has its own context string', () => {
   const texts = Object.values(CONTEXTS).map((context) => Buffer.from(context).toString())
-  expect(texts).toEqual(['waypost/1 pass', 'waypost/1 handshake responder', 'waypost/1 handshake initiator'])
+  expect(texts).toEqual([
+    'waypost/1 pass',
+    'waypost/1 handshake responder',
+    'waypost/1 handshake initiator',
+  ])
 })
 
 const GOLDEN = {

@@ -1,4 +1,5 @@
-// Tests POST /v1/passes in workerd: which requests get a pass, which are refused, and how much CPU time the check takes.
+// Tests POST /v1/passes in workerd: which requests get a pass, which are refused, and how much CPU
+// time the check takes.
 
 import { env } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
@@ -6,14 +7,20 @@ import { makeChallenge, readChallenge } from '../../../protocol/core/admission/c
 import { edgeKeys, parseSecret } from '../../../protocol/core/admission/keys.ts'
 import { PROOF_OF_WORK_PUZZLES, SCOPE } from '../../../protocol/core/admission/limits.ts'
 import { checkPass } from '../../../protocol/core/admission/pass.ts'
-import { CHALLENGE_TRIES_MAX, PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
+import {
+  CHALLENGE_TRIES_MAX,
+  PASS_REQUEST_BYTES,
+} from '../../../protocol/core/admission/pass-issuer.ts'
 import {
   audienceOf,
   encodePassRequest,
   makeClientChallenge,
 } from '../../../protocol/core/admission/pass-request.ts'
 import { isValidProofOfWork } from '../../../protocol/core/admission/proof-of-work.ts'
-import { nonceSearcher, sha256Block } from '../../../protocol/core/admission/proof-of-work-solver.ts'
+import {
+  nonceSearcher,
+  sha256Block,
+} from '../../../protocol/core/admission/proof-of-work-solver.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
@@ -31,9 +38,18 @@ const id = await peerIdOf(hash, key.publicKey)
 
 const fetchEdge = async (path: string, init?: RequestInit, origin = ORIGIN) => {
   const response = await fetchDescribed(`${origin}${path}`, init)
-  return { status: response.status, headers: response.headers, body: JSON.parse(await response.text()) }
+  return {
+    status: response.status,
+    headers: response.headers,
+    body: JSON.parse(await response.text()),
+  }
 }
-const post = (body: BodyInit | null, network = 'demo', origin = ORIGIN, type = 'application/octet-stream') =>
+const post = (
+  body: BodyInit | null,
+  network = 'demo',
+  origin = ORIGIN,
+  type = 'application/octet-stream',
+) =>
   fetchEdge(
     `/v1/passes?network=${network}`,
     { method: 'POST', body, headers: { 'Content-Type': type } },
@@ -49,7 +65,13 @@ async function requestOn(bytes: Uint8Array, network = 'demo', origin = ORIGIN) {
   const challenge = readChallenge(bytes)
   if (challenge === undefined) throw new Error('no challenge')
   const bid = await bidForPass(hash, origin, network, key.publicKey)
-  const searcher = nonceSearcher(sha256Block(), bytes, bid.binding, challenge.bits, PROOF_OF_WORK_PUZZLES)
+  const searcher = nonceSearcher(
+    sha256Block(),
+    bytes,
+    bid.binding,
+    challenge.bits,
+    PROOF_OF_WORK_PUZZLES,
+  )
   while (!searcher.step(10_000));
   return encodePassRequest(challenge, bid.audience, searcher.proofOfWork(), key)
 }
@@ -69,7 +91,9 @@ describe('POST /v1/passes', () => {
     const challenge = await challengeOf()
     expect(readChallenge(challenge)?.bits).toBe(0)
     expect((await post(await requestOn(challenge))).status).toBe(200)
-    const own = makeClientChallenge(Date.now(), (length) => crypto.getRandomValues(new Uint8Array(length)))
+    const own = makeClientChallenge(Date.now(), (length) =>
+      crypto.getRandomValues(new Uint8Array(length)),
+    )
     expect((await post(await requestOn(own.bytes))).status).toBe(200)
     await easily(async () => {
       await expectRefusal(post(await requestOn(challenge)), 410, 'expired')
@@ -81,7 +105,10 @@ describe('POST /v1/passes', () => {
     deployedWith({ FREE_PASSES_PER_HOUR: '0' }, async () => {
       const began = Date.now()
       const { status, headers, body } = await post(await requestOn(await challengeOf()))
-      expect([status, body]).toEqual([200, { pass: expect.any(String), expiresAt: expect.any(Number) }])
+      expect([status, body]).toEqual([
+        200,
+        { pass: expect.any(String), expiresAt: expect.any(Number) },
+      ])
       expect(headers.get('Cache-Control')).toBe('no-store')
       const pass = readPass(body.pass)
       expect(pass).toEqual({ subject: id, expiresAtMs: body.expiresAt })
@@ -121,7 +148,8 @@ describe('POST /v1/passes', () => {
       )
       const terms = { scope: SCOPE.pass, resource: await audienceOf(hash, ORIGIN, 'demo') }
       const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
-      const at = (ageMs: number, by = keys) => makeChallenge(hash, by, terms, 3, Date.now() - ageMs, random)
+      const at = (ageMs: number, by = keys) =>
+        makeChallenge(hash, by, terms, 3, Date.now() - ageMs, random)
       expect((await post(await requestOn(await at(590_000)))).status).toBe(200)
       await expectRefusal(post(await requestOn(await at(602_000))), 410, 'expired')
       await expectRefusal(post(await requestOn(await at(-40_000))), 410, 'expired')
@@ -142,9 +170,15 @@ describe('POST /v1/passes', () => {
     await expectRefusal(post(body.subarray(1)), 400, 'malformed')
     await expectRefusal(post(new Uint8Array(PASS_REQUEST_BYTES + 1)), 413, 'too-large')
     await expectRefusal(post(new Uint8Array(1_000_000)), 413, 'too-large')
-    const endless = new ReadableStream<Uint8Array>({ pull: (to) => to.enqueue(new Uint8Array(1_024)) })
+    const endless = new ReadableStream<Uint8Array>({
+      pull: (to) => to.enqueue(new Uint8Array(1_024)),
+    })
     await expectRefusal(post(endless), 413, 'too-large')
-    await expectRefusal(post(body, 'demo', ORIGIN, 'application/json'), 415, 'unsupported-media-type')
+    await expectRefusal(
+      post(body, 'demo', ORIGIN, 'application/json'),
+      415,
+      'unsupported-media-type',
+    )
     await expectRefusal(post(body, '%20'), 400, 'bad-name')
     const { status, headers } = await fetchEdge('/v1/passes')
     expect([status, headers.get('Allow')]).toEqual([405, 'POST, OPTIONS'])
@@ -153,7 +187,9 @@ describe('POST /v1/passes', () => {
   it('accepts a body without a content type, which browsers send without a preflight', () =>
     easily(async () => {
       const body = await requestOn(await challengeOf())
-      expect((await fetchEdge('/v1/passes?network=demo', { method: 'POST', body })).status).toBe(200)
+      expect((await fetchEdge('/v1/passes?network=demo', { method: 'POST', body })).status).toBe(
+        200,
+      )
     }))
 
   it('accepts a body that arrives in several chunks', () =>
@@ -185,9 +221,17 @@ describe('PASS_SECRET', () => {
     }, before)
     const renewed = await easily(async () => (await post(underWay)).body.pass as string, after)
     const check = async (pass: string, current: string, previous: string) =>
-      checkPass(hash, await ringOf(current, previous), pass, { network: 'demo', subject: id }, Date.now())
-    for (const pass of [old, renewed]) expect(await check(pass, second, first)).toMatchObject({ subject: id })
-    // After a second rotation the new pass is still valid, but the secret that signed the old pass has been removed.
+      checkPass(
+        hash,
+        await ringOf(current, previous),
+        pass,
+        { network: 'demo', subject: id },
+        Date.now(),
+      )
+    for (const pass of [old, renewed])
+      expect(await check(pass, second, first)).toMatchObject({ subject: id })
+    // After a second rotation the new pass is still valid, but the secret that signed the old pass
+    // has been removed.
     expect(await check(renewed, third, second)).toMatchObject({ subject: id })
     expect(await check(old, third, second)).toBe('forged')
     await easily(() => expectRefusal(post(underWay), 403, 'forged'), {
@@ -205,7 +249,10 @@ describe('PASS_SECRET', () => {
     'with %s set to "%s", the edge reports a configuration error that names the setting',
     async (name, value) => {
       await deployedWith({ [name]: value }, async () => {
-        for (const answer of [fetchEdge('/v1/bootstrap'), post(new Uint8Array(PASS_REQUEST_BYTES))]) {
+        for (const answer of [
+          fetchEdge('/v1/bootstrap'),
+          post(new Uint8Array(PASS_REQUEST_BYTES)),
+        ]) {
           const { status, body } = await answer
           expect([status, body.error.code]).toEqual([500, 'misconfigured'])
           expect(body.error.message).toContain(name)
@@ -233,16 +280,17 @@ describe('the cost of issuing a pass', () => {
     const signature = await key.sign(audience, binding)
 
     const durationsMs: number[] = []
-    // In production, a Worker's clock advances only during I/O. In tests it runs normally, so we can measure CPU time.
+    // In production, a Worker's clock advances only during I/O. In tests it runs normally, so we
+    // can measure CPU time.
     for (let i = 0; i < 20; i++) {
       const began = performance.now()
       expect(await isValidProofOfWork(hash, challenge, binding, proofOfWork)).toBe(true)
       expect(await signatures.verify(key.publicKey, audience, binding, signature)).toBe(true)
       durationsMs.push(performance.now() - began)
     }
-    // The free plan allows 10 ms of CPU time per request. On two busy cores we measured 0.3 ms for the proof of work and 0.15 ms for the
-    // signature.
-    // Other processes can only add time, so the fastest round is closest to the CPU time.
+    // The free plan allows 10 ms of CPU time per request. On two busy cores we measured 0.3 ms for
+    // the proof of work and 0.15 ms for the signature. Other processes can only add time, so the
+    // fastest round is closest to the CPU time.
     expect(Math.min(...durationsMs)).toBeLessThan(10)
   })
 })
@@ -281,7 +329,9 @@ describe('origin checks', () => {
   ])(
     'a request to %s with EDGE_ORIGINS "%s" and platform data %j gets status %i',
     async (origin, EDGE_ORIGINS, cf, status) => {
-      expect((await askWith({ EDGE_ORIGINS }, `${origin}/v1/bootstrap`, { cf })).status).toBe(status)
+      expect((await askWith({ EDGE_ORIGINS }, `${origin}/v1/bootstrap`, { cf })).status).toBe(
+        status,
+      )
     },
   )
 })

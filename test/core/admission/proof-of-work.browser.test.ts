@@ -1,5 +1,6 @@
-// Tests proof of work in real Chromium. The solver runs in a Web Worker, or on the main thread if Web Workers are forbidden. In both cases
-// the page must keep painting, and aborting must stop the solver immediately.
+// Tests proof of work in real Chromium. The solver runs in a Web Worker, or on the main thread if
+// Web Workers are forbidden. In both cases the page must keep painting, and aborting must stop the
+// solver immediately.
 
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
@@ -24,8 +25,8 @@ let script = ''
 let page: Page | undefined
 
 beforeAll(async () => {
-  // The code is minified, as it is when published. The Worker's program is built from the source text of functions, which must survive
-  // minification.
+  // The code is minified, as it is when published. The Worker's program is built from the source
+  // text of functions, which must survive minification.
   script = await pageScript(
     'proofs',
     `export { solveChallenge } from './client/core/edge/proof-of-work.ts'
@@ -47,7 +48,10 @@ function challengeOf(bits: number): number[] {
   return [...bytes]
 }
 
-/** Opens a page that has `solveChallenge`. Web Workers can be allowed, forbidden by the page's security policy, or unavailable. */
+/**
+ * Opens a page that has `solveChallenge`. Web Workers can be allowed, forbidden by the page's
+ * security policy, or unavailable.
+ */
 async function open(workers: 'allowed' | 'forbidden' | 'missing' = 'allowed'): Promise<Page> {
   page = await browser.page()
   await page.evaluate((how) => {
@@ -106,7 +110,9 @@ describe('a proof of work at the default difficulty', () => {
         expect(await isGood(made, challenge, PROOF_OF_WORK_BITS)).toBe(true)
       })
 
-      expect(begun.filter((url) => url.startsWith('blob:'))).toHaveLength(workers === 'allowed' ? 1 : 0)
+      expect(begun.filter((url) => url.startsWith('blob:'))).toHaveLength(
+        workers === 'allowed' ? 1 : 0,
+      )
       // These are CPU times, so other processes cannot make the page look unresponsive.
       expect(work.longestTaskMs).toBeLessThan(250)
       expect(work.perFrameMs).toBeLessThan(100)
@@ -151,7 +157,9 @@ describe('an aborted proof of work', () => {
       async ({ challenge, binding }) => {
         const hard = proofs.readChallenge(Uint8Array.from(challenge))
         if (hard === undefined) throw new Error('no challenge')
-        const made = proofs.solveChallenge(hard, Uint8Array.from(binding), { signal: AbortSignal.abort() })
+        const made = proofs.solveChallenge(hard, Uint8Array.from(binding), {
+          signal: AbortSignal.abort(),
+        })
         return made.catch((error) => error.code)
       },
       { challenge: challengeOf(22), binding: [...BINDING] },

@@ -1,19 +1,27 @@
-// Tests that random input neither throws nor obtains a pass, and that the solver’s SHA-256 agrees with the platform’s.
+// Tests that random input neither throws nor obtains a pass, and that the solver’s SHA-256 agrees
+// with the platform’s.
 
 import fc from 'fast-check'
-import { cases } from '../../support/cases.ts'
 import { expect, it } from 'vitest'
 import {
   ADMISSION_REFUSALS,
   makeChallenge,
   readChallenge,
 } from '../../../protocol/core/admission/challenge.ts'
-import { CHALLENGE_BYTES, PROOF_OF_WORK_PUZZLES, SCOPE } from '../../../protocol/core/admission/limits.ts'
+import {
+  CHALLENGE_BYTES,
+  PROOF_OF_WORK_PUZZLES,
+  SCOPE,
+} from '../../../protocol/core/admission/limits.ts'
 import { checkPass, PASS_LENGTH } from '../../../protocol/core/admission/pass.ts'
 import { PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
 import { audienceOf } from '../../../protocol/core/admission/pass-request.ts'
 import { isValidProofOfWork, leadingZeros } from '../../../protocol/core/admission/proof-of-work.ts'
-import { nonceSearcher, sha256Block } from '../../../protocol/core/admission/proof-of-work-solver.ts'
+import {
+  nonceSearcher,
+  sha256Block,
+} from '../../../protocol/core/admission/proof-of-work-solver.ts'
+import { cases } from '../../support/cases.ts'
 import { random } from '../crypto/suites.ts'
 import {
   counting,
@@ -73,17 +81,26 @@ it('refuses random text as a pass, with a known reason', async () => {
 it('a challenge round-trips, and random bytes parse to a valid challenge or to undefined', async () => {
   const resource = await audienceOf(hash, ORIGIN, NETWORK)
   await fc.assert(
-    fc.asyncProperty(fc.integer({ min: 0, max: 22 }), fc.nat(4_000_000_000), async (bits, timeS) => {
-      const made = await makeChallenge(
-        hash,
-        keys,
-        { scope: SCOPE.mail, resource },
-        bits,
-        timeS * 1_000,
-        random,
-      )
-      expect(readChallenge(made)).toEqual({ bytes: made, timeMs: timeS * 1_000, scope: SCOPE.mail, bits })
-    }),
+    fc.asyncProperty(
+      fc.integer({ min: 0, max: 22 }),
+      fc.nat(4_000_000_000),
+      async (bits, timeS) => {
+        const made = await makeChallenge(
+          hash,
+          keys,
+          { scope: SCOPE.mail, resource },
+          bits,
+          timeS * 1_000,
+          random,
+        )
+        expect(readChallenge(made)).toEqual({
+          bytes: made,
+          timeMs: timeS * 1_000,
+          scope: SCOPE.mail,
+          bits,
+        })
+      },
+    ),
   )
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 2 * CHALLENGE_BYTES }), (any) => {
@@ -105,7 +122,8 @@ it('the platform’s SHA-256 accepts the nonces that our solver finds', async ()
         expect(await isValidProofOfWork(hash, proven, binding, proofOfWork)).toBe(true)
         expect(await isValidProofOfWork(hash, proven, binding, proofOfWork.subarray(1))).toBe(false)
         const elsewhere = binding.map((byte) => byte ^ 1)
-        if (bits === 10) expect(await isValidProofOfWork(hash, proven, elsewhere, proofOfWork)).toBe(false)
+        if (bits === 10)
+          expect(await isValidProofOfWork(hash, proven, elsewhere, proofOfWork)).toBe(false)
       },
     ),
     { numRuns: cases(30) },
@@ -113,7 +131,8 @@ it('the platform’s SHA-256 accepts the nonces that our solver finds', async ()
 })
 
 it('the solver finds the same proof of work regardless of its step size', () => {
-  const searcher = () => nonceSearcher(sha256Block(), counting(32), counting(32, 9), 5, PROOF_OF_WORK_PUZZLES)
+  const searcher = () =>
+    nonceSearcher(sha256Block(), counting(32), counting(32, 9), 5, PROOF_OF_WORK_PUZZLES)
   const [slow, fast] = [searcher(), searcher()]
   let solved = 0
   while (!slow.step(1)) {
@@ -130,4 +149,6 @@ it.each([
   [[0, 1], 15],
   [[128], 0],
   [[0, 0], 16],
-])('%j has %i leading zeros', (digest, zeros) => expect(leadingZeros(Uint8Array.from(digest))).toBe(zeros))
+])('%j has %i leading zeros', (digest, zeros) =>
+  expect(leadingZeros(Uint8Array.from(digest))).toBe(zeros),
+)

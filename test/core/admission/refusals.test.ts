@@ -52,8 +52,11 @@ describe('a challenge', () => {
     const midnight = Date.UTC(2026, 10, 22)
     const bytes = await challengeAt(midnight - 1_000)
     expect(await check(bytes, midnight + 300_000)).toMatchObject({ timeMs: midnight - 1_000 })
-    // A challenge that one server issued just after midnight is also valid on a server whose clock has not reached midnight yet.
-    expect(await check(await challengeAt(midnight), midnight - 5_000)).toMatchObject({ timeMs: midnight })
+    // A challenge that one server issued just after midnight is also valid on a server whose clock
+    // has not reached midnight yet.
+    expect(await check(await challengeAt(midnight), midnight - 5_000)).toMatchObject({
+      timeMs: midnight,
+    })
   })
 
   it('is refused as `foreign` if it is used for another purpose, origin or network', async () => {
@@ -68,7 +71,13 @@ describe('a challenge', () => {
     ] as const) {
       const elsewhere = await audienceOf(hash, origin, network)
       expect(
-        await checkChallenge(hash, { current: keys }, bytes, { ...terms, resource: elsewhere }, NOW_MS),
+        await checkChallenge(
+          hash,
+          { current: keys },
+          bytes,
+          { ...terms, resource: elsewhere },
+          NOW_MS,
+        ),
       ).toBe('foreign')
     }
   })
@@ -125,7 +134,9 @@ describe('a pass', () => {
 
   it('is refused in another network and for another peer', async () => {
     expect(await check(await mint(), NOW_MS, { network: 'other' })).toBe('foreign')
-    expect(await check(await mint(), NOW_MS, { network: NETWORK, subject })).toMatchObject({ subject })
+    expect(await check(await mint(), NOW_MS, { network: NETWORK, subject })).toMatchObject({
+      subject,
+    })
     expect(await check(await mint(), NOW_MS, { network: NETWORK, subject: counting(32, 1) })).toBe(
       'wrong-key',
     )
@@ -135,17 +146,23 @@ describe('a pass', () => {
     const [second, third] = [await keysOf(2), await keysOf(3)]
     const pass = await mint()
     const asked = { network: NETWORK }
-    expect(await checkPass(hash, { current: second, previous: keys }, pass, asked, NOW_MS)).toMatchObject({
+    expect(
+      await checkPass(hash, { current: second, previous: keys }, pass, asked, NOW_MS),
+    ).toMatchObject({
       subject,
     })
-    expect(await checkPass(hash, { current: third, previous: second }, pass, asked, NOW_MS)).toBe('forged')
+    expect(await checkPass(hash, { current: third, previous: second }, pass, asked, NOW_MS)).toBe(
+      'forged',
+    )
   })
 
   it('is refused if any character changed, and has only one valid encoding', async () => {
     const pass = await mint()
     const refusals = new Set<unknown>()
     for (let i = 0; i < pass.length; i++) {
-      const answer = await check(`${pass.slice(0, i)}${pass[i] === 'A' ? 'B' : 'A'}${pass.slice(i + 1)}`)
+      const answer = await check(
+        `${pass.slice(0, i)}${pass[i] === 'A' ? 'B' : 'A'}${pass.slice(i + 1)}`,
+      )
       expect(answer).toBeTypeOf('string')
       refusals.add(answer)
     }
@@ -194,16 +211,24 @@ describe('a pass request', () => {
     await refusal(changed(body, 12), 'foreign') // resource tag
     await refusal(changed(body, 31), 'forged') // MAC
     await refusal(changed(body, 32 + 1), 'wrong-proof-of-work') // a nonce
-    await refusal(changed(body, 32 + 64), 'wrong-proof-of-work') // the public key, so the proof of work now belongs to a different key
+    // the public key, so the proof of work now belongs to a different key
+    await refusal(changed(body, 32 + 64), 'wrong-proof-of-work')
     await refusal(changed(body, body.length - 1_000), 'wrong-signature')
     await refusal(body, 'expired', NOW_MS + 600_001)
   })
 
   it('is refused if it was made for another origin or network', async () => {
-    await refusal(await requestOf({ keys, key, origin: 'https://evil.example' }), 'wrong-proof-of-work')
+    await refusal(
+      await requestOf({ keys, key, origin: 'https://evil.example' }),
+      'wrong-proof-of-work',
+    )
     await refusal(await requestOf({ keys, key, network: 'other' }), 'wrong-proof-of-work')
-    // At a difficulty of 0 bits every proof of work is valid, so the request fails the signature check instead.
-    await refusal(await requestOf({ keys, key, bits: 0, origin: 'https://evil.example' }), 'wrong-signature')
+    // At a difficulty of 0 bits every proof of work is valid, so the request fails the signature
+    // check instead.
+    await refusal(
+      await requestOf({ keys, key, bits: 0, origin: 'https://evil.example' }),
+      'wrong-signature',
+    )
     const body = await requestOf({ keys, key })
     expect(await decide(await deskWith(keys), body, NOW_MS, 'https://evil.example')).toBe('foreign')
     expect(await decide(await deskWith(keys), body, NOW_MS, ORIGIN, 'other')).toBe('foreign')
@@ -237,13 +262,17 @@ describe('a pass request', () => {
     const wrong = changed(await requestOf({ keys, key }), 4_000)
     const answers: unknown[] = []
     for (let i = 0; i <= CHALLENGE_TRIES_MAX; i++) answers.push(await decide(desk, wrong))
-    expect(answers.filter((answer) => answer === 'wrong-signature')).toHaveLength(CHALLENGE_TRIES_MAX)
+    expect(answers.filter((answer) => answer === 'wrong-signature')).toHaveLength(
+      CHALLENGE_TRIES_MAX,
+    )
     expect(answers.at(-1)).toBe('spent')
   })
 
   it('is accepted if its challenge was issued before the secret was rotated', async () => {
     const rotated = await deskWith(await keysOf(2), keys)
-    expect(await decide(rotated, await requestOf({ keys, key }))).toMatchObject({ pass: expect.any(String) })
+    expect(await decide(rotated, await requestOf({ keys, key }))).toMatchObject({
+      pass: expect.any(String),
+    })
   })
 })
 
@@ -259,7 +288,11 @@ describe('a public key', () => {
 
 describe('a secret', () => {
   it('is any text of at least 32 characters', async () => {
-    for (const valid of ['A'.repeat(32), `${'A+/'.repeat(14)}A=`, 'a long phrase with spaces and an é']) {
+    for (const valid of [
+      'A'.repeat(32),
+      `${'A+/'.repeat(14)}A=`,
+      'a long phrase with spaces and an é',
+    ]) {
       expect(parseSecret(valid)).toEqual(new TextEncoder().encode(valid))
     }
 

@@ -1,4 +1,5 @@
-// Tests that the edge never reveals a secret in a response, a log line or a refusal, whether the request succeeds or fails.
+// Tests that the edge never reveals a secret in a response, a log line or a refusal, whether the
+// request succeeds or fails.
 
 import { exports } from 'cloudflare:workers'
 import { afterEach, expect, it, vi } from 'vitest'
@@ -29,7 +30,9 @@ it('responses and log lines never contain a secret, a token or a pass', () =>
         for (const [method, path] of PATHS) {
           const headers = { Authorization: `Bearer ${token}`, 'Content-Type': 'application/json' }
           const body =
-            method === 'GET' || method === 'DELETE' ? null : JSON.stringify({ id: peerIdText(peer) })
+            method === 'GET' || method === 'DELETE'
+              ? null
+              : JSON.stringify({ id: peerIdText(peer) })
           const response = await exports.default.fetch(`https://edge.example${path}`, {
             method,
             headers,
@@ -42,13 +45,16 @@ it('responses and log lines never contain a secret, a token or a pass', () =>
           else said.push(await response.text())
         }
         const headers = { Upgrade: 'websocket', 'Sec-WebSocket-Protocol': `waypost.1, ${token}` }
-        const { webSocket } = await exports.default.fetch('https://edge.example/v1/rooms/a', { headers })
+        const { webSocket } = await exports.default.fetch('https://edge.example/v1/rooms/a', {
+          headers,
+        })
         const socket = RoomSocket.of({ webSocket, status: 101 } as Response)
         said.push(JSON.stringify([await socket.closing(), socket.frames]))
       }
       expect(said.length).toBeGreaterThan(PATHS.length * shown.length)
       for (const secret of shown)
-        for (const words of said) expect(words.includes(secret), `${words} contains ${secret}`).toBe(false)
+        for (const words of said)
+          expect(words.includes(secret), `${words} contains ${secret}`).toBe(false)
     },
     { PASS_SECRET_PREVIOUS: PREVIOUS },
   ))

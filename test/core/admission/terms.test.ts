@@ -1,7 +1,12 @@
-// Tests the terms on which the edge issues a pass: free passes, a raised difficulty, sockets and vouchers. It also tests its secrets.
+// Tests the terms on which the edge issues a pass: free passes, a raised difficulty, sockets and
+// vouchers. It also tests its secrets.
 
 import { describe, expect, it, vi } from 'vitest'
-import { checkChallenge, makeChallenge, readChallenge } from '../../../protocol/core/admission/challenge.ts'
+import {
+  checkChallenge,
+  makeChallenge,
+  readChallenge,
+} from '../../../protocol/core/admission/challenge.ts'
 import {
   PROOF_OF_WORK_BITS_MAX,
   PROOF_OF_WORK_BYTES,
@@ -14,11 +19,24 @@ import {
   PASS_REQUEST_BYTES,
   type PassTerms,
 } from '../../../protocol/core/admission/pass-issuer.ts'
-import { encodePassRequest, makeClientChallenge } from '../../../protocol/core/admission/pass-request.ts'
+import {
+  encodePassRequest,
+  makeClientChallenge,
+} from '../../../protocol/core/admission/pass-request.ts'
 import { keyRing } from '../../../protocol/core/admission/pass-secret.ts'
 import { bidForPass } from '../../support/passes.ts'
 import { random } from '../crypto/suites.ts'
-import { counting, deskWith, hash, keysOf, NETWORK, NOW_MS, ORIGIN, requestOf, signatures } from './edge.ts'
+import {
+  counting,
+  deskWith,
+  hash,
+  keysOf,
+  NETWORK,
+  NOW_MS,
+  ORIGIN,
+  requestOf,
+  signatures,
+} from './edge.ts'
 
 const keys = await keysOf(1)
 const [key, otherKey] = [
@@ -28,7 +46,10 @@ const [key, otherKey] = [
 const { audience, binding } = await bidForPass(hash, ORIGIN, NETWORK, key.publicKey)
 const NO_WORK = new Uint8Array(PROOF_OF_WORK_BYTES)
 
-/** Returns a function that submits requests to one new edge, and resolves to `issued` or to the refusal. */
+/**
+ * Returns a function that submits requests to one new edge, and resolves to `issued` or to the
+ * refusal.
+ */
 async function edge() {
   const issuer = await deskWith(keys)
   return async (body: Uint8Array, terms: Partial<PassTerms> = {}) => {
@@ -41,7 +62,13 @@ async function edge() {
 describe("a client's own challenge", () => {
   const challenge = makeClientChallenge(NOW_MS, random)
   const check = (laterMs: number, scope: (typeof SCOPE)[keyof typeof SCOPE] = SCOPE.pass) =>
-    checkChallenge(hash, { current: keys }, challenge.bytes, { scope, resource: audience }, NOW_MS + laterMs)
+    checkChallenge(
+      hash,
+      { current: keys },
+      challenge.bytes,
+      { scope, resource: audience },
+      NOW_MS + laterMs,
+    )
 
   it('is valid for a minute either way, and only for a pass', async () => {
     for (const laterMs of [-60_000, 60_000]) expect(await check(laterMs)).toEqual(challenge)
@@ -91,7 +118,9 @@ describe('a voucher', () => {
 
   it('needs neither work nor a free pass, but is valid only for its peer', async () => {
     const submit = await edge()
-    expect(await submit(await voucherRequest(), { bitsMin: 8, takeFree: () => false })).toBe('issued')
+    expect(await submit(await voucherRequest(), { bitsMin: 8, takeFree: () => false })).toBe(
+      'issued',
+    )
     expect(await submit(await voucherRequest(otherKey))).toBe('foreign')
   })
 
@@ -108,13 +137,15 @@ describe('a voucher', () => {
 })
 
 it('a pass needs a whole peer id as its subject', async () => {
-  await expect(mintPass(hash, keys, NETWORK, { subject: random(31), expiresAtMs: NOW_MS })).rejects.toThrow(
-    '32 bytes',
-  )
+  await expect(
+    mintPass(hash, keys, NETWORK, { subject: random(31), expiresAtMs: NOW_MS }),
+  ).rejects.toThrow('32 bytes')
 })
 
 it('the key ring needs a valid secret, and may have a previous one', async () => {
-  const SERVICE_OBJECTS = { getByName: () => expect.unreachable('a configured secret needs no service') }
+  const SERVICE_OBJECTS = {
+    getByName: () => expect.unreachable('a configured secret needs no service'),
+  }
   const ringWith = (secrets: object) =>
     keyRing(hash, { SERVICE_OBJECTS, PASS_SECRET: '\x01'.repeat(32), ...secrets })
 
@@ -125,7 +156,9 @@ it('the key ring needs a valid secret, and may have a previous one', async () =>
     expect((await ringWith(none)).previous).toBeUndefined()
   }
   for (const name of ['PASS_SECRET', 'PASS_SECRET_PREVIOUS']) {
-    await expect(ringWith({ [name]: 'short' })).rejects.toThrow(`${name} must have at least 32 characters`)
+    await expect(ringWith({ [name]: 'short' })).rejects.toThrow(
+      `${name} must have at least 32 characters`,
+    )
   }
 })
 

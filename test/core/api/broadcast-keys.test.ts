@@ -1,4 +1,5 @@
-// Tests how the client ties broadcast keys to links, with a fake room whose edge reassigns connection ids.
+// Tests how the client ties broadcast keys to links, with a fake room whose edge reassigns
+// connection ids.
 
 import { afterEach, expect, it } from 'vitest'
 import type { Endpoint, PeerId } from '../../../client/core/base/types.ts'
@@ -17,7 +18,10 @@ const eve: Endpoint = { id: 'eve' as PeerId, connectionId: 'shared' }
 let close = () => {}
 afterEach(() => close())
 
-/** Opens Bob's broadcasts in a room with one other member. His link to that member accepts no messages. */
+/**
+ * Opens Bob's broadcasts in a room with one other member. His link to that member accepts no
+ * messages.
+ */
 async function openBob(member: Endpoint) {
   const links = new Map([[member.connectionId, member]])
   const [drops, senders, attempts]: [string[], string[], string[]] = [[], [], []]
@@ -46,7 +50,8 @@ it('does not accept a member’s key for another peer that takes over its connec
   const { broadcasts, links, senders } = await openBob(eve)
   const context = { suite, ed25519, tag: await roomTag(suite.hash, PLACE.network, PLACE.room) }
   const frames: Uint8Array[] = []
-  // Eve prepares one broadcast in her own name and one in Ada's, and sends both keys over her own link.
+  // Eve prepares one broadcast in her own name and one in Ada's, and sends both keys over her own
+  // link.
   for (const name of ['shared eve', 'shared ada']) {
     const session = new GroupSession(context, name)
     await session.arrived('bob', 0)

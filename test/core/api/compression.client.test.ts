@@ -34,7 +34,10 @@ it('compresses only the channels that ask for it, and the receiver needs no opti
     await send()
     return counts.sentBytes - before
   }
-  const sizes = [await bytesOf(() => log.send(TEXT)), await bytesOf(() => ada.channel('plain').send(TEXT))]
+  const sizes = [
+    await bytesOf(() => log.send(TEXT)),
+    await bytesOf(() => ada.channel('plain').send(TEXT)),
+  ]
   expect(sizes[0]).toBeLessThan(TEXT.length / 10)
   expect(sizes[1]).toBeGreaterThan(TEXT.length)
   expect(received).toEqual([TEXT])
@@ -42,7 +45,15 @@ it('compresses only the channels that ask for it, and the receiver needs no opti
 
 it('keeps the order of large, small and incompressible messages and requests, to one peer and to everyone', async () => {
   const { to, log, received } = await pair()
-  const messages = [TEXT.repeat(40), 1, new Uint8Array(randomBytes(5_000)), { text: TEXT }, 2, TEXT, 3]
+  const messages = [
+    TEXT.repeat(40),
+    1,
+    new Uint8Array(randomBytes(5_000)),
+    { text: TEXT },
+    2,
+    TEXT,
+    3,
+  ]
   const calls = messages.map((message, i) => log.send(message, i % 2 === 0 ? {} : { to }))
   const reply = log.request(TEXT, { to })
   await Promise.all(calls)
@@ -76,7 +87,10 @@ it('rejects decompression bombs and damaged data, and goes on delivering', async
     body(Uint8Array.of(255, 255)),
     'text',
   ]) {
-    const bytes = encodeCbor([ada.name, 'log', new Uint8Array(16), hostile, undefined, true], 'message')
+    const bytes = encodeCbor(
+      [ada.name, 'log', new Uint8Array(16), hostile, undefined, true],
+      'message',
+    )
     const sending = clientOf(waypost).views.get(ada.name)?.send(bytes, { to }) as Promise<unknown>
     expect(await codeOf(sending)).toBe('declined')
   }
@@ -86,6 +100,7 @@ it('rejects decompression bombs and damaged data, and goes on delivering', async
 
 it('counts messages that wait for a listener with their decompressed size', async () => {
   const { to, ada } = await pair()
-  const send = () => codeOf(ada.channel('unread', { compress: true }).send(new Uint8Array(12e6), { to }))
+  const send = () =>
+    codeOf(ada.channel('unread', { compress: true }).send(new Uint8Array(12e6), { to }))
   expect([await send(), await send()]).toEqual(['none', 'declined'])
 })

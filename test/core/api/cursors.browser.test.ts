@@ -41,7 +41,9 @@ async function openPage(): Promise<Page> {
 
 it('the other page sees cursor movement within 50 ms, and always gets the last position', async () => {
   const [ada, bob] = [await openPage(), await openPage()]
-  await bob.waitForFunction(() => cursors.peers[0]?.via === 'direct', undefined, { timeout: 30_000 })
+  await bob.waitForFunction(() => cursors.peers[0]?.via === 'direct', undefined, {
+    timeout: 30_000,
+  })
   const seeing = bob.evaluate(
     () =>
       new Promise<{ delays: number[]; x: number }>((resolve) => {

@@ -1,5 +1,6 @@
-// Eve is a member of a room, and the edge helps her. In a large room, she has the keys that encrypt Ada's broadcasts and presence, and may
-// rewrite what the edge forwards to Bob. These tests use real clients and a real edge, and play the edge's part inside the victim's client.
+// Eve is a member of a room, and the edge helps her. In a large room, she has the keys that encrypt
+// Ada's broadcasts and presence, and may rewrite what the edge forwards to Bob. These tests use
+// real clients and a real edge, and play the edge's part inside the victim's client.
 
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import { clientOf } from '../../../client/core/client.ts'
@@ -55,16 +56,23 @@ it('a member and the edge together cannot forge the broadcasts or the presence o
   const forgeries = () => bob.drops.of('signature')
 
   // Eve uses the chain key that Ada sends her to rewrite Ada's first broadcast.
-  const evesKeys = vi.spyOn((await evesView.delivery.openBroadcasts()) as Broadcasts, 'receiveFromLink')
+  const evesKeys = vi.spyOn(
+    (await evesView.delivery.openBroadcasts()) as Broadcasts,
+    'receiveFromLink',
+  )
   const frame = Promise.withResolvers<Parameters<typeof received>>()
-  listener.received = (...all) => (all[2][0] === SEALED_FRAME ? frame.resolve(all) : received(...all))
+  listener.received = (...all) =>
+    all[2][0] === SEALED_FRAME ? frame.resolve(all) : received(...all)
   const heard: unknown[] = []
   bobsRoom.channel('votes').on('message', (vote) => void heard.push(vote))
   await adasRoom.channel('votes').send('yes')
   await expect.poll(() => evesKeys.mock.calls.length).toBe(1)
   const [as, from, payload] = await frame.promise
   const genuine = readFrame(payload)!
-  const { key, nonce } = await messageKey(suite, readService(evesKeys.mock.calls[0]![1])!.body.slice(0, 32))
+  const { key, nonce } = await messageKey(
+    suite,
+    readService(evesKeys.mock.calls[0]![1])!.body.slice(0, 32),
+  )
   const sender = utf8(`${identity.connectionId} ${identity.id}`)
   const aad = associatedData(await roomTag(suite.hash, network, name), sender, genuine)
   const forged = await rewrite(key, nonce, aad, genuine.sealed.slice(0, -64))
@@ -75,13 +83,22 @@ it('a member and the edge together cannot forge the broadcasts or the presence o
 
   // Eve requests the presence key, as any member may, and rewrites Ada's entry in the roster.
   const rewriting: Promise<void>[] = []
-  const rewriteEntry: (...entry: Parameters<typeof described>) => Promise<void> = async (member) => {
+  const rewriteEntry: (...entry: Parameters<typeof described>) => Promise<void> = async (
+    member,
+  ) => {
     if (member.id !== identity.id) return described(member)
     const { metadata } = member
     const [id, nonce] = [metadata.slice(1, 9), metadata.slice(9, 21)]
     const keys = evesView.channels.openReserved('presence-key')
-    const key = await suite.aead.key((await keys.request(toBase64url(id), { to: member })) as Uint8Array)
-    const sealed = await rewrite(key, nonce, utf8(`${member.id} ${member.connectionId}`), metadata.slice(21))
+    const key = await suite.aead.key(
+      (await keys.request(toBase64url(id), { to: member })) as Uint8Array,
+    )
+    const sealed = await rewrite(
+      key,
+      nonce,
+      utf8(`${member.id} ${member.connectionId}`),
+      metadata.slice(21),
+    )
     member.metadata = concat([metadata.slice(0, 21), sealed])
     described(member)
   }
@@ -102,19 +119,30 @@ it("sends nothing to a peer that has been given the recipient's former connectio
   const [ada, eve] = clients as [Waypost, Waypost]
   const stolen: unknown[] = []
   rooms[1]!.channel('dm').on('message', (text) => stolen.push(text))
-  // This is the peer object that Ada's application still holds after Bob has left, and the edge has reused his connection id.
-  const to = { id: clientOf(await openClient(edge.url)).parts.identity.id, connectionId: eve.connectionId }
+  // This is the peer object that Ada's application still holds after Bob has left, and the edge has
+  // reused his connection id.
+  const to = {
+    id: clientOf(await openClient(edge.url)).parts.identity.id,
+    connectionId: eve.connectionId,
+  }
   const channel = rooms[0]!.channel('dm')
   const calls = [
     channel.send('secret', { to }),
     channel.request('secret', { to }),
     hostOf(ada, 'test').send(to, utf8('secret')),
   ]
-  expect([await Promise.all(calls.map(codeOf)), stolen]).toEqual([calls.map(() => 'peer-unreachable'), []])
+  expect([await Promise.all(calls.map(codeOf)), stolen]).toEqual([
+    calls.map(() => 'peer-unreachable'),
+    [],
+  ])
 })
 
 it("accepts no reply from a peer that has been given the recipient's former connection id", async () => {
-  const [ada, bob, eve] = (await openRoom(edge.url, [{}, {}, {}])).clients as [Waypost, Waypost, Waypost]
+  const [ada, bob, eve] = (await openRoom(edge.url, [{}, {}, {}])).clients as [
+    Waypost,
+    Waypost,
+    Waypost,
+  ]
   bob.channel('vote').on('message', () => 'yes')
   const { channels } = clientOf(ada)
   const receive = channels.receive.bind(channels)
@@ -130,18 +158,23 @@ it("offers no file to a peer that is given the recipient's connection id while t
   const { clients, rooms } = await openRoom(edge.url, [{}, {}, {}])
   const [ada, bob, eve] = clients as [Waypost, Waypost, Waypost]
   const stolen: string[] = []
-  rooms[2]!.channel('files').on('file', async (file) => void stolen.push(await (await file.accept()).text()))
+  rooms[2]!
+    .channel('files')
+    .on('file', async (file) => void stolen.push(await (await file.accept()).text()))
   const client = clientOf(ada)
   const { links } = client
   const openStream = client.openStream.bind(client)
-  // The network can delay that download until the link to Bob has ended, and the edge can then reuse his connection id.
+  // The network can delay that download until the link to Bob has ended, and the edge can then
+  // reuse his connection id.
   client.openStream = (endpoint) => {
     const opening = openStream(endpoint)
     links.end(links.all.get(bob.connectionId)!)
     links.all.set(bob.connectionId, links.all.get(eve.connectionId)!)
     return opening
   }
-  const code = await codeOf(rooms[0]!.channel('files').sendFile(new Blob(['secret']), { to: bob.id }))
+  const code = await codeOf(
+    rooms[0]!.channel('files').sendFile(new Blob(['secret']), { to: bob.id }),
+  )
   links.all.delete(bob.connectionId)
   expect([code, stolen]).toEqual(['peer-unreachable', []])
 })

@@ -1,4 +1,5 @@
-// Tests that an invalid argument causes a TypeError or RangeError that names the argument, even if no edge is reachable.
+// Tests that an invalid argument causes a TypeError or RangeError that names the argument, even if
+// no edge is reachable.
 
 import { runInNewContext } from 'node:vm'
 import { describe, expect, it } from 'vitest'
@@ -23,11 +24,23 @@ describe('connect', () => {
     ['a missing URL', undefined, {}, TypeError, /connect: the edge/],
     ['a password in the URL', 'https://me:secret@x', {}, TypeError, /user name or password/],
     ['null as the options', EDGE, null, TypeError, /connect: options/],
-    ['a misspelt option', EDGE, { relayonly: true }, TypeError, /connect: unknown option 'relayonly'/],
+    [
+      'a misspelt option',
+      EDGE,
+      { relayonly: true },
+      TypeError,
+      /connect: unknown option 'relayonly'/,
+    ],
     ['a network that is not a string', EDGE, { network: 7 }, TypeError, /connect: network/],
     ['an invalid network name', EDGE, { network: 'a/b' }, RangeError, /connect: network/],
     ['a string for relayOnly', EDGE, { relayOnly: 'yes' }, TypeError, /connect: relayOnly/],
-    ['invalid iceServers', EDGE, { iceServers: [{ urls: 'http://x' }] }, TypeError, /connect: iceServers/],
+    [
+      'invalid iceServers',
+      EDGE,
+      { iceServers: [{ urls: 'http://x' }] },
+      TypeError,
+      /connect: iceServers/,
+    ],
     ['a string as the timeout', EDGE, { joinTimeoutMs: '5' }, TypeError, /connect: joinTimeoutMs/],
     ['a timeout of zero', EDGE, { joinTimeoutMs: 0 }, RangeError, /connect: joinTimeoutMs/],
     [
@@ -38,11 +51,35 @@ describe('connect', () => {
       /connect: joinTimeoutMs/,
     ],
     ['a signal that is not an AbortSignal', EDGE, { signal: {} }, TypeError, /connect: signal/],
-    ['a number as the identity', EDGE, { identity: 7 }, TypeError, /connect: identity must be a name/],
-    ['null as the identity', EDGE, { identity: null }, TypeError, /connect: identity must be a name/],
+    [
+      'a number as the identity',
+      EDGE,
+      { identity: 7 },
+      TypeError,
+      /connect: identity must be a name/,
+    ],
+    [
+      'null as the identity',
+      EDGE,
+      { identity: null },
+      TypeError,
+      /connect: identity must be a name/,
+    ],
     ['an identity without a name', EDGE, { identity: {} }, TypeError, /connect: identity: name/],
-    ['an invalid identity name', EDGE, { identity: 'ali ce' }, RangeError, /connect: identity is not/],
-    ['an overlong identity name', EDGE, { identity: 'a'.repeat(65) }, RangeError, /connect: identity is not/],
+    [
+      'an invalid identity name',
+      EDGE,
+      { identity: 'ali ce' },
+      RangeError,
+      /connect: identity is not/,
+    ],
+    [
+      'an overlong identity name',
+      EDGE,
+      { identity: 'a'.repeat(65) },
+      RangeError,
+      /connect: identity is not/,
+    ],
     [
       'a misspelt identity option',
       EDGE,
@@ -79,7 +116,12 @@ describe('the methods of identitiesIn()', () => {
     ['an empty name', () => kept.forget(''), RangeError, /forget: name/],
     ['a name that is not a string', () => kept.forget(loosely(7)), TypeError, /forget: name/],
     ['a name with a control character', () => kept.forget('a\0b'), RangeError, /forget: name/],
-    ['a passphrase as the options', () => kept.export('a', 'p', loosely('p')), TypeError, /export: options/],
+    [
+      'a passphrase as the options',
+      () => kept.export('a', 'p', loosely('p')),
+      TypeError,
+      /export: options/,
+    ],
     [
       'a misspelt option',
       () => kept.export('a', 'p', loosely({ lock: 'p' })),
@@ -87,9 +129,24 @@ describe('the methods of identitiesIn()', () => {
       /unknown option 'lock'/,
     ],
     ['no passphrase', () => kept.export('a', loosely(undefined)), TypeError, /export: passphrase/],
-    ['an empty passphrase', () => kept.export('a', ''), RangeError, /export: passphrase must not be empty/],
-    ['an overlong passphrase', () => kept.export('a', 'x'.repeat(1_025)), RangeError, /at most 1024/],
-    ['a backup that is not a string', () => kept.import('a', loosely(7), 'p'), TypeError, /import: backup/],
+    [
+      'an empty passphrase',
+      () => kept.export('a', ''),
+      RangeError,
+      /export: passphrase must not be empty/,
+    ],
+    [
+      'an overlong passphrase',
+      () => kept.export('a', 'x'.repeat(1_025)),
+      RangeError,
+      /at most 1024/,
+    ],
+    [
+      'a backup that is not a string',
+      () => kept.import('a', loosely(7), 'p'),
+      TypeError,
+      /import: backup/,
+    ],
     ['an empty lock', () => kept.import('a', 'b', 'p', { lock: '' }), RangeError, /import: lock/],
     ['a non-string directory', () => identitiesIn(loosely(7)).list(), TypeError, /the directory/],
     ['an empty directory path', () => identitiesIn('').list(), RangeError, /the directory/],

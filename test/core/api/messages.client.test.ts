@@ -1,4 +1,5 @@
-// Tests ordering, limits and failed deliveries of channel messages, with Node clients and a real edge.
+// Tests ordering, limits and failed deliveries of channel messages, with Node clients and a real
+// edge.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -33,7 +34,9 @@ describe('a message', () => {
   it('carries its sender, its route, and the id that send() returned', async () => {
     const { ada, bob, clients } = await pair()
     const heard: unknown[] = []
-    bob.channel('chat').on('message', (message, { from, id, via }) => heard.push([message, from.id, id, via]))
+    bob
+      .channel('chat')
+      .on('message', (message, { from, id, via }) => heard.push([message, from.id, id, via]))
     const receipt = await ada.channel('chat').send('hello')
     expect(heard).toEqual([['hello', clients[0].id, receipt.id, 'relay']])
     expect(receipt.via).toBe('relay')
@@ -42,9 +45,13 @@ describe('a message', () => {
   it('arrives once and in order on each channel', async () => {
     const { ada, bob } = await pair()
     const heard: Record<string, unknown[]> = { chat: [], moves: [] }
-    for (const name of ['chat', 'moves']) bob.channel(name).on('message', (i) => heard[name]?.push(i))
+    for (const name of ['chat', 'moves'])
+      bob.channel(name).on('message', (i) => heard[name]?.push(i))
     const numbers = Array.from({ length: 500 }, (_, i) => i)
-    const sending = numbers.flatMap((i) => [ada.channel('chat').send(i), ada.channel('moves').send(i)])
+    const sending = numbers.flatMap((i) => [
+      ada.channel('chat').send(i),
+      ada.channel('moves').send(i),
+    ])
     await Promise.all(sending)
     expect(heard).toEqual({ chat: numbers, moves: numbers })
   })
@@ -70,7 +77,8 @@ describe('a message', () => {
       await bob.join(name, { presence: { tab } })
     }
     await expect.poll(() => room.peers.map(({ presence }) => presence.tab)).toEqual([1, 2])
-    for (const to of room.peers) expect(await ada.channel('which').request('', { to })).toBe(to.presence.tab)
+    for (const to of room.peers)
+      expect(await ada.channel('which').request('', { to })).toBe(to.presence.tab)
     rmSync(directory, { recursive: true, force: true })
   })
 
@@ -93,8 +101,12 @@ describe('a message', () => {
     const chat = ada.channel('chat')
     await expect(chat.send({ onClick: () => 1 })).rejects.toThrow('message.onClick is a function')
     await expect(chat.send('x', { priority: loosely('fast') })).rejects.toThrow(/'fast'/)
-    await expect(chat.send('x', loosely({ prioritty: 'high' }))).rejects.toThrow("Did you mean 'priority'?")
-    await expect(chat.send('x', loosely({ confirmations: 2 }))).rejects.toThrow("'confirmations'. Known: ")
+    await expect(chat.send('x', loosely({ prioritty: 'high' }))).rejects.toThrow(
+      "Did you mean 'priority'?",
+    )
+    await expect(chat.send('x', loosely({ confirmations: 2 }))).rejects.toThrow(
+      "'confirmations'. Known: ",
+    )
     await expect(chat.send('x', { timeoutMs: -1 })).rejects.toThrow(/timeoutMs/)
     expect(() =>
       chat.on(
@@ -103,9 +115,13 @@ describe('a message', () => {
       ),
     ).toThrow("Did you mean 'message'?")
     await expect(chat.send({ photo: new Blob() })).rejects.toThrow('`sendFile`')
-    expect(() => ada.addMedia(loosely({}), { metadata: 'x'.repeat(3_000) })).toThrow('at most 3000 bytes')
+    expect(() => ada.addMedia(loosely({}), { metadata: 'x'.repeat(3_000) })).toThrow(
+      'at most 3000 bytes',
+    )
     expect(() => ada.channel('')).toThrow(RangeError)
-    expect(() => ada.channel('chat', { compress: loosely('no') })).toThrow('compress must be a boolean')
+    expect(() => ada.channel('chat', { compress: loosely('no') })).toThrow(
+      'compress must be a boolean',
+    )
     expect(() => ada.channel('waypost/presence-key')).toThrow(/reserved/)
   })
 
@@ -113,7 +129,9 @@ describe('a message', () => {
     const { ada, bob, clients } = await pair()
     const chat = ada.channel('chat')
     expect(await codeOf(chat.send('x', { to: STRANGER }))).toBe('peer-unreachable')
-    expect(await codeOf(clients[0].channel('mail').send('x', { to: STRANGER }))).toBe('peer-unreachable')
+    expect(await codeOf(clients[0].channel('mail').send('x', { to: STRANGER }))).toBe(
+      'peer-unreachable',
+    )
     expect(await codeOf(chat.send(new Uint8Array(16 * MIB)))).toBe('too-large')
     expect(await codeOf(chat.send('x', { signal: AbortSignal.abort() }))).toBe('aborted')
     await bob.close()
@@ -132,13 +150,18 @@ describe('a message', () => {
   })
 
   it('is refused when the send queue is full, and all queued sends settle when the client closes', {
-    timeout: 180_000, // Filling the real queue takes seconds of CPU time, which a busy machine stretches many times over.
+    // Filling the real queue takes seconds of CPU time, which a busy machine stretches many times
+    // over.
+    timeout: 180_000,
   }, async () => {
     const { ada, clients } = await pair()
     const chat = ada.channel('chat')
-    // The first message fills the flow-control window, and nothing is acknowledged during this turn, so the others wait in the queue.
+    // The first message fills the flow-control window, and nothing is acknowledged during this
+    // turn, so the others wait in the queue.
     const codes = Array.from({ length: LINK_QUEUE_MESSAGES_MAX + 1 }, (_, i) =>
-      codeOf(chat.send(i === 0 ? new Uint8Array(2 * LINK_WINDOW_BYTES) : i, { timeoutMs: 600_000 })),
+      codeOf(
+        chat.send(i === 0 ? new Uint8Array(2 * LINK_WINDOW_BYTES) : i, { timeoutMs: 600_000 }),
+      ),
     )
     expect(await codes.at(-1)).toBe('queue-full')
     await clients[0].close()
@@ -156,7 +179,9 @@ describe('a message', () => {
       heard++
       return gate
     })
-    const sending = Array.from({ length: 60 }, () => ada.channel('photos').send(new Uint8Array(100_000)))
+    const sending = Array.from({ length: 60 }, () =>
+      ada.channel('photos').send(new Uint8Array(100_000)),
+    )
     await Promise.race(sending)
     const fitting = Math.ceil(LINK_WINDOW_BYTES / 100_000)
     await expect.poll(() => clients[0].status().unsent).toBeGreaterThanOrEqual(60 - fitting - 1)
@@ -171,13 +196,17 @@ describe('a message', () => {
     const schema = {
       '~standard': {
         validate: async (value: unknown) =>
-          typeof value === 'string' ? { value: value.trim() } : { issues: [{ message: 'no text' }] },
+          typeof value === 'string'
+            ? { value: value.trim() }
+            : { issues: [{ message: 'no text' }] },
         types: { output: '' },
       },
     }
     const heard: string[] = []
     bob.channel('chat', { schema }).on('message', (text) => heard.push(text))
-    await expect(ada.channel('chat').send({ text: 'hello' })).rejects.toMatchObject({ code: 'declined' })
+    await expect(ada.channel('chat').send({ text: 'hello' })).rejects.toMatchObject({
+      code: 'declined',
+    })
     await ada.channel('chat').send(' hello ')
     await expect.poll(() => heard).toEqual(['hello'])
     expect(clients[1].status().report).toMatchObject({ drops: { malformed: 1 } })
@@ -189,7 +218,9 @@ describe('messages that wait for a listener', () => {
     const { ada, bob } = await pair()
     const heard: unknown[] = []
     for (const number of [1, 2]) await ada.channel('late').send(number)
-    bob.channel('late', { schema: { '~standard': { validate: async (value: unknown) => ({ value }) } } })
+    bob.channel('late', {
+      schema: { '~standard': { validate: async (value: unknown) => ({ value }) } },
+    })
     await ada.channel('late').send(3)
     bob.channel('late').on('message', (number) => void heard.push(number))
     await expect.poll(() => heard).toEqual([1, 2, 3])
@@ -228,8 +259,12 @@ describe('a request', () => {
   it('gets its response even if the listener that sent it is blocking the link’s entire receive window', async () => {
     const { ada, bob } = await pair()
     ada.channel('question').on('message', () => 'answer')
-    bob.channel('large').on('message', (_, { from }) => bob.channel('question').request('', { to: from }))
-    expect(await ada.channel('large').request(new Uint8Array(3e6), { to: ada.peers[0]! })).toBe('answer')
+    bob
+      .channel('large')
+      .on('message', (_, { from }) => bob.channel('question').request('', { to: from }))
+    expect(await ada.channel('large').request(new Uint8Array(3e6), { to: ada.peers[0]! })).toBe(
+      'answer',
+    )
   })
 
   it('rejects with `declined` if the receiving peer’s listener throws', async () => {
@@ -263,7 +298,10 @@ describe('a request', () => {
 })
 
 describe('the signal of a request’s listener', () => {
-  /** Resolves to the signal of the first request. The listener rejects when it is aborted, which must not be an uncaught error. */
+  /**
+   * Resolves to the signal of the first request. The listener rejects when it is aborted, which
+   * must not be an uncaught error.
+   */
   const signalOn = (channel: Pick<Channel, 'on'>) =>
     new Promise<AbortSignal>((resolve) =>
       channel.on('message', (_, { signal }) => {
@@ -299,18 +337,23 @@ describe('the signal of a request’s listener', () => {
     })
     // On a slow machine, a request can expire before it has arrived.
     for (let timeoutMs = 100; signal === undefined; timeoutMs *= 2)
-      expect(await codeOf(ada.channel('quiz').request(1, { to: ada.peers[0]!, timeoutMs }))).toBe('timeout')
+      expect(await codeOf(ada.channel('quiz').request(1, { to: ada.peers[0]!, timeoutMs }))).toBe(
+        'timeout',
+      )
     await expect.poll(() => signal?.reason?.code).toBe('aborted')
   })
 
   it.for(['room', 'client'])('is aborted on both sides when a %s closes', async (kind) => {
     const { ada, bob, clients } = await pair()
     const sides = kind === 'room' ? [ada, bob] : clients
-    const asking = sides.map((side, i) => codeOf(side.channel('quiz').request(1, { to: clients[1 - i]!.id })))
+    const asking = sides.map((side, i) =>
+      codeOf(side.channel('quiz').request(1, { to: clients[1 - i]!.id })),
+    )
     const signals = await Promise.all(sides.map((side) => signalOn(side.channel('quiz'))))
     await sides[0]!.close()
     const { links } = clientOf(clients[1])
-    if (kind === 'client') links.end(links.all.get(clients[0].connectionId)!) // Skips the grace period.
+    // Skips the grace period.
+    if (kind === 'client') links.end(links.all.get(clients[0].connectionId)!)
     expect(await Promise.all(asking)).toEqual(['closed', 'peer-unreachable'])
     expect(signals.map(({ reason }) => reason?.code)).toEqual(['closed', 'peer-unreachable'])
   })
@@ -340,7 +383,10 @@ describe('the signal of a request’s listener', () => {
       receive.mockRestore()
       if (how === 'overtaken') messages.reverse()
       if (how === 'forged')
-        messages[1] = { ...messages[1]!, endpoint: { id: STRANGER, connectionId: clients[0].connectionId } }
+        messages[1] = {
+          ...messages[1]!,
+          endpoint: { id: STRANGER, connectionId: clients[0].connectionId },
+        }
       for (const message of messages) channels.receive(message)
       const heard: unknown[] = []
       bob.channel('quiz').on('message', (text) => heard.push(text))

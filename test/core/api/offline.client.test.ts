@@ -38,7 +38,10 @@ async function createIdentity(name: string): Promise<string> {
   return waypost.id
 }
 
-/** Returns all messages in this identity's mailbox. A final marker message proves that all earlier ones have arrived. */
+/**
+ * Returns all messages in this identity's mailbox. A final marker message proves that all earlier
+ * ones have arrived.
+ */
 async function readMail(name: string, from: Waypost): Promise<unknown[]> {
   const waypost = await openClient(edge.url, as(name))
   const texts: unknown[] = []
@@ -101,8 +104,8 @@ describe('a client that connects while the edge is unreachable', () => {
   })
 
   it('makes connect() reject if the signal is aborted', async () => {
-    expect(await codeOf(openClient(edge.url, { ...as('alice'), signal: AbortSignal.abort() }))).toBe(
-      'aborted',
-    )
+    expect(
+      await codeOf(openClient(edge.url, { ...as('alice'), signal: AbortSignal.abort() })),
+    ).toBe('aborted')
   })
 })

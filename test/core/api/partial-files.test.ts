@@ -18,7 +18,10 @@ function receiver() {
   }
   const downloads = new Downloads({ storage, onFailure: expect.unreachable } as never)
   let call = 0
-  /** Offers a file of `parts` whole parts and one byte. The sender stops at the offset `sent`, and ends the stream. */
+  /**
+   * Offers a file of `parts` whole parts and one byte. The sender stops at the offset `sent`, and
+   * ends the stream.
+   */
   const offer = async (parts: number, sent = 0, more = {}) => {
     const { readable, writable } = new TransformStream()
     const write = (answer: Uint8Array) => {
@@ -42,7 +45,8 @@ function receiver() {
   }
   const receive = async (...args: Parameters<typeof offer>) => {
     await (await offer(...args)).accept().catch(() => {})
-    await new Promise((resolve) => setImmediate(resolve)) // A failed download does not wait for its last write.
+    // A failed download does not wait for its last write.
+    await new Promise((resolve) => setImmediate(resolve))
   }
   /** Records an incomplete file in the index, without spending the memory for its parts. */
   const pretend = (id: string, parts: number) =>
@@ -61,8 +65,18 @@ it('does not orphan parts when a smaller file with the same hash completes', asy
 it('reports received bytes only for the size, name and type that the user has accepted', async () => {
   const { offer, receive } = receiver()
   await receive(8, PART_BYTES)
-  const offers = [offer(8), offer(25), offer(8, 0, { name: 'other.exe' }), offer(8, 0, { type: 'text/html' })]
-  expect((await Promise.all(offers)).map((file) => file.receivedBytes)).toEqual([PART_BYTES, 0, 0, 0])
+  const offers = [
+    offer(8),
+    offer(25),
+    offer(8, 0, { name: 'other.exe' }),
+    offer(8, 0, { type: 'text/html' }),
+  ]
+  expect((await Promise.all(offers)).map((file) => file.receivedBytes)).toEqual([
+    PART_BYTES,
+    0,
+    0,
+    0,
+  ])
 })
 
 it('deletes other files only for bytes that have arrived, and not for an announced size', async () => {
@@ -75,6 +89,8 @@ it('deletes other files only for bytes that have arrived, and not for an announc
 it('applies the limit to concurrent downloads together', async () => {
   const { rows, receive, pretend } = receiver()
   pretend('other', 509)
-  await Promise.all(['b', 'c'].map((digit) => receive(2, 2 * PART_BYTES, { hash: digit.repeat(64) })))
+  await Promise.all(
+    ['b', 'c'].map((digit) => receive(2, 2 * PART_BYTES, { hash: digit.repeat(64) })),
+  )
   expect([rows.has('files/index/other'), rows.size]).toEqual([false, 6])
 })

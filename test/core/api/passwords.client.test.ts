@@ -1,5 +1,5 @@
-// Tests room passwords with Node clients and a real edge. Also tests messages from peers that are linked to the client but are not in any
-// room that the application has joined.
+// Tests room passwords with Node clients and a real edge. Also tests messages from peers that are
+// linked to the client but are not in any room that the application has joined.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { clientOf } from '../../../client/core/client.ts'
@@ -106,7 +106,8 @@ describe('room passwords', { timeout: 90_000 }, () => {
       const eve = await attack(name)
       const first = await nextSignal(eve, 'challenge')
       let other = first
-      while (how === 'copied' && other.address === first.address) other = await nextSignal(eve, 'challenge')
+      while (how === 'copied' && other.address === first.address)
+        other = await nextSignal(eve, 'challenge')
       eve.send({ ...first, address: other.address })
       const proof = await nextSignal(eve, 'proof')
       eve.send({ ...proof, address: first.address })
@@ -136,8 +137,11 @@ describe('room passwords', { timeout: 90_000 }, () => {
     const silent = await attack(name)
     const waypost = await openClient(edge.url)
     const abort = new AbortController()
-    const patient = codeOf(waypost.join(name, { password, timeoutMs: 80_000, signal: abort.signal }))
-    // The timed call starts after the challenge, because deriving the key can take any amount of time.
+    const patient = codeOf(
+      waypost.join(name, { password, timeoutMs: 80_000, signal: abort.signal }),
+    )
+    // The timed call starts after the challenge, because deriving the key can take any amount of
+    // time.
     await expect
       .poll(() => clientOf(waypost).rooms.get(name)?.connection.machine.state, { timeout: 80_000 })
       .toBe('joined')
@@ -170,7 +174,9 @@ describe('room passwords', { timeout: 90_000 }, () => {
     await attackers.at(-1)!.next('roster')
     const evesRoom = await eve.join(name, { presence: { name: 'Eve' } })
     const inboxes = [inboxOf(room), inboxOf(evesRoom)]
-    expect(await codeOf(evesRoom.channel('chat').send('forged', { to: ada.id }))).toBe('peer-unreachable')
+    expect(await codeOf(evesRoom.channel('chat').send('forged', { to: ada.id }))).toBe(
+      'peer-unreachable',
+    )
     await room.channel('chat').send('secret')
     rooms[0]!.channel('ping').on('message', () => 'pong')
     await rooms[1]!.channel('ping').request('', { to: ada.id })
@@ -217,7 +223,9 @@ describe('room passwords', { timeout: 90_000 }, () => {
     const [ada, bob] = [await enter(name, 'Ada'), await enter(name, 'Bob')]
     await sees(ada.room, ['Bob'])
     await edge.restart({})
-    await expect.poll(() => [ada.room.state, bob.room.state], SLOW).toEqual(['connected', 'connected'])
+    await expect
+      .poll(() => [ada.room.state, bob.room.state], SLOW)
+      .toEqual(['connected', 'connected'])
     bob.room.updatePresence({ name: 'Bobby' })
     await sees(ada.room, ['Bobby'])
     expect(await codeOf((await openClient(edge.url)).join(name))).toBe('wrong-password')
@@ -268,7 +276,10 @@ it.each([{}, { password }])(
     await bob.join(name, options)
     const { connectionId } = clientOf(bob).parts.identity
     expect(
-      hostOf(ada, 'test').links.openCircuit({ id: clientOf(eve).parts.identity.id, connectionId }, () => {}),
+      hostOf(ada, 'test').links.openCircuit(
+        { id: clientOf(eve).parts.identity.id, connectionId },
+        () => {},
+      ),
     ).toBeDefined()
     expect((await ada.join(name, options)).peers.map(({ id }) => id)).toEqual([bob.id])
   },

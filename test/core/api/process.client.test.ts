@@ -1,4 +1,5 @@
-// Runs programs that use the client, each in its own process, and tests a room member that does not use our client.
+// Runs programs that use the client, each in its own process, and tests a room member that does not
+// use our client.
 
 import { spawn } from 'node:child_process'
 import WebSocketOfParty from 'partysocket/ws'
@@ -6,7 +7,11 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
-import { KEEP_ALIVE_PING, KEEP_ALIVE_PONG, WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
+import {
+  KEEP_ALIVE_PING,
+  KEEP_ALIVE_PONG,
+  WIRE_VERSION,
+} from '../../../protocol/core/wire/frame-registry.ts'
 import { decode, encode } from '../../../protocol/core/wire/frames.ts'
 import { root } from '../../../scripts/paths.ts'
 import { newRoom, openClient } from '../../support/clients.ts'

@@ -24,7 +24,10 @@ beforeAll(async () => {
 afterAll(() => edge.stop())
 
 const pair = async () => {
-  const { clients, rooms, name } = await openRoom<Person>(edge.url, [{ name: 'Ada' }, { name: 'Bob' }])
+  const { clients, rooms, name } = await openRoom<Person>(edge.url, [
+    { name: 'Ada' },
+    { name: 'Bob' },
+  ])
   const [ada, bob] = rooms as [Room<Person>, Room<Person>]
   return { ada, bob, clients, name }
 }
@@ -49,7 +52,9 @@ describe('presence', () => {
     room.on('join', ({ presence }) => events.push(`join ${presence.name}`))
     room.on('update', ({ presence }) => events.push(`update ${presence.name}`))
     room.on('leave', ({ presence }) => events.push(`leave ${presence.name}`))
-    const other = await (await openClient(edge.url)).join<Person>('announced', { presence: { name: 'Bob' } })
+    const other = await (await openClient(edge.url)).join<Person>('announced', {
+      presence: { name: 'Bob' },
+    })
     await expect.poll(() => events).toEqual(['join Bob'])
     await expect.poll(() => other.peers[0]?.presence.name).toBe('Ada')
     other.updatePresence({ name: 'Robert' })
@@ -75,7 +80,8 @@ describe('presence', () => {
     expect(bob.presence).toEqual({ name: 'Bob', cursor: { x, y: 0 } })
     await expect.poll(() => ada.peers[0]?.presence).toEqual(bob.presence)
     expect(seen.length).toBeGreaterThan(5)
-    expect(seen.length).toBeLessThan((performance.now() - beganAtMs) / 10) // at most 60 updates per second
+    // at most 60 updates per second
+    expect(seen.length).toBeLessThan((performance.now() - beganAtMs) / 10)
     const xs = seen.map(({ presence }) => presence.cursor?.x ?? 0)
     expect(xs).toEqual([...xs].sort((a, b) => a - b))
   })
@@ -119,7 +125,9 @@ describe('a room', () => {
     for (const name of ['', '.', '..', 'a\nb', 'x'.repeat(129), '\ud800', 'waypost/mesh'])
       await expect(waypost.join(name)).rejects.toThrow(RangeError)
     await expect(waypost.join(7 as never)).rejects.toThrow(TypeError)
-    await expect(waypost.join('x', { presense: {} } as never)).rejects.toThrow("Did you mean 'presence'?")
+    await expect(waypost.join('x', { presense: {} } as never)).rejects.toThrow(
+      "Did you mean 'presence'?",
+    )
     const presence = { name: 'x'.repeat(1_000) }
     expect(await codeOf(waypost.join('x', { presence }))).toBe('too-large')
   })
@@ -162,7 +170,9 @@ describe('a blocked peer', () => {
     for (const event of ['join', 'leave'] as const) ada.on(event, () => events.push(event))
     await waypost.block(other.id)
     expect([ada.peers, events]).toEqual([[], ['leave']])
-    await expect(bob.channel('chat').send('you do not hear this')).rejects.toMatchObject({ code: 'declined' })
+    await expect(bob.channel('chat').send('you do not hear this')).rejects.toMatchObject({
+      code: 'declined',
+    })
     await waypost.block(other.id, false)
     await expect.poll(() => ada.peers[0]?.presence.name).toBe('Bob')
     await bob.channel('chat').send('hello')
@@ -221,10 +231,13 @@ describe('a large room', () => {
   it('shows a new member the presence of all others, although the new member has a link to only one of them', async () => {
     const people = Array.from({ length: 14 }, (_, i) => ({ name: `Person ${i}` }))
     const { name, rooms, clients } = await openRoom<Person>(edge.url, people)
-    // On a slow machine, members create several presence keys before they agree on one. We wait for that agreement, because a new member
-    // would otherwise need a link to fetch each key.
-    const members = () => clients.flatMap((client) => clientOf(client).rooms.get(name)?.members ?? [])
-    const keyIds = () => [...new Set(members().map(({ metadata }) => metadata.subarray(0, 8).join()))]
+    // On a slow machine, members create several presence keys before they agree on one. We wait for
+    // that agreement, because a new member would otherwise need a link to fetch each key.
+    const members = () =>
+      clients.flatMap((client) => clientOf(client).rooms.get(name)?.members ?? [])
+    const keyIds = () => [
+      ...new Set(members().map(({ metadata }) => metadata.subarray(0, 8).join())),
+    ]
     await expect.poll(keyIds).toEqual([expect.stringContaining(',')])
     const namesOf = (room: Room<Person>) => room.peers.map(({ presence }) => presence.name).sort()
     const waypost = await openClient(edge.url)
@@ -232,7 +245,9 @@ describe('a large room', () => {
     await expect.poll(() => namesOf(room)).toEqual(people.map(({ name }) => name).sort())
     for (const other of rooms) await expect.poll(() => namesOf(other)).toContain('Ada')
     // A link reports a round-trip time only after it has been used.
-    expect(waypost.status().links.filter(({ roundTripMs }) => roundTripMs !== undefined).length).toBe(1)
+    expect(
+      waypost.status().links.filter(({ roundTripMs }) => roundTripMs !== undefined).length,
+    ).toBe(1)
 
     rooms[0]?.updatePresence({ cursor: { x: 1, y: 2 } })
     await expect.poll(() => room.peers.some(({ presence }) => presence.cursor?.y === 2)).toBe(true)
@@ -245,7 +260,11 @@ describe('a large room', () => {
 
 describe('a channel', () => {
   it('delivers typed values to all peers or to one', async () => {
-    const { rooms } = await openRoom<Person>(edge.url, [{ name: 'Ada' }, { name: 'Bob' }, { name: 'Cleo' }])
+    const { rooms } = await openRoom<Person>(edge.url, [
+      { name: 'Ada' },
+      { name: 'Bob' },
+      { name: 'Cleo' },
+    ])
     const heard = rooms.map((room) => {
       const messages: unknown[] = []
       room.channel('chat').on('message', (message, { from }) => {
@@ -254,7 +273,12 @@ describe('a channel', () => {
       return messages
     })
     const [ada, bob] = rooms as [Room<Person>, Room<Person>]
-    const value = { at: new Date(0), tags: new Set(['a']), big: 2n ** 70n, bytes: new Uint8Array([1, 2]) }
+    const value = {
+      at: new Date(0),
+      tags: new Set(['a']),
+      big: 2n ** 70n,
+      bytes: new Uint8Array([1, 2]),
+    }
     await ada.channel('chat').send(value)
     await ada
       .channel('chat')

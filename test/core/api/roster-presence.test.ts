@@ -1,4 +1,5 @@
-// Tests presence in the roster of a large room, where the edge may tamper with the roster and members may hand out invalid keys.
+// Tests presence in the roster of a large room, where the edge may tamper with the roster and
+// members may hand out invalid keys.
 
 import { setImmediate } from 'node:timers/promises'
 import { afterEach, describe, expect, it, vi } from 'vitest'
@@ -39,11 +40,18 @@ class Edge {
 
   async joins(name: string, value: unknown = `I am ${name}`, context = CONTEXT): Promise<Member> {
     const { id, key } = await identityFromSeed(context.suite, context.suite.random(32))
-    const member = new Member({ id: peerIdText(id), connectionId: name, key } as Identity, this, context)
+    const member = new Member(
+      { id: peerIdText(id), connectionId: name, key } as Identity,
+      this,
+      context,
+    )
     this.members.set(name, member)
     for (const [other, sealed] of this.roster) member.presence.receive(this.tabOf(other), sealed)
     await member.presence.publish([1, value])
-    await vi.waitFor(() => expect(this.roster.has(name)).toBe(true), { timeout: 20_000, interval: 2 })
+    await vi.waitFor(() => expect(this.roster.has(name)).toBe(true), {
+      timeout: 20_000,
+      interval: 2,
+    })
     return member
   }
 
@@ -98,10 +106,16 @@ class Member {
     })
   }
 
-  /** Encrypts an entry in the name of any member, with the room's key. `genuine` is an entry that names that key. */
+  /**
+   * Encrypts an entry in the name of any member, with the room's key. `genuine` is an entry that
+   * names that key.
+   */
   async forge(genuine: Uint8Array, victim: Identity, entry: Uint8Array): Promise<Uint8Array> {
     const key = await this.keyOf(genuine)
-    return concat([genuine.subarray(0, 20), await key.seal(genuine.slice(8, 20), addressOf(victim), entry)])
+    return concat([
+      genuine.subarray(0, 20),
+      await key.seal(genuine.slice(8, 20), addressOf(victim), entry),
+    ])
   }
 
   keyOf(sealed: Uint8Array) {
@@ -158,7 +172,9 @@ describe('roster presence', () => {
     ada.presence.receive(bob.tab, other.roster.get('bob') as Uint8Array)
     bob.presence.receive(ada.tab, one.roster.get('ada') as Uint8Array)
     await expect.poll(() => `${sealedBy(one, 'ada')}` === `${sealedBy(other, 'bob')}`).toBe(true)
-    await expect.poll(() => [ada.seen.get('bob'), bob.seen.get('ada')]).toEqual(['I am bob', 'I am ada'])
+    await expect
+      .poll(() => [ada.seen.get('bob'), bob.seen.get('ada')])
+      .toEqual(['I am bob', 'I am ada'])
   })
 })
 
@@ -227,8 +243,14 @@ describe('signatures on roster presence', () => {
   async function beforeCertificates() {
     const edge = new Edge()
     edge.isForwarding = false
-    const [ada, bob, eve] = [await edge.joins('ada'), await edge.joins('bob'), await edge.joins('eve')]
-    const certificate = edge.signals.find(({ from, to }) => from === 'ada' && to === undefined)!.payload
+    const [ada, bob, eve] = [
+      await edge.joins('ada'),
+      await edge.joins('bob'),
+      await edge.joins('eve'),
+    ]
+    const certificate = edge.signals.find(
+      ({ from, to }) => from === 'ada' && to === undefined,
+    )!.payload
     return { edge, ada, bob, eve, certificate, genuine: edge.roster.get('ada') as Uint8Array }
   }
 
@@ -237,7 +259,9 @@ describe('signatures on roster presence', () => {
     async (how) => {
       const { ada, bob, eve, certificate, genuine } = await beforeCertificates()
       const author =
-        how === 'her own identity' ? { ...ada.tab, key: eve.tab.key } : { ...ada.tab, connectionId: 'old' }
+        how === 'her own identity'
+          ? { ...ada.tab, key: eve.tab.key }
+          : { ...ada.tab, connectionId: 'old' }
       const signer = await createSigner(CONTEXT, author)
       const changed = concat([signer.certificate.subarray(0, 33), certificate.subarray(33)])
       const presence = presenceOf(9, 'forged')
@@ -290,7 +314,10 @@ describe('signatures on roster presence', () => {
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] })
     const edge = new Edge()
     const ada = await edge.joins('ada')
-    const names = Array.from({ length: CERTIFICATE_REQUESTS_MAX + 2 }, (_, number) => `silent ${number}`)
+    const names = Array.from(
+      { length: CERTIFICATE_REQUESTS_MAX + 2 },
+      (_, number) => `silent ${number}`,
+    )
     for (const connectionId of names)
       ada.presence.receive({ ...ada.tab, connectionId }, edge.roster.get('ada') as Uint8Array)
     const asked = () => edge.signals.flatMap(({ to }) => to ?? [])
@@ -302,7 +329,9 @@ describe('signatures on roster presence', () => {
   it('answer repeated requests for the certificate only once per second', async () => {
     const { edge, ada, bob, certificate } = await beforeCertificates()
     vi.useFakeTimers({ toFake: ['performance'] })
-    const requests = [1, 2, 3].map(() => ada.presence.receiveCertificate(bob.tab, certificate.subarray(0, 1)))
+    const requests = [1, 2, 3].map(() =>
+      ada.presence.receiveCertificate(bob.tab, certificate.subarray(0, 1)),
+    )
     await Promise.all(requests)
     const answers = edge.signals.filter(({ to, payload }) => to === 'bob' && payload.length > 1)
     expect([answers.length, ada.drops]).toEqual([1, ['rate-limited', 'rate-limited']])

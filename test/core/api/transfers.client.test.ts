@@ -1,4 +1,5 @@
-// Tests files and streams on channels, with Node clients and a real edge. transfers.test.ts covers timeouts and hostile senders.
+// Tests files and streams on channels, with Node clients and a real edge. transfers.test.ts covers
+// timeouts and hostile senders.
 
 import { randomBytes } from 'node:crypto'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -73,7 +74,8 @@ describe('a file', () => {
 
 describe('an incomplete file', () => {
   const PART = 4 * 1_024 * 1_024
-  // What follows the first part is more than a stream's window, so it cannot have arrived when the transfer is stopped.
+  // What follows the first part is more than a stream's window, so it cannot have arrived when the
+  // transfer is stopped.
   const bytes = new Uint8Array(randomBytes(PART + 2_600_000))
   const nextOffer = (room: Room) =>
     new Promise<IncomingFile>((resolve) => room.channel('files').on('file', resolve))
@@ -92,7 +94,9 @@ describe('an incomplete file', () => {
   const acceptPart = async (offer: IncomingFile, stop: () => void) => {
     await new Promise<void>(
       (resolve) =>
-        void offer.accept({ onProgress: (fraction) => fraction > 0.64 && resolve() }).catch(() => {}),
+        void offer
+          .accept({ onProgress: (fraction) => fraction > 0.64 && resolve() })
+          .catch(() => {}),
     )
     stop()
   }
@@ -115,7 +119,10 @@ describe('an incomplete file', () => {
     ])
     const fractions: number[] = []
     expect(
-      await equals(await second.accept({ onProgress: (fraction) => fractions.push(fraction) }), bytes),
+      await equals(
+        await second.accept({ onProgress: (fraction) => fractions.push(fraction) }),
+        bytes,
+      ),
     ).toBe(true)
     expect(fractions[0]).toBeGreaterThan(PART / bytes.length)
     await sending
@@ -156,7 +163,9 @@ describe('a stream', () => {
   it('carries bytes in both directions', async () => {
     const [ada, bob] = await trio()
     const echoing = new Promise<void>((resolve) => {
-      bob.channel('echo').on('stream', ({ readable, writable }) => resolve(readable.pipeTo(writable)))
+      bob
+        .channel('echo')
+        .on('stream', ({ readable, writable }) => resolve(readable.pipeTo(writable)))
     })
     const to = ada.peers.find(({ id }) => bob.peers.every((peer) => peer.id !== id)) ?? ''
     const { readable, writable } = await ada.channel('echo').open({ to })
@@ -184,7 +193,9 @@ describe('a file or stream transfer', () => {
     await clients[0].close()
     await expect.poll(() => bob.peers).toEqual([])
     const received: Promise<string>[] = []
-    bob.channel('bytes').on('stream', ({ readable }) => void received.push(new Response(readable).text()))
+    bob
+      .channel('bytes')
+      .on('stream', ({ readable }) => void received.push(new Response(readable).text()))
     await expect.poll(() => Promise.all(received)).toEqual(texts)
   })
 
@@ -238,7 +249,9 @@ describe('a file or stream transfer', () => {
         await file.accept()
         await (what === 'room' ? bob : clients[1]).close()
       })
-      expect(await codeOf(ada.channel('files').sendFile(new Blob([bytesOf(100_000)]), { to }))).toBe('none')
+      expect(
+        await codeOf(ada.channel('files').sendFile(new Blob([bytesOf(100_000)]), { to })),
+      ).toBe('none')
     },
   )
 
@@ -264,7 +277,11 @@ describe('a file or stream transfer', () => {
   it('completes even if the receiver reconnects in the middle of it', async () => {
     const proxy = await FlakyProxy.before(Number(new URL(edge.url).port))
     onTestFinished(() => proxy.close())
-    const [sender, receiver, name] = [await openClient(edge.url), await openClient(proxy.url), newRoom()]
+    const [sender, receiver, name] = [
+      await openClient(edge.url),
+      await openClient(proxy.url),
+      newRoom(),
+    ]
     const [bob, ada] = [await receiver.join(name), await sender.join(name)]
     let cuts = 0
     const onProgress = (fraction: number) => fraction > 0.01 && cuts++ === 0 && proxy.cut()

@@ -1,12 +1,16 @@
-// Tests the timeouts of files and streams, and how a receiver handles hostile senders. Two real `LinkStreams` instances communicate over a
-// simulated link, in virtual time.
+// Tests the timeouts of files and streams, and how a receiver handles hostile senders. Two real
+// `LinkStreams` instances communicate over a simulated link, in virtual time.
 
 import { hash } from 'node:crypto'
 import { afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import type { Endpoint } from '../../../client/core/base/types.ts'
 import { Downloads } from '../../../client/core/channels/files/receive.ts'
 import { sendFile } from '../../../client/core/channels/files/send.ts'
-import { type IncomingStream, openStream, receiveStream } from '../../../client/core/channels/transfers.ts'
+import {
+  type IncomingStream,
+  openStream,
+  receiveStream,
+} from '../../../client/core/channels/transfers.ts'
 import { openSuite } from '../../../client/core/identity/identity.ts'
 import { LinkStreams } from '../../../client/core/streams/link-streams.ts'
 import type { FileOptions, IncomingFile, Transfer } from '../../../client/index.ts'
@@ -16,7 +20,9 @@ import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 
 // Opening the suite takes real time too, so it happens before virtual time starts.
 beforeAll(async () => void (await openSuite()))
-beforeEach(() => void vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'Date', 'performance'] }))
+beforeEach(
+  () => void vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'Date', 'performance'] }),
+)
 // The real function answers from another thread, for which virtual time does not wait.
 beforeEach(
   () =>
@@ -32,7 +38,10 @@ const BOB = { id: 'bob', connectionId: 'bob' } as Endpoint
 const pass = (ms: number) => vi.advanceTimersByTimeAsync(ms)
 const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
 
-/** A simulated link from Ada to Bob. While it is up, it delivers messages in order at a configurable rate. */
+/**
+ * A simulated link from Ada to Bob. While it is up, it delivers messages in order at a configurable
+ * rate.
+ */
 class Pair {
   /** In the state `silent`, nothing arrives but the link has not noticed the failure. */
   state: 'up' | 'silent' | 'reconnecting' = 'up'
@@ -50,7 +59,8 @@ class Pair {
     room: 'room',
     audience: () => [BOB],
     endpointOf: () => {
-      if (this.state === 'reconnecting') throw new WaypostError('peer-unreachable', 'Bob is not in the room')
+      if (this.state === 'reconnecting')
+        throw new WaypostError('peer-unreachable', 'Bob is not in the room')
       return BOB
     },
     checkRight: () => {},
@@ -64,9 +74,14 @@ class Pair {
   /** Sends a file that can be read without any real time passing. */
   send(contents: number | Uint8Array, options: FileOptions = {}) {
     const bytes = typeof contents === 'number' ? new Uint8Array(contents) : contents
-    const slice = (from: number, to: number) => ({ arrayBuffer: async () => bytes.slice(from, to).buffer })
+    const slice = (from: number, to: number) => ({
+      arrayBuffer: async () => bytes.slice(from, to).buffer,
+    })
     return this.sendBlob(
-      Object.defineProperties(new Blob([]), { size: { value: bytes.length }, slice: { value: slice } }),
+      Object.defineProperties(new Blob([]), {
+        size: { value: bytes.length },
+        slice: { value: slice },
+      }),
       options,
     )
   }
@@ -142,7 +157,9 @@ function streamOf(...chunks: Uint8Array[]): ReadableStream<Uint8Array> {
   })
 }
 
-/** Tracks a promise. The field `is` holds 'pending', 'resolved', or the code of the WaypostError. */
+/**
+ * Tracks a promise. The field `is` holds 'pending', 'resolved', or the code of the WaypostError.
+ */
 function outcomeOf(promise: Promise<unknown>): { is: unknown } {
   const outcome: { is: unknown } = { is: 'pending' }
   promise.then(
@@ -154,7 +171,9 @@ function outcomeOf(promise: Promise<unknown>): { is: unknown } {
 
 const drain = (readable: ReadableStream<Uint8Array>, pauseMs = 0) =>
   outcomeOf(
-    readable.pipeTo(new WritableStream({ write: async () => void (pauseMs && (await sleep(pauseMs))) })),
+    readable.pipeTo(
+      new WritableStream({ write: async () => void (pauseMs && (await sleep(pauseMs))) }),
+    ),
   )
 
 describe('a file', () => {
@@ -183,7 +202,9 @@ describe('a file', () => {
     const pair = new Pair()
     const sending = pair.send(1_000_000, { timeoutMs: 5_000 })
     const onProgress = () => Object.assign(pair, { state: 'silent' })
-    const receiving = drain((await pair.offer()).stream({ onProgress, timeoutMs: DEFAULT_TIMEOUT_MS }))
+    const receiving = drain(
+      (await pair.offer()).stream({ onProgress, timeoutMs: DEFAULT_TIMEOUT_MS }),
+    )
     await pass(5_100)
     expect([sending.is, receiving.is]).toEqual(['timeout', 'pending'])
     await pass(DEFAULT_TIMEOUT_MS - 5_000)
@@ -193,7 +214,9 @@ describe('a file', () => {
   it('survives a reconnect that is noticed late and takes nearly the whole grace period', async () => {
     const pair = new Pair()
     const sending = pair.send(1_000_000)
-    const onProgress = vi.fn().mockImplementationOnce(() => Object.assign(pair, { state: 'silent' }))
+    const onProgress = vi
+      .fn()
+      .mockImplementationOnce(() => Object.assign(pair, { state: 'silent' }))
     const receiving = drain((await pair.offer()).stream({ onProgress }))
     await pass(14_000)
     pair.state = 'reconnecting'
@@ -226,7 +249,9 @@ describe('a file', () => {
     const file = new Blob(['gone'])
     const sending = pair.sendBlob(file)
     await expect.poll(() => pair.incoming).toHaveLength(1)
-    Object.assign(file, { slice: () => ({ arrayBuffer: () => Promise.reject(new Error('deleted')) }) })
+    Object.assign(file, {
+      slice: () => ({ arrayBuffer: () => Promise.reject(new Error('deleted')) }),
+    })
     const receiving = outcomeOf((await pair.offer()).accept())
     await pass(100)
     expect([sending.is, receiving.is]).toEqual(['storage-failed', 'reset'])
@@ -256,7 +281,10 @@ describe('a file', () => {
 describe('a file that an outage interrupts', () => {
   const BYTES = Uint8Array.from({ length: 300_000 }, (_, i) => i % 251)
   const HOUR_MS = 3_600_000
-  /** The network goes silent when the receiver has `fraction` of the file, and the link gives up after `silentMs`. */
+  /**
+   * The network goes silent when the receiver has `fraction` of the file, and the link gives up
+   * after `silentMs`.
+   */
   const interrupt = async ({ fraction = 0.3, silentMs = 50_000, send = {}, receive = {} } = {}) => {
     const pair = new Pair()
     const sending = pair.send(BYTES, send)
@@ -296,7 +324,10 @@ describe('a file that an outage interrupts', () => {
   it('fails on both sides once the peer is known to have left', async () => {
     const { pair, outcomesAfter } = await interrupt()
     pair.hasLeft = true
-    expect(await outcomesAfter('reconnecting', 32_000)).toEqual(['peer-unreachable', 'peer-unreachable'])
+    expect(await outcomesAfter('reconnecting', 32_000)).toEqual([
+      'peer-unreachable',
+      'peer-unreachable',
+    ])
   })
 
   it('fails at an explicit timeoutMs', async () => {
@@ -392,7 +423,10 @@ describe('a hostile sender', () => {
   it('cannot deliver more or fewer bytes than it announced', async () => {
     const accept = async (...lengths: number[]) =>
       (
-        await announce({ name: 'a', type: '', size: 5 }, ...lengths.map((length) => new Uint8Array(length)))
+        await announce(
+          { name: 'a', type: '', size: 5 },
+          ...lengths.map((length) => new Uint8Array(length)),
+        )
       ).accept()
     expect((await accept(3, 2)).size).toBe(5)
     await expect(accept(3, 3)).rejects.toMatchObject({ code: 'unverified' })
@@ -411,10 +445,13 @@ describe('a hostile sender', () => {
     ['a file without a size', header('room', 'files', { name: 'a', type: '' })],
     ['a negative file size', header('room', 'files', { name: 'a', type: '', size: -1 })],
     ['a room name that is not a string', header(1, 'files')],
-  ])('is refused if its stream has %s, although the link acknowledges all bytes', async (_, bytes) => {
-    const pair = new Pair()
-    const sending = outcomeOf(streamOf(bytes).pipeTo(pair.ada.open('channel').writable))
-    await pass(100)
-    expect([sending.is, pair.incoming, pair.bob.size]).toEqual(['declined', [], 0])
-  })
+  ])(
+    'is refused if its stream has %s, although the link acknowledges all bytes',
+    async (_, bytes) => {
+      const pair = new Pair()
+      const sending = outcomeOf(streamOf(bytes).pipeTo(pair.ada.open('channel').writable))
+      await pass(100)
+      expect([sending.is, pair.incoming, pair.bob.size]).toEqual(['declined', [], 0])
+    },
+  )
 })

@@ -1,10 +1,11 @@
-// Tests that application values survive encoding unchanged, and that malicious bytes are rejected safely.
+// Tests that application values survive encoding unchanged, and that malicious bytes are rejected
+// safely.
 
 import fc from 'fast-check'
-import { cases } from '../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import { WireError } from '../../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { cases } from '../../support/cases.ts'
 
 const arriving = (value: unknown) => decodeCbor(encodeCbor([value], 'message'))[0]
 const hex = (value: unknown) => Buffer.from(encodeCbor([value], 'message')).toString('hex')
@@ -20,13 +21,41 @@ describe('a supported value', () => {
   it.each([
     [
       'numbers',
-      [0, 1, 23, 24, 255, 65_535, 65_536, 2 ** 32, 2 ** 53 - 1, -1, -24, -25, -(2 ** 53 - 1), 0.1, 1e300],
+      [
+        0,
+        1,
+        23,
+        24,
+        255,
+        65_535,
+        65_536,
+        2 ** 32,
+        2 ** 53 - 1,
+        -1,
+        -24,
+        -25,
+        -(2 ** 53 - 1),
+        0.1,
+        1e300,
+      ],
     ],
     [
       'numbers that JSON cannot represent',
       [-0, Number.NaN, Number.POSITIVE_INFINITY, Number.NEGATIVE_INFINITY],
     ],
-    ['text', ['', 'a', 'ümläut', '🎉', '\ufeffmark', 'fifteen letters', 'x'.repeat(23), 'ü'.repeat(70_000)]],
+    [
+      'text',
+      [
+        '',
+        'a',
+        'ümläut',
+        '🎉',
+        '\ufeffmark',
+        'fifteen letters',
+        'x'.repeat(23),
+        'ü'.repeat(70_000),
+      ],
+    ],
     ['empty values and booleans', [null, undefined, true, false, { a: undefined }, [], {}]],
     ['bigint', [0n, -1n, 255n, 256n, 2n ** 64n, -(2n ** 200n)]],
     [

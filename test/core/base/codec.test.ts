@@ -45,11 +45,18 @@ describe('the codec', () => {
   })
 
   test('ignores bytes that a later version appends to an extensible value', () => {
-    expect(t.decode(FRAME, fromHex('140007ffff'))).toEqual({ kind: 'hello', mode: 'read', reason: 'full' })
+    expect(t.decode(FRAME, fromHex('140007ffff'))).toEqual({
+      kind: 'hello',
+      mode: 'read',
+      reason: 'full',
+    })
   })
 
   test('supports a version prefix, explicit type numbers and a length before the fields', () => {
-    const codec = t.prefixed(1, t.union({ size: { size: t.u8 } }, { numbers: { size: 0xc0 }, length: t.u16 }))
+    const codec = t.prefixed(
+      1,
+      t.union({ size: { size: t.u8 } }, { numbers: { size: 0xc0 }, length: t.u16 }),
+    )
     expect(toHex(t.encode(codec, { kind: 'size', size: 5 }))).toBe('01c0000105')
     expect(() => t.decode(codec, fromHex('01c000020505'))).toThrow('trailing')
     expect(() => t.decode(codec, fromHex('02c0000105'))).toThrow('bad-value')
@@ -61,6 +68,8 @@ describe('the codec', () => {
 
   test('never throws from tryDecode, whatever the input', () => {
     const input = fc.tuple(fc.integer({ min: 0x10, max: 0x15 }), fc.uint8Array())
-    fc.assert(fc.property(input, ([type, body]) => void t.tryDecode(FRAME, Uint8Array.of(type, ...body))))
+    fc.assert(
+      fc.property(input, ([type, body]) => void t.tryDecode(FRAME, Uint8Array.of(type, ...body))),
+    )
   })
 })

@@ -5,7 +5,10 @@ import { describe, expect, test } from 'vitest'
 import { Reader, WireError, Writer } from '../../../protocol/core/base/bytes.ts'
 import { FrameSplitter } from '../../../protocol/core/base/frame-splitter.ts'
 
-/** In these tests, a frame is either the byte 0, or the byte 1 followed by a four-byte length and the payload. */
+/**
+ * In these tests, a frame is either the byte 0, or the byte 1 followed by a four-byte length and
+ * the payload.
+ */
 function frameLength(header: Uint8Array): number | undefined {
   if (header[0] === 0) return 1
   if (header[0] !== 1) throw new WireError('unknown-type')

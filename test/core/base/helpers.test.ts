@@ -1,4 +1,5 @@
-// Tests the small helpers that all features share: backoff, the bounded map, deadlines, abortable waits, lazy loading and bounded reads.
+// Tests the small helpers that all features share: backoff, the bounded map, deadlines, abortable
+// waits, lazy loading and bounded reads.
 
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest'
 import { backoffMs } from '../../../protocol/core/base/backoff.ts'
@@ -8,7 +9,9 @@ import { readStream } from '../../../protocol/core/base/read-stream.ts'
 
 describe('backoffMs', () => {
   test('doubles the delay up to the maximum', () => {
-    expect([0, 1, 2, 3, 5_000].map((retry) => backoffMs(retry, 100, 500))).toEqual([100, 200, 400, 500, 500])
+    expect([0, 1, 2, 3, 5_000].map((retry) => backoffMs(retry, 100, 500))).toEqual([
+      100, 200, 400, 500, 500,
+    ])
   })
 
   test('draws a jittered delay from the upper half of the range', () => {
@@ -39,9 +42,15 @@ describe('withDeadline', () => {
 
   test('rejects at the deadline, or resolves with the fallback', async () => {
     const pending = new Promise(() => {})
-    const results = Promise.allSettled([withDeadline(pending, 50), withDeadline(pending, 50, () => 'late')])
+    const results = Promise.allSettled([
+      withDeadline(pending, 50),
+      withDeadline(pending, 50, () => 'late'),
+    ])
     await vi.advanceTimersByTimeAsync(50)
-    expect(await results).toMatchObject([{ reason: { message: 'timed out after 50 ms' } }, { value: 'late' }])
+    expect(await results).toMatchObject([
+      { reason: { message: 'timed out after 50 ms' } },
+      { value: 'late' },
+    ])
   })
 })
 

@@ -1,7 +1,12 @@
-// Tests the queue with weighted priorities. Each priority gets its share, and items of the same priority stay in order.
+// Tests the queue with weighted priorities. Each priority gets its share, and items of the same
+// priority stay in order.
 
 import { describe, expect, it } from 'vitest'
-import { PRIORITIES, type Priority, PriorityQueue } from '../../../protocol/core/base/priority-queue.ts'
+import {
+  PRIORITIES,
+  type Priority,
+  PriorityQueue,
+} from '../../../protocol/core/base/priority-queue.ts'
 
 interface Item {
   readonly priority: Priority

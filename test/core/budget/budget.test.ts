@@ -7,13 +7,21 @@ import {
   PAYER_BUDGET,
   STORED_BYTES_MAX,
 } from '../../../protocol/core/edge/budget/limits.ts'
-import { type Amount, type Cost, Ledger, NOTHING } from '../../../protocol/core/edge/budget/machine.ts'
+import {
+  type Amount,
+  type Cost,
+  Ledger,
+  NOTHING,
+} from '../../../protocol/core/edge/budget/machine.ts'
 import { quotaError, quotaProblemOf } from '../../../protocol/core/edge/budget/quota.ts'
 
 const DAY_MS = 86_400_000
 const WRITE: Cost = { rows: 2, bytes: 1_000, retentionDays: 30 }
 
-/** Draws from the ledger until it refuses. Returns the number of granted draws and the reason for the refusal. */
+/**
+ * Draws from the ledger until it refuses. Returns the number of granted draws and the reason for
+ * the refusal.
+ */
 function drain(ledger: Ledger, payer: number, cost: Cost, nowMs: number) {
   for (let grants = 0; ; grants++) {
     const draw = ledger.draw(payer, cost, NOTHING, nowMs)
@@ -48,7 +56,10 @@ describe('the ledger', () => {
     for (let day = 1; day <= 365; day++) {
       expect(ledger.exhausted(day * DAY_MS), `day ${day}`).toBeUndefined()
       expect(drain(ledger, 0, large, day * DAY_MS).grants).toBeGreaterThan(0)
-      expect(ledger.exhausted(day * DAY_MS), 'after one address has used up its budget').toBeUndefined()
+      expect(
+        ledger.exhausted(day * DAY_MS),
+        'after one address has used up its budget',
+      ).toBeUndefined()
       for (let payer = 1; payer < 10; payer++) drain(ledger, payer, large, day * DAY_MS)
       expect(ledger.storedBytes).toBeLessThanOrEqual(STORED_BYTES_MAX)
     }
@@ -91,7 +102,9 @@ describe('allowances', () => {
     expect(rows).toBeGreaterThan(0.98 * PAYER_BUDGET.rows)
     expect(rows).toBeLessThanOrEqual(PAYER_BUDGET.rows)
     expect(calls.count).toBeLessThan(200)
-    expect(quotaProblemOf((results.at(-1) as PromiseRejectedResult).reason)).toContain('this address')
+    expect(quotaProblemOf((results.at(-1) as PromiseRejectedResult).reason)).toContain(
+      'this address',
+    )
   })
 
   it('reuse a refunded amount without another ledger call, and do not charge a client whose IP address is unknown', async () => {

@@ -134,9 +134,14 @@ describe('a request', () => {
     onTestFinished(() => void vi.useRealTimers())
     const room = new Room()
     const { signal } = new AbortController()
-    const held = () => ({ timers: vi.getTimerCount(), listeners: getEventListeners(signal, 'abort').length })
+    const held = () => ({
+      timers: vi.getTimerCount(),
+      listeners: getEventListeners(signal, 'abort').length,
+    })
 
-    const reply = room.channels.open('chat').request('hello', { to: bob.id, signal, timeoutMs: 500 })
+    const reply = room.channels
+      .open('chat')
+      .request('hello', { to: bob.id, signal, timeoutMs: 500 })
     expect(held()).toEqual({ timers: 1, listeners: 1 })
 
     end(room)

@@ -1,7 +1,11 @@
-// Tests how the circuit breaker of a Durable Object class interacts with the breakers of its individual objects.
+// Tests how the circuit breaker of a Durable Object class interacts with the breakers of its
+// individual objects.
 
 import { describe, expect, it } from 'vitest'
-import { BreakerTable, type ObjectCall } from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'
+import {
+  BreakerTable,
+  type ObjectCall,
+} from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'
 import type { CallOutcome } from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
 
 const START = 1_000_000

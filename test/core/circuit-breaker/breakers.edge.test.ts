@@ -1,5 +1,5 @@
-// Tests the circuit breaker of a Durable Object class in which every object fails. Single objects are tested in
-// test/mail/breakers.edge.test.ts.
+// Tests the circuit breaker of a Durable Object class in which every object fails. Single objects
+// are tested in test/mail/breakers.edge.test.ts.
 
 import { describe, expect, it, vi } from 'vitest'
 import { SignalingRoom } from '../../../durable-objects/core/signaling-room.ts'
@@ -31,10 +31,12 @@ describe('the circuit breaker of an object class', () => {
     const retryAfterMs = frames.find((frame) => frame.kind === 'refusal')?.retryAfterMs ?? 0
     expect(retryAfterMs).toBeGreaterThan(0)
     const metrics = await Metrics.read()
-    expect(metrics.value('waypost_breaker_state', { class: 'SignalingRoom', state: 'open' })).toBe(1)
-    expect(metrics.value('waypost_dependency_health', { class: 'SignalingRoom', health: 'unhealthy' })).toBe(
+    expect(metrics.value('waypost_breaker_state', { class: 'SignalingRoom', state: 'open' })).toBe(
       1,
     )
+    expect(
+      metrics.value('waypost_dependency_health', { class: 'SignalingRoom', health: 'unhealthy' }),
+    ).toBe(1)
     expect((await fetchEdge('/health')).status).toBe(200)
 
     clock.advance(retryAfterMs)

@@ -1,7 +1,7 @@
-// Tests when the circuit breaker opens, which calls it allows while it is open, and when it closes again. The tests control the clock.
+// Tests when the circuit breaker opens, which calls it allows while it is open, and when it closes
+// again. The tests control the clock.
 
 import fc from 'fast-check'
-import { cases } from '../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import {
   BREAKER,
@@ -10,8 +10,12 @@ import {
   type CallOutcome,
   CircuitBreaker,
 } from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
+import { cases } from '../../support/cases.ts'
 
-/** A realistic timestamp, which makes the tests hang if a breaker iterates over every time bucket since 1970. */
+/**
+ * A realistic timestamp, which makes the tests hang if a breaker iterates over every time bucket
+ * since 1970.
+ */
 const START = 1_700_000_000_000
 
 function scene(callsMin?: number) {
@@ -31,9 +35,13 @@ function scene(callsMin?: number) {
         breaker.record(call, outcome, scene.nowMs)
       }
     },
-    /** Records several concurrent calls that all end now, so that they all fall within the breaker's sliding window. */
+    /**
+     * Records several concurrent calls that all end now, so that they all fall within the breaker's
+     * sliding window.
+     */
     ended(outcome: CallOutcome, times = 1, tookMs = 10): void {
-      for (let i = 0; i < times; i++) breaker.recordUntracked(scene.nowMs - tookMs, outcome, scene.nowMs)
+      for (let i = 0; i < times; i++)
+        breaker.recordUntracked(scene.nowMs - tookMs, outcome, scene.nowMs)
     },
     refusal(): number | undefined {
       const verdict: BreakerVerdict = breaker.tryCall(scene.nowMs)

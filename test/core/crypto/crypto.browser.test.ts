@@ -1,5 +1,5 @@
-// Compares all cryptography implementations in real Chromium. Covers each primitive, as well as two peers that connect and reconnect
-// while one uses WebCrypto and the other pure JavaScript.
+// Compares all cryptography implementations in real Chromium. Covers each primitive, as well as two
+// peers that connect and reconnect while one uses WebCrypto and the other pure JavaScript.
 
 import type { Page } from 'playwright-core'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
@@ -15,12 +15,15 @@ declare global {
   var cryptography: typeof Differential & typeof Disagreements & typeof Meetings & typeof Suites
 }
 
-/** The JavaScript implementation of signatures needs five seconds for these tests, even on an idle machine. */
+/**
+ * The JavaScript implementation of signatures needs five seconds for these tests, even on an idle
+ * machine.
+ */
 const SLOW = { timeout: 240_000 }
 
 /**
- * The algorithms that Chromium implements natively: all of them since version 150, and only SHA-256 and X25519 before that. The test
- * compares each with the JavaScript implementation.
+ * The algorithms that Chromium implements natively: all of them since version 150, and only SHA-256
+ * and X25519 before that. The test compares each with the JavaScript implementation.
  */
 const KNOWN = [
   { hash: 'native', aead: 'native', kem: 'native', signature: 'native' },

@@ -1,5 +1,6 @@
-// Compares the cryptography implementations in workerd. The Worker ships only the native implementation (see
-// test/project/worker-bundle.test.ts), and this test checks it against the JavaScript implementation.
+// Compares the cryptography implementations in workerd. The Worker ships only the native
+// implementation (see test/project/worker-bundle.test.ts), and this test checks it against the
+// JavaScript implementation.
 
 import { describe, expect, it } from 'vitest'
 import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
@@ -7,13 +8,17 @@ import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { differential, type Report } from './differential.ts'
 import { everySuite } from './suites.ts'
 
-/** The JavaScript implementation of signatures needs five seconds for these tests, even on an idle machine. */
+/**
+ * The JavaScript implementation of signatures needs five seconds for these tests, even on an idle
+ * machine.
+ */
 const SLOW = { timeout: 240_000 }
 
 /**
- * The algorithms that workerd implements natively. ChaCha20-Poly1305 and X-Wing were added in 1.20261102.1, and the edge needs neither
- * until the pinned version has them. On older versions, the test skips ChaCha20-Poly1305. It builds X-Wing from workerd’s X25519 and
- * ML-KEM, and compares that with noble’s implementation.
+ * The algorithms that workerd implements natively. ChaCha20-Poly1305 and X-Wing were added in
+ * 1.20261102.1, and the edge needs neither until the pinned version has them. On older versions,
+ * the test skips ChaCha20-Poly1305. It builds X-Wing from workerd’s X25519 and ML-KEM, and compares
+ * that with noble’s implementation.
  */
 const KNOWN = [
   { hash: 'native', aead: 'pure', kem: 'mixed', signature: 'native' },

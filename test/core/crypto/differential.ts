@@ -1,6 +1,6 @@
-// Compares all cryptography implementations with each other. Each must accept the output of the others, and must
-// refuse invalid input. The functions need no test runner and return their findings, so they run in
-// Node, in workerd and in a page.
+// Compares all cryptography implementations with each other. Each must accept the output of the
+// others, and must refuse invalid input. The functions need no test runner and return their
+// findings, so they run in Node, in workerd and in a page.
 
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import {
@@ -37,8 +37,16 @@ async function compareAead(one: Suite, other: Suite, findings: Findings): Promis
   for (const length of [0, 100, 32 * 1024]) {
     const text = one.random(length)
     const sealed = await (await one.aead.key(bytes)).seal(nonce, aad, text)
-    findings.same(`${length} bytes encrypt to the same ciphertext`, sealed, await key.seal(nonce, aad, text))
-    findings.same(`${length} encrypted bytes can be decrypted`, await key.open(nonce, aad, sealed), text)
+    findings.same(
+      `${length} bytes encrypt to the same ciphertext`,
+      sealed,
+      await key.seal(nonce, aad, text),
+    )
+    findings.same(
+      `${length} encrypted bytes can be decrypted`,
+      await key.open(nonce, aad, sealed),
+      text,
+    )
   }
   const sealed = await (await one.aead.key(bytes)).seal(nonce, aad, one.random(100))
   const wrong = await other.aead.key(flipped(bytes, 255))
@@ -64,7 +72,11 @@ async function compareKem(one: Suite, other: Suite, findings: Findings): Promise
   if (made === undefined) return findings.holds('a valid public key is accepted', false)
   const { ciphertext, sharedSecret } = made
   findings.holds('a ciphertext has the expected length', ciphertext.length === SIZES.kemCiphertext)
-  findings.same('decapsulation returns the shared secret', await pair.decapsulate(ciphertext), sharedSecret)
+  findings.same(
+    'decapsulation returns the shared secret',
+    await pair.decapsulate(ciphertext),
+    sharedSecret,
+  )
   for (const bit of [0, 8 * 1_087, 8 * 1_100]) {
     const altered = await pair.decapsulate(flipped(ciphertext, bit))
     findings.differ(`flipping ciphertext bit ${bit} changes the secret`, altered, sharedSecret)
@@ -77,7 +89,10 @@ async function compareKem(one: Suite, other: Suite, findings: Findings): Promise
   const short = await pair.decapsulate(new Uint8Array(SIZES.kemCiphertext - 1))
   findings.holds('a ciphertext of the wrong length is rejected', short === undefined)
   for (const noKey of [new Uint8Array(10), pair.publicKey.slice().fill(0, 1_184)])
-    findings.holds('an invalid public key is rejected', (await other.kem.encapsulate(noKey)) === undefined)
+    findings.holds(
+      'an invalid public key is rejected',
+      (await other.kem.encapsulate(noKey)) === undefined,
+    )
   await findings.refuses('a seed of 64 bytes is refused', other.kem.keyPair(new Uint8Array(64)))
 }
 
@@ -88,9 +103,16 @@ async function compareSignatures(one: Suite, other: Suite, findings: Findings): 
   const theirs = await other.signatures.signingKey(seed)
   findings.same('a seed gives the same key', publicKey, theirs.publicKey)
   const signature = await sign(context, message)
-  findings.differ('two signatures differ, since they are hedged', signature, await sign(context, message))
+  findings.differ(
+    'two signatures differ, since they are hedged',
+    signature,
+    await sign(context, message),
+  )
   const { verify } = other.signatures
-  findings.holds('a valid signature is accepted', await verify(publicKey, context, message, signature))
+  findings.holds(
+    'a valid signature is accepted',
+    await verify(publicKey, context, message, signature),
+  )
   const refused = {
     'in another context': verify(publicKey, utf8('waypost/1 other'), message, signature),
     'of another message': verify(publicKey, context, flipped(message, 9), signature),
@@ -101,10 +123,15 @@ async function compareSignatures(one: Suite, other: Suite, findings: Findings): 
   }
   for (const [what, good] of Object.entries(refused))
     findings.holds(`a signature ${what} is rejected`, !(await good))
-  await findings.refuses('a seed of 33 bytes is refused', other.signatures.signingKey(new Uint8Array(33)))
+  await findings.refuses(
+    'a seed of 33 bytes is refused',
+    other.signatures.signingKey(new Uint8Array(33)),
+  )
 }
 
-/** The first four comparisons cover one algorithm each, and the last covers all of them together. */
+/**
+ * The first four comparisons cover one algorithm each, and the last covers all of them together.
+ */
 export const COMPARISONS = {
   hash: compareHashes,
   aead: compareAead,
@@ -119,8 +146,8 @@ export interface Report {
   /** The implementation of each algorithm, by the name of the suite. */
   readonly status: Readonly<Record<string, Suite['status']>>
   /**
-   * The kinds of implementation that were compared for each algorithm. If only one kind is listed, it was compared with
-   * itself.
+   * The kinds of implementation that were compared for each algorithm. If only one kind is listed,
+   * it was compared with itself.
    */
   readonly compared: Readonly<Record<Algorithm, readonly Backend[]>>
   readonly checks: number
@@ -143,7 +170,9 @@ export async function differential(
         const findings = new Findings()
         await compare(one, other, findings).catch((error) => findings.wrong.push(`threw ${error}`))
         report.checks += findings.checks
-        report.wrong.push(...findings.wrong.map((why) => `${what}, ${oneName} with ${otherName}: ${why}`))
+        report.wrong.push(
+          ...findings.wrong.map((why) => `${what}, ${oneName} with ${otherName}: ${why}`),
+        )
       }
     }
   }

@@ -1,4 +1,5 @@
-// Compares the JavaScript implementation of Ed25519 with WebCrypto's. Subscribers must agree on which messages are forged.
+// Compares the JavaScript implementation of Ed25519 with WebCrypto's. Subscribers must agree on
+// which messages are forged.
 
 import { ED25519_TORSION_SUBGROUP, ed25519 } from '@noble/curves/ed25519.js'
 import { bytesToNumberLE, numberToBytesLE } from '@noble/curves/utils.js'
@@ -15,7 +16,9 @@ const TEXT = utf8('Hello')
 
 const verdicts = (publicKey: Uint8Array, signature: Uint8Array, signed: Uint8Array) =>
   Promise.all(
-    [native, pureEd25519].map((each) => each.verify(publicKey, signature, signed).catch(() => false)),
+    [native, pureEd25519].map((each) =>
+      each.verify(publicKey, signature, signed).catch(() => false),
+    ),
   )
 
 it('makes the same keys and signatures, and refuses every signature with a changed byte', async () => {
@@ -26,12 +29,14 @@ it('makes the same keys and signatures, and refuses every signature with a chang
   expect(await verdicts(ours.publicKey, signature, TEXT)).toEqual([true, true])
   expect(await verdicts(ours.publicKey, signature, utf8('Hallo'))).toEqual([false, false])
   for (const [at, byte] of signature.entries())
-    expect(await verdicts(ours.publicKey, signature.with(at, byte ^ 1), TEXT)).toEqual([false, false])
+    expect(await verdicts(ours.publicKey, signature.with(at, byte ^ 1), TEXT)).toEqual([
+      false,
+      false,
+    ])
   const unreduced = numberToBytesLE(bytesToNumberLE(signature.subarray(32)) + Point.Fn.ORDER, 32)
-  expect(await verdicts(ours.publicKey, concat([signature.subarray(0, 32), unreduced]), TEXT)).toEqual([
-    false,
-    false,
-  ])
+  expect(
+    await verdicts(ours.publicKey, concat([signature.subarray(0, 32), unreduced]), TEXT),
+  ).toEqual([false, false])
 })
 
 it('agrees on the signatures of a publisher who adds a point of small order to its key', async () => {

@@ -1,8 +1,12 @@
-// Observes the secrets that pass through a cipher suite, so that a test can check that their owner has overwritten them.
+// Observes the secrets that pass through a cipher suite, so that a test can check that their owner
+// has overwritten them.
 
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 
-/** `extracted` holds the results of HKDF-Extract, except for those without a salt, which HPKE uses only to hash public values. */
+/**
+ * `extracted` holds the results of HKDF-Extract, except for those without a salt, which HPKE uses
+ * only to hash public values.
+ */
 export type SecretKind = 'seed' | 'shared' | 'extracted' | 'expanded' | 'cipherKey'
 
 export function watchSecrets(base: Suite) {
@@ -37,10 +41,14 @@ export function watchSecrets(base: Suite) {
       },
     },
   }
-  /** Returns the secrets of these kinds that have not been overwritten. It throws if there never was one, so no test passes vacuously. */
+  /**
+   * Returns the secrets of these kinds that have not been overwritten. It throws if there never was
+   * one, so no test passes vacuously.
+   */
   const remaining = (...kinds: readonly SecretKind[]) => {
     for (const kind of kinds)
-      if (!seen.some((one) => one.kind === kind)) throw new Error(`no secret of the kind "${kind}" was used`)
+      if (!seen.some((one) => one.kind === kind))
+        throw new Error(`no secret of the kind "${kind}" was used`)
     return seen.filter(({ kind, bytes }) => kinds.includes(kind) && !isErased(bytes))
   }
   return { suite, remaining }

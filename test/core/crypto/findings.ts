@@ -1,4 +1,5 @@
-// Collects the disagreements between two cryptography implementations. It runs in Node, in workerd and in a browser page.
+// Collects the disagreements between two cryptography implementations. It runs in Node, in workerd
+// and in a browser page.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 

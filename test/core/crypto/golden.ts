@@ -1,5 +1,6 @@
-// Provides a suite with fixed randomness, and a summary of long messages for golden tests. The summary has the length,
-// the SHA-256, and the first and last bytes, which help to explain a difference.
+// Provides a suite with fixed randomness, and a summary of long messages for golden tests. The
+// summary has the length, the SHA-256, and the first and last bytes, which help to explain a
+// difference.
 
 import { createHash } from 'node:crypto'
 import { pureAead, pureSignatures } from '../../../protocol/core/crypto/noble.ts'

@@ -1,4 +1,5 @@
-// Tests that the cache of imported HMAC keys reduces the number of imports without changing any MAC.
+// Tests that the cache of imported HMAC keys reduces the number of imports without changing any
+// MAC.
 
 import { createHmac } from 'node:crypto'
 import { expect, it } from 'vitest'
@@ -18,7 +19,10 @@ function counted() {
   }
   return {
     count,
-    subtle: Object.assign(Object.create(subtle) as Subtle, { importKey, sign: subtle.sign.bind(subtle) }),
+    subtle: Object.assign(Object.create(subtle) as Subtle, {
+      importKey,
+      sign: subtle.sign.bind(subtle),
+    }),
   }
 }
 

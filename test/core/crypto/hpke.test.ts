@@ -1,4 +1,5 @@
-// Tests HPKE against the key schedule of RFC 9180, written out here with Node's own HMAC and cipher.
+// Tests HPKE against the key schedule of RFC 9180, written out here with Node's own HMAC and
+// cipher.
 
 import { createCipheriv, createHmac } from 'node:crypto'
 import { expect, it } from 'vitest'
@@ -13,15 +14,25 @@ const pair = await suite.kem.keyPair(random(32))
 const [info, aad, text, NONE] = [utf8('info'), utf8('aad'), utf8('hello'), new Uint8Array()]
 const psk = { id: utf8('id'), key: random(32) }
 
-function referenceCiphertext(sharedSecret: Uint8Array, { info, aad = NONE, psk }: Sealing): Uint8Array {
+function referenceCiphertext(
+  sharedSecret: Uint8Array,
+  { info, aad = NONE, psk }: Sealing,
+): Uint8Array {
   const hmac = (key: Uint8Array, ...parts: Uint8Array[]) =>
     createHmac('sha256', key).update(concat(parts)).digest()
-  const labeled = (label: string) => Buffer.from(`HPKE-v1HPKE\x64\x7a\x00\x01\x00\x03${label}`, 'latin1')
-  const hashes = [hmac(NONE, labeled('psk_id_hash'), psk?.id ?? NONE), hmac(NONE, labeled('info_hash'), info)]
+  const labeled = (label: string) =>
+    Buffer.from(`HPKE-v1HPKE\x64\x7a\x00\x01\x00\x03${label}`, 'latin1')
+  const hashes = [
+    hmac(NONE, labeled('psk_id_hash'), psk?.id ?? NONE),
+    hmac(NONE, labeled('info_hash'), info),
+  ]
   const context = concat([Uint8Array.of(psk ? 1 : 0), ...hashes])
   const secret = hmac(sharedSecret, labeled('secret'), psk?.key ?? NONE)
   const expand = (label: string, length: number) =>
-    hmac(secret, Uint8Array.of(0, length), labeled(label), context, Uint8Array.of(1)).subarray(0, length)
+    hmac(secret, Uint8Array.of(0, length), labeled(label), context, Uint8Array.of(1)).subarray(
+      0,
+      length,
+    )
   const cipher = createCipheriv('chacha20-poly1305', expand('key', 32), expand('base_nonce', 12), {
     authTagLength: 16,
   })
@@ -34,7 +45,9 @@ it.each<[string, Sealing]>([
   ['PSK mode with associated data', { info, aad, psk }],
 ])('follows RFC 9180 in %s', async (_, how) => {
   const sealed = (await seal(suite, pair.publicKey, text, how)) as Uint8Array
-  const sharedSecret = (await pair.decapsulate(sealed.subarray(0, SIZES.kemCiphertext))) as Uint8Array
+  const sharedSecret = (await pair.decapsulate(
+    sealed.subarray(0, SIZES.kemCiphertext),
+  )) as Uint8Array
   expect(sealed.subarray(SIZES.kemCiphertext)).toEqual(referenceCiphertext(sharedSecret, how))
   expect(await open(suite, pair, sealed, how)).toEqual(text)
   for (const change of [{ info: NONE }, { aad: info }, { psk: { ...psk, key: random(32) } }])
@@ -43,7 +56,9 @@ it.each<[string, Sealing]>([
 
 it('returns undefined for an invalid public key or encapsulated key', async () => {
   expect(await seal(suite, new Uint8Array(SIZES.kemPublicKey), text, { info })).toBeUndefined()
-  expect(await open(suite, pair, new Uint8Array(SIZES.kemCiphertext + 32), { info })).toBeUndefined()
+  expect(
+    await open(suite, pair, new Uint8Array(SIZES.kemCiphertext + 32), { info }),
+  ).toBeUndefined()
 })
 
 it('MACs are equal only if they have the same length and the same bytes', () => {

@@ -35,17 +35,29 @@ function compareSessions(of: string, alices: Session, bobs: Session, findings: F
 
 const CONTROL = { path: 0, lane: 0, ordered: true } as const
 
-/** Sends a record in each direction, updates the keys, and sends again. This consumes the sessions' secrets. */
+/**
+ * Sends a record in each direction, updates the keys, and sends again. This consumes the sessions'
+ * secrets.
+ */
 async function talk(one: Suite, other: Suite, alices: Session, bobs: Session, findings: Findings) {
   const [alice, bob] = [new RecordLayer(one, alices), new RecordLayer(other, bobs)]
   const [offering, answering] = [
     new KeyUpdater(one, alice, alices, NOW),
     new KeyUpdater(other, bob, bobs, NOW),
   ]
-  const carry = async (from: RecordLayer, to: RecordLayer, what: string, type: 'data' | 'rekeyDone') => {
+  const carry = async (
+    from: RecordLayer,
+    to: RecordLayer,
+    what: string,
+    type: 'data' | 'rekeyDone',
+  ) => {
     const record = await from.seal(CONTROL, type, utf8(what), NOW)
     const opened = await to.open(CONTROL, record, NOW)
-    findings.same(`"${what}" is received`, opened.kind === 'opened' ? opened.body : undefined, utf8(what))
+    findings.same(
+      `"${what}" is received`,
+      opened.kind === 'opened' ? opened.body : undefined,
+      utf8(what),
+    )
     return record
   }
   await carry(alice, bob, 'hello', 'data')

@@ -1,4 +1,5 @@
-// Makes key derivation from passwords fast enough for unit tests, while still checking how many rounds the code asks for.
+// Makes key derivation from passwords fast enough for unit tests, while still checking how many
+// rounds the code asks for.
 
 import { pbkdf2Sync } from 'node:crypto'
 import { expect } from 'vitest'

@@ -1,4 +1,5 @@
-// Tests the choice of implementations on platforms whose WebCrypto has an algorithm, but refuses some of its valid inputs.
+// Tests the choice of implementations on platforms whose WebCrypto has an algorithm, but refuses
+// some of its valid inputs.
 
 import { expect, it } from 'vitest'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
@@ -11,10 +12,15 @@ const platform = platformWith({})
 it('signs in JavaScript if the native ML-DSA takes no context, as in Deno 2.9', async () => {
   const refusal = new DOMException('Non-empty context is not supported', 'NotSupportedError')
   const sign: Subtle['sign'] = (how, ...rest) =>
-    (how as { context?: Uint8Array }).context?.length ? Promise.reject(refusal) : platform.sign(how, ...rest)
+    (how as { context?: Uint8Array }).context?.length
+      ? Promise.reject(refusal)
+      : platform.sign(how, ...rest)
   const subtle = platformWith({ sign })
   await expect(nativeSuite(subtle, random)).rejects.toThrow()
-  expect((await chooseSuite({ subtle, random })).status).toMatchObject({ hash: 'native', signature: 'pure' })
+  expect((await chooseSuite({ subtle, random })).status).toMatchObject({
+    hash: 'native',
+    signature: 'pure',
+  })
 })
 
 it('never gives the platform an X25519 key that begins with a zero byte, which WebKitGTK refuses', async () => {
@@ -23,8 +29,14 @@ it('never gives the platform an X25519 key that begins with a zero byte, which W
       ? Promise.reject(new DOMException('refused', 'DataError'))
       : platform.importKey(format, bytes, algorithm, ...rest)
   // There, `generateKey` fails whenever it draws such a key.
-  const subtle = platformWith({ importKey, generateKey: () => Promise.reject(new Error('refused')) })
-  const { kem, status } = await chooseSuite({ subtle, random: (length) => random(length).with(0, 0) })
+  const subtle = platformWith({
+    importKey,
+    generateKey: () => Promise.reject(new Error('refused')),
+  })
+  const { kem, status } = await chooseSuite({
+    subtle,
+    random: (length) => random(length).with(0, 0),
+  })
   expect(status.kem).toBe('mixed')
   const pair = await kem.keyPair(random(32))
   const sent = await kem.encapsulate(pair.publicKey)

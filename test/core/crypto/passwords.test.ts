@@ -24,7 +24,9 @@ it('derives the same key from both Unicode encodings of a passphrase, and erases
   }
   const expected = new Uint8Array(pbkdf2Sync('caf\u00e9 fi', 'salt', 3, 32, 'sha256'))
   for (const passphrase of ['caf\u00e9 fi', 'cafe\u0301 \ufb01'])
-    expect(await passphraseKey(platformWith({ importKey }), passphrase, utf8('salt'), 3)).toEqual(expected)
+    expect(await passphraseKey(platformWith({ importKey }), passphrase, utf8('salt'), 3)).toEqual(
+      expected,
+    )
   expect(copies.map(isErased)).toEqual([true, true])
 })
 
@@ -39,5 +41,7 @@ it('binds the proof of a password to both endpoints and to the nonce', async () 
     { id: 'bob', connectionId: '2' },
   ]
   const expected = createHmac('sha256', 'key').update('["ada","1","bob","2"]nonce').digest()
-  expect(await passwordProof(hash, utf8('key'), from, to, utf8('nonce'))).toEqual(new Uint8Array(expected))
+  expect(await passwordProof(hash, utf8('key'), from, to, utf8('nonce'))).toEqual(
+    new Uint8Array(expected),
+  )
 })

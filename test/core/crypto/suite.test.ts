@@ -1,5 +1,6 @@
-// Tests how implementations are chosen, and compares them with each other in Node. test/core/crypto/crypto.edge.test.ts does the same
-// in workerd, and test/core/crypto/crypto.browser.test.ts in Chromium.
+// Tests how implementations are chosen, and compares them with each other in Node.
+// test/core/crypto/crypto.edge.test.ts does the same in workerd, and
+// test/core/crypto/crypto.browser.test.ts in Chromium.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
@@ -14,12 +15,21 @@ beforeAll(async () => {
 
 describe('the default suite', () => {
   it('uses the native implementation of every algorithm that the platform supports, and reports which ones are native', () => {
-    expect(suites.native.status).toMatchObject({ hash: 'native', aead: 'native', signature: 'native' })
+    expect(suites.native.status).toMatchObject({
+      hash: 'native',
+      aead: 'native',
+      signature: 'native',
+    })
     expect(['native', 'mixed']).toContain(suites.native.status.kem)
     const mixed = { hash: 'native', aead: 'pure', kem: 'mixed', signature: 'pure' }
     expect(suites.mixed.status).toEqual(mixed)
     expect(suites['no lattice'].status).toEqual(mixed)
-    expect(suites.pure.status).toEqual({ hash: 'pure', aead: 'pure', kem: 'pure', signature: 'pure' })
+    expect(suites.pure.status).toEqual({
+      hash: 'pure',
+      aead: 'pure',
+      kem: 'pure',
+      signature: 'pure',
+    })
   })
 })
 
@@ -72,7 +82,9 @@ describe('the comparison of implementations', () => {
   it.each(Object.keys(MISTAKES))('detects a faulty %s', async (algorithm) => {
     const wrong = MISTAKES[algorithm]?.(suites.native) as Suite
     const report = await differential({ right: suites.native, wrong })
-    expect(report.wrong.filter((what) => what.startsWith(`${algorithm}, right with wrong`))).not.toEqual([])
+    expect(
+      report.wrong.filter((what) => what.startsWith(`${algorithm}, right with wrong`)),
+    ).not.toEqual([])
     expect(report.wrong.filter((what) => what.includes('right with right'))).toEqual([])
   })
 })

@@ -18,7 +18,11 @@ const importOlderKey: Subtle['importKey'] = (...args) =>
 
 /** Returns the suite that a client chooses on a platform whose best backend is the given one. */
 export function suiteOf(best: Backend): Promise<Suite> {
-  const platforms = { native: platform, mixed: platformWith({ importKey: importOlderKey }), pure: undefined }
+  const platforms = {
+    native: platform,
+    mixed: platformWith({ importKey: importOlderKey }),
+    pure: undefined,
+  }
   return chooseSuite({ subtle: platforms[best], random })
 }
 

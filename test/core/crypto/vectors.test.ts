@@ -2,7 +2,6 @@
 // that WAYPOST_VECTORS names. suite.test.ts compares the implementations with each other.
 
 import { readFileSync } from 'node:fs'
-import { needs, VECTORS_FOLDER } from '../../support/requirements.ts'
 import { join } from 'node:path'
 import { ml_dsa65 } from '@noble/post-quantum/ml-dsa.js'
 import { beforeAll, describe, expect, it } from 'vitest'
@@ -10,6 +9,7 @@ import { concat } from '../../../protocol/core/base/bytes.ts'
 import { nobleLattice } from '../../../protocol/core/crypto/noble.ts'
 import { pureHash } from '../../../protocol/core/crypto/noble-classical.ts'
 import type { Backend, Suite } from '../../../protocol/core/crypto/suite.ts'
+import { needs, VECTORS_FOLDER } from '../../support/requirements.ts'
 import { BACKENDS, suiteOf } from './suites.ts'
 
 const hex = (text = '') => Uint8Array.from(Buffer.from(text, 'hex'))
@@ -18,7 +18,9 @@ type Case = Record<string, string> & { result: string; tcId: number; flags?: str
 type Group = Record<string, string> & { tests: Case[] }
 
 function cases(file: string): { group: Group; test: Case }[] {
-  const { testGroups } = JSON.parse(readFileSync(join(VECTORS_FOLDER, 'wycheproof', `${file}.json`), 'utf8')) as {
+  const { testGroups } = JSON.parse(
+    readFileSync(join(VECTORS_FOLDER, 'wycheproof', `${file}.json`), 'utf8'),
+  ) as {
     testGroups: Group[]
   }
   return testGroups.flatMap((group) => group.tests.map((test) => ({ group, test })))
@@ -30,13 +32,16 @@ describe('public test vectors', needs('the public test vectors'), () => {
     for (const backend of BACKENDS) suites[backend] = await suiteOf(backend)
   })
 
-  it.each(BACKENDS)('ML-DSA-65 (%s) verifies the signatures of the test vectors', async (backend) => {
-    for (const { group, test } of cases('mldsa_65_verify_test')) {
-      const { verify } = suites[backend].signatures
-      const good = await verify(hex(group.publicKey), hex(test.ctx), hex(test.msg), hex(test.sig))
-      expect({ id: test.tcId, good }).toEqual({ id: test.tcId, good: test.result === 'valid' })
-    }
-  })
+  it.each(BACKENDS)(
+    'ML-DSA-65 (%s) verifies the signatures of the test vectors',
+    async (backend) => {
+      for (const { group, test } of cases('mldsa_65_verify_test')) {
+        const { verify } = suites[backend].signatures
+        const good = await verify(hex(group.publicKey), hex(test.ctx), hex(test.msg), hex(test.sig))
+        expect({ id: test.tcId, good }).toEqual({ id: test.tcId, good: test.result === 'valid' })
+      }
+    },
+  )
 
   it('ML-DSA-65 signs deterministically from a seed', () => {
     let signed = 0
@@ -77,20 +82,23 @@ describe('public test vectors', needs('the public test vectors'), () => {
     }
   })
 
-  it.each(BACKENDS)('ChaCha20-Poly1305 (%s) encrypts and decrypts the test vectors', async (backend) => {
-    for (const { test } of cases('chacha20_poly1305_test')) {
-      if (hex(test.iv).length !== 12) continue
-      const key = await suites[backend].aead.key(hex(test.key))
-      const sealed = concat([hex(test.ct), hex(test.tag)])
-      const opened = await key.open(hex(test.iv), hex(test.aad), sealed)
-      expect({ id: test.tcId, opened }).toEqual({
-        id: test.tcId,
-        opened: test.result === 'valid' ? hex(test.msg) : undefined,
-      })
-      if (test.result === 'valid')
-        expect(await key.seal(hex(test.iv), hex(test.aad), hex(test.msg))).toEqual(sealed)
-    }
-  })
+  it.each(BACKENDS)(
+    'ChaCha20-Poly1305 (%s) encrypts and decrypts the test vectors',
+    async (backend) => {
+      for (const { test } of cases('chacha20_poly1305_test')) {
+        if (hex(test.iv).length !== 12) continue
+        const key = await suites[backend].aead.key(hex(test.key))
+        const sealed = concat([hex(test.ct), hex(test.tag)])
+        const opened = await key.open(hex(test.iv), hex(test.aad), sealed)
+        expect({ id: test.tcId, opened }).toEqual({
+          id: test.tcId,
+          opened: test.result === 'valid' ? hex(test.msg) : undefined,
+        })
+        if (test.result === 'valid')
+          expect(await key.seal(hex(test.iv), hex(test.aad), hex(test.msg))).toEqual(sealed)
+      }
+    },
+  )
 
   it.each(BACKENDS)('HKDF-SHA-256 (%s) derives the keys of the test vectors', async (backend) => {
     const { hash } = suites[backend]

@@ -1,4 +1,5 @@
-// Tests how a client obtains its pass and how long it uses it, against both a real edge and misbehaving servers.
+// Tests how a client obtains its pass and how long it uses it, against both a real edge and
+// misbehaving servers.
 
 import { createServer, type IncomingMessage, type Server } from 'node:http'
 import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest'
@@ -10,7 +11,11 @@ import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
 import { PassStore } from '../../../client/core/identity/pass-store.ts'
 import { makeChallenge, readChallenge } from '../../../protocol/core/admission/challenge.ts'
 import { edgeKeys } from '../../../protocol/core/admission/keys.ts'
-import { PASS_LIFETIME_MS, PASS_RENEWAL_MS, SCOPE } from '../../../protocol/core/admission/limits.ts'
+import {
+  PASS_LIFETIME_MS,
+  PASS_RENEWAL_MS,
+  SCOPE,
+} from '../../../protocol/core/admission/limits.ts'
 import { mintPass } from '../../../protocol/core/admission/pass.ts'
 import { PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -35,7 +40,8 @@ const edgeAt = (url: string, storage = memoryStorage()) =>
 const passOf = (subject: Uint8Array, expiresAtMs = Date.now() + PASS_LIFETIME_MS) =>
   mintPass(hash, keys, 'demo', { subject, expiresAtMs })
 
-const challengeIn = (request: string) => readChallenge((fromBase64url(request) as Uint8Array).slice(0, 32))
+const challengeIn = (request: string) =>
+  readChallenge((fromBase64url(request) as Uint8Array).slice(0, 32))
 
 /** A fake edge that counts requests and returns the responses that a test configures. */
 class FalseEdge {
@@ -54,7 +60,8 @@ class FalseEdge {
     this.#server = server
     await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
     const address = server.address()
-    if (typeof address === 'object' && address !== null) this.url = `http://127.0.0.1:${address.port}/`
+    if (typeof address === 'object' && address !== null)
+      this.url = `http://127.0.0.1:${address.port}/`
     return this
   }
 
@@ -62,7 +69,14 @@ class FalseEdge {
 
   async challenge(): Promise<string> {
     const terms = { scope: SCOPE.pass, resource: new Uint8Array(32) }
-    const bytes = await makeChallenge(hash, keys, terms, Math.min(22, this.bits), Date.now(), random)
+    const bytes = await makeChallenge(
+      hash,
+      keys,
+      terms,
+      Math.min(22, this.bits),
+      Date.now(),
+      random,
+    )
     bytes[5] = this.bits
     return toBase64url(bytes)
   }
@@ -124,7 +138,9 @@ describe('the pass of a first-time visitor', () => {
     const server = new FalseEdge()
     const challenge = await server.challenge()
     edge.refused(await edge.pass({ room: 'lobby' }), challenge)
-    expect(toBase64url(challengeIn(await edge.pass({ room: 'lobby' }))?.bytes ?? random(1))).toBe(challenge)
+    expect(toBase64url(challengeIn(await edge.pass({ room: 'lobby' }))?.bytes ?? random(1))).toBe(
+      challenge,
+    )
     expect(challengeIn(await edge.pass({ room: 'lobby' }))?.scope).toBe(SCOPE.client)
   })
 
@@ -187,13 +203,16 @@ describe('a pass request over HTTP', () => {
     [403, 'blacklisted', 'not-allowed'],
     [429, 'rate-limited', 'edge-unreachable'],
     [500, 'misconfigured', 'edge-unreachable'],
-  ])('that gets the response %i %s rejects with %s, and can be retried', async (status, code, told) => {
-    const server = await falseEdge()
-    server.refusals = [{ status, code }]
-    const edge = edgeAt(server.url)
-    await expect(edge.pass()).rejects.toMatchObject({ code: told })
-    expect(await edge.pass()).toHaveLength(84)
-  })
+  ])(
+    'that gets the response %i %s rejects with %s, and can be retried',
+    async (status, code, told) => {
+      const server = await falseEdge()
+      server.refusals = [{ status, code }]
+      const edge = edgeAt(server.url)
+      await expect(edge.pass()).rejects.toMatchObject({ code: told })
+      expect(await edge.pass()).toHaveLength(84)
+    },
+  )
 
   it('rejects if the edge demands more proof of work than allowed', async () => {
     const server = await falseEdge()
@@ -207,6 +226,8 @@ describe('a pass request over HTTP', () => {
     server.stop()
     const edge = edgeAt(server.url)
     await expect(edge.pass()).rejects.toMatchObject({ code: 'edge-unreachable' })
-    await expect(edge.pass({ signal: AbortSignal.abort() })).rejects.toMatchObject({ code: 'aborted' })
+    await expect(edge.pass({ signal: AbortSignal.abort() })).rejects.toMatchObject({
+      code: 'aborted',
+    })
   })
 })

@@ -1,5 +1,5 @@
-// Tests clients against broken edges and against servers that are not an edge at all. `join()` must reject in time, with an error that
-// explains the problem.
+// Tests clients against broken edges and against servers that are not an edge at all. `join()` must
+// reject in time, with an error that explains the problem.
 
 import { createHash } from 'node:crypto'
 import { createServer, type IncomingMessage, type RequestListener, type Server } from 'node:http'
@@ -66,16 +66,21 @@ async function bytesOf(request: IncomingMessage): Promise<Uint8Array> {
 }
 
 /** Starts an edge that issues passes but has no rooms. */
-function withoutRooms(onUpgrade?: (request: IncomingMessage, socket: Duplex) => void): Promise<string> {
+function withoutRooms(
+  onUpgrade?: (request: IncomingMessage, socket: Duplex) => void,
+): Promise<string> {
   const hash = nativeHash(crypto.subtle as unknown as Subtle)
   const challenge = new Uint8Array(32)
   challenge.set([SCOPE.pass, 1, PROOF_OF_WORK_PUZZLES], 4)
   new DataView(challenge.buffer).setUint32(0, Date.now() / 1_000)
   return serves(async (request, response) => {
     if (request.url?.startsWith('/v1/rooms/')) return response.writeHead(404).end()
-    if (request.method !== 'POST') return response.end(bootstrap(WIRE_VERSION, toBase64url(challenge)))
+    if (request.method !== 'POST')
+      return response.end(bootstrap(WIRE_VERSION, toBase64url(challenge)))
     const body = await bytesOf(request)
-    const key = body.subarray(CHALLENGE_BYTES + PROOF_OF_WORK_BYTES).subarray(0, SIZES.signaturePublicKey)
+    const key = body
+      .subarray(CHALLENGE_BYTES + PROOF_OF_WORK_BYTES)
+      .subarray(0, SIZES.signaturePublicKey)
     return response.end(JSON.stringify({ pass: await passFor(await peerIdOf(hash, key)) }))
   }, onUpgrade)
 }
@@ -97,7 +102,9 @@ describe('join', () => {
     const url = await answers(status, body)
     expect(await joinErrorAt(url)).toMatchObject({
       code: 'not-allowed',
-      message: expect.stringContaining(status === 403 ? 'keep out' : `${url}/ is not a Waypost edge`),
+      message: expect.stringContaining(
+        status === 403 ? 'keep out' : `${url}/ is not a Waypost edge`,
+      ),
     })
   })
 
@@ -160,8 +167,13 @@ describe('join', () => {
       })
       const waypost = await openClient(url)
       const error = await waypost.join('lobby').catch((each: unknown) => each)
-      expect(error).toMatchObject({ code: 'not-allowed', message: expect.stringContaining('pass-') })
-      expect(passes.map((pass) => typeof pass)).toEqual(Array.from({ length: shown }, () => 'string'))
+      expect(error).toMatchObject({
+        code: 'not-allowed',
+        message: expect.stringContaining('pass-'),
+      })
+      expect(passes.map((pass) => typeof pass)).toEqual(
+        Array.from({ length: shown }, () => 'string'),
+      )
     },
   )
 

@@ -1,9 +1,14 @@
-// Tests clients against a malicious edge that diverts WebRTC connections, repeats, reorders and misdelivers messages, and lies about the
-// members of a room. Links are encrypted end to end, so the edge cannot read or change a message.
+// Tests clients against a malicious edge that diverts WebRTC connections, repeats, reorders and
+// misdelivers messages, and lies about the members of a room. Links are encrypted end to end, so
+// the edge cannot read or change a message.
 
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
-import { openAccomplice, order, startMaliciousEdge } from '../../support/accomplice/malicious-edge.ts'
+import {
+  openAccomplice,
+  order,
+  startMaliciousEdge,
+} from '../../support/accomplice/malicious-edge.ts'
 import type { Overheard } from '../../support/accomplice/mallory.ts'
 import { TestBrowser } from '../../support/browser.ts'
 import type { LocalEdge } from '../../support/local-edge.ts'
@@ -35,7 +40,10 @@ interface Talk {
   sends: Promise<unknown>[]
 }
 
-/** Sends numbered messages, each once reliably and once unreliably, until stopped. Records which paths were used. */
+/**
+ * Sends numbered messages, each once reliably and once unreliably, until stopped. Records which
+ * paths were used.
+ */
 async function talks(peer: PageClient, to: PageClient): Promise<void> {
   await peer.page.evaluate(
     ([to, secret]) => {
@@ -128,7 +136,8 @@ describe('a malicious edge', () => {
     const opened = async (peer: PageClient) => (await overheardBy(mallory)).opened[peer.id] ?? 0
     const fellForIt = async () =>
       (await vias(alice)).includes('direct') || (await vias(bob)).includes('direct')
-    const seen = async () => (await fellForIt()) || ((await opened(alice)) >= 2 && (await opened(bob)) >= 2)
+    const seen = async () =>
+      (await fellForIt()) || ((await opened(alice)) >= 2 && (await opened(bob)) >= 2)
     await expect.poll(seen, { timeout: 60_000 }).toBe(true)
     expect(await fellForIt()).toBe(false)
     await expect.poll(async () => (await dropsOf(alice, bob)).mac ?? 0).toBeGreaterThan(1)
@@ -141,7 +150,8 @@ describe('a malicious edge', () => {
     await heardOnce(bob, byAlice.said)
     await expect.poll(() => unreliableHeard(alice)).toBe(byBob.said)
     await expect.poll(() => unreliableHeard(bob)).toBe(byAlice.said)
-    for (const { via } of [...(await alice.received()), ...(await bob.received())]) expect(via).toBe('relay')
+    for (const { via } of [...(await alice.received()), ...(await bob.received())])
+      expect(via).toBe('relay')
 
     const { messages } = await overheardBy(mallory)
     expect(messages.some((message) => message.startsWith('WPH1'))).toBe(true)
@@ -155,22 +165,25 @@ describe('a malicious relay', () => {
   it.each([
     ['repeats messages', 'double', 'replayed'],
     ['reorders messages', 'swap', undefined],
-  ] as const)('that %s cannot prevent them from arriving once and in order', async (_, lie, drop) => {
-    const room = newRoom()
-    const [alice, bob] = await pair(room, relayOnly)
-    await Promise.all([talks(alice, bob), talks(bob, alice)])
-    await Promise.all([receivesNumber(alice, 10), receivesNumber(bob, 10)])
-    await order(edge, room, { do: lie })
-    await Promise.all([receivesNumber(alice, 40), receivesNumber(bob, 40)])
-    await order(edge, room, { do: 'nothing' })
-    await Promise.all([receivesNumber(alice, 50), receivesNumber(bob, 50)])
-    const [byAlice, byBob] = await Promise.all([stopsTalking(alice), stopsTalking(bob)])
-    await heardOnce(alice, byBob.said)
-    await heardOnce(bob, byAlice.said)
-    await unreliableHeard(alice)
-    await unreliableHeard(bob)
-    if (drop !== undefined) expect((await dropsOf(alice, bob))[drop]).toBeGreaterThan(10)
-  })
+  ] as const)(
+    'that %s cannot prevent them from arriving once and in order',
+    async (_, lie, drop) => {
+      const room = newRoom()
+      const [alice, bob] = await pair(room, relayOnly)
+      await Promise.all([talks(alice, bob), talks(bob, alice)])
+      await Promise.all([receivesNumber(alice, 10), receivesNumber(bob, 10)])
+      await order(edge, room, { do: lie })
+      await Promise.all([receivesNumber(alice, 40), receivesNumber(bob, 40)])
+      await order(edge, room, { do: 'nothing' })
+      await Promise.all([receivesNumber(alice, 50), receivesNumber(bob, 50)])
+      const [byAlice, byBob] = await Promise.all([stopsTalking(alice), stopsTalking(bob)])
+      await heardOnce(alice, byBob.said)
+      await heardOnce(bob, byAlice.said)
+      await unreliableHeard(alice)
+      await unreliableHeard(bob)
+      if (drop !== undefined) expect((await dropsOf(alice, bob))[drop]).toBeGreaterThan(10)
+    },
+  )
 
   it('can deliver messages to the wrong member, but that member cannot read them', async () => {
     const room = newRoom()
@@ -201,7 +214,9 @@ describe('a malicious relay', () => {
       // The handshake with the fake tab fails, because the real peer has a different session.
       await expect.poll(async () => (await dropsOf(recipient)).unopened ?? 0).toBeGreaterThan(1)
       await order(edge, room, { do: 'nothing' })
-      const said = await other.page.evaluate(() => (globalThis as unknown as { talk: Talk }).talk.said)
+      const said = await other.page.evaluate(
+        () => (globalThis as unknown as { talk: Talk }).talk.said,
+      )
       await Promise.all([receivesNumber(alice, said + 20), receivesNumber(bob, said + 20)])
       // Messages to the fake tab may fail. All others have arrived once and in order.
       const [byAlice, byBob] = await Promise.all([acknowledgedBy(alice), acknowledgedBy(bob)])
@@ -235,7 +250,11 @@ describe('a malicious relay', () => {
       )
     const outcomes = await Promise.all([failing(alice, bob), failing(carol, alice)])
     expect(outcomes).not.toContain('delivered')
-    expect([...(await alice.received()), ...(await bob.received()), ...(await carol.received())]).toEqual([])
+    expect([
+      ...(await alice.received()),
+      ...(await bob.received()),
+      ...(await carol.received()),
+    ]).toEqual([])
     const drops = await dropsOf(alice, carol)
     expect((drops['wrong-peer'] ?? 0) + (drops.unopened ?? 0)).toBeGreaterThan(0)
   })

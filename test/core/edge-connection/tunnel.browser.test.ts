@@ -1,4 +1,5 @@
-// Tests clients behind a proxy that refuses all WebSocket upgrades, so that their sockets are tunnelled over HTTP.
+// Tests clients behind a proxy that refuses all WebSocket upgrades, so that their sockets are
+// tunnelled over HTTP.
 
 import { afterAll, afterEach, beforeAll, beforeEach, expect, it } from 'vitest'
 import { TestBrowser } from '../../support/browser.ts'
@@ -24,7 +25,10 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-/** Returns two clients in the same room. One is behind the proxy, and the other reaches the edge directly. */
+/**
+ * Returns two clients in the same room. One is behind the proxy, and the other reaches the edge
+ * directly.
+ */
 async function openInsideAndOutside() {
   const name = newRoom()
   const [inside, outside] = [await openClient(proxy.url), await openClient(edge.url)]
@@ -66,8 +70,12 @@ it('the tunnel carries large messages in both directions, and loses none if the 
     room.channel('chat').on('message', (message) => void (all.push(message) === 2 && proxy.cut()))
     return all
   })
-  await Promise.all(rooms.flatMap((room) => messages.map((message) => room.channel('chat').send(message))))
-  await expect.poll(() => heard.map(({ length }) => length)).toEqual([messages.length, messages.length])
+  await Promise.all(
+    rooms.flatMap((room) => messages.map((message) => room.channel('chat').send(message))),
+  )
+  await expect
+    .poll(() => heard.map(({ length }) => length))
+    .toEqual([messages.length, messages.length])
   for (const [large, ...others] of heard) {
     expect(Buffer.compare(large as Uint8Array, messages[0] as Uint8Array)).toBe(0)
     expect(others).toEqual(messages.slice(1))

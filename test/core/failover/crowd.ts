@@ -1,5 +1,5 @@
-// Runs clients that are configured with two edges, in rooms of four and twelve members. The clients keep sending messages to their rooms
-// and count the messages that they receive.
+// Runs clients that are configured with two edges, in rooms of four and twelve members. The clients
+// keep sending messages to their rooms and count the messages that they receive.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Room, Waypost } from '../../../client/index.ts'
@@ -37,7 +37,10 @@ export class Crowd {
 
   static async start(clients: number, vars: EdgeVars = {}): Promise<Crowd> {
     const PASS_SECRET = toBase64url(crypto.getRandomValues(new Uint8Array(32)))
-    const crowd = new Crowd(await LocalEdge.start({ vars }), await LocalEdge.start({ vars: { PASS_SECRET } }))
+    const crowd = new Crowd(
+      await LocalEdge.start({ vars }),
+      await LocalEdge.start({ vars: { PASS_SECRET } }),
+    )
     for (let room = 0; crowd.#members.length < clients; room++) {
       const size = ROOM_SIZES[room % ROOM_SIZES.length] as number
       await Promise.all(Array.from({ length: size }, () => crowd.#join(`room ${room}`, size - 1)))
@@ -65,7 +68,8 @@ export class Crowd {
         say(member, at, MESSAGE_PERIOD_MS)
       }, inMs)
     }
-    for (const [at, member] of this.#members.entries()) say(member, at, Math.random() * MESSAGE_PERIOD_MS)
+    for (const [at, member] of this.#members.entries())
+      say(member, at, Math.random() * MESSAGE_PERIOD_MS)
   }
 
   async pause(): Promise<void> {
@@ -74,7 +78,8 @@ export class Crowd {
   }
 
   /**
-   * Measures how long it takes until the first client uses this edge, until all clients use it, and until all have rejoined their rooms.
+   * Measures how long it takes until the first client uses this edge, until all clients use it, and
+   * until all have rejoined their rooms.
    */
   async timeToUse(edge: LocalEdge) {
     const beganMs = performance.now()
@@ -89,7 +94,8 @@ export class Crowd {
       return waiting.size
     }
     const isJoined = ({ room, others }: Member) =>
-      room.state === 'connected' && room.peers.filter(({ via }) => via !== undefined).length === others
+      room.state === 'connected' &&
+      room.peers.filter(({ via }) => via !== undefined).length === others
     return {
       firstMs: await until(() => countWaiting() < this.#members.length),
       lastMs: await until(() => countWaiting() === 0),
@@ -97,14 +103,18 @@ export class Crowd {
     }
   }
 
-  /** Stops all clients, and reports whether every message reached every other member exactly once. */
+  /**
+   * Stops all clients, and reports whether every message reached every other member exactly once.
+   */
   async finish() {
     await this.pause()
     const count = (of: (heard: number[]) => number) =>
       this.#members.reduce((sum, { heard }) => sum + of(heard), 0)
     const countLost = () => this.#expected - count((heard) => new Set(heard).size)
-    // `send` resolves as soon as one member has the message, so delivery to the others may still be in progress.
-    for (let waitedMs = 0; countLost() > 0 && waitedMs < ARRIVAL_MAX_MS; waitedMs += 100) await sleep(100)
+    // `send` resolves as soon as one member has the message, so delivery to the others may still be
+    // in progress.
+    for (let waitedMs = 0; countLost() > 0 && waitedMs < ARRIVAL_MAX_MS; waitedMs += 100)
+      await sleep(100)
     const lost = countLost()
     const twice = count((heard) => heard.length - new Set(heard).size)
     const problems = {
@@ -118,7 +128,10 @@ export class Crowd {
     const faults = Object.entries(problems).flatMap(([what, number]) =>
       number === 0 ? [] : `${number} ${what}`,
     )
-    return { faults, counts: { clients: this.#members.length, messages: this.#sending.length, ...problems } }
+    return {
+      faults,
+      counts: { clients: this.#members.length, messages: this.#sending.length, ...problems },
+    }
   }
 }
 

@@ -1,4 +1,5 @@
-// Tests clients that are configured with two edges. While the first edge is down, rooms and mail use the second.
+// Tests clients that are configured with two edges. While the first edge is down, rooms and mail
+// use the second.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -113,7 +114,10 @@ describe('two edges', () => {
   it('deliver each mail message once, even if some were sent through each edge', {
     timeout: 150_000,
   }, async () => {
-    const [alice, bob] = [await openClient(both(), as('alice')), await openClient(both(), as('bob'))]
+    const [alice, bob] = [
+      await openClient(both(), as('alice')),
+      await openClient(both(), as('bob')),
+    ]
     await Promise.all([isOpen(alice), isOpen(bob)])
     // Sending mail requires the recipient's prekeys, so wait until both edges have them.
     await expect
@@ -136,7 +140,9 @@ describe('two edges', () => {
     expect(heard[2]).toBe('at the first')
     const receipts: string[] = []
     mail.on('receipt', ({ state }) => void receipts.push(state))
-    await expect.poll(() => receipts.filter((state) => state === 'read').length, { timeout: 60_000 }).toBe(3)
+    await expect
+      .poll(() => receipts.filter((state) => state === 'read').length, { timeout: 60_000 })
+      .toBe(3)
     expect(heard.length).toBe(3)
   })
 })
@@ -149,8 +155,8 @@ describe('discovered edges', () => {
     const alice = await openClient(first.url, as('alice'))
     await isOpen(alice)
     expect(reportOf(alice).edges).toBe(undefined)
-    // After connecting, a client with a persistent identity fetches the list of other edges. `refreshInfo` resolves once that list is
-    // stored.
+    // After connecting, a client with a persistent identity fetches the list of other edges.
+    // `refreshInfo` resolves once that list is stored.
     await vi.waitFor(() => expect(asked).toHaveResolved(), 20_000)
     asked.mockRestore()
     await alice.close()

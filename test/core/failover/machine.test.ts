@@ -11,7 +11,9 @@ import {
 } from '../../../protocol/core/failover/machine.ts'
 import { seeded } from '../../support/seeded-random.ts'
 
-/** Simulates edges that can be switched on and off. Virtual time jumps from one timer to the next. */
+/**
+ * Simulates edges that can be switched on and off. Virtual time jumps from one timer to the next.
+ */
 class Scene {
   readonly machine: FailoverMachine
   readonly there: boolean[]
@@ -67,7 +69,10 @@ class Scene {
 
 const two = (seed?: number, phaseMs?: number) => new Scene([false, false], seed, phaseMs).start()
 
-/** Takes the first edge down until the client has left it, and returns how long the client then stays away. */
+/**
+ * Takes the first edge down until the client has left it, and returns how long the client then
+ * stays away.
+ */
 function timeAway(scene: Scene): number {
   scene.there[0] = false
   scene.give({ kind: 'lost', edge: 0 })
@@ -224,7 +229,8 @@ describe('the failover machine', () => {
     scene.give({ kind: 'lost', edge: 2 })
     scene.pass(5_000)
     expect(scene.uses.map(({ edge }) => edge)).toEqual([2, 1])
-    // While no edge works, a newly discovered edge replaces the expired one and gets a health check immediately.
+    // While no edge works, a newly discovered edge replaces the expired one and gets a health check
+    // immediately.
     scene.there[1] = false
     scene.give({ kind: 'lost', edge: 1 })
     scene.pass(5_000)
@@ -273,14 +279,17 @@ describe('the failover machine', () => {
         const edge = Math.floor(random() * 3)
         scene.there[edge] = random() < 0.5
         scene.answerMs = random() * 3_000
-        const kind = (['lost', 'refused', 'accepted', 'networkChanged'] as const)[Math.floor(random() * 4)]
+        const kind = (['lost', 'refused', 'accepted', 'networkChanged'] as const)[
+          Math.floor(random() * 4)
+        ]
         scene.give(kind === 'networkChanged' ? { kind } : { kind: kind ?? 'accepted', edge })
         const before = scene.looks.length
         scene.pass(random() * 30_000)
         expect(scene.looks.length - before).toBeLessThan(150)
         expect(scene.machine.order[0]).toBe(scene.machine.current)
       }
-      for (const [i, use] of scene.uses.entries()) expect(use.edge).not.toBe(scene.uses[i - 1]?.edge ?? 0)
+      for (const [i, use] of scene.uses.entries())
+        expect(use.edge).not.toBe(scene.uses[i - 1]?.edge ?? 0)
       scene.there.fill(true)
       scene.pass(900_000)
       expect(scene.machine.current).toBe(0)

@@ -1,4 +1,5 @@
-// Kills or freezes the first of two edges. Clients must fail over in time, without losing a message.
+// Kills or freezes the first of two edges. Clients must fail over in time, without losing a
+// message.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { LongRunResult } from '../../support/long-run.ts'
@@ -10,10 +11,16 @@ const OUTAGES = [
   { name: 'frozen, idle', signal: 'SIGSTOP', isTalking: false, goalMs: 20_000 },
 ] as const
 
-/** Time to wait before the outage, because clients start their features a few seconds after their first join. */
+/**
+ * Time to wait before the outage, because clients start their features a few seconds after their
+ * first join.
+ */
 const SETTLE_MS = 15_000
 
-export async function playOutages(clients: number, print: (line: string) => void): Promise<LongRunResult> {
+export async function playOutages(
+  clients: number,
+  print: (line: string) => void,
+): Promise<LongRunResult> {
   const faults: string[] = []
   for (const { name, signal, isTalking, goalMs } of OUTAGES) {
     const crowd = await Crowd.start(clients)

@@ -11,7 +11,10 @@ import {
   SUSPECT_CHECK_MS,
 } from '../../../protocol/core/failover/machine.ts'
 
-/** A failover machine with several edges, of which the first is in use. The clock advances only when a test advances it. */
+/**
+ * A failover machine with several edges, of which the first is in use. The clock advances only when
+ * a test advances it.
+ */
 class Alone {
   readonly machine: FailoverMachine
   nowMs = 1_000_000
@@ -21,12 +24,17 @@ class Alone {
     this.give({ kind: 'accepted', edge: 0 })
   }
 
-  /** Passes an input to the machine, and returns the effects as strings such as 'test 0' or 'use 1'. */
+  /**
+   * Passes an input to the machine, and returns the effects as strings such as 'test 0' or 'use 1'.
+   */
   give(input: FailoverInput): string[] {
     return this.machine.receive(input, this.nowMs).map(({ kind, edge }) => `${kind} ${edge}`)
   }
 
-  /** Waits until the edge is due for a health check, reports the given result to the machine, and returns the effects. */
+  /**
+   * Waits until the edge is due for a health check, reports the given result to the machine, and
+   * returns the effects.
+   */
   looks(edge: number, answered: boolean): string[] {
     this.nowMs = Math.max(this.nowMs, this.machine.wakeAtMs ?? this.nowMs)
     const looked = this.give({ kind: 'wake' })
@@ -54,7 +62,11 @@ describe('at startup', () => {
   })
 
   it('an edge that never answered is replaced after one failure', () => {
-    const machine = new FailoverMachine({ discovered: [false, false, true], random: () => 0.5, phaseMs: 0 })
+    const machine = new FailoverMachine({
+      discovered: [false, false, true],
+      random: () => 0.5,
+      phaseMs: 0,
+    })
     const give = (input: FailoverInput) =>
       machine.receive(input, 1_000_000).map(({ kind, edge }) => `${kind} ${edge}`)
     expect(give({ kind: 'networkChanged' })).toEqual(['test 0', 'test 1'])

@@ -1,5 +1,6 @@
-// Eight clients send messages to each other while their networks fail at random and the edge restarts. All acknowledged messages must
-// arrive once and in order, and at the end all clients must see each other.
+// Eight clients send messages to each other while their networks fail at random and the edge
+// restarts. All acknowledged messages must arrive once and in order, and at the end all clients
+// must see each other.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { connect, type Room, type Waypost, WaypostError } from '../../../client/index.ts'
@@ -10,8 +11,8 @@ import { seeded } from '../../support/seeded-random.ts'
 const CLIENTS = 8
 const CHAOS_MS = 15_000
 /**
- * The test runs until more than this number of messages have been acknowledged. On a busy machine that can take longer than CHAOS_MS, but
- * the test stops after CHAOS_MS_MAX.
+ * The test runs until more than this number of messages have been acknowledged. On a busy machine
+ * that can take longer than CHAOS_MS, but the test stops after CHAOS_MS_MAX.
  */
 const MESSAGES_LEAST = 500
 const CHAOS_MS_MAX = 150_000
@@ -80,7 +81,9 @@ it('despite random failures, acknowledged messages arrive once and in order, and
   const random = seeded(SEED)
   const beganMs = performance.now()
   const acknowledged = () =>
-    clients.flatMap(({ acknowledged }) => [...acknowledged.values()]).reduce((sum, count) => sum + count, 0)
+    clients
+      .flatMap(({ acknowledged }) => [...acknowledged.values()])
+      .reduce((sum, count) => sum + count, 0)
   const lasts = (ms: number) => performance.now() < beganMs + ms
   let killed = false
   while (lasts(CHAOS_MS) || (acknowledged() <= MESSAGES_LEAST && lasts(CHAOS_MS_MAX))) {
@@ -116,7 +119,9 @@ it('despite random failures, acknowledged messages arrive once and in order, and
   }
   const messages = acknowledged()
   const failures = clients.flatMap(({ failures }) => failures.map(({ code }) => code))
-  console.log(`chaos: ${messages} messages acknowledged, ${failures.length} sends failed with a reason`)
+  console.log(
+    `chaos: ${messages} messages acknowledged, ${failures.length} sends failed with a reason`,
+  )
   expect(messages).toBeGreaterThan(MESSAGES_LEAST)
   for (const code of failures) expect(['peer-unreachable', 'timeout']).toContain(code)
 })

@@ -1,5 +1,6 @@
-// The edge must not accept WebSocket compression. Links carry ciphertext, and compressing it cost the browser and the room three times as
-// much as relaying it. The test connects to workerd directly, because a proxy in front of workerd could negotiate compression by itself.
+// The edge must not accept WebSocket compression. Links carry ciphertext, and compressing it cost
+// the browser and the room three times as much as relaying it. The test connects to workerd
+// directly, because a proxy in front of workerd could negotiate compression by itself.
 
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
@@ -15,7 +16,10 @@ beforeAll(async () => {
 })
 afterAll(() => edge.stop())
 
-/** Sends an upgrade request that offers the same extensions as Chromium, and returns the status line and headers of the response. */
+/**
+ * Sends an upgrade request that offers the same extensions as Chromium, and returns the status line
+ * and headers of the response.
+ */
 async function answerTo(protocols: readonly string[]): Promise<string> {
   const tcp = connect({ host: '127.0.0.1', port: edge.port })
   tcp.write(

@@ -1,5 +1,5 @@
-// Checks that the test proxy fails the way a real network does. When a connection breaks, the receiver gets the beginning of the stream,
-// and never a stream with a gap.
+// Checks that the test proxy fails the way a real network does. When a connection breaks, the
+// receiver gets the beginning of the stream, and never a stream with a gap.
 
 import { connect, createServer, type Socket } from 'node:net'
 import { expect, it } from 'vitest'

@@ -1,5 +1,5 @@
-// Tests third-party clients over a real socket. The wire protocol is documented, so any WebSocket client can be a member. This file
-// uses Node’s own client and an unmodified partysocket.
+// Tests third-party clients over a real socket. The wire protocol is documented, so any WebSocket
+// client can be a member. This file uses Node’s own client and an unmodified partysocket.
 
 import { WebSocket as PartyWebSocket } from 'partysocket'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
@@ -49,7 +49,11 @@ describe('an unmodified partysocket', () => {
     bob.send({ kind: 'broadcast', address: 0, payload: utf8('hello all') })
     expect((await alice.next('broadcast')).payload).toEqual(utf8('hello all'))
     alice.socket.close()
-    expect(await bob.next('left')).toEqual({ kind: 'left', address: heard.address, reason: 'closed' })
+    expect(await bob.next('left')).toEqual({
+      kind: 'left',
+      address: heard.address,
+      reason: 'closed',
+    })
   })
 
   it('rejoins by itself after the edge was killed and restarted', async () => {

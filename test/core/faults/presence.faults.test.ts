@@ -1,4 +1,5 @@
-// Tests peers whose network fails. A peer that does not reconnect is removed from its rooms, while all other peers stay.
+// Tests peers whose network fails. A peer that does not reconnect is removed from its rooms, while
+// all other peers stay.
 
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { Room, Waypost } from '../../../client/index.ts'
@@ -27,7 +28,10 @@ const idsIn = ({ room }: Member) => room.peers.map(({ id }) => id)
 let edges: [LocalEdge, LocalEdge]
 
 beforeAll(async () => {
-  edges = await Promise.all([LocalEdge.start(), LocalEdge.start({ vars: { PRESENCE_TIMEOUT_MS: 3_000 } })])
+  edges = await Promise.all([
+    LocalEdge.start(),
+    LocalEdge.start({ vars: { PRESENCE_TIMEOUT_MS: 3_000 } }),
+  ])
 })
 afterAll(() => Promise.all((edges ?? []).map((edge) => edge.stop())))
 
@@ -53,7 +57,9 @@ describe('a peer whose network goes silent', () => {
       proxy.speak()
       for (const { room } of others) {
         const presence = () => room.peers.find(({ id }) => id === waypost.id)?.presence
-        await expect.poll(presence, { timeout: RECONNECT_GRACE_MS + 5_000 }).toEqual({ name: 'Ada' })
+        await expect
+          .poll(presence, { timeout: RECONNECT_GRACE_MS + 5_000 })
+          .toEqual({ name: 'Ada' })
       }
     }
 

@@ -1,6 +1,6 @@
-// Tests a member that stops reading from its socket to a real edge. The edge queues data for that member only up to a limit, and then
-// returns an error to senders. The other members are not delayed. When the slow member resumes reading, it has missed only the refused
-// messages.
+// Tests a member that stops reading from its socket to a real edge. The edge queues data for that
+// member only up to a limit, and then returns an error to senders. The other members are not
+// delayed. When the slow member resumes reading, it has missed only the refused messages.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -13,7 +13,9 @@ import { offerOf } from '../../support/passes.ts'
 import { RawSocket } from '../../support/raw-socket.ts'
 
 const CHUNK = 60_000
-const CHUNKS = 110 // The total of 6.6 MB is 1.5 times the limit on unread bytes, but within a sender's burst allowance.
+// The total of 6.6 MB is 1.5 times the limit on unread bytes, but within a sender's burst
+// allowance.
+const CHUNKS = 110
 
 let edge: LocalEdge
 const sockets: RawSocket[] = []
@@ -55,7 +57,11 @@ it('a slow member does not delay other members, and the edge queues only a limit
     expect((await carol.member.next('relay')).payload).toEqual(utf8(`${n}`))
     waits.push(performance.now() - beganAtMs)
   }
-  expect(await alice.member.next('undeliverable')).toEqual({ kind: 'undeliverable', address, reason: 'slow' })
+  expect(await alice.member.next('undeliverable')).toEqual({
+    kind: 'undeliverable',
+    address,
+    reason: 'slow',
+  })
   // This message arrives after the room's responses to all chunks.
   alice.member.send({ kind: 'relay', address: alice.address, payload: utf8('done') })
   await alice.member.next('relay')
@@ -68,7 +74,9 @@ it('a slow member does not delay other members, and the edge queues only a limit
   slow.readsAgain()
   const chunks = () => relayed().filter((frame) => frame.kind === 'relay')
   await slow.until(() => chunks().length === taken)
-  expect(chunks().map(({ payload }) => payload[0])).toEqual(Array.from({ length: taken }, (_, n) => n))
+  expect(chunks().map(({ payload }) => payload[0])).toEqual(
+    Array.from({ length: taken }, (_, n) => n),
+  )
   const bytes = relayed().reduce((sum, frame) => sum + encode(frame).length, 0)
   slow.send(encode({ kind: 'drained', bytes }))
   // Once the slow member reports how many bytes it has read, it receives messages again.

@@ -1,4 +1,5 @@
-// An error in background work cannot be thrown to any caller, so it is recorded in the client's status report.
+// An error in background work cannot be thrown to any caller, so it is recorded in the client's
+// status report.
 
 import { expect, it } from 'vitest'
 import { hostOf } from '../../../client/core/host/feature-registry.ts'
@@ -12,5 +13,8 @@ it('counts the background failures of a feature, except those caused by closing 
   report(new Error('the disk is full'))
   await waypost.close()
   report(new Error('closed'))
-  expect(reportOf(waypost).failures?.['test: saving']).toEqual({ count: 2, last: 'Error: the disk is full' })
+  expect(reportOf(waypost).failures?.['test: saving']).toEqual({
+    count: 2,
+    last: 'Error: the disk is full',
+  })
 })

@@ -1,4 +1,5 @@
-// Tests how a feature attaches to a client. The feature needs only its name, because the core has no list of features.
+// Tests how a feature attaches to a client. The feature needs only its name, because the core has
+// no list of features.
 
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { hostOf } from '../../../client/core/host/feature-registry.ts'

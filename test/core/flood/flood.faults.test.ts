@@ -1,5 +1,6 @@
-// Floods an edge on a small scale. Honest clients must stay connected and get responses, and the hostile requests must be refused for the
-// expected reasons. `npm run test:long -- core --flood` runs the same scenario with 500 honest users and 5,000 hostile connections.
+// Floods an edge on a small scale. Honest clients must stay connected and get responses, and the
+// hostile requests must be refused for the expected reasons. `npm run test:long -- core --flood`
+// runs the same scenario with 500 honest users and 5,000 hostile connections.
 
 import { expect, it } from 'vitest'
 import { flood } from './flood.ts'

@@ -1,5 +1,6 @@
-// Floods an edge while honest users are connected, and measures their latency before, during and after the flood. The edge, the users and
-// the attackers run on one machine, so the attackers take CPU time away from the edge, which real attackers would not.
+// Floods an edge while honest users are connected, and measures their latency before, during and
+// after the flood. The edge, the users and the attackers run on one machine, so the attackers take
+// CPU time away from the edge, which real attackers would not.
 
 import { type ChildProcess, fork } from 'node:child_process'
 import { cpuSeconds } from '../../../bench/process-cost.ts'
@@ -40,7 +41,10 @@ class Child {
   #changed: () => void = () => {}
 
   constructor(file: string) {
-    this.#process = fork(new URL(file, import.meta.url), { execArgv: ['--no-warnings'], silent: true })
+    this.#process = fork(new URL(file, import.meta.url), {
+      execArgv: ['--no-warnings'],
+      silent: true,
+    })
     logStreams(this.#process.stdout, this.#process.stderr)
     this.#process.on('message', (message) => {
       this.#heard.push(message as Record<string, unknown>)
@@ -73,7 +77,16 @@ class Child {
 const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
 
 export async function flood(terms: FloodTerms): Promise<FloodStory> {
-  const { people, connections, perSecond, calmMs, floodMs, vars = {}, meanwhile, print = () => {} } = terms
+  const {
+    people,
+    connections,
+    perSecond,
+    calmMs,
+    floodMs,
+    vars = {},
+    meanwhile,
+    print = () => {},
+  } = terms
   const edge = await LocalEdge.start({ vars })
   const [honest, hostile] = [new Child('./honest.ts'), new Child('./hostile.ts')]
   try {
@@ -93,7 +106,9 @@ export async function flood(terms: FloodTerms): Promise<FloodStory> {
       return tally
     }
     const before = await phase('before', calmMs)
-    hostile.say({ flood: { port: edge.port, connections, perSecond, hasPasses: terms.hasPasses ?? true } })
+    hostile.say({
+      flood: { port: edge.port, connections, perSecond, hasPasses: terms.hasPasses ?? true },
+    })
     const flooding = new AbortController()
     const measure = phase('during', floodMs).finally(() => flooding.abort())
     const [during] = await Promise.all([measure, meanwhile?.(edge, flooding.signal)])

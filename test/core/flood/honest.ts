@@ -1,5 +1,6 @@
-// A separate process that simulates honest users during a flood. Room members send each other requests and respond to them, while new
-// visitors get a pass and join. The parent ends each phase with a `phase` message, and receives that phase's counts.
+// A separate process that simulates honest users during a flood. Room members send each other
+// requests and respond to them, while new visitors get a pass and join. The parent ends each phase
+// with a `phase` message, and receives that phase's counts.
 
 import { randomBytes } from 'node:crypto'
 import { openSocket, type Socket } from '../../../bench/socket.ts'
@@ -10,7 +11,10 @@ import {
   makeClientChallenge,
   socketOfRoom,
 } from '../../../protocol/core/admission/pass-request.ts'
-import { nonceSearcher, sha256Block } from '../../../protocol/core/admission/proof-of-work-solver.ts'
+import {
+  nonceSearcher,
+  sha256Block,
+} from '../../../protocol/core/admission/proof-of-work-solver.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
@@ -31,8 +35,8 @@ const NEWCOMER_EVERY_MS = 500
 /** A request counts as failed if it is not answered within this time. */
 const LATE_MS = 5_000
 /**
- * A visitor counts as failed if it has not joined within this time, which matches the timeout of `connect()`. Failed and unanswered joins
- * are retried after `AGAIN_MS`.
+ * A visitor counts as failed if it has not joined within this time, which matches the timeout of
+ * `connect()`. Failed and unanswered joins are retried after `AGAIN_MS`.
  */
 const ARRIVE_LATE_MS = 30_000
 const AGAIN_MS = 1_000
@@ -79,7 +83,12 @@ class Member {
   }
 
   /** Rejects with the close reason if the edge refuses the socket. */
-  static async join(port: number, room: string, person: number, offered?: string[]): Promise<Member> {
+  static async join(
+    port: number,
+    room: string,
+    person: number,
+    offered?: string[],
+  ): Promise<Member> {
     const protocols = (offered ?? (await offerOf(newJoin()))).join(', ')
     const headers = { 'Sec-WebSocket-Protocol': protocols, 'CF-Connecting-IP': addressOf(person) }
     const socket = await openSocket(port, `/v1/rooms/${room}`, headers)
@@ -151,7 +160,10 @@ async function arrive(port: number, person: number): Promise<void> {
   of.left++
 }
 
-/** Joins as a first-time visitor with a signed pass request. If the edge responds with a challenge, retries with that challenge. */
+/**
+ * Joins as a first-time visitor with a signed pass request. If the edge responds with a challenge,
+ * retries with that challenge.
+ */
 async function enter(port: number, person: number): Promise<Member> {
   const room = `visit-${person}`
   const join = { ...newJoin(), peer: await peerIdOf(suite.hash, key.publicKey) }
@@ -167,7 +179,13 @@ async function enter(port: number, person: number): Promise<Member> {
     )
     while (!searcher.step(10_000));
     const socket = socketOfRoom(room, await sessionOf(suite.hash, join.peer, join.session))
-    const request = await encodePassRequest(challenge, bid.audience, searcher.proofOfWork(), key, socket)
+    const request = await encodePassRequest(
+      challenge,
+      bid.audience,
+      searcher.proofOfWork(),
+      key,
+      socket,
+    )
     try {
       return await Member.join(port, room, person, joinSubprotocols(join, toBase64url(request)))
     } catch (error) {
@@ -205,13 +223,16 @@ async function ended(of: Counting): Promise<Tally> {
   return tallied(of)
 }
 
-process.on('message', (message: { settle: { port: number; people: number } } | { phase: string }) => {
-  if ('settle' in message) {
-    const { port, people } = message.settle
-    return void settle(port, people).then(() => process.send?.({ settled: true }))
-  }
-  const over = counting
-  counting = counts()
-  void ended(over).then((tally) => process.send?.({ over: message.phase, tally }))
-})
+process.on(
+  'message',
+  (message: { settle: { port: number; people: number } } | { phase: string }) => {
+    if ('settle' in message) {
+      const { port, people } = message.settle
+      return void settle(port, people).then(() => process.send?.({ settled: true }))
+    }
+    const over = counting
+    counting = counts()
+    void ended(over).then((tally) => process.send?.({ over: message.phase, tally }))
+  },
+)
 process.send?.({ ready: true })

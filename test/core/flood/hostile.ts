@@ -1,5 +1,5 @@
-// A separate process that runs the attackers who flood an edge. Each connection repeats one kind of attack, from one of a few IP addresses.
-// The process counts the attacks by kind and outcome.
+// A separate process that runs the attackers who flood an edge. Each connection repeats one kind of
+// attack, from one of a few IP addresses. The process counts the attacks by kind and outcome.
 
 import { randomBytes } from 'node:crypto'
 import { Agent, request } from 'node:http'
@@ -16,8 +16,9 @@ const KINDS = {
   forged: 39, // sockets with passes from another secret
   bootstrap: 25, // repeated requests for a challenge
   passes: 20, // random bodies of the right length
-  // This attacker has a valid pass and sends far more frames than a member is allowed to. Its share is small because a single thread reads
-  // the frames of all rooms locally, whereas on Cloudflare each room has its own thread.
+  // This attacker has a valid pass and sends far more frames than a member is allowed to. Its share
+  // is small because a single thread reads the frames of all rooms locally, whereas on Cloudflare
+  // each room has its own thread.
   frames: 1,
   oversize: 10, // messages and bodies far above the size limit
   'slow-reader': 5, // joins the rooms of honest users and never reads
@@ -50,7 +51,9 @@ interface Attacker {
   readonly port: number
   readonly number: number
   readonly kind: Kind
-  /** Every attempt uses the same peer and pass, because a new pass would cost another proof of work. */
+  /**
+   * Every attempt uses the same peer and pass, because a new pass would cost another proof of work.
+   */
   readonly offered: string
   socket: Socket | undefined
   /** True once the attacker has connected, after which it stops reading. */
@@ -72,7 +75,10 @@ async function act(attacker: Attacker): Promise<void> {
   count(kind, 'sent')
 }
 
-/** Sends a message of any length. The socket class from the benchmarks can send only short messages by itself. */
+/**
+ * Sends a message of any length. The socket class from the benchmarks can send only short messages
+ * by itself.
+ */
 function sendLong(socket: Socket, message: Uint8Array): void {
   if (message.length < 65_536) return socket.send(message)
   const head = Buffer.alloc(10)

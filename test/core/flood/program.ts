@@ -1,9 +1,13 @@
-// The full-size flood that `npm run test:long -- core --flood` runs, with 500 honest users and 5,000 hostile connections.
+// The full-size flood that `npm run test:long -- core --flood` runs, with 500 honest users and
+// 5,000 hostile connections.
 
 import { flood } from './flood.ts'
 
 const TERMS = { people: 500, connections: 5_000, calmMs: 20_000, floodMs: 30_000 }
-/** Minimum success rate. It applies both to requests being answered within five seconds and to new visitors joining. */
+/**
+ * Minimum success rate. It applies both to requests being answered within five seconds and to new
+ * visitors joining.
+ */
 const SHARE_LEAST = 0.99
 
 export async function floodAsAProgram(perSecond: number, print: (line: string) => void) {

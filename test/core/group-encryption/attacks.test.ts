@@ -1,8 +1,7 @@
-// Tests attacks on encrypted broadcasts by the edge and by current, new and former members, who try to read, forge,
-// modify, replay and withhold them.
+// Tests attacks on encrypted broadcasts by the edge and by current, new and former members, who try
+// to read, forge, modify, replay and withhold them.
 
 import fc from 'fast-check'
-import { cases } from '../../support/cases.ts'
 import { beforeAll, describe, expect, it, vi } from 'vitest'
 import { concat, utf8 } from '../../../protocol/core/base/bytes.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -25,6 +24,7 @@ import {
 } from '../../../protocol/core/group-encryption/key-chain.ts'
 import { SEALED_OVERHEAD_BYTES } from '../../../protocol/core/group-encryption/limits.ts'
 import { KEY_RESPONSE_INTERVAL_MS } from '../../../protocol/core/group-encryption/sender.ts'
+import { cases } from '../../support/cases.ts'
 import { suiteOf } from '../crypto/suites.ts'
 import { flipped } from '../session/handshake/peer-pair.ts'
 import {
@@ -153,8 +153,8 @@ describe('a malicious edge', () => {
     const [alice, bob] = members
     for (let bit = 0; bit < frame.length * 8; bit++) await bob.hears(alice.id, flipped(frame, bit))
     expect(bob.said).toEqual([])
-    // A changed type makes the frame malformed. With a changed key id, the frame waits for a key that never arrives. All other
-    // changes invalidate the signature.
+    // A changed type makes the frame malformed. With a changed key id, the frame waits for a key
+    // that never arrives. All other changes invalidate the signature.
     await bob.waits(60_000)
     expect(bob.drops.length).toBe(frame.length * 8)
     expect(new Set(bob.drops)).toEqual(new Set(['malformed', 'no-key', 'signature']))
@@ -165,7 +165,8 @@ describe('a malicious edge', () => {
   it('cannot truncate or extend a broadcast', async () => {
     const { members, frame } = await sealedHello()
     const [alice, bob] = members
-    for (let length = 0; length < frame.length; length++) await bob.hears(alice.id, frame.subarray(0, length))
+    for (let length = 0; length < frame.length; length++)
+      await bob.hears(alice.id, frame.subarray(0, length))
     await bob.hears(alice.id, Uint8Array.of(...frame, 0))
     await bob.hears(alice.id, Uint8Array.of(...frame, ...new Uint8Array(64)))
     expect(new Set(bob.drops)).toEqual(new Set(['malformed', 'signature']))
@@ -226,7 +227,11 @@ describe('a malicious edge', () => {
     for (const counter of [1, BROADCAST_STEPS_MAX, BROADCAST_STEPS_MAX + 1])
       await bob.hears(alice.id, writeFrame({ ...frame, counter }, frame.sealed))
     await bob.waits(60_000)
-    expect([expand.mock.calls, bob.service, bob.drops]).toEqual([[], [], Array(3).fill('signature')])
+    expect([expand.mock.calls, bob.service, bob.drops]).toEqual([
+      [],
+      [],
+      Array(3).fill('signature'),
+    ])
   })
 
   it('learns only the size class of a broadcast from its length', async () => {
@@ -255,12 +260,16 @@ describe('attacks by members', () => {
       readService(first(eve.service.map(({ bytes }) => bytes))) as ServiceMessage
     ).body.slice(32)
     await carryService(eve, members)
-    // Eve signs a ciphertext that does not open, so the chain stays where it is, and she can repeat the frame.
+    // Eve signs a ciphertext that does not open, so the chain stays where it is, and she can repeat
+    // the frame.
     const { id, counter, sealed } = readFrame(eve.frames.at(-1) as Uint8Array) as SealedFrame
     const junk = new Uint8Array(sealed.length - 64)
     const aad = associatedData(tagOf(eve), idBytes(1), { id, counter })
     const signer = await fakeEd25519.signingKey(verifyingKey)
-    const frame = writeFrame({ id, counter }, concat([junk, await signer.sign(concat([aad, junk]))]))
+    const frame = writeFrame(
+      { id, counter },
+      concat([junk, await signer.sign(concat([aad, junk]))]),
+    )
     for (let count = 0; count < 10; count++) await bob.hears(eve.id, frame)
     expect(bob.drops).toEqual([...Array(2).fill('unopened'), ...Array(8).fill('too-far')])
 
@@ -300,12 +309,17 @@ describe('attacks by members', () => {
   it('a member that has the chain key cannot forge a broadcast, even if the edge attributes it to the sender', async () => {
     const { members, frame } = await sealedHello()
     const [alice, bob, mallory] = members
-    await alice.reads(mallory.id, writeService(tagOf(bob), 'want', { id: frame.slice(1, 9), counter: 0 }))
+    await alice.reads(
+      mallory.id,
+      writeService(tagOf(bob), 'want', { id: frame.slice(1, 9), counter: 0 }),
+    )
     const stolen = readService(first(alice.service.map(({ bytes }) => bytes))) as ServiceMessage
     const { key, nonce } = await messageKey(suite, stolen.body.slice(0, 32))
     const aad = associatedData(tagOf(bob), idBytes(1), stolen)
     const sealed = await key.seal(nonce, aad, pad(utf8('forged')))
-    const ownSignature = await (await ed25519.signingKey(suite.random(32))).sign(concat([aad, sealed]))
+    const ownSignature = await (await ed25519.signingKey(suite.random(32))).sign(
+      concat([aad, sealed]),
+    )
     for (const signature of [
       ownSignature,
       frame.slice(-64),
@@ -358,7 +372,9 @@ describe('fuzzing', () => {
     const { members, frame } = await sealedHello()
     const [alice, bob] = members
     const tag = fromBase64url(bob.sealed.tag) as Uint8Array
-    const header = fc.constantFrom(...Object.values(SERVICE)).map((type) => Uint8Array.of(type, ...tag))
+    const header = fc
+      .constantFrom(...Object.values(SERVICE))
+      .map((type) => Uint8Array.of(type, ...tag))
     const service = fc
       .tuple(
         header,

@@ -1,4 +1,5 @@
-// Tests the exact effects and deadlines of a group session, its sender and its receivers, one event at a time.
+// Tests the exact effects and deadlines of a group session, its sender and its receivers, one event
+// at a time.
 
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -84,7 +85,10 @@ describe('a session', () => {
   })
 
   it('drops a frame if the platform cannot verify its signature', async () => {
-    const bob = await bobWithAda({ ...fakeEd25519, verify: () => Promise.reject(new Error('invalid key')) })
+    const bob = await bobWithAda({
+      ...fakeEd25519,
+      verify: () => Promise.reject(new Error('invalid key')),
+    })
     const { key, frame } = await generation()
     await bob.receiveService('ada', key, 0)
     expect(await bob.receiveFrame('ada', await frame(), 0)).toEqual(dropped('signature'))
@@ -128,7 +132,10 @@ describe('a frame without a key', () => {
     const { bob } = await waiting()
     for (let i = 0; i < 2; i++) await bob.receiveService('ada', (await generation()).key, 0)
     expect([await bob.wake(BROADCAST_HELD_MS - 1), bob.wakeAtMs]).toEqual([[], BROADCAST_HELD_MS])
-    expect(await bob.wake(BROADCAST_HELD_MS)).toMatchObject([...dropped('no-key'), { kind: 'toMember' }])
+    expect(await bob.wake(BROADCAST_HELD_MS)).toMatchObject([
+      ...dropped('no-key'),
+      { kind: 'toMember' },
+    ])
     const served = await waiting()
     expect(await served.bob.receiveService('ada', served.missing.key, 0)).toEqual(DELIVERED)
     expect(served.bob.wakeAtMs).toBeUndefined()
@@ -160,7 +167,10 @@ it('a receiver that was lost requests no key if one has arrived in the meantime'
 it('a chain that may not skip any frames still opens the next one', async () => {
   const sender = new SenderChain(suite, await fakeEd25519.signingKey(suite.random(32)), 0)
   const receiver = new ReceiverChain(suite, fakeEd25519, sender.position, sender.key)
-  const frame = async () => ({ ...sender.position, sealed: await sender.seal(NO_BYTES, pad(NO_BYTES)) })
+  const frame = async () => ({
+    ...sender.position,
+    sealed: await sender.seal(NO_BYTES, pad(NO_BYTES)),
+  })
   const [first, second] = [await frame(), await frame()]
   expect(await receiver.open(NO_BYTES, second, () => false)).toBe('too-far')
   expect(await receiver.open(NO_BYTES, first, () => false)).toEqual(pad(NO_BYTES))
@@ -168,7 +178,10 @@ it('a chain that may not skip any frames still opens the next one', async () => 
 
 it('the buffer budget counts each item with its overhead', () => {
   const largest = BROADCAST_HELD_BYTES_MAX - LINK_OVERHEAD_BYTES
-  expect([largest, largest + 1].map((bytes) => new BufferBudget().take(bytes))).toEqual([true, false])
+  expect([largest, largest + 1].map((bytes) => new BufferBudget().take(bytes))).toEqual([
+    true,
+    false,
+  ])
 })
 
 describe('a sender', () => {

@@ -9,14 +9,20 @@ import {
   ReceiverChain,
   SenderChain,
 } from '../../../protocol/core/group-encryption/key-chain.ts'
-import { BroadcastReceiver, BufferBudget } from '../../../protocol/core/group-encryption/receiver.ts'
+import {
+  BroadcastReceiver,
+  BufferBudget,
+} from '../../../protocol/core/group-encryption/receiver.ts'
 import { isErased, watchSecrets } from '../crypto/erasure.ts'
 import { suiteOf } from '../crypto/suites.ts'
 import { carry, fakeEd25519, Member } from './members.ts'
 
 const plain = await suiteOf('native')
 
-/** `keys` counts the chain keys and message keys that the suite has read or derived, and that are still in memory. */
+/**
+ * `keys` counts the chain keys and message keys that the suite has read or derived, and that are
+ * still in memory.
+ */
 function watched() {
   const { suite, remaining } = watchSecrets(plain)
   const inputs: Uint8Array[] = []
@@ -25,8 +31,10 @@ function watched() {
     return suite.hash.expand(key, ...rest)
   }
   const keys = () =>
-    new Set([...inputs.filter((key) => !isErased(key)), ...remaining('expanded').map(({ bytes }) => bytes)])
-      .size
+    new Set([
+      ...inputs.filter((key) => !isErased(key)),
+      ...remaining('expanded').map(({ bytes }) => bytes),
+    ]).size
   return { suite: { ...suite, hash: { ...suite.hash, expand }, ed25519: fakeEd25519 }, keys }
 }
 

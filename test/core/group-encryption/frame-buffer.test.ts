@@ -1,11 +1,17 @@
-// Tests the buffering of frames whose key is missing and of messages whose sender is not yet known, and the requests
-// for missing keys.
+// Tests the buffering of frames whose key is missing and of messages whose sender is not yet known,
+// and the requests for missing keys.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { BROADCAST_OPENING_BYTES_MAX } from '../../../protocol/core/group-encryption/group-session.ts'
-import { BROADCAST_STEPS_MAX, ReceiverChain } from '../../../protocol/core/group-encryption/key-chain.ts'
-import { BROADCAST_BYTES_MAX, BROADCAST_HELD_MS } from '../../../protocol/core/group-encryption/limits.ts'
+import {
+  BROADCAST_STEPS_MAX,
+  ReceiverChain,
+} from '../../../protocol/core/group-encryption/key-chain.ts'
+import {
+  BROADCAST_BYTES_MAX,
+  BROADCAST_HELD_MS,
+} from '../../../protocol/core/group-encryption/limits.ts'
 import {
   BROADCAST_DEPARTED_MS,
   BROADCAST_EARLY_MS,
@@ -17,7 +23,16 @@ import {
   KEY_REQUEST_INTERVAL_MS,
 } from '../../../protocol/core/group-encryption/receiver.ts'
 import { suiteOf } from '../crypto/suites.ts'
-import { carry, carryFrames, carryService, company, ed25519, idOf, leaves, Member } from './members.ts'
+import {
+  carry,
+  carryFrames,
+  carryService,
+  company,
+  ed25519,
+  idOf,
+  leaves,
+  Member,
+} from './members.ts'
 
 let suite: Suite
 beforeAll(async () => {
@@ -30,7 +45,13 @@ const six = async () => (await company(suite, 6)) as Six
 describe('the buffer budget', () => {
   const id = new Uint8Array(8).fill(1)
   const frame = { id, counter: 0, sealed: new Uint8Array(80) }
-  const key = { kind: 'key', tag: new Uint8Array(32), id, counter: 9, body: new Uint8Array(32) } as const
+  const key = {
+    kind: 'key',
+    tag: new Uint8Array(32),
+    id,
+    counter: 9,
+    body: new Uint8Array(32),
+  } as const
 
   it('is released when the key of the buffered frames arrives, or when they expire', () => {
     const budget = new BufferBudget()
@@ -47,7 +68,12 @@ describe('the buffer budget', () => {
   it('is released when an unknown sender joins, or when its messages expire', () => {
     for (const comes of [true, false]) {
       const budget = new BufferBudget()
-      const receiver = new BroadcastReceiver({ suite, ed25519, tag: new Uint8Array(32) }, idOf(1), budget, 0)
+      const receiver = new BroadcastReceiver(
+        { suite, ed25519, tag: new Uint8Array(32) },
+        idOf(1),
+        budget,
+        0,
+      )
       receiver.wait(key)
       expect(budget.bytes).toBe(32 + 64)
       if (comes) expect(receiver.arrived()).toEqual([key])
@@ -164,7 +190,10 @@ describe('frames that wait for their key', () => {
   })
 })
 
-/** Sends a broadcast that the receiver may be unable to decrypt, then delivers any resulting key request and its response. */
+/**
+ * Sends a broadcast that the receiver may be unable to decrypt, then delivers any resulting key
+ * request and its response.
+ */
 async function recover(sender: Member, receiver: Member): Promise<void> {
   await sender.says('probe')
   await carry(sender, [receiver])

@@ -1,5 +1,5 @@
-// Checks the golden bytes of broadcasts and of presence in the roster, using fixed randomness. Changing them changes the protocol, and
-// its models in proofs/.
+// Checks the golden bytes of broadcasts and of presence in the roster, using fixed randomness.
+// Changing them changes the protocol, and its models in proofs/.
 
 import { createDecipheriv, createHash, createHmac, createPublicKey, verify } from 'node:crypto'
 import { beforeAll, describe, expect, it } from 'vitest'
@@ -46,7 +46,11 @@ describe('golden bytes', () => {
   })
 
   it('match for each step of a key chain', async () => {
-    const chain = new SenderChain(fixedSuite('golden chain'), await ed25519.signingKey(new Uint8Array(32)), 0)
+    const chain = new SenderChain(
+      fixedSuite('golden chain'),
+      await ed25519.signingKey(new Uint8Array(32)),
+      0,
+    )
     const keys: string[] = []
     for (let step = 0; step < 3; step++) {
       keys.push(hex(chain.key.subarray(0, 32)))
@@ -72,7 +76,9 @@ describe('golden bytes', () => {
 
   it('match for service messages with a key and a key request', () => {
     const [key] = alice.service
-    expect([key, bob.service[0]].map((sent) => hex(sent?.bytes ?? new Uint8Array()))).toMatchInlineSnapshot(`
+    expect(
+      [key, bob.service[0]].map((sent) => hex(sent?.bytes ?? new Uint8Array())),
+    ).toMatchInlineSnapshot(`
       [
         "b3ba1ccf80d3ff28ef5a3394c88f77406f69b92100081d7b4f3170be8b7b363a0dd74125bce52cb3c3000000000040400ed1408a6be04350ae801b9d231a78d6cc9bbbbc98abac5038ab7573f0d969a1a2624546eb82c8c40f59766af7542d2cedc83546a2b74effc7e9f0ebe6c8e10000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000",
         "b4ba1ccf80d3ff28ef5a3394c88f77406f69b92100081d7b4f3170be8b7b363a0dd74125bce52cb3c30000000100000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000",
@@ -127,7 +133,12 @@ describe('golden bytes', () => {
     const chain = expand(given.subarray(47, 79), 'waypost/1 broadcast step', 32)
     const key = expand(chain, 'waypost/1 broadcast message', 44)
     const options = { authTagLength: 16 }
-    const decipher = createDecipheriv('chacha20-poly1305', key.subarray(0, 32), key.subarray(32), options)
+    const decipher = createDecipheriv(
+      'chacha20-poly1305',
+      key.subarray(0, 32),
+      key.subarray(32),
+      options,
+    )
     const position = frame.subarray(1, 13)
     const aad = Buffer.concat([Uint8Array.of(0xb1), tag.digest(), idBytes(1), position])
     const x = Buffer.from(given.subarray(79, 111)).toString('base64url')

@@ -1,4 +1,5 @@
-// Tests broadcasts from one member to the others: the frames and keys that are sent, their order, and key rotation.
+// Tests broadcasts from one member to the others: the frames and keys that are sent, their order,
+// and key rotation.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -18,7 +19,16 @@ import {
 import { MESSAGE_BYTES_MAX } from '../../../protocol/core/wire/batch.ts'
 import { PAYLOAD_AT } from '../../../protocol/core/wire/frame-registry.ts'
 import { BACKENDS, suiteOf } from '../crypto/suites.ts'
-import { carry, carryFrames, carryService, company, fakeEd25519, joins, leaves, Member } from './members.ts'
+import {
+  carry,
+  carryFrames,
+  carryService,
+  company,
+  fakeEd25519,
+  joins,
+  leaves,
+  Member,
+} from './members.ts'
 
 const suites = {} as Record<Backend, Suite>
 let suite: Suite
@@ -60,7 +70,8 @@ describe('a broadcast', () => {
     const [alice, bob] = await six()
     await alice.says('')
     await alice.says(new Uint8Array(BROADCAST_BYTES_MAX).fill(0x61))
-    for (const frame of alice.frames) expect(frame.length).toBeLessThanOrEqual(MESSAGE_BYTES_MAX - PAYLOAD_AT)
+    for (const frame of alice.frames)
+      expect(frame.length).toBeLessThanOrEqual(MESSAGE_BYTES_MAX - PAYLOAD_AT)
     await carry(alice, [bob])
     expect(bob.said).toEqual(['', 'a'.repeat(BROADCAST_BYTES_MAX)])
   })
@@ -219,7 +230,8 @@ describe('key generations', () => {
 
   it('a generation ends after BROADCAST_GENERATION_MAX broadcasts', async () => {
     // Uses stub cryptography, because really encrypting this many messages takes seconds.
-    const expand: Suite['hash']['expand'] = async (_key, _info, length) => new Uint8Array(length).fill(1)
+    const expand: Suite['hash']['expand'] = async (_key, _info, length) =>
+      new Uint8Array(length).fill(1)
     const key = { seal: async () => new Uint8Array(80), open: async () => undefined }
     const free = {
       ...suite,
@@ -261,6 +273,9 @@ describe('key generations', () => {
     }
     expect(new Set(alice.frames.map(idOfFrame)).size).toBe(BROADCAST_GENERATIONS_MAX + 1)
     await carry(alice, [bob])
-    expect([bob.said, bob.drops]).toEqual([['1', '2', '3', '4', '5', '6', '7', '8'], ['key-erased']])
+    expect([bob.said, bob.drops]).toEqual([
+      ['1', '2', '3', '4', '5', '6', '7', '8'],
+      ['key-erased'],
+    ])
   })
 })

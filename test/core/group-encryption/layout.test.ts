@@ -1,7 +1,7 @@
-// Tests the formats and the padding of broadcasts. Each message must have exactly one valid encoding.
+// Tests the formats and the padding of broadcasts. Each message must have exactly one valid
+// encoding.
 
 import fc from 'fast-check'
-import { cases } from '../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import {
   CLASSES,
@@ -17,6 +17,7 @@ import {
 import { BROADCAST_BYTES_MAX } from '../../../protocol/core/group-encryption/limits.ts'
 import { MESSAGE_BYTES_MAX } from '../../../protocol/core/wire/batch.ts'
 import { PAYLOAD_AT } from '../../../protocol/core/wire/frame-registry.ts'
+import { cases } from '../../support/cases.ts'
 
 const lengths = fc.oneof(fc.nat(300), fc.nat(BROADCAST_BYTES_MAX))
 const ids = fc.uint8Array({ minLength: 8, maxLength: 8 })
@@ -42,14 +43,18 @@ describe('padding', () => {
 
   it('makes the largest allowed broadcast exactly fill a room message', () => {
     const largest = pad(new Uint8Array(BROADCAST_BYTES_MAX))
-    const frame = writeFrame({ id: new Uint8Array(8), counter: 0 }, new Uint8Array(largest.length + 16 + 64))
+    const frame = writeFrame(
+      { id: new Uint8Array(8), counter: 0 },
+      new Uint8Array(largest.length + 16 + 64),
+    )
     expect(frame.length).toBe(MESSAGE_BYTES_MAX - PAYLOAD_AT)
     expect(() => pad(new Uint8Array(BROADCAST_BYTES_MAX + 1))).toThrow(RangeError)
   })
 
   it('is invalid if it contains nonzero bytes, or has the wrong length or size class', () => {
     const good = pad(new Uint8Array(10))
-    const changed = (at: number, to: number) => good.map((byte, index) => (index === at ? to : byte))
+    const changed = (at: number, to: number) =>
+      good.map((byte, index) => (index === at ? to : byte))
     expect(unpad(changed(63, 1))).toBeUndefined()
     expect(unpad(changed(12, 1))).toBeUndefined()
     expect(unpad(changed(1, 63))).toBeUndefined()
@@ -99,14 +104,17 @@ describe('a service message', () => {
     )
   })
 
-  it.each(kinds)('of kind %s is invalid if it is truncated, extended, or has the wrong body', (kind) => {
-    const position = { id: new Uint8Array(8), counter: 1 }
-    const bytes = writeService(tag, kind, position, bodies[kind])
-    for (let length = 0; length < bytes.length; length++)
-      expect(readService(bytes.subarray(0, length))).toBeUndefined()
-    expect(readService(Uint8Array.of(...bytes, 0))).toBeUndefined()
-    expect(readService(writeService(tag, kind, position, new Uint8Array(31)))).toBeUndefined()
-  })
+  it.each(kinds)(
+    'of kind %s is invalid if it is truncated, extended, or has the wrong body',
+    (kind) => {
+      const position = { id: new Uint8Array(8), counter: 1 }
+      const bytes = writeService(tag, kind, position, bodies[kind])
+      for (let length = 0; length < bytes.length; length++)
+        expect(readService(bytes.subarray(0, length))).toBeUndefined()
+      expect(readService(Uint8Array.of(...bytes, 0))).toBeUndefined()
+      expect(readService(writeService(tag, kind, position, new Uint8Array(31)))).toBeUndefined()
+    },
+  )
 
   it('of random bytes decodes to a message or to undefined, and never throws', () => {
     fc.assert(

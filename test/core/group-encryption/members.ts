@@ -1,7 +1,8 @@
-// Simulates the members of a room, their links, and the room that relays their frames. Sent messages are queued until a
-// test delivers them.
+// Simulates the members of a room, their links, and the room that relays their frames. Sent
+// messages are queued until a test delivers them.
 //
-// This does not use test/sim/simulator.ts, because the test chooses the order of deliveries, and each member has a clock of its own.
+// This does not use test/sim/simulator.ts, because the test chooses the order of deliveries, and
+// each member has a clock of its own.
 
 import { createHash } from 'node:crypto'
 import { equalBytes, utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -29,7 +30,10 @@ type Crypto = Suite & { readonly ed25519?: Ed25519 }
 
 export const text = (bytes: Uint8Array) => Buffer.from(bytes).toString()
 
-/** Returns the connection id of a numbered member as bytes, which is how a broadcast identifies its sender. */
+/**
+ * Returns the connection id of a numbered member as bytes, which is how a broadcast identifies its
+ * sender.
+ */
 export const idBytes = (number: number) => utf8(idOf(number))
 export const idOf = (number: number): string => toBase64url(new Uint8Array(16).fill(number))
 
@@ -56,7 +60,10 @@ export class Member {
   static async of(suite: Crypto, number: number, place = PLACE): Promise<Member> {
     const self = idOf(number)
     const tag = await roomTag(suite.hash, place.network, place.room)
-    return new Member(self, new GroupSession({ suite, ed25519: suite.ed25519 ?? ed25519, tag }, self))
+    return new Member(
+      self,
+      new GroupSession({ suite, ed25519: suite.ed25519 ?? ed25519, tag }, self),
+    )
   }
 
   get said(): readonly string[] {
@@ -64,7 +71,9 @@ export class Member {
   }
 
   async says(what: string | Uint8Array): Promise<void> {
-    await this.#perform(this.sealed.broadcast(typeof what === 'string' ? utf8(what) : what, this.nowMs))
+    await this.#perform(
+      this.sealed.broadcast(typeof what === 'string' ? utf8(what) : what, this.nowMs),
+    )
   }
 
   async sees(member: string): Promise<void> {
@@ -85,7 +94,11 @@ export class Member {
 
   async waits(ms: number): Promise<void> {
     const until = this.nowMs + ms
-    for (let at = this.sealed.wakeAtMs; at !== undefined && at <= until; at = this.sealed.wakeAtMs) {
+    for (
+      let at = this.sealed.wakeAtMs;
+      at !== undefined && at <= until;
+      at = this.sealed.wakeAtMs
+    ) {
       this.nowMs = Math.max(this.nowMs, at)
       await this.#perform(this.sealed.wake(this.nowMs))
       if (this.sealed.wakeAtMs === at)
@@ -97,8 +110,10 @@ export class Member {
   async #perform(answer: Promise<readonly BroadcastEffect[]>): Promise<void> {
     for (const effect of await answer) {
       if (effect.kind === 'toRoom') this.frames.push(effect.payload)
-      else if (effect.kind === 'toMember') this.service.push({ to: effect.member, bytes: effect.bytes })
-      else if (effect.kind === 'deliver') this.heard.push({ from: effect.from, said: text(effect.data) })
+      else if (effect.kind === 'toMember')
+        this.service.push({ to: effect.member, bytes: effect.bytes })
+      else if (effect.kind === 'deliver')
+        this.heard.push({ from: effect.from, said: text(effect.data) })
       else {
         this.drops.push(effect.reason)
         this.droppedFrom.push(effect.from)
@@ -108,8 +123,11 @@ export class Member {
 }
 
 export async function company(suite: Crypto, size: number): Promise<Member[]> {
-  const members = await Promise.all(Array.from({ length: size }, (_, number) => Member.of(suite, number + 1)))
-  for (const one of members) for (const other of members) if (one !== other) await one.sees(other.id)
+  const members = await Promise.all(
+    Array.from({ length: size }, (_, number) => Member.of(suite, number + 1)),
+  )
+  for (const one of members)
+    for (const other of members) if (one !== other) await one.sees(other.id)
   return members
 }
 

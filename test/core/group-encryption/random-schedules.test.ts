@@ -1,15 +1,16 @@
-// Runs random schedules in which the members of a room join, leave, rejoin and broadcast, and frames arrive late or never.
-// Each member must deliver only the broadcasts that are meant for it, at most once, and in the order in which they were sent.
-// If no time passes, it must deliver every such broadcast that arrives. Any frame that is not delivered must be reported as a drop.
+// Runs random schedules in which the members of a room join, leave, rejoin and broadcast, and
+// frames arrive late or never. Each member must deliver only the broadcasts that are meant for it,
+// at most once, and in the order in which they were sent. If no time passes, it must deliver every
+// such broadcast that arrives. Any frame that is not delivered must be reported as a drop.
 //
 // The room reports joins, leaves and frames to each member in one order, as a socket does, and
 // loses some frames. Links lose nothing. Two kinds of outsiders must not decrypt anything: former
 // members that still receive frames, and a new member that gets all frames at the end.
 
 import fc from 'fast-check'
-import { cases } from '../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import { BROADCAST_HELD_MS } from '../../../protocol/core/group-encryption/limits.ts'
+import { cases } from '../../support/cases.ts'
 import { expectReleased } from '../../support/released.ts'
 import { fixedSuite } from '../crypto/golden.ts'
 import { GROUP_SESSION } from '../resources.ts'
@@ -20,9 +21,17 @@ const PEERS = 8
 type Told =
   | { readonly kind: 'came'; readonly who: Participant }
   | { readonly kind: 'left'; readonly who: Participant }
-  | { readonly kind: 'frame'; readonly from: Participant; readonly bytes: Uint8Array; readonly said: Said }
+  | {
+      readonly kind: 'frame'
+      readonly from: Participant
+      readonly bytes: Uint8Array
+      readonly said: Said
+    }
 
-/** A broadcast and its intended readers, which are the members that the sender knew to be in the room. */
+/**
+ * A broadcast and its intended readers, which are the members that the sender knew to be in the
+ * room.
+ */
 interface Said {
   readonly text: string
   readonly by: Participant
@@ -36,7 +45,10 @@ interface Participant {
   readonly number: number
   /** The other participants that this one can see. */
   readonly sees: Map<string, Participant>
-  /** Room events that this participant has not received yet, and the pending messages on its links, by sender. */
+  /**
+   * Room events that this participant has not received yet, and the pending messages on its links,
+   * by sender.
+   */
   readonly inbox: Told[]
   readonly links: Map<Participant, Uint8Array[]>
   /** The frames that arrived while this participant was in the room. */
@@ -73,11 +85,15 @@ class Course {
     await this.arrive(true)
   }
 
-  /** Delivers everything that is in transit. `linksFirst` decides whether link messages arrive before room events. */
+  /**
+   * Delivers everything that is in transit. `linksFirst` decides whether link messages arrive
+   * before room events.
+   */
   async arrive(linksFirst: boolean): Promise<void> {
     const links = async () => {
       for (const participant of this.here.values())
-        for (const other of [...participant.links.keys()]) while (await this.#link(participant, other));
+        for (const other of [...participant.links.keys()])
+          while (await this.#link(participant, other));
     }
     if (linksFirst) await links()
     for (const participant of this.here.values()) while (await this.#tell(participant, false));
@@ -97,7 +113,8 @@ class Course {
     else if (kind === 'link') {
       const ends = [...participant.links.keys()]
       if (ends.length > 0) await this.#link(participant, ends[other % ends.length] as Participant)
-    } else for (let count = 0; count <= other; count++) await this.#tell(participant, kind === 'lose')
+    } else
+      for (let count = 0; count <= other; count++) await this.#tell(participant, kind === 'lose')
   }
 
   async #come(number: number): Promise<void> {
@@ -202,15 +219,18 @@ const HAPPENS = [
   weighted(1, 'lose'),
   weighted(10, 'link'),
 ]
-const wait = fc.record({ kind: fc.constant('wait' as const), ms: fc.constantFrom(100, 1_500, 4_000, 12_000) })
+const wait = fc.record({
+  kind: fc.constant('wait' as const),
+  ms: fc.constantFrom(100, 1_500, 4_000, 12_000),
+})
 // Schedules are long, because members rarely get to send in short ones.
 const LENGTH = { minLength: 60, maxLength: 250, size: 'max' } as const
 const timeless = fc.array(fc.oneof(...HAPPENS), LENGTH)
 const timely = fc.array(fc.oneof(...HAPPENS, { weight: 2, arbitrary: wait }), LENGTH)
 
 /**
- * Asserts that each member delivered only the broadcasts meant for it, at most once, and in the order in which they were
- * sent.
+ * Asserts that each member delivered only the broadcasts meant for it, at most once, and in the
+ * order in which they were sent.
  */
 function expectSafe(course: Course): void {
   const byText = new Map(course.said.map((said) => [said.text, said]))
@@ -223,7 +243,9 @@ function expectSafe(course: Course): void {
         said.readers.map(({ number }) => number),
         `${text}, by ${participant.number}`,
       ).toContain(participant.number)
-      expect(said.order, `${text}, by ${participant.number}`).toBeGreaterThan(last.get(said.by) ?? -1)
+      expect(said.order, `${text}, by ${participant.number}`).toBeGreaterThan(
+        last.get(said.by) ?? -1,
+      )
       last.set(said.by, said.order)
     }
   }
@@ -261,7 +283,10 @@ function expectAccountedFor(course: Course): void {
   }
 }
 
-/** Asserts that a new member cannot decrypt any frame that the room relayed earlier, even after all members have seen it join. */
+/**
+ * Asserts that a new member cannot decrypt any frame that the room relayed earlier, even after all
+ * members have seen it join.
+ */
 async function expectNothingForNewcomers(course: Course): Promise<void> {
   const late = await Member.of(fixedSuite('late'), 50)
   for (const participant of course.here.values()) {

@@ -1,5 +1,5 @@
-// Tests identities in Chromium: across reloads, in two tabs and in another browser. Also checks what a script in the page can read from
-// IndexedDB.
+// Tests identities in Chromium: across reloads, in two tabs and in another browser. Also checks
+// what a script in the page can read from IndexedDB.
 
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
@@ -24,8 +24,14 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-/** Connects and stores the client in the global `waypost`. Returns the client's id, or the error code. */
-function connects(page: Page, identity: string | { name: string; passphrase: string }): Promise<string> {
+/**
+ * Connects and stores the client in the global `waypost`. Returns the client's id, or the error
+ * code.
+ */
+function connects(
+  page: Page,
+  identity: string | { name: string; passphrase: string },
+): Promise<string> {
   return page.evaluate(
     async ([url, identity]) => {
       try {
@@ -51,7 +57,10 @@ function identitiesOf(page: Page, call: string, ...args: readonly unknown[]): Pr
   return page.evaluate(
     async ([call, args]) => {
       try {
-        const calls = sdk.identities as unknown as Record<string, (...args: unknown[]) => Promise<unknown>>
+        const calls = sdk.identities as unknown as Record<
+          string,
+          (...args: unknown[]) => Promise<unknown>
+        >
         return await calls[call as string]?.(...(args as unknown[]))
       } catch (error) {
         if (error instanceof sdk.WaypostError) return error.code
@@ -63,8 +72,8 @@ function identitiesOf(page: Page, call: string, ...args: readonly unknown[]): Pr
 }
 
 /**
- * Returns the contents of all the origin's databases as text, with bytes in hexadecimal. The text for a CryptoKey
- * states whether the page can export that key.
+ * Returns the contents of all the origin's databases as text, with bytes in hexadecimal. The text
+ * for a CryptoKey states whether the page can export that key.
  */
 function everythingKept(page: Page): Promise<string[]> {
   return page.evaluate(async () => {
@@ -91,7 +100,10 @@ function everythingKept(page: Page): Promise<string[]> {
       const database = await asked(indexedDB.open(name as string))
       for (const store of database.objectStoreNames) {
         const objects = database.transaction(store).objectStore(store)
-        const [keys, values] = await Promise.all([asked(objects.getAllKeys()), asked(objects.getAll())])
+        const [keys, values] = await Promise.all([
+          asked(objects.getAllKeys()),
+          asked(objects.getAll()),
+        ])
         for (const each of [...keys, ...values]) await say(each)
       }
       database.close()
@@ -109,7 +121,9 @@ describe('an identity', () => {
     expect(id).toMatch(/^b[a-z2-7]{55}$/)
     const meets = (page: Page) =>
       page.evaluate(async () => {
-        const { waypost } = globalThis as unknown as { waypost: import('../../../client/index.ts').Waypost }
+        const { waypost } = globalThis as unknown as {
+          waypost: import('../../../client/index.ts').Waypost
+        }
         return (await waypost.join('identities')).peers.map(({ id }) => id)
       })
     await meets(alice)
@@ -164,10 +178,16 @@ describe('a backup', () => {
     const [here, there] = await Promise.all([browser.page(), browser.page()])
     const id = await connects(here, 'alice')
     const backup = await identitiesOf(here, 'export', 'alice', 'correct horse')
-    expect(await identitiesOf(there, 'import', 'alice', backup, 'wrong horse')).toBe('wrong-passphrase')
-    expect(await identitiesOf(there, 'import', 'alice', `${backup}x`, 'correct horse')).toBe('backup-damaged')
+    expect(await identitiesOf(there, 'import', 'alice', backup, 'wrong horse')).toBe(
+      'wrong-passphrase',
+    )
+    expect(await identitiesOf(there, 'import', 'alice', `${backup}x`, 'correct horse')).toBe(
+      'backup-damaged',
+    )
     expect(await identitiesOf(there, 'import', 'alice', backup, 'correct horse')).toBe(id)
-    expect(await identitiesOf(there, 'import', 'alice', backup, 'correct horse')).toBe('identity-taken')
+    expect(await identitiesOf(there, 'import', 'alice', backup, 'correct horse')).toBe(
+      'identity-taken',
+    )
     expect(await connects(there, 'alice')).toBe(id)
   })
 })
@@ -227,7 +247,8 @@ describe('an identity in IndexedDB', () => {
           reading.onsuccess = () => {
             const stored = reading.result
             if (how === 'a bit') stored.sealed[20] ^= 1
-            store.put(how === 'a bit' ? stored : { rowKey: '~identity' }).onsuccess = () => resolve()
+            store.put(how === 'a bit' ? stored : { rowKey: '~identity' }).onsuccess = () =>
+              resolve()
           }
         })
         database.close()
@@ -236,21 +257,29 @@ describe('an identity in IndexedDB', () => {
     expect(await connects(page, 'alice')).toBe('identity-damaged')
     await change('all of it')
     expect(await connects(page, 'alice')).toBe('identity-damaged')
-    expect(await identitiesOf(page, 'list')).toEqual([{ name: 'alice', id: undefined, locked: false }])
+    expect(await identitiesOf(page, 'list')).toEqual([
+      { name: 'alice', id: undefined, locked: false },
+    ])
     await identitiesOf(page, 'forget', 'alice')
     expect(await connects(page, 'alice')).toMatch(/^b/)
   })
 })
 
 describe('a page', () => {
-  const bootstrap = { version: { software: '1', wire: WIRE_VERSION }, network: 'default', iceServers: [] }
+  const bootstrap = {
+    version: { software: '1', wire: WIRE_VERSION },
+    network: 'default',
+    iceServers: [],
+  }
 
   /** Opens the page over HTTP, at an address that the browser does not treat as local. */
   async function onPlainHttp(page: Page): Promise<void> {
     await page.route('http://plain.test/**', async (route) => {
       const { pathname } = new URL(route.request().url())
       if (pathname === '/v1/bootstrap') return route.fulfill({ json: bootstrap })
-      return route.fulfill({ response: await route.fetch({ url: new URL(pathname, browser.url).href }) })
+      return route.fulfill({
+        response: await route.fetch({ url: new URL(pathname, browser.url).href }),
+      })
     })
     await page.goto('http://plain.test/')
     await page.waitForFunction('globalThis.ready === true')
@@ -259,9 +288,13 @@ describe('a page', () => {
   const tries = (page: Page) =>
     page.evaluate(async () => {
       const edge = new URL('/', location.href).href
-      const failing = await sdk.connect(edge, { identity: 'alice' }).catch((error: unknown) => error)
+      const failing = await sdk
+        .connect(edge, { identity: 'alice' })
+        .catch((error: unknown) => error)
       const [code, message] =
-        failing instanceof sdk.WaypostError ? [failing.code, failing.message] : ['none', String(failing)]
+        failing instanceof sdk.WaypostError
+          ? [failing.code, failing.message]
+          : ['none', String(failing)]
       const listing = await sdk.identities.list().catch((error) => error.code as string)
       const { id } = await sdk.connect(edge)
       return { code, message, listing, id: id as string }

@@ -1,9 +1,13 @@
-// Tests persistent identities in Node, including their files and the use of one identity by several processes.
+// Tests persistent identities in Node, including their files and the use of one identity by several
+// processes.
 
 import { chmodSync, copyFileSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { identitiesIn, openPersistentIdentity } from '../../../client/core/identity/identity-manager.ts'
+import {
+  identitiesIn,
+  openPersistentIdentity,
+} from '../../../client/core/identity/identity-manager.ts'
 import type { PersistentIdentity } from '../../../client/index.ts'
 import { isPeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { codeOf, openClient } from '../../support/clients.ts'
@@ -41,7 +45,8 @@ describe('an identity', () => {
     const { storage, release } = await openPersistentIdentity({ name: 'alice', directory: home })
     await storage.commit(new Map([['ticket', new Uint8Array(9)]]))
     expect(statSync(home).mode & 0o777).toBe(0o700)
-    for (const file of readdirSync(home)) expect(statSync(join(home, file)).mode & 0o777).toBe(0o600)
+    for (const file of readdirSync(home))
+      expect(statSync(join(home, file)).mode & 0o777).toBe(0o600)
     await release()
     expect(readdirSync(home)).toEqual(['alice.sqlite'])
   })
@@ -142,7 +147,9 @@ describe('a backup', () => {
     const there = identitiesIn(join(directory, 'elsewhere'))
     const { id } = await create('alice')
     const backup = await here().export('alice', 'of the backup')
-    expect(await there.import('Alice B', backup, 'x').catch((error) => error.name)).toBe('RangeError')
+    expect(await there.import('Alice B', backup, 'x').catch((error) => error.name)).toBe(
+      'RangeError',
+    )
     expect(await there.import('bob', backup, 'of the backup', { lock: 'of bob' })).toBe(id)
     expect(await there.list()).toEqual([{ name: 'bob', id, locked: true }])
     const bob = { ...as('bob', 'of bob'), directory: join(directory, 'elsewhere') }
@@ -152,7 +159,9 @@ describe('a backup', () => {
   it('of a locked identity can be exported only with that identity’s passphrase', async () => {
     const { id } = await create('alice', 'of alice')
     expect(await codeOf(here().export('alice', 'of the backup'))).toBe('identity-locked')
-    expect(await codeOf(here().export('alice', 'p', { unlock: 'of the backup' }))).toBe('wrong-passphrase')
+    expect(await codeOf(here().export('alice', 'p', { unlock: 'of the backup' }))).toBe(
+      'wrong-passphrase',
+    )
     const backup = await here().export('alice', 'of the backup', { unlock: 'of alice' })
     expect(await here().import('bob', backup, 'of the backup')).toBe(id)
   })
@@ -168,7 +177,9 @@ describe('a backup', () => {
     expect(await codeOf(here().import('alice', backup, 'p'))).toBe('identity-taken')
     expect(await codeOf(here().import('bob', backup, 'q'))).toBe('wrong-passphrase')
     expect(await codeOf(here().import('bob', backup.slice(0, -3), 'p'))).toBe('backup-damaged')
-    expect(await codeOf(here().import('bob', backup.replace('-1-', '-2-'), 'p'))).toBe('backup-damaged')
+    expect(await codeOf(here().import('bob', backup.replace('-1-', '-2-'), 'p'))).toBe(
+      'backup-damaged',
+    )
     expect(await here().list()).toEqual([{ name: 'alice', id, locked: false }])
   })
 

@@ -1,4 +1,5 @@
-// Fixtures for identity tests in Node: a folder per test, processes that use that folder, and a minimal server for `connect()`.
+// Fixtures for identity tests in Node: a folder per test, processes that use that folder, and a
+// minimal server for `connect()`.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -6,7 +7,10 @@ import { createServer, type Server } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, beforeEach } from 'vitest'
-import { identitiesIn, openPersistentIdentity } from '../../../client/core/identity/identity-manager.ts'
+import {
+  identitiesIn,
+  openPersistentIdentity,
+} from '../../../client/core/identity/identity-manager.ts'
 import type { PersistentIdentity } from '../../../client/index.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import { root } from '../../../scripts/paths.ts'
@@ -18,7 +22,11 @@ export let directory = ''
 const children: ChildProcess[] = []
 
 beforeAll(async () => {
-  const bootstrap = { version: { software: '1', wire: WIRE_VERSION }, network: 'default', iceServers: [] }
+  const bootstrap = {
+    version: { software: '1', wire: WIRE_VERSION },
+    network: 'default',
+    iceServers: [],
+  }
   server = createServer((request, response) => {
     const refused = request.url?.includes('network=refused')
     response.writeHead(refused ? 403 : 200).end(JSON.stringify(refused ? {} : bootstrap))
@@ -63,7 +71,10 @@ export async function kill(child: ChildProcess): Promise<void> {
   if (child.exitCode === null && child.signalCode === null) await gone
 }
 
-/** Runs `source` in a child process in which `url` and `directory` are defined. `says` returns the lines that it has printed. */
+/**
+ * Runs `source` in a child process in which `url` and `directory` are defined. `says` returns the
+ * lines that it has printed.
+ */
 export function program(source: string): { child: ChildProcess; says: () => string[] } {
   const head = `import { connect } from './test/support/relay-client.ts'
     const [url, directory] = process.argv.slice(1)

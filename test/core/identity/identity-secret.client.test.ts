@@ -42,7 +42,12 @@ it.each<[string, () => unknown, string, string]>([
     'secret-failed',
     '43',
   ],
-  ['the bytes of a page', () => new TextEncoder().encode(page), 'secret-failed', `${page.length} bytes`],
+  [
+    'the bytes of a page',
+    () => new TextEncoder().encode(page),
+    'secret-failed',
+    `${page.length} bytes`,
+  ],
   [
     'a truncated secret',
     async () => (await secretOf('ada')).slice(0, -3),
@@ -57,14 +62,19 @@ it.each<[string, () => unknown, string, string]>([
     'secret-failed',
     'Failed to fetch',
   ],
-])('stores nothing if secret() answers with %s, and asks again next time', async (_, secret, code, cause) => {
-  await expect(open(secret as IdentitySecret)).rejects.toMatchObject({
-    code,
-    message: expect.stringContaining(cause),
-  })
-  expect(await here().list()).toEqual([])
-  expect((await open(() => secretOf('ada'))).id).toBe((await open(() => secretOf('ada'), 'phone')).id)
-})
+])(
+  'stores nothing if secret() answers with %s, and asks again next time',
+  async (_, secret, code, cause) => {
+    await expect(open(secret as IdentitySecret)).rejects.toMatchObject({
+      code,
+      message: expect.stringContaining(cause),
+    })
+    expect(await here().list()).toEqual([])
+    expect((await open(() => secretOf('ada'))).id).toBe(
+      (await open(() => secretOf('ada'), 'phone')).id,
+    )
+  },
+)
 
 it('stops waiting for secret() when the call is aborted, and lets another tab ask', async () => {
   const aborting = new AbortController()
@@ -82,5 +92,7 @@ it('createIdentitySecret never changes its result, and rejects weak or missing i
   await expect(createIdentitySecret('short', { userId: 'ada' })).rejects.toThrow(TypeError)
   for (const userId of ['', undefined, 7])
     await expect(createIdentitySecret(key, { userId: userId as string })).rejects.toThrow(TypeError)
-  await expect(createIdentitySecret(key, { userId: 'ada', version: Number.NaN })).rejects.toThrow(TypeError)
+  await expect(createIdentitySecret(key, { userId: 'ada', version: Number.NaN })).rejects.toThrow(
+    TypeError,
+  )
 })

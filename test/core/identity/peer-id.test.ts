@@ -3,7 +3,12 @@
 import { createHash } from 'node:crypto'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { isPeerId, PEER_ID_BYTES, parsePeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import {
+  isPeerId,
+  PEER_ID_BYTES,
+  parsePeerId,
+  peerIdText,
+} from '../../../protocol/core/identity/peer-id.ts'
 
 const ids = fc.uint8Array({ minLength: PEER_ID_BYTES, maxLength: PEER_ID_BYTES })
 
@@ -34,7 +39,8 @@ describe('a peer id', () => {
   })
 
   it('has exactly 32 bytes', () => {
-    for (const length of [0, 31, 33]) expect(() => peerIdText(new Uint8Array(length))).toThrow(RangeError)
+    for (const length of [0, 31, 33])
+      expect(() => peerIdText(new Uint8Array(length))).toThrow(RangeError)
   })
 
   const good = peerIdText(new Uint8Array(PEER_ID_BYTES).fill(0xa5))

@@ -22,6 +22,9 @@ it('signing out while offline closes every tab, and leaves no database behind', 
   await Promise.all([connectIn(one), connectIn(two)])
   await goesOffline(one)
   await one.evaluate('waypost.signOut()')
-  expect([await one.evaluate('reason'), await two.evaluate('reason')]).toEqual(['signed-out', 'signed-out'])
+  expect([await one.evaluate('reason'), await two.evaluate('reason')]).toEqual([
+    'signed-out',
+    'signed-out',
+  ])
   expect(await two.evaluate('indexedDB.databases()')).toEqual([])
 })

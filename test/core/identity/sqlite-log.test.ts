@@ -1,4 +1,5 @@
-// Tests that old rows leave SQLite's write-ahead log even if another connection is reading when the log is due to be emptied.
+// Tests that old rows leave SQLite's write-ahead log even if another connection is reading when the
+// log is due to be emptied.
 
 import { mkdtempSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -12,7 +13,9 @@ import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 it('empties the log once a reader has finished, without another write', async () => {
   vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] })
   const directory = mkdtempSync(join(tmpdir(), 'waypost-log-'))
-  const database = await (nodeDevice(crypto.subtle as unknown as Subtle, directory) as Device).open('ada')
+  const database = await (nodeDevice(crypto.subtle as unknown as Subtle, directory) as Device).open(
+    'ada',
+  )
   const reader = new DatabaseSync(join(directory, 'ada.sqlite'))
   onTestFinished(() => {
     reader.close()

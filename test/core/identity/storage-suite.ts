@@ -1,5 +1,6 @@
-// Checks for every implementation of an identity's storage. The same checks run against memory, SQLite and, in a real browser, IndexedDB, so
-// they cannot use a test runner. A failed check throws.
+// Checks for every implementation of an identity's storage. The same checks run against memory,
+// SQLite and, in a real browser, IndexedDB, so they cannot use a test runner. A failed check
+// throws.
 
 import type { Entry, Storage } from '../../../client/core/identity/storage.ts'
 
@@ -34,7 +35,8 @@ function expectThat(condition: boolean, what: string): void {
   if (!condition) throw new Error(`expected: ${what}`)
 }
 
-const show = (entries: readonly Entry[]) => entries.map(([key, value]) => `${key}=${value.join('.')}`)
+const show = (entries: readonly Entry[]) =>
+  entries.map(([key, value]) => `${key}=${value.join('.')}`)
 
 async function expectEntries(storage: Storage, expected: Changes, folder = ''): Promise<void> {
   const found = show(await storage.list(folder)).sort()
@@ -119,10 +121,16 @@ export const STORAGE_CHECKS: Readonly<Record<string, Check<Pick<StorageHost, 'op
     const list = async (...args: Parameters<Storage['list']>) =>
       (await storage.list(...args)).map(([key]) => key.split('/')[2]).join(' ')
     expectThat((await list('log/bob/')) === numbers.join(' '), 'all in order')
-    expectThat((await list('log/bob/', { after: 'log/bob/9' })) === numbers.slice(4).join(' '), 'after 9')
+    expectThat(
+      (await list('log/bob/', { after: 'log/bob/9' })) === numbers.slice(4).join(' '),
+      'after 9',
+    )
     expectThat((await list('log/bob/', { after: 'log/bob/3', limit: 2 })) === '9 10', 'two after 3')
     expectThat((await list('log/bob/', { before: 'log/bob/9' })) === '0 1 2', 'before 9')
-    expectThat((await list('log/bob/', { after: 'log/bob/1', before: 'log/bob/11' })) === '2 9 10', 'between')
+    expectThat(
+      (await list('log/bob/', { after: 'log/bob/1', before: 'log/bob/11' })) === '2 9 10',
+      'between',
+    )
     await release()
   },
 
@@ -142,7 +150,10 @@ export const STORAGE_CHECKS: Readonly<Record<string, Check<Pick<StorageHost, 'op
       const [large, small] = [values.get('large'), values.get('small')]
       expectThat(values.size >= i + 3, `a list after commit ${i} includes that commit`)
       const shown = small?.[0] as number
-      expectThat(large?.length === (shown % 2 === 0 ? 100_000 : 1), 'both values come from the same commit')
+      expectThat(
+        large?.length === (shown % 2 === 0 ? 100_000 : 1),
+        'both values come from the same commit',
+      )
       expectThat(large?.[0] === bytesOf(shown, 1)[0], 'both values come from the same commit')
     }
     expectThat((await storage.get('small'))?.[0] === 19, 'the value of the last commit is stored')
@@ -186,8 +197,13 @@ export const KEPT_CHECKS: Readonly<Record<string, Check<StorageHost>>> = {
       const { storage, release } = await host.open('alice')
       await expectEntries(storage, expected)
       const [gone] = Object.keys(expected)
-      const added = { [`round/${round}`]: bytesOf(round, round * 50_000), last: bytesOf(100 + round, 70) }
-      await storage.commit(changesOf({ ...added, ...(gone !== undefined && { [gone]: undefined }) }))
+      const added = {
+        [`round/${round}`]: bytesOf(round, round * 50_000),
+        last: bytesOf(100 + round, 70),
+      }
+      await storage.commit(
+        changesOf({ ...added, ...(gone !== undefined && { [gone]: undefined }) }),
+      )
       if (gone !== undefined) delete expected[gone]
       Object.assign(expected, added)
       if (gone === 'last') delete expected.last
@@ -201,7 +217,8 @@ export const KEPT_CHECKS: Readonly<Record<string, Check<StorageHost>>> = {
     await one.storage.commit(changesOf({ a: bytes(1) }))
     await expectEntries(other.storage, { a: bytes(1) })
     const writes = [one, other].map(async ({ storage }, who) => {
-      for (let i = 0; i < 20; i++) await storage.commit(changesOf({ a: bytes(who, i), b: bytes(who, i) }))
+      for (let i = 0; i < 20; i++)
+        await storage.commit(changesOf({ a: bytes(who, i), b: bytes(who, i) }))
     })
     const reads = [one, other].map(async ({ storage }) => {
       for (let i = 0; i < 20; i++) {

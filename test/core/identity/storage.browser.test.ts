@@ -35,7 +35,10 @@ afterAll(async () => {
   await browser?.close()
 })
 
-/** Opens a page in a new browser profile. If `beside` is given, the page opens as another tab in that page's profile. */
+/**
+ * Opens a page in a new browser profile. If `beside` is given, the page opens as another tab in
+ * that page's profile.
+ */
 async function page(beside?: Page): Promise<Page> {
   const made = beside === undefined ? await browser.page() : await browser.tabBeside(beside)
   pages.push(made)
@@ -48,7 +51,10 @@ const opens = (page: Page) =>
     globalThis.opened = await storages.openPersistentIdentity('alice')
   })
 
-/** Commits a value of `length` bytes for each seed, or a deletion for null. Returns 'done' or the error code. */
+/**
+ * Commits a value of `length` bytes for each seed, or a deletion for null. Returns 'done' or the
+ * error code.
+ */
 const commits = (page: Page, changes: Record<string, number | null>, length = 10) =>
   page.evaluate(
     async ([changes, length]) => {
@@ -108,7 +114,8 @@ describe('storage in IndexedDB', () => {
         request.onsuccess = () => resolve(request.result)
       })
       database.close()
-      const asText = (_: string, value: unknown) => (value instanceof Uint8Array ? value.join(' ') : value)
+      const asText = (_: string, value: unknown) =>
+        value instanceof Uint8Array ? value.join(' ') : value
       return { value: storages.bytesOf(1, 10).join(' '), stored: JSON.stringify(rows, asText) }
     }, DATABASE)
     expect(stored.length).toBeGreaterThan(300)
@@ -171,8 +178,12 @@ describe('storage in IndexedDB', () => {
       await tab.evaluate((last) => {
         void (async () => {
           for (let number = last + 1; ; number++) {
-            const value = new TextEncoder().encode(`${number} ${'x'.repeat((number * 977) % 20_000)}`)
-            await opened.storage.commit(new Map(Array.from({ length: 10 }, (_, i) => [`${i}`, value])))
+            const value = new TextEncoder().encode(
+              `${number} ${'x'.repeat((number * 977) % 20_000)}`,
+            )
+            await opened.storage.commit(
+              new Map(Array.from({ length: 10 }, (_, i) => [`${i}`, value])),
+            )
             console.log(`committed ${number}`)
           }
         })()

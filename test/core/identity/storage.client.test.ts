@@ -10,10 +10,18 @@ import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
 import { storageBelow } from '../../../client/core/identity/storage.ts'
 import { codeOf } from '../../support/clients.ts'
 import { create, directory, here } from './identity-directory.ts'
-import { bytesOf, changesOf, KEPT_CHECKS, STORAGE_CHECKS, type StorageHost } from './storage-suite.ts'
+import {
+  bytesOf,
+  changesOf,
+  KEPT_CHECKS,
+  STORAGE_CHECKS,
+  type StorageHost,
+} from './storage-suite.ts'
 
 describe('storage in memory', () => {
-  const host = { open: async () => ({ ...(await newIdentity(await openSuite())), storage: memoryStorage() }) }
+  const host = {
+    open: async () => ({ ...(await newIdentity(await openSuite())), storage: memoryStorage() }),
+  }
 
   it.each(Object.entries(STORAGE_CHECKS))('%s', (_, check) => check(host))
 })
@@ -35,8 +43,12 @@ describe('storage in SQLite', () => {
 
   it('does not write keys or values to its files in plaintext', async () => {
     const { storage, release } = await open()
-    await storage.commit(new Map([['outbox/carol', new TextEncoder().encode('a message to carol')]]))
-    const files = readdirSync(directory).map((file) => readFileSync(`${directory}/${file}`, 'latin1'))
+    await storage.commit(
+      new Map([['outbox/carol', new TextEncoder().encode('a message to carol')]]),
+    )
+    const files = readdirSync(directory).map((file) =>
+      readFileSync(`${directory}/${file}`, 'latin1'),
+    )
     expect(files.join('').length).toBeGreaterThan(1_000)
     for (const word of ['outbox', 'carol', 'message']) expect(files.join('')).not.toContain(word)
     await release()
@@ -69,7 +81,9 @@ describe('storage in SQLite', () => {
     changeFile(
       "CREATE TRIGGER full BEFORE INSERT ON rows WHEN length(new.bytes) > 5000 BEGIN SELECT RAISE(ABORT, 'full'); END",
     )
-    const refused = storage.commit(changesOf({ a: undefined, b: bytesOf(2, 9), c: bytesOf(3, 9_000) }))
+    const refused = storage.commit(
+      changesOf({ a: undefined, b: bytesOf(2, 9), c: bytesOf(3, 9_000) }),
+    )
     expect(await codeOf(refused)).toBe('storage-failed')
     expect((await storage.list('')).map(([key]) => key)).toEqual(['a'])
     await storage.commit(changesOf({ b: bytesOf(2, 9) }))
@@ -90,9 +104,13 @@ describe('storage in SQLite', () => {
 it('storageBelow() shows only the keys under its prefix, with the prefix removed', async () => {
   const storage = memoryStorage()
   const part = storageBelow(storage, 'dht/default/')
-  await part.commit(changesOf({ 'log/1': bytesOf(1, 1), 'log/2': bytesOf(2, 1), 'log/3': bytesOf(3, 1) }))
+  await part.commit(
+    changesOf({ 'log/1': bytesOf(1, 1), 'log/2': bytesOf(2, 1), 'log/3': bytesOf(3, 1) }),
+  )
   await storage.commit(changesOf({ 'dht/other/log/1': bytesOf(4, 1) }))
   expect((await part.list('')).map(([key]) => key)).toEqual(['log/1', 'log/2', 'log/3'])
-  expect(await part.list('log/', { after: 'log/1', before: 'log/3' })).toEqual([['log/2', bytesOf(2, 1)]])
+  expect(await part.list('log/', { after: 'log/1', before: 'log/3' })).toEqual([
+    ['log/2', bytesOf(2, 1)],
+  ])
   expect(await storage.get('dht/default/log/2')).toEqual(await part.get('log/2'))
 })

@@ -1,5 +1,6 @@
-// Kills a process at random times while it commits. Every acknowledged commit must survive, and the pending one must be atomic. The
-// file system outlives the process, so this does not simulate a power cut.
+// Kills a process at random times while it commits. Every acknowledged commit must survive, and the
+// pending one must be atomic. The file system outlives the process, so this does not simulate a
+// power cut.
 
 import { describe, expect, it } from 'vitest'
 import { openPersistentIdentity } from '../../../client/core/identity/identity-manager.ts'
@@ -30,14 +31,19 @@ describe('a process that is killed while it commits', () => {
     await release()
     if (found.size === 0) return 0
     const number = Number(new TextDecoder().decode(found.get('number')))
-    const expected = new Map<string, Uint8Array>([['number', new TextEncoder().encode(String(number))]])
+    const expected = new Map<string, Uint8Array>([
+      ['number', new TextEncoder().encode(String(number))],
+    ])
     for (let i = 0; i < 10; i++)
       expected.set(`value/${i}`, bytesOf(number + i, (number * 977 + i * 4_111) % 9_000))
     for (let batch = Math.max(1, number - 19); batch <= number; batch++)
       expected.set(`batch/${batch}`, bytesOf(batch, 100))
     expect([...found.keys()].sort()).toEqual([...expected.keys()].sort())
     for (const [key, value] of expected)
-      expect(Buffer.compare(found.get(key) as Uint8Array, value), `${key} of commit ${number}`).toBe(0)
+      expect(
+        Buffer.compare(found.get(key) as Uint8Array, value),
+        `${key} of commit ${number}`,
+      ).toBe(0)
     return number
   }
 
@@ -57,7 +63,10 @@ describe('a process that is killed while it commits', () => {
       await ended
       const said = Number(says().at(-1) ?? last)
       const found = await check()
-      expect(found, `round ${round}: the last acknowledged commit was ${said}`).toBeGreaterThanOrEqual(said)
+      expect(
+        found,
+        `round ${round}: the last acknowledged commit was ${said}`,
+      ).toBeGreaterThanOrEqual(said)
       expect(found).toBeLessThanOrEqual(said + 1)
       last = found
     }

@@ -1,13 +1,14 @@
-// Tests encrypted links under many network conditions. Messages on each lane arrive once and in order within a session. When the network
-// recovers, both ends have a path. These tests run a sample of schedules, plus every schedule that has ever failed. `npm run test:long
-// -- core --links` runs any number.
+// Tests encrypted links under many network conditions. Messages on each lane arrive once and in
+// order within a session. When the network recovers, both ends have a path. These tests run a
+// sample of schedules, plus every schedule that has ever failed.
+// `npm run test:long -- core --links` runs any number.
 
 import { readFileSync } from 'node:fs'
-import { cases } from '../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import { FAILING_SEEDS, KINDS, type Kind, playSchedule } from '../../sim/kinds.ts'
 import { roomsSchedule } from '../../sim/rooms-schedule.ts'
 import { type ScheduleResult, schedule } from '../../sim/schedule.ts'
+import { cases } from '../../support/cases.ts'
 
 const FAILED: Record<Kind, readonly number[]> = JSON.parse(readFileSync(FAILING_SEEDS, 'utf8'))
 const AGAIN = KINDS.flatMap((kind) => FAILED[kind].map((seed) => [kind, seed] as const))
@@ -44,7 +45,11 @@ describe('encrypted links', () => {
   })
 
   it('behave identically in schedules with the same seed', async () => {
-    const hashes = [await schedule('told twice'), await schedule('told twice'), await schedule('told once')]
+    const hashes = [
+      await schedule('told twice'),
+      await schedule('told twice'),
+      await schedule('told once'),
+    ]
     const [first, second, other] = hashes.map(({ hash }) => hash)
     expect((await roomsSchedule('twice')).hash).toBe((await roomsSchedule('twice')).hash)
     expect(second).toBe(first)

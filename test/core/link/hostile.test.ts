@@ -1,8 +1,7 @@
-// Tests a link against a hostile peer. The peer may lose its own data, but must not be able to make the link exceed its
-// limits, loop, throw, or report unsent messages as delivered.
+// Tests a link against a hostile peer. The peer may lose its own data, but must not be able to make
+// the link exceed its limits, loop, throw, or report unsent messages as delivered.
 
 import fc from 'fast-check'
-import { cases } from '../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import { KIB, MIB } from '../../../protocol/core/base/units.ts'
 import {
@@ -21,6 +20,7 @@ import {
   type LinkFrame,
 } from '../../../protocol/core/wire/frames.ts'
 import { START_TIME_MS } from '../../sim/simulator.ts'
+import { cases } from '../../support/cases.ts'
 import { frameLike } from '../wire/arbitrary.ts'
 
 const DATA: LinkDataFrame = {
@@ -58,7 +58,10 @@ class Victim {
   sends(bytes: number): readonly LinkEffect[] {
     const data = new Uint8Array(bytes)
     const deadlineMs = this.nowMs + 1_000_000
-    return this.machine.receive({ kind: 'send', token: 1, lane: 'control', data, deadlineMs }, this.nowMs)
+    return this.machine.receive(
+      { kind: 'send', token: 1, lane: 'control', data, deadlineMs },
+      this.nowMs,
+    )
   }
 }
 
@@ -101,7 +104,13 @@ describe('forged data', () => {
       let dropped = 0
       for (let seq = 0; seq < 3_000; seq++) {
         const fragment = new Uint8Array(size)
-        const { messages, drop } = lane.take({ ...DATA, first: seq === 0, last: false, seq, fragment })
+        const { messages, drop } = lane.take({
+          ...DATA,
+          first: seq === 0,
+          last: false,
+          seq,
+          fragment,
+        })
         expect(messages).toEqual([])
         if (drop !== undefined) dropped++
       }
@@ -155,7 +164,8 @@ describe('forged data', () => {
     const fragment = new Uint8Array(FRAGMENT_BYTES_MAX)
     for (let epoch = 1; epoch < 100; epoch++) {
       for (let seq = 0; seq < 40; seq++) {
-        for (const bytes of delivered(victim.hears({ ...DATA, epoch, seq, fragment }))) held += bytes
+        for (const bytes of delivered(victim.hears({ ...DATA, epoch, seq, fragment })))
+          held += bytes
       }
     }
     expect(held).toBeLessThanOrEqual(LINK_WINDOW_BYTES + FRAGMENT_BYTES_MAX)
@@ -211,7 +221,9 @@ describe('random frames', () => {
           base: fc.oneof(fc.constant(0), fc.integer({ min: 0, max: 30 })),
           size: fc.integer({ min: 0, max: 2_000 }),
         })
-        .map(({ size, ...fields }) => encode({ ...DATA, ...fields, fragment: new Uint8Array(size) })),
+        .map(({ size, ...fields }) =>
+          encode({ ...DATA, ...fields, fragment: new Uint8Array(size) }),
+        ),
       afterMs: fc.constantFrom(0, 1, 20, 10_000),
     }),
     fc.record({
@@ -231,12 +243,18 @@ describe('random frames', () => {
     fc.assert(
       fc.property(fc.array(input, { maxLength: 80 }), fc.boolean(), (inputs, direct) => {
         const victim = new Victim()
-        victim.machine.receive({ kind: 'pathUp', path: 'webrtc', health: new PathHealth() }, victim.nowMs)
+        victim.machine.receive(
+          { kind: 'pathUp', path: 'webrtc', health: new PathHealth() },
+          victim.nowMs,
+        )
         victim.sends(2 * MIB)
         for (const { bytes, afterMs } of inputs) {
           victim.nowMs += afterMs
           const path = direct ? 'webrtc' : 'relay'
-          for (const effect of victim.machine.receive({ kind: 'frame', path, bytes }, victim.nowMs)) {
+          for (const effect of victim.machine.receive(
+            { kind: 'frame', path, bytes },
+            victim.nowMs,
+          )) {
             if (effect.kind === 'deliver')
               expect(effect.data.length).toBeLessThanOrEqual(LINK_MESSAGE_BYTES_MAX)
           }

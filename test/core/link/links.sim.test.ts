@@ -1,6 +1,6 @@
-// Sends messages over links while connections break, the edge restarts, and direct paths open, go silent
-// and close. Each message arrives once and in order, or the simulation throws. Each sender learns
-// the outcome.
+// Sends messages over links while connections break, the edge restarts, and direct paths open, go
+// silent and close. Each message arrives once and in order, or the simulation throws. Each sender
+// learns the outcome.
 
 import { describe, expect, it } from 'vitest'
 import type { Client } from '../../sim/client-host.ts'
@@ -56,7 +56,10 @@ interface Story {
   readonly messageEveryMs: number
 }
 
-/** Sends random messages between random clients while injecting random failures. No client stays offline for long. */
+/**
+ * Sends random messages between random clients while injecting random failures. No client stays
+ * offline for long.
+ */
 function talk(sim: RoomSimulation, { minutes, incidentEveryMs, messageEveryMs }: Story): Paths {
   const { world, random } = sim
   const paths = new Paths(sim)
@@ -122,7 +125,8 @@ describe('a message to a peer that appears to be gone', () => {
       const sim = gathered(seed, 2, GOOD_NETWORK)
       const [alice, bob] = [sim.alive.get('person 0')!, sim.alive.get('person 1')!]
       sim.runs(seed * 1_000) // Each seed starts the failure at a different time between two pings.
-      // Bob’s socket breaks, and he reconnects at once. Alice’s own socket fails before she learns of this.
+      // Bob’s socket breaks, and he reconnects at once. Alice’s own socket fails before she learns
+      // of this.
       bob.connection?.breaks()
       expect(sim.sends(alice, bob, 'control')).toBe(true)
       sim.world.runsUntil('noticed', () => !alice.present.has(bob.id), 1_000, 10)
@@ -162,7 +166,13 @@ describe('with many clients', () => {
       for (let words = 0; words < 5 && sim.alive.size > 1; words++) {
         const [from, to] = [sim.someone(), sim.someone()]
         if (from !== to)
-          sim.sends(from, to, random.pick(['control', 'streams', 'service']), random.below(500), 60_000)
+          sim.sends(
+            from,
+            to,
+            random.pick(['control', 'streams', 'service']),
+            random.below(500),
+            60_000,
+          )
       }
       sim.runs(random.exponential(2_000))
     }

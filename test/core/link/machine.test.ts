@@ -21,7 +21,9 @@ describe('a message', () => {
     const tokens = ['one', 'two', 'three'].map((text) => world.sends(world.a, text))
     world.after(1_000)
     expect(world.b.texts('control')).toEqual(['one', 'two', 'three'])
-    expect(tokens.map((token) => world.a.outcomes.get(token))).toEqual(Array(3).fill('acknowledged'))
+    expect(tokens.map((token) => world.a.outcomes.get(token))).toEqual(
+      Array(3).fill('acknowledged'),
+    )
     expect(dataFrames(world)).toBe(3)
     expect(world.a.machine.idle).toBe(true)
   })
@@ -108,7 +110,8 @@ describe('retransmission', () => {
     world.after(100)
     world.sends(world.a, 'two')
     world.after(100)
-    const frame = Uint8Array.from([0x31, 0, 0, 0, 100, 0, 0, 0, 0, 1, 0, 0, 0, 0]) // an acknowledgement with `next` 1 and a window of 0
+    // an acknowledgement with `next` 1 and a window of 0
+    const frame = Uint8Array.from([0x31, 0, 0, 0, 100, 0, 0, 0, 0, 1, 0, 0, 0, 0])
     world.give(world.a, { kind: 'frame', path: 'relay', bytes: frame })
     world.sends(world.a, 'three')
     world.sends(world.a, 'four')
@@ -259,7 +262,9 @@ describe('a slow reader', () => {
     world.opens('relay')
     for (let i = 0; i < 60_000; i++) world.sends(world.a, '')
     world.after(60_000)
-    expect(world.b.delivered.length).toBeLessThanOrEqual(LINK_WINDOW_BYTES / LINK_OVERHEAD_BYTES + 1)
+    expect(world.b.delivered.length).toBeLessThanOrEqual(
+      LINK_WINDOW_BYTES / LINK_OVERHEAD_BYTES + 1,
+    )
     expect(world.a.machine.waitingMessages).toBeGreaterThan(20_000)
   })
 

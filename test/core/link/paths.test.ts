@@ -2,7 +2,11 @@
 
 import { describe, expect, it } from 'vitest'
 import { PATH_SILENCE_MIN_MS, PATH_SILENCE_MS } from '../../../protocol/core/link/limits.ts'
-import { PATH_PING_MS, PATH_PROVING_MS, STREAMS_SILENCE_MS } from '../../../protocol/core/link/path-health.ts'
+import {
+  PATH_PING_MS,
+  PATH_PROVING_MS,
+  STREAMS_SILENCE_MS,
+} from '../../../protocol/core/link/path-health.ts'
 import { FAIR, World } from './simulation.ts'
 
 function bothPaths(): World {
@@ -71,7 +75,9 @@ describe('a direct path', () => {
     world.passes = (_from, _frame, path) => path !== 'webrtc'
     world.sends(world.a, 'into the void')
     world.after(PATH_PING_MS + PATH_SILENCE_MS + 200)
-    expect(world.b.delivered.map(({ text, via }) => [text, via])).toEqual([['into the void', 'relay']])
+    expect(world.b.delivered.map(({ text, via }) => [text, via])).toEqual([
+      ['into the void', 'relay'],
+    ])
     expect(world.a.direct).toEqual(['directResponsive', 'directSilent'])
     world.passes = () => true
     world.after(PATH_SILENCE_MIN_MS + PATH_PROVING_MS + 200)
@@ -85,7 +91,8 @@ describe('a direct path', () => {
       if (i === 10) world.passes = (_from, _frame, path) => path !== 'webrtc'
       world.sends(world.a, `${i}`)
       world.after(50)
-      // Ten messages were sent before the path broke. One second later, the following messages have arrived through the relay.
+      // Ten messages were sent before the path broke. One second later, the following messages have
+      // arrived through the relay.
       if (i === 30) expect(world.b.delivered.length).toBeGreaterThan(20)
     }
     world.after(1_000)
@@ -131,7 +138,8 @@ describe('a direct path', () => {
       while (world.a.machine.path !== 'webrtc') world.after(50)
       backAfterMs.push(world.nowMs - fromMs)
     }
-    for (let i = 1; i < 4; i++) expect(backAfterMs[i] as number).toBeGreaterThan(backAfterMs[i - 1] as number)
+    for (let i = 1; i < 4; i++)
+      expect(backAfterMs[i] as number).toBeGreaterThan(backAfterMs[i - 1] as number)
     expect(backAfterMs[3] as number).toBeGreaterThan(8 * PATH_PROVING_MS)
   })
 

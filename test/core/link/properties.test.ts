@@ -1,13 +1,13 @@
-// Checks the invariants of protocol/core/link/machine.ts under random events. Two links use paths that
-// lose, duplicate and reorder frames, and that break and recover. Readers are slow, pages reload, and
-// senders cancel messages.
+// Checks the invariants of protocol/core/link/machine.ts under random events. Two links use paths
+// that lose, duplicate and reorder frames, and that break and recover. Readers are slow, pages
+// reload, and senders cancel messages.
 
 import fc from 'fast-check'
-import { cases } from '../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import { LINK_MESSAGE_BYTES_MAX, LINK_WINDOW_BYTES } from '../../../protocol/core/link/limits.ts'
 import type { Lane } from '../../../protocol/core/wire/frames.ts'
+import { cases } from '../../support/cases.ts'
 import { expectReleased } from '../../support/released.ts'
 import { LINK } from '../resources.ts'
 import { FAIR, type Side, seeded, World } from './simulation.ts'
@@ -36,11 +36,18 @@ const step: fc.Arbitrary<Step> = fc.oneof(
       do: fc.constant('send' as const),
       who,
       lane: fc.constantFrom(...LANES),
-      bytes: fc.oneof(fc.constant(0), fc.integer({ min: 1, max: 100 }), fc.integer({ min: 1, max: 400_000 })),
+      bytes: fc.oneof(
+        fc.constant(0),
+        fc.integer({ min: 1, max: 100 }),
+        fc.integer({ min: 1, max: 400_000 }),
+      ),
       ttlMs: fc.constantFrom(10, 2_000, 300_000, 300_000),
     }),
   },
-  { weight: 3, arbitrary: fc.record({ do: fc.constantFrom('open' as const, 'break' as const), path }) },
+  {
+    weight: 3,
+    arbitrary: fc.record({ do: fc.constantFrom('open' as const, 'break' as const), path }),
+  },
   {
     weight: 6,
     arbitrary: fc.record({
@@ -55,7 +62,10 @@ const step: fc.Arbitrary<Step> = fc.oneof(
       who,
     }),
   },
-  { weight: 1, arbitrary: fc.record({ do: fc.constantFrom('abandon' as const, 'reload' as const), who }) },
+  {
+    weight: 1,
+    arbitrary: fc.record({ do: fc.constantFrom('abandon' as const, 'reload' as const), who }),
+  },
 )
 
 const weather = fc.record({
@@ -156,7 +166,8 @@ class Story {
     this.reloads++
     world.breaks('relay')
     world.breaks('webrtc')
-    // A link belongs to one page, so both sides start over, and messages to the previous page need no outcome.
+    // A link belongs to one page, so both sides start over, and messages to the previous page need
+    // no outcome.
     for (const side of [world.a, world.b]) {
       side.begins(++this.#epochs)
       if (side.holding !== undefined) side.holding = []

@@ -9,7 +9,16 @@ const fragment = new Uint8Array(1_000)
 const COST = fragment.length + LINK_OVERHEAD_BYTES
 
 function frame(seq: number, base: number): LinkDataFrame {
-  return { kind: 'linkData', epoch: 1, lane: 'control', first: true, last: true, seq, base, fragment }
+  return {
+    kind: 'linkData',
+    epoch: 1,
+    lane: 'control',
+    first: true,
+    last: true,
+    seq,
+    base,
+    fragment,
+  }
 }
 
 it.each([

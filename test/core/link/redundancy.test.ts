@@ -1,4 +1,5 @@
-// Tests what a link sends more than once: critical messages on both paths, and copies of datagrams on a lossy direct path.
+// Tests what a link sends more than once: critical messages on both paths, and copies of datagrams
+// on a lossy direct path.
 
 import { describe, expect, it } from 'vitest'
 import { FAIR, seeded, World } from './simulation.ts'
@@ -12,7 +13,8 @@ function bothPaths(seed = 1): World {
   return world
 }
 
-const countOf = (world: World, kind: string) => world.a.sent.filter((frame) => frame.kind === kind).length
+const countOf = (world: World, kind: string) =>
+  world.a.sent.filter((frame) => frame.kind === kind).length
 
 describe('a critical message', () => {
   it.each([
@@ -76,7 +78,10 @@ describe('a critical message', () => {
 })
 
 describe('datagrams on a direct path', () => {
-  /** Sends datagrams at 60 Hz in packets that are lost as a whole. Returns the percentage lost, and the frames sent for each datagram. */
+  /**
+   * Sends datagrams at 60 Hz in packets that are lost as a whole. Returns the percentage lost, and
+   * the frames sent for each datagram.
+   */
   function play(world: World, loss: number, count = 3_000) {
     const random = seeded(7)
     world.a.sent.length = world.b.datagrams.length = 0

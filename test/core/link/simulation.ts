@@ -1,12 +1,16 @@
-// Simulates two links whose paths can lose, duplicate and reorder frames, and can close and reopen. Every effect is
-// checked. Virtual time jumps from one event to the next.
+// Simulates two links whose paths can lose, duplicate and reorder frames, and can close and reopen.
+// Every effect is checked. Virtual time jumps from one event to the next.
 
 import { concat } from '../../../protocol/core/base/bytes.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import { LINK_WINDOW_BYTES } from '../../../protocol/core/link/limits.ts'
-import { type LinkEffect, type LinkInput, LinkMachine } from '../../../protocol/core/link/machine.ts'
+import {
+  type LinkEffect,
+  type LinkInput,
+  LinkMachine,
+} from '../../../protocol/core/link/machine.ts'
 import { PathHealth } from '../../../protocol/core/link/path-health.ts'
 import { RELAY_CENTS } from '../../../protocol/core/webrtc/paths/limits.ts'
 import { decode, encode, type Lane, type LinkFrame } from '../../../protocol/core/wire/frames.ts'
@@ -50,8 +54,8 @@ export class Side {
   /** How often the link has reported that the peer does not answer. */
   unanswered = 0
   /**
-   * The messages that the application has not consumed yet. It is undefined if the application consumes each one
-   * immediately.
+   * The messages that the application has not consumed yet. It is undefined if the application
+   * consumes each one immediately.
    */
   holding: { lane: Lane; bytes: number }[] | undefined
   /** An optional protocol that runs on top of this link and receives all messages on one lane. */
@@ -139,7 +143,10 @@ export class World {
     return token
   }
 
-  /** Processes an input as a host would, queueing any inputs that its effects cause until all those effects are done. */
+  /**
+   * Processes an input as a host would, queueing any inputs that its effects cause until all those
+   * effects are done.
+   */
   give(side: Side, input: LinkInput): void {
     side.inputs.push(input)
     if (side.inputs.length > 1) return
@@ -227,7 +234,8 @@ export class World {
       if (this.#random() >= chance || this.#random() < loss) continue
       const [breaks, copy] = [this.#breaks[path], encode(frame)]
       this.#clock.after(delayMs + this.#random() * jitterMs, () => {
-        if (breaks === this.#breaks[path]) this.give(this.other(from), { kind: 'frame', path, bytes: copy })
+        if (breaks === this.#breaks[path])
+          this.give(this.other(from), { kind: 'frame', path, bytes: copy })
       })
     }
   }

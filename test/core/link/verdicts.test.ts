@@ -1,4 +1,5 @@
-// A link acknowledges an application's message only after the receiving host has decided whether to deliver it.
+// A link acknowledges an application's message only after the receiving host has decided whether to
+// deliver it.
 
 import { describe, expect, it } from 'vitest'
 import { concat } from '../../../protocol/core/base/bytes.ts'
@@ -13,7 +14,8 @@ class Pair {
   #nowMs = 1_000
 
   constructor() {
-    for (const machine of [this.sender, this.receiver]) this.give(machine, { kind: 'pathUp', path: 'relay' })
+    for (const machine of [this.sender, this.receiver])
+      this.give(machine, { kind: 'pathUp', path: 'relay' })
   }
 
   give(machine: LinkMachine, input: LinkInput): void {
@@ -21,7 +23,8 @@ class Pair {
       if (effect.kind === 'deliver') this.tickets.push(effect.ticket)
       if (effect.kind === 'settled') this.outcomes.push(`${effect.token} ${effect.outcome}`)
       if (effect.kind === 'rejected') this.outcomes.push(`${effect.token} ${effect.reason}`)
-      if (effect.kind !== 'transmit' || (machine === this.receiver && this.losesAcknowledgements)) continue
+      if (effect.kind !== 'transmit' || (machine === this.receiver && this.losesAcknowledgements))
+        continue
       this.give(machine === this.sender ? this.receiver : this.sender, {
         kind: 'frame',
         path: 'relay',
@@ -80,7 +83,10 @@ describe('a link that waits for verdicts', () => {
     for (const token of [1, 2]) pair.send(token)
     pair.decide(0, 'invalid')
     pair.decide(1)
-    pair.receiver = new LinkMachine(2, { needsVerdicts: true, resumeAt: pair.receiver.readPosition })
+    pair.receiver = new LinkMachine(2, {
+      needsVerdicts: true,
+      resumeAt: pair.receiver.readPosition,
+    })
     pair.give(pair.receiver, { kind: 'pathUp', path: 'relay' })
     pair.losesAcknowledgements = false
     pair.after(5_000)

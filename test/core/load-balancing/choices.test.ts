@@ -1,4 +1,5 @@
-// Tests how clients choose a server: by rendezvous hashing if they must all pick the same one, and by score otherwise.
+// Tests how clients choose a server: by rendezvous hashing if they must all pick the same one, and
+// by score otherwise.
 
 import { describe, expect, it } from 'vitest'
 import { hash, rendezvousOrder } from '../../../protocol/core/base/rendezvous-hash.ts'
@@ -35,7 +36,13 @@ describe('rendezvous hashing', () => {
 
 describe('the relay score', () => {
   it('is 100 for the best possible relay, and 50 for a relay about which nothing is known', () => {
-    const best = { latencyMs: 0, bandwidthMbps: 1e9, region: 'weur', load: 0, reliability: 1 } as const
+    const best = {
+      latencyMs: 0,
+      bandwidthMbps: 1e9,
+      region: 'weur',
+      load: 0,
+      reliability: 1,
+    } as const
     expect(relayScore(best, 'weur')).toBeCloseTo(100, 3)
     expect(relayScore({}, undefined)).toBe(50)
     expect(relayScore({}, 'weur')).toBe(50)
@@ -44,8 +51,15 @@ describe('the relay score', () => {
   })
 
   it('gives each metric its expected weight', () => {
-    const base = { latencyMs: 100, bandwidthMbps: 50, region: 'oc', load: 1, reliability: 0 } as const
-    const gain = (better: RelayFacts) => relayScore({ ...base, ...better }, 'weur') - relayScore(base, 'weur')
+    const base = {
+      latencyMs: 100,
+      bandwidthMbps: 50,
+      region: 'oc',
+      load: 1,
+      reliability: 0,
+    } as const
+    const gain = (better: RelayFacts) =>
+      relayScore({ ...base, ...better }, 'weur') - relayScore(base, 'weur')
     const gains = [
       gain({ latencyMs: 0 }),
       gain({ region: 'weur' }),

@@ -1,5 +1,6 @@
-// Simulates many clients with two edges, the first of which fails for a while. Each client runs the real failover machine
-// (protocol/core/failover/). Measures how quickly the clients fail over and return, and the peak arrivals per second.
+// Simulates many clients with two edges, the first of which fails for a while. Each client runs the
+// real failover machine (protocol/core/failover/). Measures how quickly the clients fail over and
+// return, and the peak arrivals per second.
 
 import {
   type FailoverEffect,
@@ -30,18 +31,30 @@ export interface FailoverOutcome {
     readonly healthChecks: number
   }
   /**
-   * Time between the first and the last client of one network returning to the first edge. Holds the median and maximum over all networks.
+   * Time between the first and the last client of one network returning to the first edge. Holds
+   * the median and maximum over all networks.
    */
   readonly apartMs: { readonly p50: number; readonly max: number }
 }
 
-/** Time at which the first edge fails. Clients return at fixed clock times, so this value affects how their returns are spread. */
+/**
+ * Time at which the first edge fails. Clients return at fixed clock times, so this value affects
+ * how their returns are spread.
+ */
 const FAILURE_MS = START_TIME_MS + 1_000_000
-/** Mean delay until a client notices its broken socket (NOTICE_MS), and until a health check completes (ANSWER_MS). */
+/**
+ * Mean delay until a client notices its broken socket (NOTICE_MS), and until a health check
+ * completes (ANSWER_MS).
+ */
 const NOTICE_MS = 200
 const ANSWER_MS = 150
 
-export function simulateFailover({ clients, seed, outageMs, networks }: FailoverSetup): FailoverOutcome {
+export function simulateFailover({
+  clients,
+  seed,
+  outageMs,
+  networks,
+}: FailoverSetup): FailoverOutcome {
   const random = new Random(`herd ${seed}`)
   const backMs = FAILURE_MS + outageMs
   const world = new World(seed)
@@ -53,7 +66,11 @@ export function simulateFailover({ clients, seed, outageMs, networks }: Failover
   const hosts = Array.from({ length: clients }, (_, i) => {
     const own = random.fork(i)
     const phaseMs = ((i % networks) * 7_919) % 20_000
-    const machine = new FailoverMachine({ discovered: [false, false], random: () => own.unit(), phaseMs })
+    const machine = new FailoverMachine({
+      discovered: [false, false],
+      random: () => own.unit(),
+      phaseMs,
+    })
     return new MachineHost<FailoverInput, FailoverEffect>(world, `client ${i}`, machine, (effect) =>
       perform(i, effect),
     )
@@ -71,7 +88,9 @@ export function simulateFailover({ clients, seed, outageMs, networks }: Failover
   world.runs(FAILURE_MS - 1_000 - world.nowMs)
   for (const host of hosts) {
     host.dispatch({ kind: 'accepted', edge: 0 })
-    world.at(FAILURE_MS + random.exponential(NOTICE_MS), () => host.dispatch({ kind: 'lost', edge: 0 }))
+    world.at(FAILURE_MS + random.exponential(NOTICE_MS), () =>
+      host.dispatch({ kind: 'lost', edge: 0 }),
+    )
   }
   world.runs(backMs + 600_000 - world.nowMs)
   return {
@@ -100,7 +119,9 @@ function busiest(times: Float64Array): number {
 function spreadOf(times: Float64Array, fromMs: number) {
   const sorted = times.toSorted()
   const at = (share: number) =>
-    Math.round((sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * share))] ?? 0) - fromMs)
+    Math.round(
+      (sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * share))] ?? 0) - fromMs,
+    )
   return { p50: at(0.5), p99: at(0.99), last: at(1) }
 }
 

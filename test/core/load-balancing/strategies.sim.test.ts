@@ -1,5 +1,7 @@
-// Simulates load balancing with a few thousand clients. The tests compare strategies for choosing a relay, and check how clients fail over
-// to another edge and return. `npm run test:long -- core --balancing` uses many more clients, and its results are in test/sim/README.md.
+// Simulates load balancing with a few thousand clients. The tests compare strategies for choosing a
+// relay, and check how clients fail over to another edge and return.
+// `npm run test:long -- core --balancing` uses many more clients, and its results are in
+// test/sim/README.md.
 
 import { describe, expect, it } from 'vitest'
 import { Crowd } from '../../../bench/load-balancing/clients.ts'

@@ -34,13 +34,19 @@ describe('a page', () => {
       await Promise.all([alice.sees(bob), bob.sees(alice)])
       const wake = await laptop.sleep()
       const sent = alice.sends('while you slept', { to: bob })
-      await expect.poll(() => alice.page.evaluate(() => tab.room.peers[0]?.state)).toBe('reconnecting')
+      await expect
+        .poll(() => alice.page.evaluate(() => tab.room.peers[0]?.state))
+        .toBe('reconnecting')
       wake()
       await Promise.all([alice.sees(bob), bob.sees(alice)])
       expect(await sent).toBe('relay')
       expect(await bob.sends('awake', { to: alice })).toBe('relay')
       expect(await bob.messages()).toEqual(['while you slept'])
-      expect(await alice.events()).toEqual([`join ${bob.id}`, `update ${bob.id}`, `update ${bob.id}`])
+      expect(await alice.events()).toEqual([
+        `join ${bob.id}`,
+        `update ${bob.id}`,
+        `update ${bob.id}`,
+      ])
     } finally {
       await laptop.close()
     }
@@ -87,7 +93,9 @@ describe('a page', () => {
       async ([url, protocols]) => {
         const socket = new WebSocket(url, protocols)
         await new Promise((resolve) => socket.addEventListener('open', resolve))
-        const ended = new Promise<CloseEvent>((resolve) => socket.addEventListener('close', resolve))
+        const ended = new Promise<CloseEvent>((resolve) =>
+          socket.addEventListener('close', resolve),
+        )
         const beganAtMs = performance.now()
         socket.close()
         const { code, wasClean } = await ended

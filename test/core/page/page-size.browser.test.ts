@@ -1,5 +1,5 @@
-// Tests which scripts a page loads and when, if the application bundles the package with Vite. docs/decisions/0068-client-startup.md
-// explains what the sizes consist of.
+// Tests which scripts a page loads and when, if the application bundles the package with Vite.
+// docs/decisions/0068-client-startup.md explains what the sizes consist of.
 
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
@@ -8,7 +8,10 @@ import { TestBrowser } from '../../support/browser.ts'
 import { ChatPage } from '../../support/chat-page.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 
-/** The goals are 48 kB for the first script, and 75 kB in all. Until the client meets them, these limits prevent further growth. */
+/**
+ * The goals are 48 kB for the first script, and 75 kB in all. Until the client meets them, these
+ * limits prevent further growth.
+ */
 const FIRST_BYTES_MAX = 56_300
 const FALLBACK_BYTES_MAX = 19_500
 const TOTAL_BYTES_MAX = 110_600
@@ -20,7 +23,11 @@ let edge: LocalEdge
 let chat: ChatPage
 
 beforeAll(async () => {
-  ;[browser, edge, chat] = await Promise.all([TestBrowser.launch(), LocalEdge.start(), ChatPage.build()])
+  ;[browser, edge, chat] = await Promise.all([
+    TestBrowser.launch(),
+    LocalEdge.start(),
+    ChatPage.build(),
+  ])
 }, 90_000)
 afterEach(() => browser?.closePages())
 afterAll(async () => {
@@ -73,7 +80,9 @@ it('pages that listen for files can exchange them after the site has gone down',
   const pages = await chat.openPair(browser, edge.url)
   for (const page of pages) {
     await page.evaluate(ACCEPT_FILES)
-    await expect.poll(() => filesOf(page)).toEqual(expect.arrayContaining(['direct', 'later', 'streams']))
+    await expect
+      .poll(() => filesOf(page))
+      .toEqual(expect.arrayContaining(['direct', 'later', 'streams']))
     await page.route(LAZY_SCRIPTS, (route) => route.abort())
   }
   expect(await pages[0].evaluate(SEND_FILE)).toBe(true)

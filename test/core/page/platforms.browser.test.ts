@@ -1,4 +1,5 @@
-// Tests what docs/browsers.md promises for pages that lack something: HTTPS, an API, or a permission of their content security policy.
+// Tests what docs/browsers.md promises for pages that lack something: HTTPS, an API, or a
+// permission of their content security policy.
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -19,7 +20,10 @@ let edge: LocalEdge
 let browser: TestBrowser
 
 beforeAll(async () => {
-  ;[edge, browser] = await Promise.all([LocalEdge.start(), TestBrowser.launch({ asPublished: true })])
+  ;[edge, browser] = await Promise.all([
+    LocalEdge.start(),
+    TestBrowser.launch({ asPublished: true }),
+  ])
 })
 afterEach(() => browser?.closePages())
 afterAll(async () => {
@@ -27,7 +31,10 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-/** Connects two clients in the page, and resolves to the contents of a file that one sends to the other. */
+/**
+ * Connects two clients in the page, and resolves to the contents of a file that one sends to the
+ * other.
+ */
 const transfersFile = (page: Page, identity?: string) =>
   page.evaluate(
     async ([url, name, identity]) => {
@@ -51,9 +58,9 @@ const failureOf = (page: Page, script: string) =>
 it('a page on plain HTTP can send a file, and is told why it cannot use a room password', async () => {
   const page = await onPlainHttp(await browser.page())
   expect(await transfersFile(page)).toBe('a photo')
-  expect(await failureOf(page, `(await sdk.connect('${edge.url}')).join('a', { password: 'b' })`)).toMatch(
-    /^unsupported: room passwords need crypto.subtle/,
-  )
+  expect(
+    await failureOf(page, `(await sdk.connect('${edge.url}')).join('a', { password: 'b' })`),
+  ).toMatch(/^unsupported: room passwords need crypto.subtle/)
 })
 
 it('a page requests its JavaScript cryptography without waiting for the code that the options of `connect()` need', async () => {
@@ -80,7 +87,10 @@ it('each call names the API that it needs and the browser lacks', async () => {
     ['globalThis.WebSocket', connecting],
     ['indexedDB.databases', withIdentity],
     ['navigator.locks', withIdentity],
-    ['globalThis.RTCPeerConnection', `(await (await ${connecting}).join('a')).addMedia(new MediaStream())`],
+    [
+      'globalThis.RTCPeerConnection',
+      `(await (await ${connecting}).join('a')).addMedia(new MediaStream())`,
+    ],
   ] as const) {
     const [owner, key] = name.split('.')
     await page.evaluate(`Object.defineProperty(${owner}, '${key}', { value: undefined }); 0`)
@@ -91,15 +101,22 @@ it('each call names the API that it needs and the browser lacks', async () => {
 
 it('a page works under the documented content security policy, and violates none of it', async () => {
   const [, documented = ''] =
-    readFileSync(join(root, 'docs/browsers.md'), 'utf8').match(/^Content-Security-Policy: (.*)$/m) ?? []
+    readFileSync(join(root, 'docs/browsers.md'), 'utf8').match(
+      /^Content-Security-Policy: (.*)$/m,
+    ) ?? []
   const policy = documented.replaceAll('s://edge.example.com', `://${new URL(edge.url).host}`)
   expect(policy).toContain("default-src 'none'")
   const page = await browser.page()
   await page.evaluate((content) => {
     globalThis.violations = []
-    document.addEventListener('securitypolicyviolation', (event) => violations.push(event.violatedDirective))
+    document.addEventListener('securitypolicyviolation', (event) =>
+      violations.push(event.violatedDirective),
+    )
     document.head.append(
-      Object.assign(document.createElement('meta'), { httpEquiv: 'Content-Security-Policy', content }),
+      Object.assign(document.createElement('meta'), {
+        httpEquiv: 'Content-Security-Policy',
+        content,
+      }),
     )
     // A hidden page runs its timers in a Worker.
     Object.defineProperty(document, 'hidden', { value: true })
@@ -120,7 +137,8 @@ it('a page that enters the back/forward cache leaves its room at once, and rejoi
     )
   const peersOfAda = () => ada.evaluate(() => joinedRoom.peers.length)
   await expect.poll(peersOfAda).toBe(1)
-  // Playwright disables the cache, so the test dispatches its event and pauses the page. An unannounced pause would take 30 s to notice.
+  // Playwright disables the cache, so the test dispatches its event and pauses the page. An
+  // unannounced pause would take 30 s to notice.
   const session = await bob.context().newCDPSession(bob)
   await session.send('Debugger.enable')
   const expression = `dispatchEvent(new PageTransitionEvent('pagehide', { persisted: true })); debugger`

@@ -1,8 +1,12 @@
-// Tests how a client responds to the network profile and the WebRTC offer of a peer that cannot use UDP.
+// Tests how a client responds to the network profile and the WebRTC offer of a peer that cannot use
+// UDP.
 
 import { expect, it } from 'vitest'
 import type { Edges } from '../../../client/core/edge/edges.ts'
-import { type ConnectableLink, DirectConnections } from '../../../client/core/webrtc/direct-connections.ts'
+import {
+  type ConnectableLink,
+  DirectConnections,
+} from '../../../client/core/webrtc/direct-connections.ts'
 import { DEFAULT_PATH_INFO } from '../../../protocol/core/edge/bootstrap.ts'
 import { decodeProfile, encodeProfile } from '../../../protocol/core/webrtc/paths/profile.ts'
 import { encode, tryDecode } from '../../../protocol/core/wire/frames.ts'
@@ -19,7 +23,8 @@ function answersOf(notDirect: 'relay-only' | undefined): unknown[] {
     blocked: new Set(),
   })
   const answers: unknown[] = []
-  const signal = (payload: Uint8Array) => void answers.push(tryDecode(payload) ?? decodeProfile(payload))
+  const signal = (payload: Uint8Array) =>
+    void answers.push(tryDecode(payload) ?? decodeProfile(payload))
   const negotiation = direct.negotiate({ isVisible: true, signal } as ConnectableLink, true)
   negotiation.signalled(encodeProfile({ nat: 'udp-blocked', site: 'theirs' }))
   negotiation.signalled(encode({ kind: 'offer', connection: 1, round: 1, sdp: 'm=application' }))
@@ -32,5 +37,7 @@ it('a client refuses an offer that cannot succeed, without creating a connection
 })
 
 it('a client with relayOnly declines the offer, and reveals nothing about its network', () => {
-  expect(answersOf('relay-only')).toEqual([{ kind: 'decline', connection: 1, reason: 'relay-only' }])
+  expect(answersOf('relay-only')).toEqual([
+    { kind: 'decline', connection: 1, reason: 'relay-only' },
+  ])
 })

@@ -1,4 +1,5 @@
-// Runs the routing simulation at a small size. `npm run test:long -- core --routing` runs it at full size and prints the results.
+// Runs the routing simulation at a small size. `npm run test:long -- core --routing` runs it at
+// full size and prints the results.
 
 import { expect, it } from 'vitest'
 import { simulateRouting } from '../../../bench/routing/simulation.ts'

@@ -1,5 +1,5 @@
-// Tests when an isolate counts as overloaded and which requests it still admits. Also tests the extra proof of work that is required from
-// IP addresses that send many requests.
+// Tests when an isolate counts as overloaded and which requests it still admits. Also tests the
+// extra proof of work that is required from IP addresses that send many requests.
 
 import { describe, expect, it } from 'vitest'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
@@ -17,7 +17,9 @@ const AT = 1_000_000
 it('an isolate becomes overloaded when the requests in one second exceed the limit, and stays so for a few seconds', () => {
   const shedder = new LoadShedder()
   const asked = (nowMs: number) => shedder.countArrival(3, nowMs)
-  expect([AT, AT, AT + 999, AT + 1_000, AT + 1_001, AT + 1_999].map(asked)).toEqual(Array(6).fill(false))
+  expect([AT, AT, AT + 999, AT + 1_000, AT + 1_001, AT + 1_999].map(asked)).toEqual(
+    Array(6).fill(false),
+  )
   expect(asked(AT + 1_999)).toBe(true)
   expect(asked(AT + 1_999 + OVERLOAD_HOLD_MS - 1)).toBe(true)
   expect(asked(AT + 1_999 + OVERLOAD_HOLD_MS)).toBe(false)
@@ -36,7 +38,8 @@ it('an isolate never counts as overloaded if the limit is disabled', () => {
 
 it('an overloaded isolate allows each address enough requests for one page load, and refills the allowance over time', () => {
   const shedder = new LoadShedder()
-  const waits = () => Array.from({ length: OVERLOAD_ADDRESS_BURST }, () => shedder.addressWaitMs('one', AT))
+  const waits = () =>
+    Array.from({ length: OVERLOAD_ADDRESS_BURST }, () => shedder.addressWaitMs('one', AT))
   expect(waits()).toEqual(Array(OVERLOAD_ADDRESS_BURST).fill(0))
   const waitMs = shedder.addressWaitMs('one', AT)
   expect(waitMs).toBeGreaterThan(0)
@@ -68,7 +71,8 @@ describe('load shedding', () => {
     const shedder = new LoadShedder()
     const shed = { critical: 0, high: 0, normal: 0, low: 0 }
     for (let i = 0; i < 750; i++)
-      for (const priority of PRIORITIES) if (shedder.enter(priority, false, 0, 750) > 0) shed[priority]++
+      for (const priority of PRIORITIES)
+        if (shedder.enter(priority, false, 0, 750) > 0) shed[priority]++
     const { critical, high, normal, low } = shed
     expect(critical).toBe(0)
     expect(low).toBeGreaterThan(normal)
@@ -79,7 +83,8 @@ describe('load shedding', () => {
 
   it('limits a priority class to its share of the capacity only while the total load is above that class’s threshold', () => {
     const shedder = new LoadShedder()
-    const enters = (priority: (typeof PRIORITIES)[number]) => shedder.enter(priority, false, 0, 100) === 0
+    const enters = (priority: (typeof PRIORITIES)[number]) =>
+      shedder.enter(priority, false, 0, 100) === 0
     for (let i = 0; i < 42; i++) enters('critical')
     expect(Array.from({ length: 9 }, () => enters('low'))).toEqual([...Array(8).fill(true), false])
     shedder.leave('critical')
@@ -89,7 +94,11 @@ describe('load shedding', () => {
   it('stops counting a request as in flight after IN_FLIGHT_MS_MAX', () => {
     const shedder = new LoadShedder()
     const enters = (nowMs: number) => shedder.enter('low', false, nowMs, 1) === 0
-    expect([enters(0), enters(IN_FLIGHT_MS_MAX), enters(IN_FLIGHT_MS_MAX + 1)]).toEqual([true, false, true])
+    expect([enters(0), enters(IN_FLIGHT_MS_MAX), enters(IN_FLIGHT_MS_MAX + 1)]).toEqual([
+      true,
+      false,
+      true,
+    ])
     shedder.leave('low')
     expect(shedder.inFlight('low')).toBe(0)
   })
@@ -101,7 +110,8 @@ describe('load shedding', () => {
 
   it('limits each priority class to its share of the capacity while a dependency is slow', () => {
     const shedder = new LoadShedder()
-    const enters = (priority: (typeof PRIORITIES)[number]) => shedder.enter(priority, true, 0, 75) === 0
+    const enters = (priority: (typeof PRIORITIES)[number]) =>
+      shedder.enter(priority, true, 0, 75) === 0
     for (const [priority, share] of [
       ['normal', 10],
       ['low', 5],

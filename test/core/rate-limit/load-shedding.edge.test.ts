@@ -32,7 +32,10 @@ describe('an overloaded isolate', () => {
         ...Array(3).fill('rate-limited'),
       ])
       expect(earlyCount()).toBe(before + 3)
-      const refused = await ask('/v1/bootstrap', { from, headers: { Origin: 'https://app.example' } })
+      const refused = await ask('/v1/bootstrap', {
+        from,
+        headers: { Origin: 'https://app.example' },
+      })
       expect(refused.status).toBe(429)
       expect(refused.headers.get('Retry-After')).toBe('1')
       expect(refused.error.retryAfterMs).toBeGreaterThan(0)
@@ -60,7 +63,9 @@ describe('an overloaded isolate', () => {
         })
       const seen = ({ status, headers }: Awaited<ReturnType<typeof preflight>>) => [
         status,
-        ...['Origin', 'Methods', 'Headers'].map((one) => headers.get(`Access-Control-Allow-${one}`)),
+        ...['Origin', 'Methods', 'Headers'].map((one) =>
+          headers.get(`Access-Control-Allow-${one}`),
+        ),
         headers.get('Access-Control-Max-Age'),
       ]
       for (let n = 0; n < 8; n++) await ask('/v1/bootstrap')

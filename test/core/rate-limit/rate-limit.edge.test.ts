@@ -1,5 +1,5 @@
-// Tests the Worker's rate limits and request filters, and how refusals are counted. The clock is frozen, so that token buckets do not
-// refill on a slow machine.
+// Tests the Worker's rate limits and request filters, and how refusals are counted. The clock is
+// frozen, so that token buckets do not refill on a slow machine.
 
 import { exports } from 'cloudflare:workers'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
@@ -44,7 +44,9 @@ describe('a client IP address', () => {
   it('is identified by its first 64 bits if it is an IPv6 address', () =>
     deployedWith(ONE, async () => {
       await codes(() => ask('/v1/bootstrap', { from: '2001:db8:1:2::1' }), 5)
-      expect((await ask('/v1/bootstrap', { from: '2001:0db8:1:2:ffff::9' })).code).toBe('rate-limited')
+      expect((await ask('/v1/bootstrap', { from: '2001:0db8:1:2:ffff::9' })).code).toBe(
+        'rate-limited',
+      )
       expect((await ask('/v1/bootstrap', { from: '2001:db8:1:3::1' })).status).toBe(200)
     }))
 
@@ -60,7 +62,9 @@ describe('a client IP address', () => {
     ['', undefined],
   ])('such as %s is counted as %s', (address, counted) => {
     expect(
-      addressOf(new Request('https://edge.example', { headers: { 'CF-Connecting-IP': address } }) as never),
+      addressOf(
+        new Request('https://edge.example', { headers: { 'CF-Connecting-IP': address } }) as never,
+      ),
     ).toBe(counted)
   })
 
@@ -72,7 +76,9 @@ describe('a client IP address', () => {
   it('has no limit if RATE_ADDRESS_PER_SECOND is 0', () =>
     deployedWith({ RATE_ADDRESS_PER_SECOND: 0 }, async () => {
       const from = newAddress()
-      expect(await codes(() => ask('/v1/bootstrap', { from }), 20)).toEqual(Array(20).fill(undefined))
+      expect(await codes(() => ask('/v1/bootstrap', { from }), 20)).toEqual(
+        Array(20).fill(undefined),
+      )
     }))
 
   it('gets harder proof-of-work challenges after many requests from it', () =>
@@ -86,7 +92,9 @@ describe('a client IP address', () => {
           difficulties.push((JSON.parse(text) as { difficulty: number }).difficulty)
         }
         expect(difficulties).toEqual([10, 10, 10, 10, 10, 11, 11, 12, 12, 12])
-        const other = JSON.parse((await ask('/v1/bootstrap?network=harder', { from: newAddress() })).text)
+        const other = JSON.parse(
+          (await ask('/v1/bootstrap?network=harder', { from: newAddress() })).text,
+        )
         expect(other.difficulty).toBe(10)
       },
     ))
@@ -94,7 +102,8 @@ describe('a client IP address', () => {
   it('is refused with edge-busy and a retry delay when its sockets exceed SOCKETS_PER_ADDRESS_MAX', () =>
     deployedWith({ SOCKETS_PER_ADDRESS_MAX: 2 }, async () => {
       const from = { 'CF-Connecting-IP': newAddress() }
-      for (let n = 0; n < 3; n++) await ask('/v1/bootstrap', { headers: from }) // Plain requests do not count as sockets.
+      // Plain requests do not count as sockets.
+      for (let n = 0; n < 3; n++) await ask('/v1/bootstrap', { headers: from })
       for (let n = 0; n < 2; n++) await (await enters(`many-${n}`, from)).welcomed()
       const third = await enters('many-2', from)
       expect(await third.next('refusal')).toMatchObject({ code: 'edge-busy', retryAfterMs: 30_000 })
@@ -142,7 +151,10 @@ describe('a client IP address', () => {
       const from = newAddress()
       await codes(() => ask('/metrics', { from }), 10)
       const socket = await enters('refused', { 'CF-Connecting-IP': from })
-      expect(await socket.next('refusal')).toMatchObject({ code: 'rate-limited', retryAfterMs: 2_000 })
+      expect(await socket.next('refusal')).toMatchObject({
+        code: 'rate-limited',
+        retryAfterMs: 2_000,
+      })
     }))
 })
 

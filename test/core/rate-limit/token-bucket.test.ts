@@ -1,17 +1,21 @@
-// Compares the token bucket with the textbook model, in which a token count refills at a fixed rate up to the burst size.
+// Compares the token bucket with the textbook model, in which a token count refills at a fixed rate
+// up to the burst size.
 
 import fc from 'fast-check'
-import { cases } from '../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import { FULL, type Rate, take } from '../../../protocol/core/base/token-bucket.ts'
+import { cases } from '../../support/cases.ts'
 
 const rates: fc.Arbitrary<Rate> = fc.record({
   perSecond: fc.integer({ min: 1, max: 1_000 }),
   burst: fc.integer({ min: 1, max: 2_000 }),
 })
-const steps = fc.array(fc.record({ afterMs: fc.nat(5_000), cost: fc.integer({ min: 1, max: 300 }) }), {
-  maxLength: 60,
-})
+const steps = fc.array(
+  fc.record({ afterMs: fc.nat(5_000), cost: fc.integer({ min: 1, max: 300 }) }),
+  {
+    maxLength: 60,
+  },
+)
 
 describe('the token bucket', () => {
   it('grants exactly the same requests as the textbook model', () => {
@@ -23,7 +27,8 @@ describe('the token bucket', () => {
         for (const { afterMs, cost } of taken) {
           nowMs += afterMs
           level = Math.min(rate.burst, level + (afterMs / 1_000) * rate.perSecond)
-          // A cost above the burst size is granted only if the bucket is full, and it makes the token count negative.
+          // A cost above the burst size is granted only if the bucket is full, and it makes the
+          // token count negative.
           const enough = level >= Math.min(cost, rate.burst) - 1e-6
           const result = take(paidUntilMs, rate, cost, nowMs)
           expect(result.ok, `${level} of ${rate.burst} for ${cost}`).toBe(enough)

@@ -1,5 +1,6 @@
-// A test harness for machines that keep a socket open. It simulates an edge in virtual time, which issues passes, opens and closes sockets
-// on request, and answers pings. Subclasses handle all other messages.
+// A test harness for machines that keep a socket open. It simulates an edge in virtual time, which
+// issues passes, opens and closes sockets on request, and answers pings. Subclasses handle all
+// other messages.
 
 import type { Machine } from '../../../protocol/core/base/machine-interface.ts'
 import type {
@@ -29,7 +30,10 @@ export abstract class KeptSocketScene<Kept extends KeepsSocket<Input, Effect>, I
   /** All events so far, as short strings that tests can compare. */
   readonly told: string[] = []
   readonly texts: string[] = []
-  /** Messages that the machine sent instead of a ping. The simulated edge echoes them unless the connection is dead. */
+  /**
+   * Messages that the machine sent instead of a ping. The simulated edge echoes them unless the
+   * connection is dead.
+   */
   protected readonly echoes: Uint8Array[] = []
   readonly opened: number[] = []
   readonly openedAtMs: number[] = []

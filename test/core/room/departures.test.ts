@@ -1,4 +1,5 @@
-// Tests what a reconnecting member can infer from the room's record of departures. test/sim/clients checks the resulting `missed` events.
+// Tests what a reconnecting member can infer from the room's record of departures. test/sim/clients
+// checks the resulting `missed` events.
 
 import { expect, it } from 'vitest'
 import { knowsAllDeparted } from '../../../protocol/core/room/departures.ts'

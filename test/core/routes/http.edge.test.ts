@@ -42,7 +42,9 @@ describe('GET /health', () => {
         bytesToday: expect.any(Number),
         storedBytes: expect.any(Number),
       },
-      objects: Object.fromEntries(CLASSES.map((name) => [name, { ok: true, latencyMs: expect.any(Number) }])),
+      objects: Object.fromEntries(
+        CLASSES.map((name) => [name, { ok: true, latencyMs: expect.any(Number) }]),
+      ),
     })
     expect(headers.get('Cache-Control')).toBe('no-store')
   })
@@ -137,14 +139,17 @@ describe('a refused request', () => {
     ['GET', '/v1/rooms/a', 426, 'upgrade-required'],
     ['GET', '/v1/rooms/a%0Ab', 400, 'bad-name'],
     ['GET', '/v1/rooms/a?network=%20', 400, 'bad-name'],
-  ])('%s %s gets the response %i %s, in the common error format', async (method, path, wanted, code) => {
-    const { status, headers, body } = await ask(path, { method })
-    expect(status).toBe(wanted)
-    expect(body).toEqual({ error: { code, message: expect.any(String) } })
-    expect(headers.get('Content-Type')).toMatch('application/json')
-    if (wanted === 405) expect(headers.get('Allow')).toBe('GET, HEAD, OPTIONS')
-    if (wanted === 426) expect(headers.get('Upgrade')).toBe('websocket')
-  })
+  ])(
+    '%s %s gets the response %i %s, in the common error format',
+    async (method, path, wanted, code) => {
+      const { status, headers, body } = await ask(path, { method })
+      expect(status).toBe(wanted)
+      expect(body).toEqual({ error: { code, message: expect.any(String) } })
+      expect(headers.get('Content-Type')).toMatch('application/json')
+      if (wanted === 405) expect(headers.get('Allow')).toBe('GET, HEAD, OPTIONS')
+      if (wanted === 426) expect(headers.get('Upgrade')).toBe('websocket')
+    },
+  )
 })
 
 describe('response headers', () => {
@@ -153,12 +158,15 @@ describe('response headers', () => {
     async (path) => {
       const { headers } = await ask(path, { headers: { Origin: 'https://app.example' } })
       expect(headers.get('Access-Control-Allow-Origin')).toBe('*')
-      expect(headers.get('Content-Security-Policy')).toBe("default-src 'none'; frame-ancestors 'none'")
+      expect(headers.get('Content-Security-Policy')).toBe(
+        "default-src 'none'; frame-ancestors 'none'",
+      )
       expect(headers.get('X-Content-Type-Options')).toBe('nosniff')
       expect(headers.get('X-Frame-Options')).toBe('DENY')
       expect(headers.get('Referrer-Policy')).toBe('no-referrer')
       expect(headers.get('Cross-Origin-Resource-Policy')).toBe('cross-origin')
-      // The edge often shares its host with a website, and this header would override that site's policy.
+      // The edge often shares its host with a website, and this header would override that site's
+      // policy.
       expect(headers.get('Strict-Transport-Security')).toBeNull()
     },
   )

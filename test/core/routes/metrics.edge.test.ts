@@ -20,20 +20,26 @@ const fetchMetrics = async (headers: Record<string, string> = {}) => {
 describe('GET /metrics', () => {
   it('needs the ADMIN_TOKEN as a bearer token, unless NETWORK_VIEW is open', async () => {
     expect(await fetchMetrics()).toMatchObject({ status: 501, code: 'admin-off' })
-    expect(await fetchMetrics({ Authorization: `Bearer ${TOKEN}` })).toMatchObject({ code: 'admin-off' })
+    expect(await fetchMetrics({ Authorization: `Bearer ${TOKEN}` })).toMatchObject({
+      code: 'admin-off',
+    })
     await deployedWith({ ADMIN_TOKEN: TOKEN }, async () => {
       expect(await fetchMetrics()).toMatchObject({ status: 401, code: 'admin-missing' })
       expect((await fetchMetrics()).headers.get('WWW-Authenticate')).toBe('Bearer')
       for (const wrong of ['B'.repeat(43), TOKEN.slice(1), `${TOKEN}A`, ''])
         expect((await fetchMetrics({ Authorization: `Bearer ${wrong}` })).code).toMatch(/^admin-/)
-      expect(await fetchMetrics({ Authorization: `Basic ${TOKEN}` })).toMatchObject({ code: 'admin-missing' })
+      expect(await fetchMetrics({ Authorization: `Basic ${TOKEN}` })).toMatchObject({
+        code: 'admin-missing',
+      })
       const shown = await fetchMetrics({ Authorization: `Bearer ${TOKEN}` })
       expect(shown.status).toBe(200)
       expect(shown.headers.get('Content-Type')).toBe('text/plain; version=0.0.4; charset=utf-8')
       expect(shown.headers.get('Cache-Control')).toBe('no-store')
       expect(shown.text).not.toContain(TOKEN)
     })
-    await deployedWith({ NETWORK_VIEW: 'open' }, async () => expect((await fetchMetrics()).status).toBe(200))
+    await deployedWith({ NETWORK_VIEW: 'open' }, async () =>
+      expect((await fetchMetrics()).status).toBe(200),
+    )
   })
 
   it('is valid Prometheus text, with each series listed once and labelled with the isolate', async () => {
@@ -68,7 +74,9 @@ describe('GET /metrics', () => {
     expect(grown({ route, method: 'DELETE', status: '405' })).toBe(1)
     expect(grown({ route: 'none', status: '404' })).toBe(20)
     expect(grown({ route: '/v1/rooms/:room', status: '426' })).toBe(20)
-    const routes = new Set(after.samples('waypost_http_requests_total').map(({ labels }) => labels?.route))
+    const routes = new Set(
+      after.samples('waypost_http_requests_total').map(({ labels }) => labels?.route),
+    )
     expect([...routes].filter((name) => /nothing|room-/.test(name ?? ''))).toEqual([])
     const { buckets, count: observed } = after.histogram(
       'waypost_http_request_duration_seconds',
@@ -77,9 +85,9 @@ describe('GET /metrics', () => {
     const all = count(after, { route })
     expect([buckets.length, buckets.at(-1), observed]).toEqual([12, all, all])
     expect(buckets.toSorted((a, b) => a - b)).toEqual(buckets)
-    expect(after.value('waypost_refusals_total', { code: 'not-found', over: 'http' })).toBeGreaterThanOrEqual(
-      20,
-    )
+    expect(
+      after.value('waypost_refusals_total', { code: 'not-found', over: 'http' }),
+    ).toBeGreaterThanOrEqual(20)
   })
 
   it('counts accepted and refused sockets, with the reasons', async () => {
@@ -92,7 +100,9 @@ describe('GET /metrics', () => {
     const route = '/v1/rooms/:room'
     expect(metrics.value('waypost_upgrades_total', { route, outcome: 'accepted' })).toBe(1)
     expect(metrics.value('waypost_upgrades_total', { route, outcome: 'refused' })).toBe(1)
-    expect(metrics.value('waypost_refusals_total', { code: 'pass-expired', over: 'socket' })).toBe(1)
+    expect(metrics.value('waypost_refusals_total', { code: 'pass-expired', over: 'socket' })).toBe(
+      1,
+    )
     const calls = { class: 'SignalingRoom', outcome: 'succeeded' }
     const made = (of: Metrics) => of.value('waypost_object_calls_total', calls)
     expect(made(metrics) - made(before)).toBe(1)
@@ -105,7 +115,9 @@ describe('GET /metrics', () => {
       .samples('waypost_dependency_health', { class: 'SignalingRoom' })
       .filter(({ value }) => value === '1')
     expect(labels?.health).toMatch(/^(healthy|degraded)$/)
-    expect(metrics.value('waypost_breaker_state', { class: 'SignalingRoom', state: 'closed' })).toBe(1)
+    expect(
+      metrics.value('waypost_breaker_state', { class: 'SignalingRoom', state: 'closed' }),
+    ).toBe(1)
     expect(metrics.value('waypost_http_requests_in_flight')).toBe(1)
     expect(metrics.value('waypost_proof_of_work_bits')).toBe(16)
   })

@@ -18,7 +18,10 @@ import { joinOf } from '../../support/edge/socket.ts'
 import { offerOf } from '../../support/passes.ts'
 import { askWith, deployedWith } from '../signaling-room/rooms.edge.ts'
 
-/** Returns a function that reads events until one matches a predicate. That function returns undefined when the stream ends. */
+/**
+ * Returns a function that reads events until one matches a predicate. That function returns
+ * undefined when the stream ends.
+ */
 function readerOf(stream: ReadableStream | null) {
   const reader = (stream as ReadableStream).pipeThrough(new TextDecoderStream()).getReader()
   const splitter = new LineSplitter()
@@ -41,7 +44,9 @@ async function open(room: string, subprotocols?: readonly string[], headers = {}
     path: `v1/rooms/${room}`,
     subprotocols: subprotocols ?? (await offerOf(joinOf())),
   })
-  return readerOf((await fetchDescribed(`${ORIGIN}/v1/tunnels`, { method: 'POST', body, headers })).body)
+  return readerOf(
+    (await fetchDescribed(`${ORIGIN}/v1/tunnels`, { method: 'POST', body, headers })).body,
+  )
 }
 
 async function join(room: string) {
@@ -64,7 +69,9 @@ it('a tunnel event can be split across two requests', async () => {
   const { next, key } = await join('split')
   const ping = encodeEvent({ message: KEEP_ALIVE_PING })
   expect([await post(key, ping.slice(0, 5)), await post(key, ping.slice(5))]).toEqual([204, 204])
-  expect(await next((event) => 'message' in event && event.message === KEEP_ALIVE_PONG)).toBeDefined()
+  expect(
+    await next((event) => 'message' in event && event.message === KEEP_ALIVE_PONG),
+  ).toBeDefined()
 })
 
 it('a tunnel answers many pings in one request with a single pong', async () => {
@@ -98,7 +105,9 @@ it.each([
   '{"path":"v1/bootstrap","subprotocols":[]}',
   '{"path":"v1/rooms/a","subprotocols":["a\\nb"]}',
 ])('refuses to open a tunnel with the malformed request %s', async (body) => {
-  expect((await fetchEdge('/v1/tunnels', { method: 'POST', body })).body.error.code).toBe('malformed')
+  expect((await fetchEdge('/v1/tunnels', { method: 'POST', body })).body.error.code).toBe(
+    'malformed',
+  )
 })
 
 it('a tunnel refuses a forged key', async () => {
@@ -110,16 +119,22 @@ it('a tunnel refuses a forged key', async () => {
 /** Posts a body that never ends, so the edge can respond only if it does not wait for the body. */
 async function postUnfinished(headers: Record<string, string>) {
   const body = new ReadableStream({ start: (controller) => controller.enqueue(Uint8Array.of(10)) })
-  return (await askWith({}, `${ORIGIN}/v1/tunnels/events`, { method: 'POST', body, headers })).status
+  return (await askWith({}, `${ORIGIN}/v1/tunnels/events`, { method: 'POST', body, headers }))
+    .status
 }
 
 it('a tunnel refuses a forged key without reading the body', async () => {
-  expect(await postUnfinished({ Authorization: `Bearer ${crypto.randomUUID()}.${'A'.repeat(43)}` })).toBe(410)
+  expect(
+    await postUnfinished({ Authorization: `Bearer ${crypto.randomUUID()}.${'A'.repeat(43)}` }),
+  ).toBe(410)
 })
 
 it('a tunnel refuses an excessive Content-Length without reading the body', async () => {
   const { key } = await join('declared')
-  const headers = { Authorization: `Bearer ${key}`, 'Content-Length': String(TUNNEL_POST_LENGTH_MAX + 1) }
+  const headers = {
+    Authorization: `Bearer ${key}`,
+    'Content-Length': String(TUNNEL_POST_LENGTH_MAX + 1),
+  }
   expect(await postUnfinished(headers)).toBe(413)
 })
 

@@ -1,5 +1,6 @@
-// Tests GET /v1/turn in workerd: which peers get credentials, whether coturn would accept them, and how invalid settings are reported.
-// Cloudflare’s TURN service is covered by test/core/webrtc/turn-service.client.test.ts, and a real coturn server by
+// Tests GET /v1/turn in workerd: which peers get credentials, whether coturn would accept them, and
+// how invalid settings are reported. Cloudflare’s TURN service is covered by
+// test/core/webrtc/turn-service.client.test.ts, and a real coturn server by
 // test/core/webrtc/turn.browser.test.ts.
 
 import { exports } from 'cloudflare:workers'
@@ -7,7 +8,10 @@ import { describe, expect, it } from 'vitest'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { TurnCredentials } from '../../../protocol/core/edge/bootstrap.ts'
 import { BucketTable } from '../../../protocol/core/edge/rate-limit/bucket-table.ts'
-import { TURN_REQUESTS_BURST, TURN_REQUESTS_PER_SECOND } from '../../../protocol/core/edge/turn/limits.ts'
+import {
+  TURN_REQUESTS_BURST,
+  TURN_REQUESTS_PER_SECOND,
+} from '../../../protocol/core/edge/turn/limits.ts'
 import type { RawCoreSettings } from '../../../workers/core/settings/settings.ts'
 import { coturnServer, hmac, rankTurnServers } from '../../../workers/core/turn/provider.ts'
 import { freezeClock } from '../../support/frozen-clock.ts'
@@ -27,7 +31,11 @@ const someone = () => new Uint8Array(32).fill(++peers)
 async function ask(subject = someone(), pass: TestPass = {}, path = '/v1/turn') {
   const headers = { Authorization: `Bearer ${await passFor(subject, pass)}` }
   const response = await exports.default.fetch(`https://edge.example${path}`, { headers } as never)
-  return { status: response.status, headers: response.headers, body: JSON.parse(await response.text()) }
+  return {
+    status: response.status,
+    headers: response.headers,
+    body: JSON.parse(await response.text()),
+  }
 }
 
 const plainly = async (path: string) => {
@@ -40,7 +48,10 @@ const health = () => plainly('/health')
 describe('GET /v1/turn', () => {
   it('returns only STUN servers when TURN is not configured', async () => {
     const { status, headers, body } = await ask()
-    expect([status, body]).toEqual([200, { iceServers: [STUN], expiresAtMs: null, lifetimeMs: null }])
+    expect([status, body]).toEqual([
+      200,
+      { iceServers: [STUN], expiresAtMs: null, lifetimeMs: null },
+    ])
     expect(headers.get('Cache-Control')).toBe('no-store')
     expect((await bootstrap()).body).not.toHaveProperty('turn')
   })
@@ -68,7 +79,10 @@ describe('GET /v1/turn', () => {
       expect([status, headers.get('Cache-Control')]).toEqual([200, 'no-store'])
       const [stun, server, ...more] = body.iceServers
       expect([stun, more]).toEqual([STUN, []])
-      expect(server.urls).toEqual(['turn:turn.example:3478', 'turns:turn.example:443?transport=tcp'])
+      expect(server.urls).toEqual([
+        'turn:turn.example:3478',
+        'turns:turn.example:443?transport=tcp',
+      ])
       const [expiry, label] = server.username.split(':')
       expect(Number(expiry)).toBe(Math.floor(body.expiresAtMs / 1_000))
       expect(body.expiresAtMs).toBeGreaterThanOrEqual(beforeMs + 60_000)
@@ -108,7 +122,8 @@ describe('GET /v1/turn', () => {
     freezeClock()
     await deployedWith(COTURN, async () => {
       const subject = someone()
-      for (let asked = 0; asked < TURN_REQUESTS_BURST; asked++) expect((await ask(subject)).status).toBe(200)
+      for (let asked = 0; asked < TURN_REQUESTS_BURST; asked++)
+        expect((await ask(subject)).status).toBe(200)
       const { status, headers, body } = await ask(subject)
       expect([status, body.error.code]).toEqual([429, 'rate-limited'])
       expect(body.error.retryAfterMs).toBeGreaterThan(0)
@@ -121,23 +136,29 @@ describe('GET /v1/turn', () => {
     [{ TURN_URLS: 'turn:turn.example' }, /TURN_SECRET is not/],
     [{ TURN_KEY_ID: 'key' }, /TURN_KEY_API_TOKEN is not/],
     [{ ...COTURN, TURN_KEY_ID: 'key', TURN_KEY_API_TOKEN: 'hush-hush' }, /both set/],
-    [{ TURN_KEY_ID: 'key', TURN_KEY_API_TOKEN: 'hush-hush', TURN_API_BASE: 'ftp://x' }, /TURN_API_BASE must/],
+    [
+      { TURN_KEY_ID: 'key', TURN_KEY_API_TOKEN: 'hush-hush', TURN_API_BASE: 'ftp://x' },
+      /TURN_API_BASE must/,
+    ],
     [{ TURN_URLS: 'stun:turn.example', TURN_SECRET: 'hush-hush' }, /TURN_URLS must.*not stun:/],
     [{ TURN_URLS: 'turn:a,,turn:b', TURN_SECRET: 'hush-hush' }, /TURN_URLS must/],
     [{ TURN_URLS: 'turn:a:65536', TURN_SECRET: 'hush-hush' }, /TURN_URLS must/],
     [{ ...COTURN, TURN_LIFETIME_MS: '4999' }, /TURN_LIFETIME_MS must/],
     [{ ...COTURN, TURN_LIFETIME_MS: 'long' }, /TURN_LIFETIME_MS must/],
     [{ ...COTURN, TURN_LIFETIME_MS: '172800001' }, /TURN_LIFETIME_MS must/],
-  ])('explains what is wrong with the settings %j, without revealing a secret', async (settings, problem) => {
-    await deployedWith(settings, async () => {
-      // The health route matters most, because operators check it first.
-      for (const { status, body } of [await ask(), await bootstrap(), await health()]) {
-        expect([status, body.error.code]).toEqual([500, 'misconfigured'])
-        expect(body.error.message).toMatch(problem)
-        expect(body.error.message).not.toContain('hush-hush')
-      }
-    })
-  })
+  ])(
+    'explains what is wrong with the settings %j, without revealing a secret',
+    async (settings, problem) => {
+      await deployedWith(settings, async () => {
+        // The health route matters most, because operators check it first.
+        for (const { status, body } of [await ask(), await bootstrap(), await health()]) {
+          expect([status, body.error.code]).toEqual([500, 'misconfigured'])
+          expect(body.error.message).toMatch(problem)
+          expect(body.error.message).not.toContain('hush-hush')
+        }
+      })
+    },
+  )
 })
 
 describe('a TURN secret without its companion setting', () => {
@@ -154,11 +175,14 @@ describe('a TURN secret without its companion setting', () => {
 
 describe('credentials from a shared secret', () => {
   it('match the RFC 2202 test vector and an independent implementation', async () => {
-    const hex = (bytes: Uint8Array) => [...bytes].map((byte) => byte.toString(16).padStart(2, '0')).join('')
+    const hex = (bytes: Uint8Array) =>
+      [...bytes].map((byte) => byte.toString(16).padStart(2, '0')).join('')
     const text = new TextEncoder().encode('what do ya want for nothing?')
     expect(hex(await hmac('SHA-1', 'Jefe', text))).toBe('effcdf6ae5eb2fa2d27416d5f184df9c259a7c79')
     // Computed with Python's hmac, 2026-11-22.
-    expect(await coturnServer(['turn:t'], 'north', new Uint8Array(32).fill(5), 1_763_769_600_999)).toEqual({
+    expect(
+      await coturnServer(['turn:t'], 'north', new Uint8Array(32).fill(5), 1_763_769_600_999),
+    ).toEqual({
       urls: ['turn:t'],
       username: '1763769600:87ef4a05e6c4652d',
       credential: '7NGQSfA7QcIbvtx7P61GPKNefd0=',
@@ -204,7 +228,10 @@ describe('with several TURN servers', () => {
       const body = (await (await exports.default.fetch(request as never)).json()) as TurnCredentials
       expect(body.iceServers.at(-1)?.urls).toEqual(urls.slice(2, 6))
       expect(body.turnServers?.map(({ host }) => host[0])).toEqual(['b', 'c', 'd', 'a'])
-      expect(body.turnServers?.at(-1)?.server).toEqual({ ...body.iceServers.at(-1), urls: urls.slice(0, 2) })
+      expect(body.turnServers?.at(-1)?.server).toEqual({
+        ...body.iceServers.at(-1),
+        urls: urls.slice(0, 2),
+      })
     })
   })
 
@@ -217,7 +244,9 @@ describe('with several TURN servers', () => {
 
   it('removing a server does not change the order of the others', () => {
     for (let i = 0; i < 50; i++)
-      expect(hostsFor(`${i}`, urls.slice(2))).toEqual(hostsFor(`${i}`).filter((host) => host !== 'a.example'))
+      expect(hostsFor(`${i}`, urls.slice(2))).toEqual(
+        hostsFor(`${i}`).filter((host) => host !== 'a.example'),
+      )
   })
 
   it('URLs with the same host count as one server', () => {

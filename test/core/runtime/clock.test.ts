@@ -1,5 +1,5 @@
-// Tests the client's clocks when the device's date is changed and when the device sleeps. To the client, a sleep that stops monotonic
-// time looks the same as setting the date forward.
+// Tests the client's clocks when the device's date is changed and when the device sleeps. To the
+// client, a sleep that stops monotonic time looks the same as setting the date forward.
 
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { leaseClockMs, nowMs, setAlarm } from '../../../client/core/base/clock.ts'
@@ -22,18 +22,21 @@ describe('clocks', () => {
     vi.useRealTimers()
   })
 
-  it.each([HOUR_MS, -HOUR_MS])('monotonic time and its alarms ignore a date change of %i ms', (ms) => {
-    watch()
-    const startMs = nowMs()
-    const ring = vi.fn()
-    setAlarm(startMs + 30_000, ring)
-    shiftDate(ms)
-    vi.advanceTimersByTime(29_999)
-    expect(nowMs() - startMs).toBe(29_999)
-    expect(ring).not.toHaveBeenCalled()
-    vi.advanceTimersByTime(1)
-    expect(ring).toHaveBeenCalledOnce()
-  })
+  it.each([HOUR_MS, -HOUR_MS])(
+    'monotonic time and its alarms ignore a date change of %i ms',
+    (ms) => {
+      watch()
+      const startMs = nowMs()
+      const ring = vi.fn()
+      setAlarm(startMs + 30_000, ring)
+      shiftDate(ms)
+      vi.advanceTimersByTime(29_999)
+      expect(nowMs() - startMs).toBe(29_999)
+      expect(ring).not.toHaveBeenCalled()
+      vi.advanceTimersByTime(1)
+      expect(ring).toHaveBeenCalledOnce()
+    },
+  )
 
   it('a lease alarm that became due during sleep fires soon after waking, unless it was cancelled', () => {
     watch()
@@ -68,7 +71,8 @@ describe('clocks', () => {
       vi.advanceTimersByTime(HOUR_MS)
       expect(changed).not.toHaveBeenCalled()
       const awakeMs = performance.now.bind(performance)
-      if (kind === 'keeps running') vi.spyOn(performance, 'now').mockImplementation(() => awakeMs() + 60_000)
+      if (kind === 'keeps running')
+        vi.spyOn(performance, 'now').mockImplementation(() => awakeMs() + 60_000)
       shiftDate(60_000)
       vi.advanceTimersByTime(2_000)
       expect(changed).toHaveBeenCalledOnce()

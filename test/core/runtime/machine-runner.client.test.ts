@@ -1,4 +1,5 @@
-// Tests that a machine runner sets as few timers as possible. On a busy page, setting timers costs more than running the machines.
+// Tests that a machine runner sets as few timers as possible. On a busy page, setting timers costs
+// more than running the machines.
 
 import { describe, expect, it } from 'vitest'
 import { MachineRunner } from '../../../client/core/base/machine-runner.ts'

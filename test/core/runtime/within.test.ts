@@ -12,12 +12,14 @@ afterEach(() => void vi.useRealTimers())
 async function endOf(limits: Partial<CallLimits>) {
   const beganAtMs = nowMs()
   const work = vi.fn((_: AbortSignal) => new Promise<never>(() => {}))
-  const ending = within('the call', { closed: new AbortController().signal, ...limits }, work).catch(
-    ({ code }) => ({
-      code,
-      afterMs: nowMs() - beganAtMs,
-    }),
-  )
+  const ending = within(
+    'the call',
+    { closed: new AbortController().signal, ...limits },
+    work,
+  ).catch(({ code }) => ({
+    code,
+    afterMs: nowMs() - beganAtMs,
+  }))
   await vi.runAllTimersAsync()
   expect(work.mock.calls[0]?.[0].aborted).toBe(true)
   return ending
@@ -30,7 +32,10 @@ it('times out a call after 30 seconds by default', async () => {
 it('measures the default timeout from the last time that the work made progress', async () => {
   const stallsAtMs = nowMs() + 100_000
   const progressAtMs = () => Math.min(nowMs(), stallsAtMs)
-  expect(await endOf({ progressAtMs })).toEqual({ code: 'timeout', afterMs: 100_000 + DEFAULT_TIMEOUT_MS })
+  expect(await endOf({ progressAtMs })).toEqual({
+    code: 'timeout',
+    afterMs: 100_000 + DEFAULT_TIMEOUT_MS,
+  })
 })
 
 it('honours timeoutMs, even while the work makes progress', async () => {
@@ -46,5 +51,8 @@ it.each([
 ])('ends a call that has no timeout when the `%s` signal is aborted', async (name, code) => {
   const controller = new AbortController()
   setTimeout(() => controller.abort({ code: 'closed' }), 500)
-  expect(await endOf({ timeoutMs: Infinity, [name]: controller.signal })).toEqual({ code, afterMs: 500 })
+  expect(await endOf({ timeoutMs: Infinity, [name]: controller.signal })).toEqual({
+    code,
+    afterMs: 500,
+  })
 })

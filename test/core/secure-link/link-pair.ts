@@ -1,5 +1,6 @@
-// Two ends of a link with real cryptography, connected by a relay that the test controls. The relay sees each message and can drop, change
-// or duplicate it. Time advances only when the test advances it.
+// Two ends of a link with real cryptography, connected by a relay that the test controls. The relay
+// sees each message and can drop, change or duplicate it. Time advances only when the test advances
+// it.
 
 import { expect } from 'vitest'
 // Imported before a test stops the clock.
@@ -71,7 +72,10 @@ export class Two {
   readonly b: Party
   readonly carried: Carried[] = []
   carrier: Carrier = (carried) => [carried]
-  /** The handshake message that party `a` sent with its join, if the room reports having delivered it to party `b`. */
+  /**
+   * The handshake message that party `a` sent with its join, if the room reports having delivered
+   * it to party `b`.
+   */
   hello: Hello | undefined
   #queue: Carried[] = []
 
@@ -92,7 +96,10 @@ export class Two {
     return party === this.a ? this.b : this.a
   }
 
-  /** Replaces the party's link, as a page reload would. Passing a different `identity` turns the party into an impostor. */
+  /**
+   * Replaces the party's link, as a page reload would. Passing a different `identity` turns the
+   * party into an impostor.
+   */
   reloads(party: Party, identity = party.identity): void {
     party.link?.close()
     party.paths.clear()
@@ -123,8 +130,8 @@ export class Two {
   }
 
   /**
-   * Opens a relay path for both parties. `toA` and `toB` are the addresses and sessions that the room reports to each party. By default the
-   * room reports them truthfully.
+   * Opens a relay path for both parties. `toA` and `toB` are the addresses and sessions that the
+   * room reports to each party. By default the room reports them truthfully.
    */
   room(toA: Said = HONEST, toB: Said = HONEST): void {
     this.#relay(this.a, toA, 0)
@@ -133,7 +140,10 @@ export class Two {
 
   #relay(party: Party, { addresses, lives }: Said, us: 0 | 1): void {
     this.#down(party, 'relay')
-    const place = (who: 0 | 1) => ({ address: addresses[who], session: new Uint8Array(16).fill(lives[who]) })
+    const place = (who: 0 | 1) => ({
+      address: addresses[who],
+      session: new Uint8Array(16).fill(lives[who]),
+    })
     const them = us === 0 ? 1 : 0
     const ends = (role: Role) => bothEnds(role, place(us), place(them))
     this.#up(party, 'relay', (role) => ({ kind: 'relay', network: 'n', room: 'r', ...ends(role) }))
@@ -211,7 +221,10 @@ export class Two {
     await this.settles()
   }
 
-  /** Sends one message in each direction. Returns true if both arrive exactly once over the given path. */
+  /**
+   * Sends one message in each direction. Returns true if both arrive exactly once over the given
+   * path.
+   */
   async talk(path: PathName = 'relay'): Promise<boolean> {
     const word = `~${this.carried.length}`
     this.a.says(path, 'control', `${word}a`)
@@ -236,7 +249,10 @@ export function identityOf(suite: Suite, seed: number): Promise<Identity> {
   return identityFromSeed(suite, new Uint8Array(32).fill(seed))
 }
 
-/** Returns the pure JavaScript cipher suite. It does no work on other threads, so a test can tell when it has finished. */
+/**
+ * Returns the pure JavaScript cipher suite. It does no work on other threads, so a test can tell
+ * when it has finished.
+ */
 export function pureSuite(): Promise<Suite> {
   const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
   return chooseSuite({ subtle: undefined, random })

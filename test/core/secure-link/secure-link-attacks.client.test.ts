@@ -1,5 +1,6 @@
-// Tests attacks on a link with real cryptography. The room may lie about its members, or repeat, reorder or reflect messages. Other
-// attackers intercept a direct connection or use a false identity.
+// Tests attacks on a link with real cryptography. The room may lie about its members, or repeat,
+// reorder or reflect messages. Other attackers intercept a direct connection or use a false
+// identity.
 
 import { afterEach, describe, expect, it } from 'vitest'
 import { makeHello } from '../../../protocol/core/session/handshake/initiator.ts'
@@ -130,7 +131,9 @@ describe('an attacker on a direct connection', () => {
       two.a.says('webrtc', 'gossip', text)
       await two.settles()
     }
-    const [one, , three, four] = two.carried.filter(({ channel }) => channel === 'gossip') as Carried[]
+    const [one, , three, four] = two.carried.filter(
+      ({ channel }) => channel === 'gossip',
+    ) as Carried[]
     for (const carried of [four, one, three, one, four]) two.arrives(carried as Carried)
     await two.settles()
     expect(two.b.heard.slice(-3)).toEqual(['webrtc ~4', 'webrtc ~1', 'webrtc ~3'])
@@ -182,7 +185,11 @@ describe('a room that replays or reorders messages', () => {
 
   it('does not keep the link from opening by reflecting each message', async () => {
     two = await Two.of(suite)
-    two.carrier = (carried) => [{ ...carried, to: carried.from }, carried, { ...carried, to: carried.from }]
+    two.carrier = (carried) => [
+      { ...carried, to: carried.from },
+      carried,
+      { ...carried, to: carried.from },
+    ]
     await two.meet()
     expect(await two.talk()).toBe(true)
     expect(two.a.heard.length + two.b.heard.length).toBe(2)
@@ -208,7 +215,10 @@ describe('a room that replays or reorders messages', () => {
   })
 })
 
-/** Makes party `a` join the room of party `b`. The room delivers the given messages to `b` as the hello from `a`. */
+/**
+ * Makes party `a` join the room of party `b`. The room delivers the given messages to `b` as the
+ * hello from `a`.
+ */
 async function greeted(heard: readonly Uint8Array[] = [hello.m1]): Promise<void> {
   two.hello = hello
   two.room()
@@ -304,7 +314,8 @@ describe('an impostor', () => {
 })
 
 describe('a relay that drops the last handshake message, and is then replaced', () => {
-  // A circuit is given up after 8 s, so a delay of 7 s leaves the next relay almost no time. That is why `Circuit.close` renews the keys.
+  // A circuit is given up after 8 s, so a delay of 7 s leaves the next relay almost no time. That
+  // is why `Circuit.close` renews the keys.
   it.each([
     [7, 'keeps its keys', false],
     [0, 'renews its keys', true],

@@ -1,4 +1,5 @@
-// Tests a link with real cryptography against floods from its relay, and against messages with a flipped bit.
+// Tests a link with real cryptography against floods from its relay, and against messages with a
+// flipped bit.
 
 import { afterEach, describe, expect, it } from 'vitest'
 import { Initiator } from '../../../protocol/core/session/handshake/initiator.ts'
@@ -42,7 +43,13 @@ describe('a flood', () => {
       const { m1 } = await Initiator.start(suite, {
         identity: await identityOf(suite, 9),
         peer: two.b.identity.id,
-        binding: { kind: 'relay', network: 'n', room: 'r', initiator: place(0), responder: place(1) },
+        binding: {
+          kind: 'relay',
+          network: 'n',
+          room: 'r',
+          initiator: place(0),
+          responder: place(1),
+        },
       })
       const [like] = two.of('m1')
       two.arrives({ ...(like as Carried), bytes: m1 })
@@ -57,24 +64,33 @@ describe('a flood', () => {
   it.each([
     ['many', 10, HELD_RECORDS_MAX],
     ['large', 60_000, Math.floor(HELD_RECORDS_BYTES_MAX / 60_000)],
-  ])('of %s records is buffered only up to a limit before the link has keys', async (_, bytes, most) => {
-    two = await Two.of(suite)
-    const junk = new Uint8Array(bytes)
-    two.carrier = (carried) =>
-      carried.kind === 'm2'
-        ? [...Array.from({ length: 500 }, () => ({ ...carried, bytes: junk })), carried]
-        : [carried]
-    await two.meet()
-    // The buffered junk records were dropped as soon as the keys were ready.
-    expect(two.a.drops.filter((reason) => reason === 'stale').length).toBe(500 - most)
-    expect(two.a.drops.length).toBe(500)
-    expect(await two.talk()).toBe(true)
-  })
+  ])(
+    'of %s records is buffered only up to a limit before the link has keys',
+    async (_, bytes, most) => {
+      two = await Two.of(suite)
+      const junk = new Uint8Array(bytes)
+      two.carrier = (carried) =>
+        carried.kind === 'm2'
+          ? [...Array.from({ length: 500 }, () => ({ ...carried, bytes: junk })), carried]
+          : [carried]
+      await two.meet()
+      // The buffered junk records were dropped as soon as the keys were ready.
+      expect(two.a.drops.filter((reason) => reason === 'stale').length).toBe(500 - most)
+      expect(two.a.drops.length).toBe(500)
+      expect(await two.talk()).toBe(true)
+    },
+  )
 
   it('of records is dropped if no handshake is running', async () => {
     two = await Two.of(suite)
     two.room()
-    const like = { from: two.a, to: two.b, path: 'relay', channel: 'control', kind: 'record' } as const
+    const like = {
+      from: two.a,
+      to: two.b,
+      path: 'relay',
+      channel: 'control',
+      kind: 'record',
+    } as const
     for (let i = 0; i < 100; i++) two.arrives({ ...like, bytes: new Uint8Array(100) })
     expect(two.b.drops.length).toBe(100)
   })
@@ -82,8 +98,8 @@ describe('a flood', () => {
 
 describe('a flipped bit', () => {
   /**
-   * Returns copies of a message that each have one flipped bit. The flipped bits cover every header byte, evenly spaced positions in the
-   * body, and the end of the message.
+   * Returns copies of a message that each have one flipped bit. The flipped bits cover every header
+   * byte, evenly spaced positions in the body, and the end of the message.
    */
   function flipped(bytes: Uint8Array): Uint8Array[] {
     const step = Math.max(1, Math.floor(bytes.length / 24))
@@ -116,8 +132,8 @@ describe('a flipped bit', () => {
     expect(drops).toBeGreaterThan(20)
     two.arrives(right)
     await two.settles()
-    // The damaged copies must not make the real message look like a duplicate. A copy that looked like a record was waiting for keys, and
-    // may be dropped now.
+    // The damaged copies must not make the real message look like a duplicate. A copy that looked
+    // like a record was waiting for keys, and may be dropped now.
     expect(two.a.drops.length + two.b.drops.length - drops).toBeLessThanOrEqual(1)
   }
 
@@ -137,11 +153,14 @@ describe('a flipped bit', () => {
     },
   )
 
-  it.each(['join', 'accept'] as const)('in %s is rejected, and the real record is accepted', async (kind) => {
-    await met()
-    two.connects()
-    await spoils(kind)
-    expect(await two.talk('webrtc')).toBe(true)
-    expectUndisturbed(two.a, two.b)
-  })
+  it.each(['join', 'accept'] as const)(
+    'in %s is rejected, and the real record is accepted',
+    async (kind) => {
+      await met()
+      two.connects()
+      await spoils(kind)
+      expect(await two.talk('webrtc')).toBe(true)
+      expectUndisturbed(two.a, two.b)
+    },
+  )
 })

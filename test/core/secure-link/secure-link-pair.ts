@@ -1,4 +1,5 @@
-// Creates both ends of an encrypted link. The test delivers their messages itself, without a room or a link machine.
+// Creates both ends of an encrypted link. The test delivers their messages itself, without a room
+// or a link machine.
 
 import { bothEnds, type Path } from '../../../client/core/base/path.ts'
 import { type Identity, newIdentity, openSuite } from '../../../client/core/identity/identity.ts'
@@ -20,7 +21,9 @@ const suite = await openSuite()
 
 export async function securePair(): Promise<[End, End]> {
   const opened = await Promise.all([newIdentity(suite), newIdentity(suite)])
-  const ends = opened.map(({ identity }) => ({ identity, frames: [], drops: [], up: 0 }) as unknown as End)
+  const ends = opened.map(
+    ({ identity }) => ({ identity, frames: [], drops: [], up: 0 }) as unknown as End,
+  )
   const [first, second] = ends as [End, End]
   for (const [end, other] of [
     [first, second],

@@ -1,7 +1,7 @@
-// Tests link encryption as a page uses it, including floods, impostors and the deletion of old keys.
+// Tests link encryption as a page uses it, including floods, impostors and the deletion of old
+// keys.
 
 import { afterEach, describe, expect, it, vi } from 'vitest'
-import { failImportsOf } from '../../support/failing-import.ts'
 import type { Path } from '../../../client/core/base/path.ts'
 import {
   OPENING_BYTES_MAX,
@@ -12,6 +12,7 @@ import { EpochKeys } from '../../../protocol/core/session/records/epoch.ts'
 import { KeyUpdater } from '../../../protocol/core/session/records/key-update.ts'
 import { OLD_EPOCH_MS } from '../../../protocol/core/session/records/receiver.ts'
 import { STEP_MS } from '../../../protocol/core/session/records/sender.ts'
+import { failImportsOf } from '../../support/failing-import.ts'
 import { type End, frame, meet, securePair } from './secure-link-pair.ts'
 
 const open: End[] = []
@@ -68,14 +69,18 @@ describe('link encryption', () => {
   })
 
   it('erases old keys on time, even if no more records arrive', async () => {
-    vi.useFakeTimers({ toFake: ['performance', 'setTimeout', 'clearTimeout'], shouldAdvanceTime: true })
+    vi.useFakeTimers({
+      toFake: ['performance', 'setTimeout', 'clearTimeout'],
+      shouldAdvanceTime: true,
+    })
     const { alice, bob } = await connected()
     alice.link.transmit('relay', 'control', [frame('one')])
     await expect.poll(() => bob.frames.length).toBe(1)
     await vi.advanceTimersByTimeAsync(STEP_MS)
     alice.link.transmit('relay', 'control', [frame('two')])
     await expect.poll(() => bob.frames.length).toBe(2)
-    // Alice, the sender, erases her old keys as soon as she moves to new ones. Bob retains his for a while, to decrypt late records.
+    // Alice, the sender, erases her old keys as soon as she moves to new ones. Bob retains his for
+    // a while, to decrypt late records.
     const erased = vi.spyOn(EpochKeys.prototype, 'erase')
     await vi.advanceTimersByTimeAsync(OLD_EPOCH_MS - 2_000)
     expect(erased).not.toHaveBeenCalled()

@@ -1,4 +1,5 @@
-// Tests that an edge refuses optional features, and networks other than `default`, unless its settings enable them.
+// Tests that an edge refuses optional features, and networks other than `default`, unless its
+// settings enable them.
 
 import { expect, it, onTestFinished } from 'vitest'
 import { withCore } from '../../../workers/core/index.ts'
@@ -16,7 +17,9 @@ const routes = withCore(features).flatMap(({ name, routes = {} }) =>
 
 async function errorOf(settings: object, path: string, method = 'GET') {
   const response = await askWith(settings, `http://localhost${path}`, { method })
-  const body = (await response.json().catch(() => ({}))) as { error?: { code: string; message: string } }
+  const body = (await response.json().catch(() => ({}))) as {
+    error?: { code: string; message: string }
+  }
   return body.error
 }
 
@@ -31,7 +34,8 @@ it('every route refuses a network that is not listed, and names the configuratio
 it('the edge serves the `default` network, the networks listed in NETWORKS, and those that match a listed prefix', async () => {
   const codeOf = async (network: string) =>
     (await errorOf({ NETWORKS: 'staging, team-*' }, `/v1/bootstrap?network=${network}`))?.code
-  for (const network of ['default', 'staging', 'team-1']) expect(await codeOf(network)).toBeUndefined()
+  for (const network of ['default', 'staging', 'team-1'])
+    expect(await codeOf(network)).toBeUndefined()
   for (const network of ['staging2', 'team', 'my-team-1'])
     expect(await codeOf(network)).toBe('network-denied')
 })
@@ -43,8 +47,10 @@ it('a request that names several networks is refused if any of them is missing f
 
 it('FEATURES disables exactly the routes of the optional features that it does not list', async () => {
   for (const { feature, at, method, path } of routes) {
-    // The request names an unlisted network, so it is refused before it reaches the route's handler.
-    const ask = (FEATURES: string) => errorOf({ FEATURES, NETWORKS: '' }, `${path}?network=x`, method)
+    // The request names an unlisted network, so it is refused before it reaches the route's
+    // handler.
+    const ask = (FEATURES: string) =>
+      errorOf({ FEATURES, NETWORKS: '' }, `${path}?network=x`, method)
     const others = Object.keys(OPTIONAL_FEATURES).filter((name) => name !== feature)
     const error = await ask(others.join())
     if (feature in OPTIONAL_FEATURES) {
@@ -55,7 +61,9 @@ it('FEATURES disables exactly the routes of the optional features that it does n
 })
 
 it('a misspelt name in FEATURES is a configuration error', async () => {
-  expect(await errorOf({ FEATURES: 'pearjs' }, '/v1/bootstrap')).toMatchObject({ code: 'misconfigured' })
+  expect(await errorOf({ FEATURES: 'pearjs' }, '/v1/bootstrap')).toMatchObject({
+    code: 'misconfigured',
+  })
 })
 
 it('reports which configuration entries are missing for a feature that a custom Worker exports', async () => {
@@ -69,7 +77,11 @@ it('reports which configuration entries are missing for a feature that a custom 
 
 it('a local edge with NETWORK_VIEW=open shows its metrics to local pages, but not to pages from the internet', async () => {
   const statusOf = async (edge: string, Origin: string) => {
-    const settings = { NETWORK_VIEW: 'open', ADMIN_TOKEN: 'A'.repeat(43), EDGE_ORIGINS: 'https://edge.org' }
+    const settings = {
+      NETWORK_VIEW: 'open',
+      ADMIN_TOKEN: 'A'.repeat(43),
+      EDGE_ORIGINS: 'https://edge.org',
+    }
     return (await askWith(settings, `${edge}/metrics`, { headers: { Origin } })).status
   }
   expect(await statusOf('http://localhost:8787', 'http://localhost:5173')).toBe(200)

@@ -10,7 +10,13 @@ import {
   parseEdges,
   parseOrigins,
 } from '../../../protocol/core/edge/settings/filter-lists.ts'
-import { integer, json, oneOf, secret, text } from '../../../protocol/core/edge/settings/setting-types.ts'
+import {
+  integer,
+  json,
+  oneOf,
+  secret,
+  text,
+} from '../../../protocol/core/edge/settings/setting-types.ts'
 
 describe('setting types', () => {
   it('an integer setting accepts whole numbers in its range, or uses the default', () => {
@@ -83,7 +89,8 @@ describe('lists', () => {
     for (const wrong of ['DE,!FR', 'de', 'Germany', '!!DE', '!'])
       expect(parseAllowed(wrong, isCountry)).toBeUndefined()
     expect(parseAllowed('!64496,!13335', isAsn)?.names).toEqual(new Set(['64496', '13335']))
-    for (const wrong of ['AS64496', '0', '-1', '1e3']) expect(parseAllowed(wrong, isAsn)).toBeUndefined()
+    for (const wrong of ['AS64496', '0', '-1', '1e3'])
+      expect(parseAllowed(wrong, isAsn)).toBeUndefined()
   })
 
   it('a list of origins accepts origins only in the form that browsers send', () => {

@@ -1,4 +1,5 @@
-// Tests that an edge with an invalid setting refuses every request with an error that names the setting, and never reveals a secret.
+// Tests that an edge with an invalid setting refuses every request with an error that names the
+// setting, and never reveals a secret.
 
 import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
@@ -30,7 +31,12 @@ const WRONG: Readonly<Record<string, string>> = {
   TURN_KEY_ID: 'my\nkey',
   TOKEN_AUDIENCE: 'my app',
 }
-const WRONG_SECRETS = ['PASS_SECRET', 'PASS_SECRET_PREVIOUS', 'ADMIN_TOKEN', 'TOKEN_SECRET'] as const
+const WRONG_SECRETS = [
+  'PASS_SECRET',
+  'PASS_SECRET_PREVIOUS',
+  'ADMIN_TOKEN',
+  'TOKEN_SECRET',
+] as const
 
 describe('an edge with invalid settings', () => {
   it.each(
@@ -48,15 +54,18 @@ describe('an edge with invalid settings', () => {
     })
   })
 
-  it.each(WRONG_SECRETS)('names the invalid secret %s without revealing its value', async (name) => {
-    await deployedWith({ [name]: 'hunter2-is-too-short' }, async () => {
-      const { status, code, message } = await ask('/health')
-      expect([status, code]).toEqual([500, 'misconfigured'])
-      expect(message).toContain(name)
-      expect(message).not.toContain('hunter2')
-      expect(message).toMatch(/; the edge's operator must fix this$/)
-    })
-  })
+  it.each(WRONG_SECRETS)(
+    'names the invalid secret %s without revealing its value',
+    async (name) => {
+      await deployedWith({ [name]: 'hunter2-is-too-short' }, async () => {
+        const { status, code, message } = await ask('/health')
+        expect([status, code]).toEqual([500, 'misconfigured'])
+        expect(message).toContain(name)
+        expect(message).not.toContain('hunter2')
+        expect(message).toMatch(/; the edge's operator must fix this$/)
+      })
+    },
+  )
 
   it('refuses sockets and reports the reason', async () => {
     await deployedWith({ NETWORK_VIEW: 'everybody' }, async () => {

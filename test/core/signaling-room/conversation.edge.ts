@@ -1,4 +1,5 @@
-// Describes a conversation as a list of steps, so that tests can replay it in rooms under different conditions and compare the results.
+// Describes a conversation as a list of steps, so that tests can replay it in rooms under different
+// conditions and compare the results.
 
 import { encode, type Frame } from '../../../protocol/core/wire/frames.ts'
 import { addressOf } from '../../../protocol/core/wire/member-address.ts'
@@ -19,7 +20,10 @@ export type FrameStep =
 
 export const PEOPLE = 4
 
-/** Peers and sessions are derived from numbers, so two runs of a conversation are identical byte for byte. */
+/**
+ * Peers and sessions are derived from numbers, so two runs of a conversation are identical byte for
+ * byte.
+ */
 function peerOf(who: number): Uint8Array {
   return new Uint8Array(32).fill(who + 1)
 }
@@ -33,7 +37,9 @@ export class Conversation {
   readonly sockets: RoomSocket[] = []
   readonly #present: (RoomSocket | undefined)[] = Array(PEOPLE).fill(undefined)
   readonly #sessions: number[] = Array(PEOPLE).fill(0)
-  readonly #addresses: number[] = Array.from({ length: PEOPLE }, (_, i) => addressOf(i, secretOf(i, 1)))
+  readonly #addresses: number[] = Array.from({ length: PEOPLE }, (_, i) =>
+    addressOf(i, secretOf(i, 1)),
+  )
 
   constructor(room: string) {
     this.room = room
@@ -51,7 +57,8 @@ export class Conversation {
       if (socket === undefined) return false
       await this.#says(socket, step)
     }
-    // Waits for the acting member first, because by then the room has sent the step's effects to the other members.
+    // Waits for the acting member first, because by then the room has sent the step's effects to
+    // the other members.
     await this.#present[step.who]?.settled()
     await allSettled(this.#present.filter((member) => member !== undefined))
     return true
@@ -76,7 +83,8 @@ export class Conversation {
     this.sockets.push(socket)
     this.#present[who] = socket
     this.#addresses[who] = (await socket.welcomed()).address
-    // A reloaded page closes its old socket. If a session reconnects, the room closes the old socket.
+    // A reloaded page closes its old socket. If a session reconnects, the room closes the old
+    // socket.
     if (afresh) before?.close()
     await before?.closing()
   }
@@ -95,7 +103,9 @@ export class Conversation {
       case 'send': {
         const [first, ...more] = step.frames.map((frame) => this.#frameOf(frame))
         if (first === undefined) return
-        socket.send(more.length === 0 ? first : { kind: 'batch', frames: [first, ...more].map(encode) })
+        socket.send(
+          more.length === 0 ? first : { kind: 'batch', frames: [first, ...more].map(encode) },
+        )
       }
     }
   }
@@ -112,7 +122,11 @@ export class Conversation {
       case 'broadcast':
         return { kind: 'broadcast', address: 0, payload: new Uint8Array(step.bytes).fill(7) }
       case 'metadata':
-        return { kind: 'metadata', address: 0, metadata: new Uint8Array(step.bytes).fill(step.bytes) }
+        return {
+          kind: 'metadata',
+          address: 0,
+          metadata: new Uint8Array(step.bytes).fill(step.bytes),
+        }
       case 'sweep':
         return { kind: 'sweep' }
       case 'drained':

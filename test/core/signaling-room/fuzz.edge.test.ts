@@ -1,6 +1,6 @@
-// Sends thousands of hostile frames to a room in which honest members exchange messages. The frames are the same in every run, and `npm run
-// test:long -- core --fuzz` sends many more. The room may refuse and remove hostile members, but every message from an honest member must
-// arrive in order.
+// Sends thousands of hostile frames to a room in which honest members exchange messages. The frames
+// are the same in every run, and `npm run test:long -- core --fuzz` sends many more. The room may
+// refuse and remove hostile members, but every message from an honest member must arrive in order.
 
 import { runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
@@ -15,7 +15,8 @@ import { newPeer, RoomSocket } from '../../support/edge/socket.ts'
 import { Hostile } from './hostile-member.edge.ts'
 import { deployedWith, roomObject, UNLIMITED } from './rooms.edge.ts'
 
-// Test the room without its features, because the blacklist would ban the attackers after fifty malformed frames.
+// Test the room without its features, because the blacklist would ban the attackers after fifty
+// malformed frames.
 EdgeObject.features.length = 0
 
 const SEED = 'waypost 2026-11'
@@ -26,7 +27,10 @@ const TIMES = Number((env as unknown as { FUZZ_TIMES?: string }).FUZZ_TIMES ?? 1
 /** Timeout for each test, before it is multiplied by `TIMES`. */
 const TIMEOUT_MS = 180_000
 
-/** An honest member. It reads its frames, reports the bytes read as real clients do, and records the messages from honest members. */
+/**
+ * An honest member. It reads its frames, reports the bytes read as real clients do, and records the
+ * messages from honest members.
+ */
 class Honest {
   readonly socket: RoomSocket
   readonly said: Uint8Array[] = []
@@ -49,7 +53,10 @@ class Honest {
   }
 }
 
-/** `comesBack` is the percentage of rounds in which an attacker reconnects even though the room did not remove it. */
+/**
+ * `comesBack` is the percentage of rounds in which an attacker reconnects even though the room did
+ * not remove it.
+ */
 async function attack(
   room: string,
   messages: number,
@@ -65,13 +72,22 @@ async function attack(
     await socket.welcomed()
     sockets.push(socket)
   }
-  const [alice, bob, carol] = sockets.map((socket) => new Honest(socket)) as [Honest, Honest, Honest]
+  const [alice, bob, carol] = sockets.map((socket) => new Honest(socket)) as [
+    Honest,
+    Honest,
+    Honest,
+  ]
   const from = alice.socket.view.address!
   const attackers = Array.from({ length: ATTACKERS }, (_, i) => new Hostile(room, random.fork(i)))
-  for (const attacker of attackers) for (const { view } of sockets) attacker.targets.push(view.address!)
+  for (const attacker of attackers)
+    for (const { view } of sockets) attacker.targets.push(view.address!)
   for (let round = 0; round < rounds; round++) {
     const attacks = attackers.map((attacker) => attacker.attacks(ROUND, comesBack / 100))
-    alice.socket.send({ kind: 'relay', address: bob.socket.view.address!, payload: utf8(`to bob ${round}`) })
+    alice.socket.send({
+      kind: 'relay',
+      address: bob.socket.view.address!,
+      payload: utf8(`to bob ${round}`),
+    })
     alice.socket.send({ kind: 'broadcast', address: 0, payload: utf8(`to all ${round}`) })
     await Promise.all(attacks)
     for (const { socket } of [alice, bob, carol]) {
@@ -101,7 +117,8 @@ interface Watch {
 }
 
 /**
- * Records the errors that the room object throws while it handles messages. The platform would only log them, but they must fail the test.
+ * Records the errors that the room object throws while it handles messages. The platform would only
+ * log them, but they must fail the test.
  */
 async function watched(room: string): Promise<Watch> {
   const watch: Watch = { thrown: [], handled: 0 }
@@ -123,7 +140,10 @@ async function watched(room: string): Promise<Watch> {
   return watch
 }
 
-/** Returns how many frames the room has dropped since it was created, by reason. A crash of the object would reset the counts. */
+/**
+ * Returns how many frames the room has dropped since it was created, by reason. A crash of the
+ * object would reset the counts.
+ */
 function dropsOf(room: string): Promise<Attack['drops']> {
   return runInDurableObject(roomObject(room), (object) => (object as SignalingRoom).probe().drops)
 }
@@ -143,8 +163,8 @@ it(
 )
 
 /**
- * Simulated time between two rounds, which is enough to refill a few rate-limit tokens. It is fixed, so that the speed of the test machine
- * does not matter.
+ * Simulated time between two rounds, which is enough to refill a few rate-limit tokens. It is
+ * fixed, so that the speed of the test machine does not matter.
  */
 const ROUND_MS = 100
 

@@ -1,4 +1,5 @@
-// Tests that a room which is evicted from memory between frames behaves exactly like one that stays in memory.
+// Tests that a room which is evicted from memory between frames behaves exactly like one that stays
+// in memory.
 
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import fc from 'fast-check'
@@ -28,7 +29,11 @@ const SCRIPT: readonly Step[] = [
   {
     does: 'send',
     who: 1,
-    frames: [{ says: 'metadata', bytes: 40 }, { says: 'relay', to: 2, bytes: 3 }, { says: 'sweep' }],
+    frames: [
+      { says: 'metadata', bytes: 40 },
+      { says: 'relay', to: 2, bytes: 3 },
+      { says: 'sweep' },
+    ],
   },
   { does: 'resume', who: 1, says: 40 },
   { does: 'send', who: 0, frames: [{ says: 'relay', to: 1, bytes: 20 }] },
@@ -47,13 +52,26 @@ const SCRIPT: readonly Step[] = [
 
 const who = fc.nat(PEOPLE - 1)
 const frame: fc.Arbitrary<FrameStep> = fc.oneof(
-  fc.record({ says: fc.constantFrom('relay' as const, 'signal' as const), to: who, bytes: fc.nat(50) }),
-  fc.record({ says: fc.constantFrom('broadcast' as const, 'metadata' as const), bytes: fc.nat(1_100) }),
+  fc.record({
+    says: fc.constantFrom('relay' as const, 'signal' as const),
+    to: who,
+    bytes: fc.nat(50),
+  }),
+  fc.record({
+    says: fc.constantFrom('broadcast' as const, 'metadata' as const),
+    bytes: fc.nat(1_100),
+  }),
   fc.record({ says: fc.constantFrom('sweep' as const, 'drained' as const) }),
 )
 const step: fc.Arbitrary<Step> = fc.oneof(
-  { weight: 2, arbitrary: fc.record({ does: fc.constant('join' as const), who, says: fc.nat(200) }) },
-  { weight: 2, arbitrary: fc.record({ does: fc.constant('resume' as const), who, says: fc.nat(200) }) },
+  {
+    weight: 2,
+    arbitrary: fc.record({ does: fc.constant('join' as const), who, says: fc.nat(200) }),
+  },
+  {
+    weight: 2,
+    arbitrary: fc.record({ does: fc.constant('resume' as const), who, says: fc.nat(200) }),
+  },
   {
     weight: 1,
     arbitrary: fc.record({
@@ -86,7 +104,9 @@ describe('hibernation', () => {
     await deployedWith(UNLIMITED, async () => {
       const [awake, asleep] = [await run('awake', SCRIPT, false), await run('asleep', SCRIPT, true)]
       expect(asleep.observed()).toEqual(awake.observed())
-      const heard = awake.observed().flatMap((socket) => socket.heard.map((line) => line.split(' ')[0]))
+      const heard = awake
+        .observed()
+        .flatMap((socket) => socket.heard.map((line) => line.split(' ')[0]))
       // Checks that the script produces every kind of frame listed here.
       for (const kind of [
         'welcome',
@@ -113,8 +133,13 @@ describe('hibernation', () => {
     })
     await deployedWith(UNLIMITED, async () => {
       for (const [i, steps] of conversations.entries()) {
-        const [awake, asleep] = [await run(`awake ${i}`, steps, false), await run(`asleep ${i}`, steps, true)]
-        expect(asleep.observed(), `conversation ${i}: ${JSON.stringify(steps)}`).toEqual(awake.observed())
+        const [awake, asleep] = [
+          await run(`awake ${i}`, steps, false),
+          await run(`asleep ${i}`, steps, true),
+        ]
+        expect(asleep.observed(), `conversation ${i}: ${JSON.stringify(steps)}`).toEqual(
+          awake.observed(),
+        )
       }
     })
   })
@@ -139,8 +164,8 @@ describe('hibernation', () => {
 
   it('does not reset the rate limit', async () => {
     freezeClock()
-    // The burst allowance is eight messages, which is exactly what one round sends. A refusal therefore proves that the room remembers the
-    // earlier rounds.
+    // The burst allowance is eight messages, which is exactly what one round sends. A refusal
+    // therefore proves that the room remembers the earlier rounds.
     await deployedWith({ ROOM_TOKENS_PER_SECOND: 4 }, async () => {
       const alice = await RoomSocket.join('spender')
       await alice.welcomed()

@@ -22,7 +22,10 @@ export class Hostile {
   #welcomed = false
   #echoes = 0
   #changed: () => void = () => {}
-  /** The addresses that this member sends frames to: those of the honest members, plus two that do not exist. */
+  /**
+   * The addresses that this member sends frames to: those of the honest members, plus two that do
+   * not exist.
+   */
   readonly targets: number[] = [0, 0xffff_ffff]
   /** Number of this member's sockets that were refused or closed. */
   closed = 0
@@ -59,7 +62,8 @@ export class Hostile {
     const random = this.#random
     this.frames++
     const roll = random.below(100)
-    if (roll < 1) return random.pick(['', 'ping ', 'PING', '\u0000', 'x'.repeat(random.below(5_000))])
+    if (roll < 1)
+      return random.pick(['', 'ping ', 'PING', '\u0000', 'x'.repeat(random.below(5_000))])
     if (roll < 2) return random.bytes(random.below(300))
     // Oversized frames are generated rarely, because they mostly just exercise byte copying.
     if (roll < 3 && random.chance(0.1))
@@ -81,7 +85,9 @@ export class Hostile {
 
   #frame(): Frame {
     const random = this.#random
-    const address = random.chance(0.1) ? random.u32() : random.pick([...this.targets, this.#address])
+    const address = random.chance(0.1)
+      ? random.u32()
+      : random.pick([...this.targets, this.#address])
     const small = random.bytes(random.below(40))
     const member = { address, peer: random.bytes(32), session: random.bytes(16), metadata: small }
     return random.pick<() => Frame>([

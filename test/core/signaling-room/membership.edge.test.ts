@@ -1,4 +1,5 @@
-// Tests how room membership changes when peers reconnect, open several connections, close their sockets or stop pinging.
+// Tests how room membership changes when peers reconnect, open several connections, close their
+// sockets or stop pinging.
 
 import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -15,7 +16,11 @@ describe('a reconnecting peer', () => {
     const { address } = await before.welcomed()
     const { peer, secret } = before
     const bob = await RoomSocket.join('resume', peer, { secret, metadata: utf8('bob') })
-    expect(await bob.welcomed()).toMatchObject({ address, resumed: true, roster: [{ peer: alice.peer }] })
+    expect(await bob.welcomed()).toMatchObject({
+      address,
+      resumed: true,
+      roster: [{ peer: alice.peer }],
+    })
     expect((await refusedFor(before)).closed).toMatchObject({ code: 4006, reason: 'superseded' })
     await allSettled([alice, bob])
     expect(alice.frames.map(({ kind }) => kind)).toEqual(['welcome', 'roster', 'joined'])
@@ -44,7 +49,10 @@ describe('a reconnecting peer', () => {
     const { address } = await first.welcomed()
     const second = await RoomSocket.join('two tabs', first.peer)
     const after = await second.welcomed()
-    expect(after).toMatchObject({ resumed: false, roster: [{ peer: alice.peer }, { peer: first.peer }] })
+    expect(after).toMatchObject({
+      resumed: false,
+      roster: [{ peer: alice.peer }, { peer: first.peer }],
+    })
     await allSettled([alice, first, second])
     expect(alice.view.members.size).toBe(2)
     for (const to of [address, after.address])
@@ -64,7 +72,11 @@ describe('a reconnecting peer', () => {
     const after = await carol.welcomed()
     expect(slotOf(after.address)).toBe(slotOf(address))
     alice.send({ kind: 'relay', address, payload: utf8('for bob') })
-    expect(await alice.next('undeliverable')).toEqual({ kind: 'undeliverable', address, reason: 'gone' })
+    expect(await alice.next('undeliverable')).toEqual({
+      kind: 'undeliverable',
+      address,
+      reason: 'gone',
+    })
     alice.send({ kind: 'relay', address: after.address, payload: utf8('for carol') })
     expect((await carol.next('relay')).payload).toEqual(utf8('for carol'))
   })
@@ -73,7 +85,9 @@ describe('a reconnecting peer', () => {
     const alice = await RoomSocket.join('crowd of one')
     await alice.welcomed()
     const peer = newPeer()
-    const tabs = await Promise.all(Array.from({ length: 20 }, () => RoomSocket.join('crowd of one', peer)))
+    const tabs = await Promise.all(
+      Array.from({ length: 20 }, () => RoomSocket.join('crowd of one', peer)),
+    )
     const refused = await Promise.all(
       tabs.map((tab) =>
         tab.welcomed().then(
@@ -163,7 +177,10 @@ describe('a member that stops pinging', () => {
     await deployedWith({ PRESENCE_TIMEOUT_MS }, async () => {
       const alice = await RoomSocket.join('vanish')
       const { keepAliveMs, presenceTimeoutMs } = await alice.next('welcome')
-      expect({ keepAliveMs, presenceTimeoutMs }).toEqual({ keepAliveMs: 333, presenceTimeoutMs: 1_000 })
+      expect({ keepAliveMs, presenceTimeoutMs }).toEqual({
+        keepAliveMs: 333,
+        presenceTimeoutMs: 1_000,
+      })
       const bob = await RoomSocket.join('vanish')
       const { address } = await bob.welcomed()
 

@@ -1,5 +1,5 @@
-// Tests every way in which a room refuses something, from the client's point of view. Each refusal is a frame with the reason, and only
-// fatal ones close the socket.
+// Tests every way in which a room refuses something, from the client's point of view. Each refusal
+// is a frame with the reason, and only fatal ones close the socket.
 
 import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -16,7 +16,14 @@ import {
   SUBPROTOCOL,
 } from '../../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../../protocol/core/wire/frames.ts'
-import { allSettled, joinOf, newPeer, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
+import {
+  allSettled,
+  joinOf,
+  newPeer,
+  RoomSocket,
+  refusedFor,
+  upgrade,
+} from '../../support/edge/socket.ts'
 import { freezeClock } from '../../support/frozen-clock.ts'
 import { offerOf } from '../../support/passes.ts'
 import { deployedWith } from './rooms.edge.ts'
@@ -68,7 +75,8 @@ describe('refused upgrades', () => {
     'an upgrade %s is refused with a reason that a browser can read',
     async (_, path, offered, code) => {
       const response = await upgrade(path, offered)
-      // A browser fails the connection if the response names no subprotocol, or names one that the browser did not offer.
+      // A browser fails the connection if the response names no subprotocol, or names one that the
+      // browser did not offer.
       const answered = response.headers.get('Sec-WebSocket-Protocol')
       expect(answered).toBe(offered === undefined ? null : offered[0])
       expect(await refusedFor(RoomSocket.of(response))).toEqual(fatal(code))
@@ -84,13 +92,15 @@ describe('refused upgrades', () => {
   it('an upgrade is refused if the join is truncated', async () => {
     const join = encode(joinOf())
     const cut = JOIN_SUBPROTOCOL_PREFIX + toBase64url(join.subarray(0, join.length - 1))
-    expect(await refusedFor(RoomSocket.of(await upgrade('/v1/rooms/r', [SUBPROTOCOL, cut])))).toEqual(
-      fatal('bad-request'),
-    )
+    expect(
+      await refusedFor(RoomSocket.of(await upgrade('/v1/rooms/r', [SUBPROTOCOL, cut]))),
+    ).toEqual(fatal('bad-request'))
   })
 
   it('an upgrade is refused if the metadata is above the limit', async () => {
-    const most = await RoomSocket.join('most', newPeer(), { metadata: new Uint8Array(METADATA_BYTES_MAX) })
+    const most = await RoomSocket.join('most', newPeer(), {
+      metadata: new Uint8Array(METADATA_BYTES_MAX),
+    })
     await most.welcomed()
     const more = await RoomSocket.join('most', newPeer(), {
       metadata: new Uint8Array(METADATA_BYTES_MAX + 1),
@@ -123,7 +133,11 @@ describe('refused upgrades', () => {
 describe('refused frames', () => {
   it.each([
     ['unknown type', Uint8Array.of(0xee), { code: 'malformed', refusedType: 0xee }],
-    ['truncated', Uint8Array.of(FRAME.drained, 0), { code: 'malformed', refusedType: FRAME.drained }],
+    [
+      'truncated',
+      Uint8Array.of(FRAME.drained, 0),
+      { code: 'malformed', refusedType: FRAME.drained },
+    ],
     ['empty', new Uint8Array(), { code: 'malformed', refusedType: 0 }],
     ['text instead of binary', 'hello', { code: 'malformed', refusedType: 0 }],
     [
@@ -150,14 +164,21 @@ describe('refused frames', () => {
   it('metadata above the size limit is refused, and the other members do not receive it', async () => {
     const [alice, bob] = await pair('metadata')
     alice.send({ kind: 'metadata', address: 0, metadata: new Uint8Array(METADATA_BYTES_MAX + 1) })
-    expect(await alice.next('refusal')).toMatchObject({ code: 'too-large', refusedType: FRAME.metadata })
+    expect(await alice.next('refusal')).toMatchObject({
+      code: 'too-large',
+      refusedType: FRAME.metadata,
+    })
     await allSettled([alice, bob])
     expect(bob.frames.some(({ kind }) => kind === 'metadata')).toBe(false)
   })
 
   it('a frame is accepted at the size limit', async () => {
     const [alice, bob] = await pair('exactly')
-    alice.send({ kind: 'relay', address: bob.view.address!, payload: new Uint8Array(MESSAGE_BYTES_MAX - 5) })
+    alice.send({
+      kind: 'relay',
+      address: bob.view.address!,
+      payload: new Uint8Array(MESSAGE_BYTES_MAX - 5),
+    })
     expect((await bob.next('relay')).payload.length).toBe(MESSAGE_BYTES_MAX - 5)
   })
 

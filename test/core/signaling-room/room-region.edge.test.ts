@@ -1,4 +1,5 @@
-// Tests the ROOM_REGION setting. The local runtime has only one region, so the test checks the location hint that the Worker passes.
+// Tests the ROOM_REGION setting. The local runtime has only one region, so the test checks the
+// location hint that the Worker passes.
 
 import { expect, it } from 'vitest'
 import { ORIGIN } from '../../support/edge/request.ts'
@@ -12,7 +13,10 @@ it.each([
 ])('with ROOM_REGION set to "%s", the room is requested with %j', async (ROOM_REGION, expected) => {
   const asked: unknown[] = []
   const getByName = (_: string, options: unknown) => asked.push(options) && roomObject('region')
-  const headers = { Upgrade: 'websocket', 'Sec-WebSocket-Protocol': (await offerOf(joinOf())).join(', ') }
+  const headers = {
+    Upgrade: 'websocket',
+    'Sec-WebSocket-Protocol': (await offerOf(joinOf())).join(', '),
+  }
   await askWith({ ROOM_REGION, ROOMS: { getByName } }, `${ORIGIN}/v1/rooms/region`, { headers })
   expect(asked).toEqual([expected])
 })

@@ -1,5 +1,5 @@
-// Tests the signaling room in workerd, with one, two, fifty and hundreds of members. `npm run test:long -- core --crowd` runs the tests
-// with a thousand members.
+// Tests the signaling room in workerd, with one, two, fifty and hundreds of members.
+// `npm run test:long -- core --crowd` runs the tests with a thousand members.
 
 import { env } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
@@ -52,7 +52,11 @@ describe('a room', () => {
     const [alice, bob, carol] = (await together('relay', 3)) as [RoomSocket, RoomSocket, RoomSocket]
     for (const kind of ['relay', 'signal'] as const) {
       alice.send({ kind, address: bob.view.address!, payload: utf8('hello') })
-      expect(await bob.next(kind)).toEqual({ kind, address: alice.view.address!, payload: utf8('hello') })
+      expect(await bob.next(kind)).toEqual({
+        kind,
+        address: alice.view.address!,
+        payload: utf8('hello'),
+      })
     }
     await allSettled([alice, bob, carol])
     expect(carol.frames.some(({ kind }) => kind === 'relay' || kind === 'signal')).toBe(false)
@@ -62,7 +66,11 @@ describe('a room', () => {
     const [alice, bob] = (await together('metadata', 2)) as [RoomSocket, RoomSocket]
     alice.send({ kind: 'metadata', address: 0, metadata: utf8('away') })
     const { address } = alice.view
-    expect(await bob.next('metadata')).toEqual({ kind: 'metadata', address, metadata: utf8('away') })
+    expect(await bob.next('metadata')).toEqual({
+      kind: 'metadata',
+      address,
+      metadata: utf8('away'),
+    })
     const carol = await RoomSocket.join('metadata')
     const { roster } = await carol.welcomed()
     expect(roster.find((member) => member.address === address)?.metadata).toEqual(utf8('away'))
@@ -135,7 +143,9 @@ describe('a room with hundreds of members', () => {
       const crowd: Listener[] = []
       while (crowd.length < CROWD - 2) {
         const together = Math.min(50, CROWD - 2 - crowd.length)
-        crowd.push(...(await Promise.all(Array.from({ length: together }, () => Listener.join('crowd')))))
+        crowd.push(
+          ...(await Promise.all(Array.from({ length: together }, () => Listener.join('crowd')))),
+        )
       }
       const last = await RoomSocket.join('crowd')
       const { roster } = await last.welcomed()
@@ -147,10 +157,14 @@ describe('a room with hundreds of members', () => {
         ...crowd.map((member) => member.counted(FRAME.broadcast, 1)),
       ])
       last.close()
-      await Promise.all([alice.next('left'), ...crowd.map((member) => member.counted(FRAME.left, 1))])
+      await Promise.all([
+        alice.next('left'),
+        ...crowd.map((member) => member.counted(FRAME.left, 1)),
+      ])
       await alice.settled()
       expect(alice.view.members.size).toBe(CROWD - 2)
-      // Each member learned about every other member exactly once, either from the roster or from a `joined` frame.
+      // Each member learned about every other member exactly once, either from the roster or from a
+      // `joined` frame.
       expect(new Set(crowd.map((member) => member.shown + member.count(FRAME.joined)))).toEqual(
         new Set([CROWD - 1]),
       )

@@ -1,9 +1,13 @@
-// Helpers for reaching a room's Durable Object, and for running the edge with settings that differ from wrangler.toml.
+// Helpers for reaching a room's Durable Object, and for running the edge with settings that differ
+// from wrangler.toml.
 
 import { createExecutionContext } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import { roomObjectName } from '../../../protocol/core/base/names.ts'
-import { type RawCoreSettings, settings as readSettings } from '../../../workers/core/settings/settings.ts'
+import {
+  type RawCoreSettings,
+  settings as readSettings,
+} from '../../../workers/core/settings/settings.ts'
 import edge from '../../../workers/index.ts'
 
 interface TestEnv {
@@ -17,8 +21,9 @@ export function roomObject(room: string, network = 'default'): DurableObjectStub
 }
 
 /**
- * Applies these settings to the deployment while `run` runs. The Worker reads settings on every request, but Durable Objects read them
- * only when they are created, so each test that uses this needs its own rooms.
+ * Applies these settings to the deployment while `run` runs. The Worker reads settings on every
+ * request, but Durable Objects read them only when they are created, so each test that uses this
+ * needs its own rooms.
  */
 export async function deployedWith<T>(
   settings: Readonly<Record<string, unknown>>,
@@ -35,7 +40,8 @@ export async function deployedWith<T>(
 
 function rebind(values: Readonly<Record<string, unknown>>): void {
   Object.assign(bindings, values)
-  // The Worker caches the settings of the last environment that it saw. Reading a different environment clears that cache.
+  // The Worker caches the settings of the last environment that it saw. Reading a different
+  // environment clears that cache.
   readSettings(DEPLOYED)
 }
 

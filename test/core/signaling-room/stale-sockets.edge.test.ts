@@ -1,5 +1,5 @@
-// Tests which configuration changes make a room close the sockets that an earlier deployment admitted.
-// test/project/stale-sockets.client.test.ts covers the other Durable Object classes.
+// Tests which configuration changes make a room close the sockets that an earlier deployment
+// admitted. test/project/stale-sockets.client.test.ts covers the other Durable Object classes.
 
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
@@ -19,8 +19,8 @@ async function enter(room: string): Promise<RoomSocket> {
 }
 
 /**
- * Lets a room with two members hibernate. Returns a function that wakes the room by requesting a pass, and asserts that both sockets
- * are closed.
+ * Lets a room with two members hibernate. Returns a function that wakes the room by requesting a
+ * pass, and asserts that both sockets are closed.
  */
 async function sleepingRoom(room: string): Promise<() => Promise<void>> {
   const members = [await enter(room), await enter(room)] as const
@@ -74,7 +74,8 @@ it('a room that is still awake closes its sockets when the Worker admits a new m
   expect(newcomer.closed).toBeUndefined()
 })
 
-// This test must run last, because an authorize hook stays registered for the lifetime of the isolate.
+// This test must run last, because an authorize hook stays registered for the lifetime of the
+// isolate.
 it('a room that wakes after an authorize hook was added closes its sockets', async () => {
   const expectClosed = await sleepingRoom('hook')
   createEdge([], () => ({}))

@@ -1,4 +1,5 @@
-// Tests a stream that is opened as soon as its sender has joined, while the receiver is still loading the code for streams.
+// Tests a stream that is opened as soon as its sender has joined, while the receiver is still
+// loading the code for streams.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { TestBrowser } from '../../support/browser.ts'
@@ -14,7 +15,10 @@ let edge: LocalEdge
 let browser: TestBrowser
 
 beforeAll(async () => {
-  ;[edge, browser] = await Promise.all([LocalEdge.start(), TestBrowser.launch({ asPublished: true })])
+  ;[edge, browser] = await Promise.all([
+    LocalEdge.start(),
+    TestBrowser.launch({ asPublished: true }),
+  ])
 })
 afterAll(async () => {
   await browser?.close()

@@ -1,8 +1,7 @@
-// Tests streams against a hostile peer. The peer may lose its own streams, but must not be able to make a client exceed
-// its limits, throw, or reply endlessly.
+// Tests streams against a hostile peer. The peer may lose its own streams, but must not be able to
+// make a client exceed its limits, throw, or reply endlessly.
 
 import fc from 'fast-check'
-import { cases } from '../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import { Writer } from '../../../protocol/core/base/bytes.ts'
 import {
@@ -21,6 +20,7 @@ import {
   StreamsMachine,
 } from '../../../protocol/core/streams/machine.ts'
 import { STREAM_WINDOW_BYTES_MIN } from '../../../protocol/core/streams/stream.ts'
+import { cases } from '../../support/cases.ts'
 import { fieldOf } from '../../support/released.ts'
 
 /** A streams machine that uses odd stream ids, so its peer uses even ones. */
@@ -55,7 +55,10 @@ describe('a peer that exceeds a window', () => {
       { stream: 0, half: 'both', failure: { why: 'over-window' } },
     ])
     const [message] = of(effects, 'send')
-    expect(decodeStreams(message!.message).frames.map(({ kind }) => kind)).toEqual(['reset', 'stop'])
+    expect(decodeStreams(message!.message).frames.map(({ kind }) => kind)).toEqual([
+      'reset',
+      'stop',
+    ])
     expect(of(victim.hears([data(2, 10)]), 'data').length).toBe(1)
     expect(victim.machine.openStreams).toBe(1)
   })
@@ -64,7 +67,9 @@ describe('a peer that exceeds a window', () => {
     const victim = new Victim()
     victim.hears([open(0), data(0, STREAM_WINDOW_BYTES_MIN)])
     const [grant] = of(victim.machine.receive({ kind: 'read', stream: 0, bytes: 100 }, 0), 'send')
-    expect(decodeStreams(grant!.message).frames).toEqual([{ kind: 'window', stream: 0, moreBytes: 100 }])
+    expect(decodeStreams(grant!.message).frames).toEqual([
+      { kind: 'window', stream: 0, moreBytes: 100 },
+    ])
     expect(drops(victim.hears([data(0, 101)]))).toEqual(['over-window'])
   })
 })
@@ -100,7 +105,10 @@ describe('a peer that fills all windows', () => {
     for (const id of credits.keys()) victim.hears([open(id)])
     fill(true)
     fill(false)
-    const held = [...credits.keys()].reduce((sum, id) => sum + victim.machine.heldBytes(id).unread, 0)
+    const held = [...credits.keys()].reduce(
+      (sum, id) => sum + victim.machine.heldBytes(id).unread,
+      0,
+    )
     expect(held).toBeGreaterThan(STREAMS_GROWTH_BYTES_MAX / 2)
     expect(held).toBeLessThanOrEqual(STREAMS_GROWTH_BYTES_MAX + 100 * STREAM_WINDOW_BYTES_MIN)
 
@@ -217,9 +225,18 @@ describe('invalid messages', () => {
     const id = fc.integer({ min: 0, max: 12 })
     const frame: fc.Arbitrary<StreamFrame> = fc.oneof(
       id.map(open),
-      fc.record({ kind: fc.constantFrom('end' as const, 'accept' as const, 'confirm' as const), stream: id }),
-      fc.tuple(id, fc.integer({ min: 0, max: 9_000 })).map(([stream, length]) => data(stream, length)),
-      fc.record({ kind: fc.constantFrom('reset' as const, 'stop' as const), stream: id, code: fc.nat() }),
+      fc.record({
+        kind: fc.constantFrom('end' as const, 'accept' as const, 'confirm' as const),
+        stream: id,
+      }),
+      fc
+        .tuple(id, fc.integer({ min: 0, max: 9_000 }))
+        .map(([stream, length]) => data(stream, length)),
+      fc.record({
+        kind: fc.constantFrom('reset' as const, 'stop' as const),
+        stream: id,
+        code: fc.nat(),
+      }),
       fc.record({ kind: fc.constant('window' as const), stream: id, moreBytes: fc.nat() }),
       fc.record({
         kind: fc.constant('over' as const),
@@ -242,20 +259,26 @@ describe('invalid messages', () => {
       { maxLength: 30 },
     )
     fc.assert(
-      fc.property(messages, fc.array(fc.uint8Array({ maxLength: 60 }), { maxLength: 5 }), (list, noise) => {
-        const victim = new Victim()
-        for (let i = 0; i < 3; i++) {
-          const stream = victim.machine.reserve()!
-          victim.machine.receive({ kind: 'open', stream, label: 'x' }, 0)
-          victim.machine.receive({ kind: 'write', stream, bytes: new Uint8Array(20_000) }, 0)
-        }
-        for (const { frames, ...header } of list) victim.hears(frames, header)
-        for (const message of noise) victim.machine.receive({ kind: 'message', message }, 0)
-        expect(victim.machine.openStreams).toBeLessThanOrEqual(10)
-        for (let stream = 0; stream <= 12; stream++) {
-          expect(victim.machine.heldBytes(stream).unread).toBeLessThanOrEqual(STREAM_WINDOW_BYTES_MIN)
-        }
-      }),
+      fc.property(
+        messages,
+        fc.array(fc.uint8Array({ maxLength: 60 }), { maxLength: 5 }),
+        (list, noise) => {
+          const victim = new Victim()
+          for (let i = 0; i < 3; i++) {
+            const stream = victim.machine.reserve()!
+            victim.machine.receive({ kind: 'open', stream, label: 'x' }, 0)
+            victim.machine.receive({ kind: 'write', stream, bytes: new Uint8Array(20_000) }, 0)
+          }
+          for (const { frames, ...header } of list) victim.hears(frames, header)
+          for (const message of noise) victim.machine.receive({ kind: 'message', message }, 0)
+          expect(victim.machine.openStreams).toBeLessThanOrEqual(10)
+          for (let stream = 0; stream <= 12; stream++) {
+            expect(victim.machine.heldBytes(stream).unread).toBeLessThanOrEqual(
+              STREAM_WINDOW_BYTES_MIN,
+            )
+          }
+        },
+      ),
       { numRuns: cases(500) },
     )
   })

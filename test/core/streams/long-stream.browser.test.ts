@@ -1,5 +1,5 @@
-// Tests one long stream between two pages. During the transfer, the direct path breaks five times and the edge
-// restarts once.
+// Tests one long stream between two pages. During the transfer, the direct path breaks five times
+// and the edge restarts once.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { TestBrowser } from '../../support/browser.ts'
@@ -58,7 +58,8 @@ function speak(peer: PageClient, to: PageClient): Promise<void> {
       const write = async () => {
         while (speech.written < bytes || !speech.mayEnd) {
           const chunk = new Uint8Array(65_536)
-          for (let i = 0; i < chunk.length; i++) chunk[i] = Math.imul(speech.written + i, 0x9e3779b1) >>> 24
+          for (let i = 0; i < chunk.length; i++)
+            chunk[i] = Math.imul(speech.written + i, 0x9e3779b1) >>> 24
           await writer.write(chunk)
           speech.written += chunk.length
         }
@@ -118,5 +119,9 @@ it('a stream of 21 MB arrives intact while the direct path breaks five times and
   const written = await endsSpeaking(alice)
   expect(written).toBeGreaterThanOrEqual(BYTES)
   await bob.page.waitForFunction(() => progress.ended)
-  expect(await bob.page.evaluate(() => progress)).toEqual({ bytes: written, wrongAt: undefined, ended: true })
+  expect(await bob.page.evaluate(() => progress)).toEqual({
+    bytes: written,
+    wrongAt: undefined,
+    ended: true,
+  })
 }, 400_000)

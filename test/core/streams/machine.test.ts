@@ -2,7 +2,10 @@
 
 import { beforeEach, describe, expect, it } from 'vitest'
 import { STREAMS_MAX } from '../../../protocol/core/streams/machine.ts'
-import { STREAM_WINDOW_BYTES_MAX, STREAM_WINDOW_BYTES_MIN } from '../../../protocol/core/streams/stream.ts'
+import {
+  STREAM_WINDOW_BYTES_MAX,
+  STREAM_WINDOW_BYTES_MIN,
+} from '../../../protocol/core/streams/stream.ts'
 import { seeded } from '../link/simulation.ts'
 import { type Known, type Streamer, StreamsWorld } from './simulation.ts'
 
@@ -140,7 +143,10 @@ describe('a stream', () => {
     a.ends(id)
     b.stops(id, 9)
     streams.world.after(100)
-    expect(knows(a, id).out).toMatchObject({ acknowledged: false, failed: [{ why: 'stop', code: 9 }, {}] })
+    expect(knows(a, id).out).toMatchObject({
+      acknowledged: false,
+      failed: [{ why: 'stop', code: 9 }, {}],
+    })
   })
 
   it('is refused if the peer does not accept streams', () => {
@@ -167,8 +173,8 @@ describe('with many streams', () => {
     streams.world.after(2_000)
     for (const id of ids) expect(knows(a, id).in).toMatchObject({ received: 100, sawEnd: true })
     expect([a.machine.openStreams, b.machine.openStreams]).toEqual([0, 0])
-    // Each stream sends five frames and a hundred bytes in each direction, but batching results in far fewer messages
-    // than streams.
+    // Each stream sends five frames and a hundred bytes in each direction, but batching results in
+    // far fewer messages than streams.
     expect(a.sizes.length + b.sizes.length).toBeLessThan(500)
   })
 
@@ -229,7 +235,8 @@ describe('after a lost link', () => {
     a.writes(fresh, 77)
     streams.world.opens('relay')
     streams.world.after(1_000)
-    for (const id of [mine, ended, theirs]) expect(knows(b, id).out.failed[0]).toEqual({ why: 'lost' })
+    for (const id of [mine, ended, theirs])
+      expect(knows(b, id).out.failed[0]).toEqual({ why: 'lost' })
     expect(knows(b, fresh).in.received).toBe(77)
     // This stream was still in transit when the link failed, so it is not lost.
     expect(knows(a, early).in.failed).toEqual([undefined, undefined])

@@ -1,7 +1,7 @@
-// Runs one random schedule from a seed. Two pages exchange streams while their paths lose, duplicate and reorder
-// messages. Paths also break and switch, pages reload, and links fail. The simulation
-// throws if a byte is lost, repeated or out of order. In the end, each stream must be complete at
-// both sides, or have ended at both.
+// Runs one random schedule from a seed. Two pages exchange streams while their paths lose,
+// duplicate and reorder messages. Paths also break and switch, pages reload, and links fail. The
+// simulation throws if a byte is lost, repeated or out of order. In the end, each stream must be
+// complete at both sides, or have ended at both.
 
 import { expectReleased } from '../../support/released.ts'
 import { seeded } from '../link/simulation.ts'
@@ -10,7 +10,10 @@ import { type Half, type Streamer, StreamsWorld } from './simulation.ts'
 
 const STEPS = 60
 const STREAMS_AT_ONCE = 12
-/** Time allowed for repairing all losses. It is generous because some messages are resent only after 8 s. */
+/**
+ * Time allowed for repairing all losses. It is generous because some messages are resent only after
+ * 8 s.
+ */
 const SETTLING_MS = 600_000
 
 export function runSchedule(seed: number): void {
@@ -35,7 +38,9 @@ export function runSchedule(seed: number): void {
   for (const [key, { halves }] of streams.ledger) {
     for (const [at, half] of halves.entries()) check(`seed ${seed}: ${key} ${at}`, half, at === 0)
   }
-  const open = [a, b].map((each) => [...each.known.keys()].filter((id) => each.machine.isOpen(id)).sort())
+  const open = [a, b].map((each) =>
+    [...each.known.keys()].filter((id) => each.machine.isOpen(id)).sort(),
+  )
   if (`${open[0]}` !== `${open[1]}`)
     throw new Error(`seed ${seed}: the open streams differ: ${open.join(' and ')}`)
 
@@ -84,7 +89,8 @@ function act(
 }
 
 /**
- * Asserts that the stream has completed or has ended on both sides. If the peer never saw the stream, it only has to end at the opener.
+ * Asserts that the stream has completed or has ended on both sides. If the peer never saw the
+ * stream, it only has to end at the opener.
  */
 function check(key: string, half: Half, opener: boolean): void {
   const [writer, reader] = half.failed

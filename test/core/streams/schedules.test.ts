@@ -1,5 +1,5 @@
-// Runs random schedules of stream operations. STREAM_SCHEDULES sets the number of schedules, and STREAM_SEED sets the first seed.
-// All seeds that ever failed are listed here.
+// Runs random schedules of stream operations. STREAM_SCHEDULES sets the number of schedules, and
+// STREAM_SEED sets the first seed. All seeds that ever failed are listed here.
 
 import { describe, expect, it } from 'vitest'
 import { runSchedule } from './schedule.ts'
@@ -10,7 +10,9 @@ const AT_ONCE = 100
 
 /** Seeds that exposed a bug in the past. */
 const FAILED_ONCE: readonly number[] = [
-  11_435, // the link was abandoned twice before the peer learned the new instance, so `over` named the wrong instance
+  // the link was abandoned twice before the peer learned the new instance, so `over` named the
+  // wrong instance
+  11_435,
   13_291, // the same bug
   15_013, // the same bug, with data in flight
   15_233, // the same bug, at the other peer

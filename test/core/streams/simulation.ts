@@ -1,6 +1,6 @@
 // Simulates streams over two links, with losses, path switches and restarts. A ledger tracks all
-// streams, and the simulation throws if a byte is lost, repeated or out of order, or if a side buffers more than one
-// window.
+// streams, and the simulation throws if a byte is lost, repeated or out of order, or if a side
+// buffers more than one window.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { STREAMS_MESSAGE_BYTES_MAX } from '../../../protocol/core/streams/limits.ts'
@@ -78,7 +78,10 @@ export class Streamer {
     }
   }
 
-  /** Simulates a page reload, after which the page knows no streams and both directions of all its streams have failed. */
+  /**
+   * Simulates a page reload, after which the page knows no streams and both directions of all its
+   * streams have failed.
+   */
   begins(): void {
     for (const { out, in: half } of this.known.values()) {
       out.failed[0] ??= { why: 'lost' }
@@ -144,7 +147,8 @@ export class Streamer {
     this.#inputs.push(input)
     if (this.#inputs.length > 1) return
     for (let next = this.#inputs[0]; next !== undefined; next = this.#inputs[0]) {
-      for (const effect of this.machine.receive(next, this.#world.world.nowMs)) this.#perform(effect)
+      for (const effect of this.machine.receive(next, this.#world.world.nowMs))
+        this.#perform(effect)
       this.#inputs.shift()
     }
   }
@@ -184,7 +188,10 @@ export class Streamer {
     }
   }
 
-  /** Returns true if the stream belongs to the current session of the peer. A reloaded peer reuses stream ids. */
+  /**
+   * Returns true if the stream belongs to the current session of the peer. A reloaded peer reuses
+   * stream ids.
+   */
   #lives(id: number): boolean {
     const known = this.known.get(id)
     return known?.life === this.#world.other(this).life
@@ -210,7 +217,8 @@ export class Streamer {
       }
       case 'ended':
         if (half.sawEnd || half.failed[1]) throw new Error('the stream ended twice')
-        if (!half.ended || half.received !== half.written) throw new Error('the stream ended prematurely')
+        if (!half.ended || half.received !== half.written)
+          throw new Error('the stream ended prematurely')
         half.sawEnd = true
         return
       case 'acknowledged':
@@ -237,7 +245,10 @@ export class StreamsWorld {
   readonly world: World
   readonly a: Streamer
   readonly b: Streamer
-  /** Every stream that was ever opened, with both directions. The direction that the opener writes comes first. */
+  /**
+   * Every stream that was ever opened, with both directions. The direction that the opener writes
+   * comes first.
+   */
   readonly ledger = new Map<string, { label: string; halves: [Half, Half] }>()
   #epochs = 1_000
   #opened = 0
@@ -264,8 +275,8 @@ export class StreamsWorld {
   }
 
   /**
-   * Makes both sides abandon the link, and makes `streamer` also delete it. After reconnecting, `streamer` has a new link, which the
-   * other side does not know.
+   * Makes both sides abandon the link, and makes `streamer` also delete it. After reconnecting,
+   * `streamer` has a new link, which the other side does not know.
    */
   forgets(streamer: Streamer): void {
     this.abandons(streamer)
@@ -297,13 +308,21 @@ export class StreamsWorld {
     })
     const halves: [Half, Half] = [half(this.#opened * 3), half(this.#opened * 3 + 1)]
     this.ledger.set(key, { label, halves })
-    return { key, label, life: this.other(by).life, out: halves[0], in: halves[1], drained: { count: 0 } }
+    return {
+      key,
+      label,
+      life: this.other(by).life,
+      out: halves[0],
+      in: halves[1],
+      drained: { count: 0 },
+    }
   }
 
   /** Returns the same stream, as the other side sees it. */
   entryOfOther(at: Streamer, id: number, label: string): Known {
     const theirs = this.other(at).known.get(id)
-    if (theirs === undefined || theirs.label !== label) throw new Error(`unexpected stream ${id} '${label}'`)
+    if (theirs === undefined || theirs.label !== label)
+      throw new Error(`unexpected stream ${id} '${label}'`)
     const { life } = this.other(at)
     theirs.in.known = theirs.out.known = true
     return { key: theirs.key, label, life, out: theirs.in, in: theirs.out, drained: { count: 0 } }

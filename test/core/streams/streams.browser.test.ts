@@ -63,7 +63,9 @@ describe.each(WAYS)('a stream over the $via path', ({ via }) => {
     ;[alice, bob] = await openPair(browser, edge.url, optionsOf(via))
     await areLinked(alice, bob, via)
     await bob.page.evaluate(() => {
-      tab.room.channel('echo').on('stream', ({ readable, writable }) => void readable.pipeTo(writable))
+      tab.room
+        .channel('echo')
+        .on('stream', ({ readable, writable }) => void readable.pipeTo(writable))
     })
   })
   afterAll(() => Promise.all([alice?.page.close(), bob?.page.close()]))
@@ -141,12 +143,15 @@ describe.each(WAYS)('a stream over the $via path', ({ via }) => {
         return text
       })
       expect(received).toBe('')
-      expect(await first.page.evaluate(() => new Response(stream!.readable).text())).toBe('the answer')
+      expect(await first.page.evaluate(() => new Response(stream!.readable).text())).toBe(
+        'the answer',
+      )
     }
   })
 
   it('works alongside a thousand other streams', async () => {
-    const before = (await alice.report()).links[0]?.streams // earlier tests left some streams half-open
+    // earlier tests left some streams half-open
+    const before = (await alice.report()).links[0]?.streams
     const texts = Array.from({ length: 1_000 }, (_, i) => `hello ${i}`)
     expect(await echoes(texts)).toEqual(texts)
     for (const peer of [alice, bob]) {
@@ -171,7 +176,10 @@ it('a stream ends with an error when the peer’s page crashes', async () => {
   // Tests both paths at once, because the client waits some time for a lost peer to return.
   const ends = await Promise.all(
     WAYS.map(async ({ via }) => {
-      const [alice, bob] = await openPair(browser, edge.url, { ...optionsOf(via), room: `lost ${via}` })
+      const [alice, bob] = await openPair(browser, edge.url, {
+        ...optionsOf(via),
+        room: `lost ${via}`,
+      })
       await areLinked(alice, bob, via)
       await openStream(alice, bob)
       const error = readError(alice)

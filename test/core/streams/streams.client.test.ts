@@ -48,7 +48,8 @@ async function allOf(readable: ReadableStream<Uint8Array>): Promise<Uint8Array> 
   return new Uint8Array(Buffer.concat(chunks))
 }
 
-const numbered = (length: number) => Uint8Array.from({ length }, (_, i) => (i * 31 + (i >> 8)) & 255)
+const numbered = (length: number) =>
+  Uint8Array.from({ length }, (_, i) => (i * 31 + (i >> 8)) & 255)
 
 async function failureOf(failing: Promise<unknown>): Promise<{ code: unknown; cause: unknown }> {
   try {
@@ -104,7 +105,9 @@ describe('a stream', () => {
     await writer.close()
     const bytes = await received
     for (let i = 0; i < 8; i++) {
-      expect(bytes.subarray(i * 100_000, (i + 1) * 100_000).every((byte) => byte === i + 1)).toBe(true)
+      expect(bytes.subarray(i * 100_000, (i + 1) * 100_000).every((byte) => byte === i + 1)).toBe(
+        true,
+      )
     }
   })
 
@@ -183,7 +186,9 @@ describe('a stream', () => {
     const { alice, bob } = await pair()
     const stream = await open(alice, bob)
     await new Blob(['early']).stream().pipeTo(stream.writable)
-    const received = new Promise<ByteStream>((resolve) => bob.room.channel('test').on('stream', resolve))
+    const received = new Promise<ByteStream>((resolve) =>
+      bob.room.channel('test').on('stream', resolve),
+    )
     expect(await new Response((await received).readable).text()).toBe('early')
   })
 
@@ -234,7 +239,9 @@ describe('a stream', () => {
 describe('many streams', () => {
   it('work concurrently, with each of a thousand streams getting its own echo', async () => {
     const { alice, bob } = await pair()
-    bob.room.channel('test').on('stream', ({ readable, writable }) => void readable.pipeTo(writable))
+    bob.room
+      .channel('test')
+      .on('stream', ({ readable, writable }) => void readable.pipeTo(writable))
     const echoes = await Promise.all(
       Array.from({ length: 1_000 }, async (_, i) => {
         const stream = await open(alice, bob)

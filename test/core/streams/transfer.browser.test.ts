@@ -1,5 +1,5 @@
-// Tests many large messages between two pages. They must arrive intact, use bounded memory, and be throttled to the speed of the
-// listener.
+// Tests many large messages between two pages. They must arrive intact, use bounded memory, and be
+// throttled to the speed of the listener.
 
 import type { Page } from 'playwright-core'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
@@ -25,7 +25,10 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-/** Returns a function that measures the page's heap plus its array buffers, which are stored outside the heap. */
+/**
+ * Returns a function that measures the page's heap plus its array buffers, which are stored outside
+ * the heap.
+ */
 async function memoryOf(page: Page): Promise<() => Promise<number>> {
   const session = await page.context().newCDPSession(page)
   return async () => {
@@ -81,7 +84,9 @@ describe('two pages', () => {
     moving = false
     await watching
     const got = await bob.page.evaluate(() => {
-      const { sums } = globalThis as unknown as { sums: { bytes: number; sum: number; direct: number } }
+      const { sums } = globalThis as unknown as {
+        sums: { bytes: number; sum: number; direct: number }
+      }
       return sums
     })
     expect(got).toMatchObject({ bytes: 50 * MIB, sum })
@@ -123,7 +128,9 @@ describe('two pages', () => {
     expect(link?.unacknowledgedBytes).toBeLessThan(2 * LINK_WINDOW_BYTES)
     expect(await reading()).toBeLessThan(most + 4)
     expect((await alice.report()).links[0]?.waitingMessages).toBeGreaterThan(total / 2)
-    await page.evaluate(() => (globalThis as unknown as { slow: { release: () => void } }).slow.release())
+    await page.evaluate(() =>
+      (globalThis as unknown as { slow: { release: () => void } }).slow.release(),
+    )
     expect(await sent).toBe(total)
     expect(await reading()).toBe(total)
   })

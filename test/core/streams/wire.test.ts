@@ -2,7 +2,6 @@
 // what was encoded, and that all other bytes give a WireError.
 
 import { readFileSync } from 'node:fs'
-import { cases } from '../../support/cases.ts'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { WireError, Writer } from '../../../protocol/core/base/bytes.ts'
@@ -16,10 +15,14 @@ import {
   writeStreamsHeader,
 } from '../../../protocol/core/streams/frames.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
+import { cases } from '../../support/cases.ts'
 import { bytes, u32 } from '../wire/arbitrary.ts'
 import { annotated, type Block, blocksOf, columns, tablesUnder, toHex } from '../wire/notation.ts'
 
-const page = readFileSync(new URL('../../../protocol/core/streams/README.md', import.meta.url), 'utf8')
+const page = readFileSync(
+  new URL('../../../protocol/core/streams/README.md', import.meta.url),
+  'utf8',
+)
 const blocks = (language: string) => blocksOf(page).filter(({ words }) => words[0] === language)
 
 interface Message {
@@ -52,7 +55,12 @@ const FRAMES: { readonly [Kind in StreamFrame['kind']]: fc.Arbitrary<StreamFrame
     reason: fc.constantFrom(...(Object.keys(STREAM_REFUSAL) as StreamRefusal[])),
   }),
   window: fc.record({ kind: fc.constant('window' as const), stream: u32, moreBytes: u32 }),
-  over: fc.record({ kind: fc.constant('over' as const), instance: u32, mineBelow: u32, yoursBelow: u32 }),
+  over: fc.record({
+    kind: fc.constant('over' as const),
+    instance: u32,
+    mineBelow: u32,
+    yoursBelow: u32,
+  }),
 }
 const anyMessage: fc.Arbitrary<Message> = fc.record(
   { from: u32, to: u32, frames: fc.array(fc.oneof(...Object.values(FRAMES)), { maxLength: 8 }) },
@@ -82,7 +90,9 @@ describe('the streams README', () => {
   it('documents every frame type and every refusal reason', () => {
     const shown = blocks('streams').flatMap((block) => decodeStreams(annotated(block).bytes).frames)
     expect(new Set(shown.map(({ kind }) => kind))).toEqual(new Set(Object.keys(STREAM_FRAME)))
-    const reasons = [...tablesUnder(page).values()].flat().map(([number, name]) => [name, Number(number)])
+    const reasons = [...tablesUnder(page).values()]
+      .flat()
+      .map(([number, name]) => [name, Number(number)])
     expect(Object.fromEntries(reasons)).toEqual(STREAM_REFUSAL)
   })
 

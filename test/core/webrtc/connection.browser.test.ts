@@ -1,4 +1,5 @@
-// Tests two Chromium pages with a real edge. They connect through the relay first, and then directly.
+// Tests two Chromium pages with a real edge. They connect through the relay first, and then
+// directly.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { TestBrowser } from '../../support/browser.ts'
@@ -23,7 +24,10 @@ async function countOffers({ page }: PageClient): Promise<() => Promise<number>>
   const offers = await page.evaluateHandle(() => {
     const offers = { count: 0 }
     const { createOffer } = RTCPeerConnection.prototype
-    RTCPeerConnection.prototype.createOffer = function (this: RTCPeerConnection, ...args: unknown[]) {
+    RTCPeerConnection.prototype.createOffer = function (
+      this: RTCPeerConnection,
+      ...args: unknown[]
+    ) {
       offers.count++
       return Reflect.apply(createOffer, this, args)
     }
@@ -89,7 +93,8 @@ describe('two pages', () => {
     await alice.joins(edge.url, room, { relayOnly: true })
     await bob.joins(edge.url, room)
     await bob.sees(alice)
-    const notDirect = (peer: PageClient) => peer.page.evaluate(() => tab.waypost.status().links[0]?.notDirect)
+    const notDirect = (peer: PageClient) =>
+      peer.page.evaluate(() => tab.waypost.status().links[0]?.notDirect)
     await expect.poll(() => notDirect(bob)).toBe('relay-only')
     expect(await notDirect(alice)).toBe('relay-only')
     expect(await alice.sends('private', { to: bob })).toBe('relay')
@@ -116,7 +121,8 @@ describe('two pages', () => {
     const [alice, bob] = await Promise.all([PageClient.open(browser), PageClient.open(browser)])
     const room = newRoom()
     // In a room with a password, neither peer waits for the other's offer.
-    for (const peer of [alice, bob]) await peer.joins(edge.url, room, {}, {}, { password: 'secret' })
+    for (const peer of [alice, bob])
+      await peer.joins(edge.url, room, {}, {}, { password: 'secret' })
     await Promise.all([alice.sees(bob), bob.sees(alice)])
     await Promise.all([alice.sends('glare', { to: bob }), bob.sends('glare', { to: alice })])
     await areLinked(alice, bob, 'direct')

@@ -10,7 +10,8 @@ let browser: TestBrowser
 let peers: PageClient[]
 
 const others = (peer: PageClient) => peers.filter((other) => other !== peer)
-const each = <T>(work: (peer: PageClient, index: number) => Promise<T>) => Promise.all(peers.map(work))
+const each = <T>(work: (peer: PageClient, index: number) => Promise<T>) =>
+  Promise.all(peers.map(work))
 
 beforeAll(async () => {
   ;[edge, browser] = await Promise.all([LocalEdge.start(), TestBrowser.launch()])
@@ -26,8 +27,12 @@ afterAll(async () => {
 
 describe('eight pages', () => {
   it('connect directly, and receive each other’s messages', async () => {
-    await each((peer) => Promise.all(others(peer).map((other) => peer.reaches(other, 'direct', 90_000))))
-    await each((peer, i) => Promise.all(others(peer).map((other) => peer.sends(`from ${i}`, { to: other }))))
+    await each((peer) =>
+      Promise.all(others(peer).map((other) => peer.reaches(other, 'direct', 90_000))),
+    )
+    await each((peer, i) =>
+      Promise.all(others(peer).map((other) => peer.sends(`from ${i}`, { to: other }))),
+    )
     await each((peer, i) => peer.sends(`to all from ${i}`))
     for (const [i, peer] of peers.entries()) {
       for (const [j] of peers.entries()) {

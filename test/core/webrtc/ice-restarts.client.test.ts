@@ -1,4 +1,5 @@
-// Tests the workarounds for ICE restarts. `npm run test:long -- media --restarts` tests them between Firefox and Chromium.
+// Tests the workarounds for ICE restarts. `npm run test:long -- media --restarts` tests them
+// between Firefox and Chromium.
 
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { withCurrentRole, withLowHostPriority } from '../../../client/core/webrtc/ice-restarts.ts'

@@ -1,5 +1,5 @@
-// The ICE servers for direct connections: when the client requests credentials, when it renews them, and what it uses meanwhile. The
-// test server issues or refuses credentials.
+// The ICE servers for direct connections: when the client requests credentials, when it renews
+// them, and what it uses meanwhile. The test server issues or refuses credentials.
 
 import { createServer, type Server, type ServerResponse } from 'node:http'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
@@ -10,7 +10,11 @@ import type { Edges } from '../../../client/core/edge/edges.ts'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
 import { IceServers } from '../../../client/core/webrtc/ice-servers.ts'
 import { DEFAULT_PATH_INFO } from '../../../protocol/core/edge/bootstrap.ts'
-import { TURN_AWAITED_MS, TURN_RENEW_AT, TURN_RENEW_SPREAD } from '../../../protocol/core/edge/turn/limits.ts'
+import {
+  TURN_AWAITED_MS,
+  TURN_RENEW_AT,
+  TURN_RENEW_SPREAD,
+} from '../../../protocol/core/edge/turn/limits.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 
 const STUN = [{ urls: 'stun:stun.example' }]
@@ -19,8 +23,11 @@ const turnServers = (n: number) => [
 ]
 
 let edge: Server
-let asked: { readonly url: string | undefined; readonly pass: string | undefined; readonly atMs: number }[] =
-  []
+let asked: {
+  readonly url: string | undefined
+  readonly pass: string | undefined
+  readonly atMs: number
+}[] = []
 let answer: (response: ServerResponse, n: number) => void
 let followed: (() => void)[] = []
 
@@ -71,7 +78,12 @@ interface Terms {
   readonly isKnown?: boolean
 }
 
-function servers({ turn = true, own, isKnown = true, paths = DEFAULT_PATH_INFO }: Terms = {}): IceServers {
+function servers({
+  turn = true,
+  own,
+  isKnown = true,
+  paths = DEFAULT_PATH_INFO,
+}: Terms = {}): IceServers {
   const address = edge.address()
   const port = typeof address === 'object' ? address?.port : 0
   const url = new URL(`http://127.0.0.1:${port}/`)
@@ -105,7 +117,9 @@ describe('TURN credentials', () => {
     connection(ice)
     await Promise.all([ice.ready(), ice.ready()])
     expect(ice.now).toEqual(turnServers(1))
-    expect(asked).toEqual([{ url: '/v1/turn?network=demo', pass: 'Bearer a-pass', atMs: expect.any(Number) }])
+    expect(asked).toEqual([
+      { url: '/v1/turn?network=demo', pass: 'Bearer a-pass', atMs: expect.any(Number) },
+    ])
     expect(ice.ready()).toBeUndefined()
     expect(ice.status).toMatchObject({ state: 'valid', successes: 1, failures: 0 })
     expect(ice.status?.expiresInMs).toBeGreaterThan(3_590_000)
@@ -123,7 +137,9 @@ describe('TURN credentials', () => {
     answer = (response, n) =>
       n > 1
         ? turn(response, n)
-        : response.end(JSON.stringify({ version: { wire: WIRE_VERSION }, iceServers: STUN, turn: true }))
+        : response.end(
+            JSON.stringify({ version: { wire: WIRE_VERSION }, iceServers: STUN, turn: true }),
+          )
     const ice = servers({ isKnown: false })
     expect(ice.now).toEqual([])
     await ice.ready()
@@ -159,7 +175,8 @@ describe('TURN credentials', () => {
     await expect.poll(() => told.renewals).toBe(3)
     const [first, second, third] = asked.map(({ atMs }) => atMs) as [number, number, number]
     const soonestMs = lifetimeMs * (TURN_RENEW_AT - TURN_RENEW_SPREAD) - 20
-    for (const wait of [second - first, third - second]) expect(wait).toBeGreaterThanOrEqual(soonestMs)
+    for (const wait of [second - first, third - second])
+      expect(wait).toBeGreaterThanOrEqual(soonestMs)
     expect(ice.now).toEqual(turnServers(3))
     followed.pop()?.()
     vi.useFakeTimers({ now: Date.now() + 2 * lifetimeMs })
@@ -193,14 +210,22 @@ describe('TURN credentials', () => {
     ['a response that is not JSON', (response) => response.end('<html>')],
     ['a null response', (response) => response.end('null')],
     ['a response without a server list', refuses(200, { iceServers: {}, lifetimeMs: 1_000 })],
-    ['a response with a lifetime of zero', refuses(200, { iceServers: turnServers(1), lifetimeMs: 0 })],
+    [
+      'a response with a lifetime of zero',
+      refuses(200, { iceServers: turnServers(1), lifetimeMs: 0 }),
+    ],
     ['a broken connection', (response) => response.socket?.destroy()],
   ])('are requested again after %s, and the failure is counted', async (_, fails) => {
     answer = fails
     const ice = servers()
     const told = connection(ice)
     await ice.ready()
-    expect(ice.status).toMatchObject({ state: 'failed', successes: 0, failures: 1, expiresInMs: undefined })
+    expect(ice.status).toMatchObject({
+      state: 'failed',
+      successes: 0,
+      failures: 1,
+      expiresInMs: undefined,
+    })
     expect([ice.now, told.renewals]).toEqual([STUN, 0])
     // Right after a failure, a connection does not wait for credentials again.
     expect(ice.ready()).toBeUndefined()

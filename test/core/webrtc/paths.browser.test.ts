@@ -1,5 +1,5 @@
-// Tests paths that fail while messages are being sent. No message is lost or delivered twice, and the direct
-// path opens again.
+// Tests paths that fail while messages are being sent. No message is lost or delivered twice, and
+// the direct path opens again.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { goesOffline, TestBrowser } from '../../support/browser.ts'
@@ -33,7 +33,10 @@ function muteDirectPath(peer: PageClient, muted: boolean): Promise<void> {
   }, muted)
 }
 
-/** Makes Alice send numbers to Bob. The returned function stops her, and resolves with the count once Bob has received them all. */
+/**
+ * Makes Alice send numbers to Bob. The returned function stops her, and resolves with the count
+ * once Bob has received them all.
+ */
 function startCounting(alice: PageClient, bob: PageClient): Promise<() => Promise<number>> {
   return alice.page
     .evaluate((to) => {
@@ -82,7 +85,8 @@ describe('a direct path', () => {
   it('is replaced by the faster relay while it is slow, and used again when it is fast', async () => {
     const [alice, bob] = await openDirectPair()
     const stop = await startCounting(alice, bob)
-    // This test uses no datagrams or streams, so a single delay queue is enough to preserve the order.
+    // This test uses no datagrams or streams, so a single delay queue is enough to preserve the
+    // order.
     await bob.page.evaluate(() => {
       const { send } = RTCDataChannel.prototype
       const line = { delayMs: 250, last: Promise.resolve() }

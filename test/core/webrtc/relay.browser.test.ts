@@ -1,5 +1,5 @@
-// Tests a browser on a network that blocks UDP. All traffic goes through the relay, and the status reports the
-// reason.
+// Tests a browser on a network that blocks UDP. All traffic goes through the relay, and the status
+// reports the reason.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { TestBrowser } from '../../support/browser.ts'
@@ -10,7 +10,10 @@ let edge: LocalEdge
 let browser: TestBrowser
 
 beforeAll(async () => {
-  ;[edge, browser] = await Promise.all([LocalEdge.start(), TestBrowser.launch({ webrtcBlocked: true })])
+  ;[edge, browser] = await Promise.all([
+    LocalEdge.start(),
+    TestBrowser.launch({ webrtcBlocked: true }),
+  ])
 })
 afterAll(async () => {
   await browser?.close()
@@ -23,7 +26,8 @@ it('pages without WebRTC send everything through the relay', async () => {
   expect(await alice.sends('unreliable', { to: bob, reliable: false })).toBe('relay')
   expect(await alice.sends('to all')).toBe('relay')
   for (const message of ['to one', 'unreliable', 'to all']) await bob.receives(message)
-  // A megabyte takes many relayed frames. The sender stays within the edge's limits, so no frame is refused.
+  // A megabyte takes many relayed frames. The sender stays within the edge's limits, so no frame is
+  // refused.
   const areIntact = bob.page.evaluate(
     () =>
       new Promise((resolve) => {

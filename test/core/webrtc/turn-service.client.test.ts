@@ -1,5 +1,6 @@
-// GET /v1/turn of an edge that uses Cloudflare’s TURN service. A test server either responds as the service is documented to
-// (developers.cloudflare.com/realtime/turn/generate-credentials, 2026-11) or returns faulty responses.
+// GET /v1/turn of an edge that uses Cloudflare’s TURN service. A test server either responds as the
+// service is documented to (developers.cloudflare.com/realtime/turn/generate-credentials, 2026-11)
+// or returns faulty responses.
 
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
@@ -74,7 +75,12 @@ function portOf(server: Server): number {
 
 function vars(port: number) {
   const TURN_API_BASE = `http://127.0.0.1:${port}/v1/`
-  return { TURN_KEY_ID: 'a key/of ours', TURN_KEY_API_TOKEN: TOKEN, TURN_API_BASE, TURN_LIFETIME_MS: 600_000 }
+  return {
+    TURN_KEY_ID: 'a key/of ours',
+    TURN_KEY_API_TOKEN: TOKEN,
+    TURN_API_BASE,
+    TURN_LIFETIME_MS: 600_000,
+  }
 }
 
 let peers = 0
@@ -118,7 +124,10 @@ describe('credentials from Cloudflare’s TURN service', () => {
       'POST',
       '/v1/turn/keys/a%20key%2Fof%20ours/credentials/generate-ice-servers',
     ])
-    expect([sent.authorization, sent['content-type']]).toEqual([`Bearer ${TOKEN}`, 'application/json'])
+    expect([sent.authorization, sent['content-type']]).toEqual([
+      `Bearer ${TOKEN}`,
+      'application/json',
+    ])
     expect(JSON.parse(said)).toEqual({ ttl: 600 })
   })
 
@@ -132,8 +141,16 @@ describe('credentials from Cloudflare’s TURN service', () => {
     ['returns no server list', 201, { iceServers: server }],
     ['returns an empty server list', 201, { iceServers: [] }],
     ['returns no credentials', 201, { iceServers: [{ urls: ['turn:turn.cloudflare.com:3478'] }] }],
-    ['returns only URLs that browsers block', 201, { iceServers: [{ ...server, urls: ['turn:t:53'] }] }],
-    ['returns URLs that are not TURN URLs', 201, { iceServers: [{ ...server, urls: ['https://t'] }] }],
+    [
+      'returns only URLs that browsers block',
+      201,
+      { iceServers: [{ ...server, urls: ['turn:t:53'] }] },
+    ],
+    [
+      'returns URLs that are not TURN URLs',
+      201,
+      { iceServers: [{ ...server, urls: ['https://t'] }] },
+    ],
     ['returns an oversized response', 201, ' '.repeat(TURN_UPSTREAM_BYTES_MAX + 1)],
   ])('fail with 502 if the service %s', async (_, status, body) => {
     answer = answers(status, body)
@@ -153,7 +170,11 @@ describe('credentials from Cloudflare’s TURN service', () => {
   it.each([429, 500, 503])('fail with 503 if the service answers %i', async (status) => {
     answer = answers(status, 'too busy')
     const { status: got, headers, body } = await ask()
-    expect([got, body.error.code, body.error.retryAfterMs]).toEqual([503, 'turn-unavailable', TURN_RETRY_MS])
+    expect([got, body.error.code, body.error.retryAfterMs]).toEqual([
+      503,
+      'turn-unavailable',
+      TURN_RETRY_MS,
+    ])
     expect(Number(headers.get('retry-after'))).toBe(TURN_RETRY_MS / 1_000)
   })
 

@@ -1,14 +1,14 @@
-// Tests two pages that can connect only through a TURN server. The server is a real coturn, and the edge's credentials expire during
-// the test. Some tests do not need coturn.
+// Tests two pages that can connect only through a TURN server. The server is a real coturn, and the
+// edge's credentials expire during the test. Some tests do not need coturn.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
-import { needs } from '../../support/requirements.ts'
 import type { ConnectOptions } from '../../../client/index.ts'
 import { coturnServer } from '../../../workers/core/turn/provider.ts'
 import { TestBrowser } from '../../support/browser.ts'
 import { newRoom } from '../../support/clients.ts'
 import { type EdgeVars, freePort, LocalEdge } from '../../support/local-edge.ts'
 import { areLinked, PageClient } from '../../support/page-client.ts'
+import { needs } from '../../support/requirements.ts'
 import { slowUdp } from '../../support/slow-udp.ts'
 import { StunServer } from '../../support/stun-server.ts'
 import { TURN_SECRET, TurnServer } from '../../support/turn-server.ts'
@@ -22,7 +22,10 @@ let edge: LocalEdge
 
 beforeAll(async () => {
   // Chromium is restricted to TURN relay candidates.
-  ;[edge, browser] = await Promise.all([LocalEdge.start(), TestBrowser.launch({ webrtcBlocked: true })])
+  ;[edge, browser] = await Promise.all([
+    LocalEdge.start(),
+    TestBrowser.launch({ webrtcBlocked: true }),
+  ])
 })
 afterEach(() => browser?.closePages())
 afterAll(async () => {
@@ -37,12 +40,18 @@ interface Meeting {
   readonly asked: () => number
 }
 
-/** Simulates a firewall in a page. The browser still gathers its own addresses, but can reach the peer only through TURN. */
+/**
+ * Simulates a firewall in a page. The browser still gathers its own addresses, but can reach the
+ * peer only through TURN.
+ */
 function blockUdp(): void {
   globalThis.RTCPeerConnection = Object.getPrototypeOf(RTCPeerConnection)
   const { addIceCandidate } = RTCPeerConnection.prototype
-  RTCPeerConnection.prototype.addIceCandidate = async function (candidate?: RTCIceCandidateInit | null) {
-    if (candidate?.candidate?.includes(' typ relay')) await Reflect.apply(addIceCandidate, this, [candidate])
+  RTCPeerConnection.prototype.addIceCandidate = async function (
+    candidate?: RTCIceCandidateInit | null,
+  ) {
+    if (candidate?.candidate?.includes(' typ relay'))
+      await Reflect.apply(addIceCandidate, this, [candidate])
   }
 }
 
@@ -70,7 +79,10 @@ async function meet(
   return { alice, bob, asked: () => asked }
 }
 
-/** Makes Alice send numbers on a stream. Bob records them, along with the longest delay between two chunks. */
+/**
+ * Makes Alice send numbers on a stream. Bob records them, along with the longest delay between two
+ * chunks.
+ */
 async function countOnStream(alice: PageClient, bob: PageClient): Promise<void> {
   await bob.page.evaluate(() => {
     const got = { numbers: [] as number[], silenceMs: 0, ended: false }
@@ -112,7 +124,9 @@ async function endCounting(alice: PageClient, bob: PageClient) {
     await counting.over
     return counting.count
   })
-  await bob.page.waitForFunction(() => (globalThis as unknown as { got: { ended: boolean } }).got.ended)
+  await bob.page.waitForFunction(
+    () => (globalThis as unknown as { got: { ended: boolean } }).got.ended,
+  )
   const got = await bob.page.evaluate(
     () => (globalThis as unknown as { got: { numbers: number[]; silenceMs: number } }).got,
   )
@@ -141,7 +155,9 @@ describe('with a real TURN server', needs('coturn'), () => {
         async () => {
           for (const user of await turn.endExpired()) ended.add(user)
           return Math.min(
-            ...(await Promise.all([alice.report(), bob.report()])).map((s) => s.turn?.successes ?? 0),
+            ...(await Promise.all([alice.report(), bob.report()])).map(
+              (s) => s.turn?.successes ?? 0,
+            ),
           )
         },
         { timeout: 60_000, interval: 100 },
@@ -173,7 +189,12 @@ describe('with a real TURN server', needs('coturn'), () => {
   })
 
   it('a client uses its pass to fetch a TURN server that is listed in ICE_SERVERS, and connects through that server', async () => {
-    const server = await coturnServer([turn.url], TURN_SECRET, new Uint8Array(32), Date.now() + 600_000)
+    const server = await coturnServer(
+      [turn.url],
+      TURN_SECRET,
+      new Uint8Array(32),
+      Date.now() + 600_000,
+    )
     const { alice, bob, asked } = await meet({ ICE_SERVERS: JSON.stringify([server]) })
     await areLinked(alice, bob, 'direct')
     expect(asked()).toBe(2)
@@ -201,7 +222,10 @@ describe('with a real TURN server', needs('coturn'), () => {
 
   it('the peers use the relay if the server refuses their credentials', async () => {
     const before = turn.log.length
-    const { alice, bob, asked } = await meet({ ...vars(), TURN_SECRET: 'not-the-one-of-the-server' })
+    const { alice, bob, asked } = await meet({
+      ...vars(),
+      TURN_SECRET: 'not-the-one-of-the-server',
+    })
     await expect
       .poll(() => turn.log.slice(before), { timeout: 20_000 })
       .toContain('Cannot find credentials of user')
@@ -240,14 +264,20 @@ describe('without TURN', () => {
 
     const { alice, bob } = await meet(vars, {}, ['203.0.113.1', '203.0.113.1'])
     for (const peer of [alice, bob])
-      await expect.poll(async () => (await statusOf(peer)).nat, { timeout: 12_000 }).toBe('udp-blocked')
+      await expect
+        .poll(async () => (await statusOf(peer)).nat, { timeout: 12_000 })
+        .toBe('udp-blocked')
     await alice.sends('after the profiles', { to: bob })
     expect((await bob.report()).links[0]?.direct.state).toBe('attempting')
   })
 
   it('if the TURN service is unreachable, the client retries its request and uses the relay meanwhile', async () => {
     const TURN_API_BASE = `http://127.0.0.1:${await freePort()}/v1`
-    const { alice, bob } = await meet({ TURN_KEY_ID: 'key', TURN_KEY_API_TOKEN: 'token', TURN_API_BASE })
+    const { alice, bob } = await meet({
+      TURN_KEY_ID: 'key',
+      TURN_KEY_API_TOKEN: 'token',
+      TURN_API_BASE,
+    })
     expect(await alice.sends('meanwhile', { to: bob })).toBe('relay')
     await expect
       .poll(async () => (await alice.report()).turn?.failures, { timeout: 30_000 })

@@ -1,4 +1,5 @@
-// Random frames, with one generator for each kind in the registry. Adding a kind without a generator is a compile error.
+// Random frames, with one generator for each kind in the registry. Adding a kind without a
+// generator is a compile error.
 
 import fc from 'fast-check'
 import {
@@ -29,7 +30,9 @@ export const member: fc.Arbitrary<RosterMember> = fc.record({
 })
 
 type FrameOf<Kind extends FrameKind> = Extract<Frame, { kind: Kind }>
-type Fields<Kind extends FrameKind> = { [Field in keyof FrameOf<Kind>]: fc.Arbitrary<FrameOf<Kind>[Field]> }
+type Fields<Kind extends FrameKind> = {
+  [Field in keyof FrameOf<Kind>]: fc.Arbitrary<FrameOf<Kind>[Field]>
+}
 
 function frame<Kind extends FrameKind>(fields: Fields<Kind>): fc.Arbitrary<FrameOf<Kind>> {
   // The compiler cannot follow a mapped type through fc.record. It checks `Fields` instead, where
@@ -112,9 +115,12 @@ export const FRAMES: { readonly [Kind in FrameKind]: fc.Arbitrary<FrameOf<Kind>>
     lane: fc.constantFrom('control', 'streams', 'service', 'replies'),
     next: u32,
     windowBytes: u32,
-    rejected: fc.array(fc.record({ seq: u32, reason: oneOf(REJECTION) }, { noNullPrototype: true }), {
-      maxLength: 3,
-    }),
+    rejected: fc.array(
+      fc.record({ seq: u32, reason: oneOf(REJECTION) }, { noNullPrototype: true }),
+      {
+        maxLength: 3,
+      },
+    ),
   }),
   linkDatagram: frame<'linkDatagram'>({ kind: kind('linkDatagram'), data: bytes }),
   linkPing: frame<'linkPing'>({ kind: kind('linkPing'), token: u32 }),
@@ -135,8 +141,8 @@ export const anyFrame: fc.Arbitrary<Frame> = fc.oneof(
 )
 
 /**
- * Generates bytes that resemble frames. Half are completely random, and half are a valid type byte followed by random
- * bytes.
+ * Generates bytes that resemble frames. Half are completely random, and half are a valid type byte
+ * followed by random bytes.
  */
 export const frameLike: fc.Arbitrary<Uint8Array> = fc.oneof(
   fc.uint8Array({ maxLength: 200 }),

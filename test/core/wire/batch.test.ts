@@ -1,5 +1,5 @@
-// Tests batching. Frames are unpacked in the order in which they were packed, and use as few messages as the limits
-// allow.
+// Tests batching. Frames are unpacked in the order in which they were packed, and use as few
+// messages as the limits allow.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -13,7 +13,10 @@ import {
 } from '../../../protocol/core/wire/batch.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 
-/** Returns a frame of `length` bytes that is filled with `number`, so that a test can check the order of frames. */
+/**
+ * Returns a frame of `length` bytes that is filled with `number`, so that a test can check the
+ * order of frames.
+ */
 function sized(length: number, number: number): Uint8Array {
   const frame = new Uint8Array(length).fill(number)
   frame[0] = FRAME.relay
@@ -23,7 +26,13 @@ function sized(length: number, number: number): Uint8Array {
 const sizes = fc.oneof(
   fc.integer({ min: 1, max: 60 }),
   fc.integer({ min: 1, max: MESSAGE_BYTES_MAX }),
-  fc.constantFrom(1, MESSAGE_BYTES_MAX - 5, MESSAGE_BYTES_MAX - 4, MESSAGE_BYTES_MAX - 3, MESSAGE_BYTES_MAX),
+  fc.constantFrom(
+    1,
+    MESSAGE_BYTES_MAX - 5,
+    MESSAGE_BYTES_MAX - 4,
+    MESSAGE_BYTES_MAX - 3,
+    MESSAGE_BYTES_MAX,
+  ),
 )
 const frameLists = fc.array(sizes, { maxLength: 150 }).map((list) => list.map(sized))
 
@@ -46,7 +55,9 @@ describe('packing frames into messages', () => {
           list.reduce((sum, frame) => sum + 2 + frame.length, 1)
         for (const [i, message] of messages.entries()) {
           const inside = framesOf(message)
-          expect(message.length <= MESSAGE_BYTES_MAX && inside.length <= BATCH_FRAMES_MAX).toBe(true)
+          expect(message.length <= MESSAGE_BYTES_MAX && inside.length <= BATCH_FRAMES_MAX).toBe(
+            true,
+          )
           const next = messages[i + 1]
           if (next === undefined || inside.length === BATCH_FRAMES_MAX) continue
           expect(bytesOf([...inside, framesOf(next)[0]!])).toBeGreaterThan(MESSAGE_BYTES_MAX)
@@ -82,7 +93,10 @@ describe('packing frames into messages', () => {
 
   it('puts at most 64 frames into a batch', () => {
     const packed = (count: number) =>
-      Uint8Array.from([FRAME.batch, ...Array.from({ length: count }, () => [0, 1, FRAME.sweep]).flat()])
+      Uint8Array.from([
+        FRAME.batch,
+        ...Array.from({ length: count }, () => [0, 1, FRAME.sweep]).flat(),
+      ])
     expect(framesOf(packed(BATCH_FRAMES_MAX)).length).toBe(BATCH_FRAMES_MAX)
     expect(() => framesOf(packed(BATCH_FRAMES_MAX + 1))).toThrow(WireError)
   })

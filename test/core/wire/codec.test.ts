@@ -1,8 +1,7 @@
-// Tests that every frame in the registry round-trips and has only one encoding, and that all other input throws a
-// WireError.
+// Tests that every frame in the registry round-trips and has only one encoding, and that all other
+// input throws a WireError.
 
 import fc from 'fast-check'
-import { cases } from '../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import { concat, WireError } from '../../../protocol/core/base/bytes.ts'
 import { FRAME, type FrameKind, PAYLOAD_AT } from '../../../protocol/core/wire/frame-registry.ts'
@@ -14,10 +13,14 @@ import {
   relayInPlace,
   tryDecode,
 } from '../../../protocol/core/wire/frames.ts'
+import { cases } from '../../support/cases.ts'
 import { anyFrame, bytes, FRAMES, frameLike, KINDS, u32 } from './arbitrary.ts'
 import { toHex } from './notation.ts'
 
-/** Returns the decoded frame, or the name of the decoding problem. Any error other than a WireError fails the test. */
+/**
+ * Returns the decoded frame, or the name of the decoding problem. Any error other than a WireError
+ * fails the test.
+ */
 function read(bytes: Uint8Array): Frame | string {
   try {
     return decode(bytes)
@@ -82,7 +85,8 @@ describe.each(KINDS)('%s', (kind) => {
 
   it('a truncated frame is refused, or is another valid frame', () => {
     const least = SIZES[kind] ?? LEAST_SIZES[kind]
-    if (least === undefined) throw new Error(`add the size of a ${kind} frame to SIZES or LEAST_SIZES`)
+    if (least === undefined)
+      throw new Error(`add the size of a ${kind} frame to SIZES or LEAST_SIZES`)
     const cutAnywhere = (frame: Frame) => {
       const whole = encode(frame)
       for (let length = 0; length < whole.length; length++) {
@@ -110,7 +114,9 @@ describe.each(KINDS)('%s', (kind) => {
       bytes[at % bytes.length] = (bytes[at % bytes.length] ?? 0) ^ by
       expectRefusedOrCanonical(bytes)
     }
-    fc.assert(fc.property(frames, fc.nat(), fc.integer({ min: 1, max: 255 }), perturb), { numRuns: cases(300) })
+    fc.assert(fc.property(frames, fc.nat(), fc.integer({ min: 1, max: 255 }), perturb), {
+      numRuns: cases(300),
+    })
   })
 })
 
@@ -122,7 +128,14 @@ describe('length fields', () => {
     ['a frame in a batch', { kind: 'batch', frames: [new Uint8Array([FRAME.sweep, 0, 0])] }, 1],
     [
       'a hello',
-      { kind: 'join', version: 1, peer, session, hello: Uint8Array.of(1, 2, 3), metadata: new Uint8Array() },
+      {
+        kind: 'join',
+        version: 1,
+        peer,
+        session,
+        hello: Uint8Array.of(1, 2, 3),
+        metadata: new Uint8Array(),
+      },
       50,
     ],
     ['metadata in a roster', { kind: 'roster', last: true, members: [member] }, 54],

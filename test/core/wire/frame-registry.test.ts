@@ -1,4 +1,5 @@
-// Checks that no number in the frame registry ever changes its meaning. Entries may be added to these lists, but never removed.
+// Checks that no number in the frame registry ever changes its meaning. Entries may be added to
+// these lists, but never removed.
 
 import { expect, it } from 'vitest'
 import { STREAM_FRAME } from '../../../protocol/core/streams/frames.ts'

@@ -1,8 +1,8 @@
-// Feeds generated frames to the core's parsers. Each must return a value or throw its typed error, and must neither read outside its input
-// nor modify it. test/fuzz/ applies the same checks to all decoders, with inputs that coverage guides.
+// Feeds generated frames to the core's parsers. Each must return a value or throw its typed error,
+// and must neither read outside its input nor modify it. test/fuzz/ applies the same checks to all
+// decoders, with inputs that coverage guides.
 
 import fc from 'fast-check'
-import { cases } from '../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -10,8 +10,13 @@ import { newestDepartures } from '../../../protocol/core/room/departures.ts'
 import { newMember, packMember, unpackMember } from '../../../protocol/core/room/server/member.ts'
 import { offeredJoin, offersWaypost } from '../../../protocol/core/room/upgrade-headers.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
-import { FRAME, JOIN_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
+import {
+  FRAME,
+  JOIN_SUBPROTOCOL_PREFIX,
+  SUBPROTOCOL,
+} from '../../../protocol/core/wire/frame-registry.ts'
 import { decode, encode, tryDecode } from '../../../protocol/core/wire/frames.ts'
+import { cases } from '../../support/cases.ts'
 import { checkDecoder } from '../../support/decoder.ts'
 import { anyFrame, bytes, frameLike, member } from './arbitrary.ts'
 

@@ -1,5 +1,5 @@
-// Tests member addresses. An address contains a slot, which the room can look up directly, and a tag that distinguishes successive
-// members of a slot.
+// Tests member addresses. An address contains a slot, which the room can look up directly, and a
+// tag that distinguishes successive members of a slot.
 
 import fc from 'fast-check'
 import { expect, it } from 'vitest'

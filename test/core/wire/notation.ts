@@ -1,5 +1,5 @@
-// Parses the notation of WIRE.md, so that tests can run its examples. Unknown notation throws, so no example is
-// silently skipped.
+// Parses the notation of WIRE.md, so that tests can run its examples. Unknown notation throws, so
+// no example is silently skipped.
 
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 
@@ -15,7 +15,8 @@ export function blocksOf(page: string): Block[] {
   let open: { line: number; words: string[]; lines: string[] } | undefined
   for (const [at, line] of page.split('\n').entries()) {
     if (!line.startsWith('```')) open?.lines.push(line)
-    else if (open === undefined) open = { line: at + 1, words: line.slice(3).trim().split(/\s+/), lines: [] }
+    else if (open === undefined)
+      open = { line: at + 1, words: line.slice(3).trim().split(/\s+/), lines: [] }
     else {
       blocks.push(open)
       open = undefined
@@ -64,7 +65,10 @@ export function columns(line: string): { readonly bytes: Uint8Array; readonly sa
   return { bytes: hex(bytes ?? ''), said: said ?? '' }
 }
 
-/** Parses a block that shows bytes next to their fields. Returns the bytes, and the value that the fields describe. */
+/**
+ * Parses a block that shows bytes next to their fields. Returns the bytes, and the value that the
+ * fields describe.
+ */
 export function annotated(block: Block): {
   readonly bytes: Uint8Array
   readonly value: Record<string, unknown>

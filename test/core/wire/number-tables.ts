@@ -1,13 +1,20 @@
-// Checks the tables of numeric codes in the wire format. The core and each feature have their own tables.
+// Checks the tables of numeric codes in the wire format. The core and each feature have their own
+// tables.
 
 import { describe, expect, it } from 'vitest'
 import { nameOf } from '../../../protocol/core/base/bytes.ts'
 
 type Table = Readonly<Record<string, number>>
 
-/** `ever` lists every number that was ever used, with its name. Entries are never removed from it. */
+/**
+ * `ever` lists every number that was ever used, with its name. Entries are never removed from it.
+ */
 export function describeNumbers(
-  tables: readonly (readonly [what: string, table: Table, ever: Readonly<Record<number, string>>])[],
+  tables: readonly (readonly [
+    what: string,
+    table: Table,
+    ever: Readonly<Record<number, string>>,
+  ])[],
 ): void {
   describe.each(tables)('numbers of %s', (_, table, ever) => {
     const numbers = Object.values(table)
@@ -25,7 +32,9 @@ export function describeNumbers(
 
     it('can be looked up in their table, unlike unknown numbers', () => {
       for (let number = 0; number <= 0x1ff; number++)
-        expect(nameOf(table, number)).toBe(Object.entries(table).find(([, value]) => value === number)?.[0])
+        expect(nameOf(table, number)).toBe(
+          Object.entries(table).find(([, value]) => value === number)?.[0],
+        )
     })
   })
 }

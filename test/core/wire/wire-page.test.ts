@@ -5,12 +5,30 @@ import { readFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
 import { WireError } from '../../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
-import { joinSubprotocols, offeredJoin, offeredPass } from '../../../protocol/core/room/upgrade-headers.ts'
+import {
+  joinSubprotocols,
+  offeredJoin,
+  offeredPass,
+} from '../../../protocol/core/room/upgrade-headers.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
-import { DECLINE, FRAME, LEFT, REFUSAL, UNDELIVERABLE } from '../../../protocol/core/wire/frame-registry.ts'
+import {
+  DECLINE,
+  FRAME,
+  LEFT,
+  REFUSAL,
+  UNDELIVERABLE,
+} from '../../../protocol/core/wire/frame-registry.ts'
 import { decode, encode, type Frame, type JoinFrame } from '../../../protocol/core/wire/frames.ts'
 import { readPass } from '../../support/passes.ts'
-import { annotated, type Block, blocksOf, columns, literal, tablesUnder, toHex } from './notation.ts'
+import {
+  annotated,
+  type Block,
+  blocksOf,
+  columns,
+  literal,
+  tablesUnder,
+  toHex,
+} from './notation.ts'
 
 const page = readFileSync(new URL('../../../protocol/core/wire/WIRE.md', import.meta.url), 'utf8')
 const blocks = blocksOf(page)
@@ -59,7 +77,10 @@ describe('WIRE.md', () => {
     ['undeliverable', UNDELIVERABLE],
     ['decline', DECLINE],
   ] as const)('lists every reason code of the %s frame', (frame, table) => {
-    const listed = (tablesUnder(page).get(frame) ?? []).map(([number, name]) => [name, Number(number)])
+    const listed = (tablesUnder(page).get(frame) ?? []).map(([number, name]) => [
+      name,
+      Number(number),
+    ])
     expect(Object.fromEntries(listed)).toEqual(table)
   })
 

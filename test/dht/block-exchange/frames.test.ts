@@ -1,4 +1,5 @@
-// Tests the encoding of block exchange frames, reading them from chunks of any size, and rejecting malformed ones.
+// Tests the encoding of block exchange frames, reading them from chunks of any size, and rejecting
+// malformed ones.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -31,11 +32,20 @@ describe('block frames', () => {
   })
 
   it('can be read from chunks of any size', () => {
-    const wants = [1, 2, 3].map((n) => ({ code: n === 2 ? BLAKE3 : SHA2_256, digest: digest(n) }) as const)
-    const blocks = [new Uint8Array(3).fill(7), undefined, new Uint8Array(), new Uint8Array(200).fill(9)]
+    const wants = [1, 2, 3].map(
+      (n) => ({ code: n === 2 ? BLAKE3 : SHA2_256, digest: digest(n) }) as const,
+    )
+    const blocks = [
+      new Uint8Array(3).fill(7),
+      undefined,
+      new Uint8Array(),
+      new Uint8Array(200).fill(9),
+    ]
     const wanted = join(...wants.map(encodeWant))
     const answered = join(
-      ...blocks.map((block) => (block ? join(encodeBlockHead(block.length), block) : encodeMissing())),
+      ...blocks.map((block) =>
+        block ? join(encodeBlockHead(block.length), block) : encodeMissing(),
+      ),
     )
     fc.assert(
       fc.property(fc.array(fc.nat(1_000), { maxLength: 12 }), (cuts) => {
@@ -60,6 +70,7 @@ describe('block frames', () => {
   it('are malformed if their kind or hash function is unknown', () => {
     for (const bytes of [[0], [2, 0], [1, 0x13], [255]])
       expect(wantReader()(Uint8Array.from(bytes))).toBe('malformed')
-    for (const bytes of [[0], [1], [4]]) expect(answerReader()(Uint8Array.from(bytes))).toBe('malformed')
+    for (const bytes of [[0], [1], [4]])
+      expect(answerReader()(Uint8Array.from(bytes))).toBe('malformed')
   })
 })

@@ -1,5 +1,5 @@
-// Tests the scheduling of downloads with simulated peers that are slow, disconnect, lack blocks or send corrupt data. Every
-// block must arrive as long as one peer has it.
+// Tests the scheduling of downloads with simulated peers that are slow, disconnect, lack blocks or
+// send corrupt data. Every block must arrive as long as one peer has it.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -35,7 +35,10 @@ class Scene {
     return this
   }
 
-  /** Makes the peer deliver a block. The default is the first block that was requested from that peer. */
+  /**
+   * Makes the peer deliver a block. The default is the first block that was requested from that
+   * peer.
+   */
   brings(peer: string, block = this.of(peer)[0] as string): this {
     this.#settled(peer, block)
     return this.give({ kind: 'received', peer, block })
@@ -132,7 +135,8 @@ describe('block scheduling', () => {
   it('fails a block if the search finds no providers', () => {
     expect(new Scene().wants('x').failed).toEqual(['x unreachable'])
     const machine = new ExchangeMachine()
-    // The machine starts only one search, however many blocks are needed. `searched` reports that the search has ended.
+    // The machine starts only one search, however many blocks are needed. `searched` reports that
+    // the search has ended.
     expect(machine.receive({ kind: 'want', block: 'x' }, 0)).toEqual([{ kind: 'search' }])
     expect(machine.receive({ kind: 'want', block: 'y' }, 0)).toEqual([])
     expect(machine.receive({ kind: 'provider', peer: 'a' }, 0).map(({ kind }) => kind)).toEqual([
@@ -140,9 +144,9 @@ describe('block scheduling', () => {
       'request',
       'request',
     ])
-    expect(machine.receive({ kind: 'misbehaved', peer: 'a', reason: 'wrong-key' }, 0).at(-1)?.kind).toBe(
-      'close',
-    )
+    expect(
+      machine.receive({ kind: 'misbehaved', peer: 'a', reason: 'wrong-key' }, 0).at(-1)?.kind,
+    ).toBe('close')
     expect(machine.receive({ kind: 'searched' }, 0)).toMatchObject([
       { kind: 'failed', block: 'x', why: 'unreachable' },
       { kind: 'failed', block: 'y', why: 'unreachable' },
@@ -194,13 +198,16 @@ describe('block scheduling with misbehaving and slow providers', () => {
     scene.after(1)
     expect(scene.closed).toEqual(['a'])
     expect(scene.after(EXCHANGE_RETRY_MS).opened).toEqual(['a', 'a'])
-    scene.after(EXCHANGE_TRIES_MAX * (EXCHANGE_STALL_MS + EXCHANGE_RETRY_MS * 2 ** EXCHANGE_TRIES_MAX))
+    scene.after(
+      EXCHANGE_TRIES_MAX * (EXCHANGE_STALL_MS + EXCHANGE_RETRY_MS * 2 ** EXCHANGE_TRIES_MAX),
+    )
     expect([scene.opened.length, scene.failed]).toEqual([EXCHANGE_TRIES_MAX, ['x unreachable']])
   })
 
   it('stays connected to a slow peer as long as data keeps arriving', () => {
     const scene = new Scene('a').wants('x')
-    for (let i = 0; i < 10; i++) scene.after(EXCHANGE_STALL_MS - 1).give({ kind: 'progress', peer: 'a' })
+    for (let i = 0; i < 10; i++)
+      scene.after(EXCHANGE_STALL_MS - 1).give({ kind: 'progress', peer: 'a' })
     expect(scene.closed).toEqual([])
     expect(scene.brings('a').got).toEqual(['x'])
   })
@@ -237,35 +244,40 @@ const deed = fc.record({
 describe('block exchange with random peers', () => {
   it('delivers every block exactly once as long as one honest peer has it', () => {
     fc.assert(
-      fc.property(fc.array(deed, { maxLength: 80 }), fc.integer({ min: 1, max: 40 }), (deeds, count) => {
-        const scene = new Scene('a', 'honest', 'b').wants(...upTo(count))
-        for (const { peer, what, ms } of deeds) {
-          while (scene.of('honest').length > 0) scene.brings('honest')
-          scene.after(Math.min(ms, EXCHANGE_STALL_MS - 1))
-          if (peer === 'honest' || scene.of(peer).length === 0) continue
-          if (what === 'brings') scene.brings(peer)
-          if (what === 'lacks') scene.lacks(peer)
-          if (what === 'lies') scene.give({ kind: 'misbehaved', peer, reason: 'wrong-key' })
-          if (what === 'leaves') {
-            scene.asked.delete(peer)
-            scene.give({ kind: 'lost', peer })
+      fc.property(
+        fc.array(deed, { maxLength: 80 }),
+        fc.integer({ min: 1, max: 40 }),
+        (deeds, count) => {
+          const scene = new Scene('a', 'honest', 'b').wants(...upTo(count))
+          for (const { peer, what, ms } of deeds) {
+            while (scene.of('honest').length > 0) scene.brings('honest')
+            scene.after(Math.min(ms, EXCHANGE_STALL_MS - 1))
+            if (peer === 'honest' || scene.of(peer).length === 0) continue
+            if (what === 'brings') scene.brings(peer)
+            if (what === 'lacks') scene.lacks(peer)
+            if (what === 'lies') scene.give({ kind: 'misbehaved', peer, reason: 'wrong-key' })
+            if (what === 'leaves') {
+              scene.asked.delete(peer)
+              scene.give({ kind: 'lost', peer })
+            }
           }
-        }
-        for (let i = 0; i < 200 && scene.got.length < count; i++) {
-          while (scene.of('honest').length > 0) scene.brings('honest')
-          scene.after(1_000)
-        }
-        expect([...scene.got].sort()).toEqual(upTo(count).sort())
-        expect(scene.failed).toEqual([])
+          for (let i = 0; i < 200 && scene.got.length < count; i++) {
+            while (scene.of('honest').length > 0) scene.brings('honest')
+            scene.after(1_000)
+          }
+          expect([...scene.got].sort()).toEqual(upTo(count).sort())
+          expect(scene.failed).toEqual([])
 
-        // A block that was requested twice occupies the slower peer's window until it answers too.
-        for (const peer of ['a', 'honest', 'b']) {
-          while (scene.of(peer).length > 0) {
-            scene.brings(peer)
+          // A block that was requested twice occupies the slower peer's window until it answers
+          // too.
+          for (const peer of ['a', 'honest', 'b']) {
+            while (scene.of(peer).length > 0) {
+              scene.brings(peer)
+            }
           }
-        }
-        expectReleased(scene.machine, ['#wanted', 'wakeAtMs', { '#providers.*': ['requested'] }])
-      }),
+          expectReleased(scene.machine, ['#wanted', 'wakeAtMs', { '#providers.*': ['requested'] }])
+        },
+      ),
     )
   })
 })

@@ -1,5 +1,6 @@
-// Tests BLAKE3 against its authors' test vectors (BLAKE3-team/BLAKE3, test_vectors.json). The inputs repeat the bytes 0 to 250. Their
-// lengths cover block boundaries, the 1,024-byte chunk boundary, and trees of several chunks.
+// Tests BLAKE3 against its authors' test vectors (BLAKE3-team/BLAKE3, test_vectors.json). The
+// inputs repeat the bytes 0 to 250. Their lengths cover block boundaries, the 1,024-byte chunk
+// boundary, and trees of several chunks.
 
 import { expect, it } from 'vitest'
 import { blake3Of } from '../../../protocol/dht/crypto/blake3.ts'

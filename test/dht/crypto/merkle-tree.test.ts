@@ -1,13 +1,14 @@
-// Compares the Merkle tree of a provider list with a reference implementation, which follows the text of RFC 6962 and uses Node's SHA-256.
-// Further tests try to forge proofs for keys that are not in the tree.
+// Compares the Merkle tree of a provider list with a reference implementation, which follows the
+// text of RFC 6962 and uses Node's SHA-256. Further tests try to forge proofs for keys that are not
+// in the tree.
 
 import { createHash } from 'node:crypto'
-import { cases } from '../../support/cases.ts'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { isInTree, treeOf } from '../../../protocol/dht/crypto/merkle-tree.ts'
 import { hex } from '../../core/crypto/golden.ts'
 import { flipped } from '../../core/session/handshake/peer-pair.ts'
+import { cases } from '../../support/cases.ts'
 
 const sha256 = (...parts: readonly Uint8Array[]): Uint8Array => {
   const hash = createHash('sha256')
@@ -17,7 +18,10 @@ const sha256 = (...parts: readonly Uint8Array[]): Uint8Array => {
 const LEAF = Uint8Array.of(0)
 const NODE = Uint8Array.of(1)
 
-/** Computes the root as in RFC 6962, section 2.1, splitting the keys at the largest power of two below their count. */
+/**
+ * Computes the root as in RFC 6962, section 2.1, splitting the keys at the largest power of two
+ * below their count.
+ */
 function rootBefore(keys: readonly Uint8Array[]): Uint8Array {
   const [only] = keys
   if (keys.length === 1 && only !== undefined) return sha256(LEAF, only)
@@ -48,16 +52,21 @@ describe.each([1, 2, 3, 4, 5, 7, 8, 9, 1_023, 1_024])('Merkle tree of %i keys', 
   const keys = keysOf(count)
   const tree = treeOf(keys)
   const head = { root: tree.root, count }
-  const some = [...new Set([0, 1, count >> 1, count - 2, count - 1])].filter((i) => i >= 0 && i < count)
+  const some = [...new Set([0, 1, count >> 1, count - 2, count - 1])].filter(
+    (i) => i >= 0 && i < count,
+  )
 
   it('has the root and paths that RFC 6962 specifies', () => {
     expect(hex(tree.root)).toBe(hex(rootBefore(keys)))
     for (const index of some)
-      expect(hex(tree.path(index))).toBe(hex(Buffer.concat(pathBefore(keys, index).map((one) => one))))
+      expect(hex(tree.path(index))).toBe(
+        hex(Buffer.concat(pathBefore(keys, index).map((one) => one))),
+      )
   })
 
   it("accepts the proof of each key only at that key's index", () => {
-    for (const [index, key] of keys.entries()) expect(isInTree(head, key, index, tree.path(index))).toBe(true)
+    for (const [index, key] of keys.entries())
+      expect(isInTree(head, key, index, tree.path(index))).toBe(true)
     for (const index of some)
       for (const other of [...some, index + 1, -1, count, 0.5].filter((other) => other !== index))
         expect(isInTree(head, keys[index] as Uint8Array, other, tree.path(index))).toBe(false)
@@ -68,7 +77,9 @@ describe.each([1, 2, 3, 4, 5, 7, 8, 9, 1_023, 1_024])('Merkle tree of %i keys', 
       const [key, path] = [keys[index] as Uint8Array, tree.path(index)]
       expect(isInTree(head, flipped(key, 255), index, path)).toBe(false)
       expect(isInTree({ root: flipped(tree.root, 0), count }, key, index, path)).toBe(false)
-      expect(isInTree(head, key, index, Uint8Array.from([...path, ...path.subarray(0, 32), 0]))).toBe(false)
+      expect(
+        isInTree(head, key, index, Uint8Array.from([...path, ...path.subarray(0, 32), 0])),
+      ).toBe(false)
       expect(isInTree(head, key, index, Uint8Array.from([...path, ...tree.root]))).toBe(false)
       if (path.length === 0) continue
       expect(isInTree(head, key, index, flipped(path, 9))).toBe(false)
@@ -103,12 +114,16 @@ describe('an attacker who forges Merkle proofs', () => {
   it('cannot pass off an inner node as a leaf', () => {
     const node = sha256(NODE, one, two)
     const beside = sha256(NODE, three, four)
-    // If leaves were hashed in the same way as inner nodes, or not hashed at all, the level above the leaves would be accepted as a tree of
-    // four keys.
-    expect(isInTree({ root, count: 4 }, node, 0, Uint8Array.from([...beside, ...upper]))).toBe(false)
+    // If leaves were hashed in the same way as inner nodes, or not hashed at all, the level above
+    // the leaves would be accepted as a tree of four keys.
+    expect(isInTree({ root, count: 4 }, node, 0, Uint8Array.from([...beside, ...upper]))).toBe(
+      false,
+    )
     expect(isInTree({ root, count: 8 }, one, 0, path(0))).toBe(false)
     expect(isInTree({ root, count: 1 }, root, 0, new Uint8Array())).toBe(false)
-    expect(isInTree({ root, count: 1 }, Uint8Array.from([...one, ...two]), 0, new Uint8Array())).toBe(false)
+    expect(
+      isInTree({ root, count: 1 }, Uint8Array.from([...one, ...two]), 0, new Uint8Array()),
+    ).toBe(false)
   })
 
   it('cannot use a path from another tree, or an empty tree', () => {
@@ -136,10 +151,12 @@ it('matches RFC 6962 for any number of keys', () => {
       const keys = keysOf(count, `${place}`)
       const [tree, index] = [treeOf(keys), place % count]
       expect(hex(tree.root)).toBe(hex(rootBefore(keys)))
-      expect(hex(tree.path(index))).toBe(hex(Buffer.concat(pathBefore(keys, index).map((one) => one))))
-      expect(isInTree({ root: tree.root, count }, keys[index] as Uint8Array, index, tree.path(index))).toBe(
-        true,
+      expect(hex(tree.path(index))).toBe(
+        hex(Buffer.concat(pathBefore(keys, index).map((one) => one))),
       )
+      expect(
+        isInTree({ root: tree.root, count }, keys[index] as Uint8Array, index, tree.path(index)),
+      ).toBe(true)
     }),
     { numRuns: cases(60) },
   )

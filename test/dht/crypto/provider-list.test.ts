@@ -1,5 +1,6 @@
-// Tests signed provider lists. The edge verifies a whole list, while readers verify one key at a time. Each rejection test forges a list
-// that would be accepted if the check under test were missing.
+// Tests signed provider lists. The edge verifies a whole list, while readers verify one key at a
+// time. Each rejection test forges a list that would be accepted if the check under test were
+// missing.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -19,7 +20,11 @@ import {
 } from '../../../protocol/dht/crypto/provider-list.ts'
 import { compareBytes } from '../../../protocol/dht/key-space.ts'
 import { DHT_AHEAD_MS } from '../../../protocol/dht/limits.ts'
-import { encodeHead, encodeList, signedBytesOfList } from '../../../protocol/dht/records/provider-list.ts'
+import {
+  encodeHead,
+  encodeList,
+  signedBytesOfList,
+} from '../../../protocol/dht/records/provider-list.ts'
 import { digest, fixedSuite, hex } from '../../core/crypto/golden.ts'
 import { BACKENDS, suiteOf } from '../../core/crypto/suites.ts'
 import { flipped, identityNo, patched } from '../../core/session/handshake/peer-pair.ts'
@@ -36,7 +41,9 @@ beforeAll(async () => {
   suite = await suiteOf('native')
   ann = await identityNo(suite, 1)
   bob = await identityNo(suite, 2)
-  keys = await Promise.all(Array.from({ length: 1_025 }, (_, i) => suite.hash.sha256(utf8(`key ${i}`))))
+  keys = await Promise.all(
+    Array.from({ length: 1_025 }, (_, i) => suite.hash.sha256(utf8(`key ${i}`))),
+  )
 })
 
 const signed = (count: number, how: Partial<ProviderListOptions> = {}) =>
@@ -57,14 +64,23 @@ const judged = async (bytes: Uint8Array, nowMs = NOW) => {
 async function forged(terms: object, list = keys.slice(0, 2), by = ann, context = SIGN_LIST) {
   const sorted = list.toSorted(compareBytes)
   const { root } = treeOf(sorted)
-  const covered = signedBytesOfList({ ...HOW, count: sorted.length, root, ...terms }, by.key.publicKey)
+  const covered = signedBytesOfList(
+    { ...HOW, count: sorted.length, root, ...terms },
+    by.key.publicKey,
+  )
   return encodeList(encodeHead(covered, await by.key.sign(context, covered)), sorted)
 }
 
 describe.each([1, 2, 3, 5, 1_023, 1_024])('provider list of %i keys', (count) => {
   it('covers all keys with one signature, and lets each key be verified separately', async () => {
     const { head, keys: provided } = await verified(await signed(count))
-    expect(head).toMatchObject({ peer: ann.id, createdMs: NOW, ttlSeconds: 86_400, region: 'weur', count })
+    expect(head).toMatchObject({
+      peer: ann.id,
+      createdMs: NOW,
+      ttlSeconds: 86_400,
+      region: 'weur',
+      count,
+    })
     expect(hex(head.id)).toBe(hex(await suite.hash.sha256(head.bytes)))
     expect(provided.map(({ key }) => hex(key))).toEqual(keys.slice(0, count).map(hex).sort())
     expect(provided.every((one, i) => one.index === i && isProvided(head, one))).toBe(true)
@@ -72,7 +88,9 @@ describe.each([1, 2, 3, 5, 1_023, 1_024])('provider list of %i keys', (count) =>
     expect(await verifyProvidedKey(suite, head.bytes, last, NOW)).toEqual(head)
     const other = { ...last, key: flipped(last.key, 1) }
     expect(await verifyProvidedKey(suite, head.bytes, other, NOW)).toBe('wrong-key')
-    expect(await verifyProvidedKey(suite, head.bytes, { ...last, index: count }, NOW)).toBe('wrong-key')
+    expect(await verifyProvidedKey(suite, head.bytes, { ...last, index: count }, NOW)).toBe(
+      'wrong-key',
+    )
   })
 })
 
@@ -94,7 +112,8 @@ describe('provider list', () => {
     const [one, two] = keys.slice(0, 2) as [Uint8Array, Uint8Array]
     await expect(signProvided(ann, [one, two, one], HOW)).rejects.toThrow(RangeError)
     await expect(signProvided(ann, [one, two.subarray(1)], HOW)).rejects.toThrow(RangeError)
-    for (const ttlSeconds of [59, 86_401]) await expect(signed(2, { ttlSeconds })).rejects.toThrow(RangeError)
+    for (const ttlSeconds of [59, 86_401])
+      await expect(signed(2, { ttlSeconds })).rejects.toThrow(RangeError)
     await expect(signed(2, { region: 'w3' })).rejects.toThrow(RangeError)
   })
 
@@ -112,7 +131,14 @@ describe('provider list', () => {
     const bytes = await signed(2, { ttlSeconds: 3_600 })
     const headBytes = bytes.length - 64
     // The offset of one byte in each field after the magic, the flags and the suite.
-    const at = { created: 13, ttl: 17, region: 19, root: 25, publicKey: 57, signature: headBytes - 1 }
+    const at = {
+      created: 13,
+      ttl: 17,
+      region: 19,
+      root: 25,
+      publicKey: 57,
+      signature: headBytes - 1,
+    }
     for (const [what, where] of Object.entries(at)) {
       const altered = patched(bytes, where, Uint8Array.of((bytes[where] ?? 0) ^ 1))
       expect([what, await judged(altered)]).toEqual([what, 'wrong-signature'])
@@ -145,9 +171,9 @@ describe('provider list', () => {
   it('cannot be used to verify a key from another list', async () => {
     const [mine, other] = [await verified(await signed(8)), await verified(await signed(9))]
     for (const one of mine.keys) expect(isProvided(other.head, one)).toBe(false)
-    expect(isProvided(mine.head, mine.keys[0] ?? { key: mine.head.id, index: 0, path: mine.head.id })).toBe(
-      true,
-    )
+    expect(
+      isProvided(mine.head, mine.keys[0] ?? { key: mine.head.id, index: 0, path: mine.head.id }),
+    ).toBe(true)
   })
 
   it('has a head that readers validate by the same rules as the edge', async () => {
@@ -160,7 +186,9 @@ describe('provider list', () => {
     expect(await of(new Uint8Array(6_000))).toBe('too-large')
     const [one] = (await verified(await signed(2))).keys
     if (one === undefined) throw new Error('the verified list has no keys')
-    expect(await verifyProvidedKey(suite, flipped(head.bytes, 8 * 25), one, NOW)).toBe('wrong-signature')
+    expect(await verifyProvidedKey(suite, flipped(head.bytes, 8 * 25), one, NOW)).toBe(
+      'wrong-signature',
+    )
   })
 
   it('gives each key its own buffer, so that retaining a key does not retain the list', async () => {

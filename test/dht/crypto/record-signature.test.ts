@@ -1,5 +1,5 @@
-// Tests signing and verifying records with every crypto implementation. Each rejection test forges a record that would be accepted if the
-// check under test were missing.
+// Tests signing and verifying records with every crypto implementation. Each rejection test forges
+// a record that would be accepted if the check under test were missing.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -73,7 +73,11 @@ const judged = async (bytes: Uint8Array, key: Uint8Array, nowMs = NOW) => {
 }
 
 /** Returns a record with a valid signature, even if its fields are invalid. */
-async function forged(terms: Partial<SignedTerms>, context = SIGN_RECORD, by = ann): Promise<Uint8Array> {
+async function forged(
+  terms: Partial<SignedTerms>,
+  context = SIGN_RECORD,
+  by = ann,
+): Promise<Uint8Array> {
   const covered = signedBytesOfRecord({ ...NAME, salt: SALT, ...terms }, by.key.publicKey)
   return encodeSigned(covered, await by.key.sign(context, covered))
 }
@@ -118,7 +122,11 @@ describe('signed record', () => {
     ['announcement', 2 * 3_600],
   ])('of the kind %s must have a TTL of 60 to %i s', async (kind, most) => {
     const of = (ttlSeconds: number) =>
-      forged(kind === 'name' ? { ttlSeconds } : { ttlSeconds, kind, salt: new Uint8Array(), value: HERE })
+      forged(
+        kind === 'name'
+          ? { ttlSeconds }
+          : { ttlSeconds, kind, salt: new Uint8Array(), value: HERE },
+      )
     const key = kind === 'name' ? name.key : ann.id
     expect(await judged(await of(60), key)).toBe(kind)
     expect(await judged(await of(59), key)).toBe('expired')
@@ -131,7 +139,9 @@ describe('signed record', () => {
     expect(await judged(name.bytes, ann.id)).toBe('wrong-key')
     expect(await judged(presence.bytes, name.key)).toBe('wrong-key')
     expect(await judged(name.bytes, await nameKey(suite.hash, bob.id, SALT))).toBe('wrong-key')
-    expect(await judged(name.bytes, await nameKey(suite.hash, ann.id, utf8('old')))).toBe('wrong-key')
+    expect(await judged(name.bytes, await nameKey(suite.hash, ann.id, utf8('old')))).toBe(
+      'wrong-key',
+    )
     expect(await judged(name.bytes, name.key.subarray(1))).toBe('malformed')
   })
 
@@ -154,7 +164,9 @@ describe('signed record', () => {
     })
     const key = flipped(name.bytes, 8 * (name.bytes.length - SIGNATURE_BYTES - PUBLIC_KEY_BYTES))
     expect(await judged(key, name.key)).toBe('wrong-key')
-    expect(await judged(flipped(name.bytes, 8 * name.bytes.length - 1), name.key)).toBe('wrong-signature')
+    expect(await judged(flipped(name.bytes, 8 * name.bytes.length - 1), name.key)).toBe(
+      'wrong-signature',
+    )
     expect(await judged(name.bytes.subarray(0, -1), name.key)).toBe('malformed')
   })
 
@@ -176,7 +188,10 @@ describe('signed record', () => {
   it('has a signature that is not valid for another kind, salt or sequence number', async () => {
     const signature = name.bytes.subarray(-SIGNATURE_BYTES)
     const moved = (terms: Partial<SignedTerms>) =>
-      encodeSigned(signedBytesOfRecord({ ...NAME, salt: SALT, ...terms }, ann.key.publicKey), signature)
+      encodeSigned(
+        signedBytesOfRecord({ ...NAME, salt: SALT, ...terms }, ann.key.publicKey),
+        signature,
+      )
     const salted = await nameKey(suite.hash, ann.id, utf8('olds'))
     expect(await judged(moved({}), name.key)).toBe('name')
     expect(await judged(moved({ sequence: 8n }), name.key)).toBe('wrong-signature')
@@ -188,7 +203,9 @@ describe('signed record', () => {
   it('is refused if its announcement cannot be decoded', async () => {
     const other = await forged({ kind: 'announcement', salt: new Uint8Array(), value: utf8('{}') })
     expect(await judged(other, ann.id)).toBe('malformed')
-    await expect(signRecord(suite, ann, { ...PRESENCE, value: utf8('{}') })).rejects.toThrow(RangeError)
+    await expect(signRecord(suite, ann, { ...PRESENCE, value: utf8('{}') })).rejects.toThrow(
+      RangeError,
+    )
   })
 
   it('cannot be created with an invalid TTL', async () => {
@@ -201,8 +218,12 @@ describe('signed record', () => {
     const wrong = await forged({ createdMs: NOW + DHT_AHEAD_MS + 1 }, SIGN_LIST, bob)
     expect(await judged(wrong, name.key)).toBe('expired')
     expect(await judged(wrong, name.key, NOW + 1)).toBe('wrong-key')
-    expect(await judged(wrong, await nameKey(suite.hash, bob.id, SALT), NOW + 1)).toBe('wrong-signature')
-    expect(await judged(Uint8Array.from([...wrong, ...new Uint8Array(5_000)]), name.key)).toBe('too-large')
+    expect(await judged(wrong, await nameKey(suite.hash, bob.id, SALT), NOW + 1)).toBe(
+      'wrong-signature',
+    )
+    expect(await judged(Uint8Array.from([...wrong, ...new Uint8Array(5_000)]), name.key)).toBe(
+      'too-large',
+    )
     expect(await judged(Uint8Array.from([...wrong, 0]), name.key)).toBe('malformed')
   })
 
@@ -246,7 +267,11 @@ describe.each([
 
   it('can be empty, and has a size limit', async () => {
     for (const length of [0, 65_024]) {
-      const value = await makeValue(suite.hash, { value: new Uint8Array(length), ttlSeconds: 60, code })
+      const value = await makeValue(suite.hash, {
+        value: new Uint8Array(length),
+        ttlSeconds: 60,
+        code,
+      })
       expect(await judged(value.bytes, value.key)).toBe('value')
     }
     const over = new Uint8Array(RECORD_BYTES_MAX + 1).fill(1, 0, 1).fill(code, 1, 2)

@@ -1,5 +1,5 @@
-// Uses an edge as the router of an unmodified IPFS client. Helia's own client calls every route of the Delegated Routing V1
-// API.
+// Uses an edge as the router of an unmodified IPFS client. Helia's own client calls every route of
+// the Delegated Routing V1 API.
 
 import {
   type DelegatedRoutingV1HttpApiClient,
@@ -57,7 +57,11 @@ async function send(
   body: Uint8Array,
 ): Promise<void> {
   const headers = { Authorization: `Bearer ${await passFor(peer.id)}`, 'Content-Type': type }
-  const sent = await fetch(`${edge.url}${path}`, { method, headers, body: body as Uint8Array<ArrayBuffer> })
+  const sent = await fetch(`${edge.url}${path}`, {
+    method,
+    headers,
+    body: body as Uint8Array<ArrayBuffer>,
+  })
   expect(sent.status).toBe(201)
 }
 
@@ -66,15 +70,37 @@ async function newPeer(
   capabilities: readonly string[] = [],
 ): Promise<Identity> {
   const peer = await identityFromSeed(suite, randomKey())
-  const value = encodeAnnouncement({ addresses, capabilities, rooms: [], mailbox: false, region: '' })
-  const terms = { kind: 'announcement', sequence: 1n, createdMs: Date.now(), ttlSeconds: 600, value } as const
+  const value = encodeAnnouncement({
+    addresses,
+    capabilities,
+    rooms: [],
+    mailbox: false,
+    region: '',
+  })
+  const terms = {
+    kind: 'announcement',
+    sequence: 1n,
+    createdMs: Date.now(),
+    ttlSeconds: 600,
+    value,
+  } as const
   const { bytes } = await signRecord(suite, peer, terms)
-  await send(peer, `/v1/dht/records/${peerIdText(peer.id)}`, 'PUT', 'application/vnd.waypost.record', bytes)
+  await send(
+    peer,
+    `/v1/dht/records/${peerIdText(peer.id)}`,
+    'PUT',
+    'application/vnd.waypost.record',
+    bytes,
+  )
   return peer
 }
 
 async function provides(peer: Identity, key: Uint8Array): Promise<void> {
-  const list = await signProvided(peer, [key], { ttlSeconds: 600, region: '', createdMs: Date.now() })
+  const list = await signProvided(peer, [key], {
+    ttlSeconds: 600,
+    region: '',
+    createdMs: Date.now(),
+  })
   await send(peer, '/v1/dht/providers', 'POST', 'application/octet-stream', list)
 }
 
@@ -83,7 +109,10 @@ const digestOf = ({ ID }: { ID: CID }) => [...ID.multihash.digest]
 describe('IPFS client', () => {
   it('finds the providers of a CID, and their addresses', async () => {
     const key = randomKey()
-    const peer = await newPeer([ADDRESS, 'https://not.a.multiaddr'], ['transport-ipfs-gateway-http'])
+    const peer = await newPeer(
+      [ADDRESS, 'https://not.a.multiaddr'],
+      ['transport-ipfs-gateway-http'],
+    )
     await provides(peer, key)
     const [found, ...more] = await all(router.getProviders(cidOf(key)))
     expect([digestOf(found as { ID: CID }), more]).toEqual([[...peer.id], []])
@@ -111,7 +140,10 @@ describe('IPFS client', () => {
   it('finds a peer, and the peers nearest to a key', async () => {
     const peer = await newPeer([ADDRESS])
     const [found] = await all(router.getPeers(cidOf(peer.id, LIBP2P_KEY)))
-    expect([digestOf(found as { ID: CID }), found?.Addrs.map(String)]).toEqual([[...peer.id], [ADDRESS]])
+    expect([digestOf(found as { ID: CID }), found?.Addrs.map(String)]).toEqual([
+      [...peer.id],
+      [ADDRESS],
+    ])
     const [nearest] = await all(router.getClosestPeers(cidOf(peer.id, LIBP2P_KEY)))
     expect(digestOf(nearest as { ID: CID })).toEqual([...peer.id])
   })
@@ -134,10 +166,14 @@ describe('IPFS client', () => {
     const [first, second] = [cidOf(randomKey()).toString(), cidOf(randomKey()).toString()]
     await router.putIPNS(name, await made(first, 1n))
     await router.putIPNS(name, await made(second, 2n))
-    await expect(router.putIPNS(name, await made(first, 1n))).rejects.toThrow('status other than 200')
+    await expect(router.putIPNS(name, await made(first, 1n))).rejects.toThrow(
+      'status other than 200',
+    )
     expect(unmarshalIPNSRecord(await router.getIPNS(name)).value).toBe(`/ipfs/${second}`)
     const stranger = (await generateKeyPair('Ed25519')).publicKey.toCID()
-    await expect(router.putIPNS(stranger, await made(second, 3n))).rejects.toThrow('status other than 200')
+    await expect(router.putIPNS(stranger, await made(second, 3n))).rejects.toThrow(
+      'status other than 200',
+    )
   })
 
   it('gets JSON by default, and an error with a code for an invalid CID', async () => {
@@ -148,9 +184,9 @@ describe('IPFS client', () => {
     ])
     expect(asked.headers.get('Access-Control-Allow-Origin')).toBe('*')
     const wrong = await fetch(`${edge.url}/routing/v1/providers/nonsense`)
-    expect([wrong.status, ((await wrong.json()) as { error: { code: string } }).error.code]).toEqual([
-      422,
-      'unprocessable',
-    ])
+    expect([
+      wrong.status,
+      ((await wrong.json()) as { error: { code: string } }).error.code,
+    ]).toEqual([422, 'unprocessable'])
   })
 })

@@ -15,7 +15,9 @@ describe('Delegated Routing API', () => {
     '/routing/v1/ipns/none',
   ])('responds to %s as documented, in both JSON and NDJSON', async (path) => {
     for (const Accept of ['application/json', 'application/x-ndjson']) {
-      const { status } = await fetchDescribed(`https://edge.example${path}`, { headers: { Accept } })
+      const { status } = await fetchDescribed(`https://edge.example${path}`, {
+        headers: { Accept },
+      })
       expect(status).toBe(path.endsWith('none') ? 422 : 200)
     }
   })

@@ -1,4 +1,5 @@
-// Tests the quota for IPNS records. Publishing one requires no pass, so without a quota an attacker could publish unlimited names.
+// Tests the quota for IPNS records. Publishing one requires no pass, so without a quota an attacker
+// could publish unlimited names.
 
 import { generateKeyPair } from '@libp2p/crypto/keys'
 import { createIPNSRecord, marshalIPNSRecord } from 'ipns'
@@ -10,13 +11,20 @@ import { ask, newAddress } from '../../core/admission/gate-requests.edge.ts'
 import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
 import { cidText, randomBytes, suite } from '../http.edge.ts'
 
-/** Creates an IPNS name that falls in shard 0000, and returns a function that publishes the name. */
+/**
+ * Creates an IPNS name that falls in shard 0000, and returns a function that publishes the name.
+ */
 async function newName(): Promise<(from: string, sequence?: bigint) => Promise<number>> {
   const key = await generateKeyPair('Ed25519')
   const name = key.publicKey.toCID()
   if (rootOf(await ipnsKey(suite.hash, name.multihash.bytes)) !== '0000') return newName()
   return async (from, sequence = 1n) => {
-    const record = await createIPNSRecord(key, `/ipfs/${cidText(randomBytes(32))}`, sequence, 600_000)
+    const record = await createIPNSRecord(
+      key,
+      `/ipfs/${cidText(randomBytes(32))}`,
+      sequence,
+      600_000,
+    )
     const headers = { 'Content-Type': 'application/vnd.ipfs.ipns-record' }
     const init = { method: 'PUT', headers, body: marshalIPNSRecord(record) as never, from }
     return (await ask(`/routing/v1/ipns/${name}?network=ipns-quota`, init)).status
@@ -29,7 +37,8 @@ it(
     deployedWith({ DHT_PEER_RECORDS: 1, DHT_ADDRESS_RECORDS: 2 }, async () => {
       const [attacker, victim] = [newAddress(), newAddress()]
       const statuses: number[] = []
-      for (let n = 0; n < SHARD_ANONYMOUS_SHARES; n++) statuses.push(await (await newName())(attacker))
+      for (let n = 0; n < SHARD_ANONYMOUS_SHARES; n++)
+        statuses.push(await (await newName())(attacker))
       const publish = await newName()
       for (const sequence of [1n, 2n, 3n]) expect(await publish(victim, sequence)).toBe(200)
       expect(statuses).toEqual([200, 200, ...Array(SHARD_ANONYMOUS_SHARES - 2).fill(507)])

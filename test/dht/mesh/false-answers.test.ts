@@ -1,4 +1,5 @@
-// Tests the mesh with neighbours that lie, answer late or flood it. Each test sets up its own topology.
+// Tests the mesh with neighbours that lie, answer late or flood it. Each test sets up its own
+// topology.
 
 import { describe, expect, it } from 'vitest'
 import { MESH_PATH_MS } from '../../../protocol/dht/mesh/limits.ts'
@@ -72,10 +73,12 @@ describe('a mesh with dishonest neighbours', () => {
     expect(asked()).toHaveLength(4)
     answers(net, first!, (token) => ({ kind: 'nodes', token, hops: 0, nodes: [] }))
     net.passes(2 * LINK_MS)
-    expect(asked()).toHaveLength(7) // One new path replaces the finished path, and two more are added.
+    // One new path replaces the finished path, and two more are added.
+    expect(asked()).toHaveLength(7)
     expect(net.result(looker)).toBeUndefined()
     for (const liar of asked().slice(0, -1)) {
-      if (liar !== first) answers(net, liar, (token) => ({ kind: 'nodes', token, hops: 0, nodes: [] }))
+      if (liar !== first)
+        answers(net, liar, (token) => ({ kind: 'nodes', token, hops: 0, nodes: [] }))
     }
     net.passes(4 * LINK_MS + VERIFY_MS)
     expect(net.result(looker)?.items).toHaveLength(1)
@@ -109,13 +112,15 @@ describe('a mesh with dishonest neighbours', () => {
     const net = new MeshNet()
     const node = net.joins('node', at('0'))
     const [asked, last] = [net.joins('asked', at('01'), true), net.joins('last', at('001'))]
-    const liars = Array.from({ length: 7 }, (_, i) => net.joins(`liar ${i}`, at(`1${'1'.repeat(i)}`), true))
+    const liars = Array.from({ length: 7 }, (_, i) =>
+      net.joins(`liar ${i}`, at(`1${'1'.repeat(i)}`), true),
+    )
     for (const other of [asked, last, ...liars]) net.links(node, other)
     const item = recordOf(KEY, 1, true, FOREVER_MS)
     net.gives(node, { kind: 'put', lookup: 1, itemKind, key: KEY, item })
     net.passes(2 * LINK_MS)
-    // The request first goes to four nodes, and to one more node after each of the first three answers. After the fourth answer, there are
-    // enough copies.
+    // The request first goes to four nodes, and to one more node after each of the first three
+    // answers. After the fourth answer, there are enough copies.
     for (const liar of liars.toReversed()) {
       answers(net, liar, (token) => ({ kind: 'stored', token, hops: 3, copies: 10 }))
       net.passes(2 * LINK_MS)
@@ -133,7 +138,8 @@ describe('a mesh with dishonest neighbours', () => {
       answers(net, asked, (token) => ({ kind: 'nodes', token, hops: 0, nodes: [] }))
       net.passes(10 * LINK_MS)
       expect(last.machine?.held).toBe(1)
-      expect(net.result(node)?.copies).toBe(11) // Ten of the twenty claimed copies are disregarded, and one new copy is added.
+      // Ten of the twenty claimed copies are disregarded, and one new copy is added.
+      expect(net.result(node)?.copies).toBe(11)
     }
   })
 
@@ -164,18 +170,30 @@ describe('a mesh with dishonest neighbours', () => {
           : { kind: 'providers', token, hops: 0, provided: [forgedRecord(KEY), bytes] },
       )
       net.passes(10 * LINK_MS)
-      expect([last.machine?.held, net.result(node)?.copies]).toEqual([0, 35]) // Each of the seven neighbours is credited with five copies.
+      // Each of the seven neighbours is credited with five copies.
+      expect([last.machine?.held, net.result(node)?.copies]).toEqual([0, 35])
     }
   })
 
   it("caps the copy count in a forwarded answer according to the request's remaining hops", () => {
     const net = new MeshNet()
     const node = net.joins('node', at('0'))
-    const [asker, liar] = ['01', '1'].map((bits) => net.joins(bits, at(bits), true)) as [Member, Member]
+    const [asker, liar] = ['01', '1'].map((bits) => net.joins(bits, at(bits), true)) as [
+      Member,
+      Member,
+    ]
     net.links(node, asker)
     net.links(node, liar)
     const { bytes } = recordOf(KEY, 1, true, FOREVER_MS)
-    const ask = { token: 4, lookup: 1n, hops: 3, detours: 4, withinMs: 3_000, key: KEY, bytes } as const
+    const ask = {
+      token: 4,
+      lookup: 1n,
+      hops: 3,
+      detours: 4,
+      withinMs: 3_000,
+      key: KEY,
+      bytes,
+    } as const
     net.says(asker, node, { kind: 'store', ...ask })
     net.passes(2 * LINK_MS + VERIFY_MS)
     answers(net, liar, (token) => ({ kind: 'stored', token, hops: 0, copies: 255 }))
@@ -190,7 +208,12 @@ describe('a mesh with dishonest neighbours', () => {
     net.finds(a, KEY)
     net.passes(2 * LINK_MS)
     const { token } = net.asked(liar)[0]!.ask
-    net.says(other, fresh, { kind: 'record', token, hops: 0, bytes: recordOf(KEY, 9, false, 0).bytes })
+    net.says(other, fresh, {
+      kind: 'record',
+      token,
+      hops: 0,
+      bytes: recordOf(KEY, 9, false, 0).bytes,
+    })
     net.passes(100)
     expect([net.drops.of('unexpected'), net.result(a)]).toEqual([1, undefined])
   })
@@ -215,7 +238,9 @@ describe('a mesh with dishonest neighbours', () => {
     expect(liar.heard.map(({ message }) => message)).toEqual([
       { kind: 'refused', token: 4, reason: 'invalid' },
     ])
-    expect([node!.machine!.held, next!.machine!.held, net.drops.of('unverified')]).toEqual([0, 0, 1])
+    expect([node!.machine!.held, next!.machine!.held, net.drops.of('unverified')]).toEqual([
+      0, 0, 1,
+    ])
   })
 
   it('counts a late answer as late rather than as forged', () => {

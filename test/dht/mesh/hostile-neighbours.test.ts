@@ -1,5 +1,6 @@
-// Fuzzes a mesh node with arbitrary messages from its neighbours. The node must never throw or loop, must finish each lookup
-// exactly once, and must stay within its limits. Once the neighbours go quiet, it must have no timers left.
+// Fuzzes a mesh node with arbitrary messages from its neighbours. The node must never throw or
+// loop, must finish each lookup exactly once, and must stay within its limits. Once the neighbours
+// go quiet, it must have no timers left.
 
 import { describe, expect, it } from 'vitest'
 import { MESH_LOOKUP_MS } from '../../../protocol/dht/mesh/lookup.ts'
@@ -135,8 +136,16 @@ class Mob {
     const known = this.tokens.filter((one) => one.neighbour === neighbour).slice(-20)
     const token = known.length > 0 && random.chance(0.8) ? random.pick(known).token : random.u32()
     const key = random.pick(this.keys)
-    const bytes = random.chance(0.5) ? forgedRecord(key) : recordOf(key, 2, random.chance(0.5), 0).bytes
-    const kind = random.pick(['findNode', 'findValue', 'getProviders', 'store', 'addProvider'] as const)
+    const bytes = random.chance(0.5)
+      ? forgedRecord(key)
+      : recordOf(key, 2, random.chance(0.5), 0).bytes
+    const kind = random.pick([
+      'findNode',
+      'findValue',
+      'getProviders',
+      'store',
+      'addProvider',
+    ] as const)
     const empty = new Uint8Array()
     const ask = {
       kind,
@@ -179,13 +188,18 @@ describe('mesh node among hostile neighbours', () => {
         mob.passes(MESH_LOOKUP_MS + 1)
         expect(mob.done).toEqual(mob.begun)
         forwarded += mob.tokens.length
-        // The only remaining timers should be those that republish records and request missing links.
+        // The only remaining timers should be those that republish records and request missing
+        // links.
         for (const neighbour of mob.linked) mob.gives({ kind: 'unlinked', neighbour })
         const atMs = mob.node.wakeAtMs
         mob.passes(120_000)
-        expect(mob.node.wakeAtMs === undefined || mob.node.wakeAtMs > mob.nowMs, `${atMs}`).toBe(true)
+        expect(mob.node.wakeAtMs === undefined || mob.node.wakeAtMs > mob.nowMs, `${atMs}`).toBe(
+          true,
+        )
       } catch (error) {
-        throw new Error(`seed ${seed}: ${error instanceof Error ? error.message : error}`, { cause: error })
+        throw new Error(`seed ${seed}: ${error instanceof Error ? error.message : error}`, {
+          cause: error,
+        })
       }
     }
     expect(forwarded).toBeGreaterThan(40 * 100)
@@ -195,10 +209,17 @@ describe('mesh node among hostile neighbours', () => {
     const random = () => 0.5
     expect(() => new MeshNode({ self: new Uint8Array(31), random })).toThrow(RangeError)
     const node = new MeshNode({ self: new Uint8Array(32), random })
-    const linked = { kind: 'linked', neighbour: 1, node: new Uint8Array(32).fill(1), roundTripMs: 5 } as const
+    const linked = {
+      kind: 'linked',
+      neighbour: 1,
+      node: new Uint8Array(32).fill(1),
+      roundTripMs: 5,
+    } as const
     node.receive(linked, 0)
     expect(() => node.receive(linked, 0)).toThrow(RangeError)
-    expect(() => node.receive({ kind: 'verified', task: 5, item: undefined }, 0)).toThrow(RangeError)
+    expect(() => node.receive({ kind: 'verified', task: 5, item: undefined }, 0)).toThrow(
+      RangeError,
+    )
     expect(() =>
       node.receive({ kind: 'find', lookup: 1, wanted: 'value', key: new Uint8Array(3) }, 0),
     ).toThrow(RangeError)

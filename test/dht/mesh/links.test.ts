@@ -1,5 +1,5 @@
-// Tests how a mesh node reacts as links open and close: which neighbours stay in a full bucket, which are pinged, and which new links the
-// node requests from its host.
+// Tests how a mesh node reacts as links open and close: which neighbours stay in a full bucket,
+// which are pinged, and which new links the node requests from its host.
 
 import { beforeEach, describe, expect, it } from 'vitest'
 import { MESH_PONG_MS, MESH_REFRESH_MS } from '../../../protocol/dht/mesh/links.ts'
@@ -23,7 +23,10 @@ function links(neighbour: number, bucket: number, nowMs: number): readonly MeshE
   place.set(at(`${'0'.repeat(bucket)}1`).subarray(0, 4))
   return gives({ kind: 'linked', neighbour, node: place, roundTripMs: 50 }, nowMs)
 }
-function pingIn(effects: readonly MeshEffect[]): { readonly neighbour: number; readonly token: number } {
+function pingIn(effects: readonly MeshEffect[]): {
+  readonly neighbour: number
+  readonly token: number
+} {
   for (const effect of effects) {
     const message = effect.kind === 'send' ? tryDecodeMesh(effect.bytes) : undefined
     if (effect.kind === 'send' && message?.kind === 'ping')
@@ -43,7 +46,8 @@ describe('a full bucket', () => {
     expect(neighbour).toBe(4)
     const bytes = encodeMesh({ kind: 'pong', token })
     expect(gives({ kind: 'message', neighbour: 5, bytes }, 1_010)).toEqual([
-      { kind: 'drop', reason: 'stale', neighbour: 5 }, // Neighbour 5 answered a ping that was sent to neighbour 4.
+      // Neighbour 5 answered a ping that was sent to neighbour 4.
+      { kind: 'drop', reason: 'stale', neighbour: 5 },
     ])
     expect(gives({ kind: 'message', neighbour, bytes }, 1_020)).toEqual([
       { kind: 'spare', neighbour: NEWCOMER },

@@ -1,4 +1,5 @@
-// Long runs of each mesh simulator scenario, with any number of peers. test/sim/README.md has the results.
+// Long runs of each mesh simulator scenario, with any number of peers. test/sim/README.md has the
+// results.
 
 import type { LongRuns } from '../../support/long-run.ts'
 import { runScenario, SCENARIOS } from './simulation/report.ts'
@@ -6,6 +7,9 @@ import { runScenario, SCENARIOS } from './simulation/report.ts'
 export const runs: LongRuns = Object.fromEntries(
   Object.keys(SCENARIOS).map((name) => [
     name,
-    { size: 10_000, run: (peers, { seed }) => ({ faults: [], counts: runScenario(name, peers, seed) }) },
+    {
+      size: 10_000,
+      run: (peers, { seed }) => ({ faults: [], counts: runScenario(name, peers, seed) }),
+    },
   ]),
 )

@@ -1,4 +1,5 @@
-// Tests the mesh between real browsers, where names must still resolve over direct links after the edge is killed.
+// Tests the mesh between real browsers, where names must still resolve over direct links after the
+// edge is killed.
 
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import { TestBrowser } from '../../support/browser.ts'
@@ -26,7 +27,9 @@ async function enters(peer: PageClient): Promise<void> {
 }
 
 async function hasNeighbours(peer: PageClient, count: number): Promise<void> {
-  await expect.poll(async () => (await peer.report()).mesh?.neighbours, { timeout: 60_000 }).toBe(count)
+  await expect
+    .poll(async () => (await peer.report()).mesh?.neighbours, { timeout: 60_000 })
+    .toBe(count)
 }
 
 const publishes = ({ page }: PageClient, text: string) =>
@@ -34,7 +37,8 @@ const publishes = ({ page }: PageClient, text: string) =>
 
 const resolves = ({ page }: PageClient, owner: PageClient) =>
   page.evaluate(
-    async (id) => (await sdk.openDht(tab.waypost)).resolve(id, 'news').catch((error) => String(error)),
+    async (id) =>
+      (await sdk.openDht(tab.waypost)).resolve(id, 'news').catch((error) => String(error)),
     owner.id,
   )
 
@@ -42,7 +46,8 @@ it('lets browsers publish and resolve names without an edge', async () => {
   const peers = await Promise.all([1, 2, 3].map(() => PageClient.open(browser)))
   const [alice, bob, carol] = peers as [PageClient, PageClient, PageClient]
   await Promise.all(peers.map((peer) => peer.joins(edge.url, 'mesh')))
-  for (const one of peers) for (const other of peers) if (one !== other) await one.reaches(other, 'direct')
+  for (const one of peers)
+    for (const other of peers) if (one !== other) await one.reaches(other, 'direct')
   await Promise.all(peers.map(enters))
   await Promise.all(peers.map((peer) => hasNeighbours(peer, 2)))
   await publishes(alice, 'the first')
@@ -62,7 +67,9 @@ it("lets browsers in different rooms become mesh neighbours without exposing the
   await edge.up()
   const peers = await Promise.all([1, 2, 3].map(() => PageClient.open(browser)))
   const [alice, bob, carol] = peers as [PageClient, PageClient, PageClient]
-  await Promise.all(peers.map((peer, i) => peer.joins(edge.url, `alone ${i}`, { network: 'strangers' })))
+  await Promise.all(
+    peers.map((peer, i) => peer.joins(edge.url, `alone ${i}`, { network: 'strangers' })),
+  )
   await Promise.all(peers.map(enters))
   await Promise.all(peers.map((peer) => hasNeighbours(peer, 2)))
   for (const [i, peer] of peers.entries()) {

@@ -19,11 +19,14 @@ beforeAll(async () => {
 }, 90_000)
 afterAll(() => edge.stop())
 
-// These clients have no direct links, so the edge must keep relaying. While `away` is true, only the edge's DHT routes are unreachable.
+// These clients have no direct links, so the edge must keep relaying. While `away` is true, only
+// the edge's DHT routes are unreachable.
 beforeEach(() => {
   globalThis.fetch = (input, init) => {
     const url = String(input instanceof Request ? input.url : input)
-    return away && url.includes('/v1/dht/') ? Promise.reject(new TypeError('no network')) : real(input, init)
+    return away && url.includes('/v1/dht/')
+      ? Promise.reject(new TypeError('no network'))
+      : real(input, init)
   }
 })
 afterEach(() => {
@@ -51,7 +54,9 @@ describe("mesh while the edge's DHT is unreachable", () => {
     const [alice, bob, carol] = (await neighbours(3)) as [DhtPeer, DhtPeer, DhtPeer]
     await alice.dht.publish('news', 'the first')
     // Waits until a neighbour has stored the name.
-    await expect.poll(() => (meshOf(bob)?.held ?? 0) + (meshOf(carol)?.held ?? 0)).toBeGreaterThan(0)
+    await expect
+      .poll(() => (meshOf(bob)?.held ?? 0) + (meshOf(carol)?.held ?? 0))
+      .toBeGreaterThan(0)
     away = true
     expect((await bob.dht.resolve(alice.id, 'news')).value).toBe('the first')
     expect((await carol.dht.resolve(alice.id, 'news')).value).toBe('the first')
@@ -114,7 +119,11 @@ describe('mesh neighbours', () => {
 describe('DHT search without a result', () => {
   const nothing: DhtAnswer = { kind: 'nothing' }
   /** Returns, for each query sent to the mesh, whether it was thorough. */
-  const askMesh = async (edge: DhtAnswer | undefined, mesh: DhtAnswer | undefined, isThorough = false) => {
+  const askMesh = async (
+    edge: DhtAnswer | undefined,
+    mesh: DhtAnswer | undefined,
+    isThorough = false,
+  ) => {
     const asked: boolean[] = []
     const sources = {
       edge: { query: async () => edge } satisfies DhtSource,

@@ -1,5 +1,6 @@
-// Simulates a mesh of a thousand peers. Records must be found under churn, without an edge, and among malicious nodes. To simulate 10,000
-// peers, run `npm run test:long -- mesh`. The results are in test/sim/README.md.
+// Simulates a mesh of a thousand peers. Records must be found under churn, without an edge, and
+// among malicious nodes. To simulate 10,000 peers, run `npm run test:long -- mesh`. The results are
+// in test/sim/README.md.
 
 import { describe, expect, it } from 'vitest'
 import { compareDistance, sharedBits } from '../../../protocol/dht/key-space.ts'
@@ -53,18 +54,29 @@ describe('mesh of a thousand peers', { timeout: 120_000 }, () => {
 })
 
 describe('simulated sessions', () => {
-  const options = { arrivalsMs: 3_600_000, maliciousShare: 0.2, sybilsNear: [], sybilsOfEach: 0, churn: true }
+  const options = {
+    arrivalsMs: 3_600_000,
+    maliciousShare: 0.2,
+    sybilsNear: [],
+    sybilsOfEach: 0,
+    churn: true,
+  }
   const lives = new Lives(new Random('lives'), { ...options, peers: 3_000 })
 
   it('maintain a constant population in which a third of the peers stay for over an hour and a fifth are malicious', () => {
     const there = (ms: number) => lives.all.filter((_, peer) => lives.wasThere(peer, ms)).length
     for (const ms of [0, 600_000, 3_000_000]) expect(Math.abs(there(ms) - 3_000)).toBeLessThan(200)
-    const stayed = lives.all.filter(({ fromMs, untilMs }) => fromMs === 0 && untilMs > 3_600_000).length
+    const stayed = lives.all.filter(
+      ({ fromMs, untilMs }) => fromMs === 0 && untilMs > 3_600_000,
+    ).length
     expect(Math.abs(stayed / 3_000 - 0.346)).toBeLessThan(0.03) // (1 + √5) e^-√5
     const malicious = lives.all.filter((life) => life.malicious).length / lives.all.length
     expect(Math.abs(malicious - 0.2)).toBeLessThan(0.03)
-    const sessions = lives.all.filter(({ fromMs }) => fromMs > 0).map((life) => life.untilMs - life.fromMs)
-    const shorter = sessions.filter((ms) => ms < 12 * 60_000 * Math.LN2 ** 2).length / sessions.length
+    const sessions = lives.all
+      .filter(({ fromMs }) => fromMs > 0)
+      .map((life) => life.untilMs - life.fromMs)
+    const shorter =
+      sessions.filter((ms) => ms < 12 * 60_000 * Math.LN2 ** 2).length / sessions.length
     expect(Math.abs(shorter - 0.5)).toBeLessThan(0.03)
   })
 
@@ -74,7 +86,9 @@ describe('simulated sessions', () => {
       const place = random.bytes(32)
       const bits = random.below(10)
       const [from, to] = lives.range(place, bits)
-      const sharing = lives.all.flatMap(({ node }, peer) => (sharedBits(node, place) >= bits ? [peer] : []))
+      const sharing = lives.all.flatMap(({ node }, peer) =>
+        sharedBits(node, place) >= bits ? [peer] : [],
+      )
       expect(sharing).toEqual(Array.from({ length: to - from }, (_, n) => from + n))
       const all = lives.all.map((_, peer) => peer)
       all.sort((a, b) => compareDistance(lives.node(a), lives.node(b), place))

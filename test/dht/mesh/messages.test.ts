@@ -1,7 +1,7 @@
-// Tests the mesh's wire format by executing the examples in its README. Every message has exactly one valid encoding.
+// Tests the mesh's wire format by executing the examples in its README. Every message has exactly
+// one valid encoding.
 
 import { readFileSync } from 'node:fs'
-import { cases } from '../../support/cases.ts'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
@@ -24,6 +24,7 @@ import {
   tablesUnder,
   toHex,
 } from '../../core/wire/notation.ts'
+import { cases } from '../../support/cases.ts'
 
 const page = readFileSync(new URL('../../../protocol/dht/mesh/README.md', import.meta.url), 'utf8')
 const blocks = (language: string) => blocksOf(page).filter(({ words }) => words[0] === language)
@@ -74,7 +75,9 @@ const MESSAGES: { readonly [Kind in keyof typeof MESH_FRAME]: fc.Arbitrary<unkno
   record: answer('record', { hops, bytes: some }),
   providers: answer('providers', { hops, provided: fc.array(some, { maxLength: 16 }) }),
   stored: answer('stored', { hops, copies: u8 }),
-  refused: answer('refused', { reason: fc.constantFrom(...(Object.keys(MESH_REFUSAL) as MeshRefusal[])) }),
+  refused: answer('refused', {
+    reason: fc.constantFrom(...(Object.keys(MESH_REFUSAL) as MeshRefusal[])),
+  }),
 }
 const anyMessage = fc.oneof(...Object.values(MESSAGES)) as fc.Arbitrary<MeshMessage>
 
@@ -89,8 +92,13 @@ describe('README of the mesh', () => {
   )
 
   it('shows every message and every refusal reason', () => {
-    expect(new Set(blocks('mesh').map(({ words }) => words[1]))).toEqual(new Set(Object.keys(MESH_FRAME)))
-    const reasons = (tablesUnder(page).get('refused') ?? []).map(([code, name]) => [name, Number(code)])
+    expect(new Set(blocks('mesh').map(({ words }) => words[1]))).toEqual(
+      new Set(Object.keys(MESH_FRAME)),
+    )
+    const reasons = (tablesUnder(page).get('refused') ?? []).map(([code, name]) => [
+      name,
+      Number(code),
+    ])
     expect(Object.fromEntries(reasons)).toEqual(MESH_REFUSAL)
   })
 

@@ -1,4 +1,5 @@
-// Tests which peers the client accepts as mesh neighbours. A neighbour needs a link and a node id with a valid proof of work.
+// Tests which peers the client accepts as mesh neighbours. A neighbour needs a link and a node id
+// with a valid proof of work.
 
 import { describe, expect, it } from 'vitest'
 import type { FeatureHost } from '../../../client/core/host/feature-host.ts'
@@ -33,7 +34,9 @@ async function neighbour() {
     showStatus: () => {},
     links: { canConnect: false } as FeatureHost['links'],
   }
-  const mesh = new Mesh(host as FeatureHost, () => Promise.reject(new Error('this host makes no links')))
+  const mesh = new Mesh(host as FeatureHost, () =>
+    Promise.reject(new Error('this host makes no links')),
+  )
   await mesh.begin()
   const { claim } = await localNode(
     { hash: suite.hash, peer: peer.bytes, storage: memoryStorage() },
@@ -48,7 +51,10 @@ async function neighbour() {
       mesh.peerChanged(peer.id, isReached)
       said.length = 0 // Discards the mesh's own hello, since only replies matter here.
     },
-    /** Sends a hello that requests a reply. Resolves once the mesh has checked the node id and reacted. */
+    /**
+     * Sends a hello that requests a reply. Resolves once the mesh has checked the node id and
+     * reacted.
+     */
     greets: () =>
       new Promise<void>((resolve) => {
         heard = resolve
@@ -89,9 +95,12 @@ it('the mesh still answers queries after a burst of writes has exceeded its limi
   const keys = Array.from({ length: 16 }, () => crypto.getRandomValues(new Uint8Array(32)))
   const terms = { ttlSeconds: 3_600, region: '', createdMs: Date.now() }
   const announcement = await signProvided({ id: identity.bytes, key: identity.key }, keys, terms)
-  // Each key needs a lookup, so this burst needs twice as many concurrent lookups as the mesh allows.
+  // Each key needs a lookup, so this burst needs twice as many concurrent lookups as the mesh
+  // allows.
   const burst = new AbortController()
-  const writes = Array.from({ length: 8 }, () => mesh.query({ kind: 'provide', announcement }, burst.signal))
+  const writes = Array.from({ length: 8 }, () =>
+    mesh.query({ kind: 'provide', announcement }, burst.signal),
+  )
   const failed = writes.map((write) => write.catch(() => {}))
   // The writes that exceed the limit fail at once, while the others wait for the silent neighbour.
   let failures = 0

@@ -1,10 +1,13 @@
-// Tests mesh node ids, which need a proof of work and are valid only for one peer and for a limited time.
+// Tests mesh node ids, which need a proof of work and are valid only for one peer and for a limited
+// time.
 
 import fc from 'fast-check'
-import { cases } from '../../support/cases.ts'
 import { beforeAll, describe, expect, it } from 'vitest'
 import { leadingZeros } from '../../../protocol/core/admission/proof-of-work.ts'
-import { nonceSearcher, sha256Block } from '../../../protocol/core/admission/proof-of-work-solver.ts'
+import {
+  nonceSearcher,
+  sha256Block,
+} from '../../../protocol/core/admission/proof-of-work-solver.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { DHT_AHEAD_MS } from '../../../protocol/dht/limits.ts'
@@ -20,6 +23,7 @@ import {
 import type { NodeClaim } from '../../../protocol/dht/records/announcement.ts'
 import { hex } from '../../core/crypto/golden.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
+import { cases } from '../../support/cases.ts'
 
 const NOW = 1_800_000_000_000
 const ERA = 2_976
@@ -36,7 +40,12 @@ beforeAll(async () => {
 })
 
 async function found(peer: Uint8Array, era = ERA, bits = BITS): Promise<NodeClaim> {
-  const { challenge, binding, bits: wanted, puzzles } = await nodePuzzle(suite.hash, peer, era, bits)
+  const {
+    challenge,
+    binding,
+    bits: wanted,
+    puzzles,
+  } = await nodePuzzle(suite.hash, peer, era, bits)
   const searcher = nonceSearcher(sha256Block(), challenge, binding, wanted, puzzles)
   while (!searcher.step(1_024));
   return { era, proofOfWork: searcher.proofOfWork() }
@@ -85,7 +94,8 @@ describe('node id', () => {
   })
 
   it('is valid only with the peer, era and proof of work for which it was generated', async () => {
-    // At a difficulty of ten bits, one wrong claim in a thousand would pass by chance. At sixteen bits, none of these claims passes.
+    // At a difficulty of ten bits, one wrong claim in a thousand would pass by chance. At sixteen
+    // bits, none of these claims passes.
     const claim = await found(ANN, ERA, 16)
     const isPlaced = async (peer: Uint8Array, other: NodeClaim, nowMs = NOW) =>
       (await placed(peer, other, nowMs, 16)) !== undefined

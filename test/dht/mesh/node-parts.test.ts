@@ -1,4 +1,5 @@
-// Unit tests for the parts of a mesh node: distance, routing table, record store, timeouts and republishing.
+// Unit tests for the parts of a mesh node: distance, routing table, record store, timeouts and
+// republishing.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -28,7 +29,9 @@ import { Random } from '../../sim/random.ts'
 
 const place = fc.uint8Array({ minLength: 32, maxLength: 32 })
 const distance = (a: Uint8Array, b: Uint8Array) =>
-  BigInt(`0x${[...a].map((byte, i) => (byte ^ (b[i] ?? 0)).toString(16).padStart(2, '0')).join('')}`)
+  BigInt(
+    `0x${[...a].map((byte, i) => (byte ^ (b[i] ?? 0)).toString(16).padStart(2, '0')).join('')}`,
+  )
 
 const ORIGIN = new Uint8Array(32)
 const random = new Random('parts')
@@ -60,13 +63,16 @@ describe('distance', () => {
     fc.assert(
       fc.property(place, place, place, (a, b, key) => {
         expect(compareDistance(a, b, key) < 0).toBe(distance(a, key) < distance(b, key))
-        expect([a, b].sort(byDistance(key))[0]).toEqual(distance(a, key) <= distance(b, key) ? a : b)
+        expect([a, b].sort(byDistance(key))[0]).toEqual(
+          distance(a, key) <= distance(b, key) ? a : b,
+        )
       }),
     )
   })
 
   it('puts an id in the bucket given by the number of shared leading bits', () => {
-    for (const bits of [0, 1, 7, 8, 15, 16, 100, 255]) expect(sharedBits(ORIGIN, sharing(bits))).toBe(bits)
+    for (const bits of [0, 1, 7, 8, 15, 16, 100, 255])
+      expect(sharedBits(ORIGIN, sharing(bits))).toBe(bits)
     expect(sharedBits(ORIGIN, ORIGIN.slice())).toBe(256)
     fc.assert(
       fc.property(place, place, (a, b) => {
@@ -105,7 +111,9 @@ describe('routing table', () => {
       table.add(i, node, undefined, 0)
     })
     const key = random.bytes(32)
-    const order = nodes.map((node, i) => ({ node, i })).sort((a, b) => byDistance(key)(a.node, b.node))
+    const order = nodes
+      .map((node, i) => ({ node, i }))
+      .sort((a, b) => byDistance(key)(a.node, b.node))
     const [first, second] = order.map(({ i }) => table.get(i)!)
     expect(table.next(key, () => false)).toBe(first)
     expect(table.next(key, (entry) => entry === first)).toBe(second)
@@ -146,9 +154,14 @@ describe('record store', () => {
   it('stores the newer of two record versions, whichever arrives first', () => {
     fc.assert(
       fc.property(fc.bigInt(1n, 3n), fc.bigInt(1n, 3n), place, place, (one, other, a, b) => {
-        const records = [item({ sequence: one, digest: a }), item({ sequence: other, digest: b })] as const
+        const records = [
+          item({ sequence: one, digest: a }),
+          item({ sequence: other, digest: b }),
+        ] as const
         const [first, second] = records
-        expect(Math.sign(compareVersions(first, second)) + Math.sign(compareVersions(second, first))).toBe(0)
+        expect(
+          Math.sign(compareVersions(first, second)) + Math.sign(compareVersions(second, first)),
+        ).toBe(0)
         for (const order of [records, [second, first]]) {
           const held = new RecordStore(ORIGIN, () => 0)
           for (const record of order) held.put('record', ORIGIN, record, 0)
@@ -165,7 +178,8 @@ describe('record store', () => {
     expect(held.put('record', ORIGIN, item({ expiresAtMs: 100, sequence: 9n }), 0)).toBe(true)
     expect(held.record(ORIGIN, 99)?.sequence).toBe(9n)
     expect(held.record(ORIGIN, 100)).toBeUndefined()
-    expect(held.put('record', ORIGIN, item(), 100)).toBe(true) // This succeeds although the expired record had a higher sequence number.
+    // This succeeds although the expired record had a higher sequence number.
+    expect(held.put('record', ORIGIN, item(), 100)).toBe(true)
     expect(held.record(ORIGIN, 100)?.sequence).toBe(1n)
   })
 

@@ -4,7 +4,16 @@ import { describe, expect, it } from 'vitest'
 import { MESH_PATH_MS } from '../../../protocol/dht/mesh/limits.ts'
 import { MESH_PONG_MS } from '../../../protocol/dht/mesh/links.ts'
 import { recordOf } from './simulation/records.ts'
-import { answers, at, chainOf, KEY, LINK_MS, type Member, MeshNet, VERIFY_MS } from './small-mesh.ts'
+import {
+  answers,
+  at,
+  chainOf,
+  KEY,
+  LINK_MS,
+  type Member,
+  MeshNet,
+  VERIFY_MS,
+} from './small-mesh.ts'
 
 type Triple = [Member, Member, Member]
 
@@ -65,7 +74,8 @@ describe('mesh value', () => {
     expect(net.result(a!)).toBeUndefined()
     net.passes(1)
     expect(net.result(a!)).toMatchObject({ hops: 3, paths: 1 })
-    expect(b!.machine!.held).toBe(1) // Node b has only two neighbours, so it counts as near the key and stores the value.
+    // Node b has only two neighbours, so it counts as near the key and stores the value.
+    expect(b!.machine!.held).toBe(1)
   })
 })
 
@@ -73,7 +83,9 @@ describe('mesh name', () => {
   it('resolves to the newest version found on any path', () => {
     const net = new MeshNet()
     const looker = net.joins('looker', at('0'))
-    const holders = ['100', '110', '111', '101', '011'].map((bits) => net.joins(bits, at(bits), true))
+    const holders = ['100', '110', '111', '101', '011'].map((bits) =>
+      net.joins(bits, at(bits), true),
+    )
     for (const holder of holders) net.links(looker, holder)
     net.finds(looker, KEY)
     net.passes(LINK_MS)
@@ -85,7 +97,9 @@ describe('mesh name', () => {
     })
     net.passes(LINK_MS + VERIFY_MS)
     expect(net.result(looker)?.items.map(({ sequence }) => sequence)).toEqual([9n])
-    const found = looker.effects.flatMap((effect) => (effect.kind === 'found' ? [effect.item.sequence] : []))
+    const found = looker.effects.flatMap((effect) =>
+      effect.kind === 'found' ? [effect.item.sequence] : [],
+    )
     expect(found).toEqual([4n, 9n])
   })
 
@@ -110,12 +124,14 @@ describe('mesh name', () => {
 
 describe('mesh path', () => {
   /**
-   * Sets up a node that performs lookups through its only neighbour. That neighbour is linked to an unresponsive node close to the key, and
-   * to a node that has the record.
+   * Sets up a node that performs lookups through its only neighbour. That neighbour is linked to an
+   * unresponsive node close to the key, and to a node that has the record.
    */
   function beforeSilence() {
     const net = new MeshNet()
-    const [looker, node, holder] = ['0', '1', '1111'].map((bits) => net.joins(bits, at(bits))) as Triple
+    const [looker, node, holder] = ['0', '1', '1111'].map((bits) =>
+      net.joins(bits, at(bits)),
+    ) as Triple
     const silent = net.joins('silent', at('11111'), true)
     net.puts(holder, KEY, 1, false)
     net.chain(looker, node, holder)
@@ -187,7 +203,8 @@ describe('mesh path', () => {
     net.finds(nodes[0]!, KEY, 'nodes')
     net.passes(5_000)
     expect(net.result(nodes[0]!)).toMatchObject({ hops: 10 })
-    expect(net.result(nodes[0]!)?.nodes[0]).toEqual(at('1'.repeat(11))) // The last node on the path also returns its neighbour.
+    // The last node on the path also returns its neighbour.
+    expect(net.result(nodes[0]!)?.nodes[0]).toEqual(at('1'.repeat(11)))
   })
 })
 

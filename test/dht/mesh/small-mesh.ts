@@ -1,5 +1,5 @@
-// A small mesh in simulated time, with a topology that each test sets up. A message takes 10 ms and a verification 3 ms.
-// Members without a machine are scripted by the test.
+// A small mesh in simulated time, with a topology that each test sets up. A message takes 10 ms and
+// a verification 3 ms. Members without a machine are scripted by the test.
 
 import { onTestFinished } from 'vitest'
 import { DropCounts } from '../../../protocol/core/base/drops.ts'
@@ -12,7 +12,12 @@ import {
   type MeshRequest,
   tryDecodeMesh,
 } from '../../../protocol/dht/mesh/messages.ts'
-import type { LookupResult, MeshEffect, MeshInput, VerifiedItem } from '../../../protocol/dht/mesh/types.ts'
+import type {
+  LookupResult,
+  MeshEffect,
+  MeshInput,
+  VerifiedItem,
+} from '../../../protocol/dht/mesh/types.ts'
 import { World } from '../../sim/simulator.ts'
 import { expectReleased, type Resources } from '../../support/released.ts'
 import { checks, recordOf } from './simulation/records.ts'
@@ -68,7 +73,9 @@ export class MeshNet {
 
   joins(name: string, place: Uint8Array, isPlayed = false): Member {
     const random = this.world.random(name)
-    const machine = isPlayed ? undefined : new MeshNode({ self: place, random: () => random.unit() })
+    const machine = isPlayed
+      ? undefined
+      : new MeshNode({ self: place, random: () => random.unit() })
     const number = this.#members.size + 1
     const member: Member = { name, machine, number, links: new Map(), heard: [], effects: [] }
     this.#places.set(member, place)
@@ -116,7 +123,11 @@ export class MeshNet {
     this.#gives(member, input)
   }
 
-  finds(member: Member, key: Uint8Array, wanted: 'value' | 'nodes' | 'providers' = 'value'): number {
+  finds(
+    member: Member,
+    key: Uint8Array,
+    wanted: 'value' | 'nodes' | 'providers' = 'value',
+  ): number {
     const lookup = member.effects.length + 1_000
     this.#gives(member, { kind: 'find', lookup, wanted, key })
     return lookup
@@ -139,12 +150,15 @@ export class MeshNet {
   }
 
   asked(member: Member): { readonly from: Member; readonly ask: MeshRequest }[] {
-    return member.heard.flatMap(({ from, message }) => (isRequest(message) ? [{ from, ask: message }] : []))
+    return member.heard.flatMap(({ from, message }) =>
+      isRequest(message) ? [{ from, ask: message }] : [],
+    )
   }
 
   #hears(to: Member, from: Member, bytes: Uint8Array): void {
     if (!to.links.has(from.number)) return
-    if (to.machine !== undefined) return this.#gives(to, { kind: 'message', neighbour: from.number, bytes })
+    if (to.machine !== undefined)
+      return this.#gives(to, { kind: 'message', neighbour: from.number, bytes })
     const message = tryDecodeMesh(bytes)
     if (message === undefined) throw new Error(`${from.name} sent a message that cannot be decoded`)
     to.heard.push({ from, message })
@@ -162,7 +176,9 @@ export class MeshNet {
       }
       if (effect.kind === 'verify') {
         const item = checks(effect.key, effect.bytes, FOREVER_MS)
-        this.world.after(VERIFY_MS, () => this.#gives(member, { kind: 'verified', task: effect.task, item }))
+        this.world.after(VERIFY_MS, () =>
+          this.#gives(member, { kind: 'verified', task: effect.task, item }),
+        )
       }
       if (effect.kind === 'drop') this.drops.count(effect.reason)
     }

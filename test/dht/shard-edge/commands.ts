@@ -1,5 +1,5 @@
-// Commands that a test process sends to shards through the edge in worker.ts. The commands are small, because the edge generates the 5 KB
-// records itself.
+// Commands that a test process sends to shards through the edge in worker.ts. The commands are
+// small, because the edge generates the 5 KB records itself.
 
 export interface Order {
   /** `keep` and `fetch` store and read values of 200 bytes. */

@@ -1,5 +1,5 @@
-// An edge for tests that write to shards from another process. It has the real Durable Objects, and accepts records
-// without a valid signature.
+// An edge for tests that write to shards from another process. It has the real Durable Objects, and
+// accepts records without a valid signature.
 
 import { shardObjectName } from '../../../protocol/dht/key-space.ts'
 import type { ShardAnswer, ShardRequest } from '../../../protocol/dht/types.ts'
@@ -19,7 +19,9 @@ const TTL_SECONDS = 86_400
 export default {
   async fetch(request: Request, env: { readonly SHARDS: ShardNamespace }): Promise<Response> {
     const { network, leaf, orders } = await request.json<Orders>()
-    const answers = await env.SHARDS.getByName(shardObjectName(network, leaf)).execute(orders.map(requestOf))
+    const answers = await env.SHARDS.getByName(shardObjectName(network, leaf)).execute(
+      orders.map(requestOf),
+    )
     return Response.json(answers.map(outcomeOf))
   },
 }
@@ -29,7 +31,11 @@ function requestOf({ do: what, seed, prefix, sequence }: Order): ShardRequest {
   if (what === 'get') return { kind: 'get', key, of: 'signed' }
   if (what === 'fetch') return { kind: 'get', key, of: 'value' }
   if (what === 'keep')
-    return { kind: 'put', record: valueRecord(key, { ttlSeconds: TTL_SECONDS }), owner: ownerOf(seed) }
+    return {
+      kind: 'put',
+      record: valueRecord(key, { ttlSeconds: TTL_SECONDS }),
+      owner: ownerOf(seed),
+    }
   const terms = {
     sequence: sequence ?? 1,
     says: `${sequence}`,

@@ -23,7 +23,8 @@ it('pauses the expiry sweep when the store fails, and retries later', () => {
   world.ask(ROOT, { kind: 'put', record, owner: peerOf(1) })
   world.nowMs += 60_000 + SHARD_SWEEP_REST_MS
   world.wake()
-  // The sweep fails once and then waits, because an alarm that fired again immediately would keep the object awake.
+  // The sweep fails once and then waits, because an alarm that fired again immediately would keep
+  // the object awake.
   expect(world.storeFailures.length).toBe(1)
   expect(world.machine(ROOT).wakeAtMs).toBe(world.nowMs + SHARD_SWEEP_REST_MS)
   broken = false

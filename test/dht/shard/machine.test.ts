@@ -1,5 +1,5 @@
-// Tests each rule of a shard in a short scenario: record precedence, refreshes, quotas and splits. properties.test.ts tests
-// them together in random order.
+// Tests each rule of a shard in a short scenario: record precedence, refreshes, quotas and splits.
+// properties.test.ts tests them together in random order.
 
 import { describe, expect, it } from 'vitest'
 import { encodeSource } from '../../../protocol/dht/client-source.ts'
@@ -7,7 +7,15 @@ import { SHARD_SWEEP_REST_MS } from '../../../protocol/dht/shard/expiry.ts'
 import { SHARD_HELD_MAX, SHARD_RETRY_MS } from '../../../protocol/dht/shard/machine.ts'
 import { SHARD_FULL_RETRY_MS } from '../../../protocol/dht/shard/request-handler.ts'
 import type { ShardAnswer, StoredRecord, Verified } from '../../../protocol/dht/types.ts'
-import { headOf, ipnsOf, keyOf, peerOf, providedOf, signedOf, valueRecord } from '../sample-records.ts'
+import {
+  headOf,
+  ipnsOf,
+  keyOf,
+  peerOf,
+  providedOf,
+  signedOf,
+  valueRecord,
+} from '../sample-records.ts'
 import { Caller, memoryDisks, World } from './simulation.ts'
 
 const ROOT = '0000'
@@ -18,7 +26,8 @@ function put(record: Verified<StoredRecord>, owner: Uint8Array | undefined = pee
   return { kind: 'put', record, owner } as const
 }
 
-const get = (of: 'signed' | 'value' = 'signed', from = key) => ({ kind: 'get', key: from, of }) as const
+const get = (of: 'signed' | 'value' = 'signed', from = key) =>
+  ({ kind: 'get', key: from, of }) as const
 
 function reasonOf(answer: ShardAnswer | undefined): string | undefined {
   return answer?.kind === 'refused' ? answer.reason : answer?.kind
@@ -75,7 +84,9 @@ describe('a shard with signed records', () => {
 
   it('refuses an expired record, and never returns one', () => {
     const { world, one } = shard()
-    expect(one(put(signedOf(key, { createdMs: world.nowMs - 61_000, ttlSeconds: 60 })))).toBe('expired')
+    expect(one(put(signedOf(key, { createdMs: world.nowMs - 61_000, ttlSeconds: 60 })))).toBe(
+      'expired',
+    )
     one(put(signedOf(key, { createdMs: world.nowMs, ttlSeconds: 60 })))
     world.nowMs += 59_999
     expect(one(get())).toBe('record')
@@ -87,7 +98,9 @@ describe('a shard with signed records', () => {
     const { world, one, ask } = shard()
     one(put(ipnsOf(key, 3, world.nowMs + HOUR_MS), undefined))
     world.nowMs += 50 * 60_000
-    expect(ask(put(ipnsOf(key, 3, world.nowMs + HOUR_MS), undefined))[0]).toMatchObject({ isNew: true })
+    expect(ask(put(ipnsOf(key, 3, world.nowMs + HOUR_MS), undefined))[0]).toMatchObject({
+      isNew: true,
+    })
     expect(one(put(ipnsOf(key, 3, world.nowMs + 60_000), undefined))).toBe('stale')
     expect(ask(put(ipnsOf(key, 4, world.nowMs + 2 ** 50), undefined))[0]).toMatchObject({
       expiresAtMs: world.nowMs + 48 * HOUR_MS,
@@ -139,21 +152,27 @@ describe("a shard's quota", () => {
     const { world, one } = shard({ DHT_PEER_RECORDS: 3, DHT_PEER_BYTES: 8_000 })
     const keys = [1, 2, 3, 4].map((each) => keyOf(each, ROOT))
     const head = headOf(peerOf(1), { createdMs: world.nowMs })
-    const provide = (of: Uint8Array[], by = head) => one({ kind: 'provide', head: by, keys: providedOf(of) })
+    const provide = (of: Uint8Array[], by = head) =>
+      one({ kind: 'provide', head: by, keys: providedOf(of) })
     expect(provide(keys)).toBe('over-quota')
     expect(provide(keys.slice(0, 2))).toBe('stored')
     expect(provide(keys.slice(2, 3))).toBe('stored')
     expect(provide(keys.slice(3))).toBe('over-quota')
-    // The stored entry for this key expires later, so the new head is not stored. Storing it would exceed the byte limit.
-    expect(provide(keys.slice(0, 1), headOf(peerOf(1), { createdMs: world.nowMs + 1, ttlSeconds: 9 }))).toBe(
-      'stored',
-    )
+    // The stored entry for this key expires later, so the new head is not stored. Storing it would
+    // exceed the byte limit.
+    expect(
+      provide(keys.slice(0, 1), headOf(peerOf(1), { createdMs: world.nowMs + 1, ttlSeconds: 9 })),
+    ).toBe('stored')
   })
 })
 
 describe('a shard with providers', () => {
   const providers = (limit = 99, near = '') => ({ kind: 'providers', key, limit, near }) as const
-  const provide = (world: World, peer: number, terms: { ttlSeconds?: number; region?: string } = {}) =>
+  const provide = (
+    world: World,
+    peer: number,
+    terms: { ttlSeconds?: number; region?: string } = {},
+  ) =>
     world.ask(ROOT, {
       kind: 'provide',
       head: headOf(peerOf(peer), { createdMs: world.nowMs, ...terms }),
@@ -181,7 +200,10 @@ describe('a shard with providers', () => {
       expect(provide(world, 1, { ttlSeconds: 3_600 })).toMatchObject({ isNew: true })
       world.nowMs += 3_000_000
     }
-    expect(ask(providers())[0]).toMatchObject({ kind: 'providers', heads: [expect.any(Uint8Array)] })
+    expect(ask(providers())[0]).toMatchObject({
+      kind: 'providers',
+      heads: [expect.any(Uint8Array)],
+    })
     world.nowMs += HOUR_MS + SHARD_SWEEP_REST_MS
     world.wake()
     expect(world.machine(ROOT).stats(world.nowMs)).toMatchObject({ records: 0, bytes: 0 })
@@ -235,7 +257,10 @@ describe('an overloaded shard', () => {
 
 function fill(world: World, prefix: string): void {
   for (let each = 0; world.machine(prefix).stats(world.nowMs).isLeaf; each++)
-    world.ask(prefix, put(valueRecord(keyOf(`${prefix} ${each}`, prefix), { ttlSeconds: 86_400 }), peerOf(7)))
+    world.ask(
+      prefix,
+      put(valueRecord(keyOf(`${prefix} ${each}`, prefix), { ttlSeconds: 86_400 }), peerOf(7)),
+    )
 }
 
 describe('a shard split', () => {
@@ -294,7 +319,8 @@ describe('a shard split', () => {
     const world = new World({ DHT_SPLIT_RECORDS: 3 })
     fill(world, ROOT)
     const held = world.call('00000', [put(signedOf(key, { createdMs: world.nowMs, sequence: 9 }))])
-    // The write waits for the parent, shard 0000. Meanwhile, the child, shard 00000, receives enough records to split.
+    // The write waits for the parent, shard 0000. Meanwhile, the child, shard 00000, receives
+    // enough records to split.
     const child = '00000'
     for (let each = 0; world.underWay < 20 && each < 12; each++)
       world.call(child, [put(valueRecord(keyOf(`more ${each}`, child)), peerOf(8))])
@@ -328,13 +354,14 @@ describe('a shard split', () => {
     const world = new World({ DHT_SPLIT_RECORDS: 3 })
     world.ask(ROOT, put(valueRecord(key, { ttlSeconds: 60 })))
     world.nowMs += 60_000 + SHARD_SWEEP_REST_MS
-    // The sweep reads its first page, which is empty. The records then arrive before the sweep reads its last page.
+    // The sweep reads its first page, which is empty. The records then arrive before the sweep
+    // reads its last page.
     world.machine(ROOT).receive({ kind: 'wake' }, world.nowMs)
     fill(world, ROOT)
     world.wake()
     const first = get('value', keyOf(`${ROOT} 0`, ROOT))
-    // Read twice, because the parent's first answer also says whether it has any records left, and the child acts on that only from the
-    // second read.
+    // Read twice, because the parent's first answer also says whether it has any records left, and
+    // the child acts on that only from the second read.
     for (const _ of [1, 2]) expect(reasonOf(new Caller(world).ask(first))).toBe('record')
   })
 
@@ -363,7 +390,9 @@ describe('child shard whose parent does not answer', () => {
     world.die(ROOT)
     world.settle()
     if (call.answers !== 'lost' && call.answers?.[0]?.kind === 'refused')
-      expect(call.answers).toEqual([{ kind: 'refused', reason: 'busy', retryAfterMs: SHARD_RETRY_MS }])
+      expect(call.answers).toEqual([
+        { kind: 'refused', reason: 'busy', retryAfterMs: SHARD_RETRY_MS },
+      ])
     expect(reasonOf(world.ask('00000', get())[0])).toBe('record')
   })
 

@@ -1,5 +1,5 @@
-// An in-memory shard store for tests and the simulator; the edge uses SQLite. Both must pass the suite in
-// test/dht/shard/store-compliance.ts.
+// An in-memory shard store for tests and the simulator; the edge uses SQLite. Both must pass the
+// suite in test/dht/shard/store-compliance.ts.
 
 import { compareBytes, keyText } from '../../../protocol/dht/key-space.ts'
 import { bytesOfProvider, bytesOfRecord } from '../../../protocol/dht/shard/quota.ts'
@@ -24,7 +24,9 @@ const NO_USAGE: ShardUsage = { records: 0, bytes: 0 }
 
 type Head = HeadRow & { readonly uses: number }
 
-/** The tables of a store. Like data on a disk, they survive a restart of the shard's state machine. */
+/**
+ * The tables of a store. Like data on a disk, they survive a restart of the shard's state machine.
+ */
 export class ShardTables {
   readonly records = new Table<RecordRow>()
   readonly providers = new Table<ProviderRow>()
@@ -60,7 +62,9 @@ export class MemoryShardStore implements ShardStore {
   }
 
   live(key: Key, of: LookupKind, nowMs: number): RecordRow | undefined {
-    return SLOTS_OF[of].map((slot) => this.record(slot, key)).find((row) => row && row.expiresAtMs > nowMs)
+    return SLOTS_OF[of]
+      .map((slot) => this.record(slot, key))
+      .find((row) => row && row.expiresAtMs > nowMs)
   }
 
   putRecord(row: RecordRow): void {
@@ -141,7 +145,9 @@ export class MemoryShardStore implements ShardStore {
       ;(isRecords ? records : providers).delete(text)
     }
     const last = page.at(-1)?.[1]
-    const end: SweepCursor | undefined = isRecords ? { table: 'providers', after: undefined } : undefined
+    const end: SweepCursor | undefined = isRecords
+      ? { table: 'providers', after: undefined }
+      : undefined
     if (last === undefined || page.length < rows)
       return { gone, left: page.length - gone.length, earliestEndMs, next: end }
     const slot = 'slot' in last ? last.slot : 'value'

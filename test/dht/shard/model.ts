@@ -1,5 +1,5 @@
-// A reference model that represents all shards of a network as a single map. Tests compare the real shards with this model, so it shares no
-// code with them.
+// A reference model that represents all shards of a network as a single map. Tests compare the real
+// shards with this model, so it shares no code with them.
 
 import type {
   ClosestEntry,
@@ -84,10 +84,16 @@ export class Model {
   /** Returns the providers of a key with their heads, sorted as text. */
   providers(key: Uint8Array, nowMs: number): string[] {
     const live = [...this.#providersOf(key)].filter(([, { expiresAtMs }]) => expiresAtMs > nowMs)
-    return live.map(([peer, { head, expiresAtMs }]) => `${peer} ${text(head.bytes)} ${expiresAtMs}`).sort()
+    return live
+      .map(([peer, { head, expiresAtMs }]) => `${peer} ${text(head.bytes)} ${expiresAtMs}`)
+      .sort()
   }
 
-  closest(target: Uint8Array, hasPrefix: (key: Uint8Array) => boolean, nowMs: number): ClosestEntry[] {
+  closest(
+    target: Uint8Array,
+    hasPrefix: (key: Uint8Array) => boolean,
+    nowMs: number,
+  ): ClosestEntry[] {
     const live = [...this.#accepted.values()].filter(
       ({ record, expiresAtMs }) =>
         record.kind === 'announcement' && expiresAtMs > nowMs && hasPrefix(record.key),
@@ -119,7 +125,8 @@ export class Model {
   #compare(next: StoredRecord, end: number, { record, expiresAtMs }: Kept, nowMs: number) {
     const refresh = lastsLonger(end, expiresAtMs, nowMs) ? 'write' : 'leave'
     if (next.kind === 'value' || record.kind === 'value') return refresh
-    if (next.sequence !== record.sequence) return next.sequence > record.sequence ? 'write' : 'stale'
+    if (next.sequence !== record.sequence)
+      return next.sequence > record.sequence ? 'write' : 'stale'
     const isSame = text(next.digest) === text(record.digest)
     const isGreater = text(next.digest) > text(record.digest)
     if (next.kind !== 'ipns') {

@@ -1,8 +1,7 @@
-// Checks the XOR nearest-key search against sorting all keys, with sparse and clustered keys and with targets inside and
-// outside the prefix. Also checks how many keys the search reads.
+// Checks the XOR nearest-key search against sorting all keys, with sparse and clustered keys and
+// with targets inside and outside the prefix. Also checks how many keys the search reads.
 
 import fc from 'fast-check'
-import { cases } from '../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import {
   bitsOf,
@@ -14,6 +13,7 @@ import {
 } from '../../../protocol/dht/key-space.ts'
 import { nearest } from '../../../protocol/dht/shard/record-view.ts'
 import type { Key } from '../../../protocol/dht/types.ts'
+import { cases } from '../../support/cases.ts'
 import { keyOf } from '../sample-records.ts'
 
 function scanOf(keys: readonly Key[]) {
@@ -22,7 +22,9 @@ function scanOf(keys: readonly Key[]) {
   const scan = (from: Key, to: Key, way: 'up' | 'down', limit: number) => {
     const found =
       way === 'up'
-        ? sorted.filter((key) => compareBytes(key, from) >= 0 && compareBytes(key, to) <= 0).slice(0, limit)
+        ? sorted
+            .filter((key) => compareBytes(key, from) >= 0 && compareBytes(key, to) <= 0)
+            .slice(0, limit)
         : sorted
             .filter((key) => compareBytes(key, from) < 0 && compareBytes(key, to) >= 0)
             .reverse()
@@ -36,7 +38,10 @@ function scanOf(keys: readonly Key[]) {
 const prefix = fc.constantFrom('', '0', '0101', '01010', '1111111')
 /** Random keys, some of them close together. */
 const key = fc
-  .tuple(fc.nat(), fc.constantFrom('', '0101', '010111', '0101110000000001', '01011100000000010', '1111111'))
+  .tuple(
+    fc.nat(),
+    fc.constantFrom('', '0101', '010111', '0101110000000001', '01011100000000010', '1111111'),
+  )
   .map(([seed, below]) => keyOf(seed, below))
 
 describe('nearest-key search', () => {
@@ -64,7 +69,8 @@ describe('nearest-key search', () => {
 
   it('reads only a few more keys than it returns', () => {
     const { scan, seen } = scanOf(Array.from({ length: 2_000 }, (_, at) => keyOf(at, '0101')))
-    for (let at = 0; at < 10; at++) expect(nearest('0101', keyOf(`target ${at}`), 20, scan).length).toBe(20)
+    for (let at = 0; at < 10; at++)
+      expect(nearest('0101', keyOf(`target ${at}`), 20, scan).length).toBe(20)
     expect(seen.keys / 10).toBeLessThan(180)
   })
 })

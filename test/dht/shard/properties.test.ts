@@ -1,5 +1,6 @@
-// Compares shards with a model that is a single map. Events happen in random order: records are written and expire, shards split, restart
-// and delete expired records, and reports of splits arrive late.
+// Compares shards with a model that is a single map. Events happen in random order: records are
+// written and expire, shards split, restart and delete expired records, and reports of splits
+// arrive late.
 
 import { describe, it } from 'vitest'
 import { agreesWithModel, losesNothing } from './properties.ts'

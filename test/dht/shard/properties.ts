@@ -5,13 +5,24 @@ import { expect } from 'vitest'
 import { hasPrefix, keyText } from '../../../protocol/dht/key-space.ts'
 import type { ShardAnswer, ShardRequest } from '../../../protocol/dht/types.ts'
 import { expectReleased } from '../../support/released.ts'
-import { headOf, ipnsOf, keyOf, peerOf, providedOf, signedOf, valueRecord } from '../sample-records.ts'
+import {
+  headOf,
+  ipnsOf,
+  keyOf,
+  peerOf,
+  providedOf,
+  signedOf,
+  valueRecord,
+} from '../sample-records.ts'
 import { Model } from './model.ts'
 import { Caller, type Disks, World } from './simulation.ts'
 
 const HOUR_MS = 3_600_000
 
-/** These keys are close together, so that shards split several times. The last key is in another root shard. */
+/**
+ * These keys are close together, so that shards split several times. The last key is in another
+ * root shard.
+ */
 const KEYS = [
   ...['0000', '00000', '000000', '0000000'].map((prefix, at) => keyOf(`a${at}`, prefix)),
   ...['000000', '000001', '00000001'].map((prefix, at) => keyOf(`b${at}`, prefix)),
@@ -40,7 +51,10 @@ const REQUEST = fc.oneof(
       ageMs,
     }),
   },
-  { weight: 2, arbitrary: fc.record({ do: fc.constant('ipns' as const), key, sequence, says, ttlSeconds }) },
+  {
+    weight: 2,
+    arbitrary: fc.record({ do: fc.constant('ipns' as const), key, sequence, says, ttlSeconds }),
+  },
   {
     weight: 3,
     arbitrary: fc.record({
@@ -122,12 +136,17 @@ export function agreesWithModel(disks: () => Disks, { runs, ...rest }: Terms): v
         world.nowMs += 7
         if (step.kind === 'waits') world.nowMs += step.ms
         else if (step.kind === 'wakes') world.wake()
-        else if (step.kind === 'dies') world.die(world.prefixes[step.which % world.prefixes.length] ?? '')
+        else if (step.kind === 'dies')
+          world.die(world.prefixes[step.which % world.prefixes.length] ?? '')
         else {
           const caller = callers[step.caller] ?? new Caller(world)
           const request = requestOf(step.wish, world.nowMs)
           const answer = caller.ask(request)
-          agrees(answer, request, { model, leaf: caller.leaves.leafOf(step.wish.key), nowMs: world.nowMs })
+          agrees(answer, request, {
+            model,
+            leaf: caller.leaves.leafOf(step.wish.key),
+            nowMs: world.nowMs,
+          })
         }
         world.settle()
       }
@@ -194,18 +213,23 @@ function same(actual: unknown, expected: unknown): void {
 }
 
 function flat(value: unknown): string {
-  return JSON.stringify(value, (_, part: unknown) => (part instanceof Uint8Array ? keyText(part) : part))
+  return JSON.stringify(value, (_, part: unknown) =>
+    part instanceof Uint8Array ? keyText(part) : part,
+  )
 }
 
 function providersIn(answer: ShardAnswer): string[] | string {
   if (answer.kind !== 'providers') return answer.kind
   const { heads, providers } = answer
   return providers
-    .map(({ peer, head, expiresAtMs }) => `${keyText(peer)} ${keyText(heads[head] ?? peer)} ${expiresAtMs}`)
+    .map(
+      ({ peer, head, expiresAtMs }) =>
+        `${keyText(peer)} ${keyText(heads[head] ?? peer)} ${expiresAtMs}`,
+    )
     .sort()
 }
 
-// ---- many requests at once ------------------------------------------------------------------------------------
+// ---- many requests at once ----------------------------------------------------------------------
 
 const AT_ONCE = fc.oneof(
   {
@@ -222,8 +246,8 @@ const AT_ONCE = fc.oneof(
 )
 
 /**
- * Writes and reads names while calls between shards arrive in any order and shards crash. A read must return at least the highest
- * acknowledged sequence number.
+ * Writes and reads names while calls between shards arrive in any order and shards crash. A read
+ * must return at least the highest acknowledged sequence number.
  */
 export function losesNothing(disks: () => Disks, { runs, ...rest }: Terms): void {
   const property = fc.property(
@@ -234,7 +258,8 @@ export function losesNothing(disks: () => Disks, { runs, ...rest }: Terms): void
       const asked = new Asked(world)
       for (const step of steps) {
         if (step.kind === 'step') world.step(step.which)
-        else if (step.kind === 'dies') world.die(world.prefixes[step.which % world.prefixes.length] ?? '')
+        else if (step.kind === 'dies')
+          world.die(world.prefixes[step.which % world.prefixes.length] ?? '')
         else asked.begin(step.key, step.kind === 'put' ? step.sequence : undefined)
         asked.look()
       }
@@ -266,7 +291,10 @@ interface Request {
   call: ReturnType<World['call']>
 }
 
-/** Tracks the outstanding requests and acknowledged sequence numbers, and resends a request that is answered with `moved`. */
+/**
+ * Tracks the outstanding requests and acknowledged sequence numbers, and resends a request that is
+ * answered with `moved`.
+ */
 class Asked {
   readonly #world: World
   readonly #leaves
@@ -283,7 +311,12 @@ class Asked {
   }
 
   begin(key: Uint8Array, sequence: number | undefined): void {
-    this.#open.push({ key, sequence, least: this.acknowledged(key), call: this.#call(key, sequence) })
+    this.#open.push({
+      key,
+      sequence,
+      least: this.acknowledged(key),
+      call: this.#call(key, sequence),
+    })
   }
 
   look(): void {

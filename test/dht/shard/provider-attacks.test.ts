@@ -7,7 +7,8 @@ import { World } from './simulation.ts'
 
 const ROOT = '0000'
 const key = keyOf('wanted', ROOT)
-const peersOf = (name: string, length: number) => Array.from({ length }, (_, i) => peerOf(`${name} ${i}`))
+const peersOf = (name: string, length: number) =>
+  Array.from({ length }, (_, i) => peerOf(`${name} ${i}`))
 const HONEST = peersOf('honest', 10)
 
 /** The attacker's records are newer, last longer, and are in the reader's region. */
@@ -18,7 +19,8 @@ function provide(world: World, peers: readonly Uint8Array[]) {
       : { createdMs: world.nowMs + 500_000, ttlSeconds: 86_400, region: 'weur' }
   return peers.map(
     (peer) =>
-      world.ask(ROOT, { kind: 'provide', head: headOf(peer, terms), keys: providedOf([key]) })[0]?.kind,
+      world.ask(ROOT, { kind: 'provide', head: headOf(peer, terms), keys: providedOf([key]) })[0]
+        ?.kind,
   )
 }
 

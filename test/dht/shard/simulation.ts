@@ -1,13 +1,19 @@
-// Simulates a network's shards without Cloudflare. Calls between shards are queued until a test delivers them, in any order. A shard that
-// crashes loses its in-memory state but not its store.
+// Simulates a network's shards without Cloudflare. Calls between shards are queued until a test
+// delivers them, in any order. A shard that crashes loses its in-memory state but not its store.
 //
-// This file does not use test/sim/simulator.ts, because calls have no arrival time here. The test chooses which call is delivered next, and
-// so covers orderings that a time-ordered queue would rarely produce.
+// This file does not use test/sim/simulator.ts, because calls have no arrival time here. The test
+// chooses which call is delivered next, and so covers orderings that a time-ordered queue would
+// rarely produce.
 
 import { readSettings } from '../../../protocol/core/edge/settings/setting-types.ts'
 import { SHARD_SETTINGS, type ShardConfig } from '../../../protocol/dht/shard/config.ts'
 import { ShardMachine } from '../../../protocol/dht/shard/machine.ts'
-import type { ParentAnswer, ShardEffect, ShardInput, ShardStore } from '../../../protocol/dht/shard/types.ts'
+import type {
+  ParentAnswer,
+  ShardEffect,
+  ShardInput,
+  ShardStore,
+} from '../../../protocol/dht/shard/types.ts'
 import { ShardTreeCache } from '../../../protocol/dht/shard-tree.ts'
 import type { ShardAnswer, ShardRequest } from '../../../protocol/dht/types.ts'
 import { seeded } from '../../support/seeded-random.ts'
@@ -30,7 +36,10 @@ interface Life {
   isOver: boolean
 }
 
-/** Returns the store of the shard with this prefix. Stores that are returned for the same prefix share their rows. */
+/**
+ * Returns the store of the shard with this prefix. Stores that are returned for the same prefix
+ * share their rows.
+ */
 export type Disks = (prefix: string) => ShardStore
 
 export function memoryDisks(): Disks {
@@ -78,7 +87,8 @@ export class World {
 
   settle(): void {
     for (let steps = 0; this.#underWay.length > 0; steps++) {
-      if (steps > 10_000) throw new Error('the shards are still calling each other after 10,000 steps')
+      if (steps > 10_000)
+        throw new Error('the shards are still calling each other after 10,000 steps')
       this.step(steps)
     }
   }
@@ -120,7 +130,12 @@ export class World {
   #life(prefix: string): Life {
     const known = this.#lives.get(prefix)
     if (known !== undefined) return known
-    const machine: Life['machine'] = new ShardMachine(prefix, this.#disks(prefix), this.config, seeded(1))
+    const machine: Life['machine'] = new ShardMachine(
+      prefix,
+      this.#disks(prefix),
+      this.config,
+      seeded(1),
+    )
     const made = { machine, calls: new Set<Call>(), children: new Set<never>(), isOver: false }
     this.#lives.set(prefix, made)
     return made
@@ -128,7 +143,8 @@ export class World {
 
   #receive(prefix: string, input: Input): void {
     const life = this.#life(prefix)
-    for (const effect of life.machine.receive(input, this.nowMs)) this.#perform(life, prefix, effect)
+    for (const effect of life.machine.receive(input, this.nowMs))
+      this.#perform(life, prefix, effect)
   }
 
   #perform(life: Life, prefix: string, effect: Effect): void {
@@ -143,12 +159,17 @@ export class World {
         return
       case 'queryParent': {
         const back = (answer: ParentAnswer | undefined) => {
-          if (!life.isOver) this.#receive(prefix, { kind: 'parentAnswered', token: effect.token, answer })
+          if (!life.isOver)
+            this.#receive(prefix, { kind: 'parentAnswered', token: effect.token, answer })
         }
         this.#underWay.push(() => {
           const parent = this.#life(effect.parent)
           parent.children.add(back)
-          this.#receive(effect.parent, { kind: 'childLookups', child: back, lookups: effect.lookups })
+          this.#receive(effect.parent, {
+            kind: 'childLookups',
+            child: back,
+            lookups: effect.lookups,
+          })
         })
         return
       }

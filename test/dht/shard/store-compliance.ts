@@ -1,9 +1,14 @@
-// The compliance suite for shard stores. It runs against the in-memory store in Node, and against SQLite in a Durable Object. Each test
-// gets a new store and uses it synchronously.
+// The compliance suite for shard stores. It runs against the in-memory store in Node, and against
+// SQLite in a Durable Object. Each test gets a new store and uses it synchronously.
 
 import { describe, expect, it } from 'vitest'
 import { compareBytes, firstBelow, keyBelow } from '../../../protocol/dht/key-space.ts'
-import type { ProviderRow, RecordRow, ShardStore, SweepCursor } from '../../../protocol/dht/shard/types.ts'
+import type {
+  ProviderRow,
+  RecordRow,
+  ShardStore,
+  SweepCursor,
+} from '../../../protocol/dht/shard/types.ts'
 import { SLOTS } from '../../../protocol/dht/shard/types.ts'
 import { keyOf, noise, peerOf } from '../sample-records.ts'
 
@@ -52,7 +57,14 @@ function provider(fields: Partial<ProviderRow> = {}): ProviderRow {
 /** Sweeps the whole store page by page, and returns the totals of all pages. */
 function round(store: ShardStore, rows: number, nowMs: number) {
   let cursor: SweepCursor | undefined = { table: 'records', after: undefined }
-  const all = { gone: 0, bytes: 0, heads: 0, left: 0, earliestEndMs: Number.POSITIVE_INFINITY, pages: 0 }
+  const all = {
+    gone: 0,
+    bytes: 0,
+    heads: 0,
+    left: 0,
+    earliestEndMs: Number.POSITIVE_INFINITY,
+    pages: 0,
+  }
   while (cursor !== undefined) {
     const page: ReturnType<ShardStore['sweep']> = store.sweep(cursor, rows, nowMs)
     all.pages++
@@ -101,7 +113,12 @@ const TESTS: Tests = {
 
   'replaces an existing record': ({ store, again }) => {
     store.putRecord(record())
-    const next = record({ owner: peerOf(2), sequence: 8n, expiresAtMs: NOW_MS + 5, bytes: noise('b', 9) })
+    const next = record({
+      owner: peerOf(2),
+      sequence: 8n,
+      expiresAtMs: NOW_MS + 5,
+      bytes: noise('b', 9),
+    })
     store.putRecord(next)
     for (const each of [store, again()]) expect(each.record('name', keyOf(1))).toEqual(next)
     expect(round(store, 10, NOW_MS).left).toBe(1)
@@ -110,20 +127,35 @@ const TESTS: Tests = {
   'lists unexpired announcements in ascending and descending order': ({ store }) => {
     const keys = Array.from({ length: 30 }, (_, at) => keyOf(at)).sort(compareBytes)
     for (const [at, key] of keys.entries())
-      store.putRecord(record({ slot: 'announcement', key, expiresAtMs: NOW_MS + (at === 15 ? 0 : 1) }))
+      store.putRecord(
+        record({ slot: 'announcement', key, expiresAtMs: NOW_MS + (at === 15 ? 0 : 1) }),
+      )
     store.putRecord(record({ slot: 'name', key: keyOf('a name') }))
     const [tenth, twentieth] = [keys[10] as Uint8Array, keys[20] as Uint8Array]
     const living = keys.filter((_, at) => at !== 15)
     expect(store.announced(tenth, twentieth, 'up', 99, NOW_MS)).toEqual(living.slice(10, 20))
-    expect(store.announced(twentieth, tenth, 'down', 99, NOW_MS)).toEqual(living.slice(10, 19).reverse())
+    expect(store.announced(twentieth, tenth, 'down', 99, NOW_MS)).toEqual(
+      living.slice(10, 19).reverse(),
+    )
     expect(store.announced(tenth, twentieth, 'up', 3, NOW_MS)).toEqual(living.slice(10, 13))
-    expect(store.announced(twentieth, tenth, 'down', 3, NOW_MS)).toEqual(living.slice(16, 19).reverse())
+    expect(store.announced(twentieth, tenth, 'down', 3, NOW_MS)).toEqual(
+      living.slice(16, 19).reverse(),
+    )
   },
 
   'stores providers by key and peer': ({ store, again }) => {
-    const rows = [provider(), provider({ peer: peerOf(2), region: '' }), provider({ key: keyOf(2) })]
+    const rows = [
+      provider(),
+      provider({ peer: peerOf(2), region: '' }),
+      provider({ key: keyOf(2) }),
+    ]
     for (const row of rows) store.putProvider(row)
-    const moved = provider({ head: noise('next', 32), index: 9, path: noise('p', 32), endsAtMs: NOW_MS + 9 })
+    const moved = provider({
+      head: noise('next', 32),
+      index: 9,
+      path: noise('p', 32),
+      endsAtMs: NOW_MS + 9,
+    })
     store.putProvider(moved)
     for (const each of [store, again()]) {
       expect(each.provider(keyOf(1), peerOf(1))).toEqual(moved)
@@ -174,12 +206,19 @@ const TESTS: Tests = {
     let bytes = 0
     for (let at = 0; at < 40; at++) {
       const slot = SLOTS[at % SLOTS.length] ?? 'name'
-      const row = record({ slot, key: keyOf(at), expiresAtMs: NOW_MS - 10 + at, bytes: noise(at, at) })
+      const row = record({
+        slot,
+        key: keyOf(at),
+        expiresAtMs: NOW_MS - 10 + at,
+        bytes: noise(at, at),
+      })
       store.putRecord(at === 3 ? { ...row, endsAtMs: NOW_MS + 500 } : row)
       if (at <= 10 && at !== 3) bytes += at + 160
     }
     for (let at = 0; at < 20; at++) {
-      store.putProvider(provider({ key: keyOf(at), expiresAtMs: NOW_MS - 5 + at, path: noise(1, 64) }))
+      store.putProvider(
+        provider({ key: keyOf(at), expiresAtMs: NOW_MS - 5 + at, path: noise(1, 64) }),
+      )
       if (at <= 5) bytes += 64 + 160
     }
     const swept = round(store, 7, NOW_MS)

@@ -1,5 +1,5 @@
-// Three devices type into CodeMirror and TipTap with real key events. Each has its own connection to the
-// edge.
+// Three devices type into CodeMirror and TipTap with real key events. Each has its own connection
+// to the edge.
 import type { Page } from 'playwright-core'
 import { expect, it, onTestFinished } from 'vitest'
 import { TestBrowser } from '../../support/browser.ts'
@@ -44,11 +44,11 @@ class Tab {
 }
 
 /**
- * Waits until all tabs show the same content, made of exactly the letters in `words`, and each tab shows the cursors of the other tabs
- * only.
+ * Waits until all tabs show the same content, made of exactly the letters in `words`, and each tab
+ * shows the cursors of the other tabs only.
  *
- * Words that are typed at the same place and time can interleave, as in "tw threeo". This results from where the editors place the cursor,
- * and no text is lost.
+ * Words that are typed at the same place and time can interleave, as in "tw threeo". This results
+ * from where the editors place the cursor, and no text is lost.
  */
 async function converge(tabs: readonly Tab[], words: string, saved: string): Promise<void> {
   const sorted = (text = '') => text.replace(/<.*?>/g, ' ').match(/\w/g)?.sort()
@@ -72,7 +72,8 @@ async function converge(tabs: readonly Tab[], words: string, saved: string): Pro
 
 it('three editors converge after offline edits and a reload, and show only the cursors of connected tabs', async () => {
   const edge = await LocalEdge.start()
-  // With WebRTC blocked, a device that loses its connection to the edge cannot reach other devices either.
+  // With WebRTC blocked, a device that loses its connection to the edge cannot reach other devices
+  // either.
   const browser = await TestBrowser.launch({ webrtcBlocked: true })
   onTestFinished(() => browser.close().then(() => edge.stop()))
   const device = async (name: string) => {
@@ -84,7 +85,8 @@ it('three editors converge after offline edits and a reload, and show only the c
   const ada2 = await new Tab('Ada 2', await browser.tabBeside(ada.page), ada.line).load()
   const all = [ada, ada2, bob, carol]
   await ada.type('one')
-  for (const tab of all) await expect.poll(async () => (await tab.screen()).html, SOON).toContain('one')
+  for (const tab of all)
+    await expect.poll(async () => (await tab.screen()).html, SOON).toContain('one')
   await Promise.all([ada2.type('two'), bob.type('three'), carol.type('four')])
   const online = 'one two three four'
   await converge(all, online, 'edge')

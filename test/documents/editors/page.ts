@@ -1,4 +1,5 @@
-// A page with CodeMirror and TipTap, each of which edits a separate document through its unmodified Yjs binding.
+// A page with CodeMirror and TipTap, each of which edits a separate document through its unmodified
+// Yjs binding.
 
 import { EditorView } from '@codemirror/view'
 import { Editor } from '@tiptap/core'

@@ -44,14 +44,20 @@ export function passwordSeed(network: string, name: string, password: string): B
   return pbkdf2Sync(password.normalize('NFKC'), salt, 600_000, 32, 'sha256')
 }
 
-/** The key schedule of HPKE in base mode (RFC 9180, section 5.1). No output is longer than one hash. */
+/**
+ * The key schedule of HPKE in base mode (RFC 9180, section 5.1). No output is longer than one hash.
+ */
 function hpkeCipher(sharedSecret: Uint8Array, info: Buffer) {
   const prefix = join('HPKE-v1HPKE', uint(2, 0x647a), uint(2, 1), uint(2, 3))
   const hmac = (key: Part, ...parts: Part[]) =>
     createHmac('sha256', key)
       .update(join(...parts))
       .digest()
-  const context = join(zeros(1), hmac('', prefix, 'psk_id_hash'), hmac('', prefix, 'info_hash', info))
+  const context = join(
+    zeros(1),
+    hmac('', prefix, 'psk_id_hash'),
+    hmac('', prefix, 'info_hash', info),
+  )
   const secret = hmac(sharedSecret, prefix, 'secret')
   const expand = (label: string, length: number) =>
     hmac(secret, uint(2, length), prefix, label, context, uint(1, 1)).subarray(0, length)
@@ -84,8 +90,15 @@ export function memberOf(seed: Uint8Array) {
 
 export type Member = ReturnType<typeof memberOf>
 
-export const isSigned = (key: Uint8Array, context: string, message: Uint8Array, signature: Uint8Array) =>
+export const isSigned = (
+  key: Uint8Array,
+  context: string,
+  message: Uint8Array,
+  signature: Uint8Array,
+) =>
   signature.length === 3309 && ml_dsa65.verify(signature, message, key, { context: join(context) })
 
 export const unseal = (readKey: Uint8Array, use: string, sealed: Buffer) =>
-  chacha20poly1305(derive(readKey, 'content'), sealed.subarray(0, 12), join(use)).decrypt(sealed.subarray(12))
+  chacha20poly1305(derive(readKey, 'content'), sealed.subarray(0, 12), join(use)).decrypt(
+    sealed.subarray(12),
+  )

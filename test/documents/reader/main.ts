@@ -1,5 +1,6 @@
-// An independent program that reads shared documents. It was written from protocol/documents/README.md and the page
-// on admission, and imports no Waypost code. It prints a summary and the Y.Text named `body` as JSON.
+// An independent program that reads shared documents. It was written from
+// protocol/documents/README.md and the page on admission, and imports no Waypost code. It prints a
+// summary and the Y.Text named `body` as JSON.
 //
 //   node main.ts EDGE NAME PASSWORD
 //   node main.ts EDGE LINK             joins as a new member, which uses up the link
@@ -35,7 +36,13 @@ export async function downloadByUrl(edge: string, link: string) {
   const previous = before.roster.at(-1)?.hash as Buffer
   const claim = join(member.record, member.envelopeOf(keys, previous, role))
   const proof = member.sign('waypost/1 document join', join(previous, uint(2, slot), claim))
-  const header = join(Uint8Array.of(1, KIND.join), uint(2, 0), uint(2, length), uint(2, slot), previous)
+  const header = join(
+    Uint8Array.of(1, KIND.join),
+    uint(2, 0),
+    uint(2, length),
+    uint(2, slot),
+    previous,
+  )
   const content = join(header, claim, proof)
   const signature = invitation.sign('waypost/1 document entry', sha256(id, content))
   await invited.append(join(uint(2, signature.length), signature, content))
@@ -52,5 +59,7 @@ if (import.meta.main) {
   for (const update of verifiedUpdates(stored, readKey)) Y.applyUpdate(doc, update)
   const { roster, votes, log } = stored
   const body = doc.getText('body').toString()
-  console.log(JSON.stringify({ roster: roster.length, votes: votes.length, edits: log.length, body }))
+  console.log(
+    JSON.stringify({ roster: roster.length, votes: votes.length, edits: log.length, body }),
+  )
 }

@@ -1,4 +1,5 @@
-// Gets a pass, and downloads a document over its socket. The downloaded data is not trusted until verify.ts has checked it.
+// Gets a pass, and downloads a document over its socket. The downloaded data is not trusted until
+// verify.ts has checked it.
 
 import { randomBytes } from 'node:crypto'
 import { on } from 'node:events'
@@ -13,7 +14,11 @@ const FLAG = { last: 1, restart: 2 }
 async function passOf(edge: string, member: Member): Promise<string> {
   const sized = (text: string) => join(uint(2, Buffer.byteLength(text)), text)
   const audience = sha256('waypost/1 audience', sized(new URL(edge).origin), sized(NETWORK))
-  const challenge = join(uint(4, Math.floor(Date.now() / 1_000)), Uint8Array.of(3, 0, 16, 0), randomBytes(24))
+  const challenge = join(
+    uint(4, Math.floor(Date.now() / 1_000)),
+    Uint8Array.of(3, 0, 16, 0),
+    randomBytes(24),
+  )
   const signature = member.sign('waypost/1 pass', join(challenge, audience))
   const body = join(challenge, zeros(64), member.signingKey, signature)
   const answer = await fetch(`${edge}/v1/passes?network=${NETWORK}`, { method: 'POST', body })
@@ -57,7 +62,15 @@ export async function openSocket(edge: string, id: Buffer, member: Member) {
   const frame = (type: number, number: number, ...payload: Buffer[]) =>
     join(uint(1, type), uint(4, number), ...payload)
   const read = () =>
-    frame(FRAME.read, 0, member.accessKey, uint(2, stored.roster.length), uint(4, base), uint(4, seq), digest)
+    frame(
+      FRAME.read,
+      0,
+      member.accessKey,
+      uint(2, stored.roster.length),
+      uint(4, base),
+      uint(4, seq),
+      digest,
+    )
   const socket = new WebSocket(urlOf(edge, id), subprotocolsOf(await passOf(edge, member), read()))
   const next = receiverOf(socket)
 
@@ -76,7 +89,8 @@ export async function openSocket(edge: string, id: Buffer, member: Member) {
       seq = base
     } else if (flags & FLAG.restart)
       throw new Error('the order of entries at the edge changed during the download')
-    if (log.length > 0 && after !== seq) throw new Error(`a page begins after entry ${after}, not ${seq}`)
+    if (log.length > 0 && after !== seq)
+      throw new Error(`a page begins after entry ${after}, not ${seq}`)
     for (const entry of log) [seq, digest] = [seq + 1, sha256(digest, entry.hash)]
     stored.log.push(...log)
     return { isLast: (flags & FLAG.last) !== 0, hasRoster: stored.roster.length >= version }

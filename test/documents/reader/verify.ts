@@ -1,6 +1,16 @@
 // Checks the signatures, roles and order of a document's entries, and decrypts them.
 
-import { documentId, fieldsOf, isSigned, join, memberId, sha256, uint, unseal, zeros } from './crypto.ts'
+import {
+  documentId,
+  fieldsOf,
+  isSigned,
+  join,
+  memberId,
+  sha256,
+  uint,
+  unseal,
+  zeros,
+} from './crypto.ts'
 
 export const KIND = {
   edit: 0,
@@ -24,7 +34,15 @@ export function parseEntry(id: Buffer, bytes: Buffer) {
   const { number, take } = fieldsOf(content)
   const [format, kind, , version, signer] = [number(1), number(1), number(2), number(2), number(2)]
   check(format === 1 && kind <= KIND.replace, 'an entry has an unknown format or kind')
-  return { signature, hash: sha256(id, content), kind, version, signer, previous: take(32), body: take() }
+  return {
+    signature,
+    hash: sha256(id, content),
+    kind,
+    version,
+    signer,
+    previous: take(32),
+    body: take(),
+  }
 }
 
 export type Entry = ReturnType<typeof parseEntry>
@@ -38,7 +56,10 @@ export interface StoredDocument {
   readonly blobs: Map<string, Buffer>
 }
 
-/** `from` and `until` are the indexes of the roster entries that added and removed this member or invitation. */
+/**
+ * `from` and `until` are the indexes of the roster entries that added and removed this member or
+ * invitation.
+ */
 interface Slot {
   readonly id: Buffer
   readonly key: Buffer
@@ -46,7 +67,10 @@ interface Slot {
   readonly isInvitation: boolean
   readonly from: number
   until: number
-  /** Holds the latest keys that were issued to the slot. The document's creator derives its first keys instead. */
+  /**
+   * Holds the latest keys that were issued to the slot. The document's creator derives its first
+   * keys instead.
+   */
   envelope?: Buffer | undefined
 }
 
@@ -59,7 +83,11 @@ const hasSigned = ({ key }: Slot, { hash, signature }: Entry) =>
 
 export class Roster {
   readonly slots: Slot[] = []
-  readonly removals: { readonly index: number; readonly kept: Buffer[]; readonly previousKey: Buffer }[] = []
+  readonly removals: {
+    readonly index: number
+    readonly kept: Buffer[]
+    readonly previousKey: Buffer
+  }[] = []
   readonly length: number
 
   constructor({ id, roster }: StoredDocument) {
@@ -70,7 +98,10 @@ export class Roster {
         entry.version === index && entry.previous.equals(previous),
         `roster entry ${index} is out of order`,
       )
-      check((entry.kind === KIND.create) === (index === 0), 'the roster must begin with its only `create`')
+      check(
+        (entry.kind === KIND.create) === (index === 0),
+        'the roster must begin with its only `create`',
+      )
       if (index === 0) this.#create(id, entry)
       const signer = this.signerOf({ ...entry, version: index || 1 })
       check(hasSigned(signer, entry), `roster entry ${index} has a wrong signature`)
@@ -117,7 +148,10 @@ export class Roster {
     const needsAdmin = kind === KIND.invite || kind === KIND.remove || kind === KIND.add
     const isAllowed =
       signer.isInvitation === (kind === KIND.join) && (!needsAdmin || signer.role === ROLE.admin)
-    check(kind > KIND.create && isAllowed, `slot ${this.slots.indexOf(signer)} may not sign kind ${kind}`)
+    check(
+      kind > KIND.create && isAllowed,
+      `slot ${this.slots.indexOf(signer)} may not sign kind ${kind}`,
+    )
     if (kind === KIND.invite) {
       const invitation = this.#add(index, number(1), take(RECORD_BYTES), true)
       invitation.envelope = take().subarray(4)
@@ -125,16 +159,23 @@ export class Roster {
       const record = take(RECORD_BYTES)
       for (const slot of present())
         if (slot === signer || slot.id.equals(record.subarray(0, 32))) slot.until = index
-      const member = Object.assign(this.#add(index, signer.role, record), { envelope: take(ENVELOPE_BYTES) })
+      const member = Object.assign(this.#add(index, signer.role, record), {
+        envelope: take(ENVELOPE_BYTES),
+      })
       check(
         isSigned(member.key, 'waypost/1 document join', proven, take()),
         'a join entry has an invalid proof',
       )
     } else if (kind === KIND.replace) {
       const record = take(RECORD_BYTES)
-      check(!present().some(({ id }) => id.equals(record.subarray(0, 32))), 'a new key is already a member')
+      check(
+        !present().some(({ id }) => id.equals(record.subarray(0, 32))),
+        'a new key is already a member',
+      )
       signer.until = index
-      const member = Object.assign(this.#add(index, signer.role, record), { envelope: take(ENVELOPE_BYTES) })
+      const member = Object.assign(this.#add(index, signer.role, record), {
+        envelope: take(ENVELOPE_BYTES),
+      })
       check(
         isSigned(member.key, 'waypost/1 document replace', proven, take()),
         'a replace entry has an invalid proof',
@@ -168,7 +209,9 @@ function checkVotes(roster: Roster, [one, other]: Entry[]): void {
   )
 }
 
-/** Checks the log backwards, because a signature also covers the earlier entries from the same tab. */
+/**
+ * Checks the log backwards, because a signature also covers the earlier entries from the same tab.
+ */
 function checkLog(roster: Roster, log: Entry[]): void {
   const covered = new Set<string>()
   const later = new Set<string>()
@@ -180,13 +223,19 @@ function checkLog(roster: Roster, log: Entry[]): void {
       'an edit was not signed by a writer',
     )
     check(!later.has(previous) && !later.has(hash), 'an edit is out of order')
-    check(covered.has(`${entry.signer} ${hash}`) || hasSigned(signer, entry), 'an edit has a wrong signature')
+    check(
+      covered.has(`${entry.signer} ${hash}`) || hasSigned(signer, entry),
+      'an edit has a wrong signature',
+    )
     covered.add(`${entry.signer} ${previous}`)
     later.add(hash)
   }
 }
 
-/** Returns the checkpoint and the edits as Yjs updates. `readKey` must be the read key of the latest epoch. */
+/**
+ * Returns the checkpoint and the edits as Yjs updates. `readKey` must be the read key of the latest
+ * epoch.
+ */
 export function verifiedUpdates(stored: StoredDocument, readKey: Uint8Array): Uint8Array[] {
   const roster = new Roster(stored)
   checkVotes(roster, stored.votes)
@@ -195,8 +244,10 @@ export function verifiedUpdates(stored: StoredDocument, readKey: Uint8Array): Ui
   for (const { previousKey } of roster.removals.toReversed())
     keys.unshift(unseal(keys[0] as Uint8Array, 'previous key', previousKey))
   return [...stored.votes.slice(0, 1), ...stored.log].flatMap((entry) => {
-    const sealed = entry.kind === KIND.edit ? entry.body : stored.blobs.get(entry.body.toString('hex', 0, 32))
-    const isIntact = entry.kind === KIND.edit || (sealed && sha256(sealed).equals(entry.body.subarray(0, 32)))
+    const sealed =
+      entry.kind === KIND.edit ? entry.body : stored.blobs.get(entry.body.toString('hex', 0, 32))
+    const isIntact =
+      entry.kind === KIND.edit || (sealed && sha256(sealed).equals(entry.body.subarray(0, 32)))
     check(sealed && isIntact, 'a blob has a wrong hash')
     if (roster.isVoid(entry)) return []
     try {

@@ -136,7 +136,8 @@ export class SimulatedDevice {
           world.after(random.exponential(30), () => {
             if (!tab.isAlive) return
             if (this.isFull) return reject(new Error('full'))
-            for (const [key, value] of changes) value ? this.values.set(key, value) : this.values.delete(key)
+            for (const [key, value] of changes)
+              value ? this.values.set(key, value) : this.values.delete(key)
             resolve()
           })
         }),

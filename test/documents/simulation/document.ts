@@ -1,9 +1,14 @@
-// A simulated document with its edge and its first admin, and the steps that schedules and tests share.
+// A simulated document with its edge and its first admin, and the steps that schedules and tests
+// share.
 
 import type { RosterTask } from '../../../client/documents/log-sync.ts'
 import type { DocumentAccess } from '../../../client/documents/membership.ts'
 import type { Replica } from '../../../client/documents/replica.ts'
-import { type DocumentSuite, type MemberKeys, memberKeys } from '../../../protocol/documents/crypto/keys.ts'
+import {
+  type DocumentSuite,
+  type MemberKeys,
+  memberKeys,
+} from '../../../protocol/documents/crypto/keys.ts'
 import { documentId } from '../../../protocol/documents/crypto/signatures.ts'
 import type { DocumentRole } from '../../../protocol/documents/entry.ts'
 import { Random } from '../../sim/random.ts'
@@ -15,8 +20,8 @@ import { cheapDocumentSuite } from './suite.ts'
 const SETTLE_MS = 300_000
 
 /**
- * Waits for all pending promise callbacks. When `process.nextTick` is called from a promise callback, it runs after the remaining ones, and
- * is cheaper than a turn of the event loop.
+ * Waits for all pending promise callbacks. When `process.nextTick` is called from a promise
+ * callback, it runs after the remaining ones, and is cheaper than a turn of the event loop.
  */
 async function flushPromises(): Promise<void> {
   await undefined
@@ -52,7 +57,9 @@ export class SimulatedDocument implements Setting {
     await this.world.runsWithPromises(ms, flushPromises)
   }
 
-  /** Waits until the devices have caught up with the edge's log, and no writer has unsaved edits. */
+  /**
+   * Waits until the devices have caught up with the edge's log, and no writer has unsaved edits.
+   */
   settle(devices: SimulatedDevice[]): Promise<void> {
     const isSettled = ({ log, device, membership }: Replica) =>
       log.isSynced &&
@@ -76,13 +83,19 @@ export class SimulatedDocument implements Setting {
   async invite(role: DocumentRole): Promise<MemberKeys> {
     const admin = this.owner.replica as Replica
     const guest = await memberKeys(this.suite, this.random.bytes(32))
-    const task = this.changeRoster(admin, () => admin.membership.invite(guest, role, this.world.nowMs))
+    const task = this.changeRoster(admin, () =>
+      admin.membership.invite(guest, role, this.world.nowMs),
+    )
     await this.#until(() => (admin.log.rosterTasks.has(task) ? ['the invitation'] : []))
     return guest
   }
 
   /** Opens the document on a new device with a new identity. */
-  async open(name: string, invitation: MemberKeys, Device = SimulatedDevice): Promise<SimulatedDevice> {
+  async open(
+    name: string,
+    invitation: MemberKeys,
+    Device = SimulatedDevice,
+  ): Promise<SimulatedDevice> {
     const self = await memberKeys(this.suite, this.random.bytes(32))
     const device = new Device(this, name, { id: this.owner.access.id, self, invitation })
     await device.openTab()
@@ -94,7 +107,11 @@ export class SimulatedDocument implements Setting {
     as: DocumentRole | MemberKeys,
     Device = SimulatedDevice,
   ): Promise<SimulatedDevice> {
-    const device = await this.open(name, typeof as === 'string' ? await this.invite(as) : as, Device)
+    const device = await this.open(
+      name,
+      typeof as === 'string' ? await this.invite(as) : as,
+      Device,
+    )
     await this.settle([device])
     return device
   }

@@ -1,4 +1,5 @@
-// The edge of a simulated document: the real log server, with storage and sockets that can fail or misbehave.
+// The edge of a simulated document: the real log server, with storage and sockets that can fail or
+// misbehave.
 
 import type { LogSocket, SocketListener } from '../../../client/documents/log-sync.ts'
 import { type LogClient, LogServer } from '../../../durable-objects/documents/log-server.ts'
@@ -112,7 +113,10 @@ export class SimulatedEdge {
 
   /** Frames in flight are lost when the socket is cut. */
   #open(device: string, received: SocketListener['received'], lost: () => void) {
-    const [up, down] = [orderedLine(this.#world, this.#random), orderedLine(this.#world, this.#random)]
+    const [up, down] = [
+      orderedLine(this.#world, this.#random),
+      orderedLine(this.#world, this.#random),
+    ]
     const cut = () => {
       if (!this.#cuts.delete(cut)) return
       this.server.remove(client)

@@ -1,5 +1,5 @@
-// A writer that breaks the rules: it ignores requests for votes or votes for false checkpoints, and appends garbage or an edit that breaks
-// Yjs.
+// A writer that breaks the rules: it ignores requests for votes or votes for false checkpoints, and
+// appends garbage or an edit that breaks Yjs.
 
 import * as Y from 'yjs'
 import { LogConnection } from '../../../client/documents/log-content.ts'
@@ -21,9 +21,10 @@ export function forbiddenUpdate(): Uint8Array {
 /** Nests 12,000 arrays and deletes the outermost, which overflows the stack of Yjs. */
 export function harmfulUpdate(): Uint8Array {
   const [client, depth] = [2, 12_000]
-  const number = (value: number): number[] => (value < 128 ? [value] : [128 | value, ...number(value >> 7)])
-  // Each Yjs struct is encoded as the tag for a shared type (7), a reference to its parent, and the tag for an array (0). The first parent
-  // is the root type "n".
+  const number = (value: number): number[] =>
+    value < 128 ? [value] : [128 | value, ...number(value >> 7)]
+  // Each Yjs struct is encoded as the tag for a shared type (7), a reference to its parent, and the
+  // tag for an array (0). The first parent is the root type "n".
   const inner = Array.from({ length: depth - 1 }, (_, clock) => [7, 0, client, ...number(clock), 0])
   const structs = [1, ...number(depth), client, 0, 7, 1, 1, 0x6e, 0, ...inner.flat()]
   return Uint8Array.from([...structs, 1, client, 1, 0, 1])
@@ -45,14 +46,19 @@ export class HostileDevice extends SimulatedDevice {
     if (sealed !== undefined) this.backdated = await membership.sign('edit', sealed)
   }
 
-  /** Appends bytes that cannot be decrypted, are not a valid update, or depend on an update that does not exist. */
+  /**
+   * Appends bytes that cannot be decrypted, are not a valid update, or depend on an update that
+   * does not exist.
+   */
   appendGarbage(replica: Replica): void {
     const { random } = this.#setting
     const doc = Object.assign(new Y.Doc({ guid: this.name }), { clientID: random.u32() })
     doc.getText('body').insert(0, 'a')
     const before = Y.encodeStateVector(doc)
     doc.getText('body').insert(1, 'b')
-    const content = random.chance(0.5) ? Y.encodeStateAsUpdate(doc, before) : Uint8Array.of(200, random.u32())
+    const content = random.chance(0.5)
+      ? Y.encodeStateAsUpdate(doc, before)
+      : Uint8Array.of(200, random.u32())
     this.appendEdit(replica, content, random.chance(0.7))
   }
 
@@ -72,18 +78,23 @@ export class HostileDevice extends SimulatedDevice {
       },
       received: (frame) => {
         if (frame.kind === 'voteWanted') this.#voteFalsely(tab.replica, frame.number)
-        else if (frame.kind === 'result' && this.#connection?.isOpen) this.#connection.receiveResult(frame)
+        else if (frame.kind === 'result' && this.#connection?.isOpen)
+          this.#connection.receiveResult(frame)
         else listener.received(frame)
       },
     })
   }
 
-  /** Votes for a false checkpoint. Its content is always the same, so votes from two sockets of this device match. */
+  /**
+   * Votes for a false checkpoint. Its content is always the same, so votes from two sockets of this
+   * device match.
+   */
   #voteFalsely(replica: Replica, seq: number): void {
     const { random, suite } = this.#setting
     const { membership, device } = replica
     if (random.chance(0.3)) return
-    const digest = (random.chance(0.8) && device.rows.find((row) => row.seq === seq)?.digest) || ZERO_HASH
+    const digest =
+      (random.chance(0.8) && device.rows.find((row) => row.seq === seq)?.digest) || ZERO_HASH
     this.#append(replica, async () => {
       const blob = (await membership.keys?.sealCheckpoint(forbiddenUpdate())) ?? ZERO_HASH
       const name = { hash: await suite.hash.sha256(blob), length: blob.length }

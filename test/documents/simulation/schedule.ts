@@ -1,7 +1,9 @@
-// Runs one random schedule of events on a shared document, and checks the result. The same seed produces the same schedule.
+// Runs one random schedule of events on a shared document, and checks the result. The same seed
+// produces the same schedule.
 //
-// Members edit, reload, disconnect from the edge, connect to each other, join, leave and are removed. The edge hibernates, restarts, runs
-// out of space, and compacts the log after a few entries. In some schedules it also tampers with frames or loses data.
+// Members edit, reload, disconnect from the edge, connect to each other, join, leave and are
+// removed. The edge hibernates, restarts, runs out of space, and compacts the log after a few
+// entries. In some schedules it also tampers with frames or loses data.
 
 import type { Replica } from '../../../client/documents/replica.ts'
 import type { MemberKeys } from '../../../protocol/documents/crypto/keys.ts'
@@ -32,7 +34,10 @@ const STEP_KINDS = Object.entries(WEIGHTS).flatMap(([kind, weight]) =>
 )
 const EDGE_KINDS = ['honest', 'lying', 'forgetful'] as const
 const LONG_SHARE = 0.05
-/** The fraction of attacks that break Yjs. Such attacks are rare because each takes as long to run as 30 ordinary schedules. */
+/**
+ * The fraction of attacks that break Yjs. Such attacks are rare because each takes as long to run
+ * as 30 ordinary schedules.
+ */
 const HARMFUL_SHARE = 0.005
 
 export type ScheduleCounts = Record<
@@ -61,7 +66,8 @@ async function admitMembers(role: DocumentRole, hasHostile: boolean) {
 }
 
 /**
- * Each schedule starts from a copy of one of these prepared documents, because admitting the members takes longer than the schedule itself.
+ * Each schedule starts from a copy of one of these prepared documents, because admitting the
+ * members takes longer than the schedule itself.
  */
 const STARTS = [
   await admitMembers('write', true),
@@ -94,7 +100,10 @@ class Schedule {
   readonly #owner: SimulatedDevice
   readonly #devices: SimulatedDevice[]
   readonly #edgeKind: (typeof EDGE_KINDS)[number]
-  /** Devices whose removal was requested. Their edits may be lost unless the edge has acknowledged them. */
+  /**
+   * Devices whose removal was requested. Their edits may be lost unless the edge has acknowledged
+   * them.
+   */
   readonly #leaving = new Set<SimulatedDevice>()
   readonly #links: (() => void)[] = []
   readonly #counts: ScheduleCounts = {
@@ -157,7 +166,9 @@ class Schedule {
       case 'link': {
         if (random.chance(0.2)) return this.#links.shift()?.()
         const other = random.pick(this.#devices.filter((each) => each !== device))
-        return this.#links.push(link(this.#document, [tab, [...other.tabs][0] ?? (await other.openTab())]))
+        return this.#links.push(
+          link(this.#document, [tab, [...other.tabs][0] ?? (await other.openTab())]),
+        )
       }
       case 'fill':
         return Object.assign(device, { isFull: !device.isFull })
@@ -176,7 +187,9 @@ class Schedule {
     const mark = `edit ${this.#counts.edits++}`
     const body = replica.doc.getText('body')
     replica.doc.transact(() => {
-      replica.doc.getMap('marks').set(mark, random.chance(0.001) ? new Uint8Array(CHUNK_BYTES) : true)
+      replica.doc
+        .getMap('marks')
+        .set(mark, random.chance(0.001) ? new Uint8Array(CHUNK_BYTES) : true)
       if (body.length > 2 && random.chance(0.3)) body.delete(random.below(body.length - 2), 2)
       else body.insert(random.below(body.length + 1), String(random.below(1_000)))
     })
@@ -184,8 +197,8 @@ class Schedule {
   }
 
   /**
-   * Removes a member, unless the edge has lost roster entries that have not been uploaded again yet. A change at that point would fork the
-   * roster, and a fork needs manual repair.
+   * Removes a member, unless the edge has lost roster entries that have not been uploaded again
+   * yet. A change at that point would fork the roster, and a fork needs manual repair.
    */
   async #remove(chosen: SimulatedDevice, { replica }: SimulatedTab): Promise<void> {
     const { edge, random, world } = this.#document
@@ -195,22 +208,31 @@ class Schedule {
     this.#leaving.add(device)
     if (this.#edgeKind === 'honest' && device === chosen && random.chance(0.3))
       this.#document.changeRoster(replica, () => replica.membership.leave())
-    else this.#document.changeRoster(admin, () => admin.membership.remove(device.access.self.id, world.nowMs))
+    else
+      this.#document.changeRoster(admin, () =>
+        admin.membership.remove(device.access.self.id, world.nowMs),
+      )
   }
 
   async #attack(): Promise<void> {
     const { edge, random, suite } = this.#document
     const { log, clients } = edge.server
     const hostile = this.#devices.find((each) => each instanceof HostileDevice)
-    const reader = this.#devices.find(({ replica }) => replica?.membership.slot?.role === 'read')?.replica
+    const reader = this.#devices.find(
+      ({ replica }) => replica?.membership.slot?.role === 'read',
+    )?.replica
     const forged =
-      this.#edgeKind === 'lying' && (await reader?.membership.keys?.sealLive(forbiddenUpdate(), true))
+      this.#edgeKind === 'lying' &&
+      (await reader?.membership.keys?.sealLive(forbiddenUpdate(), true))
     if (forged) for (const client of clients) client.send(documentFrame('edit', 0, forged))
     const entry = hostile?.backdated
     if (entry !== undefined && log.roster.isVoid(entry) && this.#edgeKind === 'lying') {
       log.append(
         entry,
-        await new EntrySignatures(suite, this.#owner.access.id, log.roster).advance(log.head, entry),
+        await new EntrySignatures(suite, this.#owner.access.id, log.roster).advance(
+          log.head,
+          entry,
+        ),
         [],
       )
       this.#counts.backdated++
@@ -250,13 +272,17 @@ class Schedule {
     edge.restart()
     const friendly = this.#devices.filter((each) => !(each instanceof HostileDevice))
     const honest = friendly.filter((each) => !this.#leaving.has(each))
-    // A lying edge can hide a checkpoint from the admin, who then invalidates the checkpoint by removing a member (seed 894). Such an edge
-    // could also simply delete the checkpoint. In both cases, writers upload the content again.
+    // A lying edge can hide a checkpoint from the admin, who then invalidates the checkpoint by
+    // removing a member (seed 894). Such an edge could also simply delete the checkpoint. In both
+    // cases, writers upload the content again.
     const { checkpoint, roster } = edge.server.log
     const mayHaveHidden = this.#edgeKind === 'lying' && checkpoint.seq > 0 && roster.epoch > 0
-    // In all other cases, a new member can load every acknowledged edit from the edge, without help from other members.
+    // In all other cases, a new member can load every acknowledged edit from the edge, without help
+    // from other members.
     let newcomer =
-      this.#edgeKind === 'forgetful' || mayHaveHidden ? undefined : await document.admit('dave', invitation)
+      this.#edgeKind === 'forgetful' || mayHaveHidden
+        ? undefined
+        : await document.admit('dave', invitation)
     if (newcomer?.replica?.isDamaged) await this.#openAgain(newcomer)
     if (newcomer) this.#expectMarks(newcomer, savedBy(friendly, 'edge'))
     for (const device of honest) await Object.assign(device, { isFull: false }).openTab()
@@ -264,17 +290,22 @@ class Schedule {
     newcomer ??= await document.admit('dave', this.#edgeKind === 'lying' ? invitation : 'write')
     const all = [...honest, newcomer]
     await document.settle(all)
-    for (const device of all.filter(({ replica }) => replica?.isDamaged)) await this.#openAgain(device)
+    for (const device of all.filter(({ replica }) => replica?.isDamaged))
+      await this.#openAgain(device)
     for (const device of all) this.#expectMarks(device, savedBy(honest, 'device'))
     // Compare only writers: a reader may hold content that the edge has lost, but cannot upload it.
-    const writers = all.flatMap(({ replica }) => (replica?.membership.isWriter ? [contentOf(replica)] : []))
+    const writers = all.flatMap(({ replica }) =>
+      replica?.membership.isWriter ? [contentOf(replica)] : [],
+    )
     if (new Set(writers).size !== 1) throw new Error(`writers differ: ${writers.join(' | ')}`)
     if (edge.errors.length > 0) throw edge.errors[0]
     this.#counts.removals = edge.server.log.roster.epoch
     await this.#closeAll(all)
   }
 
-  /** A closed replica must leave no alarm, no socket and no listener on the application's document. */
+  /**
+   * A closed replica must leave no alarm, no socket and no listener on the application's document.
+   */
   async #closeAll(devices: SimulatedDevice[]): Promise<void> {
     const tabs = devices.flatMap((device) => [...device.tabs])
     await Promise.all([...tabs.map(({ replica }) => replica.close()), this.#document.pass(2_000)])

@@ -1,4 +1,5 @@
-// Runs schedules with consecutive seeds. Failing seeds are written to failing-seeds.json, which `npm test` replays.
+// Runs schedules with consecutive seeds. Failing seeds are written to failing-seeds.json, which
+// `npm test` replays.
 
 import { readFileSync, writeFileSync } from 'node:fs'
 import type { LongRun } from '../../support/long-run.ts'
@@ -25,7 +26,8 @@ export const schedules: LongRun = {
         writeFileSync(FILE, `${JSON.stringify([...new Set([...failingSeeds(), seed])])}\n`)
       }
       const played = seed - first + 1
-      if (played % PRINT_EVERY === 0) print(`${played} of ${size} schedules, ${faults.length} failed`)
+      if (played % PRINT_EVERY === 0)
+        print(`${played} of ${size} schedules, ${faults.length} failed`)
     }
     const { user, system } = process.cpuUsage(before)
     return { faults, counts: { ...counts, 'CPU seconds': Math.round((user + system) / 1e6) } }

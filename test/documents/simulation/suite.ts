@@ -1,4 +1,5 @@
-// Adds a fake Ed25519 to the simulator's cheap suite. The real one runs on other threads, which virtual time cannot wait for.
+// Adds a fake Ed25519 to the simulator's cheap suite. The real one runs on other threads, which
+// virtual time cannot wait for.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import type { Ed25519 } from '../../../protocol/core/crypto/ed25519.ts'

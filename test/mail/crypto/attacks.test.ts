@@ -1,14 +1,14 @@
-// Tests attacks by an edge on the envelopes that it stores. Each attack would succeed without the check under test. Also checks that no
-// input makes decryption throw.
+// Tests attacks by an edge on the envelopes that it stores. Each attack would succeed without the
+// check under test. Also checks that no input makes decryption throw.
 
 import fc from 'fast-check'
-import { cases } from '../../support/cases.ts'
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { openEnvelope } from '../../../protocol/mail/crypto/decryption.ts'
 import { bodyAt, HEADER_BYTES, headerAt } from '../../../protocol/mail/crypto/envelope.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
 import { flipped, patched } from '../../core/session/handshake/peer-pair.ts'
+import { cases } from '../../support/cases.ts'
 import { acquainted, Correspondent, DAY, NOW, pairOf } from './correspondents.ts'
 import { unpackSessionRecord } from './stored-state.ts'
 
@@ -28,8 +28,14 @@ const FIRST = {
   body: 8_852,
 } as const
 
-/** Returns the number of positions at which the two arrays have the same byte, and the length of the longest matching run. */
-function likeness(one: Uint8Array, other: Uint8Array): { readonly equal: number; readonly longest: number } {
+/**
+ * Returns the number of positions at which the two arrays have the same byte, and the length of the
+ * longest matching run.
+ */
+function likeness(
+  one: Uint8Array,
+  other: Uint8Array,
+): { readonly equal: number; readonly longest: number } {
   const now = { equal: 0, longest: 0, run: 0 }
   for (let at = 0; at < one.length; at++) {
     now.run = one[at] === other[at] ? now.run + 1 : 0
@@ -53,16 +59,19 @@ describe('when the edge is malicious', () => {
     ['body', FIRST.body, 'unopened'],
     ['padding', 16_000, 'unopened'],
     ["body's tag", 16 * KIB - 1, 'unopened'],
-  ])('a first message with a tampered %s is rejected without using up a prekey', async (_, at, reason) => {
-    for (const oneTime of [true, false]) {
-      const { alice, bob } = await pairOf(suite)
-      const envelope = await alice.writes(bob, 'hello', { oneTime })
-      const before = bob.kept()
-      expect(await bob.reads(flipped(envelope, 8 * at))).toBe(`(${reason})`)
-      expect(bob.kept()).toEqual(before)
-      expect(await bob.reads(envelope)).toBe('hello')
-    }
-  })
+  ])(
+    'a first message with a tampered %s is rejected without using up a prekey',
+    async (_, at, reason) => {
+      for (const oneTime of [true, false]) {
+        const { alice, bob } = await pairOf(suite)
+        const envelope = await alice.writes(bob, 'hello', { oneTime })
+        const before = bob.kept()
+        expect(await bob.reads(flipped(envelope, 8 * at))).toBe(`(${reason})`)
+        expect(bob.kept()).toEqual(before)
+        expect(await bob.reads(envelope)).toBe('hello')
+      }
+    },
+  )
 
   it.each([4, 16])('a changed bit in a later message of %i KiB is detected', async (kib) => {
     const { alice, bob } = await acquainted(suite)
@@ -131,7 +140,9 @@ describe('when the edge is malicious', () => {
       // This holds even if the recipient has deleted the session record.
       bob.book = []
       expect(await bob.reads(envelope)).toBe(oneTime ? '(prekey-used)' : '(replayed)')
-      expect(await bob.reads(envelope, NOW + 38 * DAY)).toBe(oneTime ? '(prekey-used)' : '(replayed)')
+      expect(await bob.reads(envelope, NOW + 38 * DAY)).toBe(
+        oneTime ? '(prekey-used)' : '(replayed)',
+      )
       expect(await bob.reads(envelope, NOW + 67 * DAY)).toBe('(not-for-us)')
     }
   })
@@ -155,9 +166,11 @@ describe('when the edge is malicious', () => {
       envelopes.push(await alice.writes(carol, 'x'.repeat(3_000)))
     }
     expect(new Set(envelopes.map(({ length }) => length))).toEqual(new Set([16 * KIB]))
-    // The highest bit of a curve point is always 0. If these bytes were random, the bit would be 1 in half of the envelopes.
+    // The highest bit of a curve point is always 0. If these bytes were random, the bit would be 1
+    // in half of the envelopes.
     for (const envelope of envelopes) expect((envelope[FIRST.address - 1] ?? 0) >> 7).toBe(0)
-    // Two envelopes have the same byte at the same position only as often as chance predicts (64 of 16,384), and never six times in a row.
+    // Two envelopes have the same byte at the same position only as often as chance predicts (64 of
+    // 16,384), and never six times in a row.
     for (const [i, one] of envelopes.entries()) {
       for (const other of envelopes.slice(i + 1)) {
         const { equal, longest } = likeness(one.subarray(1), other.subarray(1))
@@ -186,7 +199,10 @@ describe('a forged envelope', () => {
         ...kem,
         keyPair: async (seed) => {
           const pair = await kem.keyPair(seed)
-          return { ...pair, decapsulate: (bytes) => count('decapsulate', 1, pair.decapsulate(bytes)) }
+          return {
+            ...pair,
+            decapsulate: (bytes) => count('decapsulate', 1, pair.decapsulate(bytes)),
+          }
         },
       },
       aead: {
@@ -195,18 +211,25 @@ describe('a forged envelope', () => {
           return { ...key, open: (...all) => count('opened', all[2].length, key.open(...all)) }
         },
       },
-      signatures: { ...signatures, verify: (...all) => count('verify', 1, signatures.verify(...all)) },
+      signatures: {
+        ...signatures,
+        verify: (...all) => count('verify', 1, signatures.verify(...all)),
+      },
     }
     const me = { id: bob.id, prekeys: bob.prekeys, sessionRecords: bob.book }
     const forged = (size: number) => new Uint8Array(size).fill(9).fill(1, 0, 1)
     await openEnvelope(counting, me, forged(4 * KIB), NOW)
     expect(done).toEqual({ hmac: 100, decapsulate: 0, opened: 0, verify: 0 })
     await openEnvelope(counting, me, forged(256 * KIB), NOW)
-    // The key schedule of HPKE uses HMAC too, but through other functions of the suite. The body is not decrypted.
+    // The key schedule of HPKE uses HMAC too, but through other functions of the suite. The body is
+    // not decrypted.
     expect(done).toEqual({ hmac: 200, decapsulate: 7, opened: 7 * 1_164, verify: 0 })
-    // The most recent sessions are tried first, so a real envelope matches after 64 HMACs instead of all 100.
+    // The most recent sessions are tried first, so a real envelope matches after 64 HMACs instead
+    // of all 100.
     done.hmac = 0
-    expect((await openEnvelope(counting, me, await alice.writes(bob, 'x'), NOW)).kind).toBe('opened')
+    expect((await openEnvelope(counting, me, await alice.writes(bob, 'x'), NOW)).kind).toBe(
+      'opened',
+    )
     expect(done.hmac).toBe(64)
   })
 })
@@ -222,9 +245,20 @@ describe('envelope decryption', () => {
         return bytes
       })
     const spoilt = fc
-      .tuple(fc.constantFrom(...real), fc.nat(16 * KIB), fc.uint8Array({ minLength: 8, maxLength: 40 }))
-      .map(([envelope, at, bytes]) => patched(envelope, Math.min(at, envelope.length - bytes.length), bytes))
-    const any = fc.oneof(fc.uint8Array({ maxLength: 5_000 }), noise(4 * KIB), noise(16 * KIB), spoilt)
+      .tuple(
+        fc.constantFrom(...real),
+        fc.nat(16 * KIB),
+        fc.uint8Array({ minLength: 8, maxLength: 40 }),
+      )
+      .map(([envelope, at, bytes]) =>
+        patched(envelope, Math.min(at, envelope.length - bytes.length), bytes),
+      )
+    const any = fc.oneof(
+      fc.uint8Array({ maxLength: 5_000 }),
+      noise(4 * KIB),
+      noise(16 * KIB),
+      spoilt,
+    )
     await fc.assert(
       fc.asyncProperty(any, async (bytes) => {
         expect((await bob.opens(bytes)).kind).toBe('drop')

@@ -24,7 +24,10 @@ async function compareBoxes(one: Suite, other: Suite, findings: Findings): Promi
   }
   for (const [what, opened] of Object.entries(refused))
     findings.holds(`a box does not open with ${what}`, (await opened) === undefined)
-  findings.holds('an altered box does not open', (await open(one, pair, flipped(box, 5), how)) === undefined)
+  findings.holds(
+    'an altered box does not open',
+    (await open(one, pair, flipped(box, 5), how)) === undefined,
+  )
   findings.holds(
     'a truncated box does not open',
     (await open(one, pair, box.subarray(0, 100), how)) === undefined,

@@ -1,5 +1,5 @@
-// Test peers that exchange encrypted mail, along with the prekeys that an edge holds for them. This file uses no test runner or platform
-// API, because differential.ts runs it on every platform.
+// Test peers that exchange encrypted mail, along with the prekeys that an edge holds for them. This
+// file uses no test runner or platform API, because differential.ts runs it on every platform.
 
 import { equalBytes, utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
@@ -23,7 +23,12 @@ import {
   type SessionRecord,
   seal,
 } from '../../../protocol/mail/crypto/session-record.ts'
-import { packPrekeys, packSessionRecord, unpackPrekeys, unpackSessionRecord } from './stored-state.ts'
+import {
+  packPrekeys,
+  packSessionRecord,
+  unpackPrekeys,
+  unpackSessionRecord,
+} from './stored-state.ts'
 
 export const NOW = 1_800_000_000_000
 export const HOUR = 3_600_000
@@ -58,7 +63,10 @@ export class Correspondent {
   }
 
   static async no(suite: Suite, number: number, oneTime = 2): Promise<Correspondent> {
-    const one = new Correspondent(suite, await identityFromSeed(suite, new Uint8Array(32).fill(number)))
+    const one = new Correspondent(
+      suite,
+      await identityFromSeed(suite, new Uint8Array(32).fill(number)),
+    )
     await one.publishes(oneTime)
     return one
   }
@@ -95,10 +103,16 @@ export class Correspondent {
     return bundle
   }
 
-  async writes(to: Correspondent, text: string | Uint8Array, how: Writing = {}): Promise<Uint8Array> {
+  async writes(
+    to: Correspondent,
+    text: string | Uint8Array,
+    how: Writing = {},
+  ): Promise<Uint8Array> {
     const { nowMs = NOW, oneTime = true } = how
     const sessionRecord = this.with(to) ?? newSessionRecord(to.id, nowMs)
-    const bundle = needsBundle(sessionRecord, nowMs) ? await this.draws(to, oneTime, nowMs) : undefined
+    const bundle = needsBundle(sessionRecord, nowMs)
+      ? await this.draws(to, oneTime, nowMs)
+      : undefined
     const content = typeof text === 'string' ? utf8(text) : text
     const sealed = await seal(this.suite, this, sessionRecord, content, { nowMs, bundle })
     this.keeps(sealed.sessionRecord)

@@ -1,4 +1,5 @@
-// Tests which session record a decrypted envelope is filed under, what that record retains, and envelopes whose keys are invalid.
+// Tests which session record a decrypted envelope is filed under, what that record retains, and
+// envelopes whose keys are invalid.
 
 import { expect, it } from 'vitest'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
@@ -21,7 +22,10 @@ it('a first message joins an existing record only if both the peer and the devic
     { ...newSessionRecord(alice.id, 2), mailbox: bob.mailbox },
     { ...newSessionRecord(alice.id, 3), mailbox: alice.mailbox },
   ]
-  expect(await bob.opens(envelope)).toMatchObject({ introduced: true, sessionRecord: { createdAtMs: 3 } })
+  expect(await bob.opens(envelope)).toMatchObject({
+    introduced: true,
+    sessionRecord: { createdAtMs: 3 },
+  })
   await bob.reads(envelope)
   expect(await bob.opens(await alice.writes(bob, 'again'))).toMatchObject({ introduced: false })
 })
@@ -54,7 +58,9 @@ it('a damaged first message yields a drop, without any new state', async () => {
   const { alice, bob } = await pairOf(suite)
   const envelope = await alice.writes(bob, 'hello')
   expect(await bob.opens(envelope.with(-1, ~envelope.at(-1)!))).toEqual(dropped('unopened'))
-  expect(await bob.opens(envelope.fill(0, ADDRESS_AT - 32, ADDRESS_AT))).toEqual(dropped('not-for-us'))
+  expect(await bob.opens(envelope.fill(0, ADDRESS_AT - 32, ADDRESS_AT))).toEqual(
+    dropped('not-for-us'),
+  )
 })
 
 it('a sender whose share of the remembered sessions is full needs a one-time prekey', async () => {

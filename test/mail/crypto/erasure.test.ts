@@ -1,4 +1,5 @@
-// Tests that mail overwrites each encapsulated secret once it has derived a session's or a turn's keys from it.
+// Tests that mail overwrites each encapsulated secret once it has derived a session's or a turn's
+// keys from it.
 
 import { describe, expect, it } from 'vitest'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
@@ -7,7 +8,10 @@ import { isErased, watchSecrets } from '../../core/crypto/erasure.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
 import { pairOf } from './correspondents.ts'
 
-/** Tracks only the secrets that a peer decapsulates, at both ends. The others are discarded unused, such as those that validate a key. */
+/**
+ * Tracks only the secrets that a peer decapsulates, at both ends. The others are discarded unused,
+ * such as those that validate a key.
+ */
 async function watched() {
   const { suite: base, remaining } = watchSecrets(await suiteOf('native'))
   const sent = new Map<string, Uint8Array>()
@@ -46,9 +50,9 @@ describe.each([true, false])('with a one-time prekey: %s', (oneTime) => {
   it("a first message's secrets are erased even if its introduction was tampered with", async () => {
     const { alice, bob, used } = await watched()
     const envelope = await alice.writes(bob, 'first', { oneTime })
-    expect(await bob.reads(envelope.with(INTRODUCTION_AT, ~(envelope[INTRODUCTION_AT] as number)))).toBe(
-      '(unopened)',
-    )
+    expect(
+      await bob.reads(envelope.with(INTRODUCTION_AT, ~(envelope[INTRODUCTION_AT] as number))),
+    ).toBe('(unopened)')
     expect(used.map(isErased)).toEqual(new Array(4).fill(true))
   })
 })

@@ -1,5 +1,5 @@
-// Tests attacks by unknown senders, by established peers and by attackers with stolen state. Each attack would succeed without the check
-// under test.
+// Tests attacks by unknown senders, by established peers and by attackers with stolen state. Each
+// attack would succeed without the check under test.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -23,17 +23,28 @@ beforeAll(async () => {
   suite = await suiteOf('native')
 })
 
-/** Returns an identity that has the id and public key of `as`, but signs with the private key of `mallory`. */
+/**
+ * Returns an identity that has the id and public key of `as`, but signs with the private key of
+ * `mallory`.
+ */
 const posing = (mallory: Identity, as: Identity): Identity => ({
   id: as.id,
   key: { publicKey: as.key.publicKey, sign: mallory.key.sign },
 })
 
-/** Modifies the cheater's only session, so that the cheater's next message violates the protocol. */
-function cheats(cheater: Correspondent, change: (sending: SendingPhase, session: Session) => object): void {
+/**
+ * Modifies the cheater's only session, so that the cheater's next message violates the protocol.
+ */
+function cheats(
+  cheater: Correspondent,
+  change: (sending: SendingPhase, session: Session) => object,
+): void {
   const [sessionRecord] = cheater.book
   const session = sessionRecord!.sessions[0]!
-  const phase = { ...session.phase, ...change(session.phase as SendingPhase, session) } as SendingPhase
+  const phase = {
+    ...session.phase,
+    ...change(session.phase as SendingPhase, session),
+  } as SendingPhase
   cheater.keeps({ ...sessionRecord!, sessions: [{ ...session, phase }] })
 }
 
@@ -92,7 +103,10 @@ describe('an unknown sender', () => {
       key: { publicKey: alice.identity.key.publicKey, sign: async () => signature },
     }
     const me = { identity: replaying, mailbox: alice.mailbox }
-    const again = await seal(suite, me, newSessionRecord(bob.id, NOW), utf8('x'), { nowMs: NOW, bundle })
+    const again = await seal(suite, me, newSessionRecord(bob.id, NOW), utf8('x'), {
+      nowMs: NOW,
+      bundle,
+    })
     expect(await bob.reads(again.envelope)).toBe('(signature)')
   })
 
@@ -161,7 +175,8 @@ describe('an unknown sender', () => {
     const { ciphertext, sharedSecret } = await encapsulated(suite, signedPrekey)
     cheats(alice, ({ introduction }) => ({ introduction: { ...introduction, ciphertext } }))
     expect(await bob.reads(await alice.writes(bob, 'x'))).toBe('(unopened)')
-    // With the matching pre-shared key the introduction can be decrypted, but its transcript covers the first ciphertext.
+    // With the matching pre-shared key the introduction can be decrypted, but its transcript covers
+    // the first ciphertext.
     const psk = await introductionPsk(suite, sharedSecret)
     cheats(alice, ({ introduction }) => ({ introduction: { ...introduction, psk } }))
     expect(await bob.reads(await alice.writes(bob, 'x'))).toBe('(misaddressed)')
@@ -175,8 +190,13 @@ describe('an unknown sender', () => {
     const { alice, bob } = await pairOf(suite)
     const carol = await Correspondent.no(suite, 3)
     const one = { session: new Uint8Array(16), eraseHour: 600_000 }
-    bob.prekeys = { ...bob.prekeys, remembered: Array.from({ length: MAIL_REMEMBERED_MAX }, () => one) }
-    expect(await bob.reads(await alice.writes(bob, 'hello', { oneTime: false }))).toBe('(too-much-held)')
+    bob.prekeys = {
+      ...bob.prekeys,
+      remembered: Array.from({ length: MAIL_REMEMBERED_MAX }, () => one),
+    }
+    expect(await bob.reads(await alice.writes(bob, 'hello', { oneTime: false }))).toBe(
+      '(too-much-held)',
+    )
     expect(await bob.reads(await carol.writes(bob, 'hello'))).toBe('hello')
   })
 
@@ -193,14 +213,19 @@ describe('an unknown sender', () => {
     }
     const { alice, bob } = await pairOf(suite)
     const bundle = await alice.draws(bob)
-    const begun = await seal(none, alice, newSessionRecord(bob.id, NOW), utf8('x'), { nowMs: NOW, bundle })
+    const begun = await seal(none, alice, newSessionRecord(bob.id, NOW), utf8('x'), {
+      nowMs: NOW,
+      bundle,
+    })
     expect(await bob.reads(begun.envelope)).toBe('(not-a-key)')
     const later = await acquainted(suite)
     cheats(later.bob, ({ ratchetKey }) => ({ ratchetKey: ratchetKey.slice().fill(0, 1_184) }))
     const before = later.alice.kept()
-    // Alice has already received a message in Bob's current ratchet turn, so she ignores the invalid key. She refuses a message that starts
-    // a new turn with an invalid key.
-    expect(await later.alice.reads(await later.bob.writes(later.alice, 'same turn'))).toBe('same turn')
+    // Alice has already received a message in Bob's current ratchet turn, so she ignores the
+    // invalid key. She refuses a message that starts a new turn with an invalid key.
+    expect(await later.alice.reads(await later.bob.writes(later.alice, 'same turn'))).toBe(
+      'same turn',
+    )
     later.alice.restores(before)
     await later.bob.reads(await later.alice.writes(later.bob, 'your turn'))
     await later.bob.writes(later.alice, 'begins it')
@@ -295,7 +320,8 @@ describe('a peer with an established session', () => {
       const one = await alice.writes(bob, text)
       alice.restores(kept)
       const two = await alice.writes(bob, other)
-      // If the key and nonce were reused, the ciphertexts would differ in the same way as the plaintexts.
+      // If the key and nonce were reused, the ciphertexts would differ in the same way as the
+      // plaintexts.
       const at = bodyAt(kind, one.length)
       const differs = one.subarray(at, at + 1_000).map((byte, i) => byte ^ (two[at + i] ?? 0))
       expect(differs.filter((byte) => byte === 0xff).length).toBeLessThan(100)

@@ -1,7 +1,9 @@
-// Compares encrypted mail with golden bytes that were generated from a fixed random seed. If a value here changes, the protocol has
-// changed. An independent implementation of the key schedule also checks that the code matches the README.
+// Compares encrypted mail with golden bytes that were generated from a fixed random seed. If a
+// value here changes, the protocol has changed. An independent implementation of the key schedule
+// also checks that the code matches the README.
 //
-// The models proofs/mail-first-message.pv and proofs/mail-ratchet.pv are tied to the snapshots in this file.
+// The models proofs/mail-first-message.pv and proofs/mail-ratchet.pv are tied to the snapshots in
+// this file.
 
 import { createDecipheriv, createHash, createHmac } from 'node:crypto'
 import { beforeAll, describe, expect, it } from 'vitest'
@@ -52,7 +54,10 @@ describe('mail encryption', () => {
     const own = fixedSuite('golden mail turns')
     const [one, other] = [await Correspondent.no(own, 1, 0), await Correspondent.no(own, 2, 1)]
     const sent = [await one.writes(other, 'turn 0'), await one.writes(other, 'turn 0 again')]
-    expect([await other.reads(sent[1]!), await other.reads(sent[0]!)]).toEqual(['turn 0 again', 'turn 0'])
+    expect([await other.reads(sent[1]!), await other.reads(sent[0]!)]).toEqual([
+      'turn 0 again',
+      'turn 0',
+    ])
     for (const turn of [1, 2, 3]) {
       const [from, to] = turn === 2 ? [one, other] : [other, one]
       sent.push(await from.writes(to, `turn ${turn}`))
@@ -72,7 +77,9 @@ describe('mail encryption', () => {
   })
 
   it('matches the golden bytes of the session ids', () => {
-    expect([...alice.book, ...bob.book].map(({ sessions }) => hex(sessions[0]!.id))).toMatchInlineSnapshot(`
+    expect(
+      [...alice.book, ...bob.book].map(({ sessions }) => hex(sessions[0]!.id)),
+    ).toMatchInlineSnapshot(`
       [
         "8cb6eb28ab7e82716840698c1e3a6427",
         "3fc0c9b2d7b4915e0be9760ab7e5989e",
@@ -96,7 +103,10 @@ describe('mail encryption', () => {
 
 describe('an envelope', () => {
   it('holds the expected number of content bytes in each size class', () => {
-    const all = MAIL_ENVELOPE_CLASSES.map((size) => [contentMax('first', size), contentMax('later', size)])
+    const all = MAIL_ENVELOPE_CLASSES.map((size) => [
+      contentMax('first', size),
+      contentMax('later', size),
+    ])
     expect(all).toEqual([
       [undefined, 1_677],
       [7_512, 12_845],
@@ -120,19 +130,30 @@ describe('an envelope', () => {
   })
 })
 
-// ---- a second implementation ------------------------------------------------------------------------------------
+// ---- a second implementation --------------------------------------------------------------------
 
 const hmac = (key: Uint8Array, ...parts: readonly Uint8Array[]) =>
   createHmac('sha256', key).update(Buffer.concat(parts)).digest()
 
 /** HKDF-Expand. */
-function expand(key: Uint8Array, label: string, context: readonly Uint8Array[], length = 32): Buffer {
+function expand(
+  key: Uint8Array,
+  label: string,
+  context: readonly Uint8Array[],
+  length = 32,
+): Buffer {
   const info = Buffer.concat([Buffer.from(`waypost/1 mail ${label}`), ...context])
   const one = hmac(key, info, Uint8Array.of(1))
   return Buffer.concat([one, hmac(key, one, info, Uint8Array.of(2))]).subarray(0, length)
 }
 
-function unseal(key: Uint8Array, label: string, salt: Uint8Array, aad: Uint8Array, box: Uint8Array): Buffer {
+function unseal(
+  key: Uint8Array,
+  label: string,
+  salt: Uint8Array,
+  aad: Uint8Array,
+  box: Uint8Array,
+): Buffer {
   const both = expand(key, label, [salt], 44)
   const cipher = createDecipheriv('chacha20-poly1305', both.subarray(0, 32), both.subarray(32), {
     authTagLength: 16,
@@ -151,12 +172,17 @@ describe('a first message', () => {
   it.each([1, 0])(
     "can be decrypted by following the README, given the recipient's keys (%i one-time prekeys)",
     async (count) => {
-      const [one, other] = [await Correspondent.no(suite, 7, 0), await Correspondent.no(suite, 8, count)]
+      const [one, other] = [
+        await Correspondent.no(suite, 7, 0),
+        await Correspondent.no(suite, 8, count),
+      ]
       const envelope = await one.writes(other, 'hello')
       const [session] = one.with(other)!.sessions
       const { introduction } = session!.phase as SendingPhase
       const { signedPrekey, oneTimeId, ciphertext, initialMessage, psk } = introduction!
-      const pair = await suite.kem.keyPair((other.prekeys.oneTime[0] ?? other.prekeys.signed[0]!).seed)
+      const pair = await suite.kem.keyPair(
+        (other.prekeys.oneTime[0] ?? other.prekeys.signed[0]!).seed,
+      )
       const secret = (await pair.decapsulate(ciphertext))!
       const oneTimeKey = count > 0 ? pair.publicKey : new Uint8Array(1_216)
       const parts = [other.id, signedPrekey, oneTimeKey, oneTimeId, ciphertext, one.id]
@@ -184,9 +210,17 @@ describe('a message in an established session', () => {
     expect(before!.phase.kind).toBe('receiving')
     const envelope = await other.writes(one, 'an answer')
     const [salt, tag] = [envelope.subarray(1, 17), envelope.subarray(17, 33)]
-    const [tags, headers] = ['tags', 'headers'].map((label) => expand(before!.root, label, [u32(1)]))
+    const [tags, headers] = ['tags', 'headers'].map((label) =>
+      expand(before!.root, label, [u32(1)]),
+    )
     expect(hex(hmac(tags!, salt).subarray(0, 16))).toBe(hex(tag))
-    const header = unseal(headers!, 'header', salt, envelope.subarray(0, 33), envelope.subarray(33, 2_399))
+    const header = unseal(
+      headers!,
+      'header',
+      salt,
+      envelope.subarray(0, 33),
+      envelope.subarray(33, 2_399),
+    )
     const [ciphertext, ratchetKey] = [header.subarray(0, 1_120), header.subarray(1_120, 2_336)]
     expect(header.readUIntBE(2_336, 6)).toBe(other.with(one)!.createdAtMs)
     expect([header.readUInt32BE(2_342), header.readUInt32BE(2_346)]).toEqual([0, 0])
@@ -196,7 +230,13 @@ describe('a message in an established session', () => {
     const about = [before!.id, u32(1), carried]
     expect(hex(expand(prk, 'turn root', about))).toBe(hex(other.with(one)!.sessions[0]!.root))
     const messageKey = expand(expand(prk, 'turn chain', about), 'message', [])
-    const body = unseal(messageKey, 'body', salt, envelope.subarray(0, 2_399), envelope.subarray(2_399))
+    const body = unseal(
+      messageKey,
+      'body',
+      salt,
+      envelope.subarray(0, 2_399),
+      envelope.subarray(2_399),
+    )
     expect(body.subarray(0, 13).toString('latin1')).toBe('\0\0\0\x09an answer')
     expect(body.subarray(13).every((byte) => byte === 0)).toBe(true)
   })

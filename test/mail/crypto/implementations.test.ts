@@ -12,10 +12,13 @@ beforeAll(async () => {
 })
 
 describe.each(SUITE_PAIRS)('%s with %s', (one, other) => {
-  it.each(Object.entries(MAIL_COMPARISONS))('passes the compatibility check: %s', async (_, compare) => {
-    const findings = new Findings()
-    await compare(suites[one], suites[other], findings)
-    expect(findings.wrong).toEqual([])
-    expect(findings.checks).toBeGreaterThan(5)
-  })
+  it.each(Object.entries(MAIL_COMPARISONS))(
+    'passes the compatibility check: %s',
+    async (_, compare) => {
+      const findings = new Findings()
+      await compare(suites[one], suites[other], findings)
+      expect(findings.wrong).toEqual([])
+      expect(findings.checks).toBeGreaterThan(5)
+    },
+  )
 })

@@ -1,8 +1,7 @@
-// Tests mail between honest peers: first messages, replies, late and lost messages, and both sides writing at once. The state can be stored
-// and restored after each step.
+// Tests mail between honest peers: first messages, replies, late and lost messages, and both sides
+// writing at once. The state can be stored and restored after each step.
 
 import fc from 'fast-check'
-import { cases } from '../../support/cases.ts'
 import { beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
@@ -17,6 +16,7 @@ import {
 import { MAIL_REPEAT_MS, MAIL_SESSIONS_MAX } from '../../../protocol/mail/limits.ts'
 import { hex } from '../../core/crypto/golden.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
+import { cases } from '../../support/cases.ts'
 import { acquainted, Correspondent, DAY, HOUR, NOW, pairOf } from './correspondents.ts'
 import { packPrekeys, packSessionRecord } from './stored-state.ts'
 
@@ -27,13 +27,20 @@ beforeAll(async () => {
 
 /** Returns the session that each peer would use for its next message. */
 const settledOn = ({ alice, bob }: { alice: Correspondent; bob: Correspondent }) =>
-  [alice.with(bob), bob.with(alice)].map((one) => hex(sessionToSendOn(one!, NOW)?.id ?? utf8('none')))
+  [alice.with(bob), bob.with(alice)].map((one) =>
+    hex(sessionToSendOn(one!, NOW)?.id ?? utf8('none')),
+  )
 
 describe('a first message', () => {
   it.each([true, false])('can be decrypted (one-time prekey: %s)', async (oneTime) => {
     const { alice, bob } = await pairOf(suite)
     const opened = await bob.opens(await alice.writes(bob, 'hello', { oneTime }))
-    expect(opened).toMatchObject({ kind: 'opened', from: alice.id, content: utf8('hello'), introduced: true })
+    expect(opened).toMatchObject({
+      kind: 'opened',
+      from: alice.id,
+      content: utf8('hello'),
+      introduced: true,
+    })
     expect(opened.kind === 'opened' && opened.sessionRecord.mailbox).toEqual(alice.mailbox)
   })
 
@@ -73,7 +80,10 @@ describe('a first message', () => {
     expect(needsBundle(sessionRecord, NOW + MAIL_REPEAT_MS)).toBe(true)
     const nowMs = NOW + MAIL_REPEAT_MS
     const second = await alice.writes(bob, 'second', { nowMs })
-    expect([await bob.reads(second, nowMs), await bob.reads(first, nowMs)]).toEqual(['second', 'first'])
+    expect([await bob.reads(second, nowMs), await bob.reads(first, nowMs)]).toEqual([
+      'second',
+      'first',
+    ])
   })
 
   it('can be read thirty days late, after its prekey was replaced four times', async () => {
@@ -89,8 +99,12 @@ describe('an established session', () => {
     const { alice, bob } = await acquainted(suite)
     for (let turn = 0; turn < 3; turn++) {
       for (const number of [1, 2]) {
-        expect(await bob.reads(await alice.writes(bob, `a${turn}${number}`))).toBe(`a${turn}${number}`)
-        expect(await alice.reads(await bob.writes(alice, `b${turn}${number}`))).toBe(`b${turn}${number}`)
+        expect(await bob.reads(await alice.writes(bob, `a${turn}${number}`))).toBe(
+          `a${turn}${number}`,
+        )
+        expect(await alice.reads(await bob.writes(alice, `b${turn}${number}`))).toBe(
+          `b${turn}${number}`,
+        )
       }
     }
     expect([...alice.book, ...bob.book].map(({ sessions }) => sessions[0]?.turn)).toEqual([13, 13])
@@ -104,7 +118,8 @@ describe('an established session', () => {
       await bob.reads(await alice.writes(bob, 'on time'))
       await alice.reads(await bob.writes(alice, 'answer'))
     }
-    for (const [i, envelope] of late.entries()) expect(await bob.reads(envelope)).toBe(`late ${i + 1}`)
+    for (const [i, envelope] of late.entries())
+      expect(await bob.reads(envelope)).toBe(`late ${i + 1}`)
     for (const envelope of late) expect(await bob.reads(envelope)).toMatch(/replayed|not-for-us/)
     expect(await bob.reads(await alice.writes(bob, 'still here'))).toBe('still here')
   })
@@ -158,10 +173,13 @@ describe('an established session', () => {
           const way = ways[who ? 1 : 0]!
           const { from, to, under, had } = way
           const at = under.length === 0 ? 0 : which % under.length
-          if (what === 'write') under.push({ envelope: await from.writes(to, `${i}`), text: `${i}` })
+          if (what === 'write')
+            under.push({ envelope: await from.writes(to, `${i}`), text: `${i}` })
           else if (what === 'lose') under.splice(at, 1)
           else if (what === 'deliver' && under.length > 0) {
-            const [{ envelope, text }] = under.splice(at, 1) as [{ envelope: Uint8Array; text: string }]
+            const [{ envelope, text }] = under.splice(at, 1) as [
+              { envelope: Uint8Array; text: string },
+            ]
             expect(await to.reads(envelope)).toBe(text)
             had.push(envelope)
           } else if (what === 'repeat' && had.length > 0) {
@@ -274,7 +292,10 @@ describe('invalid arguments', () => {
     await expect(sealing(ofBob, NOW + 30 * DAY)).rejects.toThrow('has expired')
     expect(await bob.reads((await sealing(ofBob)).envelope)).toBe('x')
     const me = { ...alice, identity: alice.identity, mailbox: new Uint8Array(31) }
-    const wrong = seal(suite, me, newSessionRecord(bob.id, NOW), utf8('x'), { nowMs: NOW, bundle: ofBob })
+    const wrong = seal(suite, me, newSessionRecord(bob.id, NOW), utf8('x'), {
+      nowMs: NOW,
+      bundle: ofBob,
+    })
     await expect(wrong).rejects.toThrow(RangeError)
     expect(() => newSessionRecord(new Uint8Array(31), NOW)).toThrow(RangeError)
   })

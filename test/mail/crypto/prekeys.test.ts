@@ -1,8 +1,7 @@
-// Tests prekeys, which their owner publishes and which the edge and new senders verify. Each attack would succeed without the check under
-// test.
+// Tests prekeys, which their owner publishes and which the edge and new senders verify. Each attack
+// would succeed without the check under test.
 
 import { readFileSync } from 'node:fs'
-import { cases } from '../../support/cases.ts'
 import { dirname, join } from 'node:path'
 import fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
@@ -30,6 +29,7 @@ import {
 import { repositoryPath } from '../../../scripts/paths.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
 import { flipped, patched } from '../../core/session/handshake/peer-pair.ts'
+import { cases } from '../../support/cases.ts'
 import { Correspondent, DAY, HOUR, NOW } from './correspondents.ts'
 import { packPrekeys, unpackPrekeys } from './stored-state.ts'
 
@@ -43,17 +43,31 @@ beforeAll(async () => {
 })
 
 /**
- * Verifies a publication twice and returns both results: as the edge does, and as a sender does when it receives the first one-time prekey.
+ * Verifies a publication twice and returns both results: as the edge does, and as a sender does
+ * when it receives the first one-time prekey.
  */
 async function judged(publication: Uint8Array, owner = bob.id, nowMs = NOW) {
   const atEdge = await verifyPublication(suite, publication, owner, nowMs)
-  const bundle = await readBundle(suite, publication.slice(0, HEAD_BYTES + ONE_TIME_BYTES), owner, nowMs)
+  const bundle = await readBundle(
+    suite,
+    publication.slice(0, HEAD_BYTES + ONE_TIME_BYTES),
+    owner,
+    nowMs,
+  )
   return [atEdge, bundle.kind === 'drop' ? bundle.reason : 'bundle']
 }
 
-/** Byte offsets of the fields in a publication's head, and of the fields in its first one-time prekey. */
+/**
+ * Byte offsets of the fields in a publication's head, and of the fields in its first one-time
+ * prekey.
+ */
 const AT = { made: 5, end: 9, key: 13, root: 1_229, owner: 1_261, signature: 3_213 } as const
-const ONE = { index: HEAD_BYTES, id: HEAD_BYTES + 1, key: HEAD_BYTES + 9, path: HEAD_BYTES + 1_225 } as const
+const ONE = {
+  index: HEAD_BYTES,
+  id: HEAD_BYTES + 1,
+  key: HEAD_BYTES + 9,
+  path: HEAD_BYTES + 1_225,
+} as const
 
 describe('a prekey publication', () => {
   it('has a length that depends on its number of prekeys, up to 97,210 bytes', async () => {
@@ -75,7 +89,12 @@ describe('a prekey publication', () => {
     expect(split?.oneTime.length).toBe(3)
     for (const [index, bytes] of split!.oneTime.entries()) {
       const id = bob.prekeys.oneTime[index]?.id
-      const bundle = await readBundle(suite, new Uint8Array([...split!.head, ...bytes]), bob.id, NOW)
+      const bundle = await readBundle(
+        suite,
+        new Uint8Array([...split!.head, ...bytes]),
+        bob.id,
+        NOW,
+      )
       expect(bundle).toMatchObject({ kind: 'bundle', owner: bob.id, oneTime: { id } })
     }
   })
@@ -123,7 +142,13 @@ describe('a prekey publication', () => {
       drawn.push(bytes)
       return bytes
     }
-    const { publication } = await makePrekeys({ ...suite, random }, bob.identity, NOW, NO_PREKEYS, 2)
+    const { publication } = await makePrekeys(
+      { ...suite, random },
+      bob.identity,
+      NOW,
+      NO_PREKEYS,
+      2,
+    )
     expect(drawn.length).toBeGreaterThan(4)
     expect(await verifyPublication(suite, publication, bob.id, NOW)).toBe('malformed')
   })
@@ -132,7 +157,10 @@ describe('a prekey publication', () => {
     expect(await judged(mallory.publication)).toEqual(['wrong-owner', 'wrong-owner'])
     const named = patched(mallory.publication, AT.owner, bob.identity.key.publicKey)
     expect(await judged(named)).toEqual(['signature', 'signature'])
-    const signing = { id: bob.id, key: { ...mallory.identity.key, publicKey: bob.identity.key.publicKey } }
+    const signing = {
+      id: bob.id,
+      key: { ...mallory.identity.key, publicKey: bob.identity.key.publicKey },
+    }
     const { publication } = await makePrekeys(suite, signing, NOW, NO_PREKEYS, 1)
     expect(await judged(publication)).toEqual(['signature', 'signature'])
   })
@@ -152,7 +180,8 @@ describe('a prekey publication', () => {
   async function lasting(forMs: number): Promise<Uint8Array> {
     const key = {
       ...bob.identity.key,
-      sign: (context: Uint8Array, message: Uint8Array) => bob.identity.key.sign(context, longer(message, 32)),
+      sign: (context: Uint8Array, message: Uint8Array) =>
+        bob.identity.key.sign(context, longer(message, 32)),
     }
     const longer = (bytes: Uint8Array, before: number) => {
       const copy = bytes.slice()
@@ -185,7 +214,8 @@ describe('a malicious edge', () => {
     expect(await readBundle(suite, patched(ours, ONE.id, others), bob.id, NOW)).toMatchObject({
       reason: 'path',
     })
-    // The forged prekey has a valid Merkle path, but the path leads to the root of a tree that the edge built.
+    // The forged prekey has a valid Merkle path, but the path leads to the root of a tree that the
+    // edge built.
     const key = mallory.publication.subarray(ONE.key, ONE.path)
     const tree = await treeOf(suite.hash, [await leafOf(suite.hash, new Uint8Array(8), key)])
     const forged = patched(
@@ -197,10 +227,16 @@ describe('a malicious edge', () => {
   })
 
   it('cannot hand out a one-time prekey with the wrong index', async () => {
-    const second = bob.publication.slice(HEAD_BYTES + ONE_TIME_BYTES, HEAD_BYTES + 2 * ONE_TIME_BYTES)
+    const second = bob.publication.slice(
+      HEAD_BYTES + ONE_TIME_BYTES,
+      HEAD_BYTES + 2 * ONE_TIME_BYTES,
+    )
     for (const index of [0, 2, 65, 129, 255]) {
       const bundle = new Uint8Array([...bob.head, index, ...second.subarray(1)])
-      expect(await readBundle(suite, bundle, bob.id, NOW)).toMatchObject({ kind: 'drop', reason: 'path' })
+      expect(await readBundle(suite, bundle, bob.id, NOW)).toMatchObject({
+        kind: 'drop',
+        reason: 'path',
+      })
     }
   })
 
@@ -243,8 +279,8 @@ describe('an owner of prekeys', () => {
     let prekeys = NO_PREKEYS
     for (let week = 0; week < 12; week++)
       ({ prekeys } = await makePrekeys(suite, bob.identity, NOW + week * 7 * DAY, prekeys, 1))
-    // A prekey is replaced after a week. Senders may use it for another week, and their messages may be thirty days
-    // late.
+    // A prekey is replaced after a week. Senders may use it for another week, and their messages
+    // may be thirty days late.
     expect(prekeys.signed.length).toBe(7)
     expect(prekeys.oneTime.length).toBe(7)
     const last = NOW + 11 * 7 * DAY
@@ -268,10 +304,14 @@ describe('an owner of prekeys', () => {
     const more = await replenish(suite, bob.identity, NOW + DAY, first.prekeys, 2)
     expect(more.prekeys.signed).toEqual(first.prekeys.signed)
     expect(more.prekeys.oneTime.length).toBe(3)
-    expect(more.publication.slice(AT.made, AT.root)).toEqual(first.publication.slice(AT.made, AT.root))
+    expect(more.publication.slice(AT.made, AT.root)).toEqual(
+      first.publication.slice(AT.made, AT.root),
+    )
     expect(await judged(more.publication)).toEqual([undefined, 'bundle'])
     await expect(replenish(suite, bob.identity, NOW, NO_PREKEYS)).rejects.toThrow(TypeError)
-    await expect(replenish(suite, bob.identity, NOW + 30 * DAY, first.prekeys)).rejects.toThrow(TypeError)
+    await expect(replenish(suite, bob.identity, NOW + 30 * DAY, first.prekeys)).rejects.toThrow(
+      TypeError,
+    )
     await expect(makePrekeys(suite, bob.identity, NOW, NO_PREKEYS, 65)).rejects.toThrow(RangeError)
   })
 

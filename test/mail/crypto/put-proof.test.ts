@@ -1,5 +1,5 @@
-// Tests the proofs that a sender presents to a mailbox: a contact's access MAC, or a proof of work. Each proof is valid for
-// one envelope in one mailbox.
+// Tests the proofs that a sender presents to a mailbox: a contact's access MAC, or a proof of work.
+// Each proof is valid for one envelope in one mailbox.
 
 import { describe, expect, it } from 'vitest'
 import { type ChallengeFor, makeChallenge } from '../../../protocol/core/admission/challenge.ts'
@@ -10,7 +10,10 @@ import {
   SCOPE,
 } from '../../../protocol/core/admission/limits.ts'
 import { proofOfWorkBinding } from '../../../protocol/core/admission/proof-of-work.ts'
-import { nonceSearcher, sha256Block } from '../../../protocol/core/admission/proof-of-work-solver.ts'
+import {
+  nonceSearcher,
+  sha256Block,
+} from '../../../protocol/core/admission/proof-of-work-solver.ts'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
 import {
   accessMac,
@@ -55,9 +58,20 @@ interface Proving {
   readonly scope?: ChallengeFor['scope']
 }
 
-async function proven({ on = ofEnvelope, to = mailbox, scope = SCOPE.mail }: Proving = {}): Promise<Proof> {
+async function proven({
+  on = ofEnvelope,
+  to = mailbox,
+  scope = SCOPE.mail,
+}: Proving = {}): Promise<Proof> {
   const resource = await mailResource(hash, audience, to)
-  const challenge = await makeChallenge(hash, ring.current, { scope, resource }, BITS, NOW_MS, random)
+  const challenge = await makeChallenge(
+    hash,
+    ring.current,
+    { scope, resource },
+    BITS,
+    NOW_MS,
+    random,
+  )
   const place = await proofOfWorkBinding(hash, resource, on)
   const search = nonceSearcher(sha256Block(), challenge, place, BITS, PROOF_OF_WORK_PUZZLES)
   while (!search.step(10_000));
@@ -76,8 +90,10 @@ describe('a contact', () => {
   })
 
   it('may have a clock that is off by one day', async () => {
-    for (const off of [-1, 0, 1]) expect(await verify(await access(keys[0], day + off))).toBeTypeOf('object')
-    for (const off of [-2, 2]) expect(await verify(await access(keys[0], day + off))).toBe('bad-access')
+    for (const off of [-1, 0, 1])
+      expect(await verify(await access(keys[0], day + off))).toBeTypeOf('object')
+    for (const off of [-2, 2])
+      expect(await verify(await access(keys[0], day + off))).toBe('bad-access')
     expect(await verify(await access(), BOTH, NOW_MS + 3 * DAY_MS)).toBe('bad-access')
   })
 
@@ -116,7 +132,10 @@ describe('a contact', () => {
 
 describe('an unknown sender', () => {
   it('needs a proof of work for its envelope', async () => {
-    expect(await verify(await proven())).toEqual({ sender: 'stranger', id: envelopeIdOf(ofEnvelope) })
+    expect(await verify(await proven())).toEqual({
+      sender: 'stranger',
+      id: envelopeIdOf(ofEnvelope),
+    })
   })
 
   it('is refused before any computation if the owner blocks unknown senders', async () => {
@@ -143,7 +162,9 @@ describe('an unknown sender', () => {
   it('gets a specific error if its challenge has expired', async () => {
     const proof = await proven()
     expect(await verify(proof, BOTH, NOW_MS + CHALLENGE_LIFETIME_MS)).toBeTypeOf('object')
-    expect(await verify(proof, BOTH, NOW_MS + CHALLENGE_LIFETIME_MS + 1_000)).toBe('stale-proof-of-work')
+    expect(await verify(proof, BOTH, NOW_MS + CHALLENGE_LIFETIME_MS + 1_000)).toBe(
+      'stale-proof-of-work',
+    )
   })
 })
 
@@ -157,7 +178,13 @@ it('the bytes of an access proof and of a challenge match the documentation', as
   const text = (words: string) => new TextEncoder().encode(words)
   const dayBytes = Uint8Array.of(0, 0, day >> 8, day & 255)
   const key = keys[0] as Uint8Array
-  const macOf = await hash.hmac(key, text('waypost/1 mailbox access'), mailbox, dayBytes, ofEnvelope)
+  const macOf = await hash.hmac(
+    key,
+    text('waypost/1 mailbox access'),
+    mailbox,
+    dayBytes,
+    ofEnvelope,
+  )
   expect(await accessMac(hash, key, mailbox, day, ofEnvelope)).toEqual(macOf.slice(0, 16))
   const resource = await hash.sha256(text('waypost/1 mailbox proof of work'), audience, mailbox)
   expect(await mailResource(hash, audience, mailbox)).toEqual(resource)

@@ -1,4 +1,5 @@
-// Tests the limits of a receiving chain, with a hash that costs nothing: each chain key is the previous one plus one.
+// Tests the limits of a receiving chain, with a hash that costs nothing: each chain key is the
+// previous one plus one.
 
 import { expect, it } from 'vitest'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
@@ -7,7 +8,13 @@ import type { ReceivingChain } from '../../../protocol/mail/crypto/session.ts'
 import { MAIL_LATE_MS, MAIL_SKIPPED_MAX } from '../../../protocol/mail/limits.ts'
 
 const hash = { expand: async (key: Uint8Array) => Uint8Array.of(key[0]! + 1) } as unknown as Hash
-const chain: ReceivingChain = { turn: 1, headerKeys: undefined, key: Uint8Array.of(5), next: 5, skipped: [] }
+const chain: ReceivingChain = {
+  turn: 1,
+  headerKeys: undefined,
+  key: Uint8Array.of(5),
+  next: 5,
+  skipped: [],
+}
 const closedAt = async (length: number, from = chain) =>
   (await closeChain(hash, from, length, 0)) as ReceivingChain
 

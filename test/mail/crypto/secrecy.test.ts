@@ -1,5 +1,6 @@
-// Tests forward secrecy and post-compromise security, by checking what a thief can decrypt with everything that a peer has stored,
-// including its identity. Earlier messages stay secret, and later messages become secret again once both sides have sent a new ratchet key.
+// Tests forward secrecy and post-compromise security, by checking what a thief can decrypt with
+// everything that a peer has stored, including its identity. Earlier messages stay secret, and
+// later messages become secret again once both sides have sent a new ratchet key.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
@@ -41,9 +42,13 @@ describe.each([
     const thief = new Thief(suite)
     const { alice, bob } = await pairOf(thief.suite)
     const envelopes: Uint8Array[] = []
-    for (const text of ['lost', 'late', 'on time']) envelopes.push(await alice.writes(bob, text, { oneTime }))
+    for (const text of ['lost', 'late', 'on time'])
+      envelopes.push(await alice.writes(bob, text, { oneTime }))
     const stolen = storedBy(alice)
-    expect([await bob.reads(envelopes[2]!), await bob.reads(envelopes[1]!)]).toEqual(['on time', 'late'])
+    expect([await bob.reads(envelopes[2]!), await bob.reads(envelopes[1]!)]).toEqual([
+      'on time',
+      'late',
+    ])
     // The thief does get the rest of the turn, which shows that its attack works.
     envelopes.push(await alice.writes(bob, 'after the theft'))
     expect(thief.reads(stolen, envelopes)).toEqual([false, false, false, true])
@@ -57,7 +62,8 @@ describe.each([
       const to = from === alice ? bob : alice
       envelopes.push(await from.writes(to, 'text', { oneTime }))
       expect(await to.reads(envelopes.at(-1)!)).toBe('text')
-      // The exception is turn 0 without a one-time prekey, for as long as the recipient has the signed prekey.
+      // The exception is turn 0 without a one-time prekey, for as long as the recipient has the
+      // signed prekey.
       const isExposed = envelopes.map((_, i) => !oneTime && i < 2)
       expect(thief.reads(storedBy(alice), envelopes)).not.toContain(true)
       expect(thief.reads(storedBy(bob), envelopes)).toEqual(isExposed)
@@ -118,7 +124,10 @@ describe('earlier messages', () => {
     await bob.reads(await alice.writes(bob, 'on time'))
     expect(await canRead(bob.stolen(), [late])).toEqual(['late'])
     expect((await bob.opens(late, NOW + MAIL_LATE_MS - 1)).kind).toBe('opened')
-    expect(await bob.opens(late, NOW + MAIL_LATE_MS)).toMatchObject({ kind: 'drop', reason: 'replayed' })
+    expect(await bob.opens(late, NOW + MAIL_LATE_MS)).toMatchObject({
+      kind: 'drop',
+      reason: 'replayed',
+    })
     const tidied = forgetOldKeys(bob.with(alice)!, NOW + MAIL_LATE_MS)
     expect([skippedOf(bob.with(alice)!).length, skippedOf(tidied).length]).toEqual([1, 0])
     expect(forgetOldKeys(tidied, NOW + MAIL_LATE_MS)).toBe(tidied)
@@ -138,7 +147,8 @@ describe('earlier messages', () => {
       await bob.reads(await alice.writes(bob, 'heard'), nowMs)
       await alice.reads(await bob.writes(alice, 'next turn'))
     }
-    // Each turn skipped 601 messages. The oldest 202 keys were deleted, and two of them were for messages in `late`.
+    // Each turn skipped 601 messages. The oldest 202 keys were deleted, and two of them were for
+    // messages in `late`.
     expect(skippedOf(bob.with(alice)!).length).toBe(MAIL_SKIPPED_MAX)
     expect(await Promise.all(late.map(async (one) => (await bob.opens(one)).kind))).toEqual([
       'drop',
@@ -154,7 +164,8 @@ describe('earlier messages', () => {
   async function loses(speaker: Correspondent, count: number): Promise<void> {
     const [sessionRecord] = speaker.book
     let session = sessionRecord!.sessions[0]!
-    for (let lost = 0; lost < count; lost++) session = (await nextSendingKey(suite, session)).session
+    for (let lost = 0; lost < count; lost++)
+      session = (await nextSendingKey(suite, session)).session
     speaker.keeps({ ...sessionRecord!, sessions: [session] })
   }
 
@@ -173,8 +184,8 @@ describe('earlier messages', () => {
 })
 
 /**
- * Reconstructs the other peer's session as far as a thief can from the stolen state. Only the seed of that peer's latest ratchet key is
- * missing.
+ * Reconstructs the other peer's session as far as a thief can from the stolen state. Only the seed
+ * of that peer's latest ratchet key is missing.
  */
 async function mirrored(thief: Correspondent): Promise<Correspondent> {
   const [sessionRecord] = thief.book
@@ -204,12 +215,16 @@ describe('later messages', () => {
     // Alice encrypts this message to a key that the thief has.
     const hers = await alice.writes(bob, 'still open')
     expect([await bob.reads(hers), await follows(hers)]).toEqual(['still open', 'still open'])
-    // Bob answers with new randomness. The thief knows the previous root key, so it can decrypt the header, but not the
-    // message.
+    // Bob answers with new randomness. The thief knows the previous root key, so it can decrypt the
+    // header, but not the message.
     const asAlice = await mirrored(thief)
     const answer = await bob.writes(alice, 'healing')
-    expect([await alice.reads(answer), await asAlice.reads(answer)]).toEqual(['healing', '(unopened)'])
-    // Alice encrypts to a key that was generated after the theft, under a root key that the thief does not know.
+    expect([await alice.reads(answer), await asAlice.reads(answer)]).toEqual([
+      'healing',
+      '(unopened)',
+    ])
+    // Alice encrypts to a key that was generated after the theft, under a root key that the thief
+    // does not know.
     const healed = await alice.writes(bob, 'closed')
     expect([await bob.reads(healed), await follows(healed)]).toEqual(['closed', '(not-for-us)'])
     // The thief has only Bob's secrets, so it cannot read what Bob writes.
@@ -222,7 +237,10 @@ describe('later messages', () => {
     const thief = alice.stolen()
     await bob.reads(await alice.writes(bob, 'with fresh randomness'))
     const answer = await bob.writes(alice, 'to a fresh key')
-    expect([await alice.reads(answer), await thief.reads(answer)]).toEqual(['to a fresh key', '(not-for-us)'])
+    expect([await alice.reads(answer), await thief.reads(answer)]).toEqual([
+      'to a fresh key',
+      '(not-for-us)',
+    ])
   })
 
   it('cannot be read with a stolen ratchet key alone, without the root key', async () => {
@@ -230,7 +248,10 @@ describe('later messages', () => {
     await bob.reads(await alice.writes(bob, 'your turn'))
     const thief = alice.stolen()
     const [sessionRecord] = thief.book
-    const sessions = sessionRecord!.sessions.map((session) => ({ ...session, root: suite.random(32) }))
+    const sessions = sessionRecord!.sessions.map((session) => ({
+      ...session,
+      root: suite.random(32),
+    }))
     thief.book = [{ ...sessionRecord!, sessions }]
     const answer = await bob.writes(alice, 'to a key that was stolen')
     expect([await thief.reads(answer), await alice.reads(answer)]).toEqual([

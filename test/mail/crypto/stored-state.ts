@@ -6,5 +6,6 @@ import { SESSION_RECORD, type SessionRecord } from '../../../protocol/mail/crypt
 
 export const packPrekeys = (prekeys: Prekeys): Uint8Array => t.encode(PREKEYS, prekeys)
 export const unpackPrekeys = (bytes: Uint8Array) => t.tryDecode(PREKEYS, bytes)
-export const packSessionRecord = (record: SessionRecord): Uint8Array => t.encode(SESSION_RECORD, record)
+export const packSessionRecord = (record: SessionRecord): Uint8Array =>
+  t.encode(SESSION_RECORD, record)
 export const unpackSessionRecord = (bytes: Uint8Array) => t.tryDecode(SESSION_RECORD, bytes)

@@ -1,6 +1,7 @@
-// A thief that does not depend on the format of the stored state. It watches the honest peers derive their keys, and then repeats every
-// derivation whose secret inputs occur anywhere in the stolen bytes. All other inputs, such as ciphertexts, labels and transcripts, are
-// treated as public, which only makes the thief stronger.
+// A thief that does not depend on the format of the stored state. It watches the honest peers
+// derive their keys, and then repeats every derivation whose secret inputs occur anywhere in the
+// stolen bytes. All other inputs, such as ciphertexts, labels and transcripts, are treated as
+// public, which only makes the thief stronger.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
@@ -16,8 +17,12 @@ export class Thief {
 
   constructor(suite: Suite) {
     const { hash, kem } = suite
-    const derived = <Output extends Uint8Array | undefined>(inputs: Uint8Array[], output: Output) => {
-      if (output !== undefined) this.#derivations.push({ inputs: inputs.map(hex), output: hex(output) })
+    const derived = <Output extends Uint8Array | undefined>(
+      inputs: Uint8Array[],
+      output: Output,
+    ) => {
+      if (output !== undefined)
+        this.#derivations.push({ inputs: inputs.map(hex), output: hex(output) })
       return output
     }
     this.suite = {
@@ -35,7 +40,10 @@ export class Thief {
         ...kem,
         keyPair: async (seed) => {
           const pair = await kem.keyPair(seed)
-          return { ...pair, decapsulate: async (bytes) => derived([seed], await pair.decapsulate(bytes)) }
+          return {
+            ...pair,
+            decapsulate: async (bytes) => derived([seed], await pair.decapsulate(bytes)),
+          }
         },
       },
     }
@@ -48,11 +56,13 @@ export class Thief {
     const knows = (secret: string) => learned.has(secret) || stored.includes(secret)
     for (let before = -1; before < learned.size; ) {
       before = learned.size
-      for (const { inputs, output } of this.#derivations) if (inputs.every(knows)) learned.add(output)
+      for (const { inputs, output } of this.#derivations)
+        if (inputs.every(knows)) learned.add(output)
     }
     return envelopes.map((envelope) => {
       const key = this.#messageKeys.get(hex(envelope.subarray(1, 17)))
-      if (key === undefined) throw new Error("the envelope was not encrypted with the thief's suite")
+      if (key === undefined)
+        throw new Error("the envelope was not encrypted with the thief's suite")
       return knows(key)
     })
   }

@@ -2,11 +2,11 @@
 // that WAYPOST_VECTORS names.
 
 import { readFileSync } from 'node:fs'
-import { needs, VECTORS_FOLDER } from '../../support/requirements.ts'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { schedule } from '../../../protocol/core/crypto/hpke.ts'
 import { BACKENDS, suiteOf } from '../../core/crypto/suites.ts'
+import { needs, VECTORS_FOLDER } from '../../support/requirements.ts'
 
 const hex = (text = '') => Uint8Array.from(Buffer.from(text, 'hex'))
 
@@ -14,10 +14,9 @@ it.each(BACKENDS)(
   'HPKE with our cipher suite matches the test vectors (%s)',
   needs('the public test vectors'),
   async (backend) => {
-    const all = JSON.parse(readFileSync(join(VECTORS_FOLDER, 'hpke-pq', 'test-vectors.json'), 'utf8')) as Record<
-      string,
-      unknown
-    >[]
+    const all = JSON.parse(
+      readFileSync(join(VECTORS_FOLDER, 'hpke-pq', 'test-vectors.json'), 'utf8'),
+    ) as Record<string, unknown>[]
     const ours = all.filter(
       ({ kem_id, kdf_id, aead_id }) => kem_id === 0x647a && kdf_id === 1 && aead_id === 3,
     )

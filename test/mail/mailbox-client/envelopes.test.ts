@@ -1,9 +1,13 @@
-// Tests receiving and acknowledging envelopes. The client delivers each envelope once, batches the acknowledgements from one turn of the
-// event loop into one frame, and holds a limited number of envelopes.
+// Tests receiving and acknowledging envelopes. The client delivers each envelope once, batches the
+// acknowledgements from one turn of the event loop into one frame, and holds a limited number of
+// envelopes.
 
 import { describe, expect, it } from 'vitest'
 import { MAILBOX_ACK_IDS_MAX } from '../../../protocol/mail/mailbox/limits.ts'
-import { MAILBOX_ACKED_IDS_MAX, MAILBOX_HELD_WINDOWS } from '../../../protocol/mail/mailbox-client.ts'
+import {
+  MAILBOX_ACKED_IDS_MAX,
+  MAILBOX_HELD_WINDOWS,
+} from '../../../protocol/mail/mailbox-client.ts'
 import { envelopeFrame, idOf, READY, Scene } from './fake-mailbox.ts'
 
 const ownerSocket = () => new Scene().starts().isReady()
@@ -60,12 +64,20 @@ describe('a mailbox client that acknowledges envelopes', () => {
     const scene = ownerSocket()
       .give({ kind: 'ack', ids: numbers.map(idOf) })
       .give({ kind: 'endOfTurn' })
-    expect(scene.acked.map((each) => each.length)).toEqual([MAILBOX_ACK_IDS_MAX, MAILBOX_ACK_IDS_MAX, 5])
+    expect(scene.acked.map((each) => each.length)).toEqual([
+      MAILBOX_ACK_IDS_MAX,
+      MAILBOX_ACK_IDS_MAX,
+      5,
+    ])
     expect(scene.acked.flat()).toEqual(numbers)
   })
 
   it('uses the next socket to send acknowledgements that were made while it was disconnected', () => {
-    const scene = ownerSocket().says(envelopeFrame(1), envelopeFrame(2)).closes().takes(1).after(250)
+    const scene = ownerSocket()
+      .says(envelopeFrame(1), envelopeFrame(2))
+      .closes()
+      .takes(1)
+      .after(250)
     expect([scene.opened, scene.acked]).toEqual([[1, 2], []])
     scene.isReady()
     expect(scene.acked).toEqual([[1]])
@@ -92,7 +104,10 @@ describe('a mailbox client that acknowledges envelopes', () => {
   it('remembers a limited number of acknowledged ids, forgetting the oldest', () => {
     const scene = ownerSocket().takes(...upTo(MAILBOX_ACKED_IDS_MAX + 1))
     scene.says(envelopeFrame(1), envelopeFrame(2), envelopeFrame(MAILBOX_ACKED_IDS_MAX + 1))
-    expect([scene.handed, scene.acked.slice(-2)]).toEqual([[[1]], [[2], [MAILBOX_ACKED_IDS_MAX + 1]]])
+    expect([scene.handed, scene.acked.slice(-2)]).toEqual([
+      [[1]],
+      [[2], [MAILBOX_ACKED_IDS_MAX + 1]],
+    ])
   })
 
   it('queues a limited number of acknowledgements while disconnected', () => {
@@ -135,7 +150,11 @@ describe('a mailbox client that is flooded with envelopes', () => {
     scene.takes(1, 2, 3)
     expect(scene.closed).toEqual([])
     scene.takes(4)
-    expect([scene.acked, scene.closed, scene.told.at(-1)]).toEqual([[[1, 2, 3], [4]], [1], 'interrupted'])
+    expect([scene.acked, scene.closed, scene.told.at(-1)]).toEqual([
+      [[1, 2, 3], [4]],
+      [1],
+      'interrupted',
+    ])
     scene.after(250).isReady()
     scene.says(...upTo(most + 2 - 4, 5).map(small))
     expect(scene.handed.flat()).toEqual(upTo(most + 2))

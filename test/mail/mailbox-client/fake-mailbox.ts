@@ -1,4 +1,5 @@
-// Connects a mailbox client to a scripted mailbox that can send any frame. `Scene` also checks the client's invariants.
+// Connects a mailbox client to a scripted mailbox that can send any frame. `Scene` also checks the
+// client's invariants.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { messagesOf } from '../../../protocol/core/wire/batch.ts'
@@ -44,7 +45,11 @@ export function envelopeFrame(number: number, fields: Partial<EnvelopeFrame> = {
   }
 }
 
-export class Scene extends KeptSocketScene<MailboxClientMachine, MailboxClientInput, MailboxClientEffect> {
+export class Scene extends KeptSocketScene<
+  MailboxClientMachine,
+  MailboxClientInput,
+  MailboxClientEffect
+> {
   /** The numbers of the envelopes that were delivered to the host, grouped by WebSocket message. */
   readonly handed: number[][] = []
   readonly envelopes: ReceivedEnvelope[] = []

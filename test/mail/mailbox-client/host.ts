@@ -1,5 +1,5 @@
-// Runs a mailbox client and the core's reconnecting socket as one state machine, so that tests can control time and see every effect. In
-// the real client, FeatureSocket connects the two.
+// Runs a mailbox client and the core's reconnecting socket as one state machine, so that tests can
+// control time and see every effect. In the real client, FeatureSocket connects the two.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import type { Random } from '../../../protocol/core/base/machine-interface.ts'
@@ -53,7 +53,8 @@ export class MailboxClientMachine {
     const emit = (effect: MailboxClientEffect) => void this.#effects.push(effect)
     const socket = new ReconnectingSocket(random, NEVER, {
       do: emit,
-      connect: (socket, pass) => emit({ kind: 'openSocket', socket, hello: this.#client.connecting(), pass }),
+      connect: (socket, pass) =>
+        emit({ kind: 'openSocket', socket, hello: this.#client.connecting(), pass }),
       wantPass: () => this.#client.requestPass(),
       interrupted: () => {},
       ended: (reason) => emit({ kind: 'ended', reason }),
@@ -92,7 +93,9 @@ export class MailboxClientMachine {
   }
 
   get wakeAtMs(): number | undefined {
-    return this.state === 'ended' || this.#socket.wakeAtMs === NEVER ? undefined : this.#socket.wakeAtMs
+    return this.state === 'ended' || this.#socket.wakeAtMs === NEVER
+      ? undefined
+      : this.#socket.wakeAtMs
   }
 
   receive(input: MailboxClientInput, nowMs: number): readonly MailboxClientEffect[] {

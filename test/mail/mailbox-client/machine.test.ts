@@ -1,13 +1,21 @@
-// Tests how the client opens, maintains and closes its mailbox socket, and which frames it accepts from the mailbox.
+// Tests how the client opens, maintains and closes its mailbox socket, and which frames it accepts
+// from the mailbox.
 
 import { describe, expect, it } from 'vitest'
-import { PONG_TIMEOUT_MS, RECONNECT_BASE_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
+import {
+  PONG_TIMEOUT_MS,
+  RECONNECT_BASE_MS,
+} from '../../../protocol/core/reconnecting-socket/limits.ts'
 import {
   JOIN_TIMEOUT_MS,
   PONG_SUSPECT_MS,
 } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
 import { KEEP_ALIVE_MS } from '../../../protocol/core/room/server/limits.ts'
-import { CLOSE_CODE_BASE, REFUSAL, type RefusalCode } from '../../../protocol/core/wire/frame-registry.ts'
+import {
+  CLOSE_CODE_BASE,
+  REFUSAL,
+  type RefusalCode,
+} from '../../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../../protocol/core/wire/frames.ts'
 import { encodeMail, type MailFrame } from '../../../protocol/mail/frames.ts'
 import { DEFAULT_WINDOW, MAILBOX_FRAME_BYTES_MAX } from '../../../protocol/mail/mailbox/limits.ts'
@@ -65,7 +73,12 @@ describe('a mailbox socket that the edge refuses', () => {
       scene.closes(codeOf(refusal))
       expect([scene.told.at(-1), scene.machine.state]).toEqual([`ended ${refusal}`, 'ended'])
       expect(scene.machine.wakeAtMs).toBeUndefined()
-      scene.give({ kind: 'networkChanged' }).give({ kind: 'suspected' }).starts().takes(1).after(HOUR_MS)
+      scene
+        .give({ kind: 'networkChanged' })
+        .give({ kind: 'suspected' })
+        .starts()
+        .takes(1)
+        .after(HOUR_MS)
       expect([scene.opened, scene.acked]).toEqual([[1], []])
     }
   })
@@ -144,15 +157,25 @@ describe('an open mailbox socket', () => {
     const waiting = ownerSocket().closes()
     const admitting = new Scene()
     admitting.passes = 'awaited'
-    for (const scene of [new Scene(), new Scene().starts(), ownerSocket(), waiting, admitting.starts()]) {
-      const sockets = scene.machine.state === 'connecting' || scene.machine.state === 'joined' ? [1] : []
+    for (const scene of [
+      new Scene(),
+      new Scene().starts(),
+      ownerSocket(),
+      waiting,
+      admitting.starts(),
+    ]) {
+      const sockets =
+        scene.machine.state === 'connecting' || scene.machine.state === 'joined' ? [1] : []
       scene.give({ kind: 'close' })
       expect([scene.closed, scene.told.at(-1), scene.machine.wakeAtMs]).toEqual([
         sockets,
         'ended closed',
         undefined,
       ])
-      scene.give({ kind: 'close' }).give({ kind: 'pass', pass: 'late', renewAtMs: 0 }).after(HOUR_MS)
+      scene
+        .give({ kind: 'close' })
+        .give({ kind: 'pass', pass: 'late', renewAtMs: 0 })
+        .after(HOUR_MS)
       expect(scene.told.filter((each) => each === 'ended closed').length).toBe(1)
     }
   })
@@ -177,7 +200,11 @@ describe('a mailbox client that receives messages', () => {
     'drops and counts a frame that arrives before `ready`: $kind',
     (frame) => {
       const scene = new Scene().starts().says(frame)
-      expect([scene.told, scene.handed, scene.machine.state]).toEqual([['drop unexpected'], [], 'connecting'])
+      expect([scene.told, scene.handed, scene.machine.state]).toEqual([
+        ['drop unexpected'],
+        [],
+        'connecting',
+      ])
     },
   )
 
@@ -200,7 +227,8 @@ describe('a mailbox client that receives messages', () => {
   })
 
   it('drops and counts a message above the size limit', () => {
-    const room = MAILBOX_FRAME_BYTES_MAX - encodeMail(envelopeFrame(1, { envelope: new Uint8Array() })).length
+    const room =
+      MAILBOX_FRAME_BYTES_MAX - encodeMail(envelopeFrame(1, { envelope: new Uint8Array() })).length
     const scene = ownerSocket().says(envelopeFrame(1, { envelope: new Uint8Array(room + 1) }))
     expect([scene.told.at(-1), scene.handed]).toEqual(['drop too-large', []])
     expect(scene.says(envelopeFrame(1, { envelope: new Uint8Array(room) })).handed).toEqual([[1]])

@@ -1,11 +1,11 @@
-// Tests the mailbox client against the real mailbox while the connection, the edge and the store fail. Each stored envelope must be
-// delivered once, and deleted after it is acknowledged.
+// Tests the mailbox client against the real mailbox while the connection, the edge and the store
+// fail. Each stored envelope must be delivered once, and deleted after it is acknowledged.
 
 import fc from 'fast-check'
-import { cases } from '../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import { MAILBOX_HELD_WINDOWS } from '../../../protocol/mail/mailbox-client.ts'
+import { cases } from '../../support/cases.ts'
 import { expectReleased } from '../../support/released.ts'
 import { WINDOW, World } from './simulation.ts'
 
@@ -16,11 +16,16 @@ const always = (step: Step) => fc.constant(step)
 const step: fc.Arbitrary<Step> = fc.oneof(
   weighted(
     8,
-    fc.record({ priority: fc.constantFrom(...PRIORITIES), bytes: fc.constantFrom(4_096, 4_096, 16_384) }).map(
-      ({ priority, bytes }): Step =>
-        (world) =>
-          world.put(priority, bytes),
-    ),
+    fc
+      .record({
+        priority: fc.constantFrom(...PRIORITIES),
+        bytes: fc.constantFrom(4_096, 4_096, 16_384),
+      })
+      .map(
+        ({ priority, bytes }): Step =>
+          (world) =>
+            world.put(priority, bytes),
+      ),
   ),
   weighted(
     8,
@@ -46,7 +51,8 @@ const step: fc.Arbitrary<Step> = fc.oneof(
           world.after(ms),
     ),
   ),
-  // These envelopes are more urgent than those that the client holds, so they arrive first after a reconnect.
+  // These envelopes are more urgent than those that the client holds, so they arrive first after a
+  // reconnect.
   weighted(
     3,
     always((world) => {
@@ -107,13 +113,18 @@ describe('mailbox client with a real mailbox', () => {
           if (world.ownerSocket.held > most)
             throw new Error(`${world.ownerSocket.held} unacknowledged envelopes exceed the limit`)
           if (world.ownerSocket.held !== world.held.length)
-            throw new Error('the client and the test disagree on the number of unacknowledged envelopes')
+            throw new Error(
+              'the client and the test disagree on the number of unacknowledged envelopes',
+            )
         }
         heal(world)
-        expect([...world.handed].sort((a, b) => a - b)).toEqual([...world.stored].sort((a, b) => a - b))
+        expect([...world.handed].sort((a, b) => a - b)).toEqual(
+          [...world.stored].sort((a, b) => a - b),
+        )
         expect([world.stillThere, world.ownerSocket.held]).toEqual([[], 0])
         expectReleased(world.ownerSocket, [{ '#client': ['#heldBytes', '#unsentAcks'] }])
-        for (const reason of world.drops.keys()) expect(['duplicate', 'over-window']).toContain(reason)
+        for (const reason of world.drops.keys())
+          expect(['duplicate', 'over-window']).toContain(reason)
       }),
       { numRuns: cases(300) },
     )
@@ -130,7 +141,11 @@ describe('mailbox client with a real mailbox', () => {
     expect(world.ownerSocket.held).toBe(WINDOW.envelopes * MAILBOX_HELD_WINDOWS)
     expect(world.drops.get('over-window')).toBeGreaterThan(0)
     heal(world)
-    expect([new Set(world.handed).size, world.handed.length, world.stillThere]).toEqual([48, 48, []])
+    expect([new Set(world.handed).size, world.handed.length, world.stillThere]).toEqual([
+      48,
+      48,
+      [],
+    ])
   })
 
   it('never reconnects if nothing fails, however many envelopes arrive', () => {

@@ -1,11 +1,16 @@
-// Tests the pass that authorizes a mailbox socket. The client replaces a refused pass, and renews a pass before it expires.
+// Tests the pass that authorizes a mailbox socket. The client replaces a refused pass, and renews a
+// pass before it expires.
 
 import { describe, expect, it } from 'vitest'
 import {
   PASS_REFUSALS_MAX,
   PASS_RENEWAL_RETRY_MS,
 } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
-import { CLOSE_CODE_BASE, REFUSAL, type RefusalCode } from '../../../protocol/core/wire/frame-registry.ts'
+import {
+  CLOSE_CODE_BASE,
+  REFUSAL,
+  type RefusalCode,
+} from '../../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../../protocol/core/wire/frames.ts'
 import { START_MS } from '../../core/reconnecting-socket/fake-edge.ts'
 import { Scene } from './fake-mailbox.ts'
@@ -31,14 +36,20 @@ describe('the pass of a mailbox client', () => {
     scene.after(1_000)
     expect(scene.passesWanted).toBe(2)
     scene.give({ kind: 'noPass', isPermanent: true })
-    expect([scene.told, scene.machine.wakeAtMs]).toEqual([['interrupted', 'ended no-pass'], undefined])
+    expect([scene.told, scene.machine.wakeAtMs]).toEqual([
+      ['interrupted', 'ended no-pass'],
+      undefined,
+    ])
   })
 
-  it.each(['pass-expired', 'pass-forged'] as const)('is replaced after the refusal %s', (refusal) => {
-    const scene = new Scene().starts().closes(codeOf(refusal)).after(1_000)
-    expect(scene.told).toEqual(['passRefused pass 1'])
-    expect([scene.shown, scene.isReady().machine.state]).toEqual([['pass 1', 'pass 2'], 'joined'])
-  })
+  it.each(['pass-expired', 'pass-forged'] as const)(
+    'is replaced after the refusal %s',
+    (refusal) => {
+      const scene = new Scene().starts().closes(codeOf(refusal)).after(1_000)
+      expect(scene.told).toEqual(['passRefused pass 1'])
+      expect([scene.shown, scene.isReady().machine.state]).toEqual([['pass 1', 'pass 2'], 'joined'])
+    },
+  )
 
   it.each([
     ['end a client that never connected', false, 'ended'],
@@ -56,7 +67,10 @@ describe('the pass of a mailbox client', () => {
     for (let i = 0; i < PASS_REFUSALS_MAX; i++) refused()
     expect(scene.machine.state).toBe('connecting')
     refused()
-    expect([scene.machine.state, scene.told.includes('ended pass-refused')]).toEqual([state, !wasReady])
+    expect([scene.machine.state, scene.told.includes('ended pass-refused')]).toEqual([
+      state,
+      !wasReady,
+    ])
   })
 })
 

@@ -1,8 +1,10 @@
-// A mailbox client connected to the real mailbox machine, in simulated time. The connection can break or go
-// silent, the edge can restart, and the store can fail. Messages stay in flight until the test delivers them.
+// A mailbox client connected to the real mailbox machine, in simulated time. The connection can
+// break or go silent, the edge can restart, and the store can fail. Messages stay in flight until
+// the test delivers them.
 //
-// This does not use test/sim/simulator.ts, because messages have no arrival time here. A property test chooses each delivery as a
-// separate step, so that fast-check can shrink a failure to the shortest order of steps.
+// This does not use test/sim/simulator.ts, because messages have no arrival time here. A property
+// test chooses each delivery as a separate step, so that fast-check can shrink a failure to the
+// shortest order of steps.
 
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import type { Metrics } from '../../../protocol/core/edge/metrics.ts'
@@ -28,7 +30,10 @@ export const WINDOW = { envelopes: 3, bytes: 20_000 }
 const TTL_MS = 30 * 86_400_000
 
 type ToHome = { readonly bytes: Uint8Array } | { readonly text: string } | { readonly code: number }
-type ToMailbox = { readonly hello: HelloFrame } | { readonly bytes: Uint8Array } | { readonly gone: true }
+type ToMailbox =
+  | { readonly hello: HelloFrame }
+  | { readonly bytes: Uint8Array }
+  | { readonly gone: true }
 
 interface Line {
   readonly socket: number
@@ -170,8 +175,10 @@ export class World {
   }
 
   #wake(): void {
-    if ((this.ownerSocket.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs) this.give({ kind: 'wake' })
-    if ((this.mailbox.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs) this.#tell({ kind: 'wake' })
+    if ((this.ownerSocket.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs)
+      this.give({ kind: 'wake' })
+    if ((this.mailbox.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs)
+      this.#tell({ kind: 'wake' })
   }
 
   #perform(effect: MailboxClientEffect): void {
@@ -224,7 +231,14 @@ export class World {
         return
       case 'push': {
         const { id, priority, hour, envelope } = effect.stored
-        const bytes = encodeMail({ kind: 'envelope', id, priority, hour, cursor: effect.cursor, envelope })
+        const bytes = encodeMail({
+          kind: 'envelope',
+          id,
+          priority,
+          hour,
+          cursor: effect.cursor,
+          envelope,
+        })
         return void this.#owner?.toHome.push({ bytes })
       }
       case 'save':
@@ -239,7 +253,13 @@ export class World {
       const { envelopes, bytes, cursor } = said.hello
       this.#owner?.toHome.push({ code: CLOSE_CODE_BASE + REFUSAL.superseded })
       this.#owner = line
-      const ready = encodeMail({ kind: 'ready', version: 1, keepAliveMs: 10_000, stored: 0, oneTimeLeft: 0 })
+      const ready = encodeMail({
+        kind: 'ready',
+        version: 1,
+        keepAliveMs: 10_000,
+        stored: 0,
+        oneTimeLeft: 0,
+      })
       line.toHome.push({ bytes: ready })
       return this.#tell({
         kind: 'hello',
@@ -248,7 +268,8 @@ export class World {
       })
     }
     const frame = decodeMail(said.bytes)
-    if (frame.kind !== 'ack') throw new Error(`expected an ack frame, but the owner sent ${frame.kind}`)
+    if (frame.kind !== 'ack')
+      throw new Error(`expected an ack frame, but the owner sent ${frame.kind}`)
     if (line === this.#owner) this.#tell({ kind: 'ack', ids: frame.ids })
   }
 

@@ -106,7 +106,9 @@ describe('mailbox settings', () => {
   it.each(['3', '100001', '1.5', 'many', '-1', '1e9'])(
     'reject %s as the maximum number of envelopes',
     (given) => {
-      expect(() => mailboxConfig({ MAILBOX_MESSAGES_MAX: given })).toThrow(/^MAILBOX_MESSAGES_MAX must be/)
+      expect(() => mailboxConfig({ MAILBOX_MESSAGES_MAX: given })).toThrow(
+        /^MAILBOX_MESSAGES_MAX must be/,
+      )
     },
   )
 })

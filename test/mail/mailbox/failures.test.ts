@@ -1,4 +1,5 @@
-// A mailbox whose store fails must not lose the envelopes that it has confirmed, and must recover afterwards.
+// A mailbox whose store fails must not lose the envelopes that it has confirmed, and must recover
+// afterwards.
 
 import { describe, expect, it } from 'vitest'
 import { FREE, HOUR_MS, idOf, NO_RATE_LIMITS, TestMailbox } from './mailbox.ts'

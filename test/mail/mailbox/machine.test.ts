@@ -1,4 +1,5 @@
-// Tests the basic rules of a mailbox: what it stores, what it pushes to the owner, and what it deletes.
+// Tests the basic rules of a mailbox: what it stores, what it pushes to the owner, and what it
+// deletes.
 
 import { describe, expect, it } from 'vitest'
 import { MAIL_ENVELOPE_CLASSES } from '../../../protocol/mail/limits.ts'
@@ -72,7 +73,11 @@ describe('a mailbox that stores envelopes', () => {
   it.each([0, 1, 4 * KIB - 1, 4 * KIB + 1, 100 * KIB, 256 * KIB - 1])(
     'refuses an envelope of %i bytes as malformed',
     (bytes) => {
-      expect(new TestMailbox().put(1, { bytes })).toEqual({ ok: false, reason: 'malformed', retryAfterMs: 0 })
+      expect(new TestMailbox().put(1, { bytes })).toEqual({
+        ok: false,
+        reason: 'malformed',
+        retryAfterMs: 0,
+      })
     },
   )
 
@@ -217,7 +222,7 @@ describe('a mailbox that is read in pages', () => {
 
 it('MailboxMachine requires its incarnation number to be an integer below 2^48', () => {
   for (const incarnation of [-1, 0.5, 2 ** 48, Number.NaN])
-    expect(() => new MailboxMachine(new MemoryEnvelopeStore(), DEFAULT_MAILBOX_CONFIG, incarnation)).toThrow(
-      RangeError,
-    )
+    expect(
+      () => new MailboxMachine(new MemoryEnvelopeStore(), DEFAULT_MAILBOX_CONFIG, incarnation),
+    ).toThrow(RangeError)
 })

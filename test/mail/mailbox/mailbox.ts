@@ -1,5 +1,5 @@
-// A mailbox for tests, with simulated time and an in-memory store that can be made to fail. Tests can drop
-// the owner's socket, and hibernate or restart the object at any moment.
+// A mailbox for tests, with simulated time and an in-memory store that can be made to fail. Tests
+// can drop the owner's socket, and hibernate or restart the object at any moment.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { toMapKey } from '../../../protocol/core/base/encoding.ts'
@@ -123,7 +123,8 @@ export class TestMailbox {
     const effects = this.machine.receive(input, this.nowMs)
     for (const effect of effects) {
       if (effect.kind === 'push') {
-        if (effect.stored.expiresAtMs <= this.nowMs) throw new Error('the mailbox pushed an expired envelope')
+        if (effect.stored.expiresAtMs <= this.nowMs)
+          throw new Error('the mailbox pushed an expired envelope')
         // Copies the cursor as a socket would, because its buffer may be reused.
         this.#pushed.push({ stored: effect.stored, cursor: effect.cursor.slice() })
       } else if (effect.kind === 'save') this.state = effect.state.slice()
@@ -134,7 +135,9 @@ export class TestMailbox {
   }
 
   submit(put: Put): PutOutcome {
-    const results = this.dispatch({ kind: 'put', put }).filter((effect) => effect.kind === 'outcome')
+    const results = this.dispatch({ kind: 'put', put }).filter(
+      (effect) => effect.kind === 'outcome',
+    )
     if (results.length !== 1) throw new Error(`a put had ${results.length} outcomes`)
     return results[0]?.outcome as PutOutcome
   }
@@ -195,7 +198,9 @@ export class TestMailbox {
 
   /** Returns true if the envelope is stored and has not expired. */
   has(id: Uint8Array): boolean {
-    return [...this.store.heads()].some((head) => equalBytes(head.id, id) && head.expiresAtMs > this.nowMs)
+    return [...this.store.heads()].some(
+      (head) => equalBytes(head.id, id) && head.expiresAtMs > this.nowMs,
+    )
   }
 
   get gauges(): Metrics {

@@ -1,5 +1,5 @@
-// In-memory versions of a mailbox's stores, for tests and simulations. They pass the same compliance suite
-// (store-compliance.ts) as the SQLite stores.
+// In-memory versions of a mailbox's stores, for tests and simulations. They pass the same
+// compliance suite (store-compliance.ts) as the SQLite stores.
 
 import { toMapKey } from '../../../protocol/core/base/encoding.ts'
 import type { Metrics } from '../../../protocol/core/edge/metrics.ts'
@@ -90,7 +90,9 @@ export class MemoryOwnerStore implements OwnerStore {
     return this.#draws
   }
 
-  drawOneTime(draw: PrekeyDraw): { readonly head: Uint8Array; readonly oneTime: Uint8Array } | undefined {
+  drawOneTime(
+    draw: PrekeyDraw,
+  ): { readonly head: Uint8Array; readonly oneTime: Uint8Array } | undefined {
     for (const publication of [this.#before, this.#newest]) {
       const oneTime = publication?.oneTime.shift()
       if (publication === undefined || oneTime === undefined) continue

@@ -1,10 +1,14 @@
-// A mailbox delivers envelopes by weighted priority, and in arrival order within a priority. No priority
-// starves, whether envelopes are pushed or read in pages.
+// A mailbox delivers envelopes by weighted priority, and in arrival order within a priority. No
+// priority starves, whether envelopes are pushed or read in pages.
 
 import fc from 'fast-check'
-import { cases } from '../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
-import { PRIORITIES, type Priority, PriorityQueue } from '../../../protocol/core/base/priority-queue.ts'
+import {
+  PRIORITIES,
+  type Priority,
+  PriorityQueue,
+} from '../../../protocol/core/base/priority-queue.ts'
+import { cases } from '../../support/cases.ts'
 import { NO_RATE_LIMITS, numberOf, TestMailbox } from './mailbox.ts'
 
 /** Stores the same number of envelopes (`each`) for every priority, interleaving the priorities. */
@@ -15,7 +19,10 @@ function fill(box: TestMailbox, each: number): void {
 const shares = (served: readonly Priority[]) =>
   PRIORITIES.map((priority) => served.filter((each) => each === priority).length)
 
-/** Returns the priorities of the next `count` envelopes, as the mailbox pushes them to an owner with the given receive window. */
+/**
+ * Returns the priorities of the next `count` envelopes, as the mailbox pushes them to an owner with
+ * the given receive window.
+ */
 function pushedWith(box: TestMailbox, window: number, count: number): Priority[] {
   const served: Priority[] = []
   box.owner({ envelopes: window, bytes: 1 << 22 })
@@ -33,7 +40,8 @@ function pagedBy(box: TestMailbox, limit: number, count: number): Priority[] {
   let cursor: Uint8Array | undefined
   while (served.length < count) {
     const page = box.machine.page(cursor, limit, box.nowMs)
-    if (page === undefined || page.envelopes.length === 0) throw new Error('the mailbox stopped delivering')
+    if (page === undefined || page.envelopes.length === 0)
+      throw new Error('the mailbox stopped delivering')
     served.push(...page.envelopes.map(({ priority }) => priority))
     cursor = page.cursor
   }
@@ -148,7 +156,8 @@ describe('a mailbox under random events', () => {
             expect(numberOf(stored.id)).toBeGreaterThan(last[stored.priority] ?? -1)
             last[stored.priority] = numberOf(stored.id)
           }
-          if (step === 'take') box.dispatch({ kind: 'ack', ids: pushed.map(({ stored }) => stored.id) })
+          if (step === 'take')
+            box.dispatch({ kind: 'ack', ids: pushed.map(({ stored }) => stored.id) })
           else if (step === 'sleep') box.hibernate()
           else box.put(n, { priority: step })
         }

@@ -1,12 +1,22 @@
 // Tests that a mailbox hands out each one-time prekey only once, fairly, and at a limited rate.
 
 import { describe, expect, it } from 'vitest'
-import { coveredHead, HEAD_BYTES, type Split } from '../../../protocol/mail/crypto/prekey-publication.ts'
-import { MAILBOX_FREE_DRAWS, MAILBOX_SOURCE_DRAWS_MAX } from '../../../protocol/mail/mailbox/limits.ts'
+import {
+  coveredHead,
+  HEAD_BYTES,
+  type Split,
+} from '../../../protocol/mail/crypto/prekey-publication.ts'
+import {
+  MAILBOX_FREE_DRAWS,
+  MAILBOX_SOURCE_DRAWS_MAX,
+} from '../../../protocol/mail/mailbox/limits.ts'
 import { PrekeyDispenser } from '../../../protocol/mail/mailbox/prekey-dispenser.ts'
 import { MemoryOwnerStore } from './memory-store.ts'
 
-/** Returns an unsigned publication, which is enough because the dispenser does not verify signatures. */
+/**
+ * Returns an unsigned publication, which is enough because the dispenser does not verify
+ * signatures.
+ */
 function publicationOf(count: number, signedPrekey = 1): Split {
   const publicKey = new Uint8Array(1_216).fill(signedPrekey)
   const head = new Uint8Array(HEAD_BYTES)
@@ -19,8 +29,12 @@ function published(count: number) {
   const dispenser = new PrekeyDispenser(store)
   dispenser.publish(publicationOf(count))
   let challenges = 0
-  /** Requests a prekey with a new proof of work and no IP address, so that only the rate limit applies. */
-  const draw = (nowMs: number) => dispenser.draw({ source: undefined, challenge: `${challenges++}` }, nowMs)
+  /**
+   * Requests a prekey with a new proof of work and no IP address, so that only the rate limit
+   * applies.
+   */
+  const draw = (nowMs: number) =>
+    dispenser.draw({ source: undefined, challenge: `${challenges++}` }, nowMs)
   return { dispenser, store, draw }
 }
 

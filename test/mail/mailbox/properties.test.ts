@@ -1,11 +1,11 @@
-// Checks a mailbox's invariants under random events. Envelopes arrive and expire; the owner acknowledges,
-// disconnects and returns with any earlier cursor; the object hibernates and restarts; and the store fails.
-// No confirmed envelope may be skipped or lost.
+// Checks a mailbox's invariants under random events. Envelopes arrive and expire; the owner
+// acknowledges, disconnects and returns with any earlier cursor; the object hibernates and
+// restarts; and the store fails. No confirmed envelope may be skipped or lost.
 
 import fc from 'fast-check'
-import { cases } from '../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import { PRIORITIES, type Priority } from '../../../protocol/core/base/priority-queue.ts'
+import { cases } from '../../support/cases.ts'
 import { expectReleased } from '../../support/released.ts'
 import { HOUR_MS, idOf, KIB, NO_RATE_LIMITS, numberOf, TestMailbox } from './mailbox.ts'
 
@@ -42,8 +42,14 @@ const STEPS = {
   restart: fc.record({ kind: fc.constant('restart') }),
   waits: fc.record({ kind: fc.constant('waits'), ms: fc.constantFrom(1_000, 70_000, 2 * HOUR_MS) }),
   /** Time passes, and the alarm is late. */
-  drifts: fc.record({ kind: fc.constant('drifts'), ms: fc.constantFrom(1_000, 70_000, 2 * HOUR_MS) }),
-  fails: fc.record({ kind: fc.constant('fails'), what: fc.constantFrom('insert', 'remove', 'envelope') }),
+  drifts: fc.record({
+    kind: fc.constant('drifts'),
+    ms: fc.constantFrom(1_000, 70_000, 2 * HOUR_MS),
+  }),
+  fails: fc.record({
+    kind: fc.constant('fails'),
+    what: fc.constantFrom('insert', 'remove', 'envelope'),
+  }),
   works: fc.record({ kind: fc.constant('works') }),
 } as const
 type Arbitrary<A> = A extends fc.Arbitrary<infer T> ? T : never
@@ -189,12 +195,16 @@ class Scenario {
     expect(bytes <= this.window.bytes || inFlight.length === 1 || inFlight.length === 0).toBe(true)
   }
 
-  /** Invariants 1 and 2: an envelope that was confirmed as stored remains stored until it is acknowledged or expires. */
+  /**
+   * Invariants 1 and 2: an envelope that was confirmed as stored remains stored until it is
+   * acknowledged or expires.
+   */
   expectKept(): void {
     const stored = new Set(this.box.stored())
     for (const [n, endMs] of this.promised) {
       if (this.deleted.has(n)) expect(stored.has(n)).toBe(false)
-      else if (endMs > this.box.nowMs) expect(stored.has(n), `envelope ${n} must still be stored`).toBe(true)
+      else if (endMs > this.box.nowMs)
+        expect(stored.has(n), `envelope ${n} must still be stored`).toBe(true)
     }
     const alive = [...this.promised].filter(([n, endMs]) => stored.has(n) && endMs > this.box.nowMs)
     expect(this.box.machine.stats(this.box.nowMs).envelopes).toBe(alive.length)
@@ -218,8 +228,8 @@ class Scenario {
   }
 
   /**
-   * Invariant 3: an owner that acknowledges everything it receives gets every envelope, which leaves the
-   * store empty.
+   * Invariant 3: an owner that acknowledges everything it receives gets every envelope, which
+   * leaves the store empty.
    */
   settle(): void {
     this.box.store.failing.clear()
@@ -268,11 +278,17 @@ describe('a mailbox under random events', () => {
   })
 
   it("behaves the same from the owner's point of view, no matter when it hibernates", () => {
-    const steps = script({ put: STEPS.put, ack: STEPS.ack, waits: STEPS.waits, disconnect: STEPS.disconnect })
+    const steps = script({
+      put: STEPS.put,
+      ack: STEPS.ack,
+      waits: STEPS.waits,
+      disconnect: STEPS.disconnect,
+    })
     fc.assert(
       fc.property(steps, fc.array(fc.boolean(), { maxLength: 60 }), (steps, hibernate) => {
         const [awake, sleepy] = [new Scenario(), new Scenario()]
-        for (const each of [awake, sleepy]) each.connect({ envelopes: 3, bytes: 64 * KIB }, undefined)
+        for (const each of [awake, sleepy])
+          each.connect({ envelopes: 3, bytes: 64 * KIB }, undefined)
         for (const [at, step] of steps.entries()) {
           if (hibernate[at] !== false) sleepy.box.hibernate()
           for (const each of [awake, sleepy]) {
@@ -292,28 +308,33 @@ describe('a mailbox under random events', () => {
     const envelopes = fc.array(priority, { minLength: 1, maxLength: 30 })
     const between = fc.array(fc.oneof(priority, fc.constant('take')), { maxLength: 30 })
     fc.assert(
-      fc.property(envelopes, between, fc.integer({ min: 1, max: 5 }), (envelopes, between, limit) => {
-        const box = new TestMailbox(NO_RATE_LIMITS)
-        for (const [n, priority] of envelopes.entries()) box.put(n, { priority })
-        const read: number[] = []
-        const taken = new Set<number>()
-        let cursor: Uint8Array | undefined
-        for (let at = 0; ; at++) {
-          const page = box.machine.page(cursor, limit, box.nowMs)
-          if (page === undefined) throw new Error('the mailbox rejected its own cursor')
-          read.push(...page.envelopes.map(({ id }) => numberOf(id)))
-          cursor = page.cursor
-          if (!page.more && at >= between.length) break
-          const next = between[at]
-          if (next === 'take') {
-            box.ack(at)
-            taken.add(at)
-          } else if (next !== undefined) box.put(1_000 + at, { priority: next })
-        }
-        expect(new Set(read).size).toBe(read.length)
-        for (const n of box.stored()) expect(read).toContain(n)
-        for (const n of envelopes.keys()) if (!taken.has(n)) expect(read).toContain(n)
-      }),
+      fc.property(
+        envelopes,
+        between,
+        fc.integer({ min: 1, max: 5 }),
+        (envelopes, between, limit) => {
+          const box = new TestMailbox(NO_RATE_LIMITS)
+          for (const [n, priority] of envelopes.entries()) box.put(n, { priority })
+          const read: number[] = []
+          const taken = new Set<number>()
+          let cursor: Uint8Array | undefined
+          for (let at = 0; ; at++) {
+            const page = box.machine.page(cursor, limit, box.nowMs)
+            if (page === undefined) throw new Error('the mailbox rejected its own cursor')
+            read.push(...page.envelopes.map(({ id }) => numberOf(id)))
+            cursor = page.cursor
+            if (!page.more && at >= between.length) break
+            const next = between[at]
+            if (next === 'take') {
+              box.ack(at)
+              taken.add(at)
+            } else if (next !== undefined) box.put(1_000 + at, { priority: next })
+          }
+          expect(new Set(read).size).toBe(read.length)
+          for (const n of box.stored()) expect(read).toContain(n)
+          for (const n of envelopes.keys()) if (!taken.has(n)) expect(read).toContain(n)
+        },
+      ),
       { numRuns: cases(300) },
     )
   })

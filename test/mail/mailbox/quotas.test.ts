@@ -1,5 +1,5 @@
-// Tests a mailbox's storage quota and rate limits. When one sender floods the mailbox, other senders still get through and
-// stored envelopes are not evicted.
+// Tests a mailbox's storage quota and rate limits. When one sender floods the mailbox, other
+// senders still get through and stored envelopes are not evicted.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -37,14 +37,18 @@ describe('mailbox quota', () => {
     const box = new TestMailbox({ ...NO_RATE_LIMITS, envelopesMax: 1_000 })
     expect(flood(box, 1, { priority })).toEqual({ kept: most, why: 'over-quota' })
     const moreUrgent = PRIORITIES[PRIORITIES.indexOf(priority) - 1]
-    if (moreUrgent !== undefined) expect(box.put(5_000, { priority: moreUrgent })).toMatchObject({ ok: true })
+    if (moreUrgent !== undefined)
+      expect(box.put(5_000, { priority: moreUrgent })).toMatchObject({ ok: true })
   })
 
   it('limits the bytes of each priority to the same shares as its envelopes', () => {
     const box = new TestMailbox({ ...NO_RATE_LIMITS, bytesMax: 4 * 1_024 * KIB })
     const large = { bytes: 256 * KIB } as const
     expect(flood(box, 1, { ...large, priority: 'low' })).toEqual({ kept: 8, why: 'over-quota' })
-    expect(flood(box, 100, { ...large, priority: 'normal' })).toEqual({ kept: 4, why: 'over-quota' })
+    expect(flood(box, 100, { ...large, priority: 'normal' })).toEqual({
+      kept: 4,
+      why: 'over-quota',
+    })
     expect(flood(box, 200, { bytes: 64 * KIB, priority: 'high' }).kept).toBe(9) // 0.6 MiB
     expect(flood(box, 300, { ...large, priority: 'critical' }).kept).toBe(1)
   })

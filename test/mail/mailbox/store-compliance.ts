@@ -1,10 +1,14 @@
-// The compliance suite for a mailbox's stores, run against memory in Node and against SQLite in a Durable
-// Object. Each test gets new stores.
+// The compliance suite for a mailbox's stores, run against memory in Node and against SQLite in a
+// Durable Object. Each test gets new stores.
 
 import { describe, expect, it } from 'vitest'
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import type { Metrics } from '../../../protocol/core/edge/metrics.ts'
-import type { EnvelopeStore, OwnerStore, StoredEnvelope } from '../../../protocol/mail/mailbox/types.ts'
+import type {
+  EnvelopeStore,
+  OwnerStore,
+  StoredEnvelope,
+} from '../../../protocol/mail/mailbox/types.ts'
 
 export interface Stores {
   readonly envelopes: EnvelopeStore
@@ -29,7 +33,10 @@ export function noise(seed: number, length: number): Uint8Array {
   return bytes
 }
 
-export function storedEnvelopeOf(seq: number, fields: Partial<StoredEnvelope> = {}): StoredEnvelope {
+export function storedEnvelopeOf(
+  seq: number,
+  fields: Partial<StoredEnvelope> = {},
+): StoredEnvelope {
   const envelope = fields.envelope ?? noise(seq, 4 * KIB)
   return {
     seq,
@@ -69,7 +76,8 @@ const ENVELOPE_TESTS: Tests = {
       storedEnvelopeOf(2 ** 48 - 1, { priority: 'low', id: new Uint8Array(16) }),
     ]
     insertAll(stores.envelopes, envelopes)
-    for (const each of [stores, stores.again()]) expect(headsIn(each)).toEqual(envelopes.map(headOf))
+    for (const each of [stores, stores.again()])
+      expect(headsIn(each)).toEqual(envelopes.map(headOf))
   },
 
   'lists heads by seq, regardless of insertion order': (stores) => {
@@ -81,12 +89,15 @@ const ENVELOPE_TESTS: Tests = {
 
   'returns envelopes of up to 256 KiB unchanged': (stores) => {
     const sizes = [1, 4 * KIB, 16 * KIB, 64 * KIB, 256 * KIB]
-    const envelopes = sizes.map((size, at) => storedEnvelopeOf(at + 1, { envelope: noise(at, size) }))
+    const envelopes = sizes.map((size, at) =>
+      storedEnvelopeOf(at + 1, { envelope: noise(at, size) }),
+    )
     insertAll(stores.envelopes, envelopes)
     for (const each of [stores, stores.again()])
       for (const item of envelopes) {
         const kept = each.envelopes.envelope(headOf(item)) ?? new Uint8Array()
-        expect(equalBytes(kept, item.envelope), `${item.bytes} bytes`).toBe(true) // toEqual would take a second here
+        // toEqual would take a second here
+        expect(equalBytes(kept, item.envelope), `${item.bytes} bytes`).toBe(true)
       }
   },
 
@@ -104,7 +115,10 @@ const ENVELOPE_TESTS: Tests = {
 
   'copies an envelope, so that the caller can reuse its buffer': (stores) => {
     const message = noise(9, 4 * KIB + 60)
-    const item = storedEnvelopeOf(1, { envelope: message.subarray(60), id: message.subarray(0, 16) })
+    const item = storedEnvelopeOf(1, {
+      envelope: message.subarray(60),
+      id: message.subarray(0, 16),
+    })
     const [id, envelope] = [item.id.slice(), item.envelope.slice()]
     insertAll(stores.envelopes, [item])
     message.fill(0)
@@ -120,7 +134,9 @@ const ENVELOPE_TESTS: Tests = {
     for (const each of [stores, stores.again()]) {
       expect(headsIn(each).map(({ seq }) => seq)).toEqual([2, 3, 5])
       expect(each.envelopes.envelope(headOf(storedEnvelopeOf(1)))).toBeUndefined()
-      expect(each.envelopes.envelope(headOf(storedEnvelopeOf(2)))).toEqual(storedEnvelopeOf(2).envelope)
+      expect(each.envelopes.envelope(headOf(storedEnvelopeOf(2)))).toEqual(
+        storedEnvelopeOf(2).envelope,
+      )
     }
   },
 
@@ -153,7 +169,8 @@ const ENVELOPE_TESTS: Tests = {
       expect(each.envelopes.counts()).toEqual(counted(2))
       expect(headsIn(each).map(({ seq }) => seq)).toEqual([3])
     }
-    // Rows that were freed by deleted envelopes are reused, even after a restart. The counters are preserved.
+    // Rows that were freed by deleted envelopes are reused, even after a restart. The counters are
+    // preserved.
     const next = stores.again()
     insertAll(next.envelopes, [storedEnvelopeOf(5), storedEnvelopeOf(6), storedEnvelopeOf(7)])
     next.envelopes.remove([headOf(storedEnvelopeOf(3))], counted(3))
@@ -221,14 +238,19 @@ const OWNER_TESTS: Tests = {
     for (let left = 3; left > 0; left--) {
       const { owner } = stores.again() // a prekey must not be handed out again after a restart
       expect(owner.oneTimeLeft).toBe(left)
-      expect(owner.drawOneTime(DRAW)).toEqual({ head: noise(1, 6_000), oneTime: noise(3 - left, 1_300) })
+      expect(owner.drawOneTime(DRAW)).toEqual({
+        head: noise(1, 6_000),
+        oneTime: noise(3 - left, 1_300),
+      })
     }
     expect(stores.again().owner.drawOneTime(DRAW)).toBeUndefined()
     expect(stores.again().owner.oneTimeLeft).toBe(0)
     expect(stores.again().owner.prekeyHead()).toEqual(noise(1, 6_000))
   },
 
-  'pairs leftover prekeys of the previous publication with the signed head of that publication': (stores) => {
+  'pairs leftover prekeys of the previous publication with the signed head of that publication': (
+    stores,
+  ) => {
     const { owner } = stores
     owner.open()
     owner.publish(noise(1, 600), prekeysOf(0, 2), true)
@@ -237,7 +259,10 @@ const OWNER_TESTS: Tests = {
     expect(owner.oneTimeLeft).toBe(3)
     expect(owner.prekeyHead()).toEqual(noise(2, 700))
     expect(owner.drawOneTime(DRAW)).toEqual({ head: noise(1, 600), oneTime: noise(1, 1_300) })
-    expect(stores.again().owner.drawOneTime(DRAW)).toEqual({ head: noise(2, 700), oneTime: noise(2, 1_300) })
+    expect(stores.again().owner.drawOneTime(DRAW)).toEqual({
+      head: noise(2, 700),
+      oneTime: noise(2, 1_300),
+    })
     expect(owner.oneTimeLeft).toBe(1)
   },
 
@@ -283,15 +308,18 @@ const REFUSED: Readonly<Record<string, StoredEnvelope>> = {
 function keepsNothingOf(refused: StoredEnvelope, stores: Stores): void {
   insertAll(stores.envelopes, [storedEnvelopeOf(1)])
   expect(() => stores.envelopes.insert(refused)).toThrow()
-  for (const each of [stores, stores.again()]) expect(headsIn(each)).toEqual([headOf(storedEnvelopeOf(1))])
-  expect(stores.envelopes.envelope(headOf(storedEnvelopeOf(1)))).toEqual(storedEnvelopeOf(1).envelope)
+  for (const each of [stores, stores.again()])
+    expect(headsIn(each)).toEqual([headOf(storedEnvelopeOf(1))])
+  expect(stores.envelopes.envelope(headOf(storedEnvelopeOf(1)))).toEqual(
+    storedEnvelopeOf(1).envelope,
+  )
   insertAll(stores.envelopes, [storedEnvelopeOf(2)])
   expect(headsIn(stores).length).toBe(2)
 }
 
 /**
- * Set `guardsIds` to false for a store that does not enforce unique ids. The mailbox machine already enforces them, and a
- * second index would cost one more row write per envelope.
+ * Set `guardsIds` to false for a store that does not enforce unique ids. The mailbox machine
+ * already enforces them, and a second index would cost one more row write per envelope.
  */
 export function storeCompliance(name: string, inStores: InStores, { guardsIds = true } = {}): void {
   describe(`mailbox store, ${name}: envelopes`, () => {

@@ -1,17 +1,18 @@
-// Tracks every envelope: its sender, the response to its put, where it was delivered, and whether it was
-// acknowledged. Any violation of these rules is reported as a fault.
+// Tracks every envelope: its sender, the response to its put, where it was delivered, and whether
+// it was acknowledged. Any violation of these rules is reported as a fault.
 //
-// Order: a sender waits for each response before sending the next envelope with the same mailbox and
-// priority. Those envelopes must first arrive in that order, without gaps. Concurrent puts have no defined
-// order.
+// Order: a sender waits for each response before sending the next envelope with the same mailbox
+// and priority. Those envelopes must first arrive in that order, without gaps. Concurrent puts have
+// no defined order.
 //
-// Redelivery: an unacknowledged envelope may arrive again whenever its owner connects without a cursor from
-// the object's current run. An acknowledged envelope may only arrive again if its sender repeated the put in a
-// later run, because the response was lost and the object no longer remembers the id.
+// Redelivery: an unacknowledged envelope may arrive again whenever its owner connects without a
+// cursor from the object's current run. An acknowledged envelope may only arrive again if its
+// sender repeated the put in a later run, because the response was lost and the object no longer
+// remembers the id.
 //
-// Completeness: an owner with room in its window must have been sent every envelope that was confirmed
-// earlier. So if the owner then makes a request, those envelopes must arrive before the response. An owner that reads over HTTP must have
-// received them by the last page.
+// Completeness: an owner with room in its window must have been sent every envelope that was
+// confirmed earlier. So if the owner then makes a request, those envelopes must arrive before the
+// response. An owner that reads over HTTP must have received them by the last page.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -28,22 +29,32 @@ export interface Tracked {
   envelope: Uint8Array | undefined
   readonly bytes: number
   attempts: number
-  /** The last run of the object in which a put of this envelope finished, with or without a response. */
+  /**
+   * The last run of the object in which a put of this envelope finished, with or without a
+   * response.
+   */
   lastPutRun: number
   putting: boolean
   answered: boolean
   delivered: boolean
-  /** The run of the object in which the owner first acknowledged this envelope. The envelope may be deleted from then on. */
+  /**
+   * The run of the object in which the owner first acknowledged this envelope. The envelope may be
+   * deleted from then on.
+   */
   ackedInRun: number | undefined
   /** Whether the edge has confirmed the acknowledgement. */
   taken: boolean
 }
 
 /**
- * Tracks the envelopes that an owner received on one socket, or in one sequence of HTTP pages, during one run of the object.
+ * Tracks the envelopes that an owner received on one socket, or in one sequence of HTTP pages,
+ * during one run of the object.
  */
 export interface Reading {
-  /** The incarnation in the reader's cursor, and the envelopes that were received before that cursor. */
+  /**
+   * The incarnation in the reader's cursor, and the envelopes that were received before that
+   * cursor.
+   */
   incarnation: string | undefined
   readonly seen: Set<string>
 }
@@ -51,7 +62,10 @@ export interface Reading {
 export const incarnationOf = (cursor: Uint8Array) => toBase64url(cursor.subarray(0, 6))
 
 export class Ledger {
-  /** Number of times that the edge or one of its objects was killed. It is incremented before each kill. */
+  /**
+   * Number of times that the edge or one of its objects was killed. It is incremented before each
+   * kill.
+   */
   run = 0
   readonly faults: string[] = []
   readonly counts = {
@@ -65,7 +79,9 @@ export class Ledger {
   }
   readonly envelopes = new Map<string, Tracked>()
   readonly #delivered = new Map<string, number>()
-  /** For each owner, the envelopes that were confirmed as stored but have not been delivered yet. */
+  /**
+   * For each owner, the envelopes that were confirmed as stored but have not been delivered yet.
+   */
   readonly #due = new Map<number, Set<Tracked>>()
 
   fault(text: string): void {
@@ -108,7 +124,8 @@ export class Ledger {
     if (!tracked.delivered) this.#dueTo(tracked.owner).add(tracked)
     if (!answer.known) return
     this.counts.answeredKnown++
-    if (tracked.attempts === 1) this.fault(`${named(tracked)} was reported as known on its first put`)
+    if (tracked.attempts === 1)
+      this.fault(`${named(tracked)} was reported as known on its first put`)
   }
 
   /** Returns true if the envelope is new to the application. */
@@ -122,7 +139,8 @@ export class Ledger {
       this.fault(`owner ${owner} received an envelope that was never sent`)
       return false
     }
-    if (tracked.owner !== owner) this.fault(`${named(tracked)} was wrongly delivered to owner ${owner}`)
+    if (tracked.owner !== owner)
+      this.fault(`${named(tracked)} was wrongly delivered to owner ${owner}`)
     if (tracked.priority !== frame.priority)
       this.fault(`${named(tracked)} arrived with the wrong priority ${frame.priority}`)
     if (tracked.envelope !== undefined && !equalBytes(tracked.envelope, frame.envelope))
@@ -158,7 +176,10 @@ export class Ledger {
     return [...this.#dueTo(owner)]
   }
 
-  /** Reports the envelopes that the mailbox skipped: they were stored before the owner requested more, but were not delivered. */
+  /**
+   * Reports the envelopes that the mailbox skipped: they were stored before the owner requested
+   * more, but were not delivered.
+   */
   reportSkipped(due: readonly Tracked[]): void {
     for (const tracked of due)
       if (!tracked.delivered) this.fault(`${named(tracked)} was skipped by the mailbox`)
@@ -171,8 +192,8 @@ export class Ledger {
   }
 
   /**
-   * Returns true if the envelope was sent again after the run in which it was acknowledged. The object then treats it
-   * as a new one.
+   * Returns true if the envelope was sent again after the run in which it was acknowledged. The
+   * object then treats it as a new one.
    */
   #mayBeNew({ attempts, putting, lastPutRun, ackedInRun }: Tracked): boolean {
     return attempts > 1 && ackedInRun !== undefined && (putting || lastPutRun > ackedInRun)
@@ -197,7 +218,9 @@ export class Ledger {
   }
 
   /** Compares the ledger with the envelopes on disk while the edge is not running. */
-  compare(onDisk: ReadonlyMap<string, { readonly priority: Priority; readonly bytes: number }>): void {
+  compare(
+    onDisk: ReadonlyMap<string, { readonly priority: Priority; readonly bytes: number }>,
+  ): void {
     for (const tracked of this.envelopes.values()) {
       const row = onDisk.get(tracked.id)
       if (row === undefined) {
@@ -214,7 +237,10 @@ export class Ledger {
       if (!this.envelopes.has(id)) this.fault(`${id} is on disk but was never sent`)
   }
 
-  /** Envelopes that were confirmed as stored, but have not arrived or whose acknowledgement has not been confirmed. */
+  /**
+   * Envelopes that were confirmed as stored, but have not arrived or whose acknowledgement has not
+   * been confirmed.
+   */
   get open(): readonly Tracked[] {
     return [...this.envelopes.values()].filter(
       ({ answered, delivered, taken }) => answered && (!delivered || !taken),

@@ -1,6 +1,6 @@
-// Owners that read their mailboxes. Some use a mailbox socket, and reconnect with or without a cursor. Others read
-// pages. They acknowledge envelopes in batches, early or late, and, like the real client, repeat any acknowledgements that may have been
-// lost.
+// Owners that read their mailboxes. Some use a mailbox socket, and reconnect with or without a
+// cursor. Others read pages. They acknowledge envelopes in batches, early or late, and, like the
+// real client, repeat any acknowledgements that may have been lost.
 
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
@@ -34,7 +34,10 @@ const LOT_MAX = 64
 /** An owner's rate limit allows five pass requests per second. */
 const PROBE_EVERY_MS = 300
 const WINDOW_ENVELOPES_MIN = 16
-/** The byte limit of the receive window. It fits WINDOW_ENVELOPES_MIN envelopes of the largest size that these tests send. */
+/**
+ * The byte limit of the receive window. It fits WINDOW_ENVELOPES_MIN envelopes of the largest size
+ * that these tests send.
+ */
 const WINDOW_BYTES = 2 ** 21
 
 /** Envelopes that arrived, and whose acknowledgement is not confirmed yet. */
@@ -102,13 +105,19 @@ abstract class Base implements Reader {
   }
 }
 
-/** A batch of acknowledged envelopes, along with the envelopes that were stored but not yet delivered when the batch was sent. */
+/**
+ * A batch of acknowledged envelopes, along with the envelopes that were stored but not yet
+ * delivered when the batch was sent.
+ */
 interface AckBatch {
   readonly ids: readonly string[]
   readonly due: readonly Tracked[]
 }
 
-/** An open mailbox socket, with the envelopes that it has received and its unconfirmed acknowledgements. */
+/**
+ * An open mailbox socket, with the envelopes that it has received and its unconfirmed
+ * acknowledgements.
+ */
 class OwnerSocket implements Reading {
   /** The run of the edge in which the socket was opened. */
   readonly run: number
@@ -131,7 +140,10 @@ class OwnerSocket implements Reading {
 }
 
 export class HomeOwner extends Base {
-  /** The cursor of the last envelope, and the envelopes that came before it in the same run of the object. */
+  /**
+   * The cursor of the last envelope, and the envelopes that came before it in the same run of the
+   * object.
+   */
   #cursor: { readonly bytes: Uint8Array; readonly reading: Reading } | undefined
 
   protected async live(): Promise<void> {
@@ -159,7 +171,11 @@ export class HomeOwner extends Base {
       closed: () => this.#left(ownerSocket),
     }
     try {
-      ownerSocket.wire = await way.open(this.path(), mailSubprotocols(hello, await this.pass()), receiving)
+      ownerSocket.wire = await way.open(
+        this.path(),
+        mailSubprotocols(hello, await this.pass()),
+        receiving,
+      )
       return ownerSocket
     } catch {
       return undefined
@@ -180,8 +196,8 @@ export class HomeOwner extends Base {
   }
 
   /**
-   * Sometimes stays offline long enough for many new envelopes to arrive. If the object has restarted, their sequence numbers may be lower
-   * than the one in the owner's cursor.
+   * Sometimes stays offline long enough for many new envelopes to arrive. If the object has
+   * restarted, their sequence numbers may be lower than the one in the owner's cursor.
    */
   async #stayAway(): Promise<void> {
     const { random } = this.terms
@@ -200,9 +216,10 @@ export class HomeOwner extends Base {
   #receiveEnvelope(ownerSocket: OwnerSocket, frame: EnvelopeFrame): void {
     const { ledger, number } = this.terms
     const incarnation = incarnationOf(frame.cursor)
-    // If the cursor came from another run of the object, all envelopes are resent. A later restart does not cause this, because the object
-    // stores the read position with the socket.
-    if (ownerSocket.cursor === undefined && ownerSocket.incarnation !== incarnation) ownerSocket.seen.clear()
+    // If the cursor came from another run of the object, all envelopes are resent. A later restart
+    // does not cause this, because the object stores the read position with the socket.
+    if (ownerSocket.cursor === undefined && ownerSocket.incarnation !== incarnation)
+      ownerSocket.seen.clear()
     ownerSocket.incarnation = incarnation
     ownerSocket.cursor = frame.cursor
     ledger.deliver(number, frame, ownerSocket)
@@ -210,8 +227,8 @@ export class HomeOwner extends Base {
   }
 
   /**
-   * Sends an acknowledgement, sometimes followed by a request for a pass. The arrival of that pass confirms
-   * the earlier deletions.
+   * Sends an acknowledgement, sometimes followed by a request for a pass. The arrival of that pass
+   * confirms the earlier deletions.
    */
   #take(ownerSocket: OwnerSocket): void {
     const { ledger, number } = this.terms
@@ -240,7 +257,10 @@ export class HomeOwner extends Base {
     if (underWay < WINDOW_ENVELOPES_MIN) ledger.reportSkipped(batch.due)
   }
 
-  /** Handles a closed socket. Its last acknowledgements may have been lost, so they are queued to be sent again. */
+  /**
+   * Handles a closed socket. Its last acknowledgements may have been lost, so they are queued to be
+   * sent again.
+   */
   #left(ownerSocket: OwnerSocket): void {
     ownerSocket.open = false
     if (ownerSocket.cursor !== undefined)
@@ -282,7 +302,8 @@ export class PageOwner extends Base {
       .ask(this.path('/messages') + query, { method: 'GET', headers })
       .catch(() => undefined)
     if (response === undefined || response.status >= 429) return sleep(AGAIN_MS)
-    if (response.status !== 200) return ledger.fault(`a page was refused: ${JSON.stringify(response.body)}`)
+    if (response.status !== 200)
+      return ledger.fault(`a page was refused: ${JSON.stringify(response.body)}`)
     const { messages, cursor, more } = response.body as PageBody
     const incarnation = incarnationOf(fromBase64url(cursor) as Uint8Array)
     if (this.#cursor === undefined || this.#reading.incarnation !== incarnation)

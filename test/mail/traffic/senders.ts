@@ -1,5 +1,6 @@
-// Senders that write to mailboxes continuously. Each sender has a few flows, where a flow is a pair of a mailbox and a priority. In each
-// flow the sender sends one envelope at a time, retrying until it gets a response.
+// Senders that write to mailboxes continuously. Each sender has a few flows, where a flow is a pair
+// of a mailbox and a priority. In each flow the sender sends one envelope at a time, retrying until
+// it gets a response.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { PRIORITIES, type Priority } from '../../../protocol/core/base/priority-queue.ts'
@@ -8,8 +9,14 @@ import { accessProof, idOf, KIB, type MailOwner, newEnvelope } from '../particip
 import type { Ledger, Tracked } from './ledger.ts'
 import { sleep, type Transport } from './transport.ts'
 
-/** The result of a put. It has `againInMs` if the mailbox cannot store the envelope yet, or if the response was lost. */
-type Answer = { readonly known: boolean } | { readonly againInMs: number } | { readonly refused: string }
+/**
+ * The result of a put. It has `againInMs` if the mailbox cannot store the envelope yet, or if the
+ * response was lost.
+ */
+type Answer =
+  | { readonly known: boolean }
+  | { readonly againInMs: number }
+  | { readonly refused: string }
 
 interface Putting {
   put(owner: MailOwner, request: PutRequest): Promise<Answer>
@@ -27,7 +34,10 @@ export interface SenderTerms {
 }
 
 const AGAIN_MS = 30
-/** Maximum delay before a retry. A full mailbox requests a longer delay, but the test cannot wait that long. */
+/**
+ * Maximum delay before a retry. A full mailbox requests a longer delay, but the test cannot wait
+ * that long.
+ */
 const AGAIN_MS_MAX = 500
 
 export class Sender {
@@ -35,7 +45,10 @@ export class Sender {
   readonly #putting: Putting
   readonly #lines: Promise<void>[] = []
   #going = true
-  /** While this is true, the sender starts no new envelopes, but retries the current ones until it gets a response. */
+  /**
+   * While this is true, the sender starts no new envelopes, but retries the current ones until it
+   * gets a response.
+   */
   paused = false
 
   constructor(terms: SenderTerms) {
@@ -55,13 +68,23 @@ export class Sender {
     const owner = (number + line) % owners.length
     const priority = PRIORITIES[(number + 3 * line) % PRIORITIES.length] as Priority
     for (let sequence = 0; this.#going; sequence++) {
-      await this.#receiveEnvelope(`${number}.${line} to ${owner} ${priority}`, owner, priority, sequence)
+      await this.#receiveEnvelope(
+        `${number}.${line} to ${owner} ${priority}`,
+        owner,
+        priority,
+        sequence,
+      )
       do await sleep(random() * pauseMs)
       while (this.paused && this.#going)
     }
   }
 
-  async #receiveEnvelope(line: string, owner: number, priority: Priority, sequence: number): Promise<void> {
+  async #receiveEnvelope(
+    line: string,
+    owner: number,
+    priority: Priority,
+    sequence: number,
+  ): Promise<void> {
     const { ledger, owners, random } = this.#terms
     const mailbox = owners[owner] as MailOwner
     const size = random()
@@ -70,13 +93,22 @@ export class Sender {
     const tracked = ledger.write({ id, owner, line, sequence, priority }, envelope)
     const proof = await accessProof(mailbox.id, mailbox.accessKey, envelope)
     for (;;) {
-      const answer = await this.#attempt(tracked, mailbox, { priority, ttlS: 3_600, proof, envelope })
+      const answer = await this.#attempt(tracked, mailbox, {
+        priority,
+        ttlS: 3_600,
+        proof,
+        envelope,
+      })
       if (answer === 'answered') return
       await sleep(answer)
     }
   }
 
-  async #attempt(tracked: Tracked, mailbox: MailOwner, request: PutRequest): Promise<'answered' | number> {
+  async #attempt(
+    tracked: Tracked,
+    mailbox: MailOwner,
+    request: PutRequest,
+  ): Promise<'answered' | number> {
     const { ledger, random } = this.#terms
     ledger.putting(tracked)
     const answer = await this.#putting.put(mailbox, request)
@@ -86,9 +118,11 @@ export class Sender {
       return 'answered'
     }
     ledger.putEnded(tracked)
-    if ('refused' in answer) ledger.fault(`a put of line ${tracked.line} was refused: ${answer.refused}`)
+    if ('refused' in answer)
+      ledger.fault(`a put of line ${tracked.line} was refused: ${answer.refused}`)
     const againInMs = 'refused' in answer ? AGAIN_MS_MAX : Math.min(answer.againInMs, AGAIN_MS_MAX)
-    // Some retries come so late that the envelope has been acknowledged and its object killed in the meantime.
+    // Some retries come so late that the envelope has been acknowledged and its object killed in
+    // the meantime.
     return AGAIN_MS * (random() < 0.2 ? 30 : 0.5 + random()) + againInMs
   }
 }

@@ -45,14 +45,17 @@ export class Traffic {
     const mailboxes = await Promise.all(Array.from({ length: terms.owners }, () => newOwner()))
     for (const owner of mailboxes) {
       const body = JSON.stringify({ keys: [toBase64url(owner.accessKey)], strangers: true })
-      const response = await terms.way.ask(`/v1/mailboxes/${owner.text}/access?network=${owner.network}`, {
-        method: 'PUT',
-        headers: {
-          'Content-Type': 'application/json',
-          Authorization: `Bearer ${await passFor(owner.id, { network: owner.network })}`,
+      const response = await terms.way.ask(
+        `/v1/mailboxes/${owner.text}/access?network=${owner.network}`,
+        {
+          method: 'PUT',
+          headers: {
+            'Content-Type': 'application/json',
+            Authorization: `Bearer ${await passFor(owner.id, { network: owner.network })}`,
+          },
+          body: new TextEncoder().encode(body),
         },
-        body: new TextEncoder().encode(body),
-      })
+      )
       if (response.status !== 204) throw new Error(`the mailbox did not open: ${response.status}`)
     }
     return new Traffic(new Ledger(), mailboxes, terms)
@@ -62,7 +65,10 @@ export class Traffic {
     for (const sender of this.#senders) sender.paused = paused
   }
 
-  /** Stops the senders, and waits until everything is delivered and acknowledged. Anything still missing is reported as a fault. */
+  /**
+   * Stops the senders, and waits until everything is delivered and acknowledged. Anything still
+   * missing is reported as a fault.
+   */
   async rest(): Promise<void> {
     const deadlineMs = performance.now() + REST_MS_MAX
     const stopping = Promise.all(this.#senders.map((sender) => sender.stop()))

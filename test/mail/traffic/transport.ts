@@ -1,5 +1,5 @@
-// The transport that the test senders and owners use to reach an edge. The same code runs in Node over the network, and inside
-// workerd, where objects can be evicted.
+// The transport that the test senders and owners use to reach an edge. The same code runs in Node
+// over the network, and inside workerd, where objects can be evicted.
 
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
@@ -32,7 +32,10 @@ export interface Wire {
 export interface Transport {
   /** Sends a request, and rejects if there is no response. */
   ask(path: string, what: TestRequest): Promise<TestResponse>
-  /** Opens a socket, and rejects if that fails. `receiving` is called only after the promise resolves, and never after `closed`. */
+  /**
+   * Opens a socket, and rejects if that fails. `receiving` is called only after the promise
+   * resolves, and never after `closed`.
+   */
   open(path: string, protocols: readonly string[], receiving: SocketListener): Promise<Wire>
 }
 
@@ -52,7 +55,8 @@ export const CROWDED = {
   MAILBOX_CONTACTS_BYTES_PER_SECOND: 2 ** 30,
   MAILBOX_STRANGERS_PER_SECOND: 1_000_000,
   MAILBOX_STRANGERS_BYTES_PER_SECOND: 2 ** 30,
-  // A busy mailbox delays its metrics report by at most this interval, and cannot be evicted meanwhile.
+  // A busy mailbox delays its metrics report by at most this interval, and cannot be evicted
+  // meanwhile.
   REPORT_EVERY_MS: 1_000,
 }
 

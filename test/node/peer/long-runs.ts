@@ -1,4 +1,5 @@
-// Long-running tests of an always-on peer. `size` is the duration, in minutes for `real` and in hours for `simulated`.
+// Long-running tests of an always-on peer. `size` is the duration, in minutes for `real` and in
+// hours for `simulated`.
 
 import type { LongRuns } from '../../support/long-run.ts'
 import { soak } from './soak.ts'
@@ -6,10 +7,12 @@ import { soak } from './soak.ts'
 export const runs: LongRuns = {
   real: {
     size: 60,
-    run: (minutes, { print }) => soak({ minutes, visits: Math.ceil(minutes / 2), isSimulated: false, print }),
+    run: (minutes, { print }) =>
+      soak({ minutes, visits: Math.ceil(minutes / 2), isSimulated: false, print }),
   },
   simulated: {
     size: 24,
-    run: (hours, { print }) => soak({ minutes: hours * 60, visits: hours, isSimulated: true, print }),
+    run: (hours, { print }) =>
+      soak({ minutes: hours * 60, visits: hours, isSimulated: true, print }),
   },
 }

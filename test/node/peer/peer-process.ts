@@ -7,7 +7,11 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { root } from '../../../scripts/paths.ts'
 import type { Sample } from './probe.ts'
 
-export async function until<Value>(what: string, read: () => Value, timeoutMs = 90_000): Promise<Value> {
+export async function until<Value>(
+  what: string,
+  read: () => Value,
+  timeoutMs = 90_000,
+): Promise<Value> {
   for (const endMs = performance.now() + timeoutMs; performance.now() < endMs; await sleep(50)) {
     const value = read()
     if (value) return value
@@ -15,7 +19,10 @@ export async function until<Value>(what: string, read: () => Value, timeoutMs = 
   throw new Error(`timed out waiting for ${what}`)
 }
 
-/** Disables V8's compilers, because optimized code and its data would grow the heap for days and hide a leak. */
+/**
+ * Disables V8's compilers, because optimized code and its data would grow the heap for days and
+ * hide a leak.
+ */
 const NO_COMPILERS = ['--no-turbofan', '--no-maglev', '--no-sparkplug']
 
 export class PeerProcess {
@@ -44,7 +51,9 @@ export class PeerProcess {
 
   /** Resolves to the first capture group once the output matches the pattern. */
   async prints(pattern: RegExp): Promise<string> {
-    await until(`${pattern}`, () => pattern.test(this.output) || this.#child.stdout?.closed).catch(() => {})
+    await until(`${pattern}`, () => pattern.test(this.output) || this.#child.stdout?.closed).catch(
+      () => {},
+    )
     const match = pattern.exec(this.output)
     if (match === null) throw new Error(`the peer did not print ${pattern}:\n${this.output}`)
     return match[1] ?? ''

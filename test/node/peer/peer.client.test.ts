@@ -72,7 +72,9 @@ it('serves content after its owner has left, respects its disk limit, and accept
       await expect.poll(() => joined.peers.map(({ id }) => id)).toContain(peer.waypost.id)
       return joined
     })
-    return from.channel('keep').request(request, { to: peers.find(({ id }) => id === peer.waypost.id) ?? '' })
+    return from
+      .channel('keep')
+      .request(request, { to: peers.find(({ id }) => id === peer.waypost.id) ?? '' })
   }
   const bytes = randomBytes(300_000)
   const [small, large] = [
@@ -98,7 +100,12 @@ it('serves content after its owner has left, respects its disk limit, and accept
 it('stops hosting a document that outgrows the disk limit', async () => {
   const document = await openDocument(await openNode(edge.url), 'growing')
   const documents = [await document.members.invite('read')]
-  await using peer = await startPeer(edge.url, { identity: 'small-disk', directory, documents, diskMb: 0.1 })
+  await using peer = await startPeer(edge.url, {
+    identity: 'small-disk',
+    directory,
+    documents,
+    diskMb: 0.1,
+  })
   await expect.poll(() => peer.tasks[0]?.state).toBe('active')
   document.doc.getText().insert(0, 'x'.repeat(200_000))
   await expect.poll(() => peer.tasks[0]?.problem).toContain('exceed the limit of 0.1 MB')
@@ -111,12 +118,19 @@ it.each([
   'with relay set to %s, forwarding a frame between two neighbours has the outcome %s',
   async (relay, outcome) => {
     const room = newRoom()
-    await using peer = await startPeer(edge.url, { identity: 'relay', directory, rooms: [room], relay })
+    await using peer = await startPeer(edge.url, {
+      identity: 'relay',
+      directory,
+      rooms: [room],
+      relay,
+    })
     const [alice, bob] = [await openNode(edge.url), await openNode(edge.url)]
     const outcomes: string[] = []
     for (const each of [alice, bob]) {
       await each.join(room)
-      await expect.poll(() => nodeStatus(peer.waypost).connections.map(({ peer }) => peer)).toContain(each.id)
+      await expect
+        .poll(() => nodeStatus(peer.waypost).connections.map(({ peer }) => peer))
+        .toContain(each.id)
       const link = await hold(peer.waypost, each.id)
       await expect.poll(() => link.state).toBe('up')
       hostOf(each, 'connections').onMessage((_, bytes) => {

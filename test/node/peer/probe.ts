@@ -1,5 +1,5 @@
-// This module is loaded into a peer's process before the peer's own code. It advances the clock and takes measurements when the parent
-// process requests them.
+// This module is loaded into a peer's process before the peer's own code. It advances the clock and
+// takes measurements when the parent process requests them.
 
 import { readdirSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'

@@ -1,5 +1,6 @@
-// Runs an always-on peer for hours, with a topic, a document, content and a mapped port. Clients come and go over TCP and WebRTC. In
-// simulated time, the clocks of the peer, the edge and the clients all jump forward together between connections.
+// Runs an always-on peer for hours, with a topic, a document, content and a mapped port. Clients
+// come and go over TCP and WebRTC. In simulated time, the clocks of the peer, the edge and the
+// clients all jump forward together between connections.
 
 import { randomBytes } from 'node:crypto'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -31,7 +32,12 @@ const MESSAGES = 20
 const HEAP_GROWTH_MB_MAX = 0.5
 const RSS_GROWTH_MB_MAX = 15
 
-export async function soak({ minutes, visits, isSimulated, print }: SoakOptions): Promise<LongRunResult> {
+export async function soak({
+  minutes,
+  visits,
+  isSimulated,
+  print,
+}: SoakOptions): Promise<LongRunResult> {
   using stack = new DisposableStack()
   const directory = mkdtempSync(join(tmpdir(), 'waypost-soak-'))
   stack.defer(() => rmSync(directory, { recursive: true }))
@@ -47,7 +53,8 @@ export async function soak({ minutes, visits, isSimulated, print }: SoakOptions)
   const args = [edge.url, ...tasks, '--directory', directory, '--gateway', router.gateway]
   await using peer = new PeerProcess(args, isSimulated ? { CLOCK_JUMPS: 'yes' } : {})
   const id = await peer.prints(/ id (\w+)/)
-  for (const kind of ['topic', 'document', 'content']) await peer.prints(new RegExp(`${kind} .*: active`))
+  for (const kind of ['topic', 'document', 'content'])
+    await peer.prints(new RegExp(`${kind} .*: active`))
   await (await openDht(owner)).forget(cid)
   await owner.close()
 
@@ -55,7 +62,9 @@ export async function soak({ minutes, visits, isSimulated, print }: SoakOptions)
   const samples: Sample[] = []
   const startMs = Date.now()
   for (let number = 1; number <= visits; number++) {
-    await visit(edge.url, directory, id).catch(({ message }) => faults.push(`visit ${number}: ${message}`))
+    await visit(edge.url, directory, id).catch(({ message }) =>
+      faults.push(`visit ${number}: ${message}`),
+    )
     const nextMs = startMs + (number * minutes * 60_000) / visits
     if (!isSimulated) await sleep(Math.max(0, nextMs - Date.now()))
     while (isSimulated && Date.now() < nextMs) {
@@ -77,7 +86,10 @@ export async function soak({ minutes, visits, isSimulated, print }: SoakOptions)
   return judge(samples, router, faults)
 }
 
-/** The owner edits the document. The owner and a new client then link to the peer and exchange messages on the topic. */
+/**
+ * The owner edits the document. The owner and a new client then link to the peer and exchange
+ * messages on the topic.
+ */
 async function visit(edge: string, directory: string, peer: string): Promise<void> {
   await using owner = await connect(edge, { identity: 'owner', directory })
   await using guest = await connect(edge, { tcp: false })
@@ -94,7 +106,11 @@ async function visit(edge: string, directory: string, peer: string): Promise<voi
   await until('the end of the visit', () => onAddresses === MESSAGES && notes.saved === 'edge')
 }
 
-function judge(samples: readonly Sample[], { requests }: TestRouter, faults: string[]): LongRunResult {
+function judge(
+  samples: readonly Sample[],
+  { requests }: TestRouter,
+  faults: string[],
+): LongRunResult {
   const [middle, last] = [samples[samples.length >> 1], samples.at(-1)] as [Sample, Sample]
   const gapsMs = requests.slice(1).map(({ atMs }, i) => atMs - (requests[i]?.atMs ?? 0))
   if (last.dataMb - middle.dataMb > HEAP_GROWTH_MB_MAX) faults.push('the heap grew')

@@ -4,7 +4,13 @@
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { openBox, sealBoxes } from '../../../protocol/private/crypto/boxes.ts'
-import { type Hop, hopsIn, LAYERS, type Layer, layerFor } from '../../../protocol/private/directory.ts'
+import {
+  type Hop,
+  hopsIn,
+  LAYERS,
+  type Layer,
+  layerFor,
+} from '../../../protocol/private/directory.ts'
 import type { Cell } from '../../../protocol/private/frames.ts'
 import { type HopInput, HopMachine } from '../../../protocol/private/hop/machine.ts'
 import { Random } from '../../sim/random.ts'
@@ -20,8 +26,18 @@ async function hopUnderAttack(layer: 'entry' | 'middle') {
   const random = new Random(1)
   const suite = toySuite(random.bytes)
   const key = await suite.kem.keyPair(random.bytes(32))
-  const ports = { layer, tickMs: TICK_MS, usersMax: 50, random: () => random.unit(), nextHops: () => [NEXT] }
-  const machine = new HopMachine({ ...ports, layerOf: () => 'entry', listDigest: () => new Uint8Array(32) })
+  const ports = {
+    layer,
+    tickMs: TICK_MS,
+    usersMax: 50,
+    random: () => random.unit(),
+    nextHops: () => [NEXT],
+  }
+  const machine = new HopMachine({
+    ...ports,
+    layerOf: () => 'entry',
+    listDigest: () => new Uint8Array(32),
+  })
   let tick = 100
   const dispatch = async (input: HopInput): Promise<Uint8Array[]> => {
     const sent: Uint8Array[] = []
@@ -39,7 +55,12 @@ async function hopUnderAttack(layer: 'entry' | 'middle') {
   const dueTick = () => tick - LAYERS.indexOf(layer)
   return {
     async newBox(): Promise<Uint8Array> {
-      const route = { tick: dueTick(), middleKey: key.publicKey, delivery: NEXT, deliveryKey: key.publicKey }
+      const route = {
+        tick: dueTick(),
+        middleKey: key.publicKey,
+        delivery: NEXT,
+        deliveryKey: key.publicKey,
+      }
       return (await sealBoxes(suite, route, { kind: 'cover' })) as Uint8Array
     },
     /** Sends these cells to the hop within one tick, and returns the boxes that it forwards. */
@@ -56,24 +77,33 @@ async function hopUnderAttack(layer: 'entry' | 'middle') {
   }
 }
 
-const usersOf = (network: SimNetwork) => [...network.users.values()] as [SimUser, SimUser, ...SimUser[]]
+const usersOf = (network: SimNetwork) =>
+  [...network.users.values()] as [SimUser, SimUser, ...SimUser[]]
 const usersAt = (network: SimNetwork, { id }: SimHop) =>
   usersOf(network).filter(({ machine }) => machine.hopAt('entry') === id)
 const endsOf = ({ machine }: SimUser) => `${machine.hopAt('entry')} ${machine.hopAt('delivery')}`
 
-/** Returns the fraction of messages that are lost or need a retry, some time after a hop has started dropping cells. */
+/**
+ * Returns the fraction of messages that are lost or need a retry, some time after a hop has started
+ * dropping cells.
+ */
 function shareRepeated(layer: Layer): number {
   const network = new SimNetwork({ seed: 1, users: 30, hopsOfLayer: 4 }).warmUp()
   dropCells(network.living(layer)[0] as SimHop)
   network.run(250)
   const users = usersOf(network)
-  const messages = users.map((from, at) => network.send(from, users[(at + 1) % users.length] as SimUser))
+  const messages = users.map((from, at) =>
+    network.send(from, users[(at + 1) % users.length] as SimUser),
+  )
   network.run(50)
   return messages.filter(({ attempts }) => attempts !== 1).length / messages.length
 }
 
 export const ATTACKS = {
-  /** A hostile entry hop sends a box twice, and looks for two identical boxes in the next hop's output. */
+  /**
+   * A hostile entry hop sends a box twice, and looks for two identical boxes in the next hop's
+   * output.
+   */
   async replay() {
     const hop = await hopUnderAttack('middle')
     const box = await hop.newBox()
@@ -100,7 +130,10 @@ export const ATTACKS = {
     return second.some((one) => first.some((other) => equalBytes(one, other)))
   },
 
-  /** A hostile entry hop flips a bit, so that a hostile delivery hop could recognise the damaged box. */
+  /**
+   * A hostile entry hop flips a bit, so that a hostile delivery hop could recognise the damaged
+   * box.
+   */
   async tagging() {
     const hop = await hopUnderAttack('middle')
     const box = await hop.newBox()
@@ -116,7 +149,10 @@ export const ATTACKS = {
 
   /** An observer pairs the cells that enter and leave a hop by their order. */
   async order() {
-    const cells = Array.from({ length: 20 }, (_, user) => [idOf(user), Uint8Array.of(user)] as const)
+    const cells = Array.from(
+      { length: 20 },
+      (_, user) => [idOf(user), Uint8Array.of(user)] as const,
+    )
     const out = await (await hopUnderAttack('entry')).mix(cells)
     return out.filter(([user], at) => user === at).length > 10
   },
@@ -155,7 +191,10 @@ export const ATTACKS = {
   droppingEntry: () => shareRepeated('entry') > 0.1,
   droppingDelivery: () => shareRepeated('delivery') > 0.1,
 
-  /** A middle hop drops cells, so that users keep changing their entry hop until they pick a hostile one. */
+  /**
+   * A middle hop drops cells, so that users keep changing their entry hop until they pick a hostile
+   * one.
+   */
   drivingAway() {
     const network = new SimNetwork({ seed: 1, users: 30 }).warmUp()
     const before = usersOf(network).map(endsOf)
@@ -164,7 +203,10 @@ export const ATTACKS = {
     return usersOf(network).some((user, at) => endsOf(user) !== before[at])
   },
 
-  /** Peers that know a user's address fill its queue, so that its loop cells are lost and it changes its hops. */
+  /**
+   * Peers that know a user's address fill its queue, so that its loop cells are lost and it changes
+   * its hops.
+   */
   drivingAwayByFlood() {
     const network = new SimNetwork({ seed: 1, users: 30 }).warmUp()
     const [victim, ...others] = usersOf(network)
@@ -178,8 +220,12 @@ export const ATTACKS = {
   /** An entry hop claims that its accomplice is the only middle hop that it can reach. */
   lyingEntry() {
     const network = new SimNetwork({ seed: 1, users: 30 }).warmUp()
-    const [liar, accomplice] = [network.living('entry')[0], network.living('middle')[0]] as [SimHop, SimHop]
-    liar.tamper = (frame) => (frame.kind === 'status' ? { ...frame, middles: [accomplice.id] } : frame)
+    const [liar, accomplice] = [network.living('entry')[0], network.living('middle')[0]] as [
+      SimHop,
+      SimHop,
+    ]
+    liar.tamper = (frame) =>
+      frame.kind === 'status' ? { ...frame, middles: [accomplice.id] } : frame
     network.run(1)
     let steered = 0
     network.onCell = (from, to, _, cell) => {
@@ -190,13 +236,17 @@ export const ATTACKS = {
     return steered > 0
   },
 
-  /** Colluding entry and middle hops see where a user's cells go, and count the cells to each delivery hop. */
+  /**
+   * Colluding entry and middle hops see where a user's cells go, and count the cells to each
+   * delivery hop.
+   */
   countingDestinations() {
     const network = new SimNetwork({ seed: 1, users: 24 }).warmUp()
     const [from, to] = usersOf(network)
     let surplus = 0
     network.onCell = (sender, _, __, cell) => {
-      if (sender === from.id) surplus += Number(cell?.delivery === to.machine.hopAt('delivery')) - 1 / 3
+      if (sender === from.id)
+        surplus += Number(cell?.delivery === to.machine.hopAt('delivery')) - 1 / 3
     }
     network.run(300, () => void (network.tick % 3 === 0 && network.send(from, to)))
     return surplus > 8
@@ -207,10 +257,13 @@ export const ATTACKS = {
     const hops: Hop[] = []
     for (const asn of [1, 2, 3, 4, 5, 6, ...Array<number>(50).fill(666)]) {
       const layer = layerFor(hops, asn)
-      if (layer !== undefined) hops.push({ id: idOf(hops.length), layer, asn, country: '', users: 0 })
+      if (layer !== undefined)
+        hops.push({ id: idOf(hops.length), layer, asn, country: '', users: 0 })
     }
     return LAYERS.some(
-      (layer) => 3 * hopsIn(hops, layer).filter(({ asn }) => asn === 666).length > hopsIn(hops, layer).length,
+      (layer) =>
+        3 * hopsIn(hops, layer).filter(({ asn }) => asn === 666).length >
+        hopsIn(hops, layer).length,
     )
   },
 
@@ -223,7 +276,10 @@ export const ATTACKS = {
     return message.attempts > 0
   },
 
-  /** A dishonest edge sends one user different hop keys from everyone else, and recognises that user's cells by those keys. */
+  /**
+   * A dishonest edge sends one user different hop keys from everyone else, and recognises that
+   * user's cells by those keys.
+   */
   markedKeys() {
     const network = new SimNetwork({ seed: 1, users: 24 }).warmUp()
     const message = network.send(network.addUser([], Uint8Array.of(2)), usersOf(network)[0])
@@ -231,7 +287,10 @@ export const ATTACKS = {
     return message.attempts > 0
   },
 
-  /** A peer that knows a user's address sends envelopes that look like cover traffic, to delay the user's loop cells unnoticed. */
+  /**
+   * A peer that knows a user's address sends envelopes that look like cover traffic, to delay the
+   * user's loop cells unnoticed.
+   */
   falseCover() {
     const ports = {
       tickMs: 1,
@@ -244,20 +303,29 @@ export const ATTACKS = {
     const envelope = new Uint8Array(16_384)
     hop.receive({ kind: 'hello', from: HONEST, mailbox: HONEST }, 10)
     hop.receive({ kind: 'end', from: HOSTILE, tick: 8 }, 10)
-    hop.receive({ kind: 'opened', tick: 8, content: { kind: 'user', mailbox: HONEST, envelope } }, 10)
+    hop.receive(
+      { kind: 'opened', tick: 8, content: { kind: 'user', mailbox: HONEST, envelope } },
+      10,
+    )
     return hop
       .receive({ kind: 'wake' }, 11)
       .some((effect) => effect.kind === 'send' && (effect.frame as Cell).box === envelope)
   },
 
-  /** A delivery hop drops a user's loop cells, but lets two through whenever the user changes entry hop, so the user keeps changing it. */
+  /**
+   * A delivery hop drops a user's loop cells, but lets two through whenever the user changes entry
+   * hop, so the user keeps changing it.
+   */
   walkingThroughEntries() {
     const network = new SimNetwork({ seed: 1, users: 30, hopsOfLayer: 4 }).warmUp()
     const [{ machine }] = usersOf(network)
     const hostile = network.hops.get(machine.hopAt('delivery') as PeerId) as SimHop
     const passed = new Map<unknown, number>()
     hostile.tamper = (frame) => {
-      if (frame.kind !== 'cell' || (frame.box as { cell?: SentCell }).cell?.user.machine !== machine)
+      if (
+        frame.kind !== 'cell' ||
+        (frame.box as { cell?: SentCell }).cell?.user.machine !== machine
+      )
         return frame
       const count = (passed.get(machine.hopAt('entry')) ?? 0) + 1
       passed.set(machine.hopAt('entry'), count)

@@ -1,16 +1,26 @@
-// A simulated network of real hop and sender machines, advanced one tick at a time. Frames arrive within their
-// tick. Boxes are just labels for their content, because real encryption would dominate the run time.
+// A simulated network of real hop and sender machines, advanced one tick at a time. Frames arrive
+// within their tick. Boxes are just labels for their content, because real encryption would
+// dominate the run time.
 //
-// This does not use test/sim/simulator.ts, because the protocol runs in synchronous rounds. Each tick moves the cells through the layers
-// in a fixed order, so there are no future events to queue.
+// This does not use test/sim/simulator.ts, because the protocol runs in synchronous rounds. Each
+// tick moves the cells through the layers in a fixed order, so there are no future events to queue.
 
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import type { BoxContent, Payload } from '../../../protocol/private/crypto/boxes.ts'
 import { type Hop, LAYERS, type Layer } from '../../../protocol/private/directory.ts'
 import type { RouteFrame } from '../../../protocol/private/frames.ts'
 import { type HopInput, HopMachine } from '../../../protocol/private/hop/machine.ts'
-import { LISTED_TICKS, POLL_TICKS, SEND_TICKS, WARM_UP_TICKS } from '../../../protocol/private/limits.ts'
-import { type CellOrder, type SenderInput, SenderMachine } from '../../../protocol/private/sender/machine.ts'
+import {
+  LISTED_TICKS,
+  POLL_TICKS,
+  SEND_TICKS,
+  WARM_UP_TICKS,
+} from '../../../protocol/private/limits.ts'
+import {
+  type CellOrder,
+  type SenderInput,
+  SenderMachine,
+} from '../../../protocol/private/sender/machine.ts'
 import type { Outgoing } from '../../../protocol/private/sender/outbox.ts'
 import { Random } from '../../sim/random.ts'
 
@@ -34,7 +44,9 @@ export interface Item extends Outgoing {
   readonly message?: Message | undefined
 }
 
-/** A cell as its sender created it. Observers must use only the fields that they could really see. */
+/**
+ * A cell as its sender created it. Observers must use only the fields that they could really see.
+ */
 export interface SentCell extends CellOrder<Item> {
   readonly user: SimUser
 }
@@ -63,7 +75,10 @@ export interface NetworkSetup {
   readonly misses?: number
 }
 
-/** A placeholder for a box or an envelope. The bytes of each label are unique, as those of a ciphertext would be. */
+/**
+ * A placeholder for a box or an envelope. The bytes of each label are unique, as those of a
+ * ciphertext would be.
+ */
 class Label extends Uint8Array {
   content?: BoxContent
   cell?: SentCell
@@ -134,18 +149,28 @@ export class SimNetwork {
     return [...this.hops.values()].filter((hop) => hop.layer === layer && hop.endTick === undefined)
   }
 
-  /** Closes a hop. Its users are notified unless it crashes, and the directory keeps listing it for a while. */
+  /**
+   * Closes a hop. Its users are notified unless it crashes, and the directory keeps listing it for
+   * a while.
+   */
   closeHop(hop: SimHop, crashes = false): void {
     hop.endTick = this.tick
-    if (!crashes) for (const user of this.users.values()) this.#dispatch(user, { kind: 'gone', hop: hop.id })
+    if (!crashes)
+      for (const user of this.users.values()) this.#dispatch(user, { kind: 'gone', hop: hop.id })
   }
 
-  /** Sends a message at a random moment of the current tick. The first message to a peer uses that peer's current address. */
+  /**
+   * Sends a message at a random moment of the current tick. The first message to a peer uses that
+   * peer's current address.
+   */
   send(from: SimUser, to: SimUser): Message {
     if (!from.known.has(to)) from.known.set(to, to.machine.hopAt('delivery') ?? to.id)
     const message = { from, to, sentAtMs: (this.tick + this.random.unit()) * TICK_MS, attempts: 0 }
     this.messages.push(message)
-    this.#items.set(message, this.#add(from, to, 'message', message, message.sentAtMs + SEND_TICKS * TICK_MS))
+    this.#items.set(
+      message,
+      this.#add(from, to, 'message', message, message.sentAtMs + SEND_TICKS * TICK_MS),
+    )
     return message
   }
 
@@ -167,7 +192,9 @@ export class SimNetwork {
     for (let calm = 0, left = 600; calm < 2 * POLL_TICKS; left--) {
       if (left === 0) throw new Error('the users did not become ready in time')
       this.#step()
-      calm = [...this.users.values()].every(({ machine, isOffline }) => machine.isReady || isOffline)
+      calm = [...this.users.values()].every(
+        ({ machine, isOffline }) => machine.isReady || isOffline,
+      )
         ? calm + 1
         : 0
     }
@@ -190,7 +217,9 @@ export class SimNetwork {
   #poll(): void {
     for (const [id, { endTick = this.tick }] of this.hops)
       if (this.tick - endTick > LISTED_TICKS) this.hops.delete(id)
-    const warm = [...this.hops.values()].filter(({ startTick }) => this.tick - startTick >= WARM_UP_TICKS)
+    const warm = [...this.hops.values()].filter(
+      ({ startTick }) => this.tick - startTick >= WARM_UP_TICKS,
+    )
     this.#listed = warm.map((hop) => ({ ...hop, users: hop.machine.users }))
     for (const message of this.#stored.splice(0)) this.#settle(message, 'mailbox')
   }
@@ -219,16 +248,22 @@ export class SimNetwork {
     if (user.isOffline) return
     for (const effect of user.machine.receive(input, this.tick * TICK_MS)) {
       if (effect.kind === 'hello')
-        this.#dispatchToHop(this.hops.get(effect.to), { kind: 'hello', from: user.id, mailbox: user.id })
+        this.#dispatchToHop(this.hops.get(effect.to), {
+          kind: 'hello',
+          from: user.id,
+          mailbox: user.id,
+        })
       else if (effect.kind === 'cell') this.#sendCell({ ...effect, user })
-      else if (effect.item.kind === 'message') this.#settle(effect.item.message as Message, 'failed')
+      else if (effect.item.kind === 'message')
+        this.#settle(effect.item.message as Message, 'failed')
     }
   }
 
   #sendCell(cell: SentCell): void {
     const { user, load, tick } = cell
     const envelope = this.#label({ cell, delivery: user.machine.hopAt('delivery') })
-    let content: Payload = load === 'loop' ? { kind: 'user', mailbox: user.id, envelope } : { kind: 'cover' }
+    let content: Payload =
+      load === 'loop' ? { kind: 'user', mailbox: user.id, envelope } : { kind: 'cover' }
     if (typeof load !== 'string') {
       const mailbox = load.item.to.id
       content =

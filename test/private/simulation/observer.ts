@@ -7,7 +7,10 @@ import type { SentCell, SimNetwork, SimUser } from './network.ts'
 export type Accomplices = 'none' | 'delivery' | 'entry and delivery'
 
 interface TickRecord {
-  /** Cell counts per link (key `from + to`), per sender (key `from`) and per recipient (key `'>' + to`). */
+  /**
+   * Cell counts per link (key `from + to`), per sender (key `from`) and per recipient (key
+   * `'>' + to`).
+   */
   readonly counts: Map<string, number>
   /** The cell that each user sent. */
   readonly sent: Map<PeerId, SentCell>
@@ -20,7 +23,10 @@ export class Observer {
   readonly #network: SimNetwork
   readonly #ticks = new Map<number, TickRecord>()
 
-  /** If `seesCover` is true, the observer recognises and ignores cover and loop cells, as if peers sent none. */
+  /**
+   * If `seesCover` is true, the observer recognises and ignores cover and loop cells, as if peers
+   * sent none.
+   */
   constructor(network: SimNetwork, seesCover = false) {
     this.#network = network
     const next = network.onCell
@@ -35,20 +41,27 @@ export class Observer {
   }
 
   /**
-   * Returns, for each user, the probability that the user's cell in this tick took the same path as `cell`, given the traffic on all links.
-   * The only parts of `cell` that it uses are the tick, the delivery hop and whatever the colluding hops can see.
+   * Returns, for each user, the probability that the user's cell in this tick took the same path as
+   * `cell`, given the traffic on all links. The only parts of `cell` that it uses are the tick, the
+   * delivery hop and whatever the colluding hops can see.
    */
   likelihoods(cell: SentCell, accomplices: Accomplices): Map<PeerId, number> {
     const { tick } = cell
-    const share = (from: PeerId, to: PeerId) => this.count(tick, from + to) / (this.count(tick, from) || 1)
+    const share = (from: PeerId, to: PeerId) =>
+      this.count(tick, from + to) / (this.count(tick, from) || 1)
     const middles = this.#network.living('middle').map(({ id }) => id)
     const chanceOf = ({ entry, middle }: SentCell) => {
       if (accomplices === 'none')
-        return middles.reduce((sum, each) => sum + share(entry, each) * share(each, cell.delivery), 0)
+        return middles.reduce(
+          (sum, each) => sum + share(entry, each) * share(each, cell.delivery),
+          0,
+        )
       const isKnown = accomplices === 'entry and delivery' && entry === cell.entry
       return isKnown ? Number(middle === cell.middle) : share(entry, cell.middle)
     }
-    return new Map([...(this.#ticks.get(tick)?.sent ?? [])].map(([user, sent]) => [user, chanceOf(sent)]))
+    return new Map(
+      [...(this.#ticks.get(tick)?.sent ?? [])].map(([user, sent]) => [user, chanceOf(sent)]),
+    )
   }
 
   #note(from: PeerId, to: PeerId, tick: number, cell: SentCell | undefined): void {
@@ -57,7 +70,11 @@ export class Observer {
     this.#ticks.delete(tick - MEMORY_TICKS)
     const isFirstLink = cell?.user.id === from
     const isBetweenHops = !isFirstLink && this.#network.hops.has(to)
-    for (const key of isFirstLink ? [from] : isBetweenHops ? [from, from + to, `>${to}`] : [`>${to}`])
+    for (const key of isFirstLink
+      ? [from]
+      : isBetweenHops
+        ? [from, from + to, `>${to}`]
+        : [`>${to}`])
       record.counts.set(key, (record.counts.get(key) ?? 0) + 1)
     if (isFirstLink) record.sent.set(from, cell)
   }
@@ -90,7 +107,10 @@ export class Suspects {
   }
 }
 
-/** Correlates what each user sends with a signal at the far end, such as the cells that one recipient gets. */
+/**
+ * Correlates what each user sends with a signal at the far end, such as the cells that one
+ * recipient gets.
+ */
 export class Correlation {
   readonly #both: Float64Array
   readonly #sent: Float64Array
@@ -111,7 +131,10 @@ export class Correlation {
     }
   }
 
-  /** Returns the fraction of other users that score higher than the real sender. 0 means a correct guess, and random guessing gives 0.5. */
+  /**
+   * Returns the fraction of other users that score higher than the real sender. 0 means a correct
+   * guess, and random guessing gives 0.5.
+   */
   rankOf(sender: SimUser, users: readonly SimUser[], draw: () => number): number {
     const scores = users.map((_, user) => {
       const covariance =

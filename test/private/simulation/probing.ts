@@ -1,5 +1,6 @@
-// An attacker who knows a user's address finds out whether the user is sending messages to a third peer. There is no defence against this
-// attack; docs/decisions/0035-probing-by-address.md explains why.
+// An attacker who knows a user's address finds out whether the user is sending messages to a third
+// peer. There is no defence against this attack; docs/decisions/0035-probing-by-address.md explains
+// why.
 
 import { SEND_TICKS } from '../../../protocol/private/limits.ts'
 import { SimNetwork, type SimUser } from './network.ts'
@@ -7,23 +8,31 @@ import { SimNetwork, type SimUser } from './network.ts'
 /**
  * The attacker counts one of these events.
  * - `receipts`: the receipts that it gets from the user.
- * - `arrivals`: its envelopes that reach the user. It could count these if receipts had dedicated cells.
+ * - `arrivals`: its envelopes that reach the user. It could count these if receipts had dedicated
+ *   cells.
  * - `mail`: the envelopes that the directory lists as stored. This needs no receipts.
  */
 export const SIGNALS = ['receipts', 'arrivals', 'mail'] as const
 type Signal = (typeof SIGNALS)[number]
 
-/** Number of identities that the attacker uses. Together they can send the user more than one cell per tick. */
+/**
+ * Number of identities that the attacker uses. Together they can send the user more than one cell
+ * per tick.
+ */
 const ATTACKERS = { receipts: 6, arrivals: 4, mail: 12 }
 
-/** Returns the number of events that the attacker counts in four minutes, during which the user sends `messages` messages. */
+/**
+ * Returns the number of events that the attacker counts in four minutes, during which the user
+ * sends `messages` messages.
+ */
 function countOf(signal: Signal, messages: number, seed: number): number {
   const network = new SimNetwork({ seed, users: 24 }).warmUp()
   const [user, contact, ...others] = [...network.users.values()] as [SimUser, SimUser, ...SimUser[]]
   const attackers = others.slice(0, ATTACKERS[signal])
   const probe = () => {
     for (const [at, from] of attackers.entries())
-      if ((network.tick + at) % 3 === 0) network[signal === 'receipts' ? 'send' : 'sendJunk'](from, user)
+      if ((network.tick + at) % 3 === 0)
+        network[signal === 'receipts' ? 'send' : 'sendJunk'](from, user)
   }
   network.run(20, probe)
   let count = 0
@@ -40,8 +49,8 @@ function countOf(signal: Signal, messages: number, seed: number): number {
 }
 
 /**
- * Returns how often the attacker correctly distinguishes a sending user from a silent one, in percent. Random guessing scores 50, and a tie
- * counts as half.
+ * Returns how often the attacker correctly distinguishes a sending user from a silent one, in
+ * percent. Random guessing scores 50, and a tie counts as half.
  */
 export function probing(signal: Signal, messages: number, pairs: number, seed: number): number {
   let right = 0

@@ -2,21 +2,34 @@
 
 import { LAYERS } from '../../../protocol/private/directory.ts'
 import { SEND_TICKS } from '../../../protocol/private/limits.ts'
-import { type NetworkSetup, type SentCell, type SimHop, SimNetwork, type SimUser } from './network.ts'
+import {
+  type NetworkSetup,
+  type SentCell,
+  type SimHop,
+  SimNetwork,
+  type SimUser,
+} from './network.ts'
 import { type Accomplices, Correlation, Observer, Suspects } from './observer.ts'
 
-const mean = (values: readonly number[]) => values.reduce((sum, value) => sum + value, 0) / values.length
+const mean = (values: readonly number[]) =>
+  values.reduce((sum, value) => sum + value, 0) / values.length
 const rounded = (value: number, digits = 1) => Number(value.toFixed(digits))
 const messageOf = ({ load }: SentCell) =>
   typeof load === 'object' && load.item.kind === 'message' ? load.item.message : undefined
 
-/** Pairs each of the first `count` users, as a sender, with a recipient from the other end of the user list. */
+/**
+ * Pairs each of the first `count` users, as a sender, with a recipient from the other end of the
+ * user list.
+ */
 function pairsOf(network: SimNetwork, count: number): [from: SimUser, to: SimUser][] {
   const users = [...network.users.values()]
   return users.slice(0, count).map((from, at) => [from, users[users.length - 1 - at] as SimUser])
 }
 
-/** Makes a hop drop all cells. A silent delivery hop would be replaced immediately, so it sends cover traffic instead. */
+/**
+ * Makes a hop drop all cells. A silent delivery hop would be replaced immediately, so it sends
+ * cover traffic instead.
+ */
 export function dropCells(hop: SimHop): void {
   hop.tamper = (frame) => {
     if (frame.kind !== 'cell') return frame
@@ -25,8 +38,9 @@ export function dropCells(hop: SimHop): void {
 }
 
 /**
- * Returns the size of the sender's anonymity set after each number of messages in `after`, averaged over 20
- * recipients. Without accomplices, the recipients are offline and the observer watches their mailboxes fill.
+ * Returns the size of the sender's anonymity set after each number of messages in `after`, averaged
+ * over 20 recipients. Without accomplices, the recipients are offline and the observer watches
+ * their mailboxes fill.
  */
 export function possibleSenders(
   setup: NetworkSetup,
@@ -43,7 +57,9 @@ export function possibleSenders(
   )
   const events: SentCell[] = []
   if (accomplices === 'none') network.onPut = (cell) => events.push(cell)
-  else network.onCell = (_, to, __, cell) => void (cell && messageOf(cell)?.to.id === to && events.push(cell))
+  else
+    network.onCell = (_, to, __, cell) =>
+      void (cell && messageOf(cell)?.to.id === to && events.push(cell))
   const observer = new Observer(network)
   const most = Math.max(...after)
   while ([...cases.values()].some(({ left }) => left.length < most))
@@ -55,13 +71,16 @@ export function possibleSenders(
       }
       for (const [from, to] of pairs) if (network.random.chance(1 / 6)) network.send(from, to)
     })
-  return after.map((count) => rounded(mean([...cases.values()].map(({ left }) => left[count - 1] as number))))
+  return after.map((count) =>
+    rounded(mean([...cases.values()].map(({ left }) => left[count - 1] as number))),
+  )
 }
 
 /**
- * Half of the users send messages to the other half, who are online. The observer correlates each user's cells first with the cells that a
- * recipient receives, and then with the cells that the recipient's delivery hop receives. For each of the two methods, this returns how
- * often the best guess is right, and the real sender's mean rank.
+ * Half of the users send messages to the other half, who are online. The observer correlates each
+ * user's cells first with the cells that a recipient receives, and then with the cells that the
+ * recipient's delivery hop receives. For each of the two methods, this returns how often the best
+ * guess is right, and the real sender's mean rank.
  */
 export function correlationAttack(setup: NetworkSetup, messages: number, seesCover = false) {
   const network = new SimNetwork(setup).warmUp()
@@ -84,21 +103,33 @@ export function correlationAttack(setup: NetworkSetup, messages: number, seesCov
       }
     })
   const result = (which: 'atRecipient' | 'atHop') => {
-    const ranks = pairs.map((pair) => pair[which].rankOf(pair.from, users, () => network.random.unit()))
+    const ranks = pairs.map((pair) =>
+      pair[which].rankOf(pair.from, users, () => network.random.unit()),
+    )
     return { hits: ranks.filter((rank) => rank === 0).length, meanRank: rounded(mean(ranks), 2) }
   }
   return { pairs: pairs.length, atRecipient: result('atRecipient'), atHop: result('atHop') }
 }
 
 export interface Trouble {
-  /** The probability per tick that a hop's tab closes and a new hop replaces it. Of the hops that close, 30% crash without notice. */
+  /**
+   * The probability per tick that a hop's tab closes and a new hop replaces it. Of the hops that
+   * close, 30% crash without notice.
+   */
   readonly churn?: number
   /** The probability that a hop drops all cells while otherwise behaving normally. */
   readonly droppers?: number
 }
 
-/** Makes each user send a message to one other user about every five minutes. Returns the outcomes, and the latencies in seconds. */
-export function deliveries(setup: NetworkSetup, ticks: number, { churn = 0, droppers = 0 }: Trouble = {}) {
+/**
+ * Makes each user send a message to one other user about every five minutes. Returns the outcomes,
+ * and the latencies in seconds.
+ */
+export function deliveries(
+  setup: NetworkSetup,
+  ticks: number,
+  { churn = 0, droppers = 0 }: Trouble = {},
+) {
   const network = new SimNetwork(setup).warmUp()
   const { random } = network
   const corrupt = (hop: SimHop) => {
@@ -120,7 +151,9 @@ export function deliveries(setup: NetworkSetup, ticks: number, { churn = 0, drop
     const times = messages
       .flatMap((message) => ((ofMessage(message) ?? Number.NaN) - message.sentAtMs) / 1_000 || [])
       .sort((a, b) => a - b)
-    return [0.5, 0.99].map((share) => rounded(times[Math.floor(share * times.length)] ?? Number.NaN))
+    return [0.5, 0.99].map((share) =>
+      rounded(times[Math.floor(share * times.length)] ?? Number.NaN),
+    )
   }
   return {
     sent: messages.length,

@@ -1,4 +1,5 @@
-// Reads and writes the archive of one release: everything that its edge and its clients stored, and the frames that they exchanged.
+// Reads and writes the archive of one release: everything that its edge and its clients stored, and
+// the frames that they exchanged.
 
 import { globSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
@@ -27,9 +28,13 @@ export const writeArchive = (version: string, archive: Archive) =>
   writeFileSync(pathOf(version), brotliCompressSync(JSON.stringify(archive)))
 
 export function packFiles(folder: string): Archive['files'] {
-  const paths = globSync('**', { cwd: folder }).filter((path) => statSync(join(folder, path)).isFile())
+  const paths = globSync('**', { cwd: folder }).filter((path) =>
+    statSync(join(folder, path)).isFile(),
+  )
   return Object.fromEntries(
-    paths.sort().map((path) => [path.replaceAll('\\', '/'), readFileSync(join(folder, path), 'base64')]),
+    paths
+      .sort()
+      .map((path) => [path.replaceAll('\\', '/'), readFileSync(join(folder, path), 'base64')]),
   )
 }
 

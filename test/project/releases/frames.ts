@@ -1,4 +1,5 @@
-// Records the binary messages on the WebSockets between clients and the edge, and decodes them again with the current code.
+// Records the binary messages on the WebSockets between clients and the edge, and decodes them
+// again with the current code.
 
 import { vi } from 'vitest'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
@@ -61,7 +62,10 @@ export function decodeMessage({ socket, base64 }: Omit<RecordedMessage, 'kinds'>
   return frames.map((original) => ({ original, ...SOCKETS[socket](original) }))
 }
 
-/** Starts recording. The returned function gives the shortest message for each combination of frame kinds. */
+/**
+ * Starts recording. The returned function gives the shortest message for each combination of frame
+ * kinds.
+ */
 export function recordMessages(): () => RecordedMessage[] {
   const seen: Omit<RecordedMessage, 'kinds'>[] = []
   class RecordingSocket extends WebSocket {

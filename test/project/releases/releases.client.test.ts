@@ -1,7 +1,9 @@
-// Checks the promises of docs/stability.md: the current code reads what each earlier release stored and sent.
+// Checks the promises of docs/stability.md: the current code reads what each earlier release stored
+// and sent.
 //
-// `RECORD_RELEASE=1 npx vitest run test/project/releases` records the archive of the current version. Never record a published version again. If this test
-// fails for one, the change needs a migration, or a new wire version.
+// `RECORD_RELEASE=1 npx vitest run test/project/releases` records the archive of the current
+// version. Never record a published version again. If this test fails for one, the change needs a
+// migration, or a new wire version.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'

@@ -1,5 +1,6 @@
-// Two users do a day's work with one release (`work`), and come back the next day to a later release (`expectWorkSurvived`). Both halves
-// use only the public API, so they keep working when the code behind it changes.
+// Two users do a day's work with one release (`work`), and come back the next day to a later
+// release (`expectWorkSurvived`). Both halves use only the public API, so they keep working when
+// the code behind it changes.
 
 import { join } from 'node:path'
 import { expect, vi } from 'vitest'
@@ -14,7 +15,10 @@ import { startCloudEdge } from '../../support/cloud-edge.ts'
 import { TOKEN_SECRET, withAccess } from '../../support/tokens.ts'
 import { secretOf, withOutage } from '../../support/users.ts'
 
-/** Stored data expires, and the edge's clock can only move forward. So the scenario takes place on fixed dates in the distant future. */
+/**
+ * Stored data expires, and the edge's clock can only move forward. So the scenario takes place on
+ * fixed dates in the distant future.
+ */
 const FIRST_DAY = new Date('2060-01-01T12:00Z')
 const SECOND_DAY = new Date('2060-01-02T12:00Z')
 const PASSPHRASE = 'the passphrase of an archived backup'
@@ -22,7 +26,10 @@ const PASSPHRASE = 'the passphrase of an archived backup'
 /** What an application would have remembered from the first day. */
 export type Facts = Awaited<ReturnType<typeof work>>
 
-/** Starts a closed edge on the given date. The edge and the users' devices store everything in `folder`. */
+/**
+ * Starts a closed edge on the given date. The edge and the users' devices store everything in
+ * `folder`.
+ */
 async function startDay(date: Date, folder: string) {
   const edge = await startCloudEdge({
     cloud: false,
@@ -35,7 +42,11 @@ async function startDay(date: Date, folder: string) {
   return {
     async open(userId: string, device: string, options = withAccess({ userId })) {
       const identity = { name: userId, secret: () => secretOf(userId) }
-      const waypost = await openClient(edge.url, { ...options, identity, directory: join(folder, device) })
+      const waypost = await openClient(edge.url, {
+        ...options,
+        identity,
+        directory: join(folder, device),
+      })
       clients.push(waypost)
       return waypost
     },
@@ -57,7 +68,10 @@ export async function work(folder: string) {
   await using day = await startDay(FIRST_DAY, folder)
   const [ada, bob] = [await day.open('ada', 'ada-laptop'), await day.open('bob', 'bob-laptop')]
 
-  const [room, bobsRoom] = [await ada.join('board', { presence: { name: 'Ada' } }), await bob.join('board')]
+  const [room, bobsRoom] = [
+    await ada.join('board', { presence: { name: 'Ada' } }),
+    await bob.join('board'),
+  ]
   bobsRoom.channel('chat').on('message', (text) => text)
   await expect.poll(() => room.peers).toHaveLength(1)
   await room.channel('chat').request('Are you there?', { to: room.peers[0]! })

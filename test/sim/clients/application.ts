@@ -1,7 +1,14 @@
-// The application that runs in each simulated page. It uses only the public API, and records its calls and the events that it receives.
-// contract.ts checks those records.
+// The application that runs in each simulated page. It uses only the public API, and records its
+// calls and the events that it receives. contract.ts checks those records.
 
-import type { ByteStream, Peer, Priority, Room, Waypost, WaypostError } from '../../../client/core/api.ts'
+import type {
+  ByteStream,
+  Peer,
+  Priority,
+  Room,
+  Waypost,
+  WaypostError,
+} from '../../../client/core/api.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import type { Page } from './network.ts'
 
@@ -41,7 +48,9 @@ export interface MessagePlan {
 export interface Message extends MessagePlan {
   readonly number: number
   readonly from: Membership
-  /** The intended recipients. Each is represented by its latest `Membership` at the time of sending. */
+  /**
+   * The intended recipients. Each is represented by its latest `Membership` at the time of sending.
+   */
   readonly audience: readonly Membership[]
   /** True if the room was connected and had no other peers when the call began or resolved. */
   wasRoomEmpty: boolean
@@ -57,7 +66,11 @@ export interface Observer {
   settled(call: Call): void
   received(membership: Membership, number: number, from: Peer<Presence>): void
   missedUnknownSender(membership: Membership): void
-  peerEvent(membership: Membership, event: 'join' | 'update' | 'leave' | 'missed', peer: Peer<Presence>): void
+  peerEvent(
+    membership: Membership,
+    event: 'join' | 'update' | 'leave' | 'missed',
+    peer: Peer<Presence>,
+  ): void
   ended(membership: Membership): void
 }
 
@@ -204,7 +217,9 @@ export class Membership {
 
   leave(): void {
     this.end()
-    this.client.call(`close(${this.name})`, DEFAULT_TIMEOUT_MS, () => (this.room as Room<Presence>).close())
+    this.client.call(`close(${this.name})`, DEFAULT_TIMEOUT_MS, () =>
+      (this.room as Room<Presence>).close(),
+    )
   }
 
   end(): void {
@@ -257,7 +272,8 @@ export class Membership {
     else if (kind === 'send') await channel.send(payload, { ...options, to })
     else if (kind === 'request') {
       const reply = await channel.request(payload, { ...options, to })
-      if (reply !== number) this.client.page.stage.violation('wrong reply', `request #${number} got ${reply}`)
+      if (reply !== number)
+        this.client.page.stage.violation('wrong reply', `request #${number} got ${reply}`)
     } else {
       const writer = (await channel.open({ to })).writable.getWriter()
       await Promise.all([
@@ -322,6 +338,8 @@ export class Membership {
     const number = ((head[0] ?? 0) << 8) | (head[1] ?? 0)
     if (observer.messages[number]?.bytes === length - 2) observer.received(this, number, from)
     else page.stage.violation('corrupted', `a stream ended at ${page.name} after ${length} bytes`)
-    await stream.writable.close().catch((error) => this.client.log(`closing a stream fails: ${error}`))
+    await stream.writable
+      .close()
+      .catch((error) => this.client.log(`closing a stream fails: ${error}`))
   }
 }

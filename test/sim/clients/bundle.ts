@@ -1,9 +1,11 @@
-// Loads the product into the simulation without changing its source. esbuild bundles the client, the Worker's routes and the Durable
-// Objects into one function, whose parameters replace the globals of the platform (platform.ts).
+// Loads the product into the simulation without changing its source. esbuild bundles the client,
+// the Worker's routes and the Durable Objects into one function, whose parameters replace the
+// globals of the platform (platform.ts).
 //
-// All simulated pages share one copy of the code, because the JIT compiler makes one copy several times faster than many. In reality each
-// page has its own module-level variables. The bundler therefore adds code to each module that resets, saves and restores those variables,
-// and realm.ts swaps them whenever a different page runs.
+// All simulated pages share one copy of the code, because the JIT compiler makes one copy several
+// times faster than many. In reality each page has its own module-level variables. The bundler
+// therefore adds code to each module that resets, saves and restores those variables, and realm.ts
+// swaps them whenever a different page runs.
 
 import { readFileSync } from 'node:fs'
 import { relative } from 'node:path'
@@ -12,14 +14,20 @@ import { build, type Plugin } from 'esbuild'
 import { root, withForwardSlashes } from '../../../scripts/paths.ts'
 import type { KeySizes } from '../cheap-suite.ts'
 
-/** Matches a top-level `let`, or a top-level `const` that holds a mutable collection or a lazy loader. The declaration must fit on one line. */
+/**
+ * Matches a top-level `let`, or a top-level `const` that holds a mutable collection or a lazy
+ * loader. The declaration must fit on one line.
+ */
 const VARIABLE = /^let (\w+)(?::.*?)?(?: = (.*))?$/gm
 const COLLECTION =
   /^const (\w+(?::.*?)? = (?:\[\]|lazy\(.*\)|new (?!Text|Uint8|RegExp|Weak)\w+(?:<.*>)?\(\w*\)))$/gm
 /** Matches the code that esbuild emits for `import()` in a bundle without code splitting. */
 const LAZY_IMPORT = /Promise\.resolve\(\)\.then\(\(\) => (\(init_\w+\(\), )?(\w+_exports\d*)/g
 
-/** These modules are replaced entirely: the Workers runtime, and the real cryptography, which would dominate the running time. */
+/**
+ * These modules are replaced entirely: the Workers runtime, and the real cryptography, which would
+ * dominate the running time.
+ */
 const REPLACED: readonly (readonly [RegExp, string])[] = [
   [
     /^cloudflare:workers$/,
@@ -35,8 +43,8 @@ const REPLACED: readonly (readonly [RegExp, string])[] = [
 ]
 
 /**
- * Real post-quantum keys and signatures are kilobytes long. The simulation uses shorter ones, because copying the real sizes would take a
- * tenth of its running time.
+ * Real post-quantum keys and signatures are kilobytes long. The simulation uses shorter ones,
+ * because copying the real sizes would take a tenth of its running time.
  */
 export const KEY_SIZES: KeySizes = {
   kemPublicKey: 32,
@@ -75,14 +83,16 @@ const simulated = (sizes: KeySizes): Plugin => ({
       contents: REPLACED[Number(path)]?.[1] ?? '',
     }))
     onLoad({ filter: /\.ts$/ }, ({ path }) =>
-      path.includes('node_modules') ? undefined : { loader: 'ts', contents: withSwappableState(path, sizes) },
+      path.includes('node_modules')
+        ? undefined
+        : { loader: 'ts', contents: withSwappableState(path, sizes) },
     )
   },
 })
 
 /**
- * Runs a module with these globals, and returns its exports. `entry` is the module's source code, with import paths relative to the
- * repository root.
+ * Runs a module with these globals, and returns its exports. `entry` is the module's source code,
+ * with import paths relative to the repository root.
  */
 export async function loadProduct(
   entry: string,
@@ -97,7 +107,8 @@ export async function loadProduct(
     globalName: 'product',
     target: 'node24',
     external: ['node:*'],
-    // `globalThis.crypto` would bypass the simulated `crypto`, and real WebCrypto does not finish in virtual time.
+    // `globalThis.crypto` would bypass the simulated `crypto`, and real WebCrypto does not finish
+    // in virtual time.
     define: {
       'globalThis.crypto': 'crypto',
       'globalThis.addEventListener': 'addPageListener',
@@ -109,7 +120,12 @@ export async function loadProduct(
     logLevel: 'error',
     plugins: [simulated(sizes)],
   })
-  const code = (outputFiles[0]?.text ?? '').replace(LAZY_IMPORT, 'downloadModule("$2").then(() => $1$2')
-  const run = compileFunction(`${code}\nreturn product`, Object.keys(globals), { filename: 'product.js' })
+  const code = (outputFiles[0]?.text ?? '').replace(
+    LAZY_IMPORT,
+    'downloadModule("$2").then(() => $1$2',
+  )
+  const run = compileFunction(`${code}\nreturn product`, Object.keys(globals), {
+    filename: 'product.js',
+  })
   return run(...Object.values(globals))
 }

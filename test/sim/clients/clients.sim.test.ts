@@ -1,4 +1,5 @@
-// A short run of the whole-client simulation. For a long run, use `npm run test:long -- core --clients 100000`.
+// A short run of the whole-client simulation. For a long run, use
+// `npm run test:long -- core --clients 100000`.
 
 import { expect, it } from 'vitest'
 import { cases } from '../../support/cases.ts'
@@ -14,7 +15,8 @@ async function violationsOf(seeds: readonly number[]): Promise<string[]> {
   return violations
 }
 
-const seedsFrom = (first: number, count: number) => Array.from({ length: count }, (_, at) => first + at)
+const seedsFrom = (first: number, count: number) =>
+  Array.from({ length: count }, (_, at) => first + at)
 
 it('upholds the delivery guarantees in random schedules', { timeout: 180_000 }, async () => {
   expect(await violationsOf(seedsFrom(1, cases(230, 30)))).toEqual([])
@@ -28,7 +30,8 @@ it('delivers a first message to a large room over a slow uplink without repeatin
   const members = 40
   const { uploadedBytes, ...result } = await sendFirstMessage({ members, megabitsPerSecond: 0.2 })
   expect(result).toMatchObject({ received: members, errors: [] })
-  // Each member needs about 7,000 bytes, and repeating even the smallest handshake message would add 1,259.
+  // Each member needs about 7,000 bytes, and repeating even the smallest handshake message would
+  // add 1,259.
   expect(uploadedBytes / members).toBeLessThan(8_000)
 })
 
@@ -40,6 +43,7 @@ it('produces the same schedule for the same seed, regardless of earlier runs', a
   }
   const first: object[] = []
   for (const seed of seedsFrom(1, cases(8, 2))) first.push(await traceOf(seed))
-  for (const seed of seedsFrom(1, cases(8, 2)).reverse()) expect(await traceOf(seed)).toEqual(first[seed - 1])
+  for (const seed of seedsFrom(1, cases(8, 2)).reverse())
+    expect(await traceOf(seed)).toEqual(first[seed - 1])
   expect(first[0]).not.toEqual(first[1])
 })

@@ -1,8 +1,9 @@
 // Checks what the simulated applications saw against docs/guarantees.md.
 //
-// Some rules, such as "no message arrives twice", must hold at every moment, and are checked as events happen. Others, such as "presence
-// converges", must hold eventually. `unmet` returns the first of those that does not hold yet, and the schedule fails if that is still the
-// case long after the last fault.
+// Some rules, such as "no message arrives twice", must hold at every moment, and are checked as
+// events happen. Others, such as "presence converges", must hold eventually. `unmet` returns the
+// first of those that does not hold yet, and the schedule fails if that is still the case long
+// after the last fault.
 
 import type { Peer } from '../../../client/core/api.ts'
 import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
@@ -27,15 +28,15 @@ const SLACK_MS = 500
 /** On a healthy network, every member must see a leave within this time. */
 const PROMPTLY_MS = 4_000
 /**
- * A call may time out only if a network fault occurred at most this long before the timeout. The value covers the longest retransmission
- * delay.
+ * A call may time out only if a network fault occurred at most this long before the timeout. The
+ * value covers the longest retransmission delay.
  */
 const PROGRESS_MS = 10_000
 /** A direct connection that has worked for this long counts as alive. */
 const STEADY_MS = 20_000
 /**
- * Time needed to detect a page that died without closing its socket. The page must first miss its pings, and then another member must query
- * the room about it.
+ * Time needed to detect a page that died without closing its socket. The page must first miss its
+ * pings, and then another member must query the room about it.
  */
 const CRASH_NOTICED_MS = PRESENCE_TIMEOUT_MS + 2 * KEEP_ALIVE_MS
 const NOTICED_LATER_MS = PRESENCE_TIMEOUT_MS - KEEP_ALIVE_MS - PONG_TIMEOUT_MS
@@ -66,7 +67,10 @@ export class Contract implements Observer {
   readonly #pending = new Set<Call>()
   readonly #views = new Map<Membership, Map<Client, PeerHistory>>()
   readonly #missedUnknownSenderAtMs = new Map<Membership, number>()
-  /** The room memberships that have received an event since their `room.peers` was last checked against the events. */
+  /**
+   * The room memberships that have received an event since their `room.peers` was last checked
+   * against the events.
+   */
   readonly #changed = new Set<Membership>()
 
   constructor(stage: Stage, faults: Faults) {
@@ -78,7 +82,7 @@ export class Contract implements Observer {
     return this.#stage.world.nowMs
   }
 
-  // ---- every promise settles -------------------------------------------------------------------------------------------
+  // ---- every promise settles --------------------------------------------------------------------
 
   started(call: Call): void {
     this.#pending.add(call)
@@ -91,24 +95,27 @@ export class Contract implements Observer {
     const waitedMs = client.page.awakeMs - call.startedAtAwakeMs
     this.#pending.delete(call)
     this.#stage.count(error === undefined ? 'calls resolved' : `calls rejected: ${error.code}`)
-    // docs/guarantees.md (4): each of a stream's three steps may take one grace period longer while the peer is reconnecting.
+    // docs/guarantees.md (4): each of a stream's three steps may take one grace period longer while
+    // the peer is reconnecting.
     const pages = [...this.clients.values()].map(({ page }) => page)
     const isExtended = what.startsWith('stream') && this.#faults.affected(pages, call.startedAtMs)
     if (waitedMs > timeoutMs + (isExtended ? 3 * RECONNECT_GRACE_MS : 0) + SLACK_MS)
       broken('late result', `took ${waitedMs} ms, with a timeout of ${timeoutMs} ms`)
-    if (error?.code === 'not-allowed') broken('wrong cause', `rejected on an open edge with ${error.message}`)
+    if (error?.code === 'not-allowed')
+      broken('wrong cause', `rejected on an open edge with ${error.message}`)
     if (error !== undefined && error.name !== 'WaypostError')
       broken('foreign error', `rejected with ${error.stack}`)
     if (
       error?.code === 'timeout' &&
       !what.startsWith('stream') &&
-      !error.message.includes('its clock disagrees') && // docs/guarantees.md (8) allows an early timeout if the error blames a wrong clock.
+      // docs/guarantees.md (8) allows an early timeout if the error blames a wrong clock.
+      !error.message.includes('its clock disagrees') &&
       this.#nowMs - call.startedAtMs < timeoutMs - 2
     )
       broken('early timeout', `timed out after ${waitedMs} ms instead of ${timeoutMs} ms`)
   }
 
-  // ---- messages --------------------------------------------------------------------------------------------------------
+  // ---- messages ---------------------------------------------------------------------------------
 
   received(membership: Membership, number: number, from: Peer<Presence>): void {
     const { client } = membership
@@ -120,7 +127,8 @@ export class Contract implements Observer {
     this.#stage.count('deliveries')
     if (message.receivers.has(client)) broken('duplicate', 'arrived twice')
     message.receivers.add(client)
-    const isForUs = message.to === undefined ? client !== sender : message.to.id === client.waypost?.id
+    const isForUs =
+      message.to === undefined ? client !== sender : message.to.id === client.waypost?.id
     if (!isForUs || message.from.name !== membership.name || from.id !== sender.waypost?.id)
       broken('misdelivered', 'has the wrong sender, receiver or room')
     if (message.kind === 'stream') return
@@ -139,10 +147,11 @@ export class Contract implements Observer {
       if (to !== undefined) {
         if (!this.#closedBeforeDelivery(membership, call)) return ['acknowledged but lost', what]
       } else if (membership.isOpen && membership.joinedAtMs <= call.startedAtMs) {
-        // A member knows that it may have missed messages if it got a `missed` event, saw the sender leave, or saw the sender join only
-        // after the message was sent.
+        // A member knows that it may have missed messages if it got a `missed` event, saw the
+        // sender leave, or saw the sender join only after the message was sent.
         const { missedAtMs, joinedAtMs, peer } = this.#historyOf(membership, from.client)
-        const gotMissedEvent = (this.#missedUnknownSenderAtMs.get(membership) ?? 0) >= call.startedAtMs
+        const gotMissedEvent =
+          (this.#missedUnknownSenderAtMs.get(membership) ?? 0) >= call.startedAtMs
         if (joinedAtMs === NEVER && !gotMissedEvent) return ['unknown sender missed silently', what]
         const knewSender =
           peer !== undefined && joinedAtMs <= Math.max(call.startedAtMs, membership.joinedAtMs)
@@ -156,7 +165,8 @@ export class Contract implements Observer {
   }
 
   /**
-   * Returns true if the receiver left the room before it could pass the acknowledged message to a listener. The contract allows that loss.
+   * Returns true if the receiver left the room before it could pass the acknowledged message to a
+   * listener. The contract allows that loss.
    */
   #closedBeforeDelivery({ client, name }: Membership, call: Call): boolean {
     return client.memberships.some(({ name: other, endedAtMs, joinedAtMs, plan }) => {
@@ -180,10 +190,14 @@ export class Contract implements Observer {
         if (this.#wasNeedlesslySlow(message))
           broken('slow without a fault', `took ${call.settledAtMs - call.startedAtMs} ms`)
         if (to === undefined && call.wasCutOff && !message.wasRoomEmpty)
-          broken('success in a vacuum', 'resolved although neither the relay nor a member had answered')
+          broken(
+            'success in a vacuum',
+            'resolved although neither the relay nor a member had answered',
+          )
       } else if (call.error.code === 'declined' && receivers.size > 0 && to !== undefined)
         broken('declined but delivered', '')
-      else if (!this.#mayFail(message)) broken('needless failure', `rejected with ${call.error.message}`)
+      else if (!this.#mayFail(message))
+        broken('needless failure', `rejected with ${call.error.message}`)
     }
     for (const { memberships, page } of this.clients.values())
       for (const { join, plan, client } of memberships) {
@@ -201,11 +215,16 @@ export class Contract implements Observer {
       }
   }
 
-  /** The contract sets no deadline on a healthy network, but a long wait there means that both sides were stuck until a timer fired. */
+  /**
+   * The contract sets no deadline on a healthy network, but a long wait there means that both sides
+   * were stuck until a timer fired.
+   */
   #wasNeedlesslySlow({ call, from, to, audience: [receiver], workMs }: Message): boolean {
-    if (to === undefined || receiver === undefined || receiver.endedAtMs <= call.settledAtMs) return false
+    if (to === undefined || receiver === undefined || receiver.endedAtMs <= call.settledAtMs)
+      return false
     const pages = [from.client.page, receiver.client.page] as const
-    // After a reconnect, or a join that replaces the socket of the previous join, the next message may wait seconds for new keys.
+    // After a reconnect, or a join that replaces the socket of the previous join, the next message
+    // may wait seconds for new keys.
     const hasRejoined = [...from.client.memberships, ...receiver.client.memberships].some(
       ({ endedAtMs }) => endedAtMs <= call.settledAtMs,
     )
@@ -222,10 +241,13 @@ export class Contract implements Observer {
   #mayFail(message: Message): boolean {
     const { from, audience, call } = message
     if (from.endedAtMs <= call.settledAtMs) return true
-    if (audience.length > 0) return audience.every((membership) => this.#mayFailFor(membership, message))
+    if (audience.length > 0)
+      return audience.every((membership) => this.#mayFailFor(membership, message))
     // The client may have known of members for which it had not emitted a join event yet.
     const others = [...this.clients.values()].flatMap(({ memberships }) => memberships)
-    return others.some((membership) => membership.name === from.name && this.#mayFailFor(membership, message))
+    return others.some(
+      (membership) => membership.name === from.name && this.#mayFailFor(membership, message),
+    )
   }
 
   #mayFailFor(receiver: Membership, { call, from, workMs }: Message): boolean {
@@ -233,27 +255,34 @@ export class Contract implements Observer {
     const pages = [from.client.page, receiver.client.page]
     const sawLeave = (membership: Membership, other: Membership) =>
       this.#historyOf(membership, other.client).leftAtMs.some(
-        (atMs) => atMs >= startedAtMs - 2 * RECONNECT_GRACE_MS && atMs <= settledAtMs + RECONNECT_GRACE_MS,
+        (atMs) =>
+          atMs >= startedAtMs - 2 * RECONNECT_GRACE_MS && atMs <= settledAtMs + RECONNECT_GRACE_MS,
       )
     // Either side may not yet know that the other has left and rejoined.
     const isNews = ({ name, endedAtMs }: Membership) =>
       name === from.name &&
       endedAtMs <= settledAtMs &&
-      (endedAtMs >= startedAtMs - PROMPTLY_MS || this.#faults.affected(pages, endedAtMs, settledAtMs))
-    if (receiver.endedAtMs <= settledAtMs || sawLeave(receiver, from) || sawLeave(from, receiver)) return true
-    if (receiver.client.memberships.some(isNews) || from.client.memberships.some(isNews)) return true
-    // A receiver that stays disconnected from this room cannot learn that the sender has joined it. If the two share another room, the
-    // receiver eventually replies through that room that it does not know the sender.
+      (endedAtMs >= startedAtMs - PROMPTLY_MS ||
+        this.#faults.affected(pages, endedAtMs, settledAtMs))
+    if (receiver.endedAtMs <= settledAtMs || sawLeave(receiver, from) || sawLeave(from, receiver))
+      return true
+    if (receiver.client.memberships.some(isNews) || from.client.memberships.some(isNews))
+      return true
+    // A receiver that stays disconnected from this room cannot learn that the sender has joined it.
+    // If the two share another room, the receiver eventually replies through that room that it does
+    // not know the sender.
     const isUnknownThere =
       (error?.cause === 'not-in-room' || error?.cause === 'not-a-member') &&
       settledAtMs - startedAtMs >= CUT_OFF_STRANGER_WAITS_MS
     if (isUnknownThere && this.#faults.affected(pages, startedAtMs, settledAtMs)) return true
     if (error?.code !== 'timeout') return false
     const allowedMs = PROGRESS_MS + workMs
-    return timeoutMs < allowedMs || this.#faults.affected(pages, settledAtMs - allowedMs, settledAtMs)
+    return (
+      timeoutMs < allowedMs || this.#faults.affected(pages, settledAtMs - allowedMs, settledAtMs)
+    )
   }
 
-  // ---- membership and presence -----------------------------------------------------------------------------------------
+  // ---- membership and presence ------------------------------------------------------------------
 
   peerEvent(
     membership: Membership,
@@ -265,9 +294,13 @@ export class Contract implements Observer {
     const what = `${event}(${other.page.name}) in ${membership.name}`
     const broken = (rule: string, how: string) =>
       this.#stage.violation(rule, `${what} at ${nameOf(membership)} ${how}`)
-    this.#stage.log?.(nameOf(membership), `event ${what}: ${peer.state}, presence ${peer.presence.version}`)
+    this.#stage.log?.(
+      nameOf(membership),
+      `event ${what}: ${peer.state}, presence ${peer.presence.version}`,
+    )
     this.#stage.count(`events: ${event}`)
-    if (membership.room?.state === 'closed') broken('event grammar', 'came after the room was closed')
+    if (membership.room?.state === 'closed')
+      broken('event grammar', 'came after the room was closed')
     if (membership.endedAtMs !== NEVER) return
     if (event === 'missed') {
       known.missedAtMs = this.#nowMs
@@ -281,7 +314,10 @@ export class Contract implements Observer {
         known.peer ? 'came for a peer that had joined' : 'came for a peer that was not there',
       )
     if (event === 'update' && (peer.presence.version ?? 0) < (known.peer?.presence.version ?? 0))
-      broken('presence went back', `from ${known.peer?.presence.version} to ${peer.presence.version}`)
+      broken(
+        'presence went back',
+        `from ${known.peer?.presence.version} to ${peer.presence.version}`,
+      )
     if (event === 'join') known.joinedAtMs = this.#nowMs
     if (event === 'leave') this.#checkLeave(membership, other, known, broken)
     const { page } = membership.client
@@ -289,9 +325,14 @@ export class Contract implements Observer {
       this.#nowMs - known.reconnectingSinceMs > RECONNECT_GRACE_MS + SLACK_MS &&
       !this.#faults.affected([page], known.reconnectingSinceMs)
     )
-      broken('late leave', 'came when the peer had been reconnecting for longer than the grace period')
+      broken(
+        'late leave',
+        'came when the peer had been reconnecting for longer than the grace period',
+      )
     const isReconnecting = event !== 'leave' && peer.state === 'reconnecting'
-    known.reconnectingSinceMs = isReconnecting ? Math.min(known.reconnectingSinceMs, this.#nowMs) : NEVER
+    known.reconnectingSinceMs = isReconnecting
+      ? Math.min(known.reconnectingSinceMs, this.#nowMs)
+      : NEVER
     known.peer = event === 'leave' ? undefined : peer
     this.#changed.add(membership)
   }
@@ -300,18 +341,26 @@ export class Contract implements Observer {
     this.#stage.log?.(nameOf(membership), `event missed() in ${membership.name}`)
     this.#stage.count('events: missed without a peer')
     this.#missedUnknownSenderAtMs.set(membership, this.#nowMs)
-    // In a room with a password, the event also reports a member that left before its proof of the password arrived.
+    // In a room with a password, the event also reports a member that left before its proof of the
+    // password arrived.
     const unproven = [...this.clients.values()].filter(({ memberships }) =>
       memberships.some(
-        ({ name, plan, isOpen }) => name === membership.name && plan.password !== undefined && !isOpen,
+        ({ name, plan, isOpen }) =>
+          name === membership.name && plan.password !== undefined && !isOpen,
       ),
     )
-    // A client that has rejoined cannot rule out that a member which left or was cut off still trusted it, and sent without a proof.
+    // A client that has rejoined cannot rule out that a member which left or was cut off still
+    // trusted it, and sent without a proof.
     const hasRejoined =
       membership.client.memberships.filter(({ name }) => name === membership.name).length > 1
     const isGone = (other: Client) =>
-      other !== membership.client && (unproven.includes(other) || this.#faults.affected([other.page], 0))
-    if (hasRejoined && membership.plan.password !== undefined && [...this.clients.values()].some(isGone))
+      other !== membership.client &&
+      (unproven.includes(other) || this.#faults.affected([other.page], 0))
+    if (
+      hasRejoined &&
+      membership.plan.password !== undefined &&
+      [...this.clients.values()].some(isGone)
+    )
       return
     if (
       !this.#faults.affected(
@@ -326,7 +375,8 @@ export class Contract implements Observer {
   }
 
   #mayMiss(membership: Membership, sender: Client): boolean {
-    const hasLeft = (client: Client) => client.memberships.some(({ endedAtMs }) => endedAtMs !== NEVER)
+    const hasLeft = (client: Client) =>
+      client.memberships.some(({ endedAtMs }) => endedAtMs !== NEVER)
     return (
       hasLeft(sender) ||
       hasLeft(membership.client) ||
@@ -334,7 +384,10 @@ export class Contract implements Observer {
     )
   }
 
-  /** A peer that did not leave voluntarily may be removed only after it was unreachable for the whole grace period. */
+  /**
+   * A peer that did not leave voluntarily may be removed only after it was unreachable for the
+   * whole grace period.
+   */
   #checkLeave(
     membership: Membership,
     other: Client,
@@ -348,7 +401,8 @@ export class Contract implements Observer {
       ({ name, endedAtMs }) => name === membership.name && endedAtMs !== NEVER,
     )
     if (departures.length > known.ownLeaves) return void known.ownLeaves++
-    // docs/guarantees.md (5) allows a leave that was seen over a direct link to be repeated once, when the edge's delayed reports arrive.
+    // docs/guarantees.md (5) allows a leave that was seen over a direct link to be repeated once,
+    // when the edge's delayed reports arrive.
     const lastLeftAtMs = departures.at(-1)?.endedAtMs ?? NEVER
     const isRepeated =
       known.leftAtMs.filter((atMs) => atMs >= lastLeftAtMs).length === 2 &&
@@ -358,27 +412,39 @@ export class Contract implements Observer {
     if (isRepeated) return
     const theirs = other.lastMembership(membership.name)
     if (!theirs?.isOpen) return
-    // If the peer has removed this client, or joined while this client was offline, it says so over the direct link. This client then
-    // removes the peer too.
+    // If the peer has removed this client, or joined while this client was offline, it says so over
+    // the direct link. This client then removes the peer too.
     const isStrangerToIt = this.#historyOf(theirs, membership.client).peer === undefined
     if (isStrangerToIt && this.#faults.affected(pages, nowMs - PROMPTLY_MS)) return
-    // The edge detects a dead connection later than the affected peer does, and that delay counts towards the grace period.
+    // The edge detects a dead connection later than the affected peer does, and that delay counts
+    // towards the grace period.
     const wasAnnouncedLate = known.reconnectingSinceMs === known.joinedAtMs
-    const wasSilent = this.#faults.affected([other.page], 0, known.reconnectingSinceMs - NOTICED_LATER_MS)
-    // A WebRTC connection becomes a link only after the handshake, which goes through the edge. Presence is the first message on a link, so
-    // a known presence shows that the handshake has finished.
+    const wasSilent = this.#faults.affected(
+      [other.page],
+      0,
+      known.reconnectingSinceMs - NOTICED_LATER_MS,
+    )
+    // A WebRTC connection becomes a link only after the handshake, which goes through the edge.
+    // Presence is the first message on a link, so a known presence shows that the handshake has
+    // finished.
     const hasKeys = known.peer?.presence.version !== undefined
     const graceBeganAtMs = nowMs - RECONNECT_GRACE_MS + SLACK_MS
     if (
       !this.#faults.affected(pages, graceBeganAtMs - RECONNECT_GRACE_MS, graceBeganAtMs) ||
       !this.#faults.affected(pages, nowMs - PROMPTLY_MS)
     )
-      broken('reconnect taken for a leave', 'came although the peer was not offline for the grace period')
+      broken(
+        'reconnect taken for a leave',
+        'came although the peer was not offline for the grace period',
+      )
     else if (
       !wasAnnouncedLate &&
       known.reconnectingSinceMs > graceBeganAtMs + (wasSilent ? NOTICED_LATER_MS : 0)
     )
-      broken('grace period cut short', 'came before the peer had been reconnecting for the grace period')
+      broken(
+        'grace period cut short',
+        'came before the peer had been reconnecting for the grace period',
+      )
     else if (
       hasKeys &&
       hasSteadyDirectPath(...pages, nowMs - STEADY_MS) &&
@@ -387,13 +453,17 @@ export class Contract implements Observer {
       broken('leave despite a direct link', 'came while the direct connection worked')
   }
 
-  /** Every member must see the leave: immediately if the client closed, or after the grace period if it crashed. */
+  /**
+   * Every member must see the leave: immediately if the client closed, or after the grace period if
+   * it crashed.
+   */
   ended(membership: Membership): void {
     const { client, name, endedAtMs } = membership
     const withinMs = client.page.isDead ? CRASH_NOTICED_MS + RECONNECT_GRACE_MS : PROMPTLY_MS
     if (membership.room === undefined) return
     this.#stage.world.after(withinMs, () => {
-      if (client.page.isDead !== withinMs > PROMPTLY_MS) return // The client crashed while it was closing.
+      // The client crashed while it was closing.
+      if (client.page.isDead !== withinMs > PROMPTLY_MS) return
       for (const [observer, view] of this.#views) {
         const known = view.get(client)
         if (
@@ -416,7 +486,10 @@ export class Contract implements Observer {
     })
   }
 
-  /** Checks that `room.peers` is consistent with the events so far. Call this between simulator events. */
+  /**
+   * Checks that `room.peers` is consistent with the events so far. Call this between simulator
+   * events.
+   */
   checkViews(): void {
     if (this.#changed.size === 0) return
     for (const membership of this.#changed) this.#checkView(membership)
@@ -427,7 +500,9 @@ export class Contract implements Observer {
     if (!membership.isOpen) return
     const describe = (peer: Peer<Presence>) =>
       `${this.clients.get(peer.id)?.page.name} ${peer.state} ${peer.presence.version}`
-    const told = [...(this.#views.get(membership)?.values() ?? [])].flatMap(({ peer }) => peer ?? [])
+    const told = [...(this.#views.get(membership)?.values() ?? [])].flatMap(
+      ({ peer }) => peer ?? [],
+    )
     const listed = membership.room?.peers ?? []
     if (told.length === listed.length && told.every((peer) => listed.includes(peer))) return
     const [byEvents, byList] = [told, listed].map((peers) => peers.map(describe).sort().join(', '))
@@ -441,13 +516,16 @@ export class Contract implements Observer {
   #unmetView(membership: Membership, everyone: readonly Membership[]): Unmet | undefined {
     const where = `${membership.name} at ${nameOf(membership)}`
     const peers = membership.room?.peers ?? []
-    const others = everyone.filter((other) => other !== membership && other.name === membership.name)
+    const others = everyone.filter(
+      (other) => other !== membership && other.name === membership.name,
+    )
     if (membership.room?.state !== 'connected')
       return ['no recovery', `${where} is ${membership.room?.state}`]
     for (const other of others) {
       const peer = peers.find(({ id }) => id === other.client.waypost?.id)
       if (peer === undefined) return ['missing peer', `${where} lacks ${nameOf(other)}`]
-      if (peer.state !== 'connected') return ['no recovery', `${where} has ${nameOf(other)} as reconnecting`]
+      if (peer.state !== 'connected')
+        return ['no recovery', `${where} has ${nameOf(other)} as reconnecting`]
       if (peer.presence.version !== other.room?.presence.version)
         return [
           'presence diverged',
@@ -459,12 +537,13 @@ export class Contract implements Observer {
       : undefined
   }
 
-  // ---- eventual guarantees ---------------------------------------------------------------------------------------------
+  // ---- eventual guarantees ----------------------------------------------------------------------
 
   /** Returns the first eventual guarantee that does not hold yet. */
   unmet(): Unmet | undefined {
     for (const { client, what } of this.#pending)
-      if (!client.page.isDead) return ['unsettled promise', `${what} of ${client.page.name} is still pending`]
+      if (!client.page.isDead)
+        return ['unsettled promise', `${what} of ${client.page.name} is still pending`]
     const open = [...this.clients.values()].flatMap(({ memberships }) =>
       memberships.filter(({ isOpen }) => isOpen),
     )

@@ -1,5 +1,6 @@
-// Simulates a member's first message to a room of hundreds, for which it needs a handshake with every other member. Unlike the random
-// schedules, this uses keys and signatures of their real sizes, because the sender's bandwidth is what limits it.
+// Simulates a member's first message to a room of hundreds, for which it needs a handshake with
+// every other member. Unlike the random schedules, this uses keys and signatures of their real
+// sizes, because the sender's bandwidth is what limits it.
 
 import type { Room } from '../../../client/index.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
@@ -41,7 +42,9 @@ export async function sendFirstMessage({ members, megabitsPerSecond }: CrowdedRo
   let sentAtMs = 0
   for (const page of [...pages, sender]) {
     page.after(0, async () => {
-      const room = await (await product.connect('https://edge.test', { relayOnly: true })).join('main')
+      const room = await (await product.connect('https://edge.test', { relayOnly: true })).join(
+        'main',
+      )
       rooms.set(page, room)
       room.on('state', (state) => failed(`the room of ${page.name} became ${state}`))
       room.channel('chat').on('message', () => {
@@ -64,7 +67,10 @@ export async function sendFirstMessage({ members, megabitsPerSecond }: CrowdedRo
   return { ...result, uploadedBytes: sender.uplink.totalBytes }
 }
 
-/** Fails if a member does not receive the message, or if anyone loses the connection. Decision 71 explains the results. */
+/**
+ * Fails if a member does not receive the message, or if anyone loses the connection. Decision 71
+ * explains the results.
+ */
 export const firstMessage: LongRun = {
   size: 100,
   async run(members, { print }) {
@@ -74,7 +80,9 @@ export const firstMessage: LongRun = {
       print(`${megabitsPerSecond} Mbit/s: ${JSON.stringify(result)}`)
       faults.push(...errors)
       if (result.received < members)
-        faults.push(`at ${megabitsPerSecond} Mbit/s, only ${result.received} members received the message`)
+        faults.push(
+          `at ${megabitsPerSecond} Mbit/s, only ${result.received} members received the message`,
+        )
     }
     return { faults, counts: { members } }
   },

@@ -1,6 +1,10 @@
-// Injects a schedule's faults, and records which pages they affected and when. The checker accepts a failure only if a fault explains it.
+// Injects a schedule's faults, and records which pages they affected and when. The checker accepts
+// a failure only if a fault explains it.
 
-import { PONG_TIMEOUT_MS, RECONNECT_MAX_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
+import {
+  PONG_TIMEOUT_MS,
+  RECONNECT_MAX_MS,
+} from '../../../protocol/core/reconnecting-socket/limits.ts'
 import { JOIN_TIMEOUT_MS } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
 import { KEEP_ALIVE_MS } from '../../../protocol/core/room/server/limits.ts'
 import type { Random } from '../random.ts'
@@ -11,7 +15,10 @@ import type { Edge } from './workerd.ts'
 
 /** Time needed to open a new socket and complete a few round trips on it. */
 const RECONNECT_MS = 2_000
-/** Maximum time that a client needs to detect that a connection or a connection attempt has died silently. */
+/**
+ * Maximum time that a client needs to detect that a connection or a connection attempt has died
+ * silently.
+ */
 const NOTICE_MS = Math.max(KEEP_ALIVE_MS + PONG_TIMEOUT_MS, JOIN_TIMEOUT_MS)
 const CLOCK_JUMPS_MS = [3_000, 45_000, 600_000, 86_400_000]
 
@@ -36,7 +43,10 @@ export const FAULTS = [
 ] as const
 export type Fault = (typeof FAULTS)[number]
 
-/** A period during which a page may have been disconnected from the edge, including the time that it needs to recover. */
+/**
+ * A period during which a page may have been disconnected from the edge, including the time that it
+ * needs to recover.
+ */
 interface Trouble {
   /** Undefined if the fault affected all pages. */
   readonly page: Page | undefined
@@ -69,7 +79,9 @@ export class Faults {
   affected(pages: readonly Page[], fromMs: number, untilMs = this.#stage.world.nowMs): boolean {
     return this.#periods.some(
       (period) =>
-        period.fromMs <= untilMs && period.untilMs >= fromMs && (!period.page || pages.includes(period.page)),
+        period.fromMs <= untilMs &&
+        period.untilMs >= fromMs &&
+        (!period.page || pages.includes(period.page)),
     )
   }
 
@@ -152,8 +164,8 @@ export class Faults {
   }
 
   /**
-   * Records the period that a fault affects. The period includes the reconnect backoff, which grows with the length of the outage and of
-   * any faults directly before it.
+   * Records the period that a fault affects. The period includes the reconnect backoff, which grows
+   * with the length of the outage and of any faults directly before it.
    */
   #trouble(page: Page | undefined, ms: number, noticeMs: number): void {
     const { nowMs } = this.#stage.world
@@ -163,6 +175,10 @@ export class Faults {
     const endMs = Math.max(nowMs + ms, ...earlier.map(({ untilMs }) => untilMs))
     const backoffMs = earlier.length > 0 ? RECONNECT_MAX_MS : Math.min(RECONNECT_MAX_MS, 4 * ms)
     this.healedAtMs = Math.max(this.healedAtMs, nowMs + ms)
-    this.#periods.push({ page, fromMs: nowMs, untilMs: endMs + noticeMs + backoffMs + RECONNECT_MS })
+    this.#periods.push({
+      page,
+      fromMs: nowMs,
+      untilMs: endMs + noticeMs + backoffMs + RECONNECT_MS,
+    })
   }
 }

@@ -1,5 +1,6 @@
-// The interface through which a feature takes part in the whole-client simulation. The core's tests may not import features, so each
-// simulated feature exports a `feature` from `client-simulation.ts` in its own test folder, and the simulation finds it there.
+// The interface through which a feature takes part in the whole-client simulation. The core's tests
+// may not import features, so each simulated feature exports a `feature` from
+// `client-simulation.ts` in its own test folder, and the simulation finds it there.
 
 import type { Random } from '../random.ts'
 import type { Client } from './application.ts'
@@ -8,7 +9,10 @@ import type { Faults } from './faults.ts'
 import type { Stage } from './realm.ts'
 
 export interface SimulatedFeature {
-  /** The source code of a module that is bundled with the product. It exports what `begin` needs, and adds to `routes` and `objects`. */
+  /**
+   * The source code of a module that is bundled with the product. It exports what `begin` needs,
+   * and adds to `routes` and `objects`.
+   */
   readonly entry: string
   /** Returns undefined if the feature is not used in this schedule. */
   begin(product: unknown, stage: Stage, faults: Faults, random: Random): FeatureWorkload | undefined

@@ -1,5 +1,5 @@
-// Minimal versions of Headers, Request and Response, with only what the product uses in the simulation. Node's own classes are too slow,
-// and reject the status code of a WebSocket upgrade.
+// Minimal versions of Headers, Request and Response, with only what the product uses in the
+// simulation. Node's own classes are too slow, and reject the status code of a WebSocket upgrade.
 
 type Fields = Readonly<Record<string, string>>
 

@@ -1,5 +1,6 @@
-// The network between pages and the edge: `WebSocket` and `fetch` over connections that behave like TCP. A connection delivers in order, and
-// a stall delays its data without losing any. Data is lost only when the connection ends, which one side or both may fail to notice.
+// The network between pages and the edge: `WebSocket` and `fetch` over connections that behave like
+// TCP. A connection delivers in order, and a stall delays its data without losing any. Data is lost
+// only when the connection ends, which one side or both may fail to notice.
 
 import { KEEP_ALIVE_PING } from '../../../protocol/core/wire/frame-registry.ts'
 import type { World } from '../simulator.ts'
@@ -44,7 +45,10 @@ export class Pipe {
   }
 }
 
-/** One direction of a page's network link. Its bandwidth applies to WebSocket messages, and is unlimited by default. */
+/**
+ * One direction of a page's network link. Its bandwidth applies to WebSocket messages, and is
+ * unlimited by default.
+ */
 class Bandwidth {
   bytesPerSecond = Number.POSITIVE_INFINITY
   totalBytes = 0
@@ -58,7 +62,8 @@ class Bandwidth {
   }
 }
 
-const sizeOf = (data: string | ArrayBuffer) => (typeof data === 'string' ? data.length : data.byteLength)
+const sizeOf = (data: string | ArrayBuffer) =>
+  typeof data === 'string' ? data.length : data.byteLength
 
 /** A client's realm, together with the state of its network connection. */
 export class Page extends Realm {
@@ -66,7 +71,10 @@ export class Page extends Realm {
   readonly connections = new Set<Connection>()
   /** Until this time, new connections to the edge fail immediately. */
   refusedUntilMs = 0
-  /** The times until which upstream and downstream traffic between the page and the edge are stalled. */
+  /**
+   * The times until which upstream and downstream traffic between the page and the edge are
+   * stalled.
+   */
   upStalledUntilMs = 0
   downStalledUntilMs = 0
   /** For each other page, the time until which the direct path to it is cut. */
@@ -113,7 +121,9 @@ export class Connection {
     this.#edge = edge
     this.#brokeAtPage = broke
     this.#up = new Pipe(world, () => Math.max(page.upStalledUntilMs, edge.wakesAtMs))
-    this.#down = new Pipe(world, () => Math.max(page.downStalledUntilMs, page.wakesAtMs + wakeDelayMs))
+    this.#down = new Pipe(world, () =>
+      Math.max(page.downStalledUntilMs, page.wakesAtMs + wakeDelayMs),
+    )
     page.connections.add(this)
     page.edge.connections.add(this)
     if (world.nowMs < Math.max(page.refusedUntilMs, page.edge.downUntilMs))
@@ -190,7 +200,8 @@ export class FakeWebSocket {
     this.#connection = connection
     this.#path = url.pathname.slice(0, 40)
     if (subprotocols === undefined) {
-      // A socket without subprotocols is the client's probe for blocked WebSockets. It always succeeds, since tunnels are not simulated.
+      // A socket without subprotocols is the client's probe for blocked WebSockets. It always
+      // succeeds, since tunnels are not simulated.
       connection.break({ page: false, edge: false })
       page.after(0, () => this.onmessage?.({ data: '' }))
       return
@@ -230,7 +241,8 @@ export class FakeWebSocket {
     this.readyState = CLOSING
     connection.page.connections.delete(connection)
     if (wasOpen) return connection.toEdge(() => this.#server?.closedByClient(code, reason))
-    // The upgrade request may already be in flight. In that case the edge accepts it, and then finds that the connection was reset.
+    // The upgrade request may already be in flight. In that case the edge accepts it, and then
+    // finds that the connection was reset.
     connection.toEdge(() => connection.break({ page: false, edge: true }))
     connection.page.after(0, () => this.#closed(ABNORMAL_CLOSE, ''))
   }
@@ -246,7 +258,10 @@ export class FakeWebSocket {
     })
     server.attach({
       message: (data) =>
-        connection.toPage(() => this.readyState === OPEN && this.onmessage?.({ data }), sizeOf(data)),
+        connection.toPage(
+          () => this.readyState === OPEN && this.onmessage?.({ data }),
+          sizeOf(data),
+        ),
       close: (code, reason) =>
         connection.toPage(() => {
           if (this.readyState === OPEN) connection.toEdge(() => server.closedByClient(code, reason))

@@ -1,5 +1,5 @@
-// The simulated globals that the product sees: clocks, timers, random numbers, cryptography and the network. Each one acts on behalf of the
-// currently running realm.
+// The simulated globals that the product sees: clocks, timers, random numbers, cryptography and the
+// network. Each one acts on behalf of the currently running realm.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -14,11 +14,16 @@ import { FakeWebSocketPair } from './workerd.ts'
 
 const realm = () => currentRealm() as Realm
 
-/** Real WebCrypto works on other threads, so its results come in a later task, and not always in order. */
+/**
+ * Real WebCrypto works on other threads, so its results come in a later task, and not always in
+ * order.
+ */
 function delayed<Result>(result: Promise<Result>): Promise<Result> {
   const here = realm()
   if (here.cryptoMs === 0) return result
-  return new Promise((resolve) => here.after(here.random.below(here.cryptoMs + 1), () => resolve(result)))
+  return new Promise((resolve) =>
+    here.after(here.random.below(here.cryptoMs + 1), () => resolve(result)),
+  )
 }
 
 export function toyCrypto(sizes = KEY_SIZES): Suite {
@@ -26,7 +31,11 @@ export function toyCrypto(sizes = KEY_SIZES): Suite {
   const { hash, aead, signatures } = suite
   return {
     ...suite,
-    hash: { ...hash, extract: hash.hmac, expand: async (key, info, length) => checksum([key, info], length) },
+    hash: {
+      ...hash,
+      extract: hash.hmac,
+      expand: async (key, info, length) => checksum([key, info], length),
+    },
     aead: {
       async key(bytes) {
         const key = await aead.key(bytes.slice())
@@ -41,7 +50,8 @@ export function toyCrypto(sizes = KEY_SIZES): Suite {
 }
 
 /**
- * The algorithms that the product takes from WebCrypto directly: PBKDF2 and Ed25519. A key is represented by the bytes of its public key.
+ * The algorithms that the product takes from WebCrypto directly: PBKDF2 and Ed25519. A key is
+ * represented by the bytes of its public key.
  */
 const subtle = {
   importKey: async (format: string, bytes: Uint8Array) =>
@@ -68,18 +78,27 @@ function downloadModule(name: string): Promise<void> {
 function timeoutSignal(ms: number): AbortSignal {
   const controller = new AbortController()
   realm()
-    .setTimer(() => controller.abort(new DOMException('The operation timed out', 'TimeoutError')), ms)
+    .setTimer(
+      () => controller.abort(new DOMException('The operation timed out', 'TimeoutError')),
+      ms,
+    )
     .unref()
   return controller.signal
 }
 
-function addPageListener(event: string, listener: unknown, options?: AddEventListenerOptions): void {
+function addPageListener(
+  event: string,
+  listener: unknown,
+  options?: AddEventListenerOptions,
+): void {
   realm().listeners.push({ event, listener, signal: options?.signal })
 }
 
 function removePageListener(event: string, listener: unknown): void {
   const page = realm()
-  page.listeners = page.listeners.filter((each) => each.event !== event || each.listener !== listener)
+  page.listeners = page.listeners.filter(
+    (each) => each.event !== event || each.listener !== listener,
+  )
 }
 
 const clearTimer = (timer: Timer | undefined) => timer?.clear()

@@ -1,8 +1,9 @@
-// A realm is one process in the simulation: a page with its client, or the edge. It has its own clocks, timers and module-level variables,
-// and it can be suspended or killed.
+// A realm is one process in the simulation: a page with its client, or the edge. It has its own
+// clocks, timers and module-level variables, and it can be suspended or killed.
 //
-// Every event of the simulation runs in exactly one realm, and all promises that it settles run before the next event. The globals in
-// platform.ts can therefore always find their caller's realm with `currentRealm()`.
+// Every event of the simulation runs in exactly one realm, and all promises that it settles run
+// before the next event. The globals in platform.ts can therefore always find their caller's realm
+// with `currentRealm()`.
 
 import type { Random } from '../random.ts'
 import type { ScheduledEvent, World } from '../simulator.ts'
@@ -18,7 +19,10 @@ export interface ModuleState {
 /** The state that is shared by all parts of one schedule. */
 export interface Stage {
   readonly world: World
-  /** Adds a line to the trace. Undefined unless tracing is enabled, so that `log?.(…)` costs nothing. */
+  /**
+   * Adds a line to the trace. Undefined unless tracing is enabled, so that `log?.(…)` costs
+   * nothing.
+   */
   readonly log: ((who: string, what: string) => void) | undefined
   /** Records that a guarantee is broken. */
   violation(rule: string, what: string): void
@@ -89,7 +93,9 @@ export class Realm {
   }[] = []
   /** How far this device's wall clock is ahead of the true time. */
   dateErrorMs = 0
-  /** Maximum duration of a WebCrypto operation. If it is 0, an operation completes in a microtask. */
+  /**
+   * Maximum duration of a WebCrypto operation. If it is 0, an operation completes in a microtask.
+   */
   cryptoMs = 0
   /** Maximum time to download a lazily loaded module. */
   downloadMs = 0
@@ -126,7 +132,10 @@ export class Realm {
     return this.stage.world.nowMs - this.#monotonicOriginMs
   }
 
-  /** Runs code in this realm, now or when it wakes up. Call this at most once per simulator event, and never from another realm. */
+  /**
+   * Runs code in this realm, now or when it wakes up. Call this at most once per simulator event,
+   * and never from another realm.
+   */
   run(code: () => void): void {
     if (this.isDead) return
     if (this.isAsleep) return void this.stage.world.at(this.wakesAtMs + 2, () => this.run(code))
@@ -144,19 +153,30 @@ export class Realm {
   }
 
   uncaught(error: unknown): void {
-    this.stage.violation('uncaught error', `${this.name}: ${(error as Error | undefined)?.stack ?? error}`)
+    this.stage.violation(
+      'uncaught error',
+      `${this.name}: ${(error as Error | undefined)?.stack ?? error}`,
+    )
   }
 
   setTimer(ring: () => void, delayMs: number, repeats = false): Timer {
     // Node treats any out-of-range delay as one millisecond.
-    const timer = new Timer(this, ring, delayMs >= 1 && delayMs < 2 ** 31 ? Math.trunc(delayMs) : 1, repeats)
+    const timer = new Timer(
+      this,
+      ring,
+      delayMs >= 1 && delayMs < 2 ** 31 ? Math.trunc(delayMs) : 1,
+      repeats,
+    )
     if (this.stage.log) timer.origin = new Error().stack?.split('\n').slice(3, 7).join('')
     this.timers.add(timer)
     this.#arm(timer, this.stage.world.nowMs + timer.delayMs)
     return timer
   }
 
-  /** Suspends the realm. If `stopsClock` is true, its monotonic clock and timers pause too. Otherwise overdue timers fire when it wakes. */
+  /**
+   * Suspends the realm. If `stopsClock` is true, its monotonic clock and timers pause too.
+   * Otherwise overdue timers fire when it wakes.
+   */
   sleep(ms: number, stopsClock: boolean): void {
     this.wakesAtMs = this.stage.world.nowMs + ms
     this.#sleptMs += ms
@@ -192,6 +212,7 @@ export class Realm {
   }
 
   #checkProgress(): void {
-    if (++clockReadings > CLOCK_READINGS_MAX) throw new Error('the page is frozen in an endless loop')
+    if (++clockReadings > CLOCK_READINGS_MAX)
+      throw new Error('the page is frozen in an endless loop')
   }
 }

@@ -1,9 +1,9 @@
-// Runs one random schedule of the whole-client simulation. The seed decides everything: the size of the room, what the applications do, and
-// the faults.
+// Runs one random schedule of the whole-client simulation. The seed decides everything: the size of
+// the room, what the applications do, and the faults.
 //
 // 1. The clients connect and join.
-// 2. They send, change their presence, leave, crash and join, while faults are injected. Many of these actions happen during or just
-//    after a fault.
+// 2. They send, change their presence, leave, crash and join, while faults are injected. Many of
+//    these actions happen during or just after a fault.
 // 3. The faults end, and everything must converge.
 // 4. Every client sends once more, which must succeed.
 // 5. The idle clients must have released their windows, quotas and queues.
@@ -37,10 +37,16 @@ export interface Outcome {
   readonly counts: Readonly<Record<string, number>>
 }
 
-/** Seeds up to this number run full schedules. Above it, nine out of ten seeds run light schedules, so that long runs take less time. */
+/**
+ * Seeds up to this number run full schedules. Above it, nine out of ten seeds run light schedules,
+ * so that long runs take less time.
+ */
 const FULL_SEEDS = 5_000
 const FULL_EVERY = 10
-/** Time allowed for convergence after recovery. It covers detecting a crashed peer, its grace period, and the timeouts of calls to it. */
+/**
+ * Time allowed for convergence after recovery. It covers detecting a crashed peer, its grace
+ * period, and the timeouts of calls to it.
+ */
 const CONVERGE_MS = 120_000
 /** A closed client may need this long to send its last messages. */
 const CLOSE_MS = 5_000
@@ -56,13 +62,14 @@ const RELEASE_WAITS_MS = [2_000, CONVERGE_MS, LINK_LINGER_MS, 700, 700]
 const EVENTS_AT_ONCE_MAX = 50_000
 
 /**
- * Randomly chooses the parameters that apply to all clients of a schedule. Most rooms are small, because a large one takes twenty times as
- * long to simulate.
+ * Randomly chooses the parameters that apply to all clients of a schedule. Most rooms are small,
+ * because a large one takes twenty times as long to simulate.
  */
 function drawSetting(random: Random) {
   const isLarge = random.chance(0.03)
   return {
-    // As members join and leave, rooms of ten to twelve members cross the size limit for small rooms in both directions.
+    // As members join and leave, rooms of ten to twelve members cross the size limit for small
+    // rooms in both directions.
     size: isLarge ? SMALL_ROOM_PEERS_MAX + random.below(3) : random.pick([2, 2, 2, 2, 3, 3, 3, 4]),
     directShare: random.pick(isLarge ? [0, 0, 0.3] : [0, 0, 0.7, 1]),
     password: random.chance(0.15) ? 'open sesame' : undefined,
@@ -77,7 +84,10 @@ function drawSetting(random: Random) {
   }
 }
 
-/** A light schedule takes half as long. It has the same kinds of actions and faults, but at most three members and two faults. */
+/**
+ * A light schedule takes half as long. It has the same kinds of actions and faults, but at most
+ * three members and two faults.
+ */
 function drawLightSetting(random: Random): ReturnType<typeof drawSetting> {
   return {
     ...drawSetting(random),
@@ -88,7 +98,10 @@ function drawLightSetting(random: Random): ReturnType<typeof drawSetting> {
   }
 }
 
-/** Most faults are short. Others last about as long as the grace period, where the two sides may disagree, or much longer. */
+/**
+ * Most faults are short. Others last about as long as the grace period, where the two sides may
+ * disagree, or much longer.
+ */
 function drawFaultMs(random: Random): number {
   const [minMs, maxMs] = random.pick([
     [20, 500],
@@ -130,7 +143,8 @@ export class Schedule implements Stage {
     this.world = world
     this.log =
       print &&
-      ((who, what) => print(`${(world.passedMs / 1_000).toFixed(3).padStart(8)}  ${who.padEnd(5)} ${what}`))
+      ((who, what) =>
+        print(`${(world.passedMs / 1_000).toFixed(3).padStart(8)}  ${who.padEnd(5)} ${what}`))
     this.#product = product
     this.#random = world.random('schedule')
     const isLight = seed > FULL_SEEDS && seed % FULL_EVERY !== 0
@@ -143,7 +157,8 @@ export class Schedule implements Stage {
       this.#setting.size >= SMALL_ROOM_PEERS_MAX
         ? []
         : features.flatMap(
-            (feature, at) => feature.begin(product, this, this.#faults, world.random(`feature ${at}`)) ?? [],
+            (feature, at) =>
+              feature.begin(product, this, this.#faults, world.random(`feature ${at}`)) ?? [],
           )
   }
 
@@ -160,8 +175,11 @@ export class Schedule implements Stage {
     const { world } = this
     const { size, faultCount, lingers } = this.#setting
     this.log?.('', `seed ${world.seed}: ${JSON.stringify(this.#setting)}`)
-    this.count(size >= SMALL_ROOM_PEERS_MAX ? 'schedules with large rooms' : 'schedules with small rooms')
-    for (let made = 0; made < size; made++) this.#plan(this.#random.below(600), () => this.#addClient())
+    this.count(
+      size >= SMALL_ROOM_PEERS_MAX ? 'schedules with large rooms' : 'schedules with small rooms',
+    )
+    for (let made = 0; made < size; made++)
+      this.#plan(this.#random.below(600), () => this.#addClient())
     let atMs = this.#random.pick([0, 1_500, 1_500, 4_000])
     this.#planActions(atMs, 2_000, 6)
     for (let planned = 0; planned < faultCount; planned++)
@@ -184,14 +202,19 @@ export class Schedule implements Stage {
     return { violation: this.#violation, counts }
   }
 
-  // ---- what happens ----------------------------------------------------------------------------------------------------
+  // ---- what happens -----------------------------------------------------------------------------
 
   #plan(afterMs: number, run: () => void): void {
     this.#busyUntilMs = Math.max(this.#busyUntilMs, this.world.nowMs + afterMs)
     this.world.after(afterMs, run)
   }
 
-  #planActions(fromMs: number, overMs: number, count: number, favourite?: () => Client | undefined): void {
+  #planActions(
+    fromMs: number,
+    overMs: number,
+    count: number,
+    favourite?: () => Client | undefined,
+  ): void {
     for (let planned = 0; planned < count; planned++)
       this.#plan(Math.max(0, fromMs + this.#random.below(overMs)), () => {
         const client = (this.#random.chance(0.4) && favourite?.()) || this.#someClient()
@@ -199,7 +222,10 @@ export class Schedule implements Stage {
       })
   }
 
-  /** Plans a fault. Returns the earliest start time for the next fault, which is before the end of this fault in a third of the cases. */
+  /**
+   * Plans a fault. Returns the earliest start time for the next fault, which is before the end of
+   * this fault in a third of the cases.
+   */
   #planFault(atMs: number): number {
     const random = this.#random
     const fault = random.pick(FAULTS)
@@ -227,11 +253,14 @@ export class Schedule implements Stage {
     const client = new Client(page, this.#contract)
     const relayOnly = !random.chance(directShare)
     Object.assign(page, { cryptoMs, downloadMs })
-    if (hasWrongDates) page.dateErrorMs = random.pick([0, 20_000, 600_000, 86_400_000]) * random.pick([1, -1])
+    if (hasWrongDates)
+      page.dateErrorMs = random.pick([0, 20_000, 600_000, 86_400_000]) * random.pick([1, -1])
     this.#pages.push(page)
     this.#clients.push(client)
     page.run(async () => {
-      client.log(`connects, with relayOnly ${relayOnly} and a date that is wrong by ${page.dateErrorMs} ms`)
+      client.log(
+        `connects, with relayOnly ${relayOnly} and a date that is wrong by ${page.dateErrorMs} ms`,
+      )
       client.waypost = await this.#product.connect('https://edge.test', { relayOnly })
       this.#contract.clients.set(client.waypost.id, client)
       for (const name of rooms) this.#join(client, name)
@@ -243,7 +272,11 @@ export class Schedule implements Stage {
     const { password, hasLateListeners } = this.#setting
     if (!client.isRunning || client.lastMembership(name)?.endedAtMs === NEVER) return
     const listensAfterMs = hasLateListeners ? this.#random.below(4_000) : 0
-    new Membership(client, { name, password: name === 'main' ? password : undefined, listensAfterMs })
+    new Membership(client, {
+      name,
+      password: name === 'main' ? password : undefined,
+      listensAfterMs,
+    })
   }
 
   #act(client: Client): void {
@@ -251,13 +284,20 @@ export class Schedule implements Stage {
     const name = random.pick(this.#setting.rooms)
     const membership = client.lastMembership(name)
     if (random.chance(this.#setting.churnShare)) return this.#churn(client, membership)
-    if (this.#workloads.length > 0 && random.chance(0.6)) return random.pick(this.#workloads).act(client)
+    if (this.#workloads.length > 0 && random.chance(0.6))
+      return random.pick(this.#workloads).act(client)
     if (!membership?.isOpen) return this.#join(client, name)
     if (random.chance(0.2)) return membership.updatePresence()
-    // Consecutive messages test ordering. A flood sends more messages than a receiver buffers while it has no listener.
+    // Consecutive messages test ordering. A flood sends more messages than a receiver buffers while
+    // it has no listener.
     const isFlood =
-      this.#setting.hasLateListeners && this.#setting.size < SMALL_ROOM_PEERS_MAX && random.chance(0.02)
-    const lane = { channel: random.pick(CHANNELS), priority: random.chance(0.9) ? 'normal' : 'high' } as const
+      this.#setting.hasLateListeners &&
+      this.#setting.size < SMALL_ROOM_PEERS_MAX &&
+      random.chance(0.02)
+    const lane = {
+      channel: random.pick(CHANNELS),
+      priority: random.chance(0.9) ? 'normal' : 'high',
+    } as const
     if (isFlood)
       for (let sent = 0; sent < 130; sent++)
         membership.send({
@@ -277,7 +317,8 @@ export class Schedule implements Stage {
     const random = this.#random
     const peers = membership.room?.peers ?? []
     const to = peers.length > 0 && random.chance(0.6) ? random.pick(peers) : undefined
-    const kind = to === undefined || random.chance(0.6) ? 'send' : random.chance(0.85) ? 'request' : 'stream'
+    const kind =
+      to === undefined || random.chance(0.6) ? 'send' : random.chance(0.85) ? 'request' : 'stream'
     return {
       kind,
       to,
@@ -299,7 +340,9 @@ export class Schedule implements Stage {
       membership.leave()
       if (event === 'leave') return
       if (random.chance(0.3)) return this.#join(client, membership.name)
-      return this.#plan(random.below(3_000), () => page.run(() => this.#join(client, membership.name)))
+      return this.#plan(random.below(3_000), () =>
+        page.run(() => this.#join(client, membership.name)),
+      )
     }
     if (event === 'close') client.close()
     if (event === 'crash') {
@@ -309,7 +352,8 @@ export class Schedule implements Stage {
       page.breakConnections({ page: false, edge: isNoticed })
       directPathDisturbed(page)
     }
-    if (event === 'arrive' || random.chance(0.7)) this.#plan(random.below(2_000), () => this.#addClient())
+    if (event === 'arrive' || random.chance(0.7))
+      this.#plan(random.below(2_000), () => this.#addClient())
   }
 
   #probe(client: Client): void {
@@ -326,11 +370,12 @@ export class Schedule implements Stage {
       } as const
       const peers = membership.room?.peers ?? []
       membership.send({ ...plan, to: undefined })
-      if (peers.length > 0) membership.send({ ...plan, kind: 'request', to: this.#random.pick(peers) })
+      if (peers.length > 0)
+        membership.send({ ...plan, kind: 'request', to: this.#random.pick(peers) })
     }
   }
 
-  // ---- running ---------------------------------------------------------------------------------------------------------
+  // ---- running ----------------------------------------------------------------------------------
 
   /** Runs the simulation for this long, or until a guarantee is broken. */
   #run(ms: number): Promise<void> {
@@ -338,7 +383,8 @@ export class Schedule implements Stage {
     const untilMs = world.nowMs + Math.max(0, ms)
     let eventsAtOnce = 0
     return new Promise((resolve) => {
-      // A tick queued from a microtask runs once all microtasks are done, which is far cheaper than a full turn of Node's event loop.
+      // A tick queued from a microtask runs once all microtasks are done, which is far cheaper than
+      // a full turn of Node's event loop.
       const afterMicrotasks = () => process.nextTick(step)
       const step = () => {
         const beforeMs = world.nowMs
@@ -393,7 +439,8 @@ export class Schedule implements Stage {
   }
 
   async #closeAll(): Promise<void> {
-    for (const client of this.#clients) client.page.after(0, () => client.isRunning && client.close())
+    for (const client of this.#clients)
+      client.page.after(0, () => client.isRunning && client.close())
     await this.#run(CLOSE_MS)
     const unsettled = this.#contract.unmet()
     if (this.#violation !== undefined) return

@@ -1,5 +1,5 @@
-// Runs whole-client schedules with consecutive seeds. The seeds that fail are written to failing-seeds.json, and `npm test` replays them.
-// Commit that file together with the fix.
+// Runs whole-client schedules with consecutive seeds. The seeds that fail are written to
+// failing-seeds.json, and `npm test` replays them. Commit that file together with the fix.
 
 import { globSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -13,7 +13,10 @@ import { type Outcome, type Product, Schedule } from './schedule.ts'
 
 const FAILING_SEEDS = new URL('failing-seeds.json', import.meta.url)
 const PROGRESS_MS = 10_000
-/** One bug can make thousands of schedules fail, so a long run prints and saves only this many seeds per violated rule. */
+/**
+ * One bug can make thousands of schedules fail, so a long run prints and saves only this many seeds
+ * per violated rule.
+ */
 const SEEDS_PER_RULE = 3
 
 export const CORE_ENTRY = `
@@ -34,7 +37,8 @@ async function load(): Promise<readonly [Product, readonly SimulatedFeature[]]> 
   const paths = globSync('test/*/client-simulation.ts', { cwd: root }).sort()
   const features = await Promise.all(
     paths.map(
-      async (path): Promise<SimulatedFeature> => (await import(pathToFileURL(join(root, path)).href)).feature,
+      async (path): Promise<SimulatedFeature> =>
+        (await import(pathToFileURL(join(root, path)).href)).feature,
     ),
   )
   const entry = [CORE_ENTRY, ...features.map((feature) => feature.entry)].join('\n')
@@ -43,7 +47,10 @@ async function load(): Promise<readonly [Product, readonly SimulatedFeature[]]> 
 
 export const failingSeeds = (): number[] => JSON.parse(readFileSync(FAILING_SEEDS, 'utf8'))
 
-/** Runs one schedule. With `print`, it also prints a line for each event. Schedules must not run concurrently. */
+/**
+ * Runs one schedule. With `print`, it also prints a line for each event. Schedules must not run
+ * concurrently.
+ */
 export async function playClients(seed: number, print?: (line: string) => void): Promise<Outcome> {
   loading ??= load()
   const schedule = new Schedule(seed, ...(await loading), print)

@@ -1,6 +1,7 @@
-// A fake RTCPeerConnection. Two instances connect when each has the other's description and the direct path between their pages works.
-// While that path is cut, ordered channels hold their data back and unordered channels lose it. The connection then reports `disconnected`
-// and later `failed`, as ICE does.
+// A fake RTCPeerConnection. Two instances connect when each has the other's description and the
+// direct path between their pages works. While that path is cut, ordered channels hold their data
+// back and unordered channels lose it. The connection then reports `disconnected` and later
+// `failed`, as ICE does.
 
 import { type Page, Pipe } from './network.ts'
 import { currentRealm } from './realm.ts'
@@ -14,7 +15,9 @@ interface Description {
   readonly sdp: string
 }
 
-/** All connections in the current schedule. A session description refers to its connection by index. */
+/**
+ * All connections in the current schedule. A session description refers to its connection by index.
+ */
 let all: FakePeerConnection[] = []
 
 export function resetPeerConnections(): void {
@@ -25,9 +28,15 @@ export function openPeerConnections(page: Page): readonly FakePeerConnection[] {
   return all.filter((each) => each.page === page && each.connectionState !== 'closed')
 }
 
-/** Returns true if the pages have had an uninterrupted direct connection from `sinceMs` until now. */
+/**
+ * Returns true if the pages have had an uninterrupted direct connection from `sinceMs` until now.
+ */
 export function hasSteadyDirectPath(one: Page, other: Page, sinceMs: number): boolean {
-  const disturbedUntilMs = Math.max(one.directCutUntilMs.get(other) ?? 0, one.wakesAtMs, other.wakesAtMs)
+  const disturbedUntilMs = Math.max(
+    one.directCutUntilMs.get(other) ?? 0,
+    one.wakesAtMs,
+    other.wakesAtMs,
+  )
   return (
     disturbedUntilMs < sinceMs &&
     !other.isDead &&
@@ -82,7 +91,8 @@ export class FakePeerConnection {
       const data = bytes.slice().buffer
       const arrive = () => peer.page.run(() => peer.#received(label, data))
       if (ordered) pipe.send(this.#latencyMs(), arrive)
-      else if (this.#blockedUntilMs <= this.#world.nowMs) this.#world.after(this.#latencyMs(), arrive)
+      else if (this.#blockedUntilMs <= this.#world.nowMs)
+        this.#world.after(this.#latencyMs(), arrive)
     })
     this.#channels.set(label, channel)
     return channel
@@ -106,7 +116,8 @@ export class FakePeerConnection {
   async setRemoteDescription(description: Description): Promise<void> {
     this.remoteDescription = description
     this.peer = all[Number(/^o=(\d+)/m.exec(description.sdp)?.[1])]
-    if (description.type === 'answer') this.#world.after(3 * this.#latencyMs(), () => this.#connect())
+    if (description.type === 'answer')
+      this.#world.after(3 * this.#latencyMs(), () => this.#connect())
   }
 
   async addIceCandidate(): Promise<void> {}
@@ -121,7 +132,10 @@ export class FakePeerConnection {
     return new Map()
   }
 
-  /** Closes the connection, and discards any buffered data. The peer is notified only if the direct path works. */
+  /**
+   * Closes the connection, and discards any buffered data. The peer is notified only if the direct
+   * path works.
+   */
   close(): void {
     if (this.#isClosed) return
     const { peer } = this
@@ -134,7 +148,10 @@ export class FakePeerConnection {
     else peer.page.after(this.#latencyMs(), () => peer.#setChannels('closed'))
   }
 
-  /** Returns true if this connection to `other` has been open since `sinceMs`. A close in the current millisecond is ignored. */
+  /**
+   * Returns true if this connection to `other` has been open since `sinceMs`. A close in the
+   * current millisecond is ignored.
+   */
   connects(other: Page, sinceMs: number): boolean {
     const { peer } = this
     return (
@@ -188,15 +205,20 @@ export class FakePeerConnection {
       .toString(16)
       .padStart(64, '0')
       .replace(/(..)(?=.)/g, '$1:')
-    return { type, sdp: `o=${this.#index}\r\nm=application\r\na=fingerprint:sha-256 ${fingerprint}\r\n` }
+    return {
+      type,
+      sdp: `o=${this.#index}\r\nm=application\r\na=fingerprint:sha-256 ${fingerprint}\r\n`,
+    }
   }
 
   #connect(): void {
     const { peer } = this
     if (this.#isClosed || this.page.isDead || this.#isPeerGone || peer?.peer !== this) return
     const untilMs = Math.max(this.#blockedUntilMs, this.page.wakesAtMs)
-    if (untilMs > this.#world.nowMs) return void this.#world.at(untilMs + 100, () => this.#connect())
-    if (this.#openedAtMs <= this.#world.nowMs) return // The connection is already open, so this was an ICE restart.
+    if (untilMs > this.#world.nowMs)
+      return void this.#world.at(untilMs + 100, () => this.#connect())
+    // The connection is already open, so this was an ICE restart.
+    if (this.#openedAtMs <= this.#world.nowMs) return
     this.page.stage.count('direct connections')
     this.page.stage.log?.(this.page.name, `  is connected directly to ${peer.page.name}`)
     for (const end of [this, peer]) {

@@ -1,6 +1,7 @@
-// The edge in the simulation: the Worker's real route handlers and the real Durable Object classes, on an imitation of workerd. An object
-// hibernates as on the platform: its instance is discarded, and only its sockets, their attachments, its storage and its alarm remain.
-// The Worker's middleware (rate limits, metrics and circuit breakers) is left out.
+// The edge in the simulation: the Worker's real route handlers and the real Durable Object classes,
+// on an imitation of workerd. An object hibernates as on the platform: its instance is discarded,
+// and only its sockets, their attachments, its storage and its alarm remain. The Worker's
+// middleware (rate limits, metrics and circuit breakers) is left out.
 
 import { KEEP_ALIVE_PONG } from '../../../protocol/core/wire/frame-registry.ts'
 import { TEST_SECRET } from '../../support/passes.ts'
@@ -93,11 +94,15 @@ export class ServerSocket {
   }
 
   #ended(code: number, reason: string, wasClean: boolean): void {
-    if (this.object?.sockets.delete(this)) this.object.call('webSocketClose', this, code, reason, wasClean)
+    if (this.object?.sockets.delete(this))
+      this.object.call('webSocketClose', this, code, reason, wasClean)
   }
 }
 
-/** Both ends are the same object here, because the product does nothing with the client's end except return it in the response. */
+/**
+ * Both ends are the same object here, because the product does nothing with the client's end except
+ * return it in the response.
+ */
 export class FakeWebSocketPair {
   readonly 0 = new ServerSocket()
   readonly 1 = this[0]
@@ -130,7 +135,10 @@ class DurableObjectHost {
     return this.#instance[method]?.(...values)
   }
 
-  /** A pending timer keeps an object awake. In the simulation it keeps all objects awake, because they share one realm. */
+  /**
+   * A pending timer keeps an object awake. In the simulation it keeps all objects awake, because
+   * they share one realm.
+   */
   hibernate(): void {
     if (this.#instance === undefined || this.#edge.realm.timers.size > 0) return
     this.#instance = undefined
@@ -267,6 +275,9 @@ export class Edge {
       (method: string) =>
       async (...values: unknown[]) =>
         object.call(method, ...values)
-    return new Proxy({}, { get: (_, method: string) => (method === 'then' ? undefined : methodOf(method)) })
+    return new Proxy(
+      {},
+      { get: (_, method: string) => (method === 'then' ? undefined : methodOf(method)) },
+    )
   }
 }

@@ -1,5 +1,5 @@
-// Starts a malicious edge, which behaves honestly until a test orders it to misbehave. An attacker's page, the accomplice, can connect to
-// it.
+// Starts a malicious edge, which behaves honestly until a test orders it to misbehave. An
+// attacker's page, the accomplice, can connect to it.
 
 import { join } from 'node:path'
 import type { Page } from 'playwright-core'
@@ -27,7 +27,11 @@ export async function order(edge: LocalEdge, room: string, order: Order): Promis
   if (status !== 204) throw new Error(`the malicious edge rejected the order with status ${status}`)
 }
 
-export async function openAccomplice(browser: TestBrowser, edge: LocalEdge, room: string): Promise<Page> {
+export async function openAccomplice(
+  browser: TestBrowser,
+  edge: LocalEdge,
+  room: string,
+): Promise<Page> {
   const page = await browser.page()
   const files = await bundled({
     entryPoints: [join(FOLDER, 'accomplice', 'mallory.ts')],

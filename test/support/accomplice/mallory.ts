@@ -1,5 +1,6 @@
-// The accomplice's page, which performs a man-in-the-middle attack on WebRTC. Mallory answers each member's offer and sends her own offer
-// to the other member, so that both end up connected to her. She records their messages and forwards them.
+// The accomplice's page, which performs a man-in-the-middle attack on WebRTC. Mallory answers each
+// member's offer and sends her own offer to the other member, so that both end up connected to her.
+// She records their messages and forwards them.
 
 import type { SignalFrame } from '../../../protocol/core/wire/frames.ts'
 import type { Diverted } from './orders.ts'
@@ -33,7 +34,11 @@ class Leg {
   offered: number | undefined
   #candidates: string[] = []
 
-  constructor(connection: number, member: string, onData: (channel: number, data: ArrayBuffer) => void) {
+  constructor(
+    connection: number,
+    member: string,
+    onData: (channel: number, data: ArrayBuffer) => void,
+  ) {
     this.connection = connection
     this.channels = CHANNELS.map((init, i) => {
       const channel = this.pc.createDataChannel(`${i}`, init)
@@ -85,7 +90,8 @@ class Mallory {
 
   constructor(edge: WebSocket) {
     this.#edge = edge
-    edge.onmessage = ({ data }: MessageEvent<string>) => void this.#diverted(JSON.parse(data) as Diverted)
+    edge.onmessage = ({ data }: MessageEvent<string>) =>
+      void this.#diverted(JSON.parse(data) as Diverted)
   }
 
   async #diverted({ from, to, frame }: Diverted): Promise<void> {
@@ -95,7 +101,8 @@ class Mallory {
         if (leg?.connection === frame.connection && leg.offered === frame.round) return
         return this.#offered(from, to, frame)
       case 'answer':
-        if (leg?.connection !== frame.connection || leg.pc.signalingState !== 'have-local-offer') return
+        if (leg?.connection !== frame.connection || leg.pc.signalingState !== 'have-local-offer')
+          return
         return leg.described('answer', frame.sdp)
       case 'candidates':
         return leg?.connection === frame.connection ? leg.candidates(frame.candidates) : undefined

@@ -10,7 +10,12 @@ import { type CompatWire, openClient } from './wire.ts'
 
 const ODD_VALUES = [
   ...['null', '0', '-1', '1e999', 'true', '""', '"__proto__"', '"\\ud800"', '[]', '[null]', '{}'],
-  ...['{"length":1e9}', '{"toString":0}', `"${'x'.repeat(20_000)}"`, `[${Array(3_000).fill('1e20')}]`],
+  ...[
+    '{"length":1e9}',
+    '{"toString":0}',
+    `"${'x'.repeat(20_000)}"`,
+    `[${Array(3_000).fill('1e20')}]`,
+  ],
   `${'['.repeat(20_000)}${']'.repeat(20_000)}`,
 ]
 const ATTACKERS = 8
@@ -39,15 +44,22 @@ class Conversation {
     return new Conversation(wire, alice, bob)
   }
 
-  /** Sends the next message, alternating between Alice and Bob. Resolves on delivery, and rejects if a socket was closed. */
+  /**
+   * Sends the next message, alternating between Alice and Bob. Resolves on delivery, and rejects if
+   * a socket was closed.
+   */
   async step(): Promise<void> {
     const text = `message ${++this.sent};`
     const isAlice = this.sent % 2 === 1
     const [from, to] = isAlice ? this.#sockets : ([this.#sockets[1], this.#sockets[0]] as const)
     from.texts.length = to.texts.length = 0
-    from.send(this.#wire.message(isAlice ? 'alice' : 'bob', isAlice ? 'bob' : 'alice', 'honest', text))
+    from.send(
+      this.#wire.message(isAlice ? 'alice' : 'bob', isAlice ? 'bob' : 'alice', 'honest', text),
+    )
     if (!(await Promise.race([arrives(to, text), setTimeout(20_000, false, { ref: false })])))
-      throw new Error(`honest ${text} was lost. Close reasons: ${from.closeReason}, ${to.closeReason}`)
+      throw new Error(
+        `honest ${text} was lost. Close reasons: ${from.closeReason}, ${to.closeReason}`,
+      )
   }
 
   end(): void {
@@ -55,7 +67,9 @@ class Conversation {
   }
 }
 
-/** Returns either a well-formed frame with one unexpected value, or a frame with corrupted bytes. */
+/**
+ * Returns either a well-formed frame with one unexpected value, or a frame with corrupted bytes.
+ */
 function hostileFrame(samples: readonly object[], random: () => number): Uint8Array | string {
   const pick = <Item>(items: readonly Item[]) => items[Math.floor(random() * items.length)] as Item
   const sample = pick(samples)
@@ -63,7 +77,8 @@ function hostileFrame(samples: readonly object[], random: () => number): Uint8Ar
   const chance = random()
   if (chance < 0.002) return 'x'.repeat(1_100_000)
   if (chance < 0.02) return text.slice(0, random() * text.length)
-  if (chance < 0.04) return Buffer.from(text).map((byte) => (random() < 0.05 ? random() * 256 : byte))
+  if (chance < 0.04)
+    return Buffer.from(text).map((byte) => (random() < 0.05 ? random() * 256 : byte))
   if (chance < 0.06) return pick(ODD_VALUES)
   const keys: string[] = []
   JSON.stringify(sample, (key, value) => keys.push(key) && value)
@@ -74,7 +89,10 @@ function hostileFrame(samples: readonly object[], random: () => number): Uint8Ar
   )
 }
 
-/** Sends hostile frames into the honest clients' group. Attackers reconnect whenever the edge closes their socket. */
+/**
+ * Sends hostile frames into the honest clients' group. Attackers reconnect whenever the edge closes
+ * their socket.
+ */
 export async function hostileFrames(
   wire: CompatWire,
   edge: LocalEdge,
@@ -105,17 +123,31 @@ export async function hostileFrames(
   const talk = async () => {
     for (; sent < frames; await setTimeout(100)) await honest.step()
   }
-  await Promise.all([talk(), ...Array.from({ length: ATTACKERS }, (_, at) => attacker(`mallory${at}`))])
+  await Promise.all([
+    talk(),
+    ...Array.from({ length: ATTACKERS }, (_, at) => attacker(`mallory${at}`)),
+  ])
   await honest.step()
   honest.end()
-  const faults = Object.keys(closes).filter((reason) => !['malformed', 'too-large'].includes(reason))
+  const faults = Object.keys(closes).filter(
+    (reason) => !['malformed', 'too-large'].includes(reason),
+  )
   return {
     faults: faults.map((reason) => `the attacker was closed with the reason "${reason}"`),
-    counts: { 'hostile frames': frames, 'honest messages': honest.sent, closes: JSON.stringify(closes) },
+    counts: {
+      'hostile frames': frames,
+      'honest messages': honest.sent,
+      closes: JSON.stringify(closes),
+    },
   }
 }
 
-function survives(wire: CompatWire, socket: RawSocket, number: number, name: string): Promise<boolean> {
+function survives(
+  wire: CompatWire,
+  socket: RawSocket,
+  number: number,
+  name: string,
+): Promise<boolean> {
   const text = `echo ${number};`
   socket.texts.length = socket.messages.length = 0
   for (const frame of wire.echo(name, text)) socket.send(frame)
@@ -132,8 +164,15 @@ function arrives(socket: RawSocket, text: string): Promise<boolean> {
     )
 }
 
-/** Sends 9 MB to each of several sockets that have stopped reading. The operating system buffers about half of it. */
-export async function slowReaders(wire: CompatWire, edge: LocalEdge, count: number): Promise<LongRunResult> {
+/**
+ * Sends 9 MB to each of several sockets that have stopped reading. The operating system buffers
+ * about half of it.
+ */
+export async function slowReaders(
+  wire: CompatWire,
+  edge: LocalEdge,
+  count: number,
+): Promise<LongRunResult> {
   const honest = await Conversation.start(wire, edge.port)
   const readers: RawSocket[] = []
   for (let at = 0; at < count; at++) {
@@ -152,7 +191,8 @@ export async function slowReaders(wire: CompatWire, edge: LocalEdge, count: numb
         sender.send(wire.message(name, `slow${at}`, `slow${at}`, 'x'.repeat(60_000)))
       await survives(wire, sender, round, name)
       sender.destroy()
-      // The reader must keep sending, or the edge would close its socket for being idle rather than for reading slowly.
+      // The reader must keep sending, or the edge would close its socket for being idle rather than
+      // for reading slowly.
       for (const frame of wire.echo(`slow${at}`, 'echo')) readers[at]?.send(frame)
       await honest.step()
     }

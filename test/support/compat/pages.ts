@@ -1,5 +1,5 @@
-// Runs an unmodified client library in real Chromium pages. The pages exchange data, and must keep doing so after one page and then the
-// edge have been killed.
+// Runs an unmodified client library in real Chromium pages. The pages exchange data, and must keep
+// doing so after one page and then the edge have been killed.
 
 import { setTimeout } from 'node:timers/promises'
 import type { Page } from 'playwright-core'
@@ -11,7 +11,10 @@ import { pageScript } from '../page-script.ts'
 /** The exports of a library's test application. */
 interface PageApp {
   start(host: string): void | Promise<void>
-  /** Makes the text available to all current and future pages. It may return an address, which is passed to `listen` in the other pages. */
+  /**
+   * Makes the text available to all current and future pages. It may return an address, which is
+   * passed to `listen` in the other pages.
+   */
   say(text: string): unknown
   listen?(addresses: readonly unknown[]): void
   readonly received: ReadonlySet<string>
@@ -23,15 +26,24 @@ export interface CompatApp {
   /** The path of the application's module. */
   readonly module: string
   readonly edge?: EdgeOptions
-  /** If true, only the first page sends. A page that opens later must receive all earlier texts, and pages must reconnect by themselves. */
+  /**
+   * If true, only the first page sends. A page that opens later must receive all earlier texts, and
+   * pages must reconnect by themselves.
+   */
   readonly isBroadcast?: boolean
-  /** Checks that idle sockets let the object hibernate. This requires an `edge` that logs the object's events. */
+  /**
+   * Checks that idle sockets let the object hibernate. This requires an `edge` that logs the
+   * object's events.
+   */
   readonly sleeps?: boolean
 }
 
 /** WebTorrent waits up to 310 s before it reconnects. */
 const ROUND_TIMEOUT_MS = 400_000
-/** This idle time spans two y-webrtc pings or seven PeerJS heartbeats. An object hibernates after 10 seconds. */
+/**
+ * This idle time spans two y-webrtc pings or seven PeerJS heartbeats. An object hibernates after 10
+ * seconds.
+ */
 const IDLE_MS = 35_000
 
 export async function pagesRun(
@@ -104,7 +116,11 @@ class Rounds {
     for (const page of pages) {
       const texts = ofOthers(page).map(({ text }) => text)
       const options = { timeout: ROUND_TIMEOUT_MS, polling: 200 }
-      await page.waitForFunction((all) => all.every((text) => app.received.has(text)), texts, options)
+      await page.waitForFunction(
+        (all) => all.every((text) => app.received.has(text)),
+        texts,
+        options,
+      )
     }
     this.seconds[round] = `${((performance.now() - startedMs) / 1_000).toFixed(1)} s`
   }

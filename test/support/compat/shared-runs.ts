@@ -27,6 +27,9 @@ export function compatRuns(wire: CompatWire, app: CompatApp): LongRuns {
       size: 20_000,
       run: (frames, { seed }) => attack(wire, (edge) => hostileFrames(wire, edge, frames, seed)),
     },
-    'slow-readers': { size: 50, run: (count) => attack(wire, (edge) => slowReaders(wire, edge, count)) },
+    'slow-readers': {
+      size: 50,
+      run: (count) => attack(wire, (edge) => slowReaders(wire, edge, count)),
+    },
   }
 }

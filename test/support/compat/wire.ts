@@ -1,4 +1,5 @@
-// Describes the wire format of another library, so that shared tests and benchmarks can use that format over plain sockets.
+// Describes the wire format of another library, so that shared tests and benchmarks can use that
+// format over plain sockets.
 
 import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
@@ -31,7 +32,11 @@ export async function openClient(
   [client, group]: readonly [string, string],
   address?: string,
 ): Promise<RawSocket> {
-  const socket = await RawSocket.open(`ws://127.0.0.1:${port}${wire.path(client, group)}`, [], address)
+  const socket = await RawSocket.open(
+    `ws://127.0.0.1:${port}${wire.path(client, group)}`,
+    [],
+    address,
+  )
   if (wire.greeting !== undefined) socket.send(wire.greeting(client, group))
   return socket
 }

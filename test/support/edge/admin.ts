@@ -10,7 +10,11 @@ export interface AdminAnswer {
   readonly status: number
   // Each test checks the fields that it needs.
   readonly body: {
-    readonly error: { readonly code: string; readonly message: string; readonly retryAfterMs?: number }
+    readonly error: {
+      readonly code: string
+      readonly message: string
+      readonly retryAfterMs?: number
+    }
     readonly entries: readonly Record<string, unknown>[]
     readonly [field: string]: unknown
   }

@@ -12,7 +12,10 @@ export interface CompatRoute {
   readonly name: string
   /** The route's label in /metrics. */
   readonly pattern: string
-  /** Returns a path with a query. Sockets with different numbers must reach the same object without replacing each other. */
+  /**
+   * Returns a path with a query. Sockets with different numbers must reach the same object without
+   * replacing each other.
+   */
   path(number: number): string
   /** The pattern that a token needs in `rooms`. */
   readonly room: string
@@ -23,7 +26,11 @@ export interface CompatRoute {
 
 let sockets = 0
 
-async function open(route: CompatRoute, token = 'secret', headers: Readonly<Record<string, string>> = {}) {
+async function open(
+  route: CompatRoute,
+  token = 'secret',
+  headers: Readonly<Record<string, string>> = {},
+) {
   const request = new Request(`https://edge.example${route.path(sockets++)}&token=${token}`, {
     headers: { Upgrade: 'websocket', ...headers },
   })

@@ -1,4 +1,5 @@
-// Makes a Durable Object class log whenever its code runs, so that an empty log proves that the object stayed asleep.
+// Makes a Durable Object class log whenever its code runs, so that an empty log proves that the
+// object stayed asleep.
 
 type ObjectClass = new (ctx: DurableObjectState, env: never) => object
 

@@ -47,10 +47,13 @@ export class Metrics {
   }
 
   /**
-   * Returns the buckets of a histogram in order, and the number of observations. We parse these ourselves, because the library drops
-   * buckets that have labels.
+   * Returns the buckets of a histogram in order, and the number of observations. We parse these
+   * ourselves, because the library drops buckets that have labels.
    */
-  histogram(name: string, label: string): { readonly buckets: readonly number[]; readonly count: number } {
+  histogram(
+    name: string,
+    label: string,
+  ): { readonly buckets: readonly number[]; readonly count: number } {
     const valuesOf = (suffix: string) =>
       this.text
         .split('\n')

@@ -5,7 +5,10 @@ import type { Random } from '../../sim/random.ts'
 export interface Spoiling {
   /** Frame types that may be substituted for the original type. */
   readonly types: readonly number[]
-  /** Limits mutations to this many leading bytes. Some frames end in ciphertext that the receiver never reads. */
+  /**
+   * Limits mutations to this many leading bytes. Some frames end in ciphertext that the receiver
+   * never reads.
+   */
   readonly changesWithin?: number
 }
 

@@ -1,5 +1,5 @@
-// Validates the status, media type and body of the edge's responses against /openapi.json. Undocumented fields are errors. Route tests send
-// their requests through this module.
+// Validates the status, media type and body of the edge's responses against /openapi.json.
+// Undocumented fields are errors. Route tests send their requests through this module.
 
 import { exports } from 'cloudflare:workers'
 import { Validator } from '@cfworker/json-schema'
@@ -27,7 +27,12 @@ const validators = new WeakMap<object, Validator>()
 /** Errors for unknown routes and methods, which the document does not describe. */
 const UNDESCRIBED = new Set(['not-found', 'method-not-allowed'])
 
-export function expectDescribed(method: string, path: string, answer: Response, text: string): void {
+export function expectDescribed(
+  method: string,
+  path: string,
+  answer: Response,
+  text: string,
+): void {
   const operation = PATTERNS.find(({ form }) => form.test(path))?.methods[method.toLowerCase()]
   const type = answer.headers.get('Content-Type')?.split(';')[0] ?? ''
   const summary = `${method} ${path} → ${answer.status} ${type}`
@@ -36,7 +41,9 @@ export function expectDescribed(method: string, path: string, answer: Response, 
   if (method === 'HEAD' || method === 'OPTIONS' || UNDESCRIBED.has(code)) return
   const described = operation?.responses[answer.status]
   if (described === undefined)
-    throw new Error(`${summary} is not described in the OpenAPI document${code === '' ? '' : `: ${code}`}`)
+    throw new Error(
+      `${summary} is not described in the OpenAPI document${code === '' ? '' : `: ${code}`}`,
+    )
   const { content } = described
   if (content === undefined) {
     if (text !== '') throw new Error(`${summary} has a body, and none is described`)

@@ -9,7 +9,11 @@ export interface Answered {
   readonly headers: Headers
   // Each test checks the fields that it needs.
   readonly body: {
-    readonly error: { readonly code: string; readonly message: string; readonly retryAfterMs?: number }
+    readonly error: {
+      readonly code: string
+      readonly message: string
+      readonly retryAfterMs?: number
+    }
     readonly messages: readonly { id: string; priority: string; hour: number; envelope: string }[]
     readonly stored: readonly { id: string; known: boolean; expiresAt: number }[]
     readonly [field: string]: unknown

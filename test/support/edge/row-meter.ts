@@ -1,11 +1,15 @@
-// Counts an object's written rows as Cloudflare bills them: those reported by each statement's cursor, plus one for each alarm that is set.
+// Counts an object's written rows as Cloudflare bills them: those reported by each statement's
+// cursor, plus one for each alarm that is set.
 
 import { runInDurableObject } from 'cloudflare:test'
 
 type Cursor = SqlStorageCursor<Record<string, SqlStorageValue>>
 type Counted = Readonly<Record<'statements' | 'alarms', number>>
 
-/** Starts counting for one object. The returned function reports the rows written since it was last called. */
+/**
+ * Starts counting for one object. The returned function reports the rows written since it was last
+ * called.
+ */
 export async function meterOf(stub: DurableObjectStub): Promise<() => Promise<Counted>> {
   const cursors: Cursor[] = []
   let alarms = 0

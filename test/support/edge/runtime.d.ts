@@ -1,5 +1,5 @@
-// The types of `cloudflare:workers` in tests: the exports of our own Worker, and the bindings of wrangler.toml. The runtime's type
-// definitions are designed to be augmented in this way.
+// The types of `cloudflare:workers` in tests: the exports of our own Worker, and the bindings of
+// wrangler.toml. The runtime's type definitions are designed to be augmented in this way.
 
 declare namespace Cloudflare {
   interface GlobalProps {

@@ -1,5 +1,6 @@
-// A room member for edge tests, implemented as a raw socket that sends and receives frames. It records the received frames in order, and
-// checks that they describe a consistent roster (see test/sim/roster-view.ts).
+// A room member for edge tests, implemented as a raw socket that sends and receives frames. It
+// records the received frames in order, and checks that they describe a consistent roster (see
+// test/sim/roster-view.ts).
 
 import { exports } from 'cloudflare:workers'
 import { equalBytes, utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -72,7 +73,9 @@ export class RoomSocket {
   readonly texts: string[] = []
   readonly view = new RosterView()
   closed: CloseSeen | undefined
-  /** Total length of the received frames, counted in the same way as the room counts unread bytes. */
+  /**
+   * Total length of the received frames, counted in the same way as the room counts unread bytes.
+   */
   bytesRead = 0
   /** Set when the roster view rejects a frame. The next call that waits throws this error. */
   #wrong: unknown
@@ -94,7 +97,8 @@ export class RoomSocket {
       this.closed = { code, reason, wasClean }
       this.#changed()
     })
-    // By default, the standard API returns Blobs. The Workers types do not declare this property yet.
+    // By default, the standard API returns Blobs. The Workers types do not declare this property
+    // yet.
     Object.assign(socket, { binaryType: 'arraybuffer' })
     socket.accept()
   }
@@ -104,17 +108,27 @@ export class RoomSocket {
     return sessionOf(hash, this.peer, this.secret)
   }
 
-  static async join(room: string, peer = newPeer(), options: JoinOptions = {}): Promise<RoomSocket> {
+  static async join(
+    room: string,
+    peer = newPeer(),
+    options: JoinOptions = {},
+  ): Promise<RoomSocket> {
     const join = joinOf(peer, options)
     const network = options.network === undefined ? '' : `?network=${options.network}`
     const path = `/v1/rooms/${encodeURIComponent(room)}${network}`
-    return RoomSocket.of(await upgrade(path, await offerOf(join, { network: options.network })), join)
+    return RoomSocket.of(
+      await upgrade(path, await offerOf(join, { network: options.network })),
+      join,
+    )
   }
 
   static of(response: Response, join?: Pick<JoinFrame, 'peer' | 'session'>): RoomSocket {
     if (response.webSocket === null)
       throw new Error(`the request was not upgraded to a WebSocket: status ${response.status}`)
-    return new RoomSocket(response.webSocket, join ?? { peer: new Uint8Array(), session: new Uint8Array() })
+    return new RoomSocket(
+      response.webSocket,
+      join ?? { peer: new Uint8Array(), session: new Uint8Array() },
+    )
   }
 
   send(frame: Frame): void {
@@ -129,7 +143,10 @@ export class RoomSocket {
     this.#socket.close(code, reason)
   }
 
-  /** Returns the next unread frame of this kind, and skips those before it. Rejects if the socket closes first. */
+  /**
+   * Returns the next unread frame of this kind, and skips those before it. Rejects if the socket
+   * closes first.
+   */
   async next<Kind extends FrameKind>(kind: Kind): Promise<Extract<Frame, { kind: Kind }>> {
     for (;;) {
       while (this.#read < this.frames.length) {
@@ -167,24 +184,27 @@ export class RoomSocket {
   }
 
   /**
-   * Resolves when the room has handled all earlier frames of this member, and the member has received everything that the room sent before
-   * then.
+   * Resolves when the room has handled all earlier frames of this member, and the member has
+   * received everything that the room sent before then.
    */
   async settled(): Promise<void> {
     const address = this.view.address
-    if (address === undefined) throw new Error('settled() was called before the room welcomed this member')
+    if (address === undefined)
+      throw new Error('settled() was called before the room welcomed this member')
     const wanted = ++this.#echoes
     this.send({ kind: 'relay', address, payload: Uint8Array.from([...ECHO, ...utf8(`${wanted}`)]) })
     while (this.#echoed < wanted && this.closed === undefined) await this.#change()
   }
 
   /**
-   * Returns the received frames in order, without the echoes used by `settled`, so that two runs of a conversation can be compared. Roster
-   * members are sorted, because the platform lists sockets in no particular order.
+   * Returns the received frames in order, without the echoes used by `settled`, so that two runs of
+   * a conversation can be compared. Roster members are sorted, because the platform lists sockets
+   * in no particular order.
    */
   transcript(): string[] {
     return this.frames.map((frame) => {
-      // Mask the departure log, which may differ between runs: it is initialized from the clock, and an empty room loses it on hibernation.
+      // Mask the departure log, which may differ between runs: it is initialized from the clock,
+      // and an empty room loses it on hibernation.
       if (frame.kind === 'welcome')
         return `welcome ${toHex(encode({ ...frame, departures: 0, departed: frame.departed.map(() => 0) }))}`
       if (frame.kind !== 'roster') return `${frame.kind} ${toHex(encode(frame))}`
@@ -202,7 +222,8 @@ export class RoomSocket {
         this.bytesRead += bytes.length
         const frame = decode(bytes)
         this.view.receive(frame)
-        if (frame.kind === 'relay' && equalBytes(frame.payload.subarray(0, ECHO.length), ECHO)) this.#echoed++
+        if (frame.kind === 'relay' && equalBytes(frame.payload.subarray(0, ECHO.length), ECHO))
+          this.#echoed++
         else this.frames.push(frame)
       }
     } catch (error) {
@@ -223,15 +244,21 @@ export class RoomSocket {
   }
 }
 
-/** Resolves when the room has handled all earlier frames of these members, and they have received the results. */
+/**
+ * Resolves when the room has handled all earlier frames of these members, and they have received
+ * the results.
+ */
 export async function allSettled(members: readonly RoomSocket[]): Promise<void> {
   const open = () => members.filter((member) => member.closed === undefined)
   await Promise.all(open().map((member) => member.settled()))
-  // Repeat, because the last member may have triggered frames that reach the first member after its echo.
+  // Repeat, because the last member may have triggered frames that reach the first member after its
+  // echo.
   await Promise.all(open().map((member) => member.settled()))
 }
 
-export async function refusedFor(socket: RoomSocket): Promise<{ code: RefusalCode; closed: CloseSeen }> {
+export async function refusedFor(
+  socket: RoomSocket,
+): Promise<{ code: RefusalCode; closed: CloseSeen }> {
   const { code } = await socket.next('refusal')
   return { code, closed: await socket.closing() }
 }

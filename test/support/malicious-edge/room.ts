@@ -1,5 +1,5 @@
-// A malicious room, which proxies frames between the members' sockets and an honest room in a separate object. In transit it can delay,
-// duplicate, misdirect or modify them.
+// A malicious room, which proxies frames between the members' sockets and an honest room in a
+// separate object. In transit it can delay, duplicate, misdirect or modify them.
 
 import { SignalingRoom } from '../../../durable-objects/core/signaling-room.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -7,7 +7,12 @@ import { parsePeerId, peerIdText } from '../../../protocol/core/identity/peer-id
 import { JOIN_HEADER } from '../../../protocol/core/room/upgrade-headers.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
 import { SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
-import { decode, encode, type Frame, type RosterMember } from '../../../protocol/core/wire/frames.ts'
+import {
+  decode,
+  encode,
+  type Frame,
+  type RosterMember,
+} from '../../../protocol/core/wire/frames.ts'
 import type { Env } from '../../../workers/core/feature.ts'
 import { ACCOMPLICE_PATH, type Diverted, ORDERS_PATH, type Order } from '../accomplice/orders.ts'
 
@@ -51,14 +56,22 @@ export class MaliciousRoom extends SignalingRoom {
     const tap: Tap = {
       peer: peerIdText(peer),
       outside,
-      self: { address: 0, peer: peer.slice(), session: session.slice(), metadata: metadata.slice() },
+      self: {
+        address: 0,
+        peer: peer.slice(),
+        session: session.slice(),
+        metadata: metadata.slice(),
+      },
       overtaken: undefined,
     }
     this.#taps.add(tap)
     const inside = this.#enter(tap, request)
     outside.binaryType = 'arraybuffer'
     outside.accept()
-    outside.addEventListener('message', ({ data }) => void inside.then((socket) => socket.send(data)))
+    outside.addEventListener(
+      'message',
+      ({ data }) => void inside.then((socket) => socket.send(data)),
+    )
     outside.addEventListener('close', ({ code, reason }) => {
       this.#taps.delete(tap)
       close(outside, code, reason)
@@ -74,7 +87,9 @@ export class MaliciousRoom extends SignalingRoom {
     webSocket.accept()
     webSocket.addEventListener('message', ({ data }) => {
       if (typeof data === 'string') tap.outside.send(data)
-      else for (const frame of framesOf(new Uint8Array(data as ArrayBuffer))) this.#carry(decode(frame), tap)
+      else
+        for (const frame of framesOf(new Uint8Array(data as ArrayBuffer)))
+          this.#carry(decode(frame), tap)
     })
     webSocket.addEventListener('close', ({ code, reason }) => close(tap.outside, code, reason))
     return webSocket
@@ -86,14 +101,19 @@ export class MaliciousRoom extends SignalingRoom {
         to.self = { ...to.self, address: frame.address }
         return sendTo(to, frame)
       case 'roster':
-        return sendTo(to, { ...frame, members: frame.members.map((member) => this.#renamed(member)) })
+        return sendTo(to, {
+          ...frame,
+          members: frame.members.map((member) => this.#renamed(member)),
+        })
       case 'joined':
         return sendTo(to, { ...frame, member: this.#renamed(frame.member) })
       case 'signal': {
         const from = this.#at(frame.address)
         if (this.#order.do !== 'divert' || from === undefined) return sendTo(to, frame)
         const signal = decode(frame.payload) as Diverted['frame']
-        this.#accomplice?.send(JSON.stringify({ from, to: to.peer, frame: signal } satisfies Diverted))
+        this.#accomplice?.send(
+          JSON.stringify({ from, to: to.peer, frame: signal } satisfies Diverted),
+        )
         return
       }
       case 'relay':

@@ -1,5 +1,5 @@
-// Entry point of the malicious test edge: the normal edge plus two routes, one for the accomplice and one through which tests make the edge
-// misbehave.
+// Entry point of the malicious test edge: the normal edge plus two routes, one for the accomplice
+// and one through which tests make the edge misbehave.
 
 import { DEFAULT_NETWORK, roomObjectName } from '../../../protocol/core/base/names.ts'
 import type { Env } from '../../../workers/core/feature.ts'
@@ -12,7 +12,8 @@ export { MaliciousRoom as SignalingRoom } from './room.ts'
 export default {
   fetch(request: Request, env: Env, context: ExecutionContext): Promise<Response> {
     const { pathname, searchParams } = new URL(request.url)
-    if (pathname !== ACCOMPLICE_PATH && pathname !== ORDERS_PATH) return edge.fetch(request, env, context)
+    if (pathname !== ACCOMPLICE_PATH && pathname !== ORDERS_PATH)
+      return edge.fetch(request, env, context)
     const room = roomObjectName(DEFAULT_NETWORK, searchParams.get('room') ?? '')
     return env.ROOMS.getByName(room).fetch(request)
   },

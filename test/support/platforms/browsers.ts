@@ -1,8 +1,10 @@
 // Drives Chromium, Firefox and WebKit through one small interface.
 //
-// Playwright cannot do this job: it needs its own patched builds of Firefox and WebKit, it does not support the back/forward cache, and it
-// keeps every page in the foreground. So each browser is driven by its own protocol: the DevTools protocol for Chromium, WebDriver BiDi for
-// Firefox, and classic WebDriver for WebKitGTK. All of them are configured so that their own background requests stay on this machine.
+// Playwright cannot do this job: it needs its own patched builds of Firefox and WebKit, it does not
+// support the back/forward cache, and it keeps every page in the foreground. So each browser is
+// driven by its own protocol: the DevTools protocol for Chromium, WebDriver BiDi for Firefox, and
+// classic WebDriver for WebKitGTK. All of them are configured so that their own background requests
+// stay on this machine.
 
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
@@ -23,8 +25,9 @@ export interface Browser extends AsyncDisposable {
 type Start = (path: string, home: string, stack: AsyncDisposableStack) => Promise<Engine>
 
 /**
- * Starts a browser with an empty profile. Chromium and Firefox have a fake camera and microphone. In Chromium, every host name that ends in
- * `.test` leads to this machine, which gives tests an insecure context.
+ * Starts a browser with an empty profile. Chromium and Firefox have a fake camera and microphone.
+ * In Chromium, every host name that ends in `.test` leads to this machine, which gives tests an
+ * insecure context.
  *
  * @example
  * await using firefox = await launch('Firefox')
@@ -34,7 +37,11 @@ type Start = (path: string, home: string, stack: AsyncDisposableStack) => Promis
 export async function launch(name: BrowserName): Promise<Browser> {
   await using stack = new AsyncDisposableStack()
   const start = { Chromium: startChromium, Firefox: startFirefox, WebKit: startWebKit }[name]
-  const { version, program, newTab } = await start(await requireProgram(name), temporaryFolder(stack), stack)
+  const { version, program, newTab } = await start(
+    await requireProgram(name),
+    temporaryFolder(stack),
+    stack,
+  )
   const running = stack.move()
   return {
     name,
@@ -49,7 +56,10 @@ export async function launch(name: BrowserName): Promise<Browser> {
   }
 }
 
-/** Connects to the DevTools protocol or to WebDriver BiDi, which frame their commands in the same way. */
+/**
+ * Connects to the DevTools protocol or to WebDriver BiDi, which frame their commands in the same
+ * way.
+ */
 async function commandsTo(url: string, program: Program) {
   const socket = new WebSocket(url)
   const ended = program.ended.then((ending) => ({ error: ending }))
@@ -61,10 +71,17 @@ async function commandsTo(url: string, program: Program) {
     waiting.delete(answer.id)
   })
   await once(socket, 'open', { signal: AbortSignal.timeout(60_000) })
-  return async <Result>(method: string, params: object = {}, sessionId?: string): Promise<Result> => {
+  return async <Result>(
+    method: string,
+    params: object = {},
+    sessionId?: string,
+  ): Promise<Result> => {
     const id = ++lastId
     socket.send(JSON.stringify({ id, method, params, sessionId }))
-    const answer = await Promise.race([new Promise<object>((resolve) => waiting.set(id, resolve)), ended])
+    const answer = await Promise.race([
+      new Promise<object>((resolve) => waiting.set(id, resolve)),
+      ended,
+    ])
     if ('result' in answer) return answer.result as Result
     throw new Error(`${method} failed: ${JSON.stringify(answer)}`)
   }
@@ -100,8 +117,12 @@ const CHROMIUM_FLAGS = [
 ]
 
 const startChromium: Start = async (path, home, stack) => {
-  const program = stack.use(new Program(path, [...CHROMIUM_FLAGS, `--user-data-dir=${home}`, 'about:blank']))
-  const address = await program.waitFor((output) => /DevTools listening on (\S+)\s/.exec(output)?.[1])
+  const program = stack.use(
+    new Program(path, [...CHROMIUM_FLAGS, `--user-data-dir=${home}`, 'about:blank']),
+  )
+  const address = await program.waitFor(
+    (output) => /DevTools listening on (\S+)\s/.exec(output)?.[1],
+  )
   const send = await commandsTo(address, program)
   const { product } = await send<{ product: string }>('Browser.getVersion')
   return {
@@ -116,7 +137,9 @@ const startChromium: Start = async (path, home, stack) => {
       })
       return {
         run: (expression) =>
-          send<Evaluation>('Runtime.evaluate', { expression, awaitPromise: true }, sessionId).then(textOf),
+          send<Evaluation>('Runtime.evaluate', { expression, awaitPromise: true }, sessionId).then(
+            textOf,
+          ),
         close: () => send('Target.closeTarget', target),
         setFrozen: (isFrozen) =>
           send('Page.setWebLifecycleState', { state: isFrozen ? 'frozen' : 'active' }, sessionId),
@@ -131,7 +154,8 @@ const FIREFOX_PREFERENCES = {
   'media.autoplay.default': 0,
   'media.peerconnection.ice.loopback': true,
   'media.peerconnection.ice.obfuscate_host_addresses': false,
-  // Configuring a nonexistent proxy stops Firefox's background requests from leaving this machine. Loopback traffic bypasses it.
+  // Configuring a nonexistent proxy stops Firefox's background requests from leaving this machine.
+  // Loopback traffic bypasses it.
   'network.proxy.type': 1,
   'network.proxy.socks': '127.0.0.1',
   'network.proxy.socks_port': 9,
@@ -146,9 +170,18 @@ const startFirefox: Start = async (path, home, stack) => {
     ([name, value]) => `user_pref("${name}", ${JSON.stringify(value)});`,
   )
   writeFileSync(join(home, 'user.js'), lines.join('\n'))
-  const args = ['--headless', '--no-remote', '--profile', home, '--remote-debugging-port=0', 'about:blank']
+  const args = [
+    '--headless',
+    '--no-remote',
+    '--profile',
+    home,
+    '--remote-debugging-port=0',
+    'about:blank',
+  ]
   const program = stack.use(new Program(path, args, homeIn(home)))
-  const address = await program.waitFor((output) => /WebDriver BiDi listening on (\S+)\s/.exec(output)?.[1])
+  const address = await program.waitFor(
+    (output) => /WebDriver BiDi listening on (\S+)\s/.exec(output)?.[1],
+  )
   const send = await commandsTo(`${address}/session`, program)
   const session = await send<{ capabilities: { browserVersion: string } }>('session.new', {
     capabilities: {},
@@ -161,16 +194,21 @@ const startFirefox: Start = async (path, home, stack) => {
       await send('browsingContext.navigate', { context, url, wait: 'complete' })
       return {
         run: (expression) =>
-          send<Evaluation>('script.evaluate', { expression, target: { context }, awaitPromise: true }).then(
-            textOf,
-          ),
+          send<Evaluation>('script.evaluate', {
+            expression,
+            target: { context },
+            awaitPromise: true,
+          }).then(textOf),
         close: () => send('browsingContext.close', { context }),
       }
     },
   }
 }
 
-/** WebKitGTK has no headless mode, so it gets a virtual display. Its WebDriver runs one command at a time, for all tabs together. */
+/**
+ * WebKitGTK has no headless mode, so it gets a virtual display. Its WebDriver runs one command at a
+ * time, for all tabs together.
+ */
 const startWebKit: Start = async (path, home, stack) => {
   const screen = stack.use(new Program('Xvfb', ['-displayfd', '1', '-nolisten', 'tcp']))
   const display = await screen.waitFor((output) => /^(\d+)\n/m.exec(output)?.[1])
@@ -181,12 +219,16 @@ const startWebKit: Start = async (path, home, stack) => {
     GDK_BACKEND: 'x11',
     NO_AT_BRIDGE: '1',
     WEBKIT_DISABLE_COMPOSITING_MODE: '1',
-    // The sandbox needs namespaces that containers do not allow. This browser only ever loads the pages of tests.
+    // The sandbox needs namespaces that containers do not allow. This browser only ever loads the
+    // pages of tests.
     WEBKIT_DISABLE_SANDBOX_THIS_IS_DANGEROUS: '1',
   }
   const program = stack.use(new Program(path, [`--port=${port}`], env))
   async function send<Result>(method: string, route: string, body?: object): Promise<Result> {
-    const response = await fetch(`http://127.0.0.1:${port}/${route}`, { method, body: JSON.stringify(body) })
+    const response = await fetch(`http://127.0.0.1:${port}/${route}`, {
+      method,
+      body: JSON.stringify(body),
+    })
     const { value } = await response.json()
     if (!response.ok) throw new Error(`${route} failed: ${value.error}: ${value.message}`)
     return value
@@ -197,7 +239,12 @@ const startWebKit: Start = async (path, home, stack) => {
     capabilities: { browserVersion: string }
   }>('POST', 'session', { capabilities: { alwaysMatch: { timeouts: { script: 300_000 } } } })
   let queue: Promise<unknown> = Promise.resolve()
-  function sendTo<Result>(handle: string, method: string, route: string, body?: object): Promise<Result> {
+  function sendTo<Result>(
+    handle: string,
+    method: string,
+    route: string,
+    body?: object,
+  ): Promise<Result> {
     const result = queue
       .then(() => send('POST', `session/${sessionId}/window`, { handle }))
       .then(() => send<Result>(method, `session/${sessionId}/${route}`, body))
@@ -210,7 +257,9 @@ const startWebKit: Start = async (path, home, stack) => {
     version: capabilities.browserVersion,
     program,
     async newTab(url) {
-      const { handle } = await sendTo<{ handle: string }>(first, 'POST', 'window/new', { type: 'window' })
+      const { handle } = await sendTo<{ handle: string }>(first, 'POST', 'window/new', {
+        type: 'window',
+      })
       await sendTo(handle, 'POST', 'url', { url })
       return {
         run: (expression) =>

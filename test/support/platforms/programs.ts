@@ -1,4 +1,5 @@
-// Finds the browsers and runtimes that tests can drive, and runs them so that none of their processes outlives the test.
+// Finds the browsers and runtimes that tests can drive, and runs them so that none of their
+// processes outlives the test.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { existsSync, mkdtempSync, rmSync } from 'node:fs'
@@ -29,10 +30,15 @@ export function findProgram(...commands: string[]): string | undefined {
     join(SERVERS_FOLDER, 'usr', 'bin'),
     ...(process.env.PATH ?? '').split(delimiter),
   ]
-  return commands.flatMap((command) => folders.map((folder) => join(folder, command))).find(existsSync)
+  return commands
+    .flatMap((command) => folders.map((folder) => join(folder, command)))
+    .find(existsSync)
 }
 
-/** Returns the executable of a platform, or undefined if it is not installed. A variable such as WAYPOST_FIREFOX takes precedence. */
+/**
+ * Returns the executable of a platform, or undefined if it is not installed. A variable such as
+ * WAYPOST_FIREFOX takes precedence.
+ */
 async function findPlatform(name: PlatformName): Promise<string | undefined> {
   if (name === 'Chromium') return findBrowser()
   const named = process.env[`WAYPOST_${name.toUpperCase()}`]
@@ -63,7 +69,10 @@ export function temporaryFolder(stack: AsyncDisposableStack): string {
   return folder
 }
 
-/** Returns environment variables that keep a program's settings, caches and identities in this folder. */
+/**
+ * Returns environment variables that keep a program's settings, caches and identities in this
+ * folder.
+ */
 export function homeIn(folder: string): NodeJS.ProcessEnv {
   const xdg = ['CACHE', 'CONFIG', 'DATA'].map((kind) => [
     `XDG_${kind}_HOME`,
@@ -72,7 +81,10 @@ export function homeIn(folder: string): NodeJS.ProcessEnv {
   return { HOME: folder, ...Object.fromEntries(xdg) }
 }
 
-/** A program in a process group of its own, so that a signal also reaches the processes that it starts. */
+/**
+ * A program in a process group of its own, so that a signal also reaches the processes that it
+ * starts.
+ */
 export class Program implements AsyncDisposable {
   readonly child: ChildProcess
   /** Resolves to a description of how the program ended, which includes the end of its output. */
@@ -95,7 +107,10 @@ export class Program implements AsyncDisposable {
     process.once('exit', this.#kill)
   }
 
-  /** Polls until `probe` returns something, and rejects if the program ends first. A probe that throws is tried again. */
+  /**
+   * Polls until `probe` returns something, and rejects if the program ends first. A probe that
+   * throws is tried again.
+   */
   async waitFor<Value>(
     probe: (output: string) => Value | undefined | Promise<Value | undefined>,
   ): Promise<Value> {
@@ -108,7 +123,10 @@ export class Program implements AsyncDisposable {
     throw new Error(`${this.child.spawnfile} did not become ready:\n${this.#output}`)
   }
 
-  /** Stops all of the program's processes without warning, as a phone does to an app in the background. Returns a function that resumes them. */
+  /**
+   * Stops all of the program's processes without warning, as a phone does to an app in the
+   * background. Returns a function that resumes them.
+   */
   suspend(): () => void {
     this.#signal('SIGSTOP')
     return () => this.#signal('SIGCONT')

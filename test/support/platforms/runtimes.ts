@@ -1,4 +1,5 @@
-// Runs a module in Node, Bun or Deno, and evaluates scripts in that process as a tab does in its page.
+// Runs a module in Node, Bun or Deno, and evaluates scripts in that process as a tab does in its
+// page.
 
 import { writeFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
@@ -24,17 +25,27 @@ createInterface({ input: process.stdin }).on('close', () => process.exit()).on('
 `
 
 /**
- * Starts a process that imports `entry`, which must be in a temporary folder. Persistent identities are stored under `home`.
+ * Starts a process that imports `entry`, which must be in a temporary folder. Persistent identities
+ * are stored under `home`.
  *
  * @example
  * await using deno = await startRuntime('Deno', join(app, 'bot.js'), home)
  * console.log(await deno.evaluate('navigator.userAgent'))
  */
-export async function startRuntime(name: RuntimeName, entry: string, home: string): Promise<RuntimeProcess> {
+export async function startRuntime(
+  name: RuntimeName,
+  entry: string,
+  home: string,
+): Promise<RuntimeProcess> {
   const launcher = join(dirname(entry), `launch-${crypto.randomUUID()}.mjs`)
   writeFileSync(launcher, launcherOf(entry))
   const env = { ...homeIn(home), DENO_NO_UPDATE_CHECK: '1', DO_NOT_TRACK: '1', NO_COLOR: '1' }
-  const program = new Program(await requireProgram(name), [...ARGUMENTS[name], launcher], env, dirname(entry))
+  const program = new Program(
+    await requireProgram(name),
+    [...ARGUMENTS[name], launcher],
+    env,
+    dirname(entry),
+  )
   const { stdin, stdout } = program.child
   const ended = program.ended.then((error) => JSON.stringify({ error }))
   const waiting = new Map<string, (report: string) => void>()

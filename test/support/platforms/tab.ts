@@ -1,5 +1,6 @@
-// What all browser drivers have in common. A driver only opens tabs and evaluates scripts. Navigation is built on that, so it behaves the
-// same in every engine, also when a page returns from the back/forward cache.
+// What all browser drivers have in common. A driver only opens tabs and evaluates scripts.
+// Navigation is built on that, so it behaves the same in every engine, also when a page returns
+// from the back/forward cache.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Program } from './programs.ts'
@@ -20,8 +21,8 @@ export interface TabDriver {
 }
 
 /**
- * Wraps an expression so that its value or its error comes back as JSON text, which every protocol can carry. It avoids `eval`, which a
- * page's Content Security Policy may forbid.
+ * Wraps an expression so that its value or its error comes back as JSON text, which every protocol
+ * can carry. It avoids `eval`, which a page's Content Security Policy may forbid.
  */
 export const reporting = (expression: string) =>
   `(async () => (${expression}))().then(
@@ -44,7 +45,10 @@ export class Tab {
     this.#driver = driver
   }
 
-  /** Evaluates an expression in the page, and resolves to its awaited value. The value travels as JSON. */
+  /**
+   * Evaluates an expression in the page, and resolves to its awaited value. The value travels as
+   * JSON.
+   */
   async evaluate<Value = unknown>(expression: string): Promise<Value> {
     return resultOf(this.#browser, await this.#driver.run(reporting(expression)))
   }
@@ -62,7 +66,10 @@ export class Tab {
     return this.#navigate('history.back()')
   }
 
-  /** Freezes this tab alone, as a browser does to save energy. Only Chromium can be told to. Returns a function that resumes the tab. */
+  /**
+   * Freezes this tab alone, as a browser does to save energy. Only Chromium can be told to. Returns
+   * a function that resumes the tab.
+   */
   async freeze(): Promise<() => Promise<unknown>> {
     const { setFrozen } = this.#driver
     if (setFrozen === undefined) throw new Error(`${this.#browser} cannot be told to freeze a tab`)
@@ -85,7 +92,8 @@ export class Tab {
   async loaded(): Promise<void> {
     let cause: unknown
     for (const endMs = Date.now() + NAVIGATION_TIMEOUT_MS; Date.now() < endMs; await sleep(50)) {
-      // A script that meets the navigation fails, or gets no answer because its page has been put into the cache.
+      // A script that meets the navigation fails, or gets no answer because its page has been put
+      // into the cache.
       const hasLoaded = this.evaluate(
         `!globalThis.isLeaving && location.href !== 'about:blank' && document.readyState === 'complete'`,
       )

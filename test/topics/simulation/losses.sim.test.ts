@@ -1,5 +1,6 @@
-// Tests that topics never lose messages silently. A subscriber either receives each confirmed message once, or is warned that it may have
-// missed some. There is no warning if a replay or the subscriber's neighbours have filled the gap.
+// Tests that topics never lose messages silently. A subscriber either receives each confirmed
+// message once, or is warned that it may have missed some. There is no warning if a replay or the
+// subscriber's neighbours have filled the gap.
 
 import { expect, it } from 'vitest'
 import { parentOf, ROOT } from '../../../protocol/topics/address.ts'
@@ -11,7 +12,10 @@ import { warmPublishers } from './scenarios.ts'
 import { SimTopic, type TopicSetup } from './topic.ts'
 
 const COMPLETE = { missed: 0, doubled: 0, notified: 0, unconfirmed: 0 }
-/** Time to wait for recovery. It covers the longest reconnect delay plus the wait for a gap to be repaired. */
+/**
+ * Time to wait for recovery. It covers the longest reconnect delay plus the wait for a gap to be
+ * repaired.
+ */
 const RECOVERY_MS = 30_000
 
 /** What a subscriber must have released once the topic is quiet. */
@@ -175,8 +179,14 @@ it('reports the crash of a relay object to which no subscriber returns', () => {
 it.each([1_000, 20_000])(
   'reports the crash of a relay object without subscribers, %i ms after the last message',
   (afterMs) => {
-    const { topic, root } = topicOf({ size: 60, relay: { TOPIC_SOCKETS_MAX: 5, TOPIC_REGION_MIN: 1 } })
-    const child = [...topic.relays.objects].find(([node]) => /^\w+\.1$/.test(node)) as [string, RelayObject]
+    const { topic, root } = topicOf({
+      size: 60,
+      relay: { TOPIC_SOCKETS_MAX: 5, TOPIC_REGION_MIN: 1 },
+    })
+    const child = [...topic.relays.objects].find(([node]) => /^\w+\.1$/.test(node)) as [
+      string,
+      RelayObject,
+    ]
     const crashing = topic.relays.objectOf(parentOf(child[0]) as string)
     for (const peer of topic.all) if (peer.object === crashing) topic.leave(peer)
     topic.wheel.run(20_000)

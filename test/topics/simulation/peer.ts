@@ -1,15 +1,26 @@
-// One simulated subscriber. It runs the real gossip and topology machines over a home connection with a send
-// queue.
+// One simulated subscriber. It runs the real gossip and topology machines over a home connection
+// with a send queue.
 
 import { type ConnectionSettings, DEFAULTS } from '../../../protocol/connections/settings.ts'
 import { Topology } from '../../../protocol/connections/topology/machine.ts'
-import type { Member, TopologyEffect, TopologyInput } from '../../../protocol/connections/topology/types.ts'
-import { RECONNECT_BASE_MS, RECONNECT_MAX_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
+import type {
+  Member,
+  TopologyEffect,
+  TopologyInput,
+} from '../../../protocol/connections/topology/types.ts'
+import {
+  RECONNECT_BASE_MS,
+  RECONNECT_MAX_MS,
+} from '../../../protocol/core/reconnecting-socket/limits.ts'
 import { cellOf } from '../../../protocol/core/room/origin.ts'
 import type { TopicFrame } from '../../../protocol/topics/frames.ts'
 import { GOSSIP_DEFAULTS } from '../../../protocol/topics/gossip/limits.ts'
 import { Gossip } from '../../../protocol/topics/gossip/machine.ts'
-import { type GossipEffect, type GossipInput, RELAY } from '../../../protocol/topics/gossip/types.ts'
+import {
+  type GossipEffect,
+  type GossipInput,
+  RELAY,
+} from '../../../protocol/topics/gossip/types.ts'
 import { TOPIC_PING_MS } from '../../../protocol/topics/limits.ts'
 import { ID_BYTES, type PublisherKey, type TopicMessage } from '../../../protocol/topics/message.ts'
 import { oneWayMs, type Position } from '../../sim/latency.ts'
@@ -90,7 +101,8 @@ export class SimPeer implements RelayClient {
     this.peer = toyPeer(number)
     this.place = place
     this.traits = traits
-    // In the latency model's map, one millisecond of round-trip time corresponds to about two thirds of a degree.
+    // In the latency model's map, one millisecond of round-trip time corresponds to about two
+    // thirds of a degree.
     const square = cellOf(place.y * 0.3, place.x * 0.66)
     this.member = {
       peer: this.name,
@@ -102,8 +114,14 @@ export class SimPeer implements RelayClient {
       isServer: false,
     }
     this.gossip = new Gossip({ settings: GOSSIP_DEFAULTS, random })
-    const roundTripOf = (peer: string) => 2 * oneWayMs(place, (world.peers.get(peer) as SimPeer).place)
-    this.topology = new Topology({ self: this.member, settings: world.settings, random, roundTripOf })
+    const roundTripOf = (peer: string) =>
+      2 * oneWayMs(place, (world.peers.get(peer) as SimPeer).place)
+    this.topology = new Topology({
+      self: this.member,
+      settings: world.settings,
+      random,
+      roundTripOf,
+    })
     this.#gossipAlarm = new WheelAlarm(wheel, () => this.dispatch({ kind: 'wake' }))
     this.#topologyAlarm = new WheelAlarm(wheel, () => this.dispatchTopology({ kind: 'wake' }))
     wheel.every(TOPIC_PING_MS, () => {
@@ -125,8 +143,8 @@ export class SimPeer implements RelayClient {
   }
 
   /**
-   * Publishes a message and returns its id. The message refers to this peer's last reliable message as its predecessor. `signed` is called
-   * before the message is sent.
+   * Publishes a message and returns its id. The message refers to this peer's last reliable message
+   * as its predecessor. `signed` is called before the message is sent.
    */
   publish(options?: ToyOptions, signed?: (id: string) => void): string {
     const { publisherKey, message } = this.sign({ previousId: this.#previousId, ...options })
@@ -163,7 +181,8 @@ export class SimPeer implements RelayClient {
 
   dispatchTopology(input: TopologyInput): void {
     if (this.hasLeft) return
-    for (const effect of this.topology.receive(input, this.#world.wheel.nowMs)) this.#performTopology(effect)
+    for (const effect of this.topology.receive(input, this.#world.wheel.nowMs))
+      this.#performTopology(effect)
     this.#topologyAlarm.set(this.topology.wakeAtMs)
   }
 
@@ -181,7 +200,9 @@ export class SimPeer implements RelayClient {
     if (hasBody(frames)) bytes.bodies += length
     else bytes.other += length
     const input = { kind: 'frames', from: this.name, frames } as const
-    wheel.at(this.#uplinkFreeAtMs + HOP_MS + oneWayMs(this.place, other.place), () => other.dispatch(input))
+    wheel.at(this.#uplinkFreeAtMs + HOP_MS + oneWayMs(this.place, other.place), () =>
+      other.dispatch(input),
+    )
   }
 
   #reconnect(withinMs: number): void {
@@ -213,7 +234,11 @@ export class SimPeer implements RelayClient {
         return this.#world.answered(this, effect)
       case 'conduct':
         if (!this.traits.isDropper)
-          this.dispatchTopology({ kind: 'conduct', peer: effect.neighbour, conduct: effect.conduct })
+          this.dispatchTopology({
+            kind: 'conduct',
+            peer: effect.neighbour,
+            conduct: effect.conduct,
+          })
     }
   }
 
@@ -231,9 +256,17 @@ export class SimPeer implements RelayClient {
     switch (effect.kind) {
       case 'hold': {
         const isUp =
-          !other.hasLeft && world.canLink(this, other) && (world.relays.isUp || effect.through !== undefined)
-        const link = { kind: 'link', peer, state: isUp ? 'up' : 'failed', roundTripMs: 2 * wayMs } as const
-        // A peer that accepts a neighbour request (a graft) already has the link. Opening a new link takes five round trips.
+          !other.hasLeft &&
+          world.canLink(this, other) &&
+          (world.relays.isUp || effect.through !== undefined)
+        const link = {
+          kind: 'link',
+          peer,
+          state: isUp ? 'up' : 'failed',
+          roundTripMs: 2 * wayMs,
+        } as const
+        // A peer that accepts a neighbour request (a graft) already has the link. Opening a new
+        // link takes five round trips.
         if (this.topology.neighbours.includes(peer)) return
         world.upkeep.links++
         return world.wheel.after(isUp ? 10 * wayMs : DEFAULTS.connectTimeoutMs, () =>
@@ -263,7 +296,10 @@ export class SimPeer implements RelayClient {
 
 const hasBody = ([first]: readonly TopicFrame[]) => first !== undefined && 'message' in first
 
-/** Returns the size of a frame. The result is exact for the frames that dominate traffic: messages, publisher keys and ids. */
+/**
+ * Returns the size of a frame. The result is exact for the frames that dominate traffic: messages,
+ * publisher keys and ids.
+ */
 function bytesOf(frame: TopicFrame): number {
   if ('ids' in frame) return 3 + frame.ids.length * ID_BYTES
   if ('message' in frame) return 3 + frame.message.bytes.length

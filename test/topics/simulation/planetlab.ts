@@ -1,5 +1,6 @@
-// Measures what latency clusters do to a topic whose subscribers are the PlanetLab hosts. Each seed runs the same topic with and without
-// clusters, lets it settle, and then publishes without the edge, because the mesh carries message bodies only then.
+// Measures what latency clusters do to a topic whose subscribers are the PlanetLab hosts. Each seed
+// runs the same topic with and without clusters, lets it settle, and then publishes without the
+// edge, because the mesh carries message bodies only then.
 
 import { cellOf } from '../../../protocol/core/room/origin.ts'
 import { centreOf, measuredRoundTrips, oneWayMs } from '../../sim/latency.ts'
@@ -10,11 +11,13 @@ import { SimTopic, type TopicSetup } from './topic.ts'
 
 const SETTLE_MINUTES = 10
 const EARTH_RADIUS_MS = 6_371 / 67
-const mean = (values: readonly number[]) => values.reduce((a, b) => a + b, 0) / Math.max(1, values.length)
+const mean = (values: readonly number[]) =>
+  values.reduce((a, b) => a + b, 0) / Math.max(1, values.length)
 
 /**
- * The data has no locations, so we place the hosts on the globe where distances best match their round trips. Such locations predict
- * latency better than real geolocation does, which favours the runs without clusters.
+ * The data has no locations, so we place the hosts on the globe where distances best match their
+ * round trips. Such locations predict latency better than real geolocation does, which favours the
+ * runs without clusters.
  */
 function fitCells(roundTrips: readonly number[][]): number[] {
   const random = new Random('globe')
@@ -27,7 +30,8 @@ function fitCells(roundTrips: readonly number[][]): number[] {
     const chord = Math.hypot(...away)
     if (chord === 0) continue
     const error =
-      Math.min(Math.PI, roundTrips[a]![b]! / EARTH_RADIUS_MS) - 2 * Math.asin(Math.min(1, chord / 2))
+      Math.min(Math.PI, roundTrips[a]![b]! / EARTH_RADIUS_MS) -
+      2 * Math.asin(Math.min(1, chord / 2))
     const force = (0.3 * (1 - step / STEPS) * error) / chord
     points[a] = onGlobe(points[a]!.map((value, axis) => value + force * away[axis]!))
   }
@@ -41,7 +45,8 @@ function measure(setup: TopicSetup) {
   topic.wheel.run((SETTLE_MINUTES - 2) * 60_000)
   const before = { ...topic.upkeep }
   topic.wheel.run(2 * 60_000)
-  const perPeerHour = (name: keyof typeof before) => ((topic.upkeep[name] - before[name]) * 30) / setup.size
+  const perPeerHour = (name: keyof typeof before) =>
+    ((topic.upkeep[name] - before[name]) * 30) / setup.size
   const upkeep = { 'links/h': perPeerHour('links'), 'placements/h': perPeerHour('placements') }
   const inside = topic.all.flatMap((peer) =>
     (peer.topology.cluster?.members ?? [])
@@ -55,7 +60,8 @@ function measure(setup: TopicSetup) {
     'pairs within 50 ms %': 100 * mean(inside.map((ms) => Number(ms <= 50))),
     'hubs %': percentOfPeers(({ topology }) => topology.role === 'hub'),
   }
-  // Both variants use the same publishers. Each publishes once beforehand, so that everyone knows their keys.
+  // Both variants use the same publishers. Each publishes once beforehand, so that everyone knows
+  // their keys.
   const publishers = topic.all.filter(({ number }) => number % 16 === setup.seed % 16)
   for (const publisher of publishers) topic.publish(publisher)
   topic.report(3_000)
@@ -69,7 +75,10 @@ function measure(setup: TopicSetup) {
 export function compareClusters(seeds: number, { seed, print }: LongRunOptions): LongRunResult {
   const roundTrips = measuredRoundTrips()
   if (roundTrips === undefined)
-    return { faults: [], counts: { 'not run': 'the PlanetLab data is missing (see test/sim/README.md)' } }
+    return {
+      faults: [],
+      counts: { 'not run': 'the PlanetLab data is missing (see test/sim/README.md)' },
+    }
   const cells = fitCells(roundTrips)
   const locations: Record<string, (host: number) => number> = {
     accurate: (host) => cells[host]!,

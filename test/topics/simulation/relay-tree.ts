@@ -1,5 +1,5 @@
-// The relay objects of one simulated topic. Each runs the real machine and is located at the centre of its
-// region.
+// The relay objects of one simulated topic. Each runs the real machine and is located at the centre
+// of its region.
 
 import { readSettings } from '../../../protocol/core/edge/settings/setting-types.ts'
 import { ROOT, regionOfNode } from '../../../protocol/topics/address.ts'
@@ -57,7 +57,10 @@ export class RelayTree {
     return object
   }
 
-  /** Connects a client by following redirects as the Worker does, but without the Worker's cache. Returns false while the edge is down. */
+  /**
+   * Connects a client by following redirects as the Worker does, but without the Worker's cache.
+   * Returns false while the edge is down.
+   */
   join(client: RelayClient): boolean {
     if (!this.isUp) return false
     const { nowMs } = this.wheel
@@ -77,7 +80,15 @@ export class RelayTree {
     const subscriber = { peer, connectionId, region, address, joinedAtMs: nowMs, paidUntilMs: 0 }
     object.write(
       [client],
-      [{ kind: 'welcome', nowMs, node: object.machine.tree.node, edgeKey: new Uint8Array(), pass: '' }],
+      [
+        {
+          kind: 'welcome',
+          nowMs,
+          node: object.machine.tree.node,
+          edgeKey: new Uint8Array(),
+          pass: '',
+        },
+      ],
     )
     object.dispatch({ kind: 'join', socket: client, subscriber, outside: redirect?.outside })
     return true
@@ -117,7 +128,8 @@ export class RelayObject {
 
   /** Simulates a crash, which loses memory and sockets but keeps the stored row. */
   restart(): void {
-    if (this.machine.needsAlarm) this.#tree.wheel.after(CRASH_CHECK_MS, () => this.dispatch({ kind: 'wake' }))
+    if (this.machine.needsAlarm)
+      this.#tree.wheel.after(CRASH_CHECK_MS, () => this.dispatch({ kind: 'wake' }))
     for (const client of this.machine.subscribers.keys()) this.#close(client)
     this.machine = this.#start([])
     this.#calls = 0
@@ -210,14 +222,17 @@ export class RelayObject {
     this.#calls++
     const wayMs = CALL_MS + oneWayMs(this.place, other.place)
     wheel.after(wayMs, () => {
-      if (other.isUnreachable || !tree.isUp) return wheel.after(2 * RELAY_CALL_TIMEOUT_MS, () => reply())
+      if (other.isUnreachable || !tree.isUp)
+        return wheel.after(2 * RELAY_CALL_TIMEOUT_MS, () => reply())
       const callee = other.machine
       const earlier = other.#calls
       other.dispatch({ kind: 'call', call })
       const answer = (): unknown => {
         if (other.machine !== callee) return reply()
-        // Like the real object, an object without subscribers replies only after it has forwarded the call.
-        if (callee.subscribers.size === 0 && other.#calls > earlier) return wheel.after(CALL_MS, answer)
+        // Like the real object, an object without subscribers replies only after it has forwarded
+        // the call.
+        if (callee.subscribers.size === 0 && other.#calls > earlier)
+          return wheel.after(CALL_MS, answer)
         const tally = callee.replyTo(call, wheel.nowMs)
         return wheel.after(wayMs, () => reply(tally))
       }

@@ -26,8 +26,8 @@ export function withTree(setup: TopicSetup, seconds = 20, publishers = 20) {
 }
 
 /**
- * Publishes after the edge has been down for a few seconds. Before the outage, the topic carries a message
- * every 20 s for `usedMs`.
+ * Publishes after the edge has been down for a few seconds. Before the outage, the topic carries a
+ * message every 20 s for `usedMs`.
  */
 export function meshOnly(setup: TopicSetup, seconds = 20, { bodyBytes = 100, usedMs = 0 } = {}) {
   const topic = new SimTopic(setup)
@@ -43,8 +43,8 @@ export function meshOnly(setup: TopicSetup, seconds = 20, { bodyBytes = 100, use
 }
 
 /**
- * The edge fails while ten messages per second are being published, some by a new publisher, and later comes
- * back.
+ * The edge fails while ten messages per second are being published, some by a new publisher, and
+ * later comes back.
  */
 export function edgeLost(setup: TopicSetup) {
   const topic = new SimTopic(setup)
@@ -61,10 +61,17 @@ export function edgeLost(setup: TopicSetup) {
   topic.talk(publishers, 30)
   topic.report(1_000)
   topic.talk(publishers, 4)
-  return { ...lost, wantedBodies, back: { ...topic.report(2_000), wantedBodies: shareWantingBodies(topic) } }
+  return {
+    ...lost,
+    wantedBodies,
+    back: { ...topic.report(2_000), wantedBodies: shareWantingBodies(topic) },
+  }
 }
 
-/** Makes the relay sockets of some subscribers stay open but deliver nothing. The publishers' sockets keep working. */
+/**
+ * Makes the relay sockets of some subscribers stay open but deliver nothing. The publishers'
+ * sockets keep working.
+ */
 export function silentRelays(setup: TopicSetup, share: number, seconds = 10) {
   const topic = new SimTopic(setup)
   const publishers = warmPublishers(topic)
@@ -82,8 +89,8 @@ export function silentRelays(setup: TopicSetup, share: number, seconds = 10) {
 }
 
 /**
- * Each second, the fraction `perSecond` of the subscribers leaves, and 30% of those leave without notice. While the edge is up, new
- * subscribers replace them.
+ * Each second, the fraction `perSecond` of the subscribers leaves, and 30% of those leave without
+ * notice. While the edge is up, new subscribers replace them.
  */
 export function churn(setup: TopicSetup, perSecond: number, seconds = 30) {
   const topic = new SimTopic(setup)
@@ -101,7 +108,10 @@ export function churn(setup: TopicSetup, perSecond: number, seconds = 30) {
   return { withEdge, withoutEdge: topic.report(20_000) }
 }
 
-/** Hostile peers drop and forge messages, announce ids that do not exist, and flood the relay and their neighbours. */
+/**
+ * Hostile peers drop and forge messages, announce ids that do not exist, and flood the relay and
+ * their neighbours.
+ */
 export function hostile(setup: TopicSetup & { readonly droppers: number }, seconds = 10) {
   const topic = new SimTopic(setup)
   const publishers = warmPublishers(topic, 4)
@@ -109,7 +119,8 @@ export function hostile(setup: TopicSetup & { readonly droppers: number }, secon
   let isOver = false
   // Together, the attackers send three times the topic's rate limit.
   topic.wheel.every(10, () => {
-    for (let i = 0; i < 3 && !isOver; i++) attack(topic.draws.pick(attackers), topic.draws.chance(0.02))
+    for (let i = 0; i < 3 && !isOver; i++)
+      attack(topic.draws.pick(attackers), topic.draws.chance(0.02))
   })
   topic.wheel.run(3_000)
   topic.talk(publishers, seconds)
@@ -123,7 +134,8 @@ function attack(attacker: SimPeer, isForged: boolean): void {
     ? []
     : [{ kind: 'publisherKey', publisherKey } as const]
   attacker.send(RELAY, [...introduction, { kind: 'message', message }])
-  // Pass the publisher key to the attacker's gossip machine, so that the machine answers requests for that key.
+  // Pass the publisher key to the attacker's gossip machine, so that the machine answers requests
+  // for that key.
   attacker.dispatch({
     kind: 'checked',
     check: { kind: 'check', from: RELAY, publisherKey },

@@ -1,5 +1,6 @@
-// Virtual time in whole milliseconds. The simulation of topics uses this instead of the heap in test/sim/simulator.ts, because it
-// schedules an event in constant time, which matters when 100,000 subscribers have a million pending events.
+// Virtual time in whole milliseconds. The simulation of topics uses this instead of the heap in
+// test/sim/simulator.ts, because it schedules an event in constant time, which matters when 100,000
+// subscribers have a million pending events.
 
 import { START_TIME_MS } from '../../sim/simulator.ts'
 
@@ -8,7 +9,10 @@ export class TimeWheel {
   /** Keyed by milliseconds since the start. */
   readonly #slots = new Map<number, (() => void)[]>()
 
-  /** Schedules an event. If the time is in the past, the event runs now, after the events that are already due. */
+  /**
+   * Schedules an event. If the time is in the past, the event runs now, after the events that are
+   * already due.
+   */
   at(atMs: number, run: () => void): void {
     const slot = (Math.ceil(Math.max(atMs, this.nowMs)) - START_TIME_MS) | 0
     this.#slots.get(slot)?.push(run) ?? this.#slots.set(slot, [run])
@@ -37,7 +41,10 @@ export class TimeWheel {
   }
 }
 
-/** Wakes a machine at the time that it requests. If that time is later postponed, the earlier alarm still fires but has no effect. */
+/**
+ * Wakes a machine at the time that it requests. If that time is later postponed, the earlier alarm
+ * still fires but has no effect.
+ */
 export class WheelAlarm {
   readonly #wheel: TimeWheel
   readonly #ring: () => void

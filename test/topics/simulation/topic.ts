@@ -1,4 +1,5 @@
-// A simulated topic: its subscribers, their groups, and a record of when each message reached each subscriber.
+// A simulated topic: its subscribers, their groups, and a record of when each message reached each
+// subscriber.
 
 import { type ConnectionSettings, DEFAULTS } from '../../../protocol/connections/settings.ts'
 import type { Member } from '../../../protocol/connections/topology/types.ts'
@@ -32,7 +33,10 @@ export interface TopicSetup {
 interface Published {
   readonly from: SimPeer
   readonly atMs: number
-  /** Number of peers that had joined when the message was sent. Only peers with a lower peer number should receive it. */
+  /**
+   * Number of peers that had joined when the message was sent. Only peers with a lower peer number
+   * should receive it.
+   */
   readonly before: number
   /** How often the message was delivered to each peer, indexed by peer number. */
   readonly copies: Uint8Array
@@ -62,8 +66,8 @@ export class SimTopic implements PeerWorld {
   #groupCount: number | undefined
   #published = new Map<string, Published>()
   /**
-   * Histograms of latencies in milliseconds. The first covers deliveries to honest peers, and the second covers the direct paths between
-   * the same peers.
+   * Histograms of latencies in milliseconds. The first covers deliveries to honest peers, and the
+   * second covers the direct paths between the same peers.
    */
   #latencies = new Float64Array(LATENCY_MAX_MS + 1)
   #direct = new Float64Array(LATENCY_MAX_MS + 1)
@@ -78,8 +82,8 @@ export class SimTopic implements PeerWorld {
       this.join(this.wheel.nowMs - this.random() * HOUR_MS)
       if (size < 1_000 || i % 10 === 0) this.wheel.run(2)
     }
-    // Early subscribers would have changed groups as the topic grew. We skip that and start with the final
-    // groups.
+    // Early subscribers would have changed groups as the topic grew. We skip that and start with
+    // the final groups.
     if (hasLinks) this.#groupCount = groupCount(size)
     for (const peer of this.all) this.enterGroups(peer, groupCount(size))
     this.wheel.every(1_000, () => this.#sendRosters())
@@ -137,7 +141,9 @@ export class SimTopic implements PeerWorld {
   publish(from: SimPeer, options?: ToyOptions): string {
     const before = this.all.length
     const published = { from, atMs: this.wheel.nowMs, before, copies: new Uint8Array(before) }
-    return from.publish(options, (id) => this.#published.set(id, { ...published, state: 'waiting' }))
+    return from.publish(options, (id) =>
+      this.#published.set(id, { ...published, state: 'waiting' }),
+    )
   }
 
   /** The publishers take turns, sending one message per second. */
@@ -153,12 +159,21 @@ export class SimTopic implements PeerWorld {
   }
 
   /**
-   * Waits for late messages, and returns metrics for all messages published since the last report. `notified` counts the subscribers
-   * that received a `missed` event. `silent` counts the confirmed messages that a subscriber missed without being notified.
+   * Waits for late messages, and returns metrics for all messages published since the last report.
+   * `notified` counts the subscribers that received a `missed` event. `silent` counts the confirmed
+   * messages that a subscriber missed without being notified.
    */
   report(waitMs = 8_000) {
     this.wheel.run(waitMs)
-    const counts = { messages: 0, unconfirmed: 0, refused: 0, expected: 0, missed: 0, silent: 0, doubled: 0 }
+    const counts = {
+      messages: 0,
+      unconfirmed: 0,
+      refused: 0,
+      expected: 0,
+      missed: 0,
+      silent: 0,
+      doubled: 0,
+    }
     const { honest } = this
     const notified = honest.filter(({ notifiedAtMs }) => notifiedAtMs !== undefined).length
     for (const { from, atMs, before, copies, state } of this.#published.values()) {
@@ -168,7 +183,8 @@ export class SimTopic implements PeerWorld {
         if (peer === from || peer.number >= before) continue
         counts.expected++
         if (copies[peer.number] === 0) counts.missed++
-        if (copies[peer.number] === 0 && state === 'sent' && (peer.notifiedAtMs ?? 0) < atMs) counts.silent++
+        if (copies[peer.number] === 0 && state === 'sent' && (peer.notifiedAtMs ?? 0) < atMs)
+          counts.silent++
         if ((copies[peer.number] as number) > 1) counts.doubled++
       }
     }
@@ -179,7 +195,10 @@ export class SimTopic implements PeerWorld {
     ]
     const ratio = Math.round((100 * p99) / percentile(this.#direct, 0.99)) / 100
     const perDelivery = (bytes: number) => Math.round(bytes / Math.max(1, counts.expected))
-    const linkBytes = { bodies: perDelivery(this.bytes.bodies), other: perDelivery(this.bytes.other) }
+    const linkBytes = {
+      bodies: perDelivery(this.bytes.bodies),
+      other: perDelivery(this.bytes.other),
+    }
     for (const peer of this.all) peer.notifiedAtMs = undefined
     this.#published = new Map()
     this.#latencies.fill(0)
@@ -190,7 +209,10 @@ export class SimTopic implements PeerWorld {
 
   canLink(a: SimPeer, b: SimPeer): boolean {
     const mixed =
-      Math.imul(Math.imul(a.number + 1, 0x9e3779b1) ^ Math.imul(b.number + 1, 0x9e3779b1), 0x85ebca6b) >>> 0
+      Math.imul(
+        Math.imul(a.number + 1, 0x9e3779b1) ^ Math.imul(b.number + 1, 0x9e3779b1),
+        0x85ebca6b,
+      ) >>> 0
     return mixed / 2 ** 32 >= (this.#setup.unconnectable ?? 0.2)
   }
 
@@ -211,7 +233,8 @@ export class SimTopic implements PeerWorld {
 
   visit(peer: SimPeer): void {
     const count = this.#groupCount ?? 1
-    const index = ((this.#homes.get(peer) ?? 0) + 1 + (peer.number % Math.max(1, count - 1))) % count
+    const index =
+      ((this.#homes.get(peer) ?? 0) + 1 + (peer.number % Math.max(1, count - 1))) % count
     this.wheel.after(200, () =>
       peer.dispatchTopology({
         kind: 'group',
@@ -229,7 +252,10 @@ export class SimTopic implements PeerWorld {
     ;(this.#direct[Math.ceil(oneWayMs(published.from.place, peer.place))] as number)++
   }
 
-  answered(_peer: SimPeer, { kind, id }: Extract<GossipEffect, { kind: 'sent' | 'refused' }>): void {
+  answered(
+    _peer: SimPeer,
+    { kind, id }: Extract<GossipEffect, { kind: 'sent' | 'refused' }>,
+  ): void {
     const published = this.#published.get(id)
     if (published !== undefined) published.state = kind
   }
@@ -240,7 +266,8 @@ export class SimTopic implements PeerWorld {
     this.#changed.clear()
     for (const group of groups) group.roster = [...group.residents].map(({ member }) => member)
     for (const { residents, roster } of groups)
-      for (const peer of residents) peer.dispatchTopology({ kind: 'group', group: 'home', members: roster })
+      for (const peer of residents)
+        peer.dispatchTopology({ kind: 'group', group: 'home', members: roster })
   }
 }
 

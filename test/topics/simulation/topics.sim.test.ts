@@ -1,7 +1,16 @@
-// Runs the real relay, gossip and topology machines with a few hundred subscribers. Larger sizes are in long-runs.ts.
+// Runs the real relay, gossip and topology machines with a few hundred subscribers. Larger sizes
+// are in long-runs.ts.
 
 import { expect, it } from 'vitest'
-import { churn, edgeLost, hostile, meshOnly, silentRelays, warmPublishers, withTree } from './scenarios.ts'
+import {
+  churn,
+  edgeLost,
+  hostile,
+  meshOnly,
+  silentRelays,
+  warmPublishers,
+  withTree,
+} from './scenarios.ts'
 import { SimTopic } from './topic.ts'
 
 const seed = 1
@@ -43,12 +52,12 @@ it('delivers everything to subscribers that stay during churn, with and without 
   expect([withEdge, withoutEdge]).toMatchObject([CALM, { ...DELIVERED, notified: 0 }])
 })
 
-it.each([1, 10])(
-  'delivers every honest message when %i of 11 peers are hostile',
-  (of) => {
-    expect(hostile({ size: 33, seed, droppers: of / 11 }, 4)).toMatchObject({ ...COMPLETE, messages: 4 })
-  },
-)
+it.each([1, 10])('delivers every honest message when %i of 11 peers are hostile', (of) => {
+  expect(hostile({ size: 33, seed, droppers: of / 11 }, 4)).toMatchObject({
+    ...COMPLETE,
+    messages: 4,
+  })
+})
 
 it('sends over the links immediately in a small topic, without waiting for the relay', () => {
   const topic = new SimTopic({ size: 3, seed, unconnectable: 0 })
@@ -118,7 +127,8 @@ it('merges relay objects after most subscribers have left, without losing messag
   const topic = new SimTopic({ size: 300, seed, hasLinks: false, relay: { TOPIC_SOCKETS_MAX: 20 } })
   const publishers = warmPublishers(topic, 2)
   const objects = () => topic.relays.objectOf('').machine.tree.objects
-  for (const peer of topic.all) if (peer.number % 10 > 0 && !publishers.includes(peer)) topic.leave(peer)
+  for (const peer of topic.all)
+    if (peer.number % 10 > 0 && !publishers.includes(peer)) topic.leave(peer)
   topic.wheel.run(15_000)
   const before = objects()
   topic.talk(publishers, 15)

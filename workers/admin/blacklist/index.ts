@@ -1,5 +1,6 @@
-// The blacklist feature and its admin routes. Peers are banned either automatically or by an administrator. The Worker
-// refuses banned peers using the isolate's copy of the list. docs/decisions/0017-blacklist.md explains the design.
+// The blacklist feature and its admin routes. Peers are banned either automatically or by an
+// administrator. The Worker refuses banned peers using the isolate's copy of the list.
+// docs/decisions/0017-blacklist.md explains the design.
 
 import { routePath } from 'hono/route'
 import {
@@ -34,7 +35,8 @@ export const blacklistOf = (c: EdgeContext, network: string) => blacklistClient(
 async function admit(c: EdgeContext, peer: Uint8Array): Promise<HttpRefusal | undefined> {
   const network = c.get('network')
   const copy = copies.of(network)
-  // If the peer is banned in a cached list that is no longer fresh, we wait for a new list, because the ban may have been lifted.
+  // If the peer is banned in a cached list that is no longer fresh, we wait for a new list, because
+  // the ban may have been lifted.
   const mustWait =
     copy.banOf(peer, Date.now()) === undefined
       ? !isCheckedByObject(c) && copy.needsFetch(COPY_QUIET_MS, Date.now())
@@ -54,8 +56,8 @@ async function admit(c: EdgeContext, peer: Uint8Array): Promise<HttpRefusal | un
 }
 
 /**
- * Returns true if the Worker can skip fetching the list. Waypost sockets and their leases are checked by their Durable Object, and a new
- * pass is checked wherever it is used.
+ * Returns true if the Worker can skip fetching the list. Waypost sockets and their leases are
+ * checked by their Durable Object, and a new pass is checked wherever it is used.
  */
 function isCheckedByObject(c: EdgeContext): boolean {
   const path = routePath(c, -1)
@@ -68,7 +70,10 @@ function offended(c: EdgeContext, peer: Uint8Array, reason: string): void {
   const offence = offenceOf(reason)
   if (offence === undefined) return
   const copy = copies.of(c.get('network'))
-  const report = blacklistOf(c, c.get('network')).offended({ peer, counts: { [offence]: 1 } }, copy.version)
+  const report = blacklistOf(c, c.get('network')).offended(
+    { peer, counts: { [offence]: 1 } },
+    copy.version,
+  )
   // A failed report is not retried, but the peer's next offence causes a new report.
   c.executionCtx.waitUntil(
     report.then((list) => copy.update(list, Date.now())).catch(logFailure('reporting an offence')),
@@ -76,8 +81,8 @@ function offended(c: EdgeContext, peer: Uint8Array, reason: string): void {
 }
 
 /**
- * If the list cannot be read, the old copy stays in force. Refusing requests instead would let the failure of one object take down the
- * whole network.
+ * If the list cannot be read, the old copy stays in force. Refusing requests instead would let the
+ * failure of one object take down the whole network.
  */
 async function refreshList(c: EdgeContext, network: string): Promise<void> {
   const copy = copies.of(network)
@@ -90,8 +95,8 @@ async function refreshList(c: EdgeContext, network: string): Promise<void> {
 }
 
 /**
- * Makes the peer's rooms fetch the blacklist immediately. If we do not know about a room, or the room does not respond, it fetches the
- * blacklist when it handles a later message.
+ * Makes the peer's rooms fetch the blacklist immediately. If we do not know about a room, or the
+ * room does not respond, it fetches the blacklist when it handles a later message.
  */
 async function notifyRooms(c: EdgeContext, network: string, peer: Uint8Array): Promise<void> {
   const known = await Promise.all(
@@ -133,7 +138,9 @@ export const Listing = s.object(
     source: s.oneOf(['automatic', 'admin']),
     sinceMs: s.ms,
     untilMs,
-    offences: s.object(Object.fromEntries(OFFENCES.map((offence) => [offence, s.optional(s.count)]))),
+    offences: s.object(
+      Object.fromEntries(OFFENCES.map((offence) => [offence, s.optional(s.count)])),
+    ),
     note: s.optional(note),
   },
   'Listing',
@@ -224,5 +231,7 @@ async function unlistPeer(c: EdgeContext): Promise<Response> {
   const peer = parsePeerId(c.req.param('id') ?? '')
   const wasListed = await blacklistOf(c, network).unlist(peer)
   await refreshList(c, network)
-  return wasListed ? c.body(null, 204) : refuse(c, 404, 'no-such-listing', 'this peer is not listed')
+  return wasListed
+    ? c.body(null, 204)
+    : refuse(c, 404, 'no-such-listing', 'this peer is not listed')
 }

@@ -1,5 +1,6 @@
-// Draining lets an administrator ask all clients to move to the next edge on their list. A drained edge still accepts all clients, because
-// some clients know no other edge, and mailboxes stay open on every edge.
+// Draining lets an administrator ask all clients to move to the next edge on their list. A drained
+// edge still accepts all clients, because some clients know no other edge, and mailboxes stay open
+// on every edge.
 
 import { DRAIN_CACHE_MS } from '../../../protocol/admin/drain/limits.ts'
 import { serviceClient } from '../../../protocol/core/edge/service-object.ts'
@@ -16,7 +17,9 @@ const responses = {
     s.object(
       {
         drained: s.flag,
-        leaveInMs: s.optional(s.described('Time until clients leave, or 0 if they should leave now', s.ms)),
+        leaveInMs: s.optional(
+          s.described('Time until clients leave, or 0 if they should leave now', s.ms),
+        ),
       },
       'Drain',
     ),

@@ -1,5 +1,5 @@
-// Feeds this isolate's requests to the attack detector and acts on its findings, by raising the proof of work, blocking patterns and
-// sending alerts.
+// Feeds this isolate's requests to the attack detector and acts on its findings, by raising the
+// proof of work, blocking patterns and sending alerts.
 
 import {
   type Attack,
@@ -20,14 +20,28 @@ import { raiseAlert } from '../../monitoring/index.ts'
 import { wasOverCap } from './cap.ts'
 import { protectionSettings } from './settings.ts'
 
-/** The attack threshold for each sensitivity, as a number of requests with the same pattern within one window. */
-const ATTACK_REQUESTS = { high: 100, medium: 500, low: 2_000, off: Number.POSITIVE_INFINITY } as const
-/** When refused requests reach this multiple of the attack threshold, an alert is raised even if they have no common pattern. */
+/**
+ * The attack threshold for each sensitivity, as a number of requests with the same pattern within
+ * one window.
+ */
+const ATTACK_REQUESTS = {
+  high: 100,
+  medium: 500,
+  low: 2_000,
+  off: Number.POSITIVE_INFINITY,
+} as const
+/**
+ * When refused requests reach this multiple of the attack threshold, an alert is raised even if
+ * they have no common pattern.
+ */
 const FLOOD_FACTOR = 4
 /** How often an isolate repeats the alert for an ongoing attack. */
 const ATTACK_ALERT_EVERY_MS = 30_000
 const ATTACK_ALERT_MS = 120_000
-/** Honest users may share an attack's pattern, so during a block each address can still make enough requests for two page loads. */
+/**
+ * Honest users may share an attack's pattern, so during a block each address can still make enough
+ * requests for two page loads.
+ */
 const BLOCKED_ADDRESS_RATE = { perSecond: 8_000 / ATTACK_BLOCK_MS, burst: 8 }
 /** Maximum retry delay that is sent to a blocked caller. */
 const BLOCKED_RETRY_MS = 30_000
@@ -54,7 +68,8 @@ let attackSeenAtMs = Number.NEGATIVE_INFINITY
 export function countRequest(exchange: Exchange): void {
   const { request, response, env } = exchange
   const requestsMin = attackRequests(request, env)
-  // A 404 is the normal response for a missing record, so it counts neither for nor against an attack.
+  // A 404 is the normal response for a missing record, so it counts neither for nor against an
+  // attack.
   if (requestsMin === Number.POSITIVE_INFINITY || response.status === 404) return
   const nowMs = Date.now()
   const isRefused = isCallersFault(response) && !wasOverCap(request)
@@ -76,23 +91,33 @@ export function proofOfWorkBits(c: EdgeContext): number {
 }
 
 export function refuseAttack(c: EdgeContext): undefined | Promise<Response | undefined> {
-  const blockedMs = detector.hasAttacks ? detector.blockedForMs(patternOf(c.req.raw), Date.now()) : 0
+  const blockedMs = detector.hasAttacks
+    ? detector.blockedForMs(patternOf(c.req.raw), Date.now())
+    : 0
   return blockedMs === 0 ? undefined : refuseUnlessExempt(c, Math.min(blockedMs, BLOCKED_RETRY_MS))
 }
 
-async function refuseUnlessExempt(c: EdgeContext, retryAfterMs: number): Promise<Response | undefined> {
+async function refuseUnlessExempt(
+  c: EdgeContext,
+  retryAfterMs: number,
+): Promise<Response | undefined> {
   const { raw, method, path } = c.req
-  // Preflights and tunnel requests carry no pass. The socket inside a tunnel is checked as a separate request.
+  // Preflights and tunnel requests carry no pass. The socket inside a tunnel is checked as a
+  // separate request.
   if (method === 'OPTIONS' || path.startsWith('/v1/tunnels')) return undefined
   if ((await passHolderOf(raw, c.env)) !== undefined) return undefined
   const token = bearerOf(raw)
   if (token !== undefined && (await isAdminToken(c, token))) return undefined
-  if (allowances.take(limitedAddress(raw, c.env) ?? '', BLOCKED_ADDRESS_RATE, Date.now()).ok) return undefined
+  if (allowances.take(limitedAddress(raw, c.env) ?? '', BLOCKED_ADDRESS_RATE, Date.now()).ok)
+    return undefined
   const message = 'requests like this one are part of an attack; send a pass, or try again later'
   return refuse(c, 429, 'rate-limited', message, { retryAfterMs })
 }
 
-/** Returns the attack threshold for a request. Local requests, which are not rate limited, never count as an attack. */
+/**
+ * Returns the attack threshold for a request. Local requests, which are not rate limited, never
+ * count as an attack.
+ */
 function attackRequests(request: Request, env: Env): number {
   try {
     const isLimited = limitedAddress(request, env) !== undefined
@@ -118,9 +143,14 @@ function clientOf(request: Request): string {
   return `country ${country}, ASN ${asn}, cipher ${tlsCipher}, ${httpProtocol}, agent ${agent}`
 }
 
-/** The attacker controls the user agent, so we strip markup and mentions from it and format it as code for chat webhooks. */
+/**
+ * The attacker controls the user agent, so we strip markup and mentions from it and format it as
+ * code for chat webhooks.
+ */
 function alertText({ route, client, isBlocked, isNarrow }: Attack): string {
-  const price = isBlocked ? 'It is blocked for 10 minutes' : 'It must solve the hardest proofs of work'
+  const price = isBlocked
+    ? 'It is blocked for 10 minutes'
+    : 'It must solve the hardest proofs of work'
   const state = isNarrow
     ? 'So far it comes from few addresses, and their rate limits stop it'
     : `${price}. Peers with a pass are exempt`

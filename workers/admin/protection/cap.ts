@@ -1,4 +1,5 @@
-// Caps the number of connections in a network. A full network issues no new passes, but peers that already have one can still connect.
+// Caps the number of connections in a network. A full network issues no new passes, but peers that
+// already have one can still connect.
 
 import { SUM_EVERY_MS } from '../../../protocol/admin/protection/limits.ts'
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
@@ -15,12 +16,15 @@ const CAP_ALERT_SHARE = 0.8
 /** How long the alert stays active after the connection count was last above its threshold. */
 const CAP_ALERT_MS = 900_000
 /**
- * While the metrics service is unreachable, an isolate relies on a cached count up to this age. Once the count is older, the isolate stops
- * issuing new passes.
+ * While the metrics service is unreachable, an isolate relies on a cached count up to this age.
+ * Once the count is older, the isolate stops issuing new passes.
  */
 const SUM_MAX_AGE_MS = 60_000
 const SUM_TIMEOUT_MS = 2_000
-/** Maximum number of networks whose connection counts an isolate caches. The oldest entry is evicted first. */
+/**
+ * Maximum number of networks whose connection counts an isolate caches. The oldest entry is evicted
+ * first.
+ */
 const SUMS_MAX = 1_024
 
 interface Sum {
@@ -39,12 +43,19 @@ export async function admitNewPeer(c: EdgeContext): Promise<HttpRefusal | undefi
   const { CONNECTIONS_MAX: cap } = protectionSettings(c.env)
   if (cap === 0) return undefined
   if (reportPeriodMs(c.env) === 0)
-    throw new Misconfigured('CONNECTIONS_MAX counts the reports of rooms, so REPORT_EVERY_MS must not be 0')
+    throw new Misconfigured(
+      'CONNECTIONS_MAX counts the reports of rooms, so REPORT_EVERY_MS must not be 0',
+    )
   const connections = await connectionsOf(c, cap)
   if (connections !== undefined && connections < cap) return undefined
   overCap.add(c.req.raw)
   const problem = connections === undefined ? 'cannot count its connections' : 'is full'
-  return [429, 'edge-busy', `this network ${problem}; try again later`, { retryAfterMs: SUM_EVERY_MS }]
+  return [
+    429,
+    'edge-busy',
+    `this network ${problem}; try again later`,
+    { retryAfterMs: SUM_EVERY_MS },
+  ]
 }
 
 /** Returns undefined if the metrics service has not answered recently. */
@@ -52,10 +63,13 @@ async function connectionsOf(c: EdgeContext, cap: number): Promise<number | unde
   const network = c.get('network')
   const known = sums.get(network)
   const usable = known !== undefined && Date.now() - known.atMs < SUM_MAX_AGE_MS ? known : undefined
-  if (usable !== undefined && Date.now() - usable.requestedAtMs < SUM_EVERY_MS) return usable.connections
+  if (usable !== undefined && Date.now() - usable.requestedAtMs < SUM_EVERY_MS)
+    return usable.connections
   if (usable !== undefined) usable.requestedAtMs = Date.now()
   const count = async () => metricsService(c.env).connections(network)
-  const connections = await withDeadline(count(), SUM_TIMEOUT_MS).catch(logFailure('counting connections'))
+  const connections = await withDeadline(count(), SUM_TIMEOUT_MS).catch(
+    logFailure('counting connections'),
+  )
   if (connections === undefined) return usable?.connections
   sums.set(network, { connections, atMs: Date.now(), requestedAtMs: Date.now() })
   if (connections >= cap * CAP_ALERT_SHARE) {

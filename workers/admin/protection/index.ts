@@ -1,4 +1,5 @@
-// Protects the whole edge with address lists, attack detection and a cap on connections. Alerts are sent through the monitoring feature.
+// Protects the whole edge with address lists, attack detection and a cap on connections. Alerts are
+// sent through the monitoring feature.
 
 import { PROTECTION_SETTINGS } from '../../../protocol/admin/protection/limits.ts'
 import { isAddressAllowed } from '../../../protocol/core/edge/settings/address-list.ts'
@@ -22,5 +23,10 @@ function refuseAddress(c: EdgeContext): Response | undefined {
   const { ADDRESSES } = protectionSettings(c.env)
   const address = c.req.header('CF-Connecting-IP')?.trim()
   if (isAddressAllowed(ADDRESSES, address)) return undefined
-  return refuse(c, 403, 'address-denied', `this edge does not serve your address (${address ?? 'unknown'})`)
+  return refuse(
+    c,
+    403,
+    'address-denied',
+    `this edge does not serve your address (${address ?? 'unknown'})`,
+  )
 }

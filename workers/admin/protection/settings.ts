@@ -10,8 +10,9 @@ import type { Env } from '../../core/feature.ts'
 
 type RawProtectionSettings = RawValuesOf<typeof PROTECTION_SETTINGS>
 
-const read = memoized(['CONNECTIONS_MAX', 'ADDRESSES', 'ATTACK_SENSITIVITY'], (raw: RawProtectionSettings) =>
-  readSettings(PROTECTION_SETTINGS, raw),
+const read = memoized(
+  ['CONNECTIONS_MAX', 'ADDRESSES', 'ATTACK_SENSITIVITY'],
+  (raw: RawProtectionSettings) => readSettings(PROTECTION_SETTINGS, raw),
 )
 
 /** Throws RangeError if a setting is invalid. */

@@ -1,4 +1,5 @@
-// The backup routes, which list the objects that store data and read or write their pages. All of them need the admin token.
+// The backup routes, which list the objects that store data and read or write their pages. All of
+// them need the admin token.
 
 import {
   BACKED_UP,
@@ -19,14 +20,18 @@ import { refuse } from '../../core/refusal.ts'
 import * as s from '../../core/schema.ts'
 
 type Send = (query: RecoveryRequest) => Promise<string | undefined>
-type Objects = Namespace<{ requestFeature(feature: 'recovery', query: RecoveryRequest): ReturnType<Send> }>
+type Objects = Namespace<{
+  requestFeature(feature: 'recovery', query: RecoveryRequest): ReturnType<Send>
+}>
 
 const ofObject = {
   binding: s.described('The binding of the class in wrangler.toml', s.text()),
   name: s.text(),
 }
 const admin = { access: 'admin', priority: 'critical' } as const
-const done = { 200: s.json('What happened to the object', s.object({ outcome: s.oneOf(OUTCOMES) })) }
+const done = {
+  200: s.json('What happened to the object', s.object({ outcome: s.oneOf(OUTCOMES) })),
+}
 
 export const recovery: EdgeFeature = {
   name: 'recovery',
@@ -40,7 +45,9 @@ export const recovery: EdgeFeature = {
         network: s.networkName,
         ...ofObject,
       },
-      responses: { 200: s.json('The next objects', s.object({ objects: s.list(s.object(ofObject)) })) },
+      responses: {
+        200: s.json('The next objects', s.object({ objects: s.list(s.object(ofObject)) })),
+      },
       handler: listObjects,
     },
     'GET /v1/backup/storage': objectRoute(readPage, {
@@ -75,8 +82,9 @@ export const recovery: EdgeFeature = {
 }
 
 /**
- * Declares a route that acts on one object. Its calls bypass the circuit breakers, because a restore deliberately restarts the object,
- * which makes the call fail. Each call uses a new stub, because the restart breaks the old one.
+ * Declares a route that acts on one object. Its calls bypass the circuit breakers, because a
+ * restore deliberately restarts the object, which makes the call fail. Each call uses a new stub,
+ * because the restart breaks the old one.
  */
 function objectRoute(
   handle: (c: EdgeContext, send: Send) => Promise<Response>,
@@ -119,7 +127,10 @@ const isInvalid = (error: unknown): error is Error =>
 async function listObjects(c: EdgeContext): Promise<Response> {
   const { network, binding, name } = c.req.query()
   const catalog = serviceClient<CatalogService>(c.env, 'catalog')
-  for (let after = binding === undefined || name === undefined ? undefined : { binding, name }; ; ) {
+  for (
+    let after = binding === undefined || name === undefined ? undefined : { binding, name };
+    ;
+  ) {
     const listed = await catalog.list(network, after)
     const objects = listed.filter((each) => isBackedUp(c, each))
     after = listed.at(-1)
@@ -135,10 +146,17 @@ async function readPage(c: EdgeContext, send: Send): Promise<Response> {
 async function writePage(c: EdgeContext, send: Send): Promise<Response> {
   const { restore = crypto.randomUUID(), page = '0', last, replace } = c.req.query()
   const content = c.get('bytes')
-  const write = { restore, number: Number(page), isLast: !!last, mayReplace: !!replace, bytes: content }
+  const write = {
+    restore,
+    number: Number(page),
+    isLast: !!last,
+    mayReplace: !!replace,
+    bytes: content,
+  }
   const response = await change(c, send, { kind: 'write', ...write }, (state) => state === restore)
   const { outcome } = (await response.clone().json()) as { outcome: string }
-  if (outcome !== 'skipped') await serviceClient<BudgetService>(c.env, 'budget').restored(content.length)
+  if (outcome !== 'skipped')
+    await serviceClient<BudgetService>(c.env, 'budget').restored(content.length)
   return response
 }
 
@@ -166,8 +184,8 @@ async function erase(c: EdgeContext, send: Send): Promise<Response> {
 }
 
 /**
- * Applies a change that restarts the object. The restart makes the call fail, so we query the new instance to find out whether the change
- * was made.
+ * Applies a change that restarts the object. The restart makes the call fail, so we query the new
+ * instance to find out whether the change was made.
  */
 async function change(
   c: EdgeContext,

@@ -1,6 +1,7 @@
-// The routes of an application's `partyserver` classes, for unmodified partysocket clients. docs/compat/parties.md explains how to use
-// them. Only the bindings in `edge({ parties })` are served. We do not use partyserver's own router, because it serves every binding and
-// would expose the edge's own objects.
+// The routes of an application's `partyserver` classes, for unmodified partysocket clients.
+// docs/compat/parties.md explains how to use them. Only the bindings in `edge({ parties })` are
+// served. We do not use partyserver's own router, because it serves every binding and would expose
+// the edge's own objects.
 
 import { userJson } from '../../../protocol/core/access/access.ts'
 import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
@@ -27,7 +28,10 @@ function partyRoutes(bindings: readonly string[]): Routes {
     access: { compatRoom: (c) => `parties/${c.req.param('server')}/${objectNameOf(c)}` },
     network: () => DEFAULT_NETWORK,
     priority: 'normal',
-    path: { server: s.described('The binding of the class, in kebab case', s.text()), room: s.roomName },
+    path: {
+      server: s.described('The binding of the class, in kebab case', s.text()),
+      room: s.roomName,
+    },
     query: { token: s.described('The access token, which a closed edge requires', s.text()) },
     responses: { 101: SOCKET, 200: { description: "The application's answer" } },
     errors: { 400: ['bad-name'], 403: ['not-allowed', 'blacklisted'], 404: ['not-found'] },
@@ -39,16 +43,25 @@ function partyRoutes(bindings: readonly string[]): Routes {
   return Object.fromEntries(methods.map((method) => [`${method} /parties/:server/:room/*`, route]))
 }
 
-/** Converts a binding to its name in URLs as partyserver does, so both `GameRoom` and `GAME_ROOM` become `game-room`. */
+/**
+ * Converts a binding to its name in URLs as partyserver does, so both `GameRoom` and `GAME_ROOM`
+ * become `game-room`.
+ */
 function serverNameOf(binding: string): string {
   const words = binding === binding.toUpperCase() ? binding : binding.replace(/(?!^)[A-Z]/g, '-$&')
   return words.toLowerCase().replaceAll('_', '-')
 }
 
-/** partyserver names an object after the undecoded path segment. We do the same, so that objects find the data that they already stored. */
+/**
+ * partyserver names an object after the undecoded path segment. We do the same, so that objects
+ * find the data that they already stored.
+ */
 const objectNameOf = (c: EdgeContext) => new URL(c.req.url).pathname.split('/')[3] ?? ''
 
-async function passToParty(c: EdgeContext, bindingOf: ReadonlyMap<string, string>): Promise<Response> {
+async function passToParty(
+  c: EdgeContext,
+  bindingOf: ReadonlyMap<string, string>,
+): Promise<Response> {
   const { server = '' } = c.req.param()
   const binding = bindingOf.get(server)
   if (binding === undefined)
@@ -60,14 +73,20 @@ async function passToParty(c: EdgeContext, bindingOf: ReadonlyMap<string, string
     )
   const objects = Reflect.get(c.env, binding) as CompatObjects | undefined
   if (objects === undefined)
-    throw new Misconfigured(`add the Durable Object binding ${binding} to your wrangler configuration`)
+    throw new Misconfigured(
+      `add the Durable Object binding ${binding} to your wrangler configuration`,
+    )
   const response = await objects
     .getByName(objectNameOf(c))
     .fetch(partyRequest(c.req.raw, server, c.get('compat')))
   return isUpgrade(c.req.raw) ? refuseIfFull(c, response) : response
 }
 
-function partyRequest(original: Request, server: string, { client, access }: AdmittedClient): Request {
+function partyRequest(
+  original: Request,
+  server: string,
+  { client, access }: AdmittedClient,
+): Request {
   const url = new URL(original.url)
   setSocketCaller(url, client)
   if (access === undefined) url.searchParams.delete(USER_PARAMETER)

@@ -1,4 +1,5 @@
-// The routes of a PeerServer, for unmodified PeerJS clients. docs/compat/peerjs.md explains how to use them.
+// The routes of a PeerServer, for unmodified PeerJS clients. docs/compat/peerjs.md explains how to
+// use them.
 
 import {
   isPeerjsId,

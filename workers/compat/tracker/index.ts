@@ -3,7 +3,12 @@
 import { TRACKER_SHARDS } from '../../../protocol/compat/tracker/limits.ts'
 import { shardOf } from '../../../protocol/core/base/names.ts'
 import type { EdgeContext, EdgeFeature, Env } from '../../core/feature.ts'
-import { COMPAT_QUERY, COMPAT_SOCKET, type CompatObjects, passSocket } from '../../core/routes/socket.ts'
+import {
+  COMPAT_QUERY,
+  COMPAT_SOCKET,
+  type CompatObjects,
+  passSocket,
+} from '../../core/routes/socket.ts'
 
 interface Bindings extends Env {
   readonly TRACKERS: CompatObjects
@@ -29,7 +34,8 @@ export const tracker: EdgeFeature = {
 async function openSocket(c: EdgeContext): Promise<Response> {
   const env = c.env as Bindings
   const { client } = c.get('compat')
-  // All sockets from one address go to the same object, so that it can limit how many that address opens.
+  // All sockets from one address go to the same object, so that it can limit how many that address
+  // opens.
   const shard = shardOf(
     client.address ?? crypto.randomUUID(),
     TRACKER_SHARDS.read('TRACKER_SHARDS', env.TRACKER_SHARDS),

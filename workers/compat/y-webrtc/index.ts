@@ -1,7 +1,12 @@
 // The signaling route for unmodified y-webrtc clients. See docs/compat/y-webrtc.md.
 
 import type { EdgeFeature, Env } from '../../core/feature.ts'
-import { COMPAT_QUERY, COMPAT_SOCKET, type CompatObjects, passSocket } from '../../core/routes/socket.ts'
+import {
+  COMPAT_QUERY,
+  COMPAT_SOCKET,
+  type CompatObjects,
+  passSocket,
+} from '../../core/routes/socket.ts'
 
 interface Bindings extends Env {
   readonly Y_WEBRTC_HUBS: CompatObjects
@@ -16,8 +21,8 @@ export const yWebrtc: EdgeFeature = {
       access: { compatRoom: () => 'compat/y-webrtc' },
       query: COMPAT_QUERY,
       ...COMPAT_SOCKET,
-      // We refuse with an HTTP error instead of closing the socket, because the client reconnects without any backoff if its socket was
-      // open even briefly.
+      // We refuse with an HTTP error instead of closing the socket, because the client reconnects
+      // without any backoff if its socket was open even briefly.
       socketRefusal: 'status',
       handler: (c) => passSocket(c, (c.env as Bindings).Y_WEBRTC_HUBS, 'compat/y-webrtc'),
     },

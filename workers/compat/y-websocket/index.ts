@@ -2,7 +2,12 @@
 
 import { IDLE_DAYS } from '../../../protocol/compat/y-websocket/limits.ts'
 import type { EdgeFeature, Env } from '../../core/feature.ts'
-import { COMPAT_QUERY, COMPAT_SOCKET, type CompatObjects, passSocket } from '../../core/routes/socket.ts'
+import {
+  COMPAT_QUERY,
+  COMPAT_SOCKET,
+  type CompatObjects,
+  passSocket,
+} from '../../core/routes/socket.ts'
 import * as s from '../../core/schema.ts'
 
 interface Bindings extends Env {
@@ -21,7 +26,8 @@ export const yWebsocket: EdgeFeature = {
       query: COMPAT_QUERY,
       ...COMPAT_SOCKET,
       socketRefusal: 'close',
-      handler: (c) => passSocket(c, (c.env as Bindings).Y_WEBSOCKET_ROOMS, c.req.param('room') ?? ''),
+      handler: (c) =>
+        passSocket(c, (c.env as Bindings).Y_WEBSOCKET_ROOMS, c.req.param('room') ?? ''),
     },
   },
 }

@@ -1,4 +1,5 @@
-// Authorization on a closed edge. The application decides what a peer may do through a signed token, the `authorize` hook, or both.
+// Authorization on a closed edge. The application decides what a peer may do through a signed
+// token, the `authorize` hook, or both.
 
 import {
   type Access,
@@ -30,15 +31,24 @@ function needsToken(c: EdgeContext): boolean {
   return TOKEN_SECRET !== '' || TOKEN_JWKS_URL !== ''
 }
 
-/** Splits credentials of the form `pass.token`, where the token is in base64url. A token that cannot be decoded counts as missing. */
-export function splitCredentials(credentials: string): { readonly pass: string; readonly token?: string } {
+/**
+ * Splits credentials of the form `pass.token`, where the token is in base64url. A token that cannot
+ * be decoded counts as missing.
+ */
+export function splitCredentials(credentials: string): {
+  readonly pass: string
+  readonly token?: string
+} {
   const [pass = '', encoded = ''] = credentials.split('.', 2)
   const bytes = fromBase64url(encoded)
   if (!bytes?.length || bytes.length > TOKEN_LENGTH_MAX) return { pass }
   return { pass, token: new TextDecoder().decode(bytes) }
 }
 
-/** Resolves to a lease, to the reason for a refusal, or to undefined on an open edge. The peer's pass must be checked first. */
+/**
+ * Resolves to a lease, to the reason for a refusal, or to undefined on an open edge. The peer's
+ * pass must be checked first.
+ */
 export async function leaseFor(
   c: EdgeContext,
   subject: Uint8Array,
@@ -52,14 +62,15 @@ export async function leaseFor(
   const access = await allowedAccess(c, peer, token, need)
   if (typeof access === 'string') return access
   c.set('userId', access.userId)
-  const validForMs = c.get('authorize') === undefined ? (access.expiresAt?.getTime() ?? 0) - Date.now() : 0
+  const validForMs =
+    c.get('authorize') === undefined ? (access.expiresAt?.getTime() ?? 0) - Date.now() : 0
   const lifetimeMs = leaseLifetimeMs(validForMs, c.get('settings').ACCESS_LEASE_MS)
   return leaseOf(peer, access, lifetimeMs, need)
 }
 
 /**
- * Authorizes a request on a closed edge. Resolves to the user's access if that access covers `need`, or to the reason for the refusal if it
- * does not.
+ * Authorizes a request on a closed edge. Resolves to the user's access if that access covers
+ * `need`, or to the reason for the refusal if it does not.
  */
 export async function allowedAccess(
   c: EdgeContext,
@@ -79,8 +90,8 @@ export async function allowedAccess(
   if (!decision) return 'the application refused this user'
   const problem = accessProblem(decision)
   if (problem !== undefined) return `authorize(): ${problem}`
-  // A field that the hook leaves undefined keeps the token's value. Overwriting it would widen the user's access, because a missing list
-  // allows everything.
+  // A field that the hook leaves undefined keeps the token's value. Overwriting it would widen the
+  // user's access, because a missing list allows everything.
   const defined = Object.entries(decision).filter(([, value]) => value !== undefined)
   const access: Access = { ...signed, ...Object.fromEntries(defined) }
   if (c.get('settings').TOKENS_REVOKED.has(access.userId)) return 'the user was revoked'
@@ -89,16 +100,22 @@ export async function allowedAccess(
 }
 
 /**
- * Rooms with reserved names are internal, so tokens need not list them. A document's scope needs access to that document, group rooms need
- * the right `join`, and other internal rooms need `dht`.
+ * Rooms with reserved names are internal, so tokens need not list them. A document's scope needs
+ * access to that document, group rooms need the right `join`, and other internal rooms need `dht`.
  */
 function needOf(network: string, right: Right | undefined, room?: string): AccessNeed {
   const document = documentOf(room)
-  if (document !== undefined || room?.startsWith(GROUP_PREFIX)) return { network, document, right: 'join' }
-  return room !== undefined && isReservedName(room) ? { network, right: 'dht' } : { network, room, right }
+  if (document !== undefined || room?.startsWith(GROUP_PREFIX))
+    return { network, document, right: 'join' }
+  return room !== undefined && isReservedName(room)
+    ? { network, right: 'dht' }
+    : { network, room, right }
 }
 
-/** Returns the route that renews the lease of a socket. Its path is the socket's path followed by `/lease`. */
+/**
+ * Returns the route that renews the lease of a socket. Its path is the socket's path followed by
+ * `/lease`.
+ */
 export function leaseRoute(
   socket: Required<Pick<Route, 'access' | 'path' | 'query'>>,
   objectOf: (c: EdgeContext) => LeaseStub | undefined | Promise<LeaseStub | undefined>,
@@ -113,12 +130,14 @@ export function leaseRoute(
     },
     responses: {
       204: {
-        description: 'The caller still has access, and the lease was renewed if it belongs to the caller',
+        description:
+          'The caller still has access, and the lease was renewed if it belongs to the caller',
       },
     },
     async handler(c) {
       const lease = c.get('lease')
-      if (lease !== undefined) await (await objectOf(c))?.renewLease(c.req.query('lease') ?? '', lease)
+      if (lease !== undefined)
+        await (await objectOf(c))?.renewLease(c.req.query('lease') ?? '', lease)
       return c.body(null, 204)
     },
   }

@@ -1,5 +1,6 @@
-// Admits third-party clients such as PeerJS and y-websocket. They have no pass and cannot renew a lease, so on a closed edge their sockets
-// get a fixed expiry time. The blacklist identifies such a client by its user id, or by its address if it has no user id (decision 24).
+// Admits third-party clients such as PeerJS and y-websocket. They have no pass and cannot renew a
+// lease, so on a closed edge their sockets get a fixed expiry time. The blacklist identifies such a
+// client by its user id, or by its address if it has no user id (decision 24).
 
 import { type Access, isReadOnly, TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
 import { admissionFingerprint } from '../../../protocol/core/admission/fingerprint.ts'
@@ -12,24 +13,32 @@ import { peerWaitMs } from '../middleware/rate-limit.ts'
 import type { HttpRefusal } from '../refusal.ts'
 import { accessMode, allowedAccess } from './authorization.ts'
 
-/** Maximum lifetime of a socket, and therefore the maximum time for which a revoked user stays connected. */
+/**
+ * Maximum lifetime of a socket, and therefore the maximum time for which a revoked user stays
+ * connected.
+ */
 const SOCKET_LIFETIME_MS = 3_600_000
 
 /**
- * Returns a refusal, or stores the admitted client in the context as `compat`. These clients have no read-only mode, so on a closed edge
- * the user must be allowed to send in `room`.
+ * Returns a refusal, or stores the admitted client in the context as `compat`. These clients have
+ * no read-only mode, so on a closed edge the user must be allowed to send in `room`.
  */
-export async function admitCompatClient(c: EdgeContext, room: string): Promise<HttpRefusal | undefined> {
+export async function admitCompatClient(
+  c: EdgeContext,
+  room: string,
+): Promise<HttpRefusal | undefined> {
   const access = accessMode(c) === 'open' ? undefined : await accessOf(c, room)
   if (typeof access === 'string') return [403, 'not-allowed', `${access} (room ${room})`]
   const address = await hashAddress(c.req.raw, c.env, 'a compat client')
   const user = access?.userId === undefined ? undefined : await compatUserPeer(access.userId)
   const retryAfterMs = user === undefined ? 0 : peerWaitMs(c, user)
-  if (retryAfterMs > 0) return [429, 'rate-limited', 'too many requests from this user', { retryAfterMs }]
+  if (retryAfterMs > 0)
+    return [429, 'rate-limited', 'too many requests from this user', { retryAfterMs }]
   const peer = user ?? address
   const refusal = peer && (await admitPeer(c, peer))
   if (refusal !== undefined) return refusal
-  const untilMs = access && Math.min(access.expiresAt?.getTime() ?? Infinity, Date.now() + SOCKET_LIFETIME_MS)
+  const untilMs =
+    access && Math.min(access.expiresAt?.getTime() ?? Infinity, Date.now() + SOCKET_LIFETIME_MS)
   const payer = await payerOf(c, access?.userId)
   const client = {
     fingerprint: admissionFingerprint(c.env),
@@ -53,7 +62,11 @@ async function accessOf(c: EdgeContext, room: string): Promise<Access | string> 
   if (token === undefined && accessMode(c) === 'token')
     return 'this edge needs a token; add ?token= to the URL'
   if (token !== undefined && token.length > TOKEN_LENGTH_MAX) return 'the token is too long'
-  const access = await allowedAccess(c, '', token, { network: c.get('network'), room, right: 'join' })
+  const access = await allowedAccess(c, '', token, {
+    network: c.get('network'),
+    room,
+    right: 'join',
+  })
   if (typeof access === 'string') return access
   if (isReadOnly(access, { room })) return 'the user may only read this room'
   return access.rights?.includes('send') === false ? "the user lacks the right 'send'" : access

@@ -1,9 +1,10 @@
-// Access control for all routes. Every route declares who may call it (`Route.access`), and `checkAccess` enforces that before the handler
-// runs, for HTTP requests and sockets alike.
+// Access control for all routes. Every route declares who may call it (`Route.access`), and
+// `checkAccess` enforces that before the handler runs, for HTTP requests and sockets alike.
 //
-// A peer is checked in three steps. Its pass proves who it is (admission.ts). On a closed edge, the application then decides what the peer
-// may do (authorization.ts). The peer's rate limit and the blacklist are applied last, so that a caller whom the application refused cannot
-// cause any write. For a socket, the lease carries the peer's rights to the Durable Object.
+// A peer is checked in three steps. Its pass proves who it is (admission.ts). On a closed edge, the
+// application then decides what the peer may do (authorization.ts). The peer's rate limit and the
+// blacklist are applied last, so that a caller whom the application refused cannot cause any write.
+// For a socket, the lease carries the peer's rights to the Durable Object.
 
 import { EXPIRED } from '../../../protocol/core/access/access.ts'
 import { offeredPass } from '../../../protocol/core/room/upgrade-headers.ts'
@@ -21,12 +22,13 @@ const OPEN_EDGE =
   "this client has a token, but the edge is open to everyone; set the edge's TOKEN_SECRET, or remove `token`"
 
 /**
- * Returns a refusal if access is denied. If access is granted, returns undefined and records the caller on the context: `pass` and `lease`
- * for a peer, or `compat` for a third-party client.
+ * Returns a refusal if access is denied. If access is granted, returns undefined and records the
+ * caller on the context: `pass` and `lease` for a peer, or `compat` for a third-party client.
  */
 export async function checkAccess(c: EdgeContext, route: Route): Promise<Response | undefined> {
   const { access } = route
-  if (access === 'public' || (access === 'viewerIfClosed' && accessMode(c) === 'open')) return undefined
+  if (access === 'public' || (access === 'viewerIfClosed' && accessMode(c) === 'open'))
+    return undefined
   if (typeof access === 'string')
     return access !== 'admin' && isViewOpen(c) ? undefined : refuseUnlessAdmin(c)
   const refusal =
@@ -56,14 +58,25 @@ async function admitCaller(
     : await authenticateRequest(c, owner?.(c))
   if (!('pass' in caller)) return caller
   const { pass, token } = caller
-  const lease = await leaseFor(c, pass.subject, token, right, room ?? (await scope?.(c, pass.subject)))
+  const lease = await leaseFor(
+    c,
+    pass.subject,
+    token,
+    right,
+    room ?? (await scope?.(c, pass.subject)),
+  )
   if (typeof lease === 'string') {
     const code = Object.values(EXPIRED).includes(lease) ? 'token-expired' : 'not-allowed'
     return [403, code, lease, { detail: lease }]
   }
   const retryAfterMs = peerWaitMs(c, pass.subject)
   if (retryAfterMs > 0)
-    return [429, 'rate-limited', 'too many requests from this peer; try again later', { retryAfterMs }]
+    return [
+      429,
+      'rate-limited',
+      'too many requests from this peer; try again later',
+      { retryAfterMs },
+    ]
   const refusal = await admitPeer(c, pass.subject)
   if (refusal !== undefined) return refusal
   if (c.get('newPass') !== undefined) counters.passes.add('')
@@ -74,6 +87,7 @@ async function admitCaller(
 
 /** True if the credentials have the form `pass.token`, even if the token is empty. */
 function presentsToken(request: Request): boolean {
-  const credentials = offeredPass(request.headers.get('Sec-WebSocket-Protocol')) ?? bearerOf(request)
+  const credentials =
+    offeredPass(request.headers.get('Sec-WebSocket-Protocol')) ?? bearerOf(request)
   return credentials?.includes('.') === true
 }

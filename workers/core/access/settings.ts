@@ -37,10 +37,14 @@ export const ACCESS_SETTINGS = {
   ),
 }
 
-/** Keys fetched over plain HTTP could be replaced in transit, so plain HTTP is allowed only for localhost. */
+/**
+ * Keys fetched over plain HTTP could be replaced in transit, so plain HTTP is allowed only for
+ * localhost.
+ */
 function isTrustworthy(address: string): boolean {
   const { protocol, hostname } = URL.parse(address) ?? {}
   return (
-    protocol === 'https:' || (protocol === 'http:' && (hostname === 'localhost' || hostname === '127.0.0.1'))
+    protocol === 'https:' ||
+    (protocol === 'http:' && (hostname === 'localhost' || hostname === '127.0.0.1'))
   )
 }

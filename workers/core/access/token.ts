@@ -1,5 +1,6 @@
-// Verifies the JWTs that an application's server issues: HS256 with TOKEN_SECRET, and ES256 or EdDSA with the keys at TOKEN_JWKS_URL. We
-// cache those keys ourselves because jose's remote key set neither limits failed downloads nor survives an outage.
+// Verifies the JWTs that an application's server issues: HS256 with TOKEN_SECRET, and ES256 or
+// EdDSA with the keys at TOKEN_JWKS_URL. We cache those keys ourselves because jose's remote key
+// set neither limits failed downloads nor survives an outage.
 
 import { createLocalJWKSet, errors, type JWTVerifyGetKey, jwtVerify } from 'jose'
 import {
@@ -32,7 +33,10 @@ class PublicKeys {
     this.url = url
   }
 
-  /** Finds the key for a token. Rejects with `Unavailable` if the key is unknown but might appear in a later download of the key set. */
+  /**
+   * Finds the key for a token. Rejects with `Unavailable` if the key is unknown but might appear in
+   * a later download of the key set.
+   */
   async find(...token: Parameters<JWTVerifyGetKey>) {
     const isFresh = Date.now() - this.#loadedAtMs > REFRESH_MS && (await this.#download())
     try {
@@ -53,14 +57,18 @@ class PublicKeys {
   async #download(): Promise<boolean> {
     const before = this.#keys
     if (Date.now() - this.#triedAtMs < DOWNLOAD_MS) {
-      // We poll instead of sharing a promise, because in workerd a promise created by one request may never resolve for another.
+      // We poll instead of sharing a promise, because in workerd a promise created by one request
+      // may never resolve for another.
       while (Date.now() < this.#busyUntilMs) await sleep(50)
       return this.#keys !== before
     }
     this.#triedAtMs = Date.now()
     this.#busyUntilMs = this.#triedAtMs + DOWNLOAD_MS
     try {
-      const response = await fetch(this.url, { redirect: 'manual', signal: AbortSignal.timeout(DOWNLOAD_MS) })
+      const response = await fetch(this.url, {
+        redirect: 'manual',
+        signal: AbortSignal.timeout(DOWNLOAD_MS),
+      })
       if (!response.ok) {
         await response.body?.cancel()
         throw new Error(`the server answered with status ${response.status}`)
@@ -88,8 +96,14 @@ function unavailable(): Unavailable {
 /** Shared by all requests of this isolate. */
 let publicKeys: PublicKeys | undefined
 
-/** Resolves to the token's access, or to the reason for its refusal. Rejects with `Unavailable` if the keys cannot be downloaded. */
-export async function verifyToken(token: string | undefined, settings: Settings): Promise<Access | string> {
+/**
+ * Resolves to the token's access, or to the reason for its refusal. Rejects with `Unavailable` if
+ * the keys cannot be downloaded.
+ */
+export async function verifyToken(
+  token: string | undefined,
+  settings: Settings,
+): Promise<Access | string> {
   if (token === undefined) return 'this edge needs a token; pass the `token` option to connect()'
   const { TOKEN_SECRET, TOKEN_JWKS_URL, TOKEN_AUDIENCE, TOKENS_REVOKED } = settings
   const algorithms = [
@@ -103,7 +117,18 @@ export async function verifyToken(token: string | undefined, settings: Settings)
       algorithms,
       requiredClaims: ['exp'],
     })
-    const { sub: userId, loginId, jti, aud, claims, networks, rooms, documents, readOnly, rights } = payload
+    const {
+      sub: userId,
+      loginId,
+      jti,
+      aud,
+      claims,
+      networks,
+      rooms,
+      documents,
+      readOnly,
+      rights,
+    } = payload
     // We check the audience, because the same key may also sign tokens for other purposes.
     const isOwn = protectedHeader.alg === 'HS256' && (aud ?? OWN_AUDIENCE) === OWN_AUDIENCE
     if (!isOwn && ![aud].flat().includes(TOKEN_AUDIENCE))
@@ -127,7 +152,8 @@ export async function verifyToken(token: string | undefined, settings: Settings)
   } catch (error) {
     if (error instanceof Unavailable) throw error
     if (error instanceof errors.JWTExpired) return EXPIRED.token
-    if (error instanceof errors.JWTClaimValidationFailed) return `the token needs a valid \`${error.claim}\``
+    if (error instanceof errors.JWTClaimValidationFailed)
+      return `the token needs a valid \`${error.claim}\``
     return 'invalid token; it must be a JWT, signed with TOKEN_SECRET or a key at TOKEN_JWKS_URL'
   }
 }

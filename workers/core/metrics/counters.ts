@@ -1,4 +1,5 @@
-// This isolate's counters and circuit breakers. An edge runs in many isolates, and each counts only the requests that it handles.
+// This isolate's counters and circuit breakers. An edge runs in many isolates, and each counts only
+// the requests that it handles.
 
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import { BreakerTable } from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'
@@ -6,8 +7,18 @@ import { CLASS_CALLS_MIN } from '../../../protocol/core/edge/circuit-breaker/cir
 import { addMetric, type Metrics } from '../../../protocol/core/edge/metrics.ts'
 import { Counter, Histogram, labels } from './prometheus.ts'
 
-const CALL_ENDS = ['succeeded', 'refused', 'failed', 'timeout', 'open-object', 'open-class'] as const
-/** `refused` means that the object rejected the arguments. `open-…` means that an open circuit breaker prevented the call. */
+const CALL_ENDS = [
+  'succeeded',
+  'refused',
+  'failed',
+  'timeout',
+  'open-object',
+  'open-class',
+] as const
+/**
+ * `refused` means that the object rejected the arguments. `open-…` means that an open circuit
+ * breaker prevented the call.
+ */
 export type CallEnd = (typeof CALL_ENDS)[number]
 
 export const EXPORT_ENDS = ['exported', 'failed', 'dropped'] as const
@@ -39,14 +50,18 @@ export function countRefusal(code: string, over: 'http' | 'socket'): void {
 
 export function countCall(objectClass: string, end: CallEnd): void {
   counters.calls.add(callLabels(objectClass, end))
-  if (end !== 'succeeded' && end !== 'refused') addMetric(unreported.counts, `failedClass ${objectClass}`)
+  if (end !== 'succeeded' && end !== 'refused')
+    addMetric(unreported.counts, `failedClass ${objectClass}`)
 }
 
 const callLabels = (objectClass: string, end: CallEnd) => `class="${objectClass}",outcome="${end}"`
 
 const breakers = new Map<string, BreakerTable>()
 
-/** Returns the circuit breakers of a class of Durable Objects. The first call adds the class to the metrics. */
+/**
+ * Returns the circuit breakers of a class of Durable Objects. The first call adds the class to the
+ * metrics.
+ */
 export function breakersOf(objectClass: string): BreakerTable {
   let table = breakers.get(objectClass)
   if (table === undefined) {
@@ -85,7 +100,10 @@ export function isSlow(nowMs: number): boolean {
 let name: string | undefined
 let startedAtMs: number | undefined
 
-/** Returns this isolate's name and start time. Both are set on first use, because a Worker has no clock or randomness during startup. */
+/**
+ * Returns this isolate's name and start time. Both are set on first use, because a Worker has no
+ * clock or randomness during startup.
+ */
 export function isolate(): { readonly name: string; readonly startedAtMs: number } {
   startedAtMs ??= Date.now()
   name ??= crypto.randomUUID().slice(0, 8)

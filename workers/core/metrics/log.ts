@@ -1,5 +1,6 @@
-// Writes one line of JSON for each failed or traced request, subject to a rate limit. A line contains the route's pattern, but never
-// headers, addresses or bodies. Anything in an error that looks like a key, a pass or an id is redacted.
+// Writes one line of JSON for each failed or traced request, subject to a rate limit. A line
+// contains the route's pattern, but never headers, addresses or bodies. Anything in an error that
+// looks like a key, a pass or an id is redacted.
 
 import { FULL, take } from '../../../protocol/core/base/token-bucket.ts'
 import {
@@ -33,7 +34,10 @@ export function log({ requestId, failure, ...line }: LogLine, nowMs: number): vo
   )
 }
 
-/** Returns a handler that logs an error which does not fail its request, such as that of background work. */
+/**
+ * Returns a handler that logs an error which does not fail its request, such as that of background
+ * work.
+ */
 export function logFailure(of: string): (error: unknown) => undefined {
   return (error) => void write({ level: 'error' }, { of, error }, Date.now())
 }
@@ -61,7 +65,9 @@ function write(line: object, failure: LogLine['failure'], nowMs: number): void {
 function errorText(error: unknown): string {
   if (!(error instanceof Error)) return redacted(typeof error)
   const { name, message, stack = '' } = error
-  const frames = stack.split('\n').flatMap((line) => /^\s+at ([\w.#<>$ ]+)/.exec(line)?.[1]?.trim() ?? [])
+  const frames = stack
+    .split('\n')
+    .flatMap((line) => /^\s+at ([\w.#<>$ ]+)/.exec(line)?.[1]?.trim() ?? [])
   return [redacted(`${name}: ${message}`).slice(0, LOG_TEXT_MAX), ...frames.slice(0, 4)].join(' < ')
 }
 

@@ -15,10 +15,15 @@ const NO_ROUTE = 'none'
 const NO_TRACES: TraceSettings = { TRACE_SAMPLE: 0, TRACE_COLLECTOR: '', TRACE_HEADERS: {} }
 
 const failedRoutes = new WeakMap<Request, string>()
-/** Returns the method and pattern of the route if the request failed because of a fault in the edge. */
+/**
+ * Returns the method and pattern of the route if the request failed because of a fault in the edge.
+ */
 export const failedRouteOf = (request: Request) => failedRoutes.get(request)
 
-/** Runs and measures the rest of the request. `start` receives the request's meter before any handler runs. */
+/**
+ * Runs and measures the rest of the request. `start` receives the request's meter before any
+ * handler runs.
+ */
 export async function measure(
   c: EdgeContext,
   pattern: string,
@@ -28,14 +33,19 @@ export async function measure(
 ): Promise<void> {
   const meter = meterFor(c.req.raw, settings ?? NO_TRACES, Date.now())
   start(meter)
-  // The runtime cancels a request when its client disconnects. `waitUntil` ensures that such a request is still counted and releases its
-  // resources.
+  // The runtime cancels a request when its client disconnects. `waitUntil` ensures that such a
+  // request is still counted and releases its resources.
   const done = next().then(() => noteEnd(c, pattern, meter, settings ?? NO_TRACES))
   c.executionCtx.waitUntil(done)
   await done
 }
 
-function noteEnd(c: EdgeContext, pattern: string, meter: RequestMeter, settings: TraceSettings): void {
+function noteEnd(
+  c: EdgeContext,
+  pattern: string,
+  meter: RequestMeter,
+  settings: TraceSettings,
+): void {
   const endedAtMs = Date.now()
   const { status } = c.res
   const route = pattern === '/*' ? NO_ROUTE : pattern
@@ -44,12 +54,15 @@ function noteEnd(c: EdgeContext, pattern: string, meter: RequestMeter, settings:
   counters.requests.add(`method="${method}",route="${route}",status="${status}"`)
   counters.durations.observe(`route="${route}"`, ms)
   if (isUpgrade(c.req.raw) && status === 101)
-    counters.upgrades.add(`route="${route}",outcome="${wasRefused(c.res) ? 'refused' : 'accepted'}"`)
+    counters.upgrades.add(
+      `route="${route}",outcome="${wasRefused(c.res) ? 'refused' : 'accepted'}"`,
+    )
   const failed = hasFailed(c, meter)
   if (failed) failedRoutes.set(c.req.raw, `${method} ${route}`)
   const { trace } = meter
   if (!failed && trace === undefined) return
-  const failure = meter.failure ?? (c.error === undefined ? undefined : { of: route, error: c.error })
+  const failure =
+    meter.failure ?? (c.error === undefined ? undefined : { of: route, error: c.error })
   const requestId = c.get('requestId') ?? ''
   const level = failed ? 'error' : 'info'
   log({ level, requestId, method, route, status, ms, traceId: trace?.traceId, failure }, endedAtMs)
@@ -64,8 +77,8 @@ function noteEnd(c: EdgeContext, pattern: string, meter: RequestMeter, settings:
 }
 
 /**
- * Status 501 only means that a feature is not configured. A refused socket has status 101 just like an accepted socket, so refusals need a
- * separate check.
+ * Status 501 only means that a feature is not configured. A refused socket has status 101 just like
+ * an accepted socket, so refusals need a separate check.
  */
 function hasFailed(c: EdgeContext, { failure, wasShed }: RequestMeter): boolean {
   const { status } = c.res

@@ -1,5 +1,6 @@
-// Wraps the Worker's Durable Object bindings. Every call goes through the circuit breakers, has a timeout, is counted, and becomes a span
-// if the request is traced. Handlers use the wrapped bindings exactly as they would use the real ones.
+// Wraps the Worker's Durable Object bindings. Every call goes through the circuit breakers, has a
+// timeout, is counted, and becomes a span if the request is traced. Handlers use the wrapped
+// bindings exactly as they would use the real ones.
 
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { quotaProblemOf } from '../../../protocol/core/edge/budget/quota.ts'
@@ -18,7 +19,10 @@ const METER = Symbol('meter')
 type MeteredEnv = Env & { readonly [METER]: RequestMeter }
 type Bindings = Readonly<Record<string, Namespace<object>>>
 
-/** Takes the class names keyed by binding, and returns a function that wraps the environment for one request. */
+/**
+ * Takes the class names keyed by binding, and returns a function that wraps the environment for one
+ * request.
+ */
 export function meterObjects(objects: Readonly<Record<string, string>>) {
   /** Bindings are wrapped lazily by getters, because most requests use only one of them. */
   const propertiesFor = (env: Bindings) =>
@@ -35,7 +39,8 @@ export function meterObjects(objects: Readonly<Record<string, string>>) {
   /** An isolate normally has one environment, so the getters are defined only once. */
   const prototypes = new WeakMap<Env, object>()
   return (env: Env, meter: RequestMeter): Env => {
-    const prototype = prototypes.get(env) ?? Object.create(env, propertiesFor(env as unknown as Bindings))
+    const prototype =
+      prototypes.get(env) ?? Object.create(env, propertiesFor(env as unknown as Bindings))
     prototypes.set(env, prototype)
     const wrapped = Object.create(prototype)
     wrapped[METER] = meter
@@ -43,14 +48,19 @@ export function meterObjects(objects: Readonly<Record<string, string>>) {
   }
 }
 
-function metered(namespace: Namespace<object>, objectClass: string, meter: RequestMeter): Namespace<object> {
+function metered(
+  namespace: Namespace<object>,
+  objectClass: string,
+  meter: RequestMeter,
+): Namespace<object> {
   return {
     getByName: (name, options) =>
       new Proxy(namespace.getByName(name, options), {
         get: (stub, method) => {
           // `await` looks for a `then` method, and must not mistake the stub for a promise.
           if (typeof method !== 'string' || method === 'then') return undefined
-          return (...args: readonly unknown[]) => call({ objectClass, name, method, meter }, stub, args)
+          return (...args: readonly unknown[]) =>
+            call({ objectClass, name, method, meter }, stub, args)
         },
       }),
   }
@@ -63,7 +73,9 @@ interface CallTarget {
   readonly meter: RequestMeter
 }
 
-/** The times at which an object started and finished handling a call, according to its own clock. */
+/**
+ * The times at which an object started and finished handling a call, according to its own clock.
+ */
 interface ObjectTiming {
   readonly beganAtMs: number
   readonly endedAtMs: number
@@ -91,13 +103,14 @@ async function call(target: CallTarget, stub: object, args: readonly unknown[]):
   try {
     if (tracing === undefined || isFetch) {
       const invoke = () => (stub as Callable)[method]?.(...args)
-      // `fetch` is only used to open sockets. We set no timeout for it, because clients have their own timeout, and a timer would add 10%
-      // to the cost of a join.
+      // `fetch` is only used to open sockets. We set no timeout for it, because clients have their
+      // own timeout, and a timer would add 10% to the cost of a join.
       const answer = isFetch ? await invoke() : await withCallTimeout(invoke)
       recordCall(target, verdict, tracing, beganAtMs, 'succeeded')
       return answer
     }
-    // RPC has no headers for the trace context. Instead, the object returns its timing and the Worker creates the span.
+    // RPC has no headers for the trace context. Instead, the object returns its timing and the
+    // Worker creates the span.
     const { answer, ...timing } = (await withCallTimeout(() =>
       (stub as Callable).timed?.(method, args),
     )) as Timed
@@ -112,7 +125,8 @@ async function call(target: CallTarget, stub: object, args: readonly unknown[]):
 
 function endOf(error: unknown): CallEnd {
   if (error instanceof Unavailable) return 'timeout'
-  // A quota error must not open the breaker, because an open breaker would hide the cause and block reads that still work.
+  // A quota error must not open the breaker, because an open breaker would hide the cause and block
+  // reads that still work.
   if (quotaProblemOf(error) !== undefined) return 'refused'
   // These errors mean that the object is healthy but rejected the arguments or the settings.
   return error instanceof RangeError || error instanceof TypeError ? 'refused' : 'failed'
@@ -136,7 +150,12 @@ function recordCall(
   const attributes = { 'rpc.service': objectClass, 'rpc.method': method, 'waypost.outcome': end }
   meter.end(tracing, { name: `${objectClass}.${method}`, beganAtMs, endedAtMs, failed, attributes })
   if (timing !== undefined)
-    meter.within(tracing, { name: `${objectClass} handles ${method}`, ...timing, failed, attributes })
+    meter.within(tracing, {
+      name: `${objectClass} handles ${method}`,
+      ...timing,
+      failed,
+      attributes,
+    })
 }
 
 /** Rejects with `Unavailable` after `CALL_TIMEOUT_MS`. The object may still complete the call. */

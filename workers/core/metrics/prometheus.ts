@@ -1,9 +1,12 @@
-// Counters and histograms in the text format of Prometheus, version 0.0.4. Prometheus's usual JavaScript client needs Node's process and
-// event loop, which an isolate does not have.
+// Counters and histograms in the text format of Prometheus, version 0.0.4. Prometheus's usual
+// JavaScript client needs Node's process and event loop, which an isolate does not have.
 
 import { LATENCY_BUCKETS } from '../../../protocol/core/edge/trace/limits.ts'
 
-/** Labels in Prometheus syntax, such as `method="GET",route="/health"`. The string also serves as the key of the series. */
+/**
+ * Labels in Prometheus syntax, such as `method="GET",route="/health"`. The string also serves as
+ * the key of the series.
+ */
 export type Labels = string
 
 type MetricType = 'counter' | 'gauge' | 'histogram'
@@ -15,12 +18,16 @@ export function labels(values: Readonly<Record<string, string | number>>): Label
     .join(',')
 }
 
-const escaped = (text: string) => text.replace(/[\\"\n]/g, (one) => (one === '\n' ? '\\n' : `\\${one}`))
+const escaped = (text: string) =>
+  text.replace(/[\\"\n]/g, (one) => (one === '\n' ? '\\n' : `\\${one}`))
 
 export class Counter {
   readonly #values = new Map<Labels, number>()
 
-  /** Series with known labels start at 0, because alert rules need a series to exist before its first event. */
+  /**
+   * Series with known labels start at 0, because alert rules need a series to exist before its
+   * first event.
+   */
   constructor(known: readonly Labels[] = []) {
     for (const labels of known) this.#values.set(labels, 0)
   }
@@ -51,7 +58,8 @@ export class Histogram {
     }
     const seconds = ms / 1_000
     let bucket = 0
-    while (bucket < LATENCY_BUCKETS.length && seconds > (LATENCY_BUCKETS[bucket] as number)) bucket++
+    while (bucket < LATENCY_BUCKETS.length && seconds > (LATENCY_BUCKETS[bucket] as number))
+      bucket++
     ;(observed.counts[bucket] as number)++
     observed.sum += seconds
   }
@@ -84,7 +92,10 @@ export class MetricsPage {
     for (const [labels, value] of values) this.#line(name, labels, value)
   }
 
-  /** Adds a network-wide gauge. It has no isolate label, because every isolate reports the same value. */
+  /**
+   * Adds a network-wide gauge. It has no isolate label, because every isolate reports the same
+   * value.
+   */
   sharedGauge(name: string, help: string, values: Iterable<readonly [Labels, number]>): void {
     this.#head(name, help, 'gauge')
     for (const [labels, value] of values) this.#text += `${name}{${labels}} ${value}\n`

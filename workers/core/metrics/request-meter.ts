@@ -1,5 +1,5 @@
-// Tracks the timing, failure and trace spans of one request. This file also decides which requests are traced, and exports their spans to
-// the collector after the response has been sent.
+// Tracks the timing, failure and trace spans of one request. This file also decides which requests
+// are traced, and exports their spans to the collector after the response has been sent.
 
 import { FULL, take } from '../../../protocol/core/base/token-bucket.ts'
 import { VERSION } from '../../../protocol/core/base/version.ts'
@@ -27,8 +27,9 @@ const RATE = { perSecond: TRACED_PER_SECOND, burst: TRACED_PER_SECOND }
 let paidUntilMs = FULL
 
 /**
- * Creates the meter for a request. We trace a random sample of requests, plus the requests that the client is tracing. A rate limit applies
- * to both kinds, and a sample rate of 0 disables all tracing.
+ * Creates the meter for a request. We trace a random sample of requests, plus the requests that the
+ * client is tracing. A rate limit applies to both kinds, and a sample rate of 0 disables all
+ * tracing.
  */
 export function meterFor(
   request: Request,
@@ -42,10 +43,17 @@ export function meterFor(
   if (!taken.ok) return new RequestMeter(nowMs)
   paidUntilMs = taken.paidUntilMs
   const traceId = parent?.traceId ?? newTraceId(randomBytes)
-  return new RequestMeter(nowMs, { traceId, spanId: newSpanId(randomBytes), sampled: true }, parent?.spanId)
+  return new RequestMeter(
+    nowMs,
+    { traceId, spanId: newSpanId(randomBytes), sampled: true },
+    parent?.spanId,
+  )
 }
 
-/** Reads the client's trace context from the header, or from the URL because browsers cannot set headers on WebSockets. */
+/**
+ * Reads the client's trace context from the header, or from the URL because browsers cannot set
+ * headers on WebSockets.
+ */
 function parentOf({ headers, url }: Request): TraceContext | undefined {
   return parseTraceparent(headers.get(TRACE_HEADER) ?? new URL(url).searchParams.get(TRACE_HEADER))
 }
@@ -115,7 +123,9 @@ export class RequestMeter {
   readonly trace: TraceContext | undefined
   readonly parentSpanId: string | undefined
   failure: { readonly of: string; readonly error: unknown } | undefined
-  /** True if the request was refused because of overload. Such refusals are counted but not logged. */
+  /**
+   * True if the request was refused because of overload. Such refusals are counted but not logged.
+   */
   wasShed = false
   readonly #spans: Span[] = []
 

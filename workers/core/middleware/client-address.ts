@@ -1,5 +1,6 @@
-// Determines the client address that rate limits apply to: an IPv4 address, or an IPv6 /64 prefix, which is typically assigned to one
-// household. Durable Objects receive only a keyed hash of it, so they can count sockets per address without learning the address.
+// Determines the client address that rate limits apply to: an IPv4 address, or an IPv6 /64 prefix,
+// which is typically assigned to one household. Durable Objects receive only a keyed hash of it, so
+// they can count sockets per address without learning the address.
 
 import { passSecret } from '../../../protocol/core/admission/pass-secret.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -13,20 +14,26 @@ const TAG_BYTES = 12
 const subtle = crypto.subtle as unknown as Subtle
 const hash = nativeHash(subtle, cachedHmacKeys(subtle, 1))
 
-/** Returns the address to rate limit, or undefined for local requests, such as those in development and tests. */
+/**
+ * Returns the address to rate limit, or undefined for local requests, such as those in development
+ * and tests.
+ */
 export function limitedAddress(request: Request, env: Env): string | undefined {
   return addressOf(request) ?? (settings(env).RATE_LIMIT_LOCAL === 'on' ? 'local' : undefined)
 }
 
-/** Returns the opaque tag by which Durable Objects count an address's sockets, or undefined for local requests. */
+/**
+ * Returns the opaque tag by which Durable Objects count an address's sockets, or undefined for
+ * local requests.
+ */
 export async function addressTag(request: Request, env: Env): Promise<string | undefined> {
   const mac = await hashAddress(request, env, 'a socket')
   return mac && toBase64url(mac.subarray(0, TAG_BYTES))
 }
 
 /**
- * Returns a keyed hash of the client's address, or undefined for local requests, which are not rate limited. Each purpose yields a
- * different hash.
+ * Returns a keyed hash of the client's address, or undefined for local requests, which are not rate
+ * limited. Each purpose yields a different hash.
  */
 export async function hashAddress(
   request: Request,
@@ -38,7 +45,10 @@ export async function hashAddress(
   return keyedHash(env, `address of ${purpose} ${address}`)
 }
 
-/** Hashes text with the edge's secret. The text must start with its purpose, so that hashes for different uses never collide. */
+/**
+ * Hashes text with the edge's secret. The text must start with its purpose, so that hashes for
+ * different uses never collide.
+ */
 export async function keyedHash(env: Env, text: string): Promise<Uint8Array> {
   const secret = await passSecret(env)
   return hash.hmac(utf8(secret), utf8(`waypost/1 ${text}`))
@@ -54,7 +64,10 @@ export function addressOf(request: Request): string | undefined {
 /** Development servers report a loopback address, which Cloudflare never does. */
 const isLoopback = (address: string) => address === '::1' || address.startsWith('127.')
 
-/** Returns the normalized /64 prefix of an IPv6 address, or the plain IPv4 form of an IPv4-mapped address. */
+/**
+ * Returns the normalized /64 prefix of an IPv6 address, or the plain IPv4 form of an IPv4-mapped
+ * address.
+ */
 function prefixOf(address: string): string {
   const inner = /^::ffff:(\d+\.\d+\.\d+\.\d+)$/i.exec(address)?.[1]
   if (inner !== undefined) return inner

@@ -1,5 +1,6 @@
-// Applies the load shedder (protocol/core/edge/rate-limit/load-shedder.ts) at two points. `shedEarly` runs before routing, where a refusal
-// takes a third less CPU time than at any later stage. `shedLoad` runs after the other checks, because it needs the route's priority.
+// Applies the load shedder (protocol/core/edge/rate-limit/load-shedder.ts) at two points.
+// `shedEarly` runs before routing, where a refusal takes a third less CPU time than at any later
+// stage. `shedLoad` runs after the other checks, because it needs the route's priority.
 
 import type { Next } from 'hono'
 import { checkPass } from '../../../protocol/core/admission/pass.ts'
@@ -20,17 +21,25 @@ import { headersFor } from './response-headers.ts'
 /** Shared by all requests of this isolate. */
 export const shedder = new LoadShedder()
 
-/** Rate limits each address while too many requests are arriving. In the normal case it returns undefined synchronously. */
+/**
+ * Rate limits each address while too many requests are arriving. In the normal case it returns
+ * undefined synchronously.
+ */
 export function shedEarly(request: Request, env: Env): undefined | Promise<Response | undefined> {
   const nowMs = Date.now()
-  if (!shedder.countArrival(settingsIfValid(env)?.OVERLOAD_REQUESTS_PER_SECOND ?? 0, nowMs)) return undefined
+  if (!shedder.countArrival(settingsIfValid(env)?.OVERLOAD_REQUESTS_PER_SECOND ?? 0, nowMs))
+    return undefined
   const address = limitedAddress(request, env)
   if (address === undefined) return undefined
   const waitMs = shedder.addressWaitMs(address, nowMs)
   return waitMs === 0 ? undefined : refuseEarly(request, env, waitMs)
 }
 
-async function refuseEarly(request: Request, env: Env, waitMs: number): Promise<Response | undefined> {
+async function refuseEarly(
+  request: Request,
+  env: Env,
+  waitMs: number,
+): Promise<Response | undefined> {
   const headers = { ...headersFor(request, env), 'X-Request-Id': crypto.randomUUID() }
   // Preflights have no pass, and answering one costs no more than refusing it.
   if (request.method === 'OPTIONS' && request.headers.has('Access-Control-Request-Method'))
@@ -38,14 +47,18 @@ async function refuseEarly(request: Request, env: Env, waitMs: number): Promise<
   if (await hasPass(request, env)) return undefined
   counters.refusals.add('code="rate-limited",over="early"')
   const message = `too many requests from this address while the edge is overloaded; try again in ${waitMs} ms`
-  // WebSocket upgrades get this HTTP response too, because opening a socket just to send the reason would cost too much.
+  // WebSocket upgrades get this HTTP response too, because opening a socket just to send the reason
+  // would cost too much.
   return Response.json(
     { error: { code: 'rate-limited', message, retryAfterMs: waitMs } },
     { status: 429, headers: { ...headers, 'Retry-After': `${Math.ceil(waitMs / 1_000)}` } },
   )
 }
 
-/** Returns true if the request has a valid pass, and the peer is within the small rate limit that applies to pass holders. */
+/**
+ * Returns true if the request has a valid pass, and the peer is within the small rate limit that
+ * applies to pass holders.
+ */
 async function hasPass(request: Request, env: Env): Promise<boolean> {
   // A flood must not reach the object that stores the secret. An admitted request will fetch it.
   if (knownPassSecret(env) === undefined) {

@@ -1,5 +1,6 @@
-// Checks that a request's host really belongs to this edge. To get a pass, a client signs the origin that it is calling. If the edge
-// trusted any Host header, a proxy under another name could forward that signature and keep the client's pass.
+// Checks that a request's host really belongs to this edge. To get a pass, a client signs the
+// origin that it is calling. If the edge trusted any Host header, a proxy under another name could
+// forward that signature and keep the client's pass.
 
 const LOOPBACK = /^(localhost|127(\.\d+){3}|\[::1\])$/
 
@@ -17,15 +18,16 @@ const PRIVATE_HOSTS = [
 ]
 
 /**
- * `listed` holds the origins from the EDGE_ORIGINS setting. Loopback origins are always accepted, so that a deployment's settings also work
- * locally.
+ * `listed` holds the origins from the EDGE_ORIGINS setting. Loopback origins are always accepted,
+ * so that a deployment's settings also work locally.
  */
 export function isOwnOrigin(request: Request, listed: ReadonlySet<string>): boolean {
   const { origin, hostname, protocol } = new URL(request.url)
   if (LOOPBACK.test(hostname)) return true
   if (listed.size > 0) return listed.has(origin)
-  // Cloudflare routes only the Worker's own hostnames to it. We recognize Cloudflare by HTTPS together with a data centre code: bare
-  // workerd provides no such code, and wrangler provides one but serves plain HTTP.
+  // Cloudflare routes only the Worker's own hostnames to it. We recognize Cloudflare by HTTPS
+  // together with a data centre code: bare workerd provides no such code, and wrangler provides one
+  // but serves plain HTTP.
   const isRouted = protocol === 'https:' && request.cf?.colo !== undefined
   return isRouted || isLocalHost(hostname)
 }
@@ -33,7 +35,10 @@ export function isOwnOrigin(request: Request, listed: ReadonlySet<string>): bool
 const isLocalHost = (hostname: string) =>
   [LOOPBACK, ...PRIVATE_HOSTS].some((pattern) => pattern.test(hostname))
 
-/** True if the edge runs on the developer's machine or network, and the calling page is on the public internet or hides its origin. */
+/**
+ * True if the edge runs on the developer's machine or network, and the calling page is on the
+ * public internet or hides its origin.
+ */
 export function isPublicPageAtLocalEdge({ url, headers }: Request): boolean {
   const origin = headers.get('Origin')
   if (origin === null || !isLocalHost(new URL(url).hostname)) return false

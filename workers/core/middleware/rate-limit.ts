@@ -1,5 +1,6 @@
-// Rate limits per address, network and peer. These limits are approximate, because each isolate counts separately. Exact limits are
-// enforced in Durable Objects. If Cloudflare's rate limiting binding is configured, it adds a limit across the whole data centre.
+// Rate limits per address, network and peer. These limits are approximate, because each isolate
+// counts separately. Exact limits are enforced in Durable Objects. If Cloudflare's rate limiting
+// binding is configured, it adds a limit across the whole data centre.
 
 import { DEFAULT_NETWORK, isNetworkName } from '../../../protocol/core/base/names.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
@@ -16,11 +17,14 @@ import { isUpgrade, refuse } from '../refusal.ts'
 import { settings } from '../settings/settings.ts'
 import { limitedAddress } from './client-address.ts'
 
-/** The burst size, expressed as a number of seconds at the sustained rate. A page sends many requests when it loads, and few afterwards. */
+/**
+ * The burst size, expressed as a number of seconds at the sustained rate. A page sends many
+ * requests when it loads, and few afterwards.
+ */
 const RATE_BURST_SECONDS = 10
 /**
- * The fraction of a burst that each priority may use. A flood of reads therefore leaves half of an address's burst for peers at the same
- * address that want to join rooms or fetch mail.
+ * The fraction of a burst that each priority may use. A flood of reads therefore leaves half of an
+ * address's burst for peers at the same address that want to join rooms or fetch mail.
  */
 const RATE_SHARES = { critical: 1, high: 0.9, normal: 0.75, low: 0.5 } as const
 const REQUEST_REFUSALS_PER_SECOND = 5
@@ -42,12 +46,15 @@ type WaitMs = number
 const FLOOD_REPORT_RATE = { perSecond: 1 / 60, burst: 1 }
 const REFUSAL_RATE = { perSecond: REQUEST_REFUSALS_PER_SECOND, burst: REQUEST_REFUSALS_BURST }
 /**
- * The period of the rate limiting binding in wrangler.toml. We use this period as the retry delay, because the binding does not return a
- * delay.
+ * The period of the rate limiting binding in wrangler.toml. We use this period as the retry delay,
+ * because the binding does not return a delay.
  */
 const BINDING_PERIOD_MS = 10_000
 
-/** Applies the rate limit of an authenticated peer, and reports the peer for flooding if it ignores hundreds of refusals. */
+/**
+ * Applies the rate limit of an authenticated peer, and reports the peer for flooding if it ignores
+ * hundreds of refusals.
+ */
 export function peerWaitMs(c: EdgeContext, peer: Uint8Array): WaitMs {
   if (limitedAddress(c.req.raw, c.env) === undefined) return 0
   const nowMs = Date.now()
@@ -62,7 +69,10 @@ export function peerWaitMs(c: EdgeContext, peer: Uint8Array): WaitMs {
   return wait
 }
 
-/** Limits how fast an address opens sockets. Durable Objects limit how many sockets the address keeps open. */
+/**
+ * Limits how fast an address opens sockets. Durable Objects limit how many sockets the address
+ * keeps open.
+ */
 export function connectionWaitMs(env: Env, address: string, nowMs: number): WaitMs {
   const max = settings(env).SOCKETS_PER_ADDRESS_MAX
   if (max === 0) return 0
@@ -70,7 +80,10 @@ export function connectionWaitMs(env: Env, address: string, nowMs: number): Wait
   return connections.takeOrWaitMs(address, rate, nowMs)
 }
 
-/** Uses up one of the passes that this address may obtain each hour without proof of work. Returns false if none is left. */
+/**
+ * Uses up one of the passes that this address may obtain each hour without proof of work. Returns
+ * false if none is left.
+ */
 export function takeFreePass(env: Env, address: string | undefined, nowMs: number): boolean {
   const rate = freePassRate(env)
   return rate !== undefined && (address === undefined || freePasses.take(address, rate, nowMs).ok)
@@ -79,7 +92,9 @@ export function takeFreePass(env: Env, address: string | undefined, nowMs: numbe
 /** Returns true if this address can get its next pass without proof of work. */
 export function hasFreePass(env: Env, address: string | undefined, nowMs: number): boolean {
   const rate = freePassRate(env)
-  return rate !== undefined && (address === undefined || freePasses.waitMs(address, rate, nowMs) === 0)
+  return (
+    rate !== undefined && (address === undefined || freePasses.waitMs(address, rate, nowMs) === 0)
+  )
 }
 
 function freePassRate(env: Env): Rate | undefined {
@@ -87,7 +102,10 @@ function freePassRate(env: Env): Rate | undefined {
   return burst === 0 ? undefined : { perSecond: burst / 3_600, burst }
 }
 
-/** Consults Cloudflare's rate limiting binding, if there is one. If the binding fails, only the isolate's own limits apply. */
+/**
+ * Consults Cloudflare's rate limiting binding, if there is one. If the binding fails, only the
+ * isolate's own limits apply.
+ */
 async function bindingWaitMs(env: Env, address: string): Promise<WaitMs> {
   if (env.RATE_LIMITER === undefined) return 0
   try {
@@ -98,11 +116,21 @@ async function bindingWaitMs(env: Env, address: string): Promise<WaitMs> {
   }
 }
 
-/** Returns how many bits to add to the proof of work because this address or network has used much of its rate limit. */
-export function extraBits(env: Env, address: string | undefined, network: string, nowMs: number): number {
+/**
+ * Returns how many bits to add to the proof of work because this address or network has used much
+ * of its rate limit.
+ */
+export function extraBits(
+  env: Env,
+  address: string | undefined,
+  network: string,
+  nowMs: number,
+): number {
   const { RATE_ADDRESS_PER_SECOND: ofAddress, RATE_NETWORK_PER_SECOND: ofNetwork } = settings(env)
   const used = [
-    address === undefined || ofAddress === 0 ? 0 : addresses.used(address, rateOf(ofAddress), nowMs),
+    address === undefined || ofAddress === 0
+      ? 0
+      : addresses.used(address, rateOf(ofAddress), nowMs),
     address === undefined || ofNetwork === 0 ? 0 : networks.used(network, rateOf(ofNetwork), nowMs),
   ]
   return extraWorkBits(Math.max(...used))
@@ -117,10 +145,15 @@ function waitMs(
   priority: Priority,
   nowMs: number,
 ): WaitMs {
-  return perSecond === 0 ? 0 : buckets.takeOrWaitMs(name, rateOf(perSecond), nowMs, RATE_SHARES[priority])
+  return perSecond === 0
+    ? 0
+    : buckets.takeOrWaitMs(name, rateOf(perSecond), nowMs, RATE_SHARES[priority])
 }
 
-/** Applies the limits of the address and the network. Returns undefined synchronously for local requests. */
+/**
+ * Applies the limits of the address and the network. Returns undefined synchronously for local
+ * requests.
+ */
 export function checkRates(c: EdgeContext): undefined | Promise<Response | undefined> {
   const address = limitedAddress(c.req.raw, c.env)
   return address === undefined ? undefined : checkAddress(c, address)
@@ -132,11 +165,14 @@ async function checkAddress(c: EdgeContext, address: string): Promise<Response |
   const nowMs = Date.now()
   const localMs = waitMs(addresses, address, settings(env).RATE_ADDRESS_PER_SECOND, priority, nowMs)
   // Cloudflare's binding is unaware of priorities, so critical requests skip it.
-  const retryAfterMs = localMs > 0 || priority === 'critical' ? localMs : await bindingWaitMs(env, address)
+  const retryAfterMs =
+    localMs > 0 || priority === 'critical' ? localMs : await bindingWaitMs(env, address)
   if (retryAfterMs > 0) return refuseForNow(c, 'too many requests from this address', retryAfterMs)
   const busyMs = isUpgrade(req.raw) ? connectionWaitMs(env, address, nowMs) : 0
   if (busyMs > 0)
-    return refuse(c, 429, 'edge-busy', 'too many new sockets from this address', { retryAfterMs: busyMs })
+    return refuse(c, 429, 'edge-busy', 'too many new sockets from this address', {
+      retryAfterMs: busyMs,
+    })
 
   const network = req.query('network') ?? DEFAULT_NETWORK
   // An invalid network name is refused later, by the route's validation.

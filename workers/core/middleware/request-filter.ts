@@ -1,5 +1,5 @@
-// Filters requests by method, declared length, host, origin, country and autonomous system, before any body is read. A request whose
-// country or autonomous system is unknown fails an allow-list.
+// Filters requests by method, declared length, host, origin, country and autonomous system, before
+// any body is read. A request whose country or autonomous system is unknown fails an allow-list.
 
 import { REQUEST_BYTES_MAX } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import { isAllowed } from '../../../protocol/core/edge/settings/filter-lists.ts'
@@ -25,7 +25,8 @@ export function checkRequest(c: EdgeContext): Response | undefined {
 }
 
 function checkHost(c: EdgeContext): Response | undefined {
-  if (c.req.path === '/health' || isOwnOrigin(c.req.raw, c.get('settings').EDGE_ORIGINS)) return undefined
+  if (c.req.path === '/health' || isOwnOrigin(c.req.raw, c.get('settings').EDGE_ORIGINS))
+    return undefined
   const { origin } = new URL(c.req.url)
   const remedy = c.get('settings').EDGE_ORIGINS.has(origin.replace('http:', 'https:'))
     ? 'use HTTPS, and if a proxy provides it, declare that with `waypost serve --proxy`'
@@ -63,8 +64,8 @@ function checkOrigin(c: EdgeContext): Response | undefined {
 const textOf = (value: unknown) => (value === undefined || value === null ? undefined : `${value}`)
 
 /**
- * Returns the origin for `Access-Control-Allow-Origin`, or null if this page may not read the response. While a setting is invalid, any
- * page may read the resulting error response.
+ * Returns the origin for `Access-Control-Allow-Origin`, or null if this page may not read the
+ * response. While a setting is invalid, any page may read the resulting error response.
  */
 export function allowedOrigin(origin: string, env: Env): string | null {
   const origins = settingsIfValid(env)?.ORIGINS

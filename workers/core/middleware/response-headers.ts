@@ -1,15 +1,20 @@
-// Adds security, cache and CORS headers to every response, and answers preflight requests. Responses cannot be framed, sniffed or executed,
-// and are not cached unless the route sets its own Cache-Control. Any page may read the responses unless ORIGINS restricts the origins.
-// This default is safe because the edge uses no cookies. The dashboard's files have their own headers.
+// Adds security, cache and CORS headers to every response, and answers preflight requests.
+// Responses cannot be framed, sniffed or executed, and are not cached unless the route sets its own
+// Cache-Control. Any page may read the responses unless ORIGINS restricts the origins. This default
+// is safe because the edge uses no cookies. The dashboard's files have their own headers.
 //
-// We do not use hono's CORS middleware, because it modifies the finished response, and doing so costs 0.1 ms per request.
+// We do not use hono's CORS middleware, because it modifies the finished response, and doing so
+// costs 0.1 ms per request.
 
 import type { MiddlewareHandler, Next } from 'hono'
 import type { EdgeContext, Env } from '../feature.ts'
 import { isUpgrade } from '../refusal.ts'
 import { allowedOrigin, METHODS } from './request-filter.ts'
 
-/** Strict-Transport-Security is left to the owner of the domain: it applies to the whole host, and our header would override the site's. */
+/**
+ * Strict-Transport-Security is left to the owner of the domain: it applies to the whole host, and
+ * our header would override the site's.
+ */
 const COMMON_HEADERS = {
   'Access-Control-Expose-Headers': 'X-Request-Id,Retry-After,X-Expires-At,ETag',
   'Cache-Control': 'no-store',

@@ -1,9 +1,13 @@
-// The bootstrap route, which tells a client the edge's versions, limits, ICE servers and fallback edges, and gives it a challenge for its
-// first pass.
+// The bootstrap route, which tells a client the edge's versions, limits, ICE servers and fallback
+// edges, and gives it a challenge for its first pass.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { VERSION } from '../../../protocol/core/base/version.ts'
-import { bootstrapLimits, type PathInfo, type Relay } from '../../../protocol/core/edge/bootstrap.ts'
+import {
+  bootstrapLimits,
+  type PathInfo,
+  type Relay,
+} from '../../../protocol/core/edge/bootstrap.ts'
 import { REGIONS, type Region } from '../../../protocol/core/edge/regions.ts'
 import { relayScore } from '../../../protocol/core/edge/relay-score.ts'
 import type { NamedEdge } from '../../../protocol/core/edge/settings/filter-lists.ts'
@@ -22,8 +26,8 @@ import { hasTurn, stunOnly } from '../turn/provider.ts'
 
 const region = s.oneOf(REGIONS)
 /**
- * The site id lets peers notice that they share an address. The id is too short to reveal the address, and a collision wastes only one
- * connection attempt.
+ * The site id lets peers notice that they share an address. The id is too short to reveal the
+ * address, and a collision wastes only one connection attempt.
  */
 const SITE_BYTES = 2
 
@@ -48,19 +52,29 @@ const FIELDS = {
     'The STUN servers. TURN servers are available from GET /v1/turn, which needs a pass',
     s.list(IceServer),
   ),
-  turn: s.optional(s.described('Present if GET /v1/turn returns additional ICE servers', s.only(true))),
+  turn: s.optional(
+    s.described('Present if GET /v1/turn returns additional ICE servers', s.only(true)),
+  ),
   admin: s.optional(s.described('Present if the edge has an ADMIN_TOKEN', s.only(true))),
   paths: s.object({
-    centsMax: s.described('The highest cost of a path that links will choose, in cents per GB', s.decimal),
+    centsMax: s.described(
+      'The highest cost of a path that links will choose, in cents per GB',
+      s.decimal,
+    ),
     turnCents: s.described('The cost of TURN traffic, in cents per GB', s.decimal),
-    site: s.optional(s.described('An id that is equal for callers at the same IP address', s.base64url)),
+    site: s.optional(
+      s.described('An id that is equal for callers at the same IP address', s.base64url),
+    ),
   }),
   relays: s.described(
     'The edges that the caller may use, including this one, best first',
     s.list(s.object({ url: s.text(), region: s.optional(region) })),
   ),
   challenge: s.described('The challenge to sign when requesting a pass', s.base64url),
-  difficulty: s.described('The required proof of work, as the number of zero bits per puzzle', s.count),
+  difficulty: s.described(
+    'The required proof of work, as the number of zero bits per puzzle',
+    s.count,
+  ),
   limits: s.object({
     messageBytesMax: s.count,
     metadataBytesMax: s.count,
@@ -81,7 +95,10 @@ export function bootstrapRoute(features: readonly EdgeFeature[]): Route {
     access: 'public',
     query: Object.assign({ network: s.networkName }, ...parts.map((part) => part.query)),
     responses: {
-      200: s.json('Versions, limits, ICE servers, and a challenge for a pass', s.object(fields, 'Bootstrap')),
+      200: s.json(
+        'Versions, limits, ICE servers, and a challenge for a pass',
+        s.object(fields, 'Bootstrap'),
+      ),
     },
     handler: bootstrap,
   }
@@ -110,7 +127,8 @@ async function bootstrap(c: EdgeContext): Promise<Response> {
 
 async function pathInfo(c: EdgeContext): Promise<PathInfo> {
   const { PATH_CENTS_MAX: centsMax, TURN_KEY_ID } = c.get('settings')
-  const mac = addressOf(c.req.raw) && (await hashAddress(c.req.raw, c.env, `a site of ${c.get('network')}`))
+  const mac =
+    addressOf(c.req.raw) && (await hashAddress(c.req.raw, c.env, `a site of ${c.get('network')}`))
   return {
     centsMax,
     turnCents: TURN_KEY_ID === '' ? 0 : CLOUDFLARE_TURN_CENTS,
@@ -119,7 +137,8 @@ async function pathInfo(c: EdgeContext): Promise<PathInfo> {
 }
 
 /**
- * Lists the edges that a client may use, best first. `own` is the edge that received this request, so it is assumed to be near the client.
+ * Lists the edges that a client may use, best first. `own` is the edge that received this request,
+ * so it is assumed to be near the client.
  */
 function relaysFor(own: string, named: readonly NamedEdge[], region: Region | undefined): Relay[] {
   const others = named.filter(({ url }) => url !== own)

@@ -1,4 +1,5 @@
-// Lets the admin correct the ledger's total of stored bytes, because that total is an estimate and tends to be too high.
+// Lets the admin correct the ledger's total of stored bytes, because that total is an estimate and
+// tends to be too high.
 
 import type { BudgetService } from '../../../protocol/core/edge/budget/budget.ts'
 import { serviceClient } from '../../../protocol/core/edge/service-object.ts'

@@ -1,5 +1,6 @@
-// The health route. For anonymous callers it makes one cached call to the `budget` service. That call shows that Durable Objects respond
-// and that no quota has run out. With the admin token it also probes one object of each class and reports budget usage.
+// The health route. For anonymous callers it makes one cached call to the `budget` service. That
+// call shows that Durable Objects respond and that no quota has run out. With the admin token it
+// also probes one object of each class and reports budget usage.
 
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { VERSION } from '../../../protocol/core/base/version.ts'
@@ -14,7 +15,10 @@ import * as s from '../schema.ts'
 
 /** A healthy object responds in milliseconds, and uptime monitors give up after a few seconds. */
 const PROBE_TIMEOUT_MS = 3_000
-/** How long a result is reused for anonymous callers, so that they cannot use up the plan's Durable Object requests. */
+/**
+ * How long a result is reused for anonymous callers, so that they cannot use up the plan's Durable
+ * Object requests.
+ */
 const CHECK_CACHE_MS = 30_000
 /** The name of the object that is probed. It cannot collide with a network's name. */
 const PROBED = '/health'
@@ -36,7 +40,9 @@ export function healthRoute(features: readonly EdgeFeature[]): Route {
       reason: s.optional(s.described('The cause, if the status is not `ok`', s.text())),
       version: s.text(),
       uptimeMs: s.described('The uptime of this isolate', s.ms),
-      objects: s.optional(s.described('Included only for requests with the admin token', s.object(probes))),
+      objects: s.optional(
+        s.described('Included only for requests with the admin token', s.object(probes)),
+      ),
       budget: s.optional(
         s.described(
           'Included only for requests with the admin token',
@@ -48,7 +54,8 @@ export function healthRoute(features: readonly EdgeFeature[]): Route {
   )
   return {
     summary: 'Check that this edge works and has quota left',
-    description: 'With the admin token, the check is not cached and reaches an object of each class.',
+    description:
+      'With the admin token, the check is not cached and reaches an object of each class.',
     access: 'public',
     priority: 'critical',
     responses: {
@@ -75,7 +82,8 @@ async function health(c: EdgeContext, classes: Classes): Promise<Response> {
   const answer = ({ status, reason }: Check<unknown>, details = {}) =>
     c.json({ status, reason, version: VERSION, uptimeMs, ...details }, status === 'ok' ? 200 : 503)
   if (c.req.header('Authorization') === undefined) {
-    // Requests can share this promise, because `measure` keeps the originating request alive until the promise settles.
+    // Requests can share this promise, because `measure` keeps the originating request alive until
+    // the promise settles.
     if (cached === undefined || Date.now() - cached.atMs >= CHECK_CACHE_MS)
       cached = { atMs: Date.now(), check: checkBudget(c) }
     return answer(await cached.check)

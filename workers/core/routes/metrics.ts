@@ -1,8 +1,12 @@
-// Serves this isolate's metrics in the Prometheus text format. Features add the metrics of any networks that the request names.
+// Serves this isolate's metrics in the Prometheus text format. Features add the metrics of any
+// networks that the request names.
 
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import { VERSION } from '../../../protocol/core/base/version.ts'
-import { BREAKER_STATES, HEALTHS } from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
+import {
+  BREAKER_STATES,
+  HEALTHS,
+} from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
 import { METRICS_NETWORKS_MAX } from '../../../protocol/core/edge/trace/limits.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import { admissionContext } from '../admission-context.ts'
@@ -27,7 +31,10 @@ export const metricsRoutes: Routes = {
       ),
     },
     responses: {
-      200: { description: 'Prometheus text format, version 0.0.4', content: { 'text/plain': s.text() } },
+      200: {
+        description: 'Prometheus text format, version 0.0.4',
+        content: { 'text/plain': s.text() },
+      },
     },
     errors: { 400: ['bad-name'] },
     handler: metrics,
@@ -53,14 +60,23 @@ async function metrics(c: EdgeContext): Promise<Response> {
   ])
   writeRequests(page)
   writeObjects(page, nowMs)
-  if (networks.length > 0) for (const feature of c.get('features')) await feature.metrics?.(c, page, networks)
+  if (networks.length > 0)
+    for (const feature of c.get('features')) await feature.metrics?.(c, page, networks)
   return c.body(page.text, 200, { 'Content-Type': TYPE })
 }
 
 function writeRequests(page: MetricsPage): void {
   const { requests, durations, refusals, upgrades, shed, passes, exports, unlogged } = counters
-  page.counter('waypost_http_requests_total', 'HTTP requests handled, by method, route and status.', requests)
-  page.histogram('waypost_http_request_duration_seconds', 'HTTP request duration, by route.', durations)
+  page.counter(
+    'waypost_http_requests_total',
+    'HTTP requests handled, by method, route and status.',
+    requests,
+  )
+  page.histogram(
+    'waypost_http_request_duration_seconds',
+    'HTTP request duration, by route.',
+    durations,
+  )
   page.gauge(
     'waypost_http_requests_in_flight',
     'Requests in progress, by priority.',
@@ -73,13 +89,25 @@ function writeRequests(page: MetricsPage): void {
     refusals,
   )
   page.counter('waypost_upgrades_total', 'WebSocket upgrades, by route and outcome.', upgrades)
-  page.counter('waypost_passes_issued_total', 'Passes issued, with or without a proof of work.', passes)
+  page.counter(
+    'waypost_passes_issued_total',
+    'Passes issued, with or without a proof of work.',
+    passes,
+  )
   page.counter('waypost_trace_exports_total', 'Trace exports, by outcome.', exports)
-  page.counter('waypost_log_lines_suppressed_total', 'Log lines dropped by the rate limit.', unlogged)
+  page.counter(
+    'waypost_log_lines_suppressed_total',
+    'Log lines dropped by the rate limit.',
+    unlogged,
+  )
 }
 
 function writeObjects(page: MetricsPage, nowMs: number): void {
-  page.counter('waypost_object_calls_total', 'Durable Object calls, by class and outcome.', counters.calls)
+  page.counter(
+    'waypost_object_calls_total',
+    'Durable Object calls, by class and outcome.',
+    counters.calls,
+  )
   page.histogram(
     'waypost_object_call_duration_seconds',
     'Durable Object call duration, by class.',

@@ -1,5 +1,6 @@
-// Issues a pass to a peer that proves ownership of its key and does any required proof of work. The body has a fixed length (see
-// protocol/core/admission/pass-request.ts), so a body of any other length is refused before it is parsed.
+// Issues a pass to a peer that proves ownership of its key and does any required proof of work. The
+// body has a fixed length (see protocol/core/admission/pass-request.ts), so a body of any other
+// length is refused before it is parsed.
 
 import type { AdmissionRefusal } from '../../../protocol/core/admission/challenge.ts'
 import { PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
@@ -28,7 +29,10 @@ const ERRORS: Readonly<Record<AdmissionRefusal, readonly [ErrorStatus, string]>>
     403,
     'the proof of work is wrong; make it for this challenge, network, origin and key',
   ],
-  foreign: [403, 'the challenge is for another origin, network or use; get one from GET /v1/bootstrap'],
+  foreign: [
+    403,
+    'the challenge is for another origin, network or use; get one from GET /v1/bootstrap',
+  ],
   forged: [403, 'the challenge was not made by this edge; get one from GET /v1/bootstrap'],
   expired: [
     410,
@@ -50,7 +54,14 @@ export const passRoutes: Routes = {
     responses: { 200: s.json('A pass that is valid for an hour', Pass) },
     errors: {
       400: ['malformed'],
-      403: ['foreign', 'forged', 'wrong-proof-of-work', 'wrong-key', 'wrong-signature', 'blacklisted'],
+      403: [
+        'foreign',
+        'forged',
+        'wrong-proof-of-work',
+        'wrong-key',
+        'wrong-signature',
+        'blacklisted',
+      ],
       409: ['spent'],
       410: ['expired'],
       415: ['unsupported-media-type'],

@@ -1,11 +1,15 @@
-// The route that opens a room's WebSocket. For group rooms it also adds the member's coarse location and network to the join frame (see
-// protocol/core/room/origin.ts).
+// The route that opens a room's WebSocket. For group rooms it also adds the member's coarse
+// location and network to the join frame (see protocol/core/room/origin.ts).
 
 import { concat } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { roomObjectName } from '../../../protocol/core/base/names.ts'
 import { cellOf, encodeOrigin, GROUP_PREFIX } from '../../../protocol/core/room/origin.ts'
-import { JOIN_HEADER, NEW_PASS_HEADER, REGION_HEADER } from '../../../protocol/core/room/upgrade-headers.ts'
+import {
+  JOIN_HEADER,
+  NEW_PASS_HEADER,
+  REGION_HEADER,
+} from '../../../protocol/core/room/upgrade-headers.ts'
 import { encode, type JoinFrame } from '../../../protocol/core/wire/frames.ts'
 import type { EdgeContext, RoomStub, Routes } from '../feature.ts'
 import { keyedHash } from '../middleware/client-address.ts'
@@ -15,7 +19,8 @@ import { socketRequest, socketRoute } from './socket.ts'
 
 async function withOrigin(c: EdgeContext, join: JoinFrame): Promise<JoinFrame> {
   const { latitude, longitude, asn } = cfOf(c.req.raw)
-  const mac = typeof asn === 'number' ? await keyedHash(c.env, `ASN ${asn} in ${c.get('network')}`) : []
+  const mac =
+    typeof asn === 'number' ? await keyedHash(c.env, `ASN ${asn} in ${c.get('network')}`) : []
   const [high = 0, middle = 0, low = 0] = mac
   const origin = encodeOrigin({
     cell: cellOf(Number(latitude), Number(longitude)),
@@ -25,13 +30,16 @@ async function withOrigin(c: EdgeContext, join: JoinFrame): Promise<JoinFrame> {
   return { ...join, metadata: concat([origin, join.metadata]) }
 }
 
-const path = { room: s.described('The name of the room, which can be any single line of text', s.roomName) }
+const path = {
+  room: s.described('The name of the room, which can be any single line of text', s.roomName),
+}
 const query = { network: s.networkName }
 
 export const roomRoutes: Routes = socketRoute('/v1/rooms/:room', {
   summary: 'Join a room over a WebSocket',
   access: { right: 'join' },
-  description: 'The join frame and the pass are sent as subprotocols. See protocol/core/wire/WIRE.md.',
+  description:
+    'The join frame and the pass are sent as subprotocols. See protocol/core/wire/WIRE.md.',
   path,
   query,
   errors: { 400: ['bad-name'] },
@@ -51,7 +59,10 @@ async function joinRoom(c: EdgeContext): Promise<Response> {
   return roomOf(c).fetch(await socketRequest(c, headers))
 }
 
-/** Cloudflare reads the location hint only when it creates the object. Without a hint, the room is created near its first member. */
+/**
+ * Cloudflare reads the location hint only when it creates the object. Without a hint, the room is
+ * created near its first member.
+ */
 function roomOf(c: EdgeContext): RoomStub {
   const locationHint = c.get('settings').ROOM_REGION
   const name = roomObjectName(c.get('network'), c.req.param('room') ?? '')

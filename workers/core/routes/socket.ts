@@ -1,4 +1,5 @@
-// Helpers for WebSocket routes. They declare a route, and build the request that hands an admitted socket to its Durable Object.
+// Helpers for WebSocket routes. They declare a route, and build the request that hands an admitted
+// socket to its Durable Object.
 
 import { leaseHeader } from '../../../protocol/core/access/lease.ts'
 import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
@@ -16,8 +17,8 @@ import * as s from '../schema.ts'
 export type CompatObjects = Namespace<{ fetch(request: Request): Promise<Response> }>
 
 /**
- * Hands a third-party client's socket to the object called `name` in its network. The client's query is removed, because it contains the
- * token.
+ * Hands a third-party client's socket to the object called `name` in its network. The client's
+ * query is removed, because it contains the token.
  */
 export async function passSocket(
   c: EdgeContext,
@@ -28,7 +29,10 @@ export async function passSocket(
   const url = new URL('/', c.req.url)
   setSocketCaller(url, c.get('compat').client)
   const request = new Request(url, { headers: { ...headers, Upgrade: 'websocket' } })
-  return refuseIfFull(c, await objects.getByName(roomObjectName(c.get('network'), name)).fetch(request))
+  return refuseIfFull(
+    c,
+    await objects.getByName(roomObjectName(c.get('network'), name)).fetch(request),
+  )
 }
 
 /** Turns an object's status 503 into a refusal that the client understands. */
@@ -41,7 +45,9 @@ export const SOCKET = {
   description: 'The WebSocket. If the request is refused, the socket sends the reason and closes',
 }
 
-/** The part of a route's declaration that is the same for the sockets of all third-party clients. */
+/**
+ * The part of a route's declaration that is the same for the sockets of all third-party clients.
+ */
 export const COMPAT_SOCKET = {
   priority: 'high',
   responses: { 101: SOCKET },
@@ -70,7 +76,10 @@ interface SocketRoute
  *   handler: async (c) => boardOf(c).fetch(await socketRequest(c, {})),
  * })
  */
-export function socketRoute(pattern: `/${string}`, { objectOf, errors, ...route }: SocketRoute): Routes {
+export function socketRoute(
+  pattern: `/${string}`,
+  { objectOf, errors, ...route }: SocketRoute,
+): Routes {
   const { access, path, query } = route
   const open: Route = {
     ...route,
@@ -84,8 +93,14 @@ export function socketRoute(pattern: `/${string}`, { objectOf, errors, ...route 
   }
 }
 
-/** Returns the upgrade request for the object. The client's own headers are left out, because they contain the pass and the token. */
-export async function socketRequest(c: EdgeContext, own: Readonly<Record<string, string>>): Promise<Request> {
+/**
+ * Returns the upgrade request for the object. The client's own headers are left out, because they
+ * contain the pass and the token.
+ */
+export async function socketRequest(
+  c: EdgeContext,
+  own: Readonly<Record<string, string>>,
+): Promise<Request> {
   const url = new URL(c.req.url)
   setSocketCaller(url, {
     fingerprint: admissionFingerprint(c.env),

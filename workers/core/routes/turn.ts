@@ -1,4 +1,5 @@
-// The route that returns the deployment's ICE servers, with short-lived credentials for any TURN servers among them.
+// The route that returns the deployment's ICE servers, with short-lived credentials for any TURN
+// servers among them.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { IceServer, TurnCredentials } from '../../../protocol/core/edge/bootstrap.ts'
@@ -29,7 +30,8 @@ const TURN_SERVERS_MAX = 2
 export const turnRoutes: Routes = {
   'GET /v1/turn': {
     summary: 'Get ICE servers, with credentials for TURN',
-    // The priority is not high, because the edge can relay messages while a direct connection waits for these credentials.
+    // The priority is not high, because the edge can relay messages while a direct connection waits
+    // for these credentials.
     priority: 'normal',
     // A peer that may join rooms may also connect to their members directly.
     access: { right: 'join' },
@@ -78,7 +80,9 @@ async function turn(c: EdgeContext): Promise<Response> {
   const nowMs = Date.now()
   const retryAfterMs = buckets.takeOrWaitMs(toBase64url(subject), RATE, nowMs)
   if (retryAfterMs > 0)
-    return refuse(c, 429, 'rate-limited', 'this peer has requested credentials too often', { retryAfterMs })
+    return refuse(c, 429, 'rate-limited', 'this peer has requested credentials too often', {
+      retryAfterMs,
+    })
   const lifetimeMs = settings.TURN_LIFETIME_MS
   const issued = await serversOf(c, nowMs + lifetimeMs)
   if (issued === 'turn-refused')
@@ -113,17 +117,29 @@ async function serversOf(
   const { subject } = c.get('pass')
   const peer = { id: toBase64url(subject), region: regionOf(c.req.raw) || undefined }
   const ranked = rankTurnServers(settings.TURN_URLS, settings.TURN_REGIONS, peer)
-  // A browser reserves a port at each server in its list, so connections start with only the nearest servers.
+  // A browser reserves a port at each server in its list, so connections start with only the
+  // nearest servers.
   const nearest = ranked.slice(0, TURN_SERVERS_MAX).flatMap(({ urls }) => urls)
   const server = await coturnServer(nearest, settings.TURN_SECRET, subject, expiresAtMs)
-  const turnServers = ranked.map(({ host, score, urls }) => ({ host, score, server: { ...server, urls } }))
+  const turnServers = ranked.map(({ host, score, urls }) => ({
+    host,
+    score,
+    server: { ...server, urls },
+  }))
   return { iceServers: [server], ...(ranked.length > 1 && { turnServers }) }
 }
 
-const urlsOf = ({ urls }: IceServer): readonly string[] => (typeof urls === 'string' ? [urls] : urls)
+const urlsOf = ({ urls }: IceServer): readonly string[] =>
+  typeof urls === 'string' ? [urls] : urls
 
-/** Merges two lists of ICE servers. Duplicate STUN servers are removed, because browsers query every server in the list. */
-function merged(configured: readonly IceServer[], issued: readonly IceServer[]): readonly IceServer[] {
+/**
+ * Merges two lists of ICE servers. Duplicate STUN servers are removed, because browsers query every
+ * server in the list.
+ */
+function merged(
+  configured: readonly IceServer[],
+  issued: readonly IceServer[],
+): readonly IceServer[] {
   const known = new Set(configured.flatMap(urlsOf))
   const more = issued
     .map((server) => ({

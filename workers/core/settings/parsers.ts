@@ -18,7 +18,10 @@ export function parseNamedIceServers(value: unknown): readonly IceServer[] | und
   return servers?.every(isValidIceServer) ? servers : undefined
 }
 
-/** Browsers refuse TURN servers without a user name and a password. Unknown fields are invalid, too, because they are probably mistakes. */
+/**
+ * Browsers refuse TURN servers without a user name and a password. Unknown fields are invalid, too,
+ * because they are probably mistakes.
+ */
 function isValidIceServer({ urls, username, credential, ...unknown }: IceServer): boolean {
   const hasCredentials = Boolean(username && credential)
   const isValid = (url: string) => isStunUrl(url) || (hasCredentials && isTurnUrl(url))
@@ -30,7 +33,10 @@ function matchesWithValidPort(match: RegExpExecArray | null): boolean {
   return match !== null && (port === undefined || (Number(port) >= 1 && Number(port) <= 65_535))
 }
 
-/** Returns undefined unless the text is empty, or an HTTP URL without credentials. Credentials belong in the headers. */
+/**
+ * Returns undefined unless the text is empty, or an HTTP URL without credentials. Credentials
+ * belong in the headers.
+ */
 export function parseCollector(text: string): string | undefined {
   if (text === '') return text
   const { protocol = '', username, password } = URL.parse(text) ?? {}
@@ -49,7 +55,8 @@ export function parseCents(text: string): number | undefined {
 export function parseHeaders(name: string, text: string): Readonly<Record<string, string>> {
   if (text === '') return {}
   const headers = parseJsonFields(text) as Record<string, string> | undefined
-  const hasTexts = headers !== undefined && Object.values(headers).every((each) => typeof each === 'string')
+  const hasTexts =
+    headers !== undefined && Object.values(headers).every((each) => typeof each === 'string')
   if (hasTexts && unlessThrown(() => new Headers(headers))) return headers
   throw new RangeError(`${name} must be JSON: an object of header names and their values`)
 }

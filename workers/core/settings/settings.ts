@@ -1,5 +1,6 @@
-// The core's settings, with their defaults, ranges and descriptions. docs/operations.md has the same table, and a test keeps the two in
-// sync. Durable Objects read the settings that they need themselves, because they start independently of the Worker.
+// The core's settings, with their defaults, ranges and descriptions. docs/operations.md has the
+// same table, and a test keeps the two in sync. Durable Objects read the settings that they need
+// themselves, because they start independently of the Worker.
 
 import { optionalSecret } from '../../../protocol/core/admission/keys.ts'
 import {
@@ -48,8 +49,8 @@ import {
 } from './parsers.ts'
 
 /**
- * Credentials last one hour, like a pass, so a banned peer loses both at the same time. A relayed connection restarts ICE once per
- * credential lifetime.
+ * Credentials last one hour, like a pass, so a banned peer loses both at the same time. A relayed
+ * connection restarts ICE once per credential lifetime.
  */
 const TURN_LIFETIME_MS = 3_600_000
 /** Credentials with a shorter lifetime could expire before a connection is established. */
@@ -62,7 +63,10 @@ const rate = (description: string, perSecond: number) =>
 const allowed = (names: string) =>
   `must be ${names}, separated by commas, with ! before either all of them or none`
 
-/** Two of Cloudflare's addresses that answer STUN without credentials. A client needs two to detect its type of NAT (decision 59). */
+/**
+ * Two of Cloudflare's addresses that answer STUN without credentials. A client needs two to detect
+ * its type of NAT (decision 59).
+ */
 const STUN_URLS = ['stun:stun.cloudflare.com:3478', 'stun:turn.cloudflare.com:3478']
 
 const NETWORKS = text<readonly string[]>(
@@ -109,7 +113,8 @@ export const SETTINGS = {
 
   // Protection against abuse.
   BUDGET_SCALE,
-  // Many users in an office or on a mobile network can share one address. A page makes four requests when it loads, and then one a minute.
+  // Many users in an office or on a mobile network can share one address. A page makes four
+  // requests when it loads, and then one a minute.
   RATE_ADDRESS_PER_SECOND: rate(
     'Rate limit per IP address and isolate, with a burst of ten seconds. 0 disables it',
     100,
@@ -243,15 +248,19 @@ const settingsOf = memoized(NAMES, (raw: RawCoreSettings): Settings => readSetti
 let last: { readonly raw: RawCoreSettings; readonly settings: Settings } | undefined
 
 /**
- * Returns the parsed settings, and throws a RangeError that names any invalid one. A request calls this many times with the same
- * environment, so we first check whether `raw` is the same object as last time. Comparing every setting instead would take 3 µs per call.
+ * Returns the parsed settings, and throws a RangeError that names any invalid one. A request calls
+ * this many times with the same environment, so we first check whether `raw` is the same object as
+ * last time. Comparing every setting instead would take 3 µs per call.
  */
 export function settings(raw: RawCoreSettings): Settings {
   if (last?.raw !== raw) last = { raw, settings: settingsOf(raw) }
   return last.settings
 }
 
-/** Returns undefined if a setting is invalid. This is for code that also runs before the request is refused as `misconfigured`. */
+/**
+ * Returns undefined if a setting is invalid. This is for code that also runs before the request is
+ * refused as `misconfigured`.
+ */
 export function settingsIfValid(env: RawCoreSettings): Settings | undefined {
   try {
     return settings(env)
@@ -261,17 +270,26 @@ export function settingsIfValid(env: RawCoreSettings): Settings | undefined {
   }
 }
 
-type TurnSettings = Pick<Settings, 'TURN_KEY_ID' | 'TURN_KEY_API_TOKEN' | 'TURN_URLS' | 'TURN_SECRET'>
+type TurnSettings = Pick<
+  Settings,
+  'TURN_KEY_ID' | 'TURN_KEY_API_TOKEN' | 'TURN_URLS' | 'TURN_SECRET'
+>
 
 export const TWO_TURN_SERVICES =
   'TURN_KEY_ID and TURN_URLS are both set, but only one TURN provider can be used'
 
 /**
- * Returns an error message if the TURN settings contradict each other. An unused secret is not an error, because operators set a secret
- * before they enable its provider, and delete it only after they have disabled that provider.
+ * Returns an error message if the TURN settings contradict each other. An unused secret is not an
+ * error, because operators set a secret before they enable its provider, and delete it only after
+ * they have disabled that provider.
  */
 export function turnProblem(settings: TurnSettings): string | undefined {
-  const { TURN_KEY_ID: keyId, TURN_KEY_API_TOKEN: token, TURN_URLS: urls, TURN_SECRET: secret } = settings
+  const {
+    TURN_KEY_ID: keyId,
+    TURN_KEY_API_TOKEN: token,
+    TURN_URLS: urls,
+    TURN_SECRET: secret,
+  } = settings
   if (keyId !== '' && urls.length > 0) return TWO_TURN_SERVICES
   if (keyId !== '' && token === '') return missing('TURN_KEY_ID', 'TURN_KEY_API_TOKEN')
   if (urls.length > 0 && secret === '') return missing('TURN_URLS', 'TURN_SECRET')

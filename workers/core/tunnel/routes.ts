@@ -1,6 +1,7 @@
-// Tunnels carry any socket of the edge over HTTP, for clients behind a proxy that blocks WebSockets. The Worker opens the socket through
-// the same route that a WebSocket client would use. The same checks and limits therefore apply, and Durable Objects are unaware of tunnels.
-// See docs/decisions/0027-http-tunnels.md.
+// Tunnels carry any socket of the edge over HTTP, for clients behind a proxy that blocks
+// WebSockets. The Worker opens the socket through the same route that a WebSocket client would use.
+// The same checks and limits therefore apply, and Durable Objects are unaware of tunnels. See
+// docs/decisions/0027-http-tunnels.md.
 
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -13,8 +14,8 @@ import * as s from '../schema.ts'
 import { Tunnel } from './tunnel.ts'
 
 /**
- * Maximum size of a request to open a tunnel. It matches Cloudflare's 128 KB limit on headers, because a real WebSocket sends the same data
- * in its headers.
+ * Maximum size of a request to open a tunnel. It matches Cloudflare's 128 KB limit on headers,
+ * because a real WebSocket sends the same data in its headers.
  */
 const OPEN_BYTES_MAX = 128_000
 const EVENT_STREAM = 'text/event-stream'
@@ -26,7 +27,10 @@ const STREAM_HEADERS = {
 }
 
 const TunnelledSocket = s.object({
-  path: s.described('The path and query of the socket, such as `v1/rooms/lobby?network=default`', s.text()),
+  path: s.described(
+    'The path and query of the socket, such as `v1/rooms/lobby?network=default`',
+    s.text(),
+  ),
   subprotocols: s.list(s.text({ pattern: '^[!-~]+$' })),
 })
 const query = { network: s.networkName }
@@ -52,7 +56,9 @@ export const tunnelRoutes: Routes = {
     summary: 'Send events into a tunnel',
     access: 'public',
     query,
-    headers: { Authorization: s.described('`Bearer`, followed by the key from the first event', s.text()) },
+    headers: {
+      Authorization: s.described('`Bearer`, followed by the key from the first event', s.text()),
+    },
     authenticate: checkKey,
     body: s.bytes('One event per line. A line may continue in the next request', 'text/plain'),
     bytesMax: TUNNEL_POST_LENGTH_MAX,
@@ -73,7 +79,10 @@ async function openTunnel(c: EdgeContext): Promise<Response> {
   return c.body(new Tunnel(response.webSocket, inbox).events, 200, STREAM_HEADERS)
 }
 
-/** Returns the request that the client's WebSocket would have made, or undefined if the path is not below /v1/. */
+/**
+ * Returns the request that the client's WebSocket would have made, or undefined if the path is not
+ * below /v1/.
+ */
 function upgradeOf(c: EdgeContext): Request | undefined {
   const { raw } = c.req
   const { path, subprotocols } = c.get('body') as s.TypeOf<typeof TunnelledSocket>

@@ -1,5 +1,6 @@
-// One open HTTP tunnel. The Worker holds the client end of a WebSocket to a Durable Object. Messages from the object are streamed to the
-// real client as server-sent events, and the client's POST requests arrive through a `TunnelInbox`. Buffered data is limited per isolate.
+// One open HTTP tunnel. The Worker holds the client end of a WebSocket to a Durable Object.
+// Messages from the object are streamed to the real client as server-sent events, and the client's
+// POST requests arrive through a `TunnelInbox`. Buffered data is limited per isolate.
 
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import {
@@ -12,7 +13,10 @@ import {
 } from '../../../protocol/core/edge/tunnel/events.ts'
 import { CLOSE_RECONNECTING, KEEP_ALIVE_PING } from '../../../protocol/core/wire/frame-registry.ts'
 
-/** How often an idle tunnel sends a heartbeat. workerd notices that a client is gone only when a write fails. */
+/**
+ * How often an idle tunnel sends a heartbeat. workerd notices that a client is gone only when a
+ * write fails.
+ */
 const TUNNEL_HEARTBEAT_MS = 3_000
 
 const NORMAL = 1000
@@ -21,12 +25,18 @@ const HEARTBEAT = ':\n\n'
 /** Clients reconnect after this close code, just as they do when a socket breaks. */
 const BROKEN = { code: 1006, reason: '' }
 
-/** The number of buffered characters for each tunnel in this isolate. Tunnels are ordered by the time at which they started buffering. */
+/**
+ * The number of buffered characters for each tunnel in this isolate. Tunnels are ordered by the
+ * time at which they started buffering.
+ */
 const bufferedByTunnel = new Map<Tunnel, number>()
 let bufferedTotal = 0
 
 export class Tunnel {
-  /** Server-sent events. They stay in `#unread` until the client reads, so that they can be counted and dropped. */
+  /**
+   * Server-sent events. They stay in `#unread` until the client reads, so that they can be counted
+   * and dropped.
+   */
   readonly events = new ReadableStream<Uint8Array>(
     { pull: (controller) => this.#pull(controller), cancel: () => this.#cancel() },
     { highWaterMark: 0 },
@@ -68,7 +78,8 @@ export class Tunnel {
       const event = decodeEvent(line)
       if (event === undefined || !('message' in event))
         return this.#close(BROKEN, event !== undefined && 'code' in event && event.code === NORMAL)
-      // The platform answers pings itself, bypassing the object's rate limits, so we forward at most one per request.
+      // The platform answers pings itself, bypassing the object's rate limits, so we forward at
+      // most one per request.
       if (event.message === KEEP_ALIVE_PING && hasPinged) continue
       hasPinged ||= event.message === KEEP_ALIVE_PING
       try {
@@ -103,7 +114,8 @@ export class Tunnel {
       clearTimeout(timer)
     }
     if (this.#isIdle) return controller.enqueue(utf8(HEARTBEAT))
-    // We hand over one event at a time, because data that the runtime has already pulled is no longer counted.
+    // We hand over one event at a time, because data that the runtime has already pulled is no
+    // longer counted.
     const text = this.#unread.shift()
     if (text === undefined) {
       this.#close(BROKEN)
@@ -115,7 +127,8 @@ export class Tunnel {
   }
 
   /**
-   * Closes the tunnel. Unless the client has announced that it is leaving, the close code tells a room to wait for the client to reconnect.
+   * Closes the tunnel. Unless the client has announced that it is leaving, the close code tells a
+   * room to wait for the client to reconnect.
    */
   #close(event: { readonly code: number; readonly reason: string }, isLeaving = false): void {
     if (this.#state === 'open') this.#write(event)
@@ -124,10 +137,14 @@ export class Tunnel {
     this.#account()
     this.#wakeReader()
     for (const socket of [this.#socket, this.#inbox])
-      if (socket?.readyState === WebSocket.OPEN) socket.close(isLeaving ? NORMAL : CLOSE_RECONNECTING)
+      if (socket?.readyState === WebSocket.OPEN)
+        socket.close(isLeaving ? NORMAL : CLOSE_RECONNECTING)
   }
 
-  /** Updates the buffer accounting. If the isolate has buffered too much, evicts the tunnels that have been behind the longest. */
+  /**
+   * Updates the buffer accounting. If the isolate has buffered too much, evicts the tunnels that
+   * have been behind the longest.
+   */
   #account(): void {
     const held = this.#unreadLength + this.#posted.held
     bufferedTotal += held - (bufferedByTunnel.get(this) ?? 0)
@@ -142,8 +159,8 @@ export class Tunnel {
   }
 
   /**
-   * Frees the buffers but leaves the sockets open, because the runtime does not let one request use another request's sockets. The sockets
-   * are closed at the tunnel's next event.
+   * Frees the buffers but leaves the sockets open, because the runtime does not let one request use
+   * another request's sockets. The sockets are closed at the tunnel's next event.
    */
   #evict(): void {
     this.#state = 'evicted'

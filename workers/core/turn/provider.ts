@@ -1,4 +1,5 @@
-// Creates TURN credentials from whichever provider the settings select: Cloudflare's TURN service or the operator's own coturn servers.
+// Creates TURN credentials from whichever provider the settings select: Cloudflare's TURN service
+// or the operator's own coturn servers.
 
 import { concat, utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toHex } from '../../../protocol/core/base/encoding.ts'
@@ -8,7 +9,10 @@ import { rendezvousOrder } from '../../../protocol/core/base/rendezvous-hash.ts'
 import { type IceServer, parseIceServers } from '../../../protocol/core/edge/bootstrap.ts'
 import type { Region } from '../../../protocol/core/edge/regions.ts'
 import { relayScore } from '../../../protocol/core/edge/relay-score.ts'
-import { TURN_UPSTREAM_BYTES_MAX, TURN_UPSTREAM_MS } from '../../../protocol/core/edge/turn/limits.ts'
+import {
+  TURN_UPSTREAM_BYTES_MAX,
+  TURN_UPSTREAM_MS,
+} from '../../../protocol/core/edge/turn/limits.ts'
 import { TURN_SERVERS_NAMED } from '../../../protocol/core/webrtc/paths/limits.ts'
 import { isStunUrl, isTurnUrl } from '../settings/parsers.ts'
 import type { Settings } from '../settings/settings.ts'
@@ -20,8 +24,9 @@ interface RankedServer {
 }
 
 /**
- * Ranks the operator's own TURN servers for a peer, best first. The order is stable for each peer, because open connections keep their
- * servers when credentials are renewed. Ties are broken by the peer's id, which spreads the load.
+ * Ranks the operator's own TURN servers for a peer, best first. The order is stable for each peer,
+ * because open connections keep their servers when credentials are renewed. Ties are broken by the
+ * peer's id, which spreads the load.
  */
 export function rankTurnServers(
   urls: readonly string[],
@@ -38,18 +43,28 @@ export function rankTurnServers(
     .slice(0, TURN_SERVERS_NAMED)
 }
 
-/** Extracts the host from a URL such as `turns:host:443?transport=tcp`. URLs with the same host count as one server. */
+/**
+ * Extracts the host from a URL such as `turns:host:443?transport=tcp`. URLs with the same host
+ * count as one server.
+ */
 function hostOf(url: string): string {
   return /^turns?:(\[[^\]]*\]|[^:?]*)/i.exec(url)?.[1]?.toLowerCase() ?? url
 }
 
-// Gets credentials from Cloudflare's TURN service with the deployment's key: POST turn/keys/:id/credentials/generate-ice-servers
-// (developers.cloudflare.com/realtime/turn/generate-credentials, 2026-11). The details of a failure are not passed on to peers.
+// Gets credentials from Cloudflare's TURN service with the deployment's key: POST
+// turn/keys/:id/credentials/generate-ice-servers
+// (developers.cloudflare.com/realtime/turn/generate-credentials, 2026-11). The details of a failure
+// are not passed on to peers.
 
-/** `turn-refused` means that the service rejected our request, and `turn-unavailable` that it is unreachable or overloaded. */
+/**
+ * `turn-refused` means that the service rejected our request, and `turn-unavailable` that it is
+ * unreachable or overloaded.
+ */
 export type UpstreamFailure = 'turn-refused' | 'turn-unavailable'
 
-export async function cloudflareServers(settings: Settings): Promise<readonly IceServer[] | UpstreamFailure> {
+export async function cloudflareServers(
+  settings: Settings,
+): Promise<readonly IceServer[] | UpstreamFailure> {
   const { TURN_API_BASE: base, TURN_KEY_API_TOKEN: token, TURN_LIFETIME_MS: lifetimeMs } = settings
   const address = `${base}/turn/keys/${encodeURIComponent(settings.TURN_KEY_ID)}/credentials/generate-ice-servers`
   let response: Response
@@ -74,18 +89,25 @@ export async function cloudflareServers(settings: Settings): Promise<readonly Ic
   return usable.some(({ username, credential }) => username && credential) ? usable : 'turn-refused'
 }
 
-/** Removes URLs on port 53. Browsers block that port, but still wait for the connection attempt to time out. */
+/**
+ * Removes URLs on port 53. Browsers block that port, but still wait for the connection attempt to
+ * time out.
+ */
 function withoutBlocked(server: IceServer): IceServer {
   return { ...server, urls: [server.urls].flat().filter((url) => !/:53(\?|$)/.test(url)) }
 }
 
-// Creates credentials that a TURN server can verify without calling us ("TURN REST", draft-uberti-behave-turn-rest-00; coturn calls it
-// use-auth-secret). The user name consists of the expiry time and a label, and the password is the HMAC-SHA1 of the user name.
+// Creates credentials that a TURN server can verify without calling us ("TURN REST",
+// draft-uberti-behave-turn-rest-00; coturn calls it use-auth-secret). The user name consists of the
+// expiry time and a label, and the password is the HMAC-SHA1 of the user name.
 
-const LABEL = 'waypost/1 turn label' // Domain separation, so that a label in a TURN server's log cannot be reused elsewhere.
+// Domain separation, so that a label in a TURN server's log cannot be reused elsewhere.
+const LABEL = 'waypost/1 turn label'
 const LABEL_BYTES = 8
 
-/** Returns an ICE server entry for the peer `subject`. The TURN server does not learn the peer's id. */
+/**
+ * Returns an ICE server entry for the peer `subject`. The TURN server does not learn the peer's id.
+ */
 export async function coturnServer(
   urls: readonly string[],
   secret: string,
@@ -98,8 +120,8 @@ export async function coturnServer(
 }
 
 /**
- * Returns a stable label for a peer, so that the TURN server can apply per-user quotas. Without the secret, the label cannot be linked to
- * the peer.
+ * Returns a stable label for a peer, so that the TURN server can apply per-user quotas. Without the
+ * secret, the label cannot be linked to the peer.
  */
 async function labelOf(secret: string, subject: Uint8Array): Promise<string> {
   const digest = await hmac('SHA-256', secret, concat([utf8(LABEL), subject]))
@@ -112,13 +134,20 @@ export async function hmac(
   bytes: Uint8Array,
 ): Promise<Uint8Array> {
   const algorithm = { name: 'HMAC', hash }
-  const key = await crypto.subtle.importKey('raw', new TextEncoder().encode(secret), algorithm, false, [
-    'sign',
-  ])
+  const key = await crypto.subtle.importKey(
+    'raw',
+    new TextEncoder().encode(secret),
+    algorithm,
+    false,
+    ['sign'],
+  )
   return new Uint8Array(await crypto.subtle.sign(algorithm, key, bytes as Uint8Array<ArrayBuffer>))
 }
 
-/** Returns only the STUN URLs, which callers without a pass may see. One entry can mix STUN and TURN URLs. */
+/**
+ * Returns only the STUN URLs, which callers without a pass may see. One entry can mix STUN and TURN
+ * URLs.
+ */
 export function stunOnly(servers: readonly IceServer[]): readonly IceServer[] {
   return servers.flatMap(({ urls }) => {
     const stun = [urls].flat().filter(isStunUrl)
@@ -127,9 +156,14 @@ export function stunOnly(servers: readonly IceServer[]): readonly IceServer[] {
 }
 
 export function hasTurn(settings: Settings): boolean {
-  return hasTurnProvider(settings) || settings.ICE_SERVERS.flatMap(({ urls }) => urls).some(isTurnUrl)
+  return (
+    hasTurnProvider(settings) || settings.ICE_SERVERS.flatMap(({ urls }) => urls).some(isTurnUrl)
+  )
 }
 
-/** Returns true if the edge issues TURN credentials itself, either for the operator's servers or through Cloudflare. */
+/**
+ * Returns true if the edge issues TURN credentials itself, either for the operator's servers or
+ * through Cloudflare.
+ */
 export const hasTurnProvider = ({ TURN_URLS, TURN_KEY_ID }: Settings) =>
   TURN_URLS.length > 0 || TURN_KEY_ID !== ''

@@ -1,5 +1,6 @@
-// The IPFS Delegated Routing V1 HTTP API, which lets an unmodified Helia or js-libp2p node use this DHT as its router. Paths,
-// field names and status codes follow the specification. This part of the DHT is opt-in, under the feature name `ipfs`.
+// The IPFS Delegated Routing V1 HTTP API, which lets an unmodified Helia or js-libp2p node use this
+// DHT as its router. Paths, field names and status codes follow the specification. This part of the
+// DHT is opt-in, under the feature name `ipfs`.
 
 import { base58btc } from 'multiformats/bases/base58'
 import { decode } from 'multiformats/hashes/digest'
@@ -23,12 +24,20 @@ import { cidOf, namedKey } from '../record-keys.ts'
 import { queryShards } from '../shard-client.ts'
 import { withSource } from '../verified-requests.ts'
 
-// ---- verifying IPNS records (the library is loaded on first use, because most edges never receive such a record)
+// ---- verifying IPNS records (the library is loaded on first use, because most edges never receive
+// such a record)
 
 /** Returns undefined if the record is malformed, expired, or not signed with the name's key. */
-async function verifyIpns(name: Uint8Array, record: Uint8Array): Promise<Verified<IpnsRecord> | undefined> {
+async function verifyIpns(
+  name: Uint8Array,
+  record: Uint8Array,
+): Promise<Verified<IpnsRecord> | undefined> {
   const [{ ipnsValidator }, { multihashToIPNSRoutingKey, unmarshalIPNSRecord }, { decode }] =
-    await Promise.all([import('ipns/validator'), import('ipns'), import('multiformats/hashes/digest')])
+    await Promise.all([
+      import('ipns/validator'),
+      import('ipns'),
+      import('multiformats/hashes/digest'),
+    ])
   try {
     await ipnsValidator(multihashToIPNSRoutingKey(decode(name) as never), record)
     const { sequence, validity } = unmarshalIPNSRecord(record)
@@ -98,8 +107,9 @@ function filtered(peer: PeerEntry, { addresses, protocols }: Filters): PeerEntry
 }
 
 /**
- * Returns true if an address passes the filter. The address must not use any protocol that is prefixed with `!`. If the filter also lists
- * protocols without that prefix, the address must use at least one of them.
+ * Returns true if an address passes the filter. The address must not use any protocol that is
+ * prefixed with `!`. If the filter also lists protocols without that prefix, the address must use
+ * at least one of them.
  */
 function isWanted(address: string, filters: readonly string[]): boolean {
   const parts = new Set(address.split('/'))
@@ -108,7 +118,11 @@ function isWanted(address: string, filters: readonly string[]): boolean {
   return wanted.length === 0 || wanted.some((filter) => parts.has(filter))
 }
 
-function answerPeers(c: EdgeContext, list: 'Providers' | 'Peers', peers: readonly PeerEntry[]): Response {
+function answerPeers(
+  c: EdgeContext,
+  list: 'Providers' | 'Peers',
+  peers: readonly PeerEntry[],
+): Response {
   const filters = filtersOf(c)
   const entries = peers.flatMap((peer) => filtered(peer, filters) ?? [])
   const seconds = entries.length === 0 ? EMPTY_SECONDS : FOUND_SECONDS
@@ -117,7 +131,8 @@ function answerPeers(c: EdgeContext, list: 'Providers' | 'Peers', peers: readonl
   }
   // Appending preserves `Vary: Origin`, which is set if the edge restricts origins.
   c.header('Vary', 'Accept', { append: true })
-  if (!(c.req.header('Accept') ?? '').includes(NDJSON)) return c.json({ [list]: entries }, 200, headers)
+  if (!(c.req.header('Accept') ?? '').includes(NDJSON))
+    return c.json({ [list]: entries }, 200, headers)
   const lines = entries.map((entry) => `${JSON.stringify(entry)}\n`).join('')
   return c.body(lines, 200, { ...headers, 'Content-Type': NDJSON })
 }
@@ -205,7 +220,8 @@ export const ipfs: EdgeFeature = {
 
 const refuseBadKey = (c: EdgeContext) =>
   refuse(c, 422, 'unprocessable', 'the path must end with a CID that this DHT can store')
-const refuseFailure = (c: EdgeContext) => refuse(c, 500, 'internal', 'the DHT did not answer; try again')
+const refuseFailure = (c: EdgeContext) =>
+  refuse(c, 500, 'internal', 'the DHT did not answer; try again')
 
 async function findProviders(c: EdgeContext): Promise<Response> {
   const named = namedKey(c.req.param('cid') ?? '')
@@ -222,8 +238,8 @@ async function findProviders(c: EdgeContext): Promise<Response> {
 async function findPeer(c: EdgeContext): Promise<Response> {
   const text = c.req.param('peer') ?? ''
   const key = namedKey(text)?.key
-  // Most IPFS peer ids use a hash that this DHT cannot store. Such an id is valid, so we respond with "not found" rather than with an
-  // error.
+  // Most IPFS peer ids use a hash that this DHT cannot store. Such an id is valid, so we respond
+  // with "not found" rather than with an error.
   if (key === undefined) return isPeerOfIpfs(text) ? answerPeers(c, 'Peers', []) : refuseBadKey(c)
   const [answer] = await queryShards(c, [{ kind: 'get', key, of: 'signed' }])
   if (answer?.kind === 'nothing') return answerPeers(c, 'Peers', [])
@@ -232,13 +248,19 @@ async function findPeer(c: EdgeContext): Promise<Response> {
     : refuseFailure(c)
 }
 
-/** Returns the multihash of an IPNS name or a PeerId, or undefined if the text is not the CID of a libp2p key. */
+/**
+ * Returns the multihash of an IPNS name or a PeerId, or undefined if the text is not the CID of a
+ * libp2p key.
+ */
 function nameOf(text: string): Uint8Array | undefined {
   const cid = cidOf(text)
   return cid?.code === LIBP2P_KEY ? cid.multihash.bytes : undefined
 }
 
-/** Returns true if the text is an IPFS peer id, either as the CID of a libp2p key or as a base58 multihash. */
+/**
+ * Returns true if the text is an IPFS peer id, either as the CID of a libp2p key or as a base58
+ * multihash.
+ */
 function isPeerOfIpfs(text: string): boolean {
   return (nameOf(text) ?? unlessThrown(() => decode(base58btc.baseDecode(text)))) !== undefined
 }
@@ -255,7 +277,9 @@ async function findClosestPeers(c: EdgeContext): Promise<Response> {
 async function getIpns(c: EdgeContext): Promise<Response> {
   const name = nameOf(c.req.param('name') ?? '')
   if (name === undefined) return refuseBadKey(c)
-  const [answer] = await queryShards(c, [{ kind: 'get', key: await ipnsKey(hash, name), of: 'signed' }])
+  const [answer] = await queryShards(c, [
+    { kind: 'get', key: await ipnsKey(hash, name), of: 'signed' },
+  ])
   if (answer?.kind === 'nothing')
     return refuse(c, 404, 'no-such-record', 'nothing is published under this name')
   const found = answer?.kind === 'record' ? readIpns(answer.bytes) : undefined
@@ -266,7 +290,9 @@ async function getIpns(c: EdgeContext): Promise<Response> {
   return c.body(found.record.slice() as Uint8Array<ArrayBuffer>, 200, headers)
 }
 
-/** No pass is required, because the record's signature proves that its author holds the name's key. */
+/**
+ * No pass is required, because the record's signature proves that its author holds the name's key.
+ */
 async function putIpns(c: EdgeContext): Promise<Response> {
   const name = nameOf(c.req.param('name') ?? '')
   if (name === undefined) return refuseBadKey(c)
@@ -279,14 +305,22 @@ async function putIpns(c: EdgeContext): Promise<Response> {
       'unprocessable',
       'the record is malformed, expired, or not signed by the key of the name',
     )
-  const [answer] = await queryShards(c, [await withSource(c, { kind: 'put', record, owner: undefined })])
+  const [answer] = await queryShards(c, [
+    await withSource(c, { kind: 'put', record, owner: undefined }),
+  ])
   if (answer?.kind === 'stored') return c.body(null, 200)
   if (answer?.kind !== 'refused') return refuseFailure(c)
   const { reason, retryAfterMs } = answer
   const status = REFUSAL_STATUS[reason] ?? 422
-  return refuse(c, status, status === 422 ? 'unprocessable' : reason, `the record was refused: ${reason}`, {
-    retryAfterMs,
-  })
+  return refuse(
+    c,
+    status,
+    status === 422 ? 'unprocessable' : reason,
+    `the record was refused: ${reason}`,
+    {
+      retryAfterMs,
+    },
+  )
 }
 
 const REFUSAL_STATUS: Readonly<Record<string, 409 | 429 | 500 | 503 | 507>> = {
@@ -298,7 +332,10 @@ const REFUSAL_STATUS: Readonly<Record<string, 409 | 429 | 500 | 503 | 507>> = {
 }
 
 /** Looks up the announced addresses of all peers in one batch. */
-async function entriesOf(c: EdgeContext, peers: readonly Uint8Array[]): Promise<readonly PeerEntry[]> {
+async function entriesOf(
+  c: EdgeContext,
+  peers: readonly Uint8Array[],
+): Promise<readonly PeerEntry[]> {
   const requests = peers.map((key): ShardRequest => ({ kind: 'get', key, of: 'signed' }))
   const answers = await queryShards(c, requests)
   return peers.map((peer, i) => {

@@ -1,8 +1,10 @@
 // The wire format of a file transfer.
 //
-// A file is a channel's stream (../transfers.ts) whose header also holds a `FileOffer`. To accept the file, the receiver writes the
-// offset from which it wants the contents, as CBOR, and closes its half. To decline, it resets the stream with `DECLINED`. When an outage
-// has ended the stream, the sender opens another one with the same offer, and the receiver answers with the number of bytes that it has.
+// A file is a channel's stream (../transfers.ts) whose header also holds a `FileOffer`. To accept
+// the file, the receiver writes the offset from which it wants the contents, as CBOR, and closes
+// its half. To decline, it resets the stream with `DECLINED`. When an outage has ended the stream,
+// the sender opens another one with the same offer, and the receiver answers with the number of
+// bytes that it has.
 
 /** The reset code with which a receiver declines a file. */
 export const DECLINED = 1
@@ -14,7 +16,10 @@ export interface FileOffer {
   readonly type: string
   readonly size: number
   readonly metadata: unknown
-  /** A hash of the contents, in hexadecimal. It keeps an honest sender's files apart, and the receiver does not verify it. */
+  /**
+   * A hash of the contents, in hexadecimal. It keeps an honest sender's files apart, and the
+   * receiver does not verify it.
+   */
   readonly hash: string
   /** Identifies the call of `sendFile` among those of the sending endpoint. */
   readonly call: number

@@ -1,8 +1,10 @@
-// Collects the bytes of a file for `accept()`. A persistent identity also stores each complete part, so that a reloaded page can continue.
+// Collects the bytes of a file for `accept()`. A persistent identity also stores each complete
+// part, so that a reloaded page can continue.
 //
-// Part n is stored under `files/ID/n`, and `files/index/ID` holds an `IndexEntry`. The id includes the file's size.
-// The storage is only a cache: if it fails, the transfer goes on, and the failure is counted. Tabs need no lock, because the id determines
-// the contents of every part, and a file's parts are always written and deleted together with its index entry.
+// Part n is stored under `files/ID/n`, and `files/index/ID` holds an `IndexEntry`. The id includes
+// the file's size. The storage is only a cache: if it fails, the transfer goes on, and the failure
+// is counted. Tabs need no lock, because the id determines the contents of every part, and a file's
+// parts are always written and deleted together with its index entry.
 
 import { encodeCbor } from '../../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
@@ -11,7 +13,10 @@ import type { Storage } from '../../identity/storage.ts'
 import { tryDecodeCbor } from '../messages.ts'
 import { type FileOffer, PART_BYTES } from './offer.ts'
 
-/** Incomplete files may occupy 2 GiB together, so that a sender cannot fill the disk. Older ones are deleted to make room. */
+/**
+ * Incomplete files may occupy 2 GiB together, so that a sender cannot fill the disk. Older ones are
+ * deleted to make room.
+ */
 const STORED_PARTS_MAX = 512
 const KEEP_MS = 7 * 24 * 3_600_000
 const INDEX = 'files/index/'
@@ -44,7 +49,10 @@ export class PartialFile {
     this.#label = JSON.stringify([name, type])
   }
 
-  /** Applications take a result above 0 for the user's consent, so parts that were accepted under another name or type do not count. */
+  /**
+   * Applications take a result above 0 for the user's consent, so parts that were accepted under
+   * another name or type do not count.
+   */
   async storedBytes(): Promise<number> {
     const [, , stored = 0, label] = await this.#entry()
     return label === this.#label ? stored * PART_BYTES : 0
@@ -79,17 +87,24 @@ export class PartialFile {
   }
 
   async finish(name: string, type: string): Promise<File> {
-    const file = new File([...this.#parts, this.#buffer?.subarray(0, this.#filled) ?? ''], name, { type })
+    const file = new File([...this.#parts, this.#buffer?.subarray(0, this.#filled) ?? ''], name, {
+      type,
+    })
     // A browser that has no room for a Blob says so only when the Blob is read.
     await file
       .slice(-1)
       .arrayBuffer()
       .catch((cause: unknown) => {
         const hint = 'Use `file.stream()` for files that do not fit into memory.'
-        throw new WaypostError('storage-failed', 'this device has no room for the file', { cause, hint })
+        throw new WaypostError('storage-failed', 'this device has no room for the file', {
+          cause,
+          hint,
+        })
       })
     await this.#writing
-    await this.#store?.storage.commit(removal(this.#id, this.#storedMax)).catch(this.#store.onFailure)
+    await this.#store?.storage
+      .commit(removal(this.#id, this.#storedMax))
+      .catch(this.#store.onFailure)
     return file
   }
 
@@ -98,10 +113,14 @@ export class PartialFile {
     return entry === undefined ? [] : (tryDecodeCbor(entry) as IndexEntry)
   }
 
-  /** Stores a part, and then enforces the limits. They count stored parts rather than announced sizes, and so cover concurrent downloads. */
+  /**
+   * Stores a part, and then enforces the limits. They count stored parts rather than announced
+   * sizes, and so cover concurrent downloads.
+   */
   async #write(storage: Storage, number: number, part: Uint8Array): Promise<void> {
     const [, , stored = 0] = await this.#entry()
-    if (number > stored) return // The earlier parts have been deleted, so this one would be useless.
+    // The earlier parts have been deleted, so this one would be useless.
+    if (number > stored) return
     const entry = encodeCbor(
       [wallClockMs(), this.#storedMax, Math.max(stored, number + 1), this.#label],
       'index',
@@ -113,7 +132,8 @@ export class PartialFile {
       ]),
     )
     const files = (await storage.list(INDEX)).map(
-      ([key, value]) => [key.slice(INDEX.length), ...tryDecodeCbor(value)] as [string, ...IndexEntry],
+      ([key, value]) =>
+        [key.slice(INDEX.length), ...tryDecodeCbor(value)] as [string, ...IndexEntry],
     )
     let total = 0
     for (const [id, atMs, storedMax, parts] of files.sort((a, b) => b[1] - a[1])) {
@@ -125,6 +145,9 @@ export class PartialFile {
 }
 
 function removal(id: string, parts: number): Map<string, undefined> {
-  const keys = [INDEX + id, ...Array.from({ length: parts }, (_, number) => `files/${id}/${number}`)]
+  const keys = [
+    INDEX + id,
+    ...Array.from({ length: parts }, (_, number) => `files/${id}/${number}`),
+  ]
   return new Map(keys.map((key) => [key, undefined]))
 }

@@ -1,7 +1,9 @@
-// Receives files. An accepted file is a `Download`, which reads from one stream after another until it has all bytes.
+// Receives files. An accepted file is a `Download`, which reads from one stream after another until
+// it has all bytes.
 //
-// A new stream continues a download only if it comes from the same endpoint, belongs to the same call of `sendFile`, and announces the same
-// contents. Anything else is a new offer, whose id contains the sender's peer id. So no peer can add bytes to another peer's file.
+// A new stream continues a download only if it comes from the same endpoint, belongs to the same
+// call of `sendFile`, and announces the same contents. Anything else is a new offer, whose id
+// contains the sender's peer id. So no peer can add bytes to another peer's file.
 
 import { BoundedMap } from '../../../../protocol/core/base/bounded-map.ts'
 import { encodeCbor } from '../../../../protocol/core/base/cbor.ts'
@@ -15,7 +17,10 @@ import { DECLINED, type FileOffer, isOffset, parseOffer } from './offer.ts'
 import { type FileStorage, PartialFile } from './partial-file.ts'
 import { explainReset, patiently } from './patience.ts'
 
-/** How many finished downloads are remembered, in case an outage kept our confirmation from reaching the sender. */
+/**
+ * How many finished downloads are remembered, in case an outage kept our confirmation from reaching
+ * the sender.
+ */
 const FINISHED_MAX = 1_000
 
 /** The downloads of one client. */
@@ -44,13 +49,21 @@ export class Downloads {
     return { resume }
   }
 
-  /** Fails the downloads of a room, or all of them. An interrupted download has no stream that would end it. */
+  /**
+   * Fails the downloads of a room, or all of them. An interrupted download has no stream that would
+   * end it.
+   */
   close(error: WaypostError, room?: string): void {
     for (const download of this.#active.values())
       if (room === undefined || download.room === room) download.close(error)
   }
 
-  async #incomingFile(stream: PeerStream, offer: FileOffer, id: string, key: string): Promise<IncomingFile> {
+  async #incomingFile(
+    stream: PeerStream,
+    offer: FileOffer,
+    id: string,
+    key: string,
+  ): Promise<IncomingFile> {
     const { name, type, size, metadata } = offer
     const partial = new PartialFile(this.#storage, id, offer)
     let isAccepted = false
@@ -84,7 +97,8 @@ export class Downloads {
       accept: async (options = {}) => {
         claim('file.accept', options)
         const source = start(options, await partial.load())
-        for (let bytes = await source.read(); bytes; bytes = await source.read()) await partial.append(bytes)
+        for (let bytes = await source.read(); bytes; bytes = await source.read())
+          await partial.append(bytes)
         return partial.finish(name, type)
       },
       decline: () => stream.reset(DECLINED),
@@ -100,7 +114,10 @@ class Download {
   #received: number
   #stream: PeerStream
   #reader: ReadableStreamDefaultReader<Uint8Array<ArrayBuffer>>
-  /** A stream with which the sender has resumed. It is answered when the current one has no read in progress, so the offset is exact. */
+  /**
+   * A stream with which the sender has resumed. It is answered when the current one has no read in
+   * progress, so the offset is exact.
+   */
   #next: PeerStream | undefined
   /** Ends the wait for the next stream. */
   #wake: (() => void) | undefined
@@ -123,7 +140,10 @@ class Download {
     this.#stream = stream
     this.#reader = stream.readable.getReader()
     if (stream.hasFailed)
-      this.#reader.closed.catch((error) => this.close(explainReset(error, 'sender') as WaypostError)) // An unanswered offer is never resumed.
+      // An unanswered offer is never resumed.
+      this.#reader.closed.catch((error) =>
+        this.close(explainReset(error, 'sender') as WaypostError),
+      )
     options.signal?.addEventListener('abort', this.#abort)
     if (options.signal?.aborted) this.#abort()
     else answer(stream, offset)
@@ -140,7 +160,10 @@ class Download {
     })
   }
 
-  /** Resolves to the next bytes, or to undefined at the end. Fails if there are more or fewer bytes than announced. */
+  /**
+   * Resolves to the next bytes, or to undefined at the end. Fails if there are more or fewer bytes
+   * than announced.
+   */
   async read(): Promise<Uint8Array<ArrayBuffer> | undefined> {
     const size = this.#size
     try {
@@ -172,7 +195,10 @@ class Download {
     this.#wake?.()
   }
 
-  /** Stops waiting for the sender. Bytes that have all arrived stay readable, because we have confirmed them. */
+  /**
+   * Stops waiting for the sender. Bytes that have all arrived stay readable, because we have
+   * confirmed them.
+   */
   close(error: WaypostError): void {
     this.#error ??= error
     this.#wake?.()
@@ -183,7 +209,8 @@ class Download {
       try {
         return await this.#reader.read()
       } catch (error) {
-        if (this.#next === undefined && (error as WaypostError).code !== 'peer-unreachable') throw error
+        if (this.#next === undefined && (error as WaypostError).code !== 'peer-unreachable')
+          throw error
       }
       if (this.#next === undefined && this.#error === undefined)
         await new Promise<void>((resolve) => {
@@ -197,7 +224,8 @@ class Download {
   }
 
   #fail(error: unknown): void {
-    if ((error as WaypostError).code === 'timeout') this.#stream.breakOff(error as WaypostError, TIMED_OUT)
+    if ((error as WaypostError).code === 'timeout')
+      this.#stream.breakOff(error as WaypostError, TIMED_OUT)
     this.close(error as WaypostError)
     this.#stream.reset()
     this.#next?.reset()

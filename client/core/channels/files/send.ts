@@ -1,8 +1,10 @@
-// Sends files, and resumes them after an interruption. offer.ts describes the wire format, and decision 0051 the reasons.
+// Sends files, and resumes them after an interruption. offer.ts describes the wire format, and
+// decision 0051 the reasons.
 //
-// Each recipient has its own `Upload`. When its stream is lost, the upload waits for the same endpoint to return, and continues without
-// involving either application. If a new endpoint of the same peer appears instead, the peer has probably reloaded its page, so that
-// endpoint gets a fresh offer. No other peer is ever offered the file.
+// Each recipient has its own `Upload`. When its stream is lost, the upload waits for the same
+// endpoint to return, and continues without involving either application. If a new endpoint of the
+// same peer appears instead, the peer has probably reloaded its page, so that endpoint gets a fresh
+// offer. No other peer is ever offered the file.
 
 import { concat } from '../../../../protocol/core/base/bytes.ts'
 import { toHex } from '../../../../protocol/core/base/encoding.ts'
@@ -26,10 +28,21 @@ import { explainReset, leftError, patiently, stalledError, TICK_MS } from './pat
 const WRITE_BYTES = 64 * 1_024
 /** An answer is one number. */
 const ANSWER_BYTES_MAX = 9
-/** After an outage, the receiver may list us later than we list it. This many refusals in a row mean that it does not want us. */
+/**
+ * After an outage, the receiver may list us later than we list it. This many refusals in a row mean
+ * that it does not want us.
+ */
 const REFUSALS_MAX = 30
 
-const OPTIONS = ['to', 'metadata', 'timeoutMs', 'offerTimeoutMs', 'signal', 'onProgress', 'onResult']
+const OPTIONS = [
+  'to',
+  'metadata',
+  'timeoutMs',
+  'offerTimeoutMs',
+  'signal',
+  'onProgress',
+  'onResult',
+]
 
 let calls = 0
 
@@ -40,11 +53,17 @@ interface Call {
   readonly file: Blob
   readonly offer: Omit<FileOffer, 'isResumed'>
   readonly options: RoomFileOptions
-  /** The connection ids of the endpoints that cannot be a recipient's reloaded page, because they are old or have had their offer. */
+  /**
+   * The connection ids of the endpoints that cannot be a recipient's reloaded page, because they
+   * are old or have had their offer.
+   */
   readonly known: Set<string>
 }
 
-/** Sends a file to one peer, or to everyone in the room. In the second case, it resolves with a result for each of them. */
+/**
+ * Sends a file to one peer, or to everyone in the room. In the second case, it resolves with a
+ * result for each of them.
+ */
 export async function sendFile(
   owner: Owner,
   channel: string,
@@ -77,7 +96,8 @@ export async function sendFile(
     const recipient = { ...contactOf(endpoint), connectionId: endpoint.connectionId }
     const error = await upload.run().catch((error: unknown) => {
       fractions.delete(endpoint)
-      if (!(error instanceof WaypostError) || /aborted|closed|too-large/.test(error.code)) throw error
+      if (!(error instanceof WaypostError) || /aborted|closed|too-large/.test(error.code))
+        throw error
       return error
     })
     const result: FileResult = { to: recipient, state: error ? 'failed' : 'received', error }
@@ -111,14 +131,19 @@ class Upload {
         return await this.#send(offset)
       } catch (error) {
         giveUp(this.#stream, error)
-        if ((error as WaypostError).code !== 'peer-unreachable') throw explainReset(error, 'receiver')
+        if ((error as WaypostError).code !== 'peer-unreachable')
+          throw explainReset(error, 'receiver')
       }
       offset = await this.#resume()
     }
   }
 
   /** Resolves to the offset from which the endpoint wants the file. */
-  async #offer(endpoint: Endpoint, isResumed: boolean, timeoutMs: number | undefined): Promise<number> {
+  async #offer(
+    endpoint: Endpoint,
+    isResumed: boolean,
+    timeoutMs: number | undefined,
+  ): Promise<number> {
     const { owner, channel, offer, options, known } = this.#call
     const limits = { signal: options.signal, timeoutMs: options.offerTimeoutMs ?? timeoutMs }
     const stream = await begin(owner, endpoint, [channel, { ...offer, isResumed }], limits)
@@ -137,7 +162,9 @@ class Upload {
       giveUp(stream, error)
       const { code, cause } = error as WaypostError
       if (code !== 'reset' || cause !== DECLINED) throw explainReset(error, 'receiver')
-      throw new WaypostError('declined', 'the receiver declined the file', { hint: 'It called `decline()`.' })
+      throw new WaypostError('declined', 'the receiver declined the file', {
+        hint: 'It called `decline()`.',
+      })
     }
   }
 
@@ -155,7 +182,8 @@ class Upload {
       }
     }
     this.#progressAtMs = nowMs()
-    // If the stream has already failed, `close()` rejects with a TypeError, whereas `closed` rejects with the real cause.
+    // If the stream has already failed, `close()` rejects with a TypeError, whereas `closed`
+    // rejects with the real cause.
     await wait(Promise.all([writer.closed, writer.close()]))
     this.#onProgress(1)
     return undefined
@@ -168,7 +196,8 @@ class Upload {
     for (let goneMs = 0, refusals = 0; goneMs < RECONNECT_GRACE_MS; await sleep(TICK_MS)) {
       checkSignal(options.signal)
       const remainingMs = options.timeoutMs && this.#progressAtMs + options.timeoutMs - nowMs()
-      if (remainingMs !== undefined && remainingMs <= 0) throw stalledError(options.timeoutMs as number)
+      if (remainingMs !== undefined && remainingMs <= 0)
+        throw stalledError(options.timeoutMs as number)
       goneMs = remote.hasLeft() ? goneMs + TICK_MS : 0
       const isBack = this.#isInRoom(this.#endpoint)
       const isNew = (other: Endpoint) => !known.has(other.connectionId) && this.#isInRoom(other)
@@ -200,18 +229,26 @@ class Upload {
   }
 }
 
-/** Tells the receiver, which would otherwise keep waiting. This has no effect on a stream that has already failed. */
+/**
+ * Tells the receiver, which would otherwise keep waiting. This has no effect on a stream that has
+ * already failed.
+ */
 function giveUp(stream: PeerStream, error: unknown): void {
   stream.breakOff(error as WaypostError, (error as WaypostError).code === 'timeout' ? TIMED_OUT : 0)
 }
 
 async function readOffset(stream: PeerStream, size: number): Promise<number> {
-  const [offset] = tryDecodeCbor((await readStream(stream.readable, ANSWER_BYTES_MAX)) ?? new Uint8Array())
+  const [offset] = tryDecodeCbor(
+    (await readStream(stream.readable, ANSWER_BYTES_MAX)) ?? new Uint8Array(),
+  )
   if (isOffset(offset, size)) return offset
   throw new WaypostError('unverified', 'the receiver asked for a position outside the file')
 }
 
-/** Hashes the whole file, because a name, a size and a date do not prove that two files are the same. WebCrypto cannot hash a stream. */
+/**
+ * Hashes the whole file, because a name, a size and a date do not prove that two files are the
+ * same. WebCrypto cannot hash a stream.
+ */
 async function hashOf(file: Blob, signal: AbortSignal | undefined): Promise<string> {
   const { sha256 } = (await openSuite()).hash
   const hashes: Uint8Array[] = []

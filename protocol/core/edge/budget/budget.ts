@@ -1,10 +1,13 @@
-// Charges the writes of the Worker and the Durable Objects to the storage budgets. The totals are kept in a ledger (machine.ts), which the
-// `budget` service hosts. A *draw* is a request to the ledger for part of a budget.
+// Charges the writes of the Worker and the Durable Objects to the storage budgets. The totals are
+// kept in a ledger (machine.ts), which the `budget` service hosts. A *draw* is a request to the
+// ledger for part of a budget.
 //
-// To reduce calls to the ledger, each isolate holds an allowance for each payer: the amount that it has drawn but not yet spent. Allowances
-// exist only in memory, and an isolate can end at any time. The allowances of an isolate that ends are wasted, but no budget is ever
-// exceeded. To keep the waste small, a payer's first draw covers only the current write. Each later draw also requests an advance. The
-// advance is half of what the payer has spent in this isolate so far, up to `ADVANCE_MAX`.
+// To reduce calls to the ledger, each isolate holds an allowance for each payer: the amount that it
+// has drawn but not yet spent. Allowances exist only in memory, and an isolate can end at any time.
+// The allowances of an isolate that ends are wasted, but no budget is ever exceeded. To keep the
+// waste small, a payer's first draw covers only the current write. Each later draw also requests an
+// advance. The advance is half of what the payer has spent in this isolate so far, up to
+// `ADVANCE_MAX`.
 
 import { type ServiceEnv, serviceClient } from '../service-object.ts'
 import { ADVANCE_MAX, REFUSAL_CACHE_MS } from './limits.ts'
@@ -12,8 +15,8 @@ import { type Amount, type Cost, covers, type Draw, dayOf, NOTHING, plus } from 
 import { quotaError } from './quota.ts'
 
 /**
- * The account that is charged for a write. It is undefined if the client's IP address is unknown, as in local development. Such writes are
- * not limited.
+ * The account that is charged for a write. It is undefined if the client's IP address is unknown,
+ * as in local development. Such writes are not limited.
  */
 export type Payer = number | undefined
 
@@ -38,7 +41,10 @@ interface Allowance {
   refusal?: { readonly missing: Amount; readonly exhausted: string; readonly untilMs: number }
 }
 
-/** Allowances are shared by all requests and objects in this isolate, so they often survive an object's hibernation. */
+/**
+ * Allowances are shared by all requests and objects in this isolate, so they often survive an
+ * object's hibernation.
+ */
 const isolate = { day: 0, allowances: new Map<string, Allowance>() }
 
 const minus = (a: Amount, b: Amount): Amount => ({
@@ -56,7 +62,10 @@ const minus = (a: Amount, b: Amount): Amount => ({
 export class Budget {
   readonly #service: ReturnType<typeof serviceClient<BudgetService>>
   readonly #nowMs: () => number
-  /** Payments run one at a time. That keeps them in order, and lets queued payments use the advance that an earlier one has drawn. */
+  /**
+   * Payments run one at a time. That keeps them in order, and lets queued payments use the advance
+   * that an earlier one has drawn.
+   */
   #last: Promise<unknown> = Promise.resolve()
 
   constructor(env: ServiceEnv, nowMs: () => number) {
@@ -64,7 +73,10 @@ export class Budget {
     this.#nowMs = nowMs
   }
 
-  /** Resolves when the write may happen. Rejects with a quota error (quota.ts), or with another error if the budget service fails. */
+  /**
+   * Resolves when the write may happen. Rejects with a quota error (quota.ts), or with another
+   * error if the budget service fails.
+   */
   pay(payer: Payer, cost: Cost): Promise<void> {
     if (payer === undefined) return Promise.resolve()
     const paid = this.#last.then(() => this.#pay(payer, cost))
@@ -81,15 +93,18 @@ export class Budget {
   }
 
   /**
-   * Pays for as many of the leading writes as possible, and resolves to their number. Rejects like `pay` if it cannot pay for the first.
-   * Writes with the same retention share one draw, provided that the budget covers all of them.
+   * Pays for as many of the leading writes as possible, and resolves to their number. Rejects like
+   * `pay` if it cannot pay for the first. Writes with the same retention share one draw, provided
+   * that the budget covers all of them.
    */
   payInOrder(payer: Payer, costs: readonly Cost[]): Promise<number> {
     const [first] = costs
     if (first === undefined) return Promise.resolve(0)
     const payFrom = (index: number): number | Promise<number> => {
       const cost = costs[index]
-      return cost ? this.tryToPay(payer, cost).then((isPaid) => (isPaid ? payFrom(index + 1) : index)) : index
+      return cost
+        ? this.tryToPay(payer, cost).then((isPaid) => (isPaid ? payFrom(index + 1) : index))
+        : index
     }
     const paySeparately = () => this.pay(payer, first).then(() => payFrom(1))
     if (costs.length === 1 || costs.some((cost) => cost.retentionDays !== first.retentionDays))
@@ -100,7 +115,10 @@ export class Budget {
     )
   }
 
-  /** Refunds a payment to this isolate's allowance. Call it if a write was paid for but did not happen. */
+  /**
+   * Refunds a payment to this isolate's allowance. Call it if a write was paid for but did not
+   * happen.
+   */
   refund(payer: Payer, cost: Cost): void {
     if (payer === undefined) return
     const allowance = this.#allowanceOf(payer, cost)
@@ -109,8 +127,9 @@ export class Budget {
   }
 
   /**
-   * Notifies the ledger that stored bytes were deleted early. If the notification is lost, the only consequence is that the ledger
-   * overestimates the stored total until the original expiry of those bytes.
+   * Notifies the ledger that stored bytes were deleted early. If the notification is lost, the only
+   * consequence is that the ledger overestimates the stored total until the original expiry of
+   * those bytes.
    */
   release(bytes: number): Promise<void> {
     return bytes <= 0 ? Promise.resolve() : this.#service.release(bytes).catch(() => {})
@@ -120,9 +139,14 @@ export class Budget {
     const allowance = this.#allowanceOf(payer, cost)
     const { left, spent, refusal } = allowance
     const missing = minus(cost, left)
-    if (refusal !== undefined && refusal.untilMs > this.#nowMs() && covers(missing, refusal.missing))
+    if (
+      refusal !== undefined &&
+      refusal.untilMs > this.#nowMs() &&
+      covers(missing, refusal.missing)
+    )
       throw quotaError(refusal.exhausted)
-    // Deduct the cost before awaiting the draw, so that other requests in this isolate cannot spend the same allowance in the meantime.
+    // Deduct the cost before awaiting the draw, so that other requests in this isolate cannot spend
+    // the same allowance in the meantime.
     allowance.left = minus(left, cost)
     allowance.spent = plus(spent, cost)
     if (covers(left, cost)) return undefined

@@ -1,4 +1,5 @@
-// The size of the daily budgets. The defaults fit Cloudflare's Free plan, which allows 100,000 written rows a day and 5 GB of storage.
+// The size of the daily budgets. The defaults fit Cloudflare's Free plan, which allows 100,000
+// written rows a day and 5 GB of storage.
 
 import { text } from '../settings/setting-types.ts'
 
@@ -12,41 +13,60 @@ export const BUDGET_SCALE = text<number>(
   (raw) => (Number(raw) > 0 && Number.isFinite(Number(raw)) ? Number(raw) : undefined),
 )
 
-/** Daily write budget for all clients together. The Free plan's remaining rows are reserved for the edge's internal writes. */
+/**
+ * Daily write budget for all clients together. The Free plan's remaining rows are reserved for the
+ * edge's internal writes.
+ */
 export const DEPLOYMENT_BUDGET = { rows: 70_000, bytes: 400 * MB } as const
 /**
- * Daily write budget for one address, or for one user of a closed edge. Even when the maintenance writes listed in docs/operations.md are
- * added, one payer uses less than a tenth of the Free plan's limits.
+ * Daily write budget for one address, or for one user of a closed edge. Even when the maintenance
+ * writes listed in docs/operations.md are added, one payer uses less than a tenth of the Free
+ * plan's limits.
  */
 export const PAYER_BUDGET = { rows: 6_000, bytes: 60 * MB } as const
 /**
- * Number of metrics rows that a payer may cause per day, in addition to its budget. Beyond that, the payer's reports are coalesced into one
- * row per minute.
+ * Number of metrics rows that a payer may cause per day, in addition to its budget. Beyond that,
+ * the payer's reports are coalesced into one row per minute.
  */
 export const METRICS_ALLOWANCE_ROWS = 1_000
 /**
- * Maximum number of stored bytes, counting all data that has not expired yet. The rest of the plan's storage is reserved for SQLite's
- * overhead.
+ * Maximum number of stored bytes, counting all data that has not expired yet. The rest of the
+ * plan's storage is reserved for SQLite's overhead.
  */
 export const STORED_BYTES_MAX = 4_000 * MB
-/** Assumed lifetime of data without an expiry, because the ledger is not notified when such data is deleted. */
+/**
+ * Assumed lifetime of data without an expiry, because the ledger is not notified when such data is
+ * deleted.
+ */
 export const RETENTION_DAYS_MAX = 180
 /**
- * The part of `STORED_BYTES_MAX` that is held in reserve. Only a small amount is granted each day, so that the reserve lasts until older
- * data has expired.
+ * The part of `STORED_BYTES_MAX` that is held in reserve. Only a small amount is granted each day,
+ * so that the reserve lasts until older data has expired.
  */
 export const STORED_RESERVE_BYTES = 1_000 * MB
 
 /**
- * Number of payer accounts. Addresses and users are hashed onto them, so the ledger has a fixed size. Users whose hashes collide share one
- * budget.
+ * Number of payer accounts. Addresses and users are hashed onto them, so the ledger has a fixed
+ * size. Users whose hashes collide share one budget.
  */
 export const PAYERS = 4_096
-/** The payer that is charged for a metrics report if no particular client caused it. This payer gets no free metrics rows. */
+/**
+ * The payer that is charged for a metrics report if no particular client caused it. This payer gets
+ * no free metrics rows.
+ */
 export const NOBODY = -1
-/** Maximum advance that an isolate draws for one payer. An unspent advance is wasted when the isolate ends. */
+/**
+ * Maximum advance that an isolate draws for one payer. An unspent advance is wasted when the
+ * isolate ends.
+ */
 export const ADVANCE_MAX = { rows: 64, bytes: MB } as const
-/** How long an isolate caches a refusal from the ledger, so that a client that keeps retrying causes few object requests. */
+/**
+ * How long an isolate caches a refusal from the ledger, so that a client that keeps retrying causes
+ * few object requests.
+ */
 export const REFUSAL_CACHE_MS = 30_000
-/** The health check reports `quota` once the deployment cannot afford a write of this size, roughly the cost of a new mailbox. */
+/**
+ * The health check reports `quota` once the deployment cannot afford a write of this size, roughly
+ * the cost of a new mailbox.
+ */
 export const TYPICAL_WRITE = { rows: 32, bytes: MB / 4 } as const

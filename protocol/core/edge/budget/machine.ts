@@ -1,12 +1,17 @@
-// The ledger of the storage budgets, which put a ceiling on what clients can make the edge write (docs/decisions/0040-budgets.md).
+// The ledger of the storage budgets, which put a ceiling on what clients can make the edge write
+// (docs/decisions/0040-budgets.md).
 //
-// Every write is paid for in advance by a payer, which is an address or, on a closed edge, a user. The ledger counts the rows and bytes of
-// each payer and of the whole deployment. Like Cloudflare's own quotas, these counts are reset at 00:00 UTC. The ledger also remembers on
-// which day the granted bytes expire, so that it can bound the total that is stored. It never grants more than what remains of a budget.
+// Every write is paid for in advance by a payer, which is an address or, on a closed edge, a user.
+// The ledger counts the rows and bytes of each payer and of the whole deployment. Like Cloudflare's
+// own quotas, these counts are reset at 00:00 UTC. The ledger also remembers on which day the
+// granted bytes expire, so that it can bound the total that is stored. It never grants more than
+// what remains of a budget.
 //
-// Full storage must not block all writes for months. As storage fills up, the daily byte budgets therefore shrink to a sustainable rate.
+// Full storage must not block all writes for months. As storage fills up, the daily byte budgets
+// therefore shrink to a sustainable rate.
 //
-// The whole state is one small value, so a draw costs one written row. The ledger charges that row to the payer too.
+// The whole state is one small value, so a draw costs one written row. The ledger charges that row
+// to the payer too.
 
 import { DAY_MS } from '../../base/units.ts'
 import {
@@ -22,7 +27,9 @@ import {
 const RESTORED_DAYS = 30
 
 export interface Amount {
-  /** Written rows as Cloudflare counts them, including the writes needed to delete the data later. */
+  /**
+   * Written rows as Cloudflare counts them, including the writes needed to delete the data later.
+   */
   readonly rows: number
   readonly bytes: number
 }
@@ -41,8 +48,8 @@ export interface LedgerState {
 }
 
 /**
- * The result of a draw. On success, `advance` is the amount granted in addition to the cost. On failure, `exhausted` describes the budget
- * that has run out.
+ * The result of a draw. On success, `advance` is the amount granted in addition to the cost. On
+ * failure, `exhausted` describes the budget that has run out.
  */
 export type Draw = { readonly advance: Amount } | { readonly exhausted: string }
 
@@ -51,7 +58,10 @@ const LEDGER_ROW: Amount = { rows: 1, bytes: 0 }
 
 export const dayOf = (nowMs: number) => Math.floor(nowMs / DAY_MS)
 export const untilTomorrowMs = (nowMs: number) => DAY_MS - (nowMs % DAY_MS)
-export const plus = (a: Amount, b: Amount): Amount => ({ rows: a.rows + b.rows, bytes: a.bytes + b.bytes })
+export const plus = (a: Amount, b: Amount): Amount => ({
+  rows: a.rows + b.rows,
+  bytes: a.bytes + b.bytes,
+})
 export const covers = (a: Amount, b: Amount) => a.rows >= b.rows && a.bytes >= b.bytes
 
 export class Ledger {
@@ -64,8 +74,8 @@ export class Ledger {
   }
 
   /**
-   * Grants the cost if the budgets can cover it, and adds the requested advance if they can cover both. The host must store the state
-   * before it reports a grant.
+   * Grants the cost if the budgets can cover it, and adds the requested advance if they can cover
+   * both. The host must store the state before it reports a grant.
    */
   draw(payer: number, cost: Cost, wanted: Amount, nowMs: number): Draw {
     this.#turnTo(nowMs)
@@ -82,7 +92,10 @@ export class Ledger {
     return { advance }
   }
 
-  /** Counts bytes that an administrator has restored from a backup. They belong to no payer, and are never refused. */
+  /**
+   * Counts bytes that an administrator has restored from a backup. They belong to no payer, and are
+   * never refused.
+   */
   restored(bytes: number, nowMs: number): void {
     const { expiring } = this.state
     const expiresOn = dayOf(nowMs) + RESTORED_DAYS
@@ -90,8 +103,8 @@ export class Ledger {
   }
 
   /**
-   * Records that bytes were deleted before their expiry. They are subtracted from the bytes that expire soonest, so the ledger may
-   * overestimate the stored total but never underestimates it.
+   * Records that bytes were deleted before their expiry. They are subtracted from the bytes that
+   * expire soonest, so the ledger may overestimate the stored total but never underestimates it.
    */
   release(bytes: number): void {
     const { expiring } = this.state
@@ -114,11 +127,15 @@ export class Ledger {
 
   #exhausted(payer: number | undefined, more: Amount): string | undefined {
     const { total } = this.state
-    const roomBytes = STORED_BYTES_MAX - STORED_RESERVE_BYTES - (this.storedBytes - total.bytes) / this.#scale
+    const roomBytes =
+      STORED_BYTES_MAX - STORED_RESERVE_BYTES - (this.storedBytes - total.bytes) / this.#scale
     const todayBytes = Math.max(0, roomBytes) + STORED_RESERVE_BYTES / (RETENTION_DAYS_MAX + 1)
     const share = Math.min(1, todayBytes / DEPLOYMENT_BUDGET.bytes)
     const fits = (budget: Amount, used: Amount) =>
-      covers({ rows: budget.rows * this.#scale, bytes: budget.bytes * this.#scale * share }, plus(used, more))
+      covers(
+        { rows: budget.rows * this.#scale, bytes: budget.bytes * this.#scale * share },
+        plus(used, more),
+      )
     const why = share < 1 ? '; it has been reduced because storage is nearly full' : ''
     if (!fits(DEPLOYMENT_BUDGET, total)) return `the edge's daily storage budget is used up${why}`
     if (payer !== undefined && !fits(PAYER_BUDGET, this.state.payers.get(payer) ?? NOTHING))
@@ -131,6 +148,7 @@ export class Ledger {
     const day = dayOf(nowMs)
     if (day <= state.day) return
     Object.assign(state, { day, total: NOTHING, payers: new Map() })
-    for (const expiresOn of state.expiring.keys()) if (expiresOn <= day) state.expiring.delete(expiresOn)
+    for (const expiresOn of state.expiring.keys())
+      if (expiresOn <= day) state.expiring.delete(expiresOn)
   }
 }

@@ -1,8 +1,12 @@
-// Recognises the failures whose cause is a quota: one of the edge's own budgets, or a limit of Cloudflare's Free plan. These failures must
-// be recognised by their message, because an error loses its class and properties when it is thrown across a Durable Object call.
+// Recognises the failures whose cause is a quota: one of the edge's own budgets, or a limit of
+// Cloudflare's Free plan. These failures must be recognised by their message, because an error
+// loses its class and properties when it is thrown across a Durable Object call.
 
 const PREFIX = 'quota: '
-/** Cloudflare's wording, as in "Exceeded allowed rows written in Durable Objects free tier." (December 2026). */
+/**
+ * Cloudflare's wording, as in "Exceeded allowed rows written in Durable Objects free tier."
+ * (December 2026).
+ */
 const FREE_PLAN = /Exceeded allowed (.*) in Durable Objects free tier/
 
 export function quotaError(problem: string): Error {
@@ -19,7 +23,10 @@ export function quotaProblemOf(error: unknown): string | undefined {
   return quotaProblemOf(error.cause)
 }
 
-/** Recognises the page with error 1027, which Cloudflare sends without running the Worker. Returns undefined for any other response. */
+/**
+ * Recognises the page with error 1027, which Cloudflare sends without running the Worker. Returns
+ * undefined for any other response.
+ */
 export function quotaProblemOfResponse(status: number, body: string): string | undefined {
   const isLimit = status === 429 && /(?:error code:|Error) 1027\b/.test(body)
   return isLimit ? "Cloudflare's Free plan has reached its limit for Worker requests" : undefined

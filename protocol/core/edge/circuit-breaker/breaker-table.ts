@@ -1,8 +1,9 @@
-// The circuit breakers for one class of Durable Objects: one for the whole class, and one for each object that failed recently. Healthy
-// objects need no breaker, which keeps memory bounded.
+// The circuit breakers for one class of Durable Objects: one for the whole class, and one for each
+// object that failed recently. Healthy objects need no breaker, which keeps memory bounded.
 //
-// Once an object's own breaker has opened, its failures stop counting against the class, so one bad object cannot block calls to the
-// others. The class breaker opens only when many objects fail at once.
+// Once an object's own breaker has opened, its failures stop counting against the class, so one bad
+// object cannot block calls to the others. The class breaker opens only when many objects fail at
+// once.
 
 import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Random } from '../../base/machine-interface.ts'
@@ -17,7 +18,10 @@ import {
   OBJECT_CALLS_MIN,
 } from './circuit-breaker.ts'
 
-/** Maximum number of per-object breakers for each class in an isolate, at about 1 KiB each. The oldest breaker is evicted first. */
+/**
+ * Maximum number of per-object breakers for each class in an isolate, at about 1 KiB each. The
+ * oldest breaker is evicted first.
+ */
 const FAILING_OBJECTS_MAX = 512
 
 /** Identifies a call in progress. Pass it to `record` when the call ends. */

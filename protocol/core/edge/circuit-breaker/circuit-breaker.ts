@@ -1,4 +1,5 @@
-// A circuit breaker, which decides whether a dependency may be called. The caller makes the calls and reports their outcomes.
+// A circuit breaker, which decides whether a dependency may be called. The caller makes the calls
+// and reports their outcomes.
 //
 //   closed     all calls pass; the breaker opens if too many recent calls fail or are slow
 //   open       no call passes, for a time that doubles with each failed probe
@@ -10,23 +11,28 @@
 import { backoffMs } from '../../base/backoff.ts'
 import type { Random } from '../../base/machine-interface.ts'
 
-/** The timeout for calls to Durable Objects. It is generous because a mailbox can take one or two seconds to load its data from disk. */
+/**
+ * The timeout for calls to Durable Objects. It is generous because a mailbox can take one or two
+ * seconds to load its data from disk.
+ */
 export const CALL_TIMEOUT_MS = 10_000
 
 /**
- * Minimum number of calls before a class's breaker can open. This is four times the minimum for one object, so a single failing object
- * trips its own breaker first.
+ * Minimum number of calls before a class's breaker can open. This is four times the minimum for one
+ * object, so a single failing object trips its own breaker first.
  */
 export const CLASS_CALLS_MIN = 20
 /**
- * How long a breaker stays open the first time. This is long enough for an object that Cloudflare is migrating to become reachable again.
+ * How long a breaker stays open the first time. This is long enough for an object that Cloudflare
+ * is migrating to become reachable again.
  */
 export const BREAKER_OPEN_MS = 1_000
 
 /** Recent calls are counted in this many time slices, so that they expire gradually. */
 const BREAKER_SLICES = 10
 /**
- * Minimum number of calls before an object's breaker can open. Fewer failures could be due to chance, or to a deploy that moved the object.
+ * Minimum number of calls before an object's breaker can open. Fewer failures could be due to
+ * chance, or to a deploy that moved the object.
  */
 export const OBJECT_CALLS_MIN = 5
 /** A dependency is healthy if at least this share of calls succeeds quickly. */
@@ -46,7 +52,12 @@ export interface CallCounts {
 const NO_CALLS: CallCounts = { calls: 0, failed: 0, bad: 0, late: 0 }
 
 function sum(a: CallCounts, b: CallCounts): CallCounts {
-  return { calls: a.calls + b.calls, failed: a.failed + b.failed, bad: a.bad + b.bad, late: a.late + b.late }
+  return {
+    calls: a.calls + b.calls,
+    failed: a.failed + b.failed,
+    bad: a.bad + b.bad,
+    late: a.late + b.late,
+  }
 }
 
 export const BREAKER_STATES = ['closed', 'half-open', 'open'] as const
@@ -55,18 +66,27 @@ export const HEALTHS = ['healthy', 'degraded', 'unhealthy', 'unknown'] as const
 export type Health = (typeof HEALTHS)[number]
 
 export const BREAKER = {
-  /** Length of the window over which calls are counted. This is long enough to evaluate a dependency that is called only once a second. */
+  /**
+   * Length of the window over which calls are counted. This is long enough to evaluate a dependency
+   * that is called only once a second.
+   */
   windowMs: 10_000,
   /** The fraction of bad calls at which the breaker opens. */
   badShare: 0.5,
-  /** A call that takes this long is bad, even if it succeeds. Even when 1,000 peers join a room at once, each join is faster. */
+  /**
+   * A call that takes this long is bad, even if it succeeds. Even when 1,000 peers join a room at
+   * once, each join is faster.
+   */
   slowMs: 5_000,
   /**
-   * A call that takes longer than this counts as late. The threshold allows for a round trip across a continent and for the object's own
-   * work.
+   * A call that takes longer than this counts as late. The threshold allows for a round trip across
+   * a continent and for the object's own work.
    */
   fastMs: 500,
-  /** How long the breaker stays open the first time. Each failed probe doubles this, up to `openMaxMs`. */
+  /**
+   * How long the breaker stays open the first time. Each failed probe doubles this, up to
+   * `openMaxMs`.
+   */
   openMs: BREAKER_OPEN_MS,
   openMaxMs: 30_000,
   /** Number of consecutive successful probes that close the breaker. */
@@ -88,7 +108,10 @@ export type BreakerVerdict =
   | { readonly pass: true; readonly call: BreakerCall }
   | { readonly pass: false; readonly retryAfterMs: number }
 
-/** `inconclusive` means that the result says nothing about the dependency, for example because the caller cancelled the call. */
+/**
+ * `inconclusive` means that the result says nothing about the dependency, for example because the
+ * caller cancelled the call.
+ */
 export type CallOutcome = 'succeeded' | 'failed' | 'inconclusive'
 
 export class CircuitBreaker {
@@ -146,7 +169,10 @@ export class CircuitBreaker {
     else if (++this.#successes >= BREAKER.successes) this.#close()
   }
 
-  /** Records a call that did not go through `tryCall`. Such a call counts only while the breaker is closed. */
+  /**
+   * Records a call that did not go through `tryCall`. Such a call counts only while the breaker is
+   * closed.
+   */
   recordUntracked(beganAtMs: number, outcome: CallOutcome, nowMs: number): void {
     this.record({ beganAtMs, epoch: this.#epoch }, outcome, nowMs)
   }
@@ -172,8 +198,10 @@ export class CircuitBreaker {
     const counts = { calls: 1, failed: Number(failed), bad: Number(bad), late: Number(late) }
     const newest = this.#slices.at(-1)
     // If the clock has gone backwards, the call is added to the newest slice.
-    if (newest !== undefined && newest.number >= sliceAt(nowMs)) newest.counts = sum(newest.counts, counts)
-    else this.#slices = [...this.#slices.slice(1 - BREAKER_SLICES), { number: sliceAt(nowMs), counts }]
+    if (newest !== undefined && newest.number >= sliceAt(nowMs))
+      newest.counts = sum(newest.counts, counts)
+    else
+      this.#slices = [...this.#slices.slice(1 - BREAKER_SLICES), { number: sliceAt(nowMs), counts }]
     return bad
   }
 

@@ -1,10 +1,13 @@
-// Limits for sockets opened by clients of other libraries. docs/compat/README.md lists them for users.
+// Limits for sockets opened by clients of other libraries. docs/compat/README.md lists them for
+// users.
 
 import type { Rate } from '../../base/token-bucket.ts'
 import { KIB, MIB } from '../../base/units.ts'
 
 export interface SocketLimits {
-  /** The maximum number of open sockets in one object. Further sockets are refused with `edge-busy`. */
+  /**
+   * The maximum number of open sockets in one object. Further sockets are refused with `edge-busy`.
+   */
   readonly socketsMax: number
   /** The maximum length of a frame, in characters or bytes. Longer frames are `too-large`. */
   readonly frameLengthMax: number
@@ -12,16 +15,17 @@ export interface SocketLimits {
   readonly frames: Rate
   readonly bytes: Rate
   /**
-   * If true, a frame that is too large, over the rate limit or addressed to a slow reader is dropped, and the socket stays open. Signaling
-   * clients reply to any peer automatically. If such frames closed the socket, an attacker could disconnect a client by provoking too many
-   * replies. A socket that exceeds the `FLOOD` limits is still closed.
+   * If true, a frame that is too large, over the rate limit or addressed to a slow reader is
+   * dropped, and the socket stays open. Signaling clients reply to any peer automatically. If such
+   * frames closed the socket, an attacker could disconnect a client by provoking too many replies.
+   * A socket that exceeds the `FLOOD` limits is still closed.
    */
   readonly dropsExcess: boolean
   /** When the unread bytes of all sockets exceed this, every socket is treated as a slow reader. */
   readonly objectUnreadMax: number
   /**
-   * A socket that sends neither a frame nor a ping within this time is closed as `vanished`. Activity is recorded coarsely, so the timeout
-   * can be up to 20% shorter.
+   * A socket that sends neither a frame nor a ping within this time is closed as `vanished`.
+   * Activity is recorded coarsely, so the timeout can be up to 20% shorter.
    */
   readonly silenceMs: number
 }
@@ -42,11 +46,17 @@ export const SIGNALING_LIMITS: SocketLimits = {
 }
 
 /**
- * The limits at which a socket is closed even if `dropsExcess` is set. The rate covers all sockets of an address. A frame costs one token,
- * plus one per KiB.
+ * The limits at which a socket is closed even if `dropsExcess` is set. The rate covers all sockets
+ * of an address. A frame costs one token, plus one per KiB.
  */
 export const FLOOD = { frameLengthMax: MIB, rate: { perSecond: 2_000, burst: 30_000 } } as const
-/** Limits the fan-out that one address can cause. Each copy of a frame costs one token per 4 KiB, and frames over the limit are dropped. */
+/**
+ * Limits the fan-out that one address can cause. Each copy of a frame costs one token per 4 KiB,
+ * and frames over the limit are dropped.
+ */
 export const COPIES_RATE: Rate = { perSecond: 3_000, burst: 30_000 }
-/** Maximum length of an offer's id. Offers with a longer id are dropped, because the receiving client would repeat the id in its answer. */
+/**
+ * Maximum length of an offer's id. Offers with a longer id are dropped, because the receiving
+ * client would repeat the id in its answer.
+ */
 export const ECHOED_ID_LENGTH_MAX = 128

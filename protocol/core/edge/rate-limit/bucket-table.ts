@@ -1,5 +1,5 @@
-// A table of token buckets keyed by name, such as one for each IP address. Its size is bounded, so a flood from many addresses cannot
-// exhaust memory.
+// A table of token buckets keyed by name, such as one for each IP address. Its size is bounded, so
+// a flood from many addresses cannot exhaust memory.
 
 import { FULL, type Rate, type TakeResult, take } from '../../base/token-bucket.ts'
 
@@ -16,9 +16,17 @@ export class BucketTable {
     return this.#paidUntilMs.size
   }
 
-  /** Takes `cost` tokens. `share` limits the caller to a fraction of the burst, which leaves the rest for more urgent requests. */
+  /**
+   * Takes `cost` tokens. `share` limits the caller to a fraction of the burst, which leaves the
+   * rest for more urgent requests.
+   */
   take(name: string, { perSecond, burst }: Rate, nowMs: number, share = 1, cost = 1): TakeResult {
-    const taken = take(this.#paidUntilMs.get(name) ?? FULL, { perSecond, burst: burst * share }, cost, nowMs)
+    const taken = take(
+      this.#paidUntilMs.get(name) ?? FULL,
+      { perSecond, burst: burst * share },
+      cost,
+      nowMs,
+    )
     if (!taken.ok) return taken
     this.#paidUntilMs.delete(name)
     this.#paidUntilMs.set(name, taken.paidUntilMs)
@@ -26,7 +34,10 @@ export class BucketTable {
     return taken
   }
 
-  /** Takes one token and returns 0, or returns how many milliseconds remain until a token is available. */
+  /**
+   * Takes one token and returns 0, or returns how many milliseconds remain until a token is
+   * available.
+   */
   takeOrWaitMs(name: string, rate: Rate, nowMs: number, share = 1): number {
     const taken = this.take(name, rate, nowMs, share)
     return taken.ok ? 0 : taken.retryAfterMs
@@ -44,11 +55,15 @@ export class BucketTable {
     return taken.ok ? 0 : taken.retryAfterMs
   }
 
-  /** Evicts full buckets, which are indistinguishable from new ones. If that is not enough, evicts the least recently used bucket. */
+  /**
+   * Evicts full buckets, which are indistinguishable from new ones. If that is not enough, evicts
+   * the least recently used bucket.
+   */
   #makeRoom(nowMs: number): void {
     for (const [name, paidUntilMs] of this.#paidUntilMs)
       if (paidUntilMs <= nowMs) this.#paidUntilMs.delete(name)
     const [first] = this.#paidUntilMs.keys()
-    if (first !== undefined && this.#paidUntilMs.size > this.#sizeMax) this.#paidUntilMs.delete(first)
+    if (first !== undefined && this.#paidUntilMs.size > this.#sizeMax)
+      this.#paidUntilMs.delete(first)
   }
 }

@@ -15,27 +15,41 @@ export interface ProtectionSettings {
   readonly SOCKETS_PER_ADDRESS_MAX?: string | number
 }
 
-/** Returns the limit on sockets per address, or 0 if there is none. Throws a RangeError if the setting is invalid. */
+/**
+ * Returns the limit on sockets per address, or 0 if there is none. Throws a RangeError if the
+ * setting is invalid.
+ */
 export function connectionsMax(settings: ProtectionSettings): number {
   return SOCKETS_PER_ADDRESS_MAX.read('SOCKETS_PER_ADDRESS_MAX', settings.SOCKETS_PER_ADDRESS_MAX)
 }
 
 /**
- * Returns the extra proof-of-work bits for a caller that has used the given fraction of its rate limit's burst. The first quarter of the
- * burst is free, and each further eighth adds one bit.
+ * Returns the extra proof-of-work bits for a caller that has used the given fraction of its rate
+ * limit's burst. The first quarter of the burst is free, and each further eighth adds one bit.
  */
 export function extraWorkBits(used: number): number {
   return Math.min(EXTRA_WORK_BITS_MAX, Math.max(0, Math.ceil((used - 0.25) * 8 - 1e-9)))
 }
 
-/** Maximum number of token buckets in each of an isolate's tables. A bucket takes about 100 bytes. */
+/**
+ * Maximum number of token buckets in each of an isolate's tables. A bucket takes about 100 bytes.
+ */
 export const RATE_BUCKETS_MAX = 16_384
 
-/** A peer is reported to the blacklist as `flooding` once the edge has refused this number of its requests in quick succession. */
+/**
+ * A peer is reported to the blacklist as `flooding` once the edge has refused this number of its
+ * requests in quick succession.
+ */
 export const REQUEST_REFUSALS_BURST = 500
 
-/** Maximum number of extra proof-of-work bits required from a busy address. Four bits mean 16 times the work. */
+/**
+ * Maximum number of extra proof-of-work bits required from a busy address. Four bits mean 16 times
+ * the work.
+ */
 const EXTRA_WORK_BITS_MAX = 4
 
-/** The default limit on request bodies, large enough for a mailbox message. Larger bodies are refused without being read. */
+/**
+ * The default limit on request bodies, large enough for a mailbox message. Larger bodies are
+ * refused without being read.
+ */
 export const REQUEST_BYTES_MAX = 257 * KIB

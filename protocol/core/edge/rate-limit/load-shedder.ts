@@ -1,9 +1,11 @@
 // Decides which requests an overloaded isolate refuses. An isolate can be overloaded in two ways:
 //
-// 1. Too many requests arrive. Refused requests count too, because they also cost CPU time. A flood usually comes from fewer IP addresses
-//    than real traffic does, so during the overload each address is limited to the few requests that loading a page requires.
-// 2. Too many requests are in flight, usually because Durable Objects are slow. Low-priority requests are then refused first, and critical
-//    requests are never refused. Each priority is guaranteed a share of the capacity, so a flood at one priority cannot starve the lower
+// 1. Too many requests arrive. Refused requests count too, because they also cost CPU time. A flood
+//    usually comes from fewer IP addresses than real traffic does, so during the overload each
+//    address is limited to the few requests that loading a page requires.
+// 2. Too many requests are in flight, usually because Durable Objects are slow. Low-priority
+//    requests are then refused first, and critical requests are never refused. Each priority is
+//    guaranteed a share of the capacity, so a flood at one priority cannot starve the lower
 //    priorities.
 
 import { COST, PRIORITIES, type Priority } from '../../base/priority-queue.ts'
@@ -13,30 +15,46 @@ import { RATE_BUCKETS_MAX } from './limits.ts'
 /** An isolate counts as overloaded for this long after the request rate last exceeded the limit. */
 export const OVERLOAD_HOLD_MS = 5_000
 /**
- * The burst size for one IP address during an overload. Loading a page takes about four requests, so this allows five page loads at once.
+ * The burst size for one IP address during an overload. Loading a page takes about four requests,
+ * so this allows five page loads at once.
  */
 export const OVERLOAD_ADDRESS_BURST = 20
-/** The burst size during an overload for a peer that already has a pass. Such a peer only needs to reconnect and make a few writes. */
+/**
+ * The burst size during an overload for a peer that already has a pass. Such a peer only needs to
+ * reconnect and make a few writes.
+ */
 export const OVERLOAD_PEER_BURST = 10
 const ADDRESS_RATE = { perSecond: 1, burst: OVERLOAD_ADDRESS_BURST }
 const PEER_RATE = { perSecond: 1, burst: OVERLOAD_PEER_BURST }
 
-/** The default limit on requests in flight. If each of them had a 64 KiB body, they would fill half of an isolate's 128 MB of memory. */
+/**
+ * The default limit on requests in flight. If each of them had a 64 KiB body, they would fill half
+ * of an isolate's 128 MB of memory.
+ */
 export const IN_FLIGHT_MAX = 1_024
 /**
- * A request stops counting as in flight after this long. By then, either its client has disconnected or an object has failed to respond.
+ * A request stops counting as in flight after this long. By then, either its client has
+ * disconnected or an object has failed to respond.
  */
 export const IN_FLIGHT_MS_MAX = 60_000
-/** For each priority, the fraction of the in-flight limit above which that priority is restricted to its share. */
+/**
+ * For each priority, the fraction of the in-flight limit above which that priority is restricted to
+ * its share.
+ */
 const SHED_FROM = { critical: Number.POSITIVE_INFINITY, high: 1, normal: 0.75, low: 0.5 } as const
 /** How long a refused client should wait before it retries. Clients add their own jitter. */
 const RETRY_MS = { critical: 500, high: 1_000, normal: 2_000, low: 5_000 } as const
 
-/** The priorities share the capacity in the ratio 8 : 4 : 2 : 1, as they do in the priority queue. */
+/**
+ * The priorities share the capacity in the ratio 8 : 4 : 2 : 1, as they do in the priority queue.
+ */
 const WEIGHTS = PRIORITIES.reduce((sum, priority) => sum + 1 / COST[priority], 0)
 const shareOf = (priority: Priority) => 1 / COST[priority] / WEIGHTS
 
-/** The admission methods return 0 if the request is admitted, or else the number of milliseconds that the client should wait. */
+/**
+ * The admission methods return 0 if the request is admitted, or else the number of milliseconds
+ * that the client should wait.
+ */
 export class LoadShedder {
   readonly #addresses = new BucketTable(RATE_BUCKETS_MAX)
   readonly #peers = new BucketTable(RATE_BUCKETS_MAX)
@@ -46,7 +64,10 @@ export class LoadShedder {
   /** The start times of the requests in flight, oldest first. */
   readonly #started: Record<Priority, number[]> = { critical: [], high: [], normal: [], low: [] }
 
-  /** Counts an arriving request, and returns true while requests arrive too fast. A limit of 0 disables the check. */
+  /**
+   * Counts an arriving request, and returns true while requests arrive too fast. A limit of 0
+   * disables the check.
+   */
   countArrival(perSecondMax: number, nowMs: number): boolean {
     const second = Math.floor(nowMs / 1_000)
     if (second !== this.#second) {
@@ -61,7 +82,10 @@ export class LoadShedder {
     return this.#addresses.takeOrWaitMs(address, ADDRESS_RATE, nowMs)
   }
 
-  /** A peer that has a pass is limited individually, because it may share its IP address with the source of the flood. */
+  /**
+   * A peer that has a pass is limited individually, because it may share its IP address with the
+   * source of the flood.
+   */
   peerWaitMs(peer: string, nowMs: number): number {
     return this.#peers.takeOrWaitMs(peer, PEER_RATE, nowMs)
   }
@@ -69,8 +93,9 @@ export class LoadShedder {
   /**
    * Admits a request and counts it as in flight until `leave` is called.
    *
-   * `isSlow` means that Durable Objects are responding slowly. Reads and writes are then restricted, but joins are not. A burst of joins
-   * slows down only the room being joined, and refused peers would just retry.
+   * `isSlow` means that Durable Objects are responding slowly. Reads and writes are then
+   * restricted, but joins are not. A burst of joins slows down only the room being joined, and
+   * refused peers would just retry.
    */
   enter(priority: Priority, isSlow: boolean, nowMs: number, inFlightMax: number): number {
     const all = Object.values(this.#started)
@@ -79,14 +104,15 @@ export class LoadShedder {
     const isRestricted =
       (isSlow && (priority === 'normal' || priority === 'low')) ||
       inFlight >= inFlightMax * SHED_FROM[priority]
-    if (isRestricted && this.inFlight(priority) >= inFlightMax * shareOf(priority)) return RETRY_MS[priority]
+    if (isRestricted && this.inFlight(priority) >= inFlightMax * shareOf(priority))
+      return RETRY_MS[priority]
     this.#started[priority].push(nowMs)
     return 0
   }
 
   leave(priority: Priority): void {
-    // We do not know which start time belongs to this request. Removing the newest one ensures that requests which never finish eventually
-    // expire.
+    // We do not know which start time belongs to this request. Removing the newest one ensures that
+    // requests which never finish eventually expire.
     this.#started[priority].pop()
   }
 

@@ -1,4 +1,5 @@
-// Parses and applies lists that allow or deny ranges of IPv4 and IPv6 addresses, such as the ADDRESSES setting.
+// Parses and applies lists that allow or deny ranges of IPv4 and IPv6 addresses, such as the
+// ADDRESSES setting.
 
 import { type Allowed, parseAllowed } from './filter-lists.ts'
 
@@ -19,7 +20,9 @@ const IPV4_BASE = 0xffff_0000_0000n
 /** Returns undefined if a range is invalid, or if allowed and denied ranges are mixed. */
 export function parseAddressList(text: string): AddressList | undefined {
   const list = parseAllowed(text, (name) => parseRange(name) !== undefined)
-  return list && { kind: list.kind, ranges: [...list.names].flatMap((name) => parseRange(name) ?? []) }
+  return (
+    list && { kind: list.kind, ranges: [...list.names].flatMap((name) => parseRange(name) ?? []) }
+  )
 }
 
 /** Unknown addresses fail an allow-list and pass a deny-list. */
@@ -36,7 +39,9 @@ function parseRange(text: string): Range | undefined {
   const address = parseAddress(first)
   const bits = first.includes(':') ? 128 : 32
   const freeBits = BigInt(bits - Number(length ?? bits))
-  return address === undefined || freeBits < 0n ? undefined : { freeBits, prefix: address >> freeBits }
+  return address === undefined || freeBits < 0n
+    ? undefined
+    : { freeBits, prefix: address >> freeBits }
 }
 
 function parseAddress(text: string): bigint | undefined {
@@ -48,7 +53,9 @@ function parseAddress(text: string): bigint | undefined {
 }
 
 function parseIpv6(text: string): bigint | undefined {
-  const [left = [], right, ...more] = text.split('::').map((half) => (half === '' ? [] : half.split(':')))
+  const [left = [], right, ...more] = text
+    .split('::')
+    .map((half) => (half === '' ? [] : half.split(':')))
   const zeros = right === undefined ? 0 : Math.max(1, 8 - left.length - right.length)
   const groups = [...left, ...Array<string>(zeros).fill('0'), ...(right ?? [])]
   const isValid =

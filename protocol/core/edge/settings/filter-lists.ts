@@ -1,14 +1,20 @@
-// Parsers for list settings: the countries, autonomous systems and origins that are allowed or denied, and the edges that clients may use.
+// Parsers for list settings: the countries, autonomous systems and origins that are allowed or
+// denied, and the edges that clients may use.
 
 import { isRegion, type Region } from '../regions.ts'
 
-/** An allow-list (`only`), a deny-list whose entries start with `!` (`except`), or an empty list that allows everything (`any`). */
+/**
+ * An allow-list (`only`), a deny-list whose entries start with `!` (`except`), or an empty list
+ * that allows everything (`any`).
+ */
 export interface Allowed {
   readonly kind: 'any' | 'only' | 'except'
   readonly names: ReadonlySet<string>
 }
 
-/** Parses `DE,FR` or `!DE,!FR`. Returns undefined if the two forms are mixed or a name is invalid. */
+/**
+ * Parses `DE,FR` or `!DE,!FR`. Returns undefined if the two forms are mixed or a name is invalid.
+ */
 export function parseAllowed(text: string, isName: (name: string) => boolean): Allowed | undefined {
   const words = listOf(text)
   const denied = words.filter((word) => word.startsWith('!'))
@@ -19,7 +25,10 @@ export function parseAllowed(text: string, isName: (name: string) => boolean): A
   return { kind, names: new Set(names) }
 }
 
-/** Checks a name against a list. If the name is unknown, an allow-list rejects it and a deny-list accepts it. */
+/**
+ * Checks a name against a list. If the name is unknown, an allow-list rejects it and a deny-list
+ * accepts it.
+ */
 export function isAllowed({ kind, names }: Allowed, name: string | undefined): boolean {
   if (kind === 'any') return true
   const isNamed = name !== undefined && names.has(name)
@@ -29,7 +38,10 @@ export function isAllowed({ kind, names }: Allowed, name: string | undefined): b
 export const isCountry = (name: string) => /^[A-Z][A-Z0-9]$/.test(name)
 export const isAsn = (name: string) => /^[1-9]\d{0,9}$/.test(name)
 
-/** Accepts an origin in the form that browsers send: a scheme and a host, plus a port unless it is the default. */
+/**
+ * Accepts an origin in the form that browsers send: a scheme and a host, plus a port unless it is
+ * the default.
+ */
 export function isOrigin(text: string): boolean {
   const form = /^(https?):\/\/(?:[a-z0-9_-]+(?:\.[a-z0-9_-]+)*|\[[0-9a-f:]+\])(?::([1-9]\d{0,4}))?$/
   const [, scheme, port] = form.exec(text) ?? []

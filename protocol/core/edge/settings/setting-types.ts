@@ -1,5 +1,6 @@
-// Building blocks for declaring the edge's settings. A setting consists of a description, a default, and a function that parses and
-// validates the value from wrangler.toml or a secret. Error messages always name the setting and never contain a secret.
+// Building blocks for declaring the edge's settings. A setting consists of a description, a
+// default, and a function that parses and validates the value from wrangler.toml or a secret. Error
+// messages always name the setting and never contain a secret.
 
 /** One setting. `Raw` is the type of its value in the configuration, before parsing. */
 export interface Setting<Value, Raw = string> {
@@ -10,7 +11,10 @@ export interface Setting<Value, Raw = string> {
   readonly min?: number
   readonly max?: number
   readonly isSecret: boolean
-  /** Parses the configured value, or returns the default if there is none. Throws a RangeError if the value is invalid. */
+  /**
+   * Parses the configured value, or returns the default if there is none. Throws a RangeError if
+   * the value is invalid.
+   */
   read(name: string, raw: Raw | undefined): Value
 }
 
@@ -57,15 +61,17 @@ export function oneOf<Word extends string>(
     read(name, raw) {
       if (isAbsent(raw)) return defaultWord
       const word = words.find((one) => one === raw)
-      if (word === undefined) throw new RangeError(`${name} must be one of ${words.join(', ')}, not ${raw}`)
+      if (word === undefined)
+        throw new RangeError(`${name} must be one of ${words.join(', ')}, not ${raw}`)
       return word
     },
   }
 }
 
 /**
- * Declares a text setting. `parse` returns undefined for invalid text, and the error message is then the setting's name followed by
- * `requirement`. The default goes through `parse` too, so the default is always a value that an operator could have set.
+ * Declares a text setting. `parse` returns undefined for invalid text, and the error message is
+ * then the setting's name followed by `requirement`. The default goes through `parse` too, so the
+ * default is always a value that an operator could have set.
  */
 export function text<Value>(
   description: string,
@@ -85,7 +91,10 @@ export function text<Value>(
   }
 }
 
-/** Declares a structured setting. It can be written as JSON text, or as a table in wrangler.toml, which arrives already parsed. */
+/**
+ * Declares a structured setting. It can be written as JSON text, or as a table in wrangler.toml,
+ * which arrives already parsed.
+ */
 export function json<Value>(
   description: string,
   options: { readonly default: Value; readonly shown: string },
@@ -105,7 +114,10 @@ export function json<Value>(
   }
 }
 
-/** Declares a secret. `parse` throws if the secret is invalid, and must keep the secret out of its error message. */
+/**
+ * Declares a secret. `parse` throws if the secret is invalid, and must keep the secret out of its
+ * error message.
+ */
 export function secret<Value>(
   description: string,
   parse: (name: string, text: string) => Value,
@@ -146,12 +158,18 @@ export function readSettings<Table extends SettingTable>(
   table: Table,
   env: RawValuesOf<Table>,
 ): ValuesOf<Table> {
-  const entries = Object.entries(table).map(([name, { read }]) => [name, read(name, env[name] as never)])
+  const entries = Object.entries(table).map(([name, { read }]) => [
+    name,
+    read(name, env[name] as never),
+  ])
   return Object.fromEntries(entries) as ValuesOf<Table>
 }
 
 /** Returns an error message for each invalid setting. */
-export function problemsIn(table: SettingTable, env: Readonly<Record<string, unknown>>): readonly string[] {
+export function problemsIn(
+  table: SettingTable,
+  env: Readonly<Record<string, unknown>>,
+): readonly string[] {
   return Object.entries(table).flatMap(([name, { read }]) => {
     try {
       read(name, env[name] as never)
@@ -164,8 +182,9 @@ export function problemsIn(table: SettingTable, env: Readonly<Record<string, unk
 }
 
 /**
- * Caches a value derived from settings, and calls `read` again only when one of the named settings changes. Errors are not cached.
- * Without this cache, parsing the settings makes a room about 10% slower to start.
+ * Caches a value derived from settings, and calls `read` again only when one of the named settings
+ * changes. Errors are not cached. Without this cache, parsing the settings makes a room about 10%
+ * slower to start.
  */
 export function memoized<Env, Value>(
   names: readonly (keyof Env)[],

@@ -1,5 +1,6 @@
-// Formats spans for OpenTelemetry collectors: OTLP over HTTP, in JSON (ExportTraceServiceRequest). Ids are hexadecimal, times are decimal
-// strings in nanoseconds, and kinds and statuses are numbers. See https://opentelemetry.io/docs/specs/otlp/#json-protobuf-encoding
+// Formats spans for OpenTelemetry collectors: OTLP over HTTP, in JSON (ExportTraceServiceRequest).
+// Ids are hexadecimal, times are decimal strings in nanoseconds, and kinds and statuses are
+// numbers. See https://opentelemetry.io/docs/specs/otlp/#json-protobuf-encoding
 
 export const SPAN_KIND = { internal: 1, server: 2, client: 3 } as const
 
@@ -43,7 +44,8 @@ function spanOf(span: Span) {
 function attributesOf(attributes: Readonly<Record<string, string | number>>) {
   return Object.entries(attributes).map(([key, value]) => ({
     key,
-    value: typeof value === 'number' ? { intValue: `${Math.round(value)}` } : { stringValue: value },
+    value:
+      typeof value === 'number' ? { intValue: `${Math.round(value)}` } : { stringValue: value },
   }))
 }
 

@@ -1,4 +1,5 @@
-// Parses and formats the W3C `traceparent` header, which identifies the trace that a request belongs to:
+// Parses and formats the W3C `traceparent` header, which identifies the trace that a request
+// belongs to:
 //
 // 00-<32 hex: trace>-<16 hex: span of the caller>-<2 hex: flags; the last bit means sampled>
 
@@ -15,7 +16,10 @@ export const TRACE_HEADER = 'traceparent'
 
 const FORM = /^([0-9a-f]{2})-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})(-.*)?$/
 
-/** Returns undefined if the header is invalid. Later versions may add fields at the end; version 00 may not. */
+/**
+ * Returns undefined if the header is invalid. Later versions may add fields at the end; version 00
+ * may not.
+ */
 export function parseTraceparent(text: string | null | undefined): TraceContext | undefined {
   const [, version, traceId, spanId, flags, more] = FORM.exec(text ?? '') ?? []
   if (version === undefined || traceId === undefined || spanId === undefined || flags === undefined)

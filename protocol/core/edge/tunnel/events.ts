@@ -1,16 +1,20 @@
-// The wire format of a tunnel, which carries a socket over HTTP. In both directions, each socket event is one line of
-// JSON.
+// The wire format of a tunnel, which carries a socket over HTTP. In both directions, each socket
+// event is one line of JSON.
 
 import { fromBase64url, toBase64url } from '../../base/encoding.ts'
 import { parseJsonFields } from '../../base/json.ts'
 import { KIB, MIB } from '../../base/units.ts'
 
-/** The maximum length of one event, enough for a 1.5 MiB message in base64url. A longer event closes the tunnel. */
+/**
+ * The maximum length of one event, enough for a 1.5 MiB message in base64url. A longer event closes
+ * the tunnel.
+ */
 export const TUNNEL_EVENT_LENGTH_MAX = 2 * MIB
 /** The maximum length of one request from the client. Longer text continues in the next request. */
 export const TUNNEL_POST_LENGTH_MAX = 256 * KIB
 /**
- * Maximum number of bytes buffered by all tunnels of an isolate. Beyond that, the edge closes the tunnel that has been lagging the longest.
+ * Maximum number of bytes buffered by all tunnels of an isolate. Beyond that, the edge closes the
+ * tunnel that has been lagging the longest.
  */
 export const TUNNELS_HELD_MAX = 16 * MIB
 

@@ -1,14 +1,15 @@
 // Rate limits, timeouts and renewal times for TURN credentials.
 
 /**
- * The rate limit for credential requests, per peer and isolate. A client needs one request per credential lifetime and one per page load.
+ * The rate limit for credential requests, per peer and isolate. A client needs one request per
+ * credential lifetime and one per page load.
  */
 export const TURN_REQUESTS_PER_SECOND = 1 / 5
 export const TURN_REQUESTS_BURST = 10
 
 /**
- * Timeout for the service that issues TURN credentials. A client stops waiting sooner (`TURN_AWAITED_MS`), and connects without
- * credentials.
+ * Timeout for the service that issues TURN credentials. A client stops waiting sooner
+ * (`TURN_AWAITED_MS`), and connects without credentials.
  */
 export const TURN_UPSTREAM_MS = 3_000
 /** The maximum size of the TURN service's response. Real responses are about 500 bytes. */
@@ -16,8 +17,14 @@ export const TURN_UPSTREAM_BYTES_MAX = 16_384
 /** How long clients wait before retrying when the TURN service does not respond. */
 export const TURN_RETRY_MS = 5_000
 
-/** A client renews its credentials after this fraction of their lifetime, with jitter so that clients do not all renew at once. */
+/**
+ * A client renews its credentials after this fraction of their lifetime, with jitter so that
+ * clients do not all renew at once.
+ */
 export const TURN_RENEW_AT = 0.8
 export const TURN_RENEW_SPREAD = 0.05
-/** How long a new connection waits for credentials before it starts without them. The relay carries messages meanwhile. */
+/**
+ * How long a new connection waits for credentials before it starts without them. The relay carries
+ * messages meanwhile.
+ */
 export const TURN_AWAITED_MS = 2_000

@@ -2,21 +2,28 @@
 //
 //   'waypost-backup-1-' base64url( rounds 4 ‖ salt 16 ‖ sealed root 48 ‖ check 4 )
 //
-// The check is a hash of the preceding bytes. It distinguishes a damaged backup from a wrong passphrase, and does not help an attacker to
-// guess the passphrase.
+// The check is a hash of the preceding bytes. It distinguishes a damaged backup from a wrong
+// passphrase, and does not help an attacker to guess the passphrase.
 
 import { concat, equalBytes } from '../../base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../base/encoding.ts'
 import { checkSize, type Hash } from '../../crypto/suite.ts'
 import { IDENTITY_BACKUP_LABEL, ROOT_SEED_BYTES } from '../root-key.ts'
-import { LOCKED_OVERHEAD_BYTES, lockBox, type StorageCrypto, unlockBox } from './passphrase-encryption.ts'
+import {
+  LOCKED_OVERHEAD_BYTES,
+  lockBox,
+  type StorageCrypto,
+  unlockBox,
+} from './passphrase-encryption.ts'
 
 const PREFIX = 'waypost-backup-'
 const VERSION_1 = `${PREFIX}1-`
 const CHECK_BYTES = 4
 const BOX_BYTES = LOCKED_OVERHEAD_BYTES + ROOT_SEED_BYTES
 
-/** `damaged` means that the text was changed, and `newer` that a later version of Waypost made it. */
+/**
+ * `damaged` means that the text was changed, and `newer` that a later version of Waypost made it.
+ */
 export type BackupProblem = 'damaged' | 'newer' | 'wrong-passphrase'
 
 export async function makeBackup(
@@ -29,7 +36,10 @@ export async function makeBackup(
   return VERSION_1 + toBase64url(concat([box, await checkOf(storageCrypto.suite.hash, box)]))
 }
 
-/** Returns the root seed, or the reason why the backup cannot be opened. White space is ignored, because mail programs wrap lines. */
+/**
+ * Returns the root seed, or the reason why the backup cannot be opened. White space is ignored,
+ * because mail programs wrap lines.
+ */
 export async function openBackup(
   storageCrypto: StorageCrypto,
   text: string,
@@ -40,8 +50,11 @@ export async function openBackup(
   const bytes = fromBase64url(plain.slice(VERSION_1.length))
   if (bytes?.length !== BOX_BYTES + CHECK_BYTES) return 'damaged'
   const box = bytes.subarray(0, BOX_BYTES)
-  if (!equalBytes(bytes.subarray(BOX_BYTES), await checkOf(storageCrypto.suite.hash, box))) return 'damaged'
-  return (await unlockBox(storageCrypto, passphrase, IDENTITY_BACKUP_LABEL, box)) ?? 'wrong-passphrase'
+  if (!equalBytes(bytes.subarray(BOX_BYTES), await checkOf(storageCrypto.suite.hash, box)))
+    return 'damaged'
+  return (
+    (await unlockBox(storageCrypto, passphrase, IDENTITY_BACKUP_LABEL, box)) ?? 'wrong-passphrase'
+  )
 }
 
 async function checkOf(hash: Hash, box: Uint8Array): Promise<Uint8Array> {

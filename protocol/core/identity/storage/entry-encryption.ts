@@ -1,4 +1,5 @@
-// Encrypts the entries that an identity stores on its device. A key is a path such as `outbox/carol/17`.
+// Encrypts the entries that an identity stores on its device. A key is a path such as
+// `outbox/carol/17`.
 //
 //   key    each segment of the path is encoded separately, and the results are joined by '/':
 //          '0' ‖ 16 digits   for a whole number, so that numbers keep their order
@@ -6,9 +7,10 @@
 //   entry  iv 12 ‖ AES-256-GCM( values key; length of the key 2 ‖ key ‖ value;
 //                               the encrypted key as associated data ) 16
 //
-// An entry is stored under its encrypted key, and fails to decrypt if it is moved to another path. An old entry that is restored at its
-// original path does decrypt, because nothing on the device can detect a rollback. IVs are random, which is safe for up to 2^32 writes per
-// identity. That is ten writes per second for thirteen years.
+// An entry is stored under its encrypted key, and fails to decrypt if it is moved to another path.
+// An old entry that is restored at its original path does decrypt, because nothing on the device
+// can detect a rollback. IVs are random, which is safe for up to 2^32 writes per identity. That is
+// ten writes per second for thirteen years.
 
 import { BoundedMap } from '../../base/bounded-map.ts'
 import { concat, utf8 } from '../../base/bytes.ts'
@@ -19,7 +21,10 @@ import { STORED_KEYS_LABEL, STORED_VALUES_LABEL } from '../root-key.ts'
 import type { StorageCrypto } from './passphrase-encryption.ts'
 
 export interface EntryEncryption {
-  /** Returns the encrypted form of a key. For a key that ends in '/', returns the common prefix of all encrypted keys below it. */
+  /**
+   * Returns the encrypted form of a key. For a key that ends in '/', returns the common prefix of
+   * all encrypted keys below it.
+   */
   encryptKey(key: string): Promise<string>
   seal(encryptedKey: string, entry: Uint8Array): Promise<Uint8Array>
   /** Decrypts an entry. Returns undefined if the entry was not encrypted for this storage key. */
@@ -59,7 +64,8 @@ export async function entryEncryption(
   const folders = new BoundedMap<string, Promise<string>>(CACHED_FOLDERS_MAX)
   const folderOf = (folder: string): Promise<string> => {
     const known =
-      folders.get(folder) ?? encryptKey(folder.slice(0, -1)).then((encryptedKey) => `${encryptedKey}/`)
+      folders.get(folder) ??
+      encryptKey(folder.slice(0, -1)).then((encryptedKey) => `${encryptedKey}/`)
     folders.set(folder, known)
     return known
   }
@@ -72,7 +78,10 @@ export async function entryEncryption(
     encryptKey,
     seal: async (encryptedKey, entry) => {
       const iv = random(SIZES.nonce)
-      return concat([iv, new Uint8Array(await subtle.encrypt(algorithm(iv, encryptedKey), valuesKey, entry))])
+      return concat([
+        iv,
+        new Uint8Array(await subtle.encrypt(algorithm(iv, encryptedKey), valuesKey, entry)),
+      ])
     },
     open: (encryptedKey, sealed) =>
       subtle

@@ -1,23 +1,33 @@
-// An identity is stored as two secrets, which are encrypted with a device key. In a browser, scripts cannot export that key. A
-// locked identity's secrets are first encrypted with its passphrase.
+// An identity is stored as two secrets, which are encrypted with a device key. In a browser,
+// scripts cannot export that key. A locked identity's secrets are first encrypted with its
+// passphrase.
 //
 //   sealed   iv 12 ‖ AES-256-GCM( secrets 65, or 101 if encrypted with a passphrase ) 16
 //   secrets  root seed 32 ‖ storage key 32 ‖ is original 1
 //
-// We use AES-GCM because every WebCrypto implementation offers non-extractable keys for it. The id, the name and the
-// lock flag are authenticated, so a record cannot be opened under another name. The storage key is random and is not part of any backup.
-// Once an identity is forgotten, its stored entries are unreadable even to someone who has a backup.
+// We use AES-GCM because every WebCrypto implementation offers non-extractable keys for it. The id,
+// the name and the lock flag are authenticated, so a record cannot be opened under another name.
+// The storage key is random and is not part of any backup. Once an identity is forgotten, its
+// stored entries are unreadable even to someone who has a backup.
 
 import { concat, utf8 } from '../../base/bytes.ts'
 import type { SubtleKey } from '../../crypto/subtle-crypto.ts'
 import { SIZES } from '../../crypto/suite.ts'
 import { PERSISTENT_IDENTITY_LABEL, ROOT_SEED_BYTES } from '../root-key.ts'
-import { LOCKED_OVERHEAD_BYTES, lockBox, type StorageCrypto, unlockBox } from './passphrase-encryption.ts'
+import {
+  LOCKED_OVERHEAD_BYTES,
+  lockBox,
+  type StorageCrypto,
+  unlockBox,
+} from './passphrase-encryption.ts'
 
 export interface Secrets {
   readonly root: Uint8Array
   readonly store: Uint8Array
-  /** True if the root was generated on this device. At most one device of an identity is the original, and a derived identity has none. */
+  /**
+   * True if the root was generated on this device. At most one device of an identity is the
+   * original, and a derived identity has none.
+   */
   readonly isOriginal: boolean
 }
 
@@ -33,7 +43,11 @@ const STORE_KEY_BYTES = 32
 const SECRETS_BYTES = ROOT_SEED_BYTES + STORE_KEY_BYTES + 1
 
 export function newSecrets(random: (length: number) => Uint8Array, root?: Uint8Array): Secrets {
-  return { root: root ?? random(ROOT_SEED_BYTES), store: random(STORE_KEY_BYTES), isOriginal: !root }
+  return {
+    root: root ?? random(ROOT_SEED_BYTES),
+    store: random(STORE_KEY_BYTES),
+    isOriginal: !root,
+  }
 }
 
 export function sealedBytes(locked: boolean): number {
@@ -50,7 +64,8 @@ export async function sealSecrets(
 ): Promise<Uint8Array> {
   const bound = boundTo(metadata)
   const plain = concat([secrets.root, secrets.store, Uint8Array.of(Number(secrets.isOriginal))])
-  const inner = passphrase === undefined ? plain : await lockBox(storageCrypto, passphrase, bound, plain)
+  const inner =
+    passphrase === undefined ? plain : await lockBox(storageCrypto, passphrase, bound, plain)
   const iv = storageCrypto.suite.random(SIZES.nonce)
   const sealed = await storageCrypto.subtle.encrypt(gcm(iv, bound), deviceKey, inner)
   inner.fill(0)
@@ -70,16 +85,19 @@ export async function openSecrets(
   if (sealed.length !== sealedBytes(metadata.locked)) return 'damaged'
   const bound = boundTo(metadata)
   const how = gcm(sealed.subarray(0, SIZES.nonce), bound)
-  const inner = await storageCrypto.subtle.decrypt(how, deviceKey, sealed.subarray(SIZES.nonce)).then(
-    (bytes) => new Uint8Array(bytes),
-    () => undefined,
-  )
+  const inner = await storageCrypto.subtle
+    .decrypt(how, deviceKey, sealed.subarray(SIZES.nonce))
+    .then(
+      (bytes) => new Uint8Array(bytes),
+      () => undefined,
+    )
   if (inner === undefined) return 'damaged'
   if (metadata.locked && passphrase === undefined) return 'locked'
-  // A passphrase for an unlocked identity is an error, because the caller wrongly believes that the identity is
-  // protected.
+  // A passphrase for an unlocked identity is an error, because the caller wrongly believes that the
+  // identity is protected.
   if (!metadata.locked && passphrase !== undefined) return 'wrong-passphrase'
-  const plain = passphrase === undefined ? inner : await unlockBox(storageCrypto, passphrase, bound, inner)
+  const plain =
+    passphrase === undefined ? inner : await unlockBox(storageCrypto, passphrase, bound, inner)
   if (plain === undefined) return 'wrong-passphrase'
   const [root, store] = [plain.slice(0, ROOT_SEED_BYTES), plain.slice(ROOT_SEED_BYTES, -1)]
   const secrets = { root, store, isOriginal: plain.at(-1) === 1 }

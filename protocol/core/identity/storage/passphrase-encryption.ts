@@ -1,7 +1,8 @@
 // Encrypts a secret with a passphrase, for backups and locked identities.
 //
-// Each secret has its own salt and therefore its own key, so the nonce can be zero. The number of rounds is stored with
-// the secret, so the default can be raised later. Tampering with that number just yields the wrong key.
+// Each secret has its own salt and therefore its own key, so the nonce can be zero. The number of
+// rounds is stored with the secret, so the default can be raised later. Tampering with that number
+// just yields the wrong key.
 
 import { Reader, Writer } from '../../base/bytes.ts'
 import { PASSPHRASE_ROUNDS, passphraseKey } from '../../crypto/passphrase-key.ts'
@@ -9,8 +10,8 @@ import type { Subtle } from '../../crypto/subtle-crypto.ts'
 import { SIZES, type Suite } from '../../crypto/suite.ts'
 
 /**
- * Maximum number of PBKDF2 rounds that a backup may specify. That many rounds take a few seconds. The limit keeps a forged backup from
- * blocking the page.
+ * Maximum number of PBKDF2 rounds that a backup may specify. That many rounds take a few seconds.
+ * The limit keeps a forged backup from blocking the page.
  */
 export const PASSPHRASE_ROUNDS_MAX = 10_000_000
 
@@ -36,10 +37,17 @@ export async function lockBox(
   const salt = suite.random(SALT_BYTES)
   const key = await suite.aead.key(await passphraseKey(subtle, passphrase, salt, rounds))
   const sealed = await key.seal(NONCE, associatedData, secret)
-  return new Writer(LOCKED_OVERHEAD_BYTES + secret.length).u32(rounds).bytes(salt).bytes(sealed).done()
+  return new Writer(LOCKED_OVERHEAD_BYTES + secret.length)
+    .u32(rounds)
+    .bytes(salt)
+    .bytes(sealed)
+    .done()
 }
 
-/** Decrypts a secret. Returns undefined if the passphrase is wrong, or if the encrypted data is damaged. */
+/**
+ * Decrypts a secret. Returns undefined if the passphrase is wrong, or if the encrypted data is
+ * damaged.
+ */
 export async function unlockBox(
   { subtle, suite }: StorageCrypto,
   passphrase: string,

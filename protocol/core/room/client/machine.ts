@@ -1,10 +1,12 @@
-// The client's side of a room. It joins, rejoins after a lost socket, keeps the roster up to date, and paces outgoing
-// frames. The socket itself is managed by protocol/core/reconnecting-socket/. README.md shows the states.
+// The client's side of a room. It joins, rejoins after a lost socket, keeps the roster up to date,
+// and paces outgoing frames. The socket itself is managed by protocol/core/reconnecting-socket/.
+// README.md shows the states.
 //
 // Invariants
 // 1. `arrived` and `departed` alternate for each endpoint, even across lost sockets.
 // 2. Nothing is sent on a socket before its welcome and the whole roster have arrived.
-// 3. Waking the machine at `wakeAtMs` always changes its state, whatever the edge has sent, so it cannot enter a busy loop.
+// 3. Waking the machine at `wakeAtMs` always changes its state, whatever the edge has sent, so it
+//    cannot enter a busy loop.
 
 import { equalBytes } from '../../base/bytes.ts'
 import type { DropReason } from '../../base/drops.ts'
@@ -48,15 +50,21 @@ const RETRY_AFTER_MAX_MS = 60_000
 export interface RoomClientConfig {
   readonly peer: Uint8Array
   readonly session: Uint8Array
-  /** Proves to the edge that the session is ours. Other members see the session id, but never this secret. */
+  /**
+   * Proves to the edge that the session is ours. Other members see the session id, but never this
+   * secret.
+   */
   readonly sessionSecret: Uint8Array
   readonly metadata: Uint8Array
   readonly random: Random
-  /** The machine gives up if the first join takes longer than this. Once it has joined, it retries forever. */
+  /**
+   * The machine gives up if the first join takes longer than this. Once it has joined, it retries
+   * forever.
+   */
   readonly firstJoinWithinMs: number
   /**
-   * If true, a member that loses its socket departs immediately, with no grace period. This suits features that use a
-   * room only to find peers.
+   * If true, a member that loses its socket departs immediately, with no grace period. This suits
+   * features that use a room only to find peers.
    */
   readonly dropsLostMembers?: boolean
 }
@@ -65,8 +73,8 @@ export type RoomClientInput =
   | SocketInput
   | { readonly kind: 'socketMessage'; readonly socket: number; readonly bytes: Uint8Array }
   /**
-   * Relays bytes to a member. The machine takes ownership of the payload's buffer, and writes the frame header into the `PAYLOAD_AT` bytes
-   * before the payload.
+   * Relays bytes to a member. The machine takes ownership of the payload's buffer, and writes the
+   * frame header into the `PAYLOAD_AT` bytes before the payload.
    */
   | { readonly kind: 'relay'; readonly to: string; readonly payload: Uint8Array }
   | { readonly kind: 'signal'; readonly to: string; readonly payload: Uint8Array }
@@ -75,9 +83,15 @@ export type RoomClientInput =
   | { readonly kind: 'describe'; readonly metadata: Uint8Array }
   /** Our direct link to the member has come up or gone down. */
   | { readonly kind: 'linked'; readonly connectionId: string; readonly isLinked: boolean }
-  /** The member has announced over its link that it has left. This takes effect only while the edge does not list the member. */
+  /**
+   * The member has announced over its link that it has left. This takes effect only while the edge
+   * does not list the member.
+   */
   | { readonly kind: 'forget'; readonly connectionId: string }
-  /** The page is being closed or put into the back/forward cache. We leave the room, and rejoin if the page resumes. */
+  /**
+   * The page is being closed or put into the back/forward cache. We leave the room, and rejoin if
+   * the page resumes.
+   */
   | { readonly kind: 'pageHidden' }
   /** The current microtask has ended, so the frames collected during it can be sent. */
   | { readonly kind: 'endOfTurn' }
@@ -87,11 +101,16 @@ export type RoomClientInput =
 export type RoomClientEffect =
   | SocketEffect
   | { readonly kind: 'passRenewed'; readonly pass: string }
-  | { readonly kind: 'openSocket'; readonly socket: number; readonly join: JoinFrame; readonly pass: string }
+  | {
+      readonly kind: 'openSocket'
+      readonly socket: number
+      readonly join: JoinFrame
+      readonly pass: string
+    }
   | { readonly kind: 'sendMessage'; readonly socket: number; readonly message: Uint8Array }
   /**
-   * The client is in the room and has the roster. `again` is true after a reconnect, and `greeted` is true if the
-   * members received our hello.
+   * The client is in the room and has the roster. `again` is true after a reconnect, and `greeted`
+   * is true if the members received our hello.
    */
   | { readonly kind: 'entered'; readonly again: boolean; readonly greeted: boolean }
   | Exclude<RosterChange, { kind: 'arrived' }>
@@ -105,7 +124,10 @@ export type RoomClientEffect =
     }
   | BroadcastReport
   | { readonly kind: 'drop'; readonly reason: DropReason }
-  /** The edge has banned this peer for `retryAfterMs`, or indefinitely if that is 0. An `ended` effect follows. */
+  /**
+   * The edge has banned this peer for `retryAfterMs`, or indefinitely if that is 0. An `ended`
+   * effect follows.
+   */
   | { readonly kind: 'blocked'; readonly retryAfterMs: number }
   /** The client left, or cannot join. This is the last effect. */
   | { readonly kind: 'ended'; readonly reason: EndReason }
@@ -117,14 +139,18 @@ export type BroadcastReport =
   | { readonly kind: 'skipped'; readonly member: string }
   /** We exceeded a rate limit, and the room dropped one of our messages. */
   | { readonly kind: 'throttled' }
-  /** A member may have joined and left again while we were disconnected. Its messages cannot be recovered. */
+  /**
+   * A member may have joined and left again while we were disconnected. Its messages cannot be
+   * recovered.
+   */
   | { readonly kind: 'missedUnknownSender' }
 
 export type EndReason = 'left' | SocketEnd
 
 /**
- * A frame sent within this time after a message from the room is usually an acknowledgement, which gets no response. The socket has just
- * proved to be alive, so we skip the early ping. Sending that ping would double the cost of receiving a message.
+ * A frame sent within this time after a message from the room is usually an acknowledgement, which
+ * gets no response. The socket has just proved to be alive, so we skip the early ping. Sending that
+ * ping would double the cost of receiving a message.
  */
 const REPLY_MS = 100
 
@@ -141,8 +167,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #hasConnected = false
   #hasJoined = false
   /**
-   * Members that appear before this time may have joined while we were offline. Such members can appear late, because a member that is
-   * itself reconnecting is missing from our new roster.
+   * Members that appear before this time may have joined while we were offline. Such members can
+   * appear late, because a member that is itself reconnecting is missing from our new roster.
    */
   #offlineUntilMs = Number.NEGATIVE_INFINITY
   #receivedAtMs = Number.NEGATIVE_INFINITY
@@ -187,7 +213,10 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     return next === Number.POSITIVE_INFINITY ? undefined : next
   }
 
-  /** When the next queued frames can be sent. Undefined if there are none, or if they are waiting for a pong. */
+  /**
+   * When the next queued frames can be sent. Undefined if there are none, or if they are waiting
+   * for a pong.
+   */
   get #sendAtMs(): number | undefined {
     return this.#window.available > 0 ? this.outgoing.wakeAtMs() : undefined
   }
@@ -203,7 +232,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       case 'socketMessage':
         return this.#message(input.socket, input.bytes, nowMs)
       case 'socketText':
-        if (this.#socket.received(input.socket) && input.text === KEEP_ALIVE_PONG) this.#window.pongReceived()
+        if (this.#socket.received(input.socket) && input.text === KEEP_ALIVE_PONG)
+          this.#window.pongReceived()
         return this.#flush(nowMs)
       case 'relay':
       case 'signal': {
@@ -214,7 +244,9 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         return this.outgoing.push(encode({ kind, address, payload }), true)
       }
       case 'broadcast':
-        return this.outgoing.push(encode({ kind: 'broadcast', address: input.token, payload: input.payload }))
+        return this.outgoing.push(
+          encode({ kind: 'broadcast', address: input.token, payload: input.payload }),
+        )
       case 'describe':
         this.#metadata = input.metadata
         if (this.state === 'joined')
@@ -232,7 +264,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       case 'wake':
         return this.#wake(nowMs)
       case 'leave':
-        this.#flush(nowMs, FINAL_MESSAGES) // Sends the queued frames, as far as the rate limits allow.
+        // Sends the queued frames, as far as the rate limits allow.
+        this.#flush(nowMs, FINAL_MESSAGES)
         this.#socket.close()
         return this.#ended('left')
       default:
@@ -255,11 +288,13 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   }
 
   #interrupted(nowMs: number): void {
-    // This is needed even if we had not entered the room yet, because part of a roster may have arrived.
+    // This is needed even if we had not entered the room yet, because part of a roster may have
+    // arrived.
     this.roster.socketLost(nowMs)
     if (this.#hasJoined) this.#offlineUntilMs = Number.POSITIVE_INFINITY
-    // Other members may have seen us join on a socket whose welcome never arrived, so we may have missed their messages. A real departure
-    // count is never near 0 (see departures.ts), so this value makes the next welcome cause a `missedUnknownSender` effect.
+    // Other members may have seen us join on a socket whose welcome never arrived, so we may have
+    // missed their messages. A real departure count is never near 0 (see departures.ts), so this
+    // value makes the next welcome cause a `missedUnknownSender` effect.
     else if (this.#hasConnected) this.#departures = 0
     this.outgoing.socketGone()
   }
@@ -276,9 +311,11 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   }
 
   /**
-   * A room has no timers, so its members send `sweep` requests to make it remove members that have gone silent. The request replaces a ping
-   * and therefore adds no cost. Like a ping, the request bypasses the send queue. The queue leaves enough of the rate limit unused to allow
-   * for that. While a ping is unanswered, we always sweep instead of pinging again, because the send window could not tell two pongs apart.
+   * A room has no timers, so its members send `sweep` requests to make it remove members that have
+   * gone silent. The request replaces a ping and therefore adds no cost. Like a ping, the request
+   * bypasses the send queue. The queue leaves enough of the rate limit unused to allow for that.
+   * While a ping is unanswered, we always sweep instead of pinging again, because the send window
+   * could not tell two pongs apart.
    */
   #sweep(socket: number): boolean {
     const others = this.roster.present
@@ -291,7 +328,9 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #ended(reason: EndReason): void {
     this.outgoing.socketGone()
     this.#changed(
-      this.roster.departAll(reason === 'blacklisted' || reason === 'not-allowed' ? 'revoked' : 'left'),
+      this.roster.departAll(
+        reason === 'blacklisted' || reason === 'not-allowed' ? 'revoked' : 'left',
+      ),
     )
     this.#emit({ kind: 'ended', reason })
   }
@@ -342,8 +381,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       case 'accepted':
         return this.#emit(frame)
       case 'undeliverable': {
-        // Only the reason `slow` needs handling, because links resend their own frames and the roster shows whether a member is
-        // gone.
+        // Only the reason `slow` needs handling, because links resend their own frames and the
+        // roster shows whether a member is gone.
         const member = frame.reason === 'slow' ? this.roster.at(frame.address) : undefined
         return member && this.#emit({ kind: 'skipped', member: member.connectionId })
       }
@@ -360,7 +399,10 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     }
   }
 
-  /** Ends our membership and its links as soon as the ban frame arrives, because the socket's close event can come seconds later. */
+  /**
+   * Ends our membership and its links as soon as the ban frame arrives, because the socket's close
+   * event can come seconds later.
+   */
   #banned(retryAfterMs: number, nowMs: number): void {
     this.#emit({ kind: 'blocked', retryAfterMs })
     const { socket } = this.#socket
@@ -372,9 +414,11 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     if (reason === 'closed') return this.roster.leave(address, 'left')
     if (reason === 'revoked') return this.roster.leave(address, 'revoked')
     if (this.#config.dropsLostMembers) return this.roster.leave(address, 'timeout')
-    // The room detects a dead connection later than the disconnected member does. Shorten the grace period by that difference, so that the
-    // period ends at the same time for us and for the member.
-    const { presenceTimeoutMs = 0, keepAliveMs = 0 } = reason === 'vanished' ? (this.#lastWelcome ?? {}) : {}
+    // The room detects a dead connection later than the disconnected member does. Shorten the grace
+    // period by that difference, so that the period ends at the same time for us and for the
+    // member.
+    const { presenceTimeoutMs = 0, keepAliveMs = 0 } =
+      reason === 'vanished' ? (this.#lastWelcome ?? {}) : {}
     const elapsedMs = Math.max(0, presenceTimeoutMs - keepAliveMs - PONG_TIMEOUT_MS)
     return this.roster.miss(address, nowMs + RECONNECT_GRACE_MS - elapsedMs)
   }
@@ -430,12 +474,16 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     this.#emit({ kind: 'throttled' })
   }
 
-  /** Sends the queued frames that the rate limits allow. It may exceed the send window by `extraMessages`. */
+  /**
+   * Sends the queued frames that the rate limits allow. It may exceed the send window by
+   * `extraMessages`.
+   */
   #flush(nowMs: number, extraMessages = 0): void {
     const { socket } = this.#socket
     if (socket === undefined) return
     const isSending = (this.#sendAtMs ?? Number.POSITIVE_INFINITY) <= nowMs
-    // A sweep request is not billed separately if it travels in the same WebSocket message as other frames.
+    // A sweep request is not billed separately if it travels in the same WebSocket message as other
+    // frames.
     if (isSending && this.roster.present < SWEEPERS && this.#socket.isPingNear(nowMs)) {
       this.#sendUrgently({ kind: 'sweep' })
       this.#socket.pinged(nowMs)

@@ -1,13 +1,16 @@
-// The members of a room as this client knows them. Only this module decides when a member is gone, and the only timeout that it applies is
-// the grace period for reconnecting.
+// The members of a room as this client knows them. Only this module decides when a member is gone,
+// and the only timeout that it applies is the grace period for reconnecting.
 //
-// A member is `present` while the edge lists it. A member that is not present is missing, in one of two ways:
+// A member is `present` while the edge lists it. A member that is not present is missing, in one of
+// two ways:
 //
 // - `unconfirmed`: our own socket is lost, so we cannot tell whether the member is still there.
-// - `absent`: the edge has reported that the member lost its socket, or has sent a roster without it.
+// - `absent`: the edge has reported that the member lost its socket, or has sent a roster without
+//   it.
 //
-// A missing member departs when its grace period ends, unless its direct link is alive. On a closed edge, an `absent` member departs even
-// if its direct link is alive, because a member without a socket cannot renew its access.
+// A missing member departs when its grace period ends, unless its direct link is alive. On a closed
+// edge, an `absent` member departs even if its direct link is alive, because a member without a
+// socket cannot renew its access.
 
 import { equalBytes } from '../../base/bytes.ts'
 import { toBase64url } from '../../base/encoding.ts'
@@ -24,7 +27,10 @@ import type { AccessFrame, RosterMember } from '../../wire/frames.ts'
  */
 export interface MemberAccess extends Pick<AccessFrame, 'denied' | 'user'> {
   readonly userId?: string | undefined
-  /** The user that the edge has named, if `userId` is unset because we remember another key for that user. */
+  /**
+   * The user that the edge has named, if `userId` is unset because we remember another key for that
+   * user.
+   */
   readonly unconfirmedUserId?: string | undefined
   readonly claims?: Record<string, unknown>
 }
@@ -48,8 +54,8 @@ export interface KnownMember {
 }
 
 /**
- * `left` means that either side left deliberately, `timeout` that the member did not reconnect in time, and `revoked` that either side lost
- * access.
+ * `left` means that either side left deliberately, `timeout` that the member did not reconnect in
+ * time, and `revoked` that either side lost access.
  */
 export type Departure = 'left' | 'timeout' | 'revoked'
 
@@ -73,7 +79,10 @@ function deadlineOf({ attendance, isLinked, access, graceUntilMs }: KnownMember)
 }
 
 export class Roster {
-  /** Access rights by connection id, including our own. The edge sends a member's rights before it announces the member. */
+  /**
+   * Access rights by connection id, including our own. The edge sends a member's rights before it
+   * announces the member.
+   */
   readonly access = new Map<string, MemberAccess>()
   readonly #byConnection = new Map<string, KnownMember>()
   readonly #byAddress = new Map<number, KnownMember>()
@@ -103,7 +112,8 @@ export class Roster {
     const connectionId = toBase64url(entry.session)
     const known = this.#byConnection.get(connectionId)
     // Two different peers can have the same session only if the edge is lying.
-    if (known !== undefined) return equalBytes(known.peer, entry.peer) ? this.#seeAgain(known, entry) : []
+    if (known !== undefined)
+      return equalBytes(known.peer, entry.peer) ? this.#seeAgain(known, entry) : []
     // Copy the fields, because the entry is a view of the whole message.
     const member: KnownMember = {
       id: peerIdText(entry.peer),
@@ -117,7 +127,8 @@ export class Roster {
       graceUntilMs: 0,
       isLinked: false,
     }
-    const changes = this.leave(entry.address, 'timeout') // Removes any member that had this address before.
+    // Removes any member that had this address before.
+    const changes = this.leave(entry.address, 'timeout')
     this.#byConnection.set(connectionId, member)
     this.#byAddress.set(member.address, member)
     return [...changes, { kind: 'arrived', member }]
@@ -129,7 +140,11 @@ export class Roster {
     known.address = entry.address
     known.attendance = 'present'
     this.#byAddress.set(known.address, known)
-    return [...changes, { kind: 'returned', member: known }, ...this.describe(known.address, entry.metadata)]
+    return [
+      ...changes,
+      { kind: 'returned', member: known },
+      ...this.describe(known.address, entry.metadata),
+    ]
   }
 
   leave(address: number, departure: Departure): RosterChange[] {
@@ -143,14 +158,15 @@ export class Roster {
     if (member === undefined) return []
     this.#vacate(member)
     member.attendance = 'absent'
-    // A direct link may have outlived the socket, in which case the grace period began only when that link went down.
+    // A direct link may have outlived the socket, in which case the grace period began only when
+    // that link went down.
     member.graceUntilMs = Math.max(member.graceUntilMs, untilMs)
     return [{ kind: 'reachChanged', member }]
   }
 
   /**
-   * Records the state of the direct link. If only that link kept the member in the room, the member's grace period starts when the link
-   * goes down.
+   * Records the state of the direct link. If only that link kept the member in the room, the
+   * member's grace period starts when the link goes down.
    */
   setLinked(connectionId: string, isLinked: boolean, nowMs: number): RosterChange[] {
     const member = this.of(connectionId)
@@ -162,7 +178,9 @@ export class Roster {
 
   forget(connectionId: string): RosterChange[] {
     const member = this.of(connectionId)
-    return member === undefined || member.attendance === 'present' ? [] : [this.#depart(member, 'left')]
+    return member === undefined || member.attendance === 'present'
+      ? []
+      : [this.#depart(member, 'left')]
   }
 
   describe(address: number, metadata: Uint8Array): RosterChange[] {
@@ -172,8 +190,14 @@ export class Roster {
     return [{ kind: 'described', member }]
   }
 
-  /** Throws if our endpoint lacks a right, because the other members would silently drop its messages. */
-  requireRight({ connectionId }: Pick<KnownMember, 'connectionId'>, right: keyof typeof DENIED): void {
+  /**
+   * Throws if our endpoint lacks a right, because the other members would silently drop its
+   * messages.
+   */
+  requireRight(
+    { connectionId }: Pick<KnownMember, 'connectionId'>,
+    right: keyof typeof DENIED,
+  ): void {
     if (lacks({ access: this.access.get(connectionId) }, DENIED[right]))
       throw new WaypostError('not-allowed', `the user lacks the right '${right}'`)
   }
@@ -192,13 +216,19 @@ export class Roster {
     return isSame ? [] : [{ kind: 'described', member }]
   }
 
-  /** Records that our socket is lost. Members depart unless a new roster lists them within the grace period. */
+  /**
+   * Records that our socket is lost. Members depart unless a new roster lists them within the grace
+   * period.
+   */
   socketLost(nowMs: number): void {
     this.#byAddress.clear()
     this.#startGrace('present', 'unconfirmed', nowMs)
   }
 
-  /** Records that a new roster is complete. Members that it does not list may be reconnecting too, so their grace period starts now. */
+  /**
+   * Records that a new roster is complete. Members that it does not list may be reconnecting too,
+   * so their grace period starts now.
+   */
   rosterComplete(nowMs: number): void {
     this.#startGrace('unconfirmed', 'absent', nowMs)
   }

@@ -1,6 +1,7 @@
-// Queues frames for a room. It batches them into messages, sends urgent ones first, and stays within the room's rate
-// limits. The room therefore refuses nothing, unless the network delivers several seconds' worth of messages at once.
-// The send window (send-window.ts) limits the size of such a backlog.
+// Queues frames for a room. It batches them into messages, sends urgent ones first, and stays
+// within the room's rate limits. The room therefore refuses nothing, unless the network delivers
+// several seconds' worth of messages at once. The send window (send-window.ts) limits the size of
+// such a backlog.
 
 import { Queue } from '../../base/queue.ts'
 import { FULL, type Rate, take } from '../../base/token-bucket.ts'
@@ -10,15 +11,24 @@ import { BATCH_FRAMES_MAX, MESSAGE_BYTES_MAX, messagesOf } from '../../wire/batc
 import { FRAME } from '../../wire/frame-registry.ts'
 import { TOKEN_COST } from '../server/limits.ts'
 
-/** Maximum number of queued bytes. Further relayed frames are dropped, and their links resend them later. */
+/**
+ * Maximum number of queued bytes. Further relayed frames are dropped, and their links resend them
+ * later.
+ */
 const WAITING_BYTES_MAX = 16 * MIB
-/** The fraction of the room's rate limit that we use. Clocks drift a little, and a refusal costs more than a short wait. */
+/**
+ * The fraction of the room's rate limit that we use. Clocks drift a little, and a refusal costs
+ * more than a short wait.
+ */
 const RATE_SHARE = 0.9
-/** The fraction of the room's burst that we use. After a network stall, a second's worth of messages can arrive at once. */
+/**
+ * The fraction of the room's burst that we use. After a network stall, a second's worth of messages
+ * can arrive at once.
+ */
 const BURST_SHARE = 0.5
 /**
- * Maximum token cost of a message. It equals the cost of a full batch of relayed frames. Only a message with a single expensive frame may
- * cost more.
+ * Maximum token cost of a message. It equals the cost of a full batch of relayed frames. Only a
+ * message with a single expensive frame may cost more.
  */
 const PART_PRICE_MAX = TOKEN_COST.message + TOKEN_COST.batchedFrame * (BATCH_FRAMES_MAX - 1)
 
@@ -51,7 +61,10 @@ export class SendQueue {
     return this.#bytes
   }
 
-  /** Sets the rate limits from the room's welcome. Tokens spent on earlier sockets still count, because the room may remember them. */
+  /**
+   * Sets the rate limits from the room's welcome. Tokens spent on earlier sockets still count,
+   * because the room may remember them.
+   */
   allow(tokens: Rate, bytes: Rate): void {
     this.#tokens = prudent(tokens)
     this.#bytesRate = prudent(bytes)
@@ -77,7 +90,10 @@ export class SendQueue {
     this.#notBeforeMs = Math.max(this.#notBeforeMs, ms)
   }
 
-  /** Drops all frames, because they were meant for the lost socket. Their senders retransmit anything that is not acknowledged. */
+  /**
+   * Drops all frames, because they were meant for the lost socket. Their senders retransmit
+   * anything that is not acknowledged.
+   */
   socketGone(): void {
     this.#urgent.clear()
     this.#relayed.clear()
@@ -93,7 +109,10 @@ export class SendQueue {
       const tokens = take(this.#tokensPaidUntilMs, this.#tokens, part.price, nowMs)
       const room = take(this.#bytesPaidUntilMs, this.#bytesRate, part.bytes, nowMs)
       if (!tokens.ok || !room.ok) {
-        const waitMs = Math.max(tokens.ok ? 0 : tokens.retryAfterMs, room.ok ? 0 : room.retryAfterMs)
+        const waitMs = Math.max(
+          tokens.ok ? 0 : tokens.retryAfterMs,
+          room.ok ? 0 : room.retryAfterMs,
+        )
         this.#notBeforeMs = nowMs + Math.max(1, waitMs)
         break
       }
@@ -115,8 +134,8 @@ export class SendQueue {
   }
 
   /**
-   * Assembles the next message. If it contains urgent frames, relayed frames are added only as long as the rate limit would not delay the
-   * message.
+   * Assembles the next message. If it contains urgent frames, relayed frames are added only as long
+   * as the rate limit would not delay the message.
    */
   #nextPart(members: number, nowMs: number): Part {
     const part: Part = { frames: [], from: [], bytes: 1, price: TOKEN_COST.message }
@@ -147,9 +166,14 @@ export class SendQueue {
         : 0
     const price = part.price + (alone ? 0 : TOKEN_COST.batchedFrame) + extra
     if (!alone) {
-      if (part.frames.length === BATCH_FRAMES_MAX || bytes > MESSAGE_BYTES_MAX || price > PART_PRICE_MAX)
+      if (
+        part.frames.length === BATCH_FRAMES_MAX ||
+        bytes > MESSAGE_BYTES_MAX ||
+        price > PART_PRICE_MAX
+      )
         return false
-      if (affordableAtMs !== undefined && !this.#affordable(price, bytes, affordableAtMs)) return false
+      if (affordableAtMs !== undefined && !this.#affordable(price, bytes, affordableAtMs))
+        return false
     }
     part.frames.push(frame)
     part.from.push(from)
@@ -165,7 +189,9 @@ export class SendQueue {
     )
   }
 
-  /** Removes queued urgent frames of this type, because only the newest metadata needs to be sent. */
+  /**
+   * Removes queued urgent frames of this type, because only the newest metadata needs to be sent.
+   */
   #replaceUrgent(type: number | undefined): void {
     this.#urgent.retain(({ frame }) => {
       const replaced = frame[0] === type
@@ -187,7 +213,10 @@ function costOf({ frame }: Waiting): number {
   return frame.length + LINK_OVERHEAD_BYTES
 }
 
-/** Applies the safety margins. The rate is at least 1 per second, because a rate of 0 would lead to an infinite wait. */
+/**
+ * Applies the safety margins. The rate is at least 1 per second, because a rate of 0 would lead to
+ * an infinite wait.
+ */
 function prudent({ perSecond, burst }: Rate): Rate {
   return { perSecond: Math.max(1, perSecond) * RATE_SHARE, burst: Math.max(1, burst) * BURST_SHARE }
 }

@@ -1,20 +1,31 @@
 // Limits the number of messages that are on their way to the room.
 //
-// The send queue paces messages as they leave, but the room counts them as they arrive. On a slow uplink, small messages pile up behind
-// large ones and then arrive all at once, which looks like flooding. The pile is mostly in buffers that a page cannot see, so we measure it
-// with pings: a pong confirms that everything before its ping has arrived. While the window is full, frames wait in the send queue, which
-// later packs them into a few batches.
+// The send queue paces messages as they leave, but the room counts them as they arrive. On a slow
+// uplink, small messages pile up behind large ones and then arrive all at once, which looks like
+// flooding. The pile is mostly in buffers that a page cannot see, so we measure it with pings: a
+// pong confirms that everything before its ping has arrived. While the window is full, frames wait
+// in the send queue, which later packs them into a few batches.
 //
-// This relies on the platform answering every ping on an open socket. A lost pong would keep the window closed for as long as the socket lives.
+// This relies on the platform answering every ping on an open socket. A lost pong would keep the
+// window closed for as long as the socket lives.
 
-/** This is below the room's `REFUSALS_BURST`, so the socket stays open even if the room refuses a whole window. */
+/**
+ * This is below the room's `REFUSALS_BURST`, so the socket stays open even if the room refuses a
+ * whole window.
+ */
 export const WINDOW_MESSAGES = 200
-/** A client that is leaving cannot wait for a pong, so it may send this many further messages. The sum is still below `REFUSALS_BURST`. */
+/**
+ * A client that is leaving cannot wait for a pong, so it may send this many further messages. The
+ * sum is still below `REFUSALS_BURST`.
+ */
 export const FINAL_MESSAGES = 40
 
 export class SendWindow {
   #unconfirmed = 0
-  /** The number of messages that the next pong confirms. Pongs all look alike, so only one ping may be unanswered at a time. */
+  /**
+   * The number of messages that the next pong confirms. Pongs all look alike, so only one ping may
+   * be unanswered at a time.
+   */
   #beforePing: number | undefined
 
   /** The number of messages that may be sent now. */
@@ -26,7 +37,10 @@ export class SendWindow {
     return this.#beforePing !== undefined
   }
 
-  /** We ping when the window is half full, so that on a healthy connection the pong arrives before the sender has to wait. */
+  /**
+   * We ping when the window is half full, so that on a healthy connection the pong arrives before
+   * the sender has to wait.
+   */
   get needsPing(): boolean {
     return !this.awaitsPong && this.#unconfirmed >= WINDOW_MESSAGES / 2
   }

@@ -1,11 +1,13 @@
-// The receiving half of message delivery in a room (README.md). It puts each member's reliable messages in order, drops duplicates,
-// requests missing messages, and reports lost ones.
+// The receiving half of message delivery in a room (README.md). It puts each member's reliable
+// messages in order, drops duplicates, requests missing messages, and reports lost ones.
 //
 // Invariants
-// 1. Each message is delivered or discarded exactly once. Messages with the same sender and priority are delivered in the order of their
-//    positions.
-// 2. A message is never skipped without a `missed` effect, unless it was sent while we were not in the room or had blocked the sender.
-// 3. Memory is bounded. Buffered link messages count against their link's window, and buffered broadcast frames have a separate limit.
+// 1. Each message is delivered or discarded exactly once. Messages with the same sender and
+//    priority are delivered in the order of their positions.
+// 2. A message is never skipped without a `missed` effect, unless it was sent while we were not in
+//    the room or had blocked the sender.
+// 3. Memory is bounded. Buffered link messages count against their link's window, and buffered
+//    broadcast frames have a separate limit.
 
 import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Machine } from '../../base/machine-interface.ts'
@@ -17,14 +19,21 @@ import type { Position, RepairRequest, Status } from './messages.ts'
 import { FORMER_MEMBERS_MAX } from './outbox.ts'
 
 /**
- * A gap usually closes by itself, because the missing message is just taking a slightly slower path. If the gap is still open after this
- * delay, we request a repair, and repeat the request with exponential backoff.
+ * A gap usually closes by itself, because the missing message is just taking a slightly slower
+ * path. If the gap is still open after this delay, we request a repair, and repeat the request with
+ * exponential backoff.
  */
 const REQUEST_AFTER_MS = 1_000
 const REQUEST_AFTER_MAX_MS = 8_000
-/** Timeout for a sender to respond to repair requests. A sender that is merely reconnecting has either returned or departed by then. */
+/**
+ * Timeout for a sender to respond to repair requests. A sender that is merely reconnecting has
+ * either returned or departed by then.
+ */
 const ANSWER_WITHIN_MS = 2 * RECONNECT_GRACE_MS
-/** Maximum total size of frames that wait for earlier messages. Further frames are discarded and repaired later. */
+/**
+ * Maximum total size of frames that wait for earlier messages. Further frames are discarded and
+ * repaired later.
+ */
 const FRAME_BYTES_MAX = 4 * MIB
 const FRAME_OVERHEAD_BYTES = 512
 
@@ -34,21 +43,31 @@ export type InboxInput<Message> =
       readonly member: string
       readonly position: Position
       readonly message: Message
-      /** The message's size if it arrived as a broadcast frame through the edge. Undefined if it arrived over the link. */
+      /**
+       * The message's size if it arrived as a broadcast frame through the edge. Undefined if it
+       * arrived over the link.
+       */
       readonly frameBytes: number | undefined
     }
-  | { readonly kind: 'status'; readonly member: string; readonly status: Status<Message | undefined> }
+  | {
+      readonly kind: 'status'
+      readonly member: string
+      readonly status: Status<Message | undefined>
+    }
   /** Either the member or this client has reconnected. */
   | { readonly kind: 'returned'; readonly member: string }
-  /** The member joined while we were disconnected, so it may have sent messages without knowing about us. */
+  /**
+   * The member joined while we were disconnected, so it may have sent messages without knowing
+   * about us.
+   */
   | { readonly kind: 'joinedWhileOffline'; readonly member: string }
   /** A frame from the member could not be decrypted. */
   | { readonly kind: 'frameLost'; readonly member: string }
   /** Our socket is lost, so we may miss messages from these members until we have reconnected. */
   | { readonly kind: 'interrupted'; readonly members: readonly string[] }
   /**
-   * Nothing more will arrive from the member. `isBlocked` means that we have blocked the member, so we skip all of its messages until it
-   * reappears.
+   * Nothing more will arrive from the member. `isBlocked` means that we have blocked the member, so
+   * we skip all of its messages until it reappears.
    */
   | { readonly kind: 'removed'; readonly member: string; readonly isBlocked: boolean }
   /** We are leaving the room. The inbox can be reused for the next join. */
@@ -68,15 +87,18 @@ interface Waiting<Message> {
 
 /** The messages of one sender and priority. */
 interface Stream<Message> {
-  /** The number of the next room-wide message. It is 0 until the sender has announced the first number that is meant for us. */
+  /**
+   * The number of the next room-wide message. It is 0 until the sender has announced the first
+   * number that is meant for us.
+   */
   next: number
   /** The highest message number that is known to exist. */
   highest: number
   readonly roomWide: Map<number, Waiting<Message>>
   readonly addressed: Queue<{ readonly after: number; readonly message: Message }>
   /**
-   * Which messages may be skipped without reporting a loss: `before-first` skips those sent before we joined, and `backlog` skips
-   * everything before the next message that we see.
+   * Which messages may be skipped without reporting a loss: `before-first` skips those sent before
+   * we joined, and `backlog` skips everything before the next message that we see.
    */
   skips: 'nothing' | 'before-first' | 'backlog'
 }
@@ -84,11 +106,17 @@ interface Stream<Message> {
 interface Sender<Message> {
   readonly id: string
   readonly streams: readonly Stream<Message>[]
-  /** The number that identifies us in the sender's broadcast frames. It is undefined until the sender's first status message arrives. */
+  /**
+   * The number that identifies us in the sender's broadcast frames. It is undefined until the
+   * sender's first status message arrives.
+   */
   alias: number | undefined
   /** True if the sender's latest messages may have been lost, even though we see no gap. */
   mayHaveLostTail: boolean
-  /** True if either side reconnected before the sender's first status arrived, so no repair has been requested yet. */
+  /**
+   * True if either side reconnected before the sender's first status arrived, so no repair has been
+   * requested yet.
+   */
   isRequestDeferred: boolean
   /** True if the sender departed while we were disconnected from it. */
   wasLostInOutage?: boolean
@@ -102,7 +130,10 @@ interface Repair {
 
 export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEffect<Message>> {
   readonly #senders = new Map<string, Sender<Message>>()
-  /** Our read positions for senders that have departed, so that no message is delivered twice if a sender returns. */
+  /**
+   * Our read positions for senders that have departed, so that no message is delivered twice if a
+   * sender returns.
+   */
   readonly #former = new BoundedMap<string, Sender<Message>>(FORMER_MEMBERS_MAX)
   readonly #repairs = new Map<Sender<Message>, Repair>()
   #frameBytes = 0
@@ -110,7 +141,8 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
 
   get wakeAtMs(): number | undefined {
     let next: number | undefined
-    for (const { requestAtMs } of this.#repairs.values()) next = Math.min(next ?? requestAtMs, requestAtMs)
+    for (const { requestAtMs } of this.#repairs.values())
+      next = Math.min(next ?? requestAtMs, requestAtMs)
     return next
   }
 
@@ -130,8 +162,8 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       case 'status':
         return this.#status(this.#senderOf(input.member), input.status, nowMs)
       case 'returned': {
-        // No repair is requested from a member that has never sent a room-wide message, because the member will send a status together with
-        // its first such message.
+        // No repair is requested from a member that has never sent a room-wide message, because the
+        // member will send a status together with its first such message.
         const sender = this.#senderOf(input.member)
         sender.isRequestDeferred = sender.alias === undefined
         sender.mayHaveLostTail = !sender.isRequestDeferred
@@ -139,8 +171,9 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
         return this.#watch(sender, nowMs, 0)
       }
       case 'joinedWhileOffline':
-        // A member that departed during this outage still has our delivery state, and sends a status without a request. Requesting repairs
-        // from such members too would open links between all pairs of members after an outage.
+        // A member that departed during this outage still has our delivery state, and sends a
+        // status without a request. Requesting repairs from such members too would open links
+        // between all pairs of members after an outage.
         if (this.#former.get(input.member)?.wasLostInOutage) return
         for (const stream of this.#senderOf(input.member).streams) expectFromStart(stream)
         return this.#suspectLoss(input.member, nowMs)
@@ -184,15 +217,20 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
 
   #remove(sender: Sender<Message>, skips: Stream<Message>['skips'] | undefined): void {
     sender.wasLostInOutage = sender.mayHaveLostTail && skips === undefined
-    if (this.#giveUp(sender) && skips === undefined) this.#effects.push({ kind: 'missed', member: sender.id })
+    if (this.#giveUp(sender) && skips === undefined)
+      this.#effects.push({ kind: 'missed', member: sender.id })
     for (const stream of sender.streams) stream.skips = skips ?? stream.skips
     this.#senders.delete(sender.id)
-    if (skips !== 'backlog' && !sender.wasLostInOutage && sender.streams.every(({ next }) => next === 0))
+    if (
+      skips !== 'backlog' &&
+      !sender.wasLostInOutage &&
+      sender.streams.every(({ next }) => next === 0)
+    )
       return
     this.#former.set(sender.id, sender)
   }
 
-  // ---- order ---------------------------------------------------------------------------------------------------------
+  // ---- order ------------------------------------------------------------------------------------
 
   #message(
     sender: Sender<Message>,
@@ -200,7 +238,8 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   ): void {
     const [index, number, byLink] = position
     const stream = sender.streams[index] as Stream<Message>
-    if (stream.skips === 'backlog') this.#skipBacklog(stream, byLink === undefined ? number + 1 : number)
+    if (stream.skips === 'backlog')
+      this.#skipBacklog(stream, byLink === undefined ? number + 1 : number)
     stream.highest = Math.max(stream.highest, number)
     const isFrame = frameBytes !== undefined
     const cost = isFrame ? frameBytes + FRAME_OVERHEAD_BYTES : 0
@@ -208,7 +247,8 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     else {
       const isDuplicate = number < stream.next || stream.roomWide.has(number)
       const followsByLink = byLink?.some((alias) => alias === (sender.alias ?? alias)) ?? true
-      const isTooMuch = isFrame && number !== stream.next && this.#frameBytes + cost > FRAME_BYTES_MAX
+      const isTooMuch =
+        isFrame && number !== stream.next && this.#frameBytes + cost > FRAME_BYTES_MAX
       if (isDuplicate || followsByLink || isTooMuch)
         return void this.#effects.push({ kind: 'discard', message })
       stream.roomWide.set(number, { message, cost })
@@ -236,10 +276,15 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     }
   }
 
-  /** Delivers the buffered messages before `target`, and continues from there. Returns true if any number was skipped. */
+  /**
+   * Delivers the buffered messages before `target`, and continues from there. Returns true if any
+   * number was skipped.
+   */
   #skipTo(stream: Stream<Message>, target: number): boolean {
     if (stream.next >= target) return false
-    const waiting = [...stream.roomWide.keys()].filter((number) => number < target).sort((a, b) => a - b)
+    const waiting = [...stream.roomWide.keys()]
+      .filter((number) => number < target)
+      .sort((a, b) => a - b)
     for (const number of [...waiting, target]) {
       stream.next = Math.max(stream.next, number)
       this.#drain(stream)
@@ -252,9 +297,13 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     stream.skips = 'nothing'
   }
 
-  // ---- repairs -------------------------------------------------------------------------------------------------------
+  // ---- repairs ----------------------------------------------------------------------------------
 
-  #status(sender: Sender<Message>, [kind, alias, streams]: Status<Message | undefined>, nowMs: number): void {
+  #status(
+    sender: Sender<Message>,
+    [kind, alias, streams]: Status<Message | undefined>,
+    nowMs: number,
+  ): void {
     sender.alias = alias
     let hasMissed = false
     for (const [index, [first, through, repairs]] of streams.entries()) {
@@ -276,8 +325,8 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       sender.mayHaveLostTail = false
       this.#repairs.delete(sender)
     }
-    // The sender's first status may have been queued in the link during an outage, in which case the status does not cover the frames lost
-    // in that outage.
+    // The sender's first status may have been queued in the link during an outage, in which case
+    // the status does not cover the frames lost in that outage.
     if (sender.isRequestDeferred && kind === 'status') sender.mayHaveLostTail = true
     sender.isRequestDeferred = false
     this.#watch(sender, nowMs)
@@ -285,7 +334,8 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
 
   /** Starts requesting repairs from the sender if something is missing, and stops if nothing is. */
   #watch(sender: Sender<Message>, nowMs: number, waitMs = REQUEST_AFTER_MS): void {
-    if (!sender.mayHaveLostTail && !sender.streams.some(hasGap)) return void this.#repairs.delete(sender)
+    if (!sender.mayHaveLostTail && !sender.streams.some(hasGap))
+      return void this.#repairs.delete(sender)
     if (this.#repairs.has(sender)) return
     this.#repairs.set(sender, {
       requestAtMs: nowMs + waitMs,
@@ -298,14 +348,19 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     for (const [sender, repair] of this.#repairs) {
       if (repair.requestAtMs > nowMs) continue
       const { id: member, streams } = sender
-      // After the device has slept, the deadline can pass before we have sent enough requests to consider the sender unresponsive.
+      // After the device has slept, the deadline can pass before we have sent enough requests to
+      // consider the sender unresponsive.
       if (repair.giveUpAtMs <= nowMs && repair.backoffMs === REQUEST_AFTER_MAX_MS) {
         if (this.#giveUp(sender)) this.#effects.push({ kind: 'missed', member })
         continue
       }
       repair.backoffMs = Math.min(2 * repair.backoffMs, REQUEST_AFTER_MAX_MS)
       repair.requestAtMs = nowMs + repair.backoffMs
-      this.#effects.push({ kind: 'request', member, request: ['request', streams.map(({ next }) => next)] })
+      this.#effects.push({
+        kind: 'request',
+        member,
+        request: ['request', streams.map(({ next }) => next)],
+      })
     }
   }
 

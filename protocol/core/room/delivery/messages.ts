@@ -1,8 +1,8 @@
 // The messages that a room's outbox and inbox exchange. README.md explains the protocol.
 //
-// Each message is a sequence of CBOR values. A position is encoded as an array that precedes the application's message. Requests and
-// statuses travel on the link's service lane, so that a repair is never stuck behind application messages that cannot be delivered without
-// it.
+// Each message is a sequence of CBOR values. A position is encoded as an array that precedes the
+// application's message. Requests and statuses travel on the link's service lane, so that a repair
+// is never stuck behind application messages that cannot be delivered without it.
 
 import { concat } from '../../base/bytes.ts'
 import { encodeCbor } from '../../base/cbor.ts'
@@ -15,9 +15,15 @@ export const ALIAS_BYTES_MAX = 9
 
 /** A message's position in its sender's order. `stream` is the index of the message's priority. */
 export type Position =
-  /** A message to one member. It is delivered after the room-wide message numbered `after`, which is 0 if there has been none. */
+  /**
+   * A message to one member. It is delivered after the room-wide message numbered `after`, which is
+   * 0 if there has been none.
+   */
   | readonly [stream: number, after: number]
-  /** A message to everyone. Members whose aliases are in `byLink` ignore the broadcast frame, and wait for a copy over their link. */
+  /**
+   * A message to everyone. Members whose aliases are in `byLink` ignore the broadcast frame, and
+   * wait for a copy over their link.
+   */
   | readonly [stream: number, number: number, byLink: readonly number[]]
 
 /** For each stream, the number that the receiver expects next, or 0 if it does not know yet. */
@@ -31,7 +37,10 @@ export type StreamStatus<Message = Uint8Array> = readonly [
   repairs: readonly (readonly [number: number, message: Message])[],
 ]
 
-/** In a response to a repair request, any missing message up to `through` that is not among the repairs is permanently lost. */
+/**
+ * In a response to a repair request, any missing message up to `through` that is not among the
+ * repairs is permanently lost.
+ */
 export type Status<Message = Uint8Array> = readonly [
   kind: 'status' | 'answer',
   alias: number,
@@ -59,7 +68,8 @@ export function isRepairRequest(value: unknown): value is RepairRequest {
 
 export function isStatus(value: unknown): value is Status {
   if (!Array.isArray(value) || (value[0] !== 'status' && value[0] !== 'answer')) return false
-  const isRepair = (each: unknown) => Array.isArray(each) && isCount(each[0]) && each[1] instanceof Uint8Array
+  const isRepair = (each: unknown) =>
+    Array.isArray(each) && isCount(each[0]) && each[1] instanceof Uint8Array
   const isStream = (each: unknown) =>
     Array.isArray(each) &&
     isCount(each[0]) &&

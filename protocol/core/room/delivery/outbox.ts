@@ -1,12 +1,14 @@
-// The sending half of message delivery in a room (README.md). It numbers our reliable messages, chooses between a copy on each link and a
-// single broadcast frame, decides when a room-wide send has succeeded, and resends messages that members have missed.
+// The sending half of message delivery in a room (README.md). It numbers our reliable messages,
+// chooses between a copy on each link and a single broadcast frame, decides when a room-wide send
+// has succeeded, and resends messages that members have missed.
 //
 // Invariants
-// 1. A room-wide send is settled at most once. It succeeds only if the edge or a member has confirmed it, or if we are the only member of
-//    the room.
-// 2. A status never reports a message as lost while that message is still in the link's queue or on its way to the edge.
-// 3. A repair never gives a message to a member that joined after it was sent, or to the same member twice. A frame that the edge has
-//    not confirmed is repeated to the whole room, however.
+// 1. A room-wide send is settled at most once. It succeeds only if the edge or a member has
+//    confirmed it, or if we are the only member of the room.
+// 2. A status never reports a message as lost while that message is still in the link's queue or on
+//    its way to the edge.
+// 3. A repair never gives a message to a member that joined after it was sent, or to the same
+//    member twice. A frame that the edge has not confirmed is repeated to the whole room, however.
 // 4. A slow member never delays messages to other members.
 
 import { BoundedMap } from '../../base/bounded-map.ts'
@@ -24,16 +26,22 @@ import {
   withPosition,
 } from './messages.ts'
 
-/** Maximum number of room-wide sends that are waiting for the edge's confirmation. Further sends fail with `queue-full`. */
+/**
+ * Maximum number of room-wide sends that are waiting for the edge's confirmation. Further sends
+ * fail with `queue-full`.
+ */
 export const UNCONFIRMED_MAX = 256
 /**
- * How long frames are retained for repairs. This covers the time to notice a dead socket, plus the grace periods that follow. The oldest
- * frames are dropped earlier if there are too many.
+ * How long frames are retained for repairs. This covers the time to notice a dead socket, plus the
+ * grace periods that follow. The oldest frames are dropped earlier if there are too many.
  */
 const RETAINED_MS = 90_000
 const RETAINED_MAX = 4_096
 const RETAINED_BYTES_MAX = 4 * MIB
-/** Maximum number of former members that are tracked, so that they can be notified of missed messages if they return. */
+/**
+ * Maximum number of former members that are tracked, so that they can be notified of missed
+ * messages if they return.
+ */
 export const FORMER_MEMBERS_MAX = 1_000
 
 /** For each member and stream, the number of the first message that is meant for that member. */
@@ -47,7 +55,9 @@ interface Send {
   readonly data: Uint8Array
 }
 
-/** A message in the queue of one member's link. The host passes it back together with its outcome. */
+/**
+ * A message in the queue of one member's link. The host passes it back together with its outcome.
+ */
 export interface LinkMessage {
   readonly member: string
   readonly token: number
@@ -59,7 +69,10 @@ export interface LinkMessage {
   readonly serial: number
 }
 
-/** `absent` means that the member responded that it does not share the room with us, and `failed` that it did not respond at all. */
+/**
+ * `absent` means that the member responded that it does not share the room with us, and `failed`
+ * that it did not respond at all.
+ */
 export type LinkOutcome = 'delivered' | 'absent' | 'rejected' | 'failed'
 
 export type OutboxInput =
@@ -69,7 +82,10 @@ export type OutboxInput =
   | { readonly kind: 'cancel'; readonly token: number }
   | { readonly kind: 'added'; readonly member: string }
   | { readonly kind: 'removed'; readonly member: string; readonly hasLeft: boolean }
-  /** True while the member can be reached only over its direct link, so that frames through the edge do not reach it. */
+  /**
+   * True while the member can be reached only over its direct link, so that frames through the edge
+   * do not reach it.
+   */
   | { readonly kind: 'linkOnly'; readonly member: string; readonly isLinkOnly: boolean }
   | { readonly kind: 'online'; readonly isOnline: boolean }
   | { readonly kind: 'linkSettled'; readonly message: LinkMessage; readonly outcome: LinkOutcome }
@@ -81,8 +97,8 @@ export type OutboxInput =
   | { readonly kind: 'wake' }
 
 /**
- * A send succeeds when a `member` or the `edge` has received the message, or when the room is `empty`. `unreachable` means that
- * nobody received it.
+ * A send succeeds when a `member` or the `edge` has received the message, or when the room is
+ * `empty`. `unreachable` means that nobody received it.
  */
 export type SendOutcome = 'member' | 'edge' | 'empty' | 'unreachable' | 'queue-full'
 
@@ -100,11 +116,14 @@ interface MemberStream {
   /** The link messages that have no outcome yet, oldest first. */
   readonly pending: Set<LinkMessage>
   /**
-   * The serial number of the last message that was addressed only to this member. The field is cleared once that message is known to have
-   * arrived.
+   * The serial number of the last message that was addressed only to this member. The field is
+   * cleared once that message is known to have arrived.
    */
   blockedBy: number | undefined
-  /** The number of the newest room-wide message that the member may have missed, and that the link will not retransmit. */
+  /**
+   * The number of the newest room-wide message that the member may have missed, and that the link
+   * will not retransmit.
+   */
   uncertain: number
 }
 
@@ -114,7 +133,10 @@ interface Member {
   readonly streams: readonly MemberStream[]
   isLinkOnly: boolean
   hasLeft: boolean
-  /** True once the member has been sent its alias and the number of its first message in each stream. */
+  /**
+   * True once the member has been sent its alias and the number of its first message in each
+   * stream.
+   */
   isIntroduced: boolean
   needsStatus: boolean
   statusesInFlight: number
@@ -129,8 +151,8 @@ interface RetainedFrame extends Send {
 
 interface Unsettled {
   /**
-   * The members whose link copies have no outcome yet. Undefined if a broadcast frame was sent, because the edge's confirmation then
-   * settles the send.
+   * The members whose link copies have no outcome yet. Undefined if a broadcast frame was sent,
+   * because the edge's confirmation then settles the send.
    */
   readonly waitingFor: Set<string> | undefined
   readonly absent: Set<string>
@@ -143,7 +165,10 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   readonly #members = new Map<string, Member>()
   readonly #former = new BoundedMap<string, Member>(FORMER_MEMBERS_MAX)
   readonly #unsettled = new Map<number, Unsettled>()
-  /** The frames that the edge has not confirmed yet, oldest first. They stay here even after being evicted from `#retained`. */
+  /**
+   * The frames that the edge has not confirmed yet, oldest first. They stay here even after being
+   * evicted from `#retained`.
+   */
   readonly #unconfirmed = new Map<number, RetainedFrame>()
   /** Sends that are deferred because we were disconnected and had no known members to send to. */
   #unsent: Send[] = []
@@ -153,20 +178,25 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   #isOnline = false
   #effects: OutboxEffect[] = []
 
-  /** If we were in this room before, `counts` must continue from there, because members remember our numbers. */
+  /**
+   * If we were in this room before, `counts` must continue from there, because members remember our
+   * numbers.
+   */
   constructor(counts: readonly number[], random: Random, uninformed: FirstNumbers = new Map()) {
     this.counts = [...counts]
     this.#random = random
     for (const [id, firsts] of uninformed) {
       const member = this.#newMember(id)
-      for (const [index, stream] of member.streams.entries()) stream.first = firsts[index] ?? stream.first
+      for (const [index, stream] of member.streams.entries())
+        stream.first = firsts[index] ?? stream.first
       this.#former.set(id, member)
     }
   }
 
   /**
-   * The members that may not yet know the number of their first message. If we rejoin the room, the new outbox must notify these members,
-   * because a member that was disconnected may never notice that we left.
+   * The members that may not yet know the number of their first message. If we rejoin the room, the
+   * new outbox must notify these members, because a member that was disconnected may never notice
+   * that we left.
    */
   get uninformed(): FirstNumbers {
     const members = [...this.#former.values(), ...this.#members.values()].filter(
@@ -177,7 +207,9 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
           (!isIntroduced && streams.some(({ first }, index) => first <= this.#countOf(index)))),
     )
     return new Map(
-      members.slice(-FORMER_MEMBERS_MAX).map(({ id, streams }) => [id, streams.map(({ first }) => first)]),
+      members
+        .slice(-FORMER_MEMBERS_MAX)
+        .map(({ id, streams }) => [id, streams.map(({ first }) => first)]),
     )
   }
 
@@ -230,7 +262,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
         return this.#remove(member, input.hasLeft)
       case 'linkOnly':
         member.isLinkOnly = input.isLinkOnly
-        // Frames sent since the member lost its connection to the edge can reach it only through a repair.
+        // Frames sent since the member lost its connection to the edge can reach it only through a
+        // repair.
         return input.isLinkOnly ? this.#suspectLoss(member) : undefined
       case 'requested':
         return this.#sendStatus(member, input.next)
@@ -239,7 +272,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     }
   }
 
-  // ---- members -------------------------------------------------------------------------------------------------------
+  // ---- members ----------------------------------------------------------------------------------
 
   #add(id: string): void {
     if (this.#members.has(id)) return
@@ -249,8 +282,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     const mayHaveMissed = member.streams.some(({ first }, index) => first <= this.#countOf(index))
     for (const [index, stream] of member.streams.entries()) {
       stream.repairFrom = this.#countOf(index) + 1
-      // A member that merely timed out keeps its first message number. The member may be unaware that we removed it, and the old number
-      // lets it detect the messages that it missed.
+      // A member that merely timed out keeps its first message number. The member may be unaware
+      // that we removed it, and the old number lets it detect the messages that it missed.
       if (member.hasLeft) stream.first = stream.repairFrom
     }
     member.isLinkOnly = false
@@ -261,7 +294,13 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   #newMember(id: string): Member {
     const streams = PRIORITIES.map((_, index) => {
       const first = this.#countOf(index) + 1
-      return { first, repairFrom: first, pending: new Set<LinkMessage>(), blockedBy: undefined, uncertain: 0 }
+      return {
+        first,
+        repairFrom: first,
+        pending: new Set<LinkMessage>(),
+        blockedBy: undefined,
+        uncertain: 0,
+      }
     })
     const flags = { isLinkOnly: false, hasLeft: false, isIntroduced: false, needsStatus: false }
     return { id, alias: randomU32(this.#random), streams, ...flags, statusesInFlight: 0 }
@@ -275,12 +314,13 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       for (const { token } of pending) this.#copyFailed(token, member.id)
   }
 
-  // ---- sending -------------------------------------------------------------------------------------------------------
+  // ---- sending ----------------------------------------------------------------------------------
 
   #sendTo(member: Member, send: Send): void {
     const after = this.#countOf(send.stream)
-    // The message is ordered after all earlier room-wide messages. That includes those not meant for this member, because their frames can
-    // still reach the member. The status shows the member which of those messages it can skip.
+    // The message is ordered after all earlier room-wide messages. That includes those not meant
+    // for this member, because their frames can still reach the member. The status shows the member
+    // which of those messages it can skip.
     if (after > 0 && !member.isIntroduced) this.#sendStatus(member)
     this.#sendByLink(
       member,
@@ -294,11 +334,13 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   #sendAll(send: Send, nowMs: number): void {
     const { token, stream, data } = send
     const members = [...this.#members.values()]
-    const settle = (outcome: SendOutcome) => void this.#effects.push({ kind: 'settled', token, outcome })
+    const settle = (outcome: SendOutcome) =>
+      void this.#effects.push({ kind: 'settled', token, outcome })
     if (this.#unconfirmed.size + this.#unsent.length >= UNCONFIRMED_MAX) return settle('queue-full')
     if (!this.#isOnline && (members.length === 0 || this.#unsent.length > 0))
       return void this.#unsent.push(send)
-    // The message gets a number even in an empty room, so that a member that has timed out sees the gap when it returns.
+    // The message gets a number even in an empty room, so that a member that has timed out sees the
+    // gap when it returns.
     const number = this.#countOf(stream) + 1
     this.counts[stream] = number
     if (members.length === 0) return settle('empty')
@@ -314,7 +356,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     const bytes = withPosition([stream, number, []], data)
     for (const member of copied)
       this.#sendByLink(member, send, { isRoomWide: true, after: number - 1 }, bytes)
-    const copies = this.#effects.splice(effectsBefore) // A status must count the copies as pending, but is sent before them.
+    // A status must count the copies as pending, but is sent before them.
+    const copies = this.#effects.splice(effectsBefore)
     for (const member of members) {
       if (isFrame) streamOf(member, stream).uncertain = number
       if (!member.isIntroduced) this.#sendStatus(member)
@@ -322,7 +365,15 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     this.#effects = this.#effects.concat(copies)
     if (!isFrame) return
     const byLink = blocked.map(({ alias }) => alias)
-    const frame = { token, stream, data, number, byLink, untilMs: nowMs + RETAINED_MS, isConfirmed: false }
+    const frame = {
+      token,
+      stream,
+      data,
+      number,
+      byLink,
+      untilMs: nowMs + RETAINED_MS,
+      isConfirmed: false,
+    }
     this.#unconfirmed.set(token, frame)
     this.#retained.push(frame)
     this.#retainedBytes += data.length
@@ -342,7 +393,11 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   #sendFrame({ token, stream, number, byLink, data }: RetainedFrame): void {
     if (this.#isOnline)
-      this.#effects.push({ kind: 'sendFrame', token, bytes: withPosition([stream, number, byLink], data) })
+      this.#effects.push({
+        kind: 'sendFrame',
+        token,
+        bytes: withPosition([stream, number, byLink], data),
+      })
   }
 
   #resendFrames(): void {
@@ -365,7 +420,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     }
   }
 
-  // ---- outcomes ------------------------------------------------------------------------------------------------------
+  // ---- outcomes ---------------------------------------------------------------------------------
 
   #accepted(token: number): void {
     for (let index = this.#retained.length - 1; index >= 0; index--) {
@@ -390,7 +445,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     const stream = streamOf(member, message.stream)
     stream.pending.delete(message)
     // A link preserves order, so every earlier message has either arrived or never will.
-    if (outcome !== 'failed' && message.serial >= (stream.blockedBy ?? 0)) stream.blockedBy = undefined
+    if (outcome !== 'failed' && message.serial >= (stream.blockedBy ?? 0))
+      stream.blockedBy = undefined
     if (message.isRoomWide && (outcome === 'failed' || outcome === 'absent')) {
       stream.uncertain = Math.max(stream.uncertain, message.after + 1)
       member.needsStatus = true
@@ -415,7 +471,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     this.#unconfirmed.delete(token)
   }
 
-  // ---- repairs -------------------------------------------------------------------------------------------------------
+  // ---- repairs ----------------------------------------------------------------------------------
 
   /** Sends a status when possible, because the member may have missed frames without knowing it. */
   #suspectLoss(member: Member): void {
@@ -427,15 +483,23 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     const member = this.#members.get(id) ?? this.#former.get(id)
     if (member === undefined) return
     member.statusesInFlight = Math.max(0, member.statusesInFlight - 1)
-    // Sending over a link fails only if its queue is full or the member is gone. We try again when the queue drains or the member
-    // returns.
+    // Sending over a link fails only if its queue is full or the member is gone. We try again when
+    // the queue drains or the member returns.
     if (isDelivered) this.#sendStatusIfDue(member)
     else member.needsStatus = true
   }
 
-  /** No status is needed while link messages are pending, because each of those messages reveals any earlier gap to the member. */
+  /**
+   * No status is needed while link messages are pending, because each of those messages reveals any
+   * earlier gap to the member.
+   */
   #sendStatusIfDue(member: Member): void {
-    if (!member.needsStatus || member.statusesInFlight > 0 || this.#members.get(member.id) !== member) return
+    if (
+      !member.needsStatus ||
+      member.statusesInFlight > 0 ||
+      this.#members.get(member.id) !== member
+    )
+      return
     const isWaiting = member.streams.some(
       (stream, index) => stream.uncertain > this.#throughOf(stream, index),
     )
@@ -474,7 +538,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   }
 
   /**
-   * Returns the number of the last message before any unconfirmed frame. Frames on their way to the edge are not lost, and need no repair.
+   * Returns the number of the last message before any unconfirmed frame. Frames on their way to the
+   * edge are not lost, and need no repair.
    */
   #confirmedThrough(stream: number): number {
     const oldest = this.#isOnline

@@ -1,25 +1,31 @@
-// Membership and presence of one room, as the application sees them. The public `Room` is a view of this machine.
+// Membership and presence of one room, as the application sees them. The public `Room` is a view of
+// this machine.
 //
-// The roster (../client/roster.ts) reports who arrives, how each member can be reached, and who is gone. This machine turns that into the
-// events `join`, `update` and `leave`, exchanges presence with the other members, and holds back messages from senders that have not been
-// announced to the application yet.
+// The roster (../client/roster.ts) reports who arrives, how each member can be reached, and who is
+// gone. This machine turns that into the events `join`, `update` and `leave`, exchanges presence
+// with the other members, and holds back messages from senders that have not been announced to the
+// application yet.
 //
 //   (unknown) ─ arrived ─► arriving ─ presence, or 3 s ─► connected ◄─► reconnecting
 //                             │                               │              │
 //                             └────────────── departed ───────┴──────────────┴─► left ─► (unknown)
 //
-// Members that were in the room before us skip `arriving`. The state `left` exists only after a deliberate leave, because the member's last
-// messages may still be on their way.
+// Members that were in the room before us skip `arriving`. The state `left` exists only after a
+// deliberate leave, because the member's last messages may still be on their way.
 //
-// In a small room, presence travels over the links. A large room would need too many links for that, so each member publishes its presence
-// in the edge's roster instead. Every presence update carries the whole state and an increasing version number, so repeats and reordering
-// are harmless.
+// In a small room, presence travels over the links. A large room would need too many links for
+// that, so each member publishes its presence in the edge's roster instead. Every presence update
+// carries the whole state and an increasing version number, so repeats and reordering are harmless.
 //
 // Invariants
-// 1. A member's events are `join` (or `listed`), any number of `update`s, and `leave`, in that order.
-// 2. Each member has at most one deadline, whose meaning depends on its state. A change of state replaces the deadline.
-// 3. We keep retrying until each member has our newest presence and has sent us its own, so presence always converges.
-// 4. Each held message is released or refused exactly once, and messages from the same sender keep their order.
+// 1. A member's events are `join` (or `listed`), any number of `update`s, and `leave`, in that
+//    order.
+// 2. Each member has at most one deadline, whose meaning depends on its state. A change of state
+//    replaces the deadline.
+// 3. We keep retrying until each member has our newest presence and has sent us its own, so
+//    presence always converges.
+// 4. Each held message is released or refused exactly once, and messages from the same sender keep
+//    their order.
 
 import type { Machine } from '../../base/machine-interface.ts'
 import { MIB, NEVER } from '../../base/units.ts'
@@ -29,7 +35,10 @@ import type { Rejection } from '../../wire/frame-registry.ts'
 
 /** The minimum interval between presence updates, which matches a display refresh rate of 60 Hz. */
 const INTERVAL_MS = 1_000 / 60
-/** Target limit on presence updates forwarded by the edge per second, when all members of a large room update at once. */
+/**
+ * Target limit on presence updates forwarded by the edge per second, when all members of a large
+ * room update at once.
+ */
 const DELIVERIES_PER_SECOND = 5_000
 /** The maximum interval between presence updates, however large the room is. */
 const INTERVAL_MAX_MS = 2_000
@@ -37,8 +46,9 @@ const INTERVAL_MAX_MS = 2_000
 const RELIABLE_INTERVAL_MS = 250
 
 /**
- * Decides when changes to our own presence are sent. A cursor can move hundreds of times per second, so changes are coalesced. Most changes
- * travel as datagrams, so that a lost packet delays nothing. The last change is always repeated reliably.
+ * Decides when changes to our own presence are sent. A cursor can move hundreds of times per
+ * second, so changes are coalesced. Most changes travel as datagrams, so that a lost packet delays
+ * nothing. The last change is always repeated reliably.
  */
 class PresencePacer {
   /** `unconfirmed` means that the newest state has been sent only as a datagram. */
@@ -50,12 +60,18 @@ class PresencePacer {
     this.#state = 'changed'
   }
 
-  /** `audience` is the number of members to whom the edge forwards each change. Returns Infinity if there is nothing to send. */
+  /**
+   * `audience` is the number of members to whom the edge forwards each change. Returns Infinity if
+   * there is nothing to send.
+   */
   dueAtMs(audience: number): number {
     if (this.#state === 'settled') return Number.POSITIVE_INFINITY
     if (this.#state === 'unconfirmed') return this.#reliableAtMs + RELIABLE_INTERVAL_MS
     const forwardingMs = (audience ** 2 * 1_000) / DELIVERIES_PER_SECOND
-    return Math.max(0, this.#sentAtMs + Math.min(Math.max(INTERVAL_MS, forwardingMs), INTERVAL_MAX_MS))
+    return Math.max(
+      0,
+      this.#sentAtMs + Math.min(Math.max(INTERVAL_MS, forwardingMs), INTERVAL_MAX_MS),
+    )
   }
 
   /** Returns how to send the presence now, or undefined if it is not due. */
@@ -73,20 +89,28 @@ class PresencePacer {
   }
 }
 
-/** A joining member is announced when its presence arrives, or after this timeout, which allows for a slow handshake. */
+/**
+ * A joining member is announced when its presence arrives, or after this timeout, which allows for
+ * a slow handshake.
+ */
 const PRESENCE_WAIT_MS = 3_000
-/** Maximum backoff between attempts to exchange presence with a member. The backoff starts at `PRESENCE_WAIT_MS` and doubles each time. */
+/**
+ * Maximum backoff between attempts to exchange presence with a member. The backoff starts at
+ * `PRESENCE_WAIT_MS` and doubles each time.
+ */
 const RETRY_MAX_MS = 60_000
 /**
- * Near the size limit of small rooms, members can disagree on whether presence is sent over links or through the roster. In rooms below
- * this size, we therefore also request missing presence over the link, after a delay.
+ * Near the size limit of small rooms, members can disagree on whether presence is sent over links
+ * or through the roster. In rooms below this size, we therefore also request missing presence over
+ * the link, after a delay.
  */
 const LATE_REQUEST_MEMBERS_MAX = 2 * SMALL_ROOM_PEERS_MAX
 const LATE_REQUEST_MS = 12_000
 /**
- * How long messages from an unknown sender are held while we are disconnected from the room, since the sender may well be a member. This is
- * shorter than the sender's default timeout, so that the sender's calls fail with the real cause instead of timing out. A longer wait would
- * also hold up the link's later acknowledgements.
+ * How long messages from an unknown sender are held while we are disconnected from the room, since
+ * the sender may well be a member. This is shorter than the sender's default timeout, so that the
+ * sender's calls fail with the real cause instead of timing out. A longer wait would also hold up
+ * the link's later acknowledgements.
  */
 export const CUT_OFF_STRANGER_WAITS_MS = 20_000
 /** Maximum total size of held messages. Further messages are refused. */
@@ -95,7 +119,10 @@ const HELD_BYTES_MAX = 32 * MIB
 const HELD_OVERHEAD_BYTES = 512
 
 export type MemberState = 'arriving' | 'connected' | 'reconnecting' | 'left'
-/** `edge` means that the edge lists the member. `link` means that the edge does not, but our direct link to the member is alive. */
+/**
+ * `edge` means that the edge lists the member. `link` means that the edge does not, but our direct
+ * link to the member is alive.
+ */
 export type Reach = 'edge' | 'link' | 'none'
 
 /** Members are identified by their connection ids. */
@@ -109,12 +136,23 @@ export type MembershipInput<Held> =
   /** Our socket is lost, so we are not notified of new members. */
   | { readonly kind: 'interrupted' }
   | ReceivedPresence
-  /** Our presence did not reach the member. `isAbsent` is true if it answered that it does not share this room with us. */
+  /**
+   * Our presence did not reach the member. `isAbsent` is true if it answered that it does not share
+   * this room with us.
+   */
   | { readonly kind: 'presenceFailed'; readonly member: string; readonly isAbsent: boolean }
   | { readonly kind: 'ownPresenceChanged' }
   /** A message from a sender that is unknown or still arriving. */
-  | { readonly kind: 'hold'; readonly member: string; readonly message: Held; readonly bytes: number }
-  /** The host sends this after a batch of inputs, so that presence goes out only once for the whole batch. */
+  | {
+      readonly kind: 'hold'
+      readonly member: string
+      readonly message: Held
+      readonly bytes: number
+    }
+  /**
+   * The host sends this after a batch of inputs, so that presence goes out only once for the whole
+   * batch.
+   */
   | { readonly kind: 'endOfTurn' }
   | { readonly kind: 'wake' }
   | { readonly kind: 'close' }
@@ -138,8 +176,8 @@ export type MembershipEffect<Held> =
       readonly presence: object
     }
   /**
-   * Nothing more will arrive from the member, so deliver its buffered messages. This effect precedes `leave`, unless the member left
-   * deliberately.
+   * Nothing more will arrive from the member, so deliver its buffered messages. This effect
+   * precedes `leave`, unless the member left deliberately.
    */
   | { readonly kind: 'silenced'; readonly member: string }
   | { readonly kind: 'leave'; readonly member: string }
@@ -177,13 +215,15 @@ interface HeldMessages<Held> {
   readonly sinceMs: number
 }
 
-export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, MembershipEffect<Held>> {
+export class MembershipMachine<Held>
+  implements Machine<MembershipInput<Held>, MembershipEffect<Held>>
+{
   readonly #members = new Map<string, Member>()
   /** The number of members, excluding those in the state `left`. */
   #count = 0
   /**
-   * The deadline of each member. When it passes, an `arriving` member is announced, a member that has `left` is forgotten, and any other
-   * member is sent our presence again.
+   * The deadline of each member. When it passes, an `arriving` member is announced, a member that
+   * has `left` is forgotten, and any other member is sent our presence again.
    */
   readonly #deadlines = new Map<Member, number>()
   readonly #newMembers = new Set<Member>()
@@ -257,7 +297,7 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
     }
   }
 
-  // ---- membership ----------------------------------------------------------------------------------------------------
+  // ---- membership -------------------------------------------------------------------------------
 
   #arrived(id: string, reach: Reach, nowMs: number): void {
     const known = this.#members.get(id)
@@ -303,15 +343,15 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
     member.reach = reach
     if (member.hasSaidGoodbye && reach !== 'edge')
       return void this.#effects.push({ kind: 'evict', member: member.id })
-    // Without the edge, the member cannot read our presence from the roster. Its response over the link also shows whether it still
-    // considers us a member.
+    // Without the edge, the member cannot read our presence from the roster. Its response over the
+    // link also shows whether it still considers us a member.
     if (reach === 'link') this.#presenceDue.add(member)
     if (reach === 'none' || before === 'none') this.#update(member)
   }
 
   #departed(member: Member, hasLeft: boolean, nowMs: number): void {
-    // A member that leaves immediately still gets a `join` event first. The member may have sent messages that were lost, and its `leave`
-    // event is then the only sign of the loss.
+    // A member that leaves immediately still gets a `join` event first. The member may have sent
+    // messages that were lost, and its `leave` event is then the only sign of the loss.
     if (member.state === 'arriving' && hasLeft) this.#announce(member, 'join')
     const wasAnnounced = member.state !== 'arriving'
     member.state = 'left'
@@ -345,10 +385,11 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
         this.#presenceDue.add(member)
       }
     }
-    for (const [id, held] of this.#held) if (this.#endOf(held) <= nowMs) this.#endHold(id, 'not-in-room')
+    for (const [id, held] of this.#held)
+      if (this.#endOf(held) <= nowMs) this.#endHold(id, 'not-in-room')
   }
 
-  // ---- held messages -------------------------------------------------------------------------------------------------
+  // ---- held messages ----------------------------------------------------------------------------
 
   #hold(id: string, message: Held, bytes: number, nowMs: number): void {
     const state = this.stateOf(id)
@@ -364,7 +405,10 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
     this.#heldBytes += bytes
   }
 
-  /** Returns when the held messages will be refused, unless their sender appears in the roster first. */
+  /**
+   * Returns when the held messages will be refused, unless their sender appears in the roster
+   * first.
+   */
   #endOf({ sinceMs }: HeldMessages<Held>): number {
     const currentSinceMs = Math.max(sinceMs, this.#enteredAtMs)
     return Math.min(currentSinceMs + STRANGER_WAITS_MS, sinceMs + CUT_OFF_STRANGER_WAITS_MS)
@@ -381,7 +425,7 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
       )
   }
 
-  // ---- presence ------------------------------------------------------------------------------------------------------
+  // ---- presence ---------------------------------------------------------------------------------
 
   get #isLarge(): boolean {
     return this.#count >= SMALL_ROOM_PEERS_MAX
@@ -394,8 +438,8 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
 
   #presence(member: Member, { version, presence, isRequest }: ReceivedPresence): void {
     const isFirst = member.version < 0
-    // Two members send each other their initial presence at the same time, so the presence that we have already sent answers the member's
-    // first request.
+    // Two members send each other their initial presence at the same time, so the presence that we
+    // have already sent answers the member's first request.
     if (isRequest && !(isFirst && member.hasOurPresence)) this.#presenceDue.add(member)
     if (version <= member.version) return
     member.version = version
@@ -439,7 +483,8 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
     }
     this.#newMembers.clear()
     const change = this.#pacer.take(this.#audience, nowMs)
-    if (isLarge && (change?.isNew || !this.#isPublished)) this.#effects.push({ kind: 'publishPresence' })
+    if (isLarge && (change?.isNew || !this.#isPublished))
+      this.#effects.push({ kind: 'publishPresence' })
     this.#isPublished = isLarge
     if (change !== undefined) this.#sendChange(change.isReliable)
     for (const member of this.#presenceDue) {

@@ -13,11 +13,14 @@ export interface RoomConfig {
 }
 
 export const ROOM_SETTINGS = {
-  ROOM_PEERS_MAX: integer('Maximum number of members in a room. Further joins are refused with `room-full`', {
-    default: limits.ROOM_PEERS_MAX,
-    min: 1,
-    max: limits.ROOM_PEERS_CEILING,
-  }),
+  ROOM_PEERS_MAX: integer(
+    'Maximum number of members in a room. Further joins are refused with `room-full`',
+    {
+      default: limits.ROOM_PEERS_MAX,
+      min: 1,
+      max: limits.ROOM_PEERS_CEILING,
+    },
+  ),
   PRESENCE_TIMEOUT_MS: integer('How long a room keeps a member that has stopped pinging, in ms', {
     default: limits.PRESENCE_TIMEOUT_MS,
     min: 1_000,

@@ -1,16 +1,18 @@
 // Decides what happens in a signaling room: who joins, who leaves, and where each message goes.
 //
 // Invariants
-// 1. A member is one connection of a peer, identified by its peer id and session. A new socket with the same session
-//    replaces the old one.
-// 2. An address belongs to one session for as long as that session is a member. Frames to any other address are
-//    undeliverable.
-// 3. Every other member learns of a join exactly once, from `roster` or `joined`, and of a leave exactly once, from
-//    `left`.
-// 4. Every message is charged to its sender, even a malformed one. A frame gets at most one error reply.
+// 1. A member is one connection of a peer, identified by its peer id and session. A new socket with
+//    the same session replaces the old one.
+// 2. An address belongs to one session for as long as that session is a member. Frames to any other
+//    address are undeliverable.
+// 3. Every other member learns of a join exactly once, from `roster` or `joined`, and of a leave
+//    exactly once, from `left`.
+// 4. Every message is charged to its sender, even a malformed one. A frame gets at most one error
+//    reply.
 //
-// The host stores the members, in socket attachments at the edge and in memory in the simulator. The machine loads only the members that it
-// needs, so relaying a frame loads just two members, even in a room of 1,000.
+// The host stores the members, in socket attachments at the edge and in memory in the simulator.
+// The machine loads only the members that it needs, so relaying a frame loads just two members,
+// even in a room of 1,000.
 
 import { equalBytes } from '../../base/bytes.ts'
 import type { DropReason } from '../../base/drops.ts'
@@ -31,7 +33,13 @@ import {
   type UndeliverableReason,
   WIRE_VERSION,
 } from '../../wire/frame-registry.ts'
-import { encode, type JoinFrame, type RosterMember, tryDecode, type WelcomeFrame } from '../../wire/frames.ts'
+import {
+  encode,
+  type JoinFrame,
+  type RosterMember,
+  tryDecode,
+  type WelcomeFrame,
+} from '../../wire/frames.ts'
 import { addressOf } from '../../wire/member-address.ts'
 import { type Departures, newestDepartures, withDeparture } from '../departures.ts'
 import { ORIGIN_BYTES, ownEntry } from '../origin.ts'
@@ -49,8 +57,8 @@ import {
 import { type Member, newMember, setMetadata } from './member.ts'
 
 /**
- * Maximum size of a roster frame. It is half the maximum message size, so that two frames fit into one batch. The last frame is marked,
- * even if it is empty.
+ * Maximum size of a roster frame. It is half the maximum message size, so that two frames fit into
+ * one batch. The last frame is marked, even if it is empty.
  */
 const ROSTER_FRAME_BYTES = 32_000
 const MEMBER_FIXED_BYTES = 4 + PEER_ID_BYTES + SESSION_BYTES + 2
@@ -94,11 +102,17 @@ export type RoomInput =
   | { readonly kind: 'message'; readonly from: Member; readonly bytes: Uint8Array }
   /** A member sent a text message, which the protocol does not allow. */
   | { readonly kind: 'text'; readonly from: Member; readonly length: number }
-  /** A member's socket closed. `clean` is false if the connection broke, or if the client is reconnecting. */
+  /**
+   * A member's socket closed. `clean` is false if the connection broke, or if the client is
+   * reconnecting.
+   */
   | { readonly kind: 'disconnect'; readonly member: Member; readonly clean: boolean }
   /** A member has more than `UNREAD_BYTES_CEILING` unread bytes. */
   | { readonly kind: 'slowReader'; readonly member: Member }
-  /** A feature has closed the member's connection. The member may return after `retryAfterMs`, or never if that is 0. */
+  /**
+   * A feature has closed the member's connection. The member may return after `retryAfterMs`, or
+   * never if that is 0.
+   */
   | {
       readonly kind: 'close'
       readonly member: Member
@@ -107,15 +121,30 @@ export type RoomInput =
     }
 
 export type RoomEffect =
-  /** Make the joining socket the member's connection. If the member already has a socket, close the old one. */
+  /**
+   * Make the joining socket the member's connection. If the member already has a socket, close the
+   * old one.
+   */
   | { readonly kind: 'accept'; readonly member: Member }
   /** Send the joining socket a refusal, then close it. */
   | { readonly kind: 'refuseJoin'; readonly code: RefusalCode }
   | { readonly kind: 'send'; readonly to: Member; readonly frame: Uint8Array }
-  /** Send the frame to all other members. If `lossy` is set, skip those that have too many unread bytes. */
-  | { readonly kind: 'sendAll'; readonly except: Member; readonly frame: Uint8Array; readonly lossy: boolean }
+  /**
+   * Send the frame to all other members. If `lossy` is set, skip those that have too many unread
+   * bytes.
+   */
+  | {
+      readonly kind: 'sendAll'
+      readonly except: Member
+      readonly frame: Uint8Array
+      readonly lossy: boolean
+    }
   /** Remove the member. With a `code`, send it a refusal and close its socket. */
-  | ({ readonly kind: 'remove'; readonly member: Member; readonly reason: LeftReason } & RemovalNotice)
+  | ({
+      readonly kind: 'remove'
+      readonly member: Member
+      readonly reason: LeftReason
+    } & RemovalNotice)
   | { readonly kind: 'reduceUnread'; readonly member: Member; readonly bytes: number }
   /** Send the member a new pass. */
   | { readonly kind: 'renewPass'; readonly member: Member }
@@ -131,14 +160,23 @@ interface RemovalNotice {
 }
 
 export class RoomMachine implements Machine<RoomInput, RoomEffect> {
-  /** A room has no timers. Instead, its members send sweeps that make it check for expired members (README.md, presence). */
+  /**
+   * A room has no timers. Instead, its members send sweeps that make it check for expired members
+   * (README.md, presence).
+   */
   readonly wakeAtMs = undefined
   readonly #members: Members
   readonly #config: RoomConfig
   readonly #originBytes: number
-  /** The members that the current input has removed. The host still lists them until it has performed the effects. */
+  /**
+   * The members that the current input has removed. The host still lists them until it has
+   * performed the effects.
+   */
   readonly #removed = new Set<Member>()
-  /** The record of recent departures. It is loaded at the first join or leave after the object wakes. */
+  /**
+   * The record of recent departures. It is loaded at the first join or leave after the object
+   * wakes.
+   */
   #departures: Departures | undefined
   #nowMs = 0
   #effects: RoomEffect[] = []
@@ -172,8 +210,9 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
         this.#remove(input.member, 'expelled', { code: 'slow-reader' })
         break
       case 'close': {
-        // A lease also ends when a renewal fails temporarily. The member therefore counts as `lost`, and the others wait for it to
-        // reconnect. A member whose renewal is refused closes its own socket.
+        // A lease also ends when a renewal fails temporarily. The member therefore counts as
+        // `lost`, and the others wait for it to reconnect. A member whose renewal is refused closes
+        // its own socket.
         const { member, code, retryAfterMs } = input
         this.#remove(member, code === 'lease-ended' ? 'lost' : 'revoked', { code, retryAfterMs })
         break
@@ -182,10 +221,11 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     return this.#effects
   }
 
-  // ---- joining and leaving ----------------------------------------------------------------------------------
+  // ---- joining and leaving ----------------------------------------------------------------------
 
   #join(join: JoinFrame, nowMs: number): void {
-    if (join.version !== WIRE_VERSION) return this.#emit({ kind: 'refuseJoin', code: 'version-mismatch' })
+    if (join.version !== WIRE_VERSION)
+      return this.#emit({ kind: 'refuseJoin', code: 'version-mismatch' })
     if (join.metadata.length > METADATA_BYTES_MAX || join.hello.length > HELLO_BYTES_MAX)
       return this.#emit({ kind: 'refuseJoin', code: 'too-large' })
     const ofPeer = this.#members.ofPeer(join.peer)
@@ -194,11 +234,18 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#removeExpired(nowMs, undefined)
     const others = this.#members.count - this.#removed.size
     const isFull = others >= this.#config.peersMax
-    if (isFull || ofPeer.filter((member) => !this.#removed.has(member)).length >= CONNECTIONS_OF_PEER_MAX)
+    if (
+      isFull ||
+      ofPeer.filter((member) => !this.#removed.has(member)).length >= CONNECTIONS_OF_PEER_MAX
+    )
       return this.#emit({ kind: 'refuseJoin', code: 'room-full' })
     const address = addressOf(this.#freeSlot(), join.session)
     // Copy the fields, because views would keep the whole join in memory, including its hello.
-    const [peer, session, metadata] = [join.peer.slice(), join.session.slice(), join.metadata.slice()]
+    const [peer, session, metadata] = [
+      join.peer.slice(),
+      join.session.slice(),
+      join.metadata.slice(),
+    ]
     const member = newMember({ address, peer, session, metadata }, this.#recentDepartures(), nowMs)
     const hello = others < SMALL_ROOM_PEERS_MAX ? join.hello : NO_BYTES
     this.#emit({ kind: 'accept', member })
@@ -207,15 +254,24 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#emit({ kind: 'sendAll', except: member, frame, lossy: false })
   }
 
-  /** Moves a member to a new socket. In a small room, the other members are notified only if the member's metadata has changed. */
+  /**
+   * Moves a member to a new socket. In a small room, the other members are notified only if the
+   * member's metadata has changed.
+   */
   #resume(member: Member, join: JoinFrame, nowMs: number): void {
     this.#removeExpired(nowMs, member)
-    const metadataChanged = setMetadata(member, join.metadata.subarray(this.#originBytes), this.#originBytes)
-    member.joinedAtMs = nowMs // The new socket has not pinged yet, and the old join time would make the member expire.
+    const metadataChanged = setMetadata(
+      member,
+      join.metadata.subarray(this.#originBytes),
+      this.#originBytes,
+    )
+    // The new socket has not pinged yet, and the old join time would make the member expire.
+    member.joinedAtMs = nowMs
     this.#emit({ kind: 'accept', member })
     this.#welcome(member, { resumed: true, greeted: false })
     if (this.#members.count - this.#removed.size > SMALL_ROOM_PEERS_MAX) {
-      // Broadcasts may have been lost on the old socket. Announcing the member again triggers the repair of those broadcasts.
+      // Broadcasts may have been lost on the old socket. Announcing the member again triggers the
+      // repair of those broadcasts.
       const frame = encode({ kind: 'joined', member, hello: NO_BYTES })
       this.#emit({ kind: 'sendAll', except: member, frame, lossy: false })
     } else if (metadataChanged) this.#announceMetadata(member)
@@ -239,7 +295,8 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       bytesBurst: bytes.burst,
     })
     this.#emit({ kind: 'send', to: member, frame: welcome })
-    for (const frame of rosterFrames(this.#rosterFor(member))) this.#emit({ kind: 'send', to: member, frame })
+    for (const frame of rosterFrames(this.#rosterFor(member)))
+      this.#emit({ kind: 'send', to: member, frame })
   }
 
   *#rosterFor(member: Member): Iterable<RosterMember> {
@@ -250,8 +307,9 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   }
 
   /**
-   * Returns the lowest free slot. One always exists, because `peersMax` is below the number of slots. Slots of members removed by this
-   * input count as taken: frames to them may still be in flight.
+   * Returns the lowest free slot. One always exists, because `peersMax` is below the number of
+   * slots. Slots of members removed by this input count as taken: frames to them may still be in
+   * flight.
    */
   #freeSlot(): number {
     let slot = 0
@@ -271,13 +329,19 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     }
   }
 
-  /** Takes the leaving member explicitly, because the host may no longer list a member whose closing socket woke the object. */
+  /**
+   * Takes the leaving member explicitly, because the host may no longer list a member whose closing
+   * socket woke the object.
+   */
   #recentDepartures(...leaving: Member[]): Departures {
     this.#departures ??= newestDepartures([...leaving, ...this.#members.all()], this.#nowMs)
     return this.#departures
   }
 
-  /** Removes every member whose last ping or message is older than the presence timeout. The member given as `except` is never removed. */
+  /**
+   * Removes every member whose last ping or message is older than the presence timeout. The member
+   * given as `except` is never removed.
+   */
   #removeExpired(nowMs: number, except: Member | undefined): void {
     for (const member of this.#members.all()) {
       if (member === except || this.#removed.has(member)) continue
@@ -287,7 +351,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     }
   }
 
-  // ---- messages from members --------------------------------------------------------------------------------
+  // ---- messages from members --------------------------------------------------------------------
 
   #receiveMessage(from: Member, bytes: Uint8Array, nowMs: number): void {
     const type = bytes[0] ?? 0
@@ -298,7 +362,8 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     }
     // Fast path: most messages are a single relayed frame.
     if (type === FRAME.relay || type === FRAME.signal) {
-      if (this.#charge(from, TOKEN_COST.message, bytes.length, type, nowMs)) this.#relay(from, bytes)
+      if (this.#charge(from, TOKEN_COST.message, bytes.length, type, nowMs))
+        this.#relay(from, bytes)
       return
     }
     const frames = tryFramesOf(bytes)
@@ -326,7 +391,8 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       case 'drained':
         return this.#emit({ kind: 'reduceUnread', member: from, bytes: frame.bytes })
       case 'metadata':
-        if (frame.metadata.length > METADATA_BYTES_MAX) return this.#refuseFrame(from, 'too-large', type)
+        if (frame.metadata.length > METADATA_BYTES_MAX)
+          return this.#refuseFrame(from, 'too-large', type)
         setMetadata(from, frame.metadata, this.#originBytes)
         this.#emit({ kind: 'save', member: from })
         return this.#announceMetadata(from)
@@ -359,10 +425,13 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#emit({ kind: 'sendAll', except: from, frame: bytes, lossy: true })
     if (token === 0) return
     this.#emit({ kind: 'send', to: from, frame: encode({ kind: 'accepted', token }) })
-    // Notify the sender of the slow readers that the host may skip. The threshold includes a margin for the other frames in this message,
-    // which have not been counted as unread yet.
+    // Notify the sender of the slow readers that the host may skip. The threshold includes a margin
+    // for the other frames in this message, which have not been counted as unread yet.
     for (const member of this.#members.all()) {
-      if (member === from || this.#members.unreadBytes(member) <= UNREAD_BYTES_MAX - 2 * MESSAGE_BYTES_MAX)
+      if (
+        member === from ||
+        this.#members.unreadBytes(member) <= UNREAD_BYTES_MAX - 2 * MESSAGE_BYTES_MAX
+      )
         continue
       const frame = encode({ kind: 'undeliverable', address: member.address, reason: 'slow' })
       this.#emit({ kind: 'send', to: from, frame })
@@ -376,10 +445,14 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
 
   #undeliverable(from: Member, address: number, reason: UndeliverableReason): void {
     this.#emit({ kind: 'drop', reason: reason === 'gone' ? 'no-such-member' : 'slow-receiver' })
-    this.#emit({ kind: 'send', to: from, frame: encode({ kind: 'undeliverable', address, reason }) })
+    this.#emit({
+      kind: 'send',
+      to: from,
+      frame: encode({ kind: 'undeliverable', address, reason }),
+    })
   }
 
-  // ---- rate limits and refusals -----------------------------------------------------------------------------
+  // ---- rate limits and refusals -----------------------------------------------------------------
 
   #costOf(frames: readonly Uint8Array[]): number {
     let cost = TOKEN_COST.message + TOKEN_COST.batchedFrame * (frames.length - 1)
@@ -403,12 +476,18 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       from.bytesPaidUntilMs = bytes.paidUntilMs
       return true
     }
-    const retryAfterMs = Math.max(tokens.ok ? 0 : tokens.retryAfterMs, bytes.ok ? 0 : bytes.retryAfterMs)
+    const retryAfterMs = Math.max(
+      tokens.ok ? 0 : tokens.retryAfterMs,
+      bytes.ok ? 0 : bytes.retryAfterMs,
+    )
     this.#rateLimit(from, type, retryAfterMs, nowMs)
     return false
   }
 
-  /** Sends one refusal that says how long to wait, and removes the sender if it keeps exceeding the limit. */
+  /**
+   * Sends one refusal that says how long to wait, and removes the sender if it keeps exceeding the
+   * limit.
+   */
   #rateLimit(from: Member, refusedType: number, retryAfterMs: number, nowMs: number): void {
     this.#emit({ kind: 'drop', reason: 'rate-limited' })
     const refusals = take(from.refusalsPaidUntilMs, REFUSALS, 1, nowMs)
@@ -420,7 +499,11 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#emit({ kind: 'send', to: from, frame })
   }
 
-  #refuseFrame(from: Member, code: 'malformed' | 'unexpected' | 'too-large', refusedType: number): void {
+  #refuseFrame(
+    from: Member,
+    code: 'malformed' | 'unexpected' | 'too-large',
+    refusedType: number,
+  ): void {
     this.#emit({ kind: 'drop', reason: code })
     const frame = encode({ kind: 'refusal', code, refusedType, retryAfterMs: 0 })
     this.#emit({ kind: 'send', to: from, frame })
@@ -435,7 +518,12 @@ const REFUSALS = { perSecond: REFUSALS_PER_SECOND, burst: REFUSALS_BURST }
 
 function readAddress(frame: Uint8Array): number {
   const high = ((frame[ADDRESS_AT] as number) << 8) | (frame[ADDRESS_AT + 1] as number)
-  return ((high << 16) | ((frame[ADDRESS_AT + 2] as number) << 8) | (frame[ADDRESS_AT + 3] as number)) >>> 0
+  return (
+    ((high << 16) |
+      ((frame[ADDRESS_AT + 2] as number) << 8) |
+      (frame[ADDRESS_AT + 3] as number)) >>>
+    0
+  )
 }
 
 function writeAddress(frame: Uint8Array, address: number): void {

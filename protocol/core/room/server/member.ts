@@ -1,4 +1,5 @@
-// A member of a room, and the binary record that its socket attachment holds while the Durable Object hibernates.
+// A member of a room, and the binary record that its socket attachment holds while the Durable
+// Object hibernates.
 
 import { concat, equalBytes } from '../../base/bytes.ts'
 import { FULL } from '../../base/token-bucket.ts'
@@ -11,18 +12,27 @@ import { DEPARTED_BYTES, type Departures } from '../departures.ts'
 export interface Member extends RosterMember {
   /** When the member's current socket joined. */
   joinedAtMs: number
-  /** When the member last sent a message. That counts as a ping, because on a slow uplink its pings wait behind its messages. */
+  /**
+   * When the member last sent a message. That counts as a ping, because on a slow uplink its pings
+   * wait behind its messages.
+   */
   activeAtMs: number
   metadata: Uint8Array
-  /** Three token buckets: one for messages, one for bytes, and one for the refusals that we tolerate before removing the member. */
+  /**
+   * Three token buckets: one for messages, one for bytes, and one for the refusals that we tolerate
+   * before removing the member.
+   */
   tokensPaidUntilMs: number
   bytesPaidUntilMs: number
   refusalsPaidUntilMs: number
-  /** The end of the retry delay that was last sent to the member. The member gets no further `rate-limited` refusal before then. */
+  /**
+   * The end of the retry delay that was last sent to the member. The member gets no further
+   * `rate-limited` refusal before then.
+   */
   refusedUntilMs: number
   /**
-   * A possibly outdated copy of the room's departure record. It is saved in this member's attachment so that the record survives
-   * hibernation.
+   * A possibly outdated copy of the room's departure record. It is saved in this member's
+   * attachment so that the record survives hibernation.
    */
   departures: number
   departed: Uint8Array
@@ -41,7 +51,10 @@ export function newMember(entry: RosterMember, departures: Departures, nowMs: nu
   }
 }
 
-/** Replaces the member's metadata, except for the leading origin that the edge wrote. Returns true if the metadata changed. */
+/**
+ * Replaces the member's metadata, except for the leading origin that the edge wrote. Returns true
+ * if the metadata changed.
+ */
 export function setMetadata(member: Member, metadata: Uint8Array, originBytes: number): boolean {
   const before = member.metadata
   member.metadata = concat([before.subarray(0, originBytes), metadata])
@@ -56,7 +69,10 @@ const TIMES_AT = SESSION_AT + SESSION_BYTES
 const DEPARTURES_AT = TIMES_AT + 6 * 8
 const FIXED_BYTES = DEPARTURES_AT + 4 + DEPARTED_BYTES
 
-/** Serializes the member. Nearly every message changes the record, so the previous buffer is reused if it has the right length. */
+/**
+ * Serializes the member. Nearly every message changes the record, so the previous buffer is reused
+ * if it has the right length.
+ */
 export function packMember(member: Member, last?: Uint8Array): Uint8Array {
   const length = FIXED_BYTES + member.metadata.length
   const record = last?.length === length ? last : new Uint8Array(length)
@@ -77,7 +93,10 @@ export function packMember(member: Member, last?: Uint8Array): Uint8Array {
   return record
 }
 
-/** Deserializes a member. Returns undefined if a deploy has changed the format, in which case the member must join again. */
+/**
+ * Deserializes a member. Returns undefined if a deploy has changed the format, in which case the
+ * member must join again.
+ */
 export function unpackMember(record: Uint8Array): Member | undefined {
   if (record.length < FIXED_BYTES || record[0] !== RECORD_VERSION) return undefined
   const view = new DataView(record.buffer, record.byteOffset, record.length)

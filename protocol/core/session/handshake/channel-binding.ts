@@ -1,5 +1,6 @@
-// Channel bindings tie a handshake to the channel that it runs on. Both peers hash their view of the channel into the
-// transcript. A man in the middle has to open two channels, so the peers' views differ and they derive different keys.
+// Channel bindings tie a handshake to the channel that it runs on. Both peers hash their view of
+// the channel into the transcript. A man in the middle has to open two channels, so the peers'
+// views differ and they derive different keys.
 
 import { concat, utf8, Writer } from '../../base/bytes.ts'
 import type { Hash } from '../../crypto/suite.ts'
@@ -12,8 +13,9 @@ export interface MemberAddress {
 }
 
 /**
- * A channel through a room. The binding includes both peers' session ids (decision 9), so the handshake fails if the room misreports either
- * of them. It omits the edge's host name, because peers may reach the same edge under different names.
+ * A channel through a room. The binding includes both peers' session ids (decision 9), so the
+ * handshake fails if the room misreports either of them. It omits the edge's host name, because
+ * peers may reach the same edge under different names.
  */
 export interface RelayBinding {
   readonly kind: 'relay'
@@ -23,14 +25,20 @@ export interface RelayBinding {
   readonly responder: MemberAddress
 }
 
-/** A data channel, identified by the SHA-256 fingerprints of both DTLS certificates. A TCP connection uses two random tokens instead. */
+/**
+ * A data channel, identified by the SHA-256 fingerprints of both DTLS certificates. A TCP
+ * connection uses two random tokens instead.
+ */
 export interface DtlsBinding {
   readonly kind: 'dtls'
   readonly initiator: Uint8Array
   readonly responder: Uint8Array
 }
 
-/** `initiator` and `responder` refer to the roles in the link's handshake, regardless of which peer opened the channel. */
+/**
+ * `initiator` and `responder` refer to the roles in the link's handshake, regardless of which peer
+ * opened the channel.
+ */
 export type Binding = RelayBinding | DtlsBinding
 
 const TYPE = { relay: 1, dtls: 2 } as const
@@ -38,12 +46,17 @@ const FINGERPRINT_BYTES = 32
 const TEXT_BYTES_MAX = 0xffff
 const ADDRESS_MAX = 0xffff_ffff
 
-/** Returns `type 1 ‖ length 1 ‖ value`. An invalid binding throws, because it can only result from a bug in this client. */
+/**
+ * Returns `type 1 ‖ length 1 ‖ value`. An invalid binding throws, because it can only result from a
+ * bug in this client.
+ */
 export async function encodeBinding(hash: Hash, binding: Binding): Promise<Uint8Array> {
   if (binding.kind === 'relay') return framed(TYPE.relay, await hash.sha256(relayed(binding)))
   for (const fingerprint of [binding.initiator, binding.responder]) {
     if (fingerprint.length !== FINGERPRINT_BYTES)
-      throw new RangeError(`a fingerprint has ${FINGERPRINT_BYTES} bytes, not ${fingerprint.length}`)
+      throw new RangeError(
+        `a fingerprint has ${FINGERPRINT_BYTES} bytes, not ${fingerprint.length}`,
+      )
   }
   return framed(TYPE.dtls, concat([binding.initiator, binding.responder]))
 }

@@ -1,6 +1,6 @@
-// The initiator's side of the three-message handshake. It sends M1, verifies the responder's M2, and replies with M3.
-// The cheapest checks run first. The initiator reveals its identity only after it has confirmed that the responder is
-// the intended peer.
+// The initiator's side of the three-message handshake. It sends M1, verifies the responder's M2,
+// and replies with M3. The cheapest checks run first. The initiator reveals its identity only after
+// it has confirmed that the responder is the intended peer.
 
 import { concat, equalBytes } from '../../base/bytes.ts'
 import { SIZES, type Suite } from '../../crypto/suite.ts'
@@ -17,12 +17,22 @@ import {
   secretKey,
   wipe,
 } from './key-schedule.ts'
-import { type Auth, type M2, RANDOM_BYTES, readAuth, readM2, writeAuth, writeM1, writeM3 } from './layout.ts'
+import {
+  type Auth,
+  type M2,
+  RANDOM_BYTES,
+  readAuth,
+  readM2,
+  writeAuth,
+  writeM1,
+  writeM3,
+} from './layout.ts'
 import { type Dropped, dropped, eraseSession, makeSession, type Session } from './session.ts'
 
 /**
- * The first handshake message (M1) together with its secret key. M1 does not depend on the recipient, so a client can send it to a whole
- * room when it joins, and every member can answer at once. Each answer produces a separate set of keys.
+ * The first handshake message (M1) together with its secret key. M1 does not depend on the
+ * recipient, so a client can send it to a whole room when it joins, and every member can answer at
+ * once. Each answer produces a separate set of keys.
  */
 export interface Hello {
   readonly m1: Uint8Array
@@ -34,7 +44,10 @@ export async function makeHello(suite: Suite): Promise<Hello> {
   return { m1: writeM1(suite.random(RANDOM_BYTES), secret.pair.publicKey), secret }
 }
 
-/** Copies the secret key, because several handshakes share one `Hello`, and whoever created it may erase the key at any time. */
+/**
+ * Copies the secret key, because several handshakes share one `Hello`, and whoever created it may
+ * erase the key at any time.
+ */
 function copyOf({ m1, secret }: Hello): Hello {
   return { m1, secret: { ...secret, seed: secret.seed.slice() } }
 }
@@ -109,7 +122,8 @@ export class Initiator {
   /** Handles a message from the peer. Invalid input results in a drop, never in a rejection. */
   async receive(bytes: Uint8Array): Promise<InitiatorAnswer> {
     const state = this.#state
-    if (state.kind === 'established' && equalBytes(bytes, state.m2)) return { kind: 'again', m3: state.m3 }
+    if (state.kind === 'established' && equalBytes(bytes, state.m2))
+      return { kind: 'again', m3: state.m3 }
     const received = bytes.slice()
     const m2 = readM2(received)
     if (m2 === undefined) return dropped('malformed')
@@ -119,7 +133,8 @@ export class Initiator {
     if ('kind' in opened) return opened
     const { keys, h2, auth } = opened
     const peer = await isKeyOf(this.#suite.hash, this.#options.peer, auth.publicKey)
-    // Verify the peer's signature and create ours in parallel. Our signature is sent only if the peer's signature is valid.
+    // Verify the peer's signature and create ours in parallel. Our signature is sent only if the
+    // peer's signature is valid.
     const [good, proof] = peer
       ? await Promise.all([this.#isSigned(auth, h2), this.#prove(m2, h2)])
       : [false, undefined]
@@ -161,7 +176,12 @@ export class Initiator {
 
   /** Verifies the responder's signature over the transcript. */
   #isSigned({ publicKey, signature }: Auth, h2: Uint8Array): Promise<boolean> {
-    return this.#suite.signatures.verify(publicKey, SIGN_RESPONDER, concat([h2, publicKey]), signature)
+    return this.#suite.signatures.verify(
+      publicKey,
+      SIGN_RESPONDER,
+      concat([h2, publicKey]),
+      signature,
+    )
   }
 
   async #prove(m2: M2, h2: Uint8Array): Promise<Proof> {

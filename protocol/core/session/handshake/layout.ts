@@ -1,5 +1,5 @@
-// The layouts of the handshake messages. Each message has a fixed length and a single valid encoding. Anything else is
-// rejected before any cryptography runs.
+// The layouts of the handshake messages. Each message has a fixed length and a single valid
+// encoding. Anything else is rejected before any cryptography runs.
 
 import { concat, equalBytes, utf8 } from '../../base/bytes.ts'
 import { SIZES } from '../../crypto/suite.ts'
@@ -34,7 +34,9 @@ export const LENGTH = {
 
 /** Identifies a handshake message by its length and header. Returns undefined for anything else. */
 export function typeOf(bytes: Uint8Array): MessageType | undefined {
-  const type = (Object.keys(TYPE) as MessageType[]).find((name) => TYPE[name] === bytes[MAGIC.length])
+  const type = (Object.keys(TYPE) as MessageType[]).find(
+    (name) => TYPE[name] === bytes[MAGIC.length],
+  )
   return type !== undefined && isMessage(type, bytes) ? type : undefined
 }
 
@@ -73,7 +75,11 @@ export function coveredM2(random: Uint8Array, ciphertext: Uint8Array): Uint8Arra
 export function readM2(bytes: Uint8Array): M2 | undefined {
   if (!isMessage('m2', bytes)) return undefined
   const covered = bytes.subarray(0, COVERED.m2)
-  return { ciphertext: covered.subarray(HEAD + RANDOM_BYTES), covered, box: bytes.subarray(COVERED.m2) }
+  return {
+    ciphertext: covered.subarray(HEAD + RANDOM_BYTES),
+    covered,
+    box: bytes.subarray(COVERED.m2),
+  }
 }
 
 export function writeM3(box: Uint8Array): Uint8Array {
@@ -86,8 +92,8 @@ export function readM3(bytes: Uint8Array): Uint8Array | undefined {
 }
 
 /**
- * A peer's proof of identity, which consists of its public key and a signature made with that key. The encrypted form of this proof is
- * called a box.
+ * A peer's proof of identity, which consists of its public key and a signature made with that key.
+ * The encrypted form of this proof is called a box.
  */
 export interface Auth {
   readonly publicKey: Uint8Array

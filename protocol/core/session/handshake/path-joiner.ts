@@ -1,6 +1,7 @@
-// Adds a path to a link without another handshake. Each peer uses the link's path secret to compute a MAC over the new channel's binding,
-// and sends that MAC. The initiator assigns even path numbers and the responder odd ones. No number is used twice, so records on different
-// paths never share a key.
+// Adds a path to a link without another handshake. Each peer uses the link's path secret to compute
+// a MAC over the new channel's binding, and sends that MAC. The initiator assigns even path numbers
+// and the responder odd ones. No number is used twice, so records on different paths never share a
+// key.
 
 import { concat, equalBytes, Reader } from '../../base/bytes.ts'
 import { equalMacs } from '../../crypto/equal-macs.ts'
@@ -14,8 +15,9 @@ import { type Dropped, dropped, other, type Role, type Session } from './session
 export const FIRST_PATH = 0
 const PATH_MAX = 0xffff
 /**
- * Maximum number of channels for which we remember the last join. To prevent replays, a join on a channel that we do not remember must use
- * a higher path number than all the joins that we have forgotten.
+ * Maximum number of channels for which we remember the last join. To prevent replays, a join on a
+ * channel that we do not remember must use a higher path number than all the joins that we have
+ * forgotten.
  */
 const CHANNELS_MAX = 8
 
@@ -54,8 +56,8 @@ export class PathJoiner {
   #key: Uint8Array | undefined
   #next: number
   /**
-   * The last accepted join of each channel. They are tracked separately, because simultaneous joins on different channels may arrive in any
-   * order.
+   * The last accepted join of each channel. They are tracked separately, because simultaneous joins
+   * on different channels may arrive in any order.
    */
   #accepted: readonly Accepted[] = []
   /** Path numbers up to this one are rejected on channels that are not in `#accepted`. */
@@ -82,7 +84,8 @@ export class PathJoiner {
     const receive = async (bytes: Uint8Array) => {
       const accept = readJoining('accept', bytes.slice())
       if (accept === undefined) return dropped('malformed')
-      if (accept.path !== path || !equalBytes(accept.link, this.#link.link)) return dropped('unexpected')
+      if (accept.path !== path || !equalBytes(accept.link, this.#link.link))
+        return dropped('unexpected')
       const mac = await this.#mac(PATH_ACCEPT, this.#link.role, channel, message, accept.covered)
       if (mac === undefined || !equalMacs(mac, accept.mac)) return dropped('mac')
       return { kind: 'joined' as const, path }
@@ -105,11 +108,17 @@ export class PathJoiner {
     if (before !== undefined && equalBytes(received, before.join))
       return { kind: 'accepted', accept: before.accept, path: before.path, again: true }
 
-    const covered = coveredJoining('accept', join.path, this.#link.link, this.#suite.random(RANDOM_BYTES))
+    const covered = coveredJoining(
+      'accept',
+      join.path,
+      this.#link.link,
+      this.#suite.random(RANDOM_BYTES),
+    )
     const proof = await this.#mac(PATH_ACCEPT, joiner, channel, received, covered)
     if (proof === undefined) return dropped('unexpected')
     const accept = concat([covered, proof])
-    // This is checked after the last `await`, so that two concurrent joins cannot both get the same path number.
+    // This is checked after the last `await`, so that two concurrent joins cannot both get the same
+    // path number.
     if (join.path <= (this.#on(channel)?.path ?? this.#over)) return dropped('replayed')
     if (this.#accepted.some(({ path }) => path === join.path)) return dropped('replayed')
     this.#remember({ channel, path: join.path, join: received, accept })
@@ -121,7 +130,9 @@ export class PathJoiner {
   }
 
   #remember(latest: Accepted): void {
-    const others = this.#accepted.filter((accepted) => !equalBytes(accepted.channel, latest.channel))
+    const others = this.#accepted.filter(
+      (accepted) => !equalBytes(accepted.channel, latest.channel),
+    )
     const all = [...others, latest]
     for (const { path } of all.slice(0, -CHANNELS_MAX)) this.#over = Math.max(this.#over, path)
     this.#accepted = all.slice(-CHANNELS_MAX)
@@ -165,5 +176,10 @@ export function readJoining(type: 'join' | 'accept', bytes: Uint8Array): Joining
   const reader = new Reader(bytes.subarray(HEAD))
   const path = reader.u16()
   const link = reader.bytes(LINK_ID_BYTES)
-  return { path, link, covered: bytes.subarray(0, COVERED[type]), mac: bytes.subarray(COVERED[type]) }
+  return {
+    path,
+    link,
+    covered: bytes.subarray(0, COVERED[type]),
+    mac: bytes.subarray(COVERED[type]),
+  }
 }

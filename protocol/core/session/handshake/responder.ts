@@ -1,11 +1,20 @@
-// The responder's side of the three-message handshake. It answers M1 with M2, and learns who the initiator is from M3. Until then the
-// initiator is unauthenticated, so the host's `admits` callback limits how many M1 messages are answered.
+// The responder's side of the three-message handshake. It answers M1 with M2, and learns who the
+// initiator is from M3. Until then the initiator is unauthenticated, so the host's `admits`
+// callback limits how many M1 messages are answered.
 
 import { concat, equalBytes } from '../../base/bytes.ts'
 import type { Suite } from '../../crypto/suite.ts'
 import { type Identity, peerIdOf } from '../../identity/keys.ts'
 import { type Binding, encodeBinding } from './channel-binding.ts'
-import { type BoxKeys, boxKeys, NAME, NONCE_0, SIGN_INITIATOR, SIGN_RESPONDER, wipe } from './key-schedule.ts'
+import {
+  type BoxKeys,
+  boxKeys,
+  NAME,
+  NONCE_0,
+  SIGN_INITIATOR,
+  SIGN_RESPONDER,
+  wipe,
+} from './key-schedule.ts'
 import { coveredM2, RANDOM_BYTES, readAuth, readM1, readM3, writeAuth } from './layout.ts'
 import { type Dropped, dropped, makeSession, type Session } from './session.ts'
 
@@ -65,7 +74,8 @@ export class Responder {
     const state = this.#state
     const publicKey = readM1(received)
     if (publicKey === undefined) return dropped('malformed')
-    if (state.kind === 'answered' && equalBytes(received, state.m1)) return { kind: 'answer', m2: state.m2 }
+    if (state.kind === 'answered' && equalBytes(received, state.m1))
+      return { kind: 'answer', m2: state.m2 }
     if (state.kind !== 'listening') return dropped('unexpected')
     const { hash, kem } = this.#suite
     if (this.#options.admits?.() === false) return dropped('rate-limited')
@@ -77,7 +87,10 @@ export class Responder {
     if (made === undefined) return dropped('not-a-key')
     const front = coveredM2(this.#suite.random(RANDOM_BYTES), made.ciphertext)
     const h2 = await hash.sha256(h1, front)
-    const [keys, content] = await Promise.all([boxKeys(hash, made.sharedSecret, h2), this.#proof(h2)])
+    const [keys, content] = await Promise.all([
+      boxKeys(hash, made.sharedSecret, h2),
+      this.#proof(h2),
+    ])
     wipe(made.sharedSecret)
     const box = await (await this.#suite.aead.key(keys.responder)).seal(NONCE_0, h2, content)
     wipe(keys.responder)

@@ -1,6 +1,6 @@
-// The outcome of a handshake: either a session, which holds the shared secrets and the peer's identity, or the reason
-// why a message was dropped. An invalid message never throws and never changes state, so an attacker cannot abort a
-// handshake by injecting one.
+// The outcome of a handshake: either a session, which holds the shared secrets and the peer's
+// identity, or the reason why a message was dropped. An invalid message never throws and never
+// changes state, so an attacker cannot abort a handshake by injecting one.
 
 import type { DropReason } from '../../base/drops.ts'
 import type { Hash } from '../../crypto/suite.ts'
@@ -20,8 +20,8 @@ export type Role = 'initiator' | 'responder'
 export const other = (role: Role): Role => (role === 'initiator' ? 'responder' : 'initiator')
 
 /**
- * The result of a handshake. The record layer, the key updater and the path joiner each take their secrets from the session, and each
- * secret can be taken only once.
+ * The result of a handshake. The record layer, the key updater and the path joiner each take their
+ * secrets from the session, and each secret can be taken only once.
  */
 export interface Session {
   readonly role: Role

@@ -1,14 +1,22 @@
-// Tells the key exchanges of one room whether an overdue message is more likely to be queued than lost.
+// Tells the key exchanges of one room whether an overdue message is more likely to be queued than
+// lost.
 //
-// A member's first message to a large room starts a handshake with every other member. These handshakes wait for each other in that
-// member's uplink, downlink and CPU, where retransmissions would only lengthen the queue. The member itself can see that its other
-// handshakes are advancing. Its peers cannot, so they go by the size of the room. Decision 71 has the measurements.
+// A member's first message to a large room starts a handshake with every other member. These
+// handshakes wait for each other in that member's uplink, downlink and CPU, where retransmissions
+// would only lengthen the queue. The member itself can see that its other handshakes are advancing.
+// Its peers cannot, so they go by the size of the room. Decision 71 has the measurements.
 
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
 
-/** The time that one step of a handshake may take, which is enough to upload its largest message at about 200 kbit/s. */
+/**
+ * The time that one step of a handshake may take, which is enough to upload its largest message at
+ * about 200 kbit/s.
+ */
 const STEP_MS = 250
-/** Retransmissions resume at most this long after the last step. Steps come in bursts, because the socket batches up to 64 KiB. */
+/**
+ * Retransmissions resume at most this long after the last step. Steps come in bursts, because the
+ * socket batches up to 64 KiB.
+ */
 const BUSY_MAX_MS = 5_000
 /** Beyond this time a message counts as lost, however large or busy the room is. */
 const QUEUED_MAX_MS = 60_000
@@ -26,10 +34,14 @@ export class HandshakeLoad {
     this.#busyUntilMs = Math.min(Math.max(this.#busyUntilMs, nowMs) + STEP_MS, nowMs + BUSY_MAX_MS)
   }
 
-  /** True if the answer to a message could still be queued behind a handshake with every member. It is never true in a small room. */
+  /**
+   * True if the answer to a message could still be queued behind a handshake with every member. It
+   * is never true in a small room.
+   */
   mayBeQueued(sentAtMs: number, nowMs: number): boolean {
     return (
-      nowMs - sentAtMs < Math.min(2 * STEP_MS * (this.#roster.present - SMALL_ROOM_PEERS_MAX), QUEUED_MAX_MS)
+      nowMs - sentAtMs <
+      Math.min(2 * STEP_MS * (this.#roster.present - SMALL_ROOM_PEERS_MAX), QUEUED_MAX_MS)
     )
   }
 

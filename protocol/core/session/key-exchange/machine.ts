@@ -1,17 +1,20 @@
-// Decides when two peers run a handshake, which path carries it, and how the resulting keys are extended to their other
-// paths.
+// Decides when two peers run a handshake, which path carries it, and how the resulting keys are
+// extended to their other paths.
 //
-// The machine does no cryptography itself. Instead, it has the host begin a *task*. A task is one side of a handshake (dial or answer), or
-// one side of the exchange that adds a path (join or accept). The machine passes the peer's messages to that task with `feed` effects, and
-// receives the outcome as a `result` input. A handshake always runs over a relay path. Every other path, including a direct connection, is
-// then added to the session with a short exchange called a *join*. README.md covers the case where both peers dial at once.
+// The machine does no cryptography itself. Instead, it has the host begin a *task*. A task is one
+// side of a handshake (dial or answer), or one side of the exchange that adds a path (join or
+// accept). The machine passes the peer's messages to that task with `feed` effects, and receives
+// the outcome as a `result` input. A handshake always runs over a relay path. Every other path,
+// including a direct connection, is then added to the session with a short exchange called a
+// *join*. README.md covers the case where both peers dial at once.
 //
 // Invariants
 // 1. At most one session is current, and records are encrypted only under that session.
-// 2. We have at most one outgoing handshake in progress, and at most one incoming handshake per path. Each handshake is eventually
-//    established or abandoned.
+// 2. We have at most one outgoing handshake in progress, and at most one incoming handshake per
+//    path. Each handshake is eventually established or abandoned.
 // 3. A path's number, if it has one, always belongs to the current session.
-// 4. A message cannot tear down a working session or path unless its sender has proved that it holds the peer's keys.
+// 4. A message cannot tear down a working session or path unless its sender has proved that it
+//    holds the peer's keys.
 
 import { backoffMs } from '../../base/backoff.ts'
 import { equalBytes } from '../../base/bytes.ts'
@@ -22,47 +25,64 @@ import type { MessageType } from '../handshake/layout.ts'
 import type { Role } from '../handshake/session.ts'
 import type { HandshakeLoad } from './handshake-load.ts'
 
-/** In a large room the responder does not ask for a lost M3, so the initiator repeats it once if it is unconfirmed for this long. */
+/**
+ * In a large room the responder does not ask for a lost M3, so the initiator repeats it once if it
+ * is unconfirmed for this long.
+ */
 const M3_REPEAT_MS = 10_000
-/** An unanswered handshake message is resent after this time, with exponential backoff up to the maximum. */
+/**
+ * An unanswered handshake message is resent after this time, with exponential backoff up to the
+ * maximum.
+ */
 const HANDSHAKE_RESEND_MS = 1_000
 const HANDSHAKE_RESEND_MAX_MS = 8_000
 /**
- * When both peers start a handshake at once, the side that wins the tie-break initially ignores the other side's handshake. Once the winner
- * has sent its first message more than this number of times, it assumes that its messages are being lost, and responds to the other side.
+ * When both peers start a handshake at once, the side that wins the tie-break initially ignores the
+ * other side's handshake. Once the winner has sent its first message more than this number of
+ * times, it assumes that its messages are being lost, and responds to the other side.
  */
 const CROSSED_DIAL_TRIES = 2
 /**
- * After this number of unanswered attempts, which take 7 s in total, the current room may be losing messages. The handshake then moves to
- * another shared room, if there is one.
+ * After this number of unanswered attempts, which take 7 s in total, the current room may be losing
+ * messages. The handshake then moves to another shared room, if there is one.
  */
 const DIAL_TRIES = 3
-/** A path is abandoned after this number of unanswered attempts to add it. The attempts take 7 s in total. */
+/**
+ * A path is abandoned after this number of unanswered attempts to add it. The attempts take 7 s in
+ * total.
+ */
 const PATH_JOIN_TRIES = 3
 /** Peers repeat the handshake after this time, which limits how long a stolen session is useful. */
 export const SESSION_LIFE_MS = 24 * 3_600_000
 /**
- * If messages are waiting and the initiator has not joined any path after this time, the responder starts a new
- * handshake itself.
+ * If messages are waiting and the initiator has not joined any path after this time, the responder
+ * starts a new handshake itself.
  */
 const PATH_JOIN_WAIT_MS = 3_000
 
 /**
- * Unanswered messages cause at most one handshake in this time. An overloaded peer looks like one that has lost its keys, and each handshake
- * adds to its load, because all paths are joined again and all unacknowledged data is resent.
+ * Unanswered messages cause at most one handshake in this time. An overloaded peer looks like one
+ * that has lost its keys, and each handshake adds to its load, because all paths are joined again
+ * and all unacknowledged data is resent.
  */
 const RENEWAL_PAUSE_MS = 30_000
 
 interface KeyExchangeConfig {
-  /** True on exactly one side, which wins the tie-break: when both peers dial at once, that side's handshake continues. */
+  /**
+   * True on exactly one side, which wins the tie-break: when both peers dial at once, that side's
+   * handshake continues.
+   */
   readonly wins: boolean
 }
 
-/** The result of a task. The host keeps each task's keys and state, and the machine knows only its number. */
+/**
+ * The result of a task. The host keeps each task's keys and state, and the machine knows only its
+ * number.
+ */
 export type TaskResult =
   /**
-   * A message (M1, M2 or a join) that must be sent repeatedly until it is answered. `isSent` means that the room already delivered the
-   * message when we joined.
+   * A message (M1, M2 or a join) that must be sent repeatedly until it is answered. `isSent` means
+   * that the room already delivered the message when we joined.
    */
   | { readonly kind: 'send'; readonly bytes: Uint8Array; readonly isSent?: boolean }
   /** A reply to resend, because the peer repeated its own message. */
@@ -77,7 +97,10 @@ export type TaskResult =
 export type KeyExchangeInput =
   /** The host has something to send to the peer. */
   | { readonly kind: 'wanted' }
-  /** The host numbers the paths, and never reuses a number. All paths through one room share a `load`. */
+  /**
+   * The host numbers the paths, and never reuses a number. All paths through one room share a
+   * `load`.
+   */
   | {
       readonly kind: 'pathUp'
       readonly path: number
@@ -96,13 +119,21 @@ export type KeyExchangeInput =
   | { readonly kind: 'received'; readonly session: number; readonly path: number }
   /** An ordered channel delivered a record that is invalid or out of sequence. */
   | { readonly kind: 'broken'; readonly path: number }
-  /** The peer has not acknowledged anything for a long time, so it may be unable to decrypt our records. */
+  /**
+   * The peer has not acknowledged anything for a long time, so it may be unable to decrypt our
+   * records.
+   */
   | { readonly kind: 'unanswered' }
   | { readonly kind: 'wake' }
 
 export type KeyExchangeEffect =
   /** Start a task: a handshake as its initiator or responder, or the joining of a path. */
-  | { readonly kind: 'begin'; readonly task: number; readonly as: 'dial' | 'answer'; readonly path: number }
+  | {
+      readonly kind: 'begin'
+      readonly task: number
+      readonly as: 'dial' | 'answer'
+      readonly path: number
+    }
   | {
       readonly kind: 'begin'
       readonly task: number
@@ -116,8 +147,16 @@ export type KeyExchangeEffect =
   /** Erase this session. A session has the same number as the task that established it. */
   | { readonly kind: 'retire'; readonly session: number }
   /** From now on, records on this path belong to this session and use this path number. */
-  | { readonly kind: 'attach'; readonly session: number; readonly path: number; readonly number: number }
-  /** Records may now be sent on this path. If `first` is set, send a record immediately so that the peer can open its side too. */
+  | {
+      readonly kind: 'attach'
+      readonly session: number
+      readonly path: number
+      readonly number: number
+    }
+  /**
+   * Records may now be sent on this path. If `first` is set, send a record immediately so that the
+   * peer can open its side too.
+   */
   | {
       readonly kind: 'open'
       readonly path: number
@@ -169,7 +208,9 @@ interface PathKeysOwner {
 /** `lost` means that no more paths can be added to the session, so a new handshake is needed. */
 type SessionOutcome = 'lost' | undefined
 
-/** Tracks the paths of one link, and extends the session to them through our joins and the peer's. */
+/**
+ * Tracks the paths of one link, and extends the session to them through our joins and the peer's.
+ */
 class PathKeys {
   readonly #owner: PathKeysOwner
   readonly #paths = new Map<number, PathState>()
@@ -201,7 +242,9 @@ class PathKeys {
   }
 
   get isJoining(): boolean {
-    return this.#accepting.size > 0 || [...this.#paths.values()].some(({ join }) => join !== undefined)
+    return (
+      this.#accepting.size > 0 || [...this.#paths.values()].some(({ join }) => join !== undefined)
+    )
   }
 
   wakesAtMs(): (number | undefined)[] {
@@ -225,8 +268,8 @@ class PathKeys {
 
   /** Moves all paths to a new session. */
   adopt(session: SessionState, roundTripMs: number | undefined): void {
-    // Joins that are still being verified belong to the old session. Their path numbers must not be used in the new
-    // one.
+    // Joins that are still being verified belong to the old session. Their path numbers must not be
+    // used in the new one.
     for (const task of this.#accepting.keys()) this.#owner.emit({ kind: 'end', task })
     this.#accepting.clear()
     for (const path of this.#paths.values()) {
@@ -250,7 +293,10 @@ class PathKeys {
     this.#owner.emit({ kind: 'detach', path: path.id })
   }
 
-  /** Starts the missing joins. The session's initiator joins every direct connection and one relay path. */
+  /**
+   * Starts the missing joins. The session's initiator joins every direct connection and one relay
+   * path.
+   */
   joinAll({ role, id: session }: SessionState): void {
     if (role !== 'initiator') return
     const paths = [...this.#paths.values()].reverse()
@@ -264,7 +310,10 @@ class PathKeys {
     }
   }
 
-  /** Returns false if the message is unexpected: an answer to a join that we did not send, or a join while there is no session. */
+  /**
+   * Returns false if the message is unexpected: an answer to a join that we did not send, or a join
+   * while there is no session.
+   */
   receive(
     type: 'join' | 'accept',
     path: PathState,
@@ -283,14 +332,21 @@ class PathKeys {
     return true
   }
 
-  result(task: number, result: TaskResult, session: SessionState | undefined, nowMs: number): SessionOutcome {
+  result(
+    task: number,
+    result: TaskResult,
+    session: SessionState | undefined,
+    nowMs: number,
+  ): SessionOutcome {
     const accepted = this.#accepting.get(task)
     if (accepted !== undefined) {
       this.#accepted(task, accepted, result, session)
       return undefined
     }
     const path = [...this.#paths.values()].find(({ join }) => join?.task === task)
-    return path?.join === undefined ? undefined : this.#joined(path, path.join, result, session, nowMs)
+    return path?.join === undefined
+      ? undefined
+      : this.#joined(path, path.join, result, session, nowMs)
   }
 
   wake(nowMs: number): SessionOutcome {
@@ -300,7 +356,13 @@ class PathKeys {
     return outcome
   }
 
-  send(sender: ResendingTask, path: number, message: Uint8Array, nowMs: number, isSent = false): void {
+  send(
+    sender: ResendingTask,
+    path: number,
+    message: Uint8Array,
+    nowMs: number,
+    isSent = false,
+  ): void {
     const load = this.get(path)?.load
     if (sender.sinceMs === undefined) load?.advanced(nowMs)
     else if (load?.isQueuedHere(sender.sinceMs, nowMs)) {
@@ -338,9 +400,11 @@ class PathKeys {
     this.#accepting.delete(task)
     this.#owner.emit({ kind: 'end', task })
     const path = this.#paths.get(id)
-    if (result.kind === 'repeat') this.#owner.emit({ kind: 'transmit', path: id, bytes: result.bytes })
+    if (result.kind === 'repeat')
+      this.#owner.emit({ kind: 'transmit', path: id, bytes: result.bytes })
     if (result.kind !== 'joined' || path === undefined || session === undefined) return
-    if (result.reply !== undefined) this.#owner.emit({ kind: 'transmit', path: id, bytes: result.reply })
+    if (result.reply !== undefined)
+      this.#owner.emit({ kind: 'transmit', path: id, bytes: result.reply })
     this.#endJoin(path)
     this.#attach(path, session, result.number)
     // A direct connection opens only when the first record arrives on it (see README.md).
@@ -395,9 +459,15 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
   readonly #paths: PathKeys
   #session: SessionState | undefined
   #dial: Dial | undefined
-  /** The peer's handshakes, by path. A peer that joins several rooms sends an M1 with each join, but continues only one of them. */
+  /**
+   * The peer's handshakes, by path. A peer that joins several rooms sends an M1 with each join, but
+   * continues only one of them.
+   */
   readonly #answers = new Map<number, Answer>()
-  /** The handshake that produced the session. We keep it so that we can resend M3, until we know that the peer has received it. */
+  /**
+   * The handshake that produced the session. We keep it so that we can resend M3, until we know
+   * that the peer has received it.
+   */
   #finished:
     | {
         readonly task: number
@@ -417,10 +487,16 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
 
   constructor(config: KeyExchangeConfig) {
     this.#config = config
-    this.#paths = new PathKeys({ newTask: () => ++this.#tasks, emit: (effect) => this.#emit(effect) })
+    this.#paths = new PathKeys({
+      newTask: () => ++this.#tasks,
+      emit: (effect) => this.#emit(effect),
+    })
   }
 
-  /** True while a handshake or a join is in progress. Records that cannot be decrypted yet may become readable when it completes. */
+  /**
+   * True while a handshake or a join is in progress. Records that cannot be decrypted yet may
+   * become readable when it completes.
+   */
   get isBusy(): boolean {
     return this.#dial !== undefined || this.#answers.size > 0 || this.#paths.isJoining
   }
@@ -443,7 +519,9 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     this.#receive(input, nowMs)
     this.#dialIfNeeded()
     if (this.#session !== undefined) this.#paths.joinAll(this.#session)
-    this.#strandedAtMs = this.#isStranded ? (this.#strandedAtMs ?? nowMs + PATH_JOIN_WAIT_MS) : undefined
+    this.#strandedAtMs = this.#isStranded
+      ? (this.#strandedAtMs ?? nowMs + PATH_JOIN_WAIT_MS)
+      : undefined
     return this.#effects
   }
 
@@ -475,17 +553,23 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     }
   }
 
-  /** Sends M3 again if the peer may lack it, or postpones that while our other handshakes are advancing. */
+  /**
+   * Sends M3 again if the peer may lack it, or postpones that while our other handshakes are
+   * advancing.
+   */
   #repeatM3(nowMs: number): void {
     const finished = this.#finished
     if (finished === undefined) return
-    const isQueued = this.#paths.get(finished.path)?.load?.isQueuedHere(this.#session?.sinceMs ?? 0, nowMs)
+    const isQueued = this.#paths
+      .get(finished.path)
+      ?.load?.isQueuedHere(this.#session?.sinceMs ?? 0, nowMs)
     finished.dueAtMs = isQueued ? nowMs + M3_REPEAT_MS : undefined
     if (finished.reply && !isQueued) this.#transmit(finished.path, finished.reply)
   }
 
   #unanswered({ path, sinceMs }: SessionState, nowMs: number): void {
-    // A new handshake would wait in the same queue. If our M3 was lost instead, the peer is still waiting for it.
+    // A new handshake would wait in the same queue. If our M3 was lost instead, the peer is still
+    // waiting for it.
     if (this.#paths.get(path)?.load?.mayBeQueued(sinceMs, nowMs)) return this.#repeatM3(nowMs)
     // Until a record of our last handshake has arrived, the peer may really lack its keys.
     if (nowMs < this.#renewableAtMs && !this.#finished) return
@@ -506,9 +590,9 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
   #dialIfNeeded(): void {
     const { relay, isAnyOpen } = this.#paths
     if (!this.#isWanted || this.#dial !== undefined || relay === undefined) return
-    // Each peer sends an M1 when it joins a room, and may never continue that handshake. Both peers could then be answering such a
-    // handshake and wait for each other. The tie-break winner therefore starts its own handshake, unless it is already answering one on
-    // this path.
+    // Each peer sends an M1 when it joins a room, and may never continue that handshake. Both peers
+    // could then be answering such a handshake and wait for each other. The tie-break winner
+    // therefore starts its own handshake, unless it is already answering one on this path.
     if (this.#config.wins ? this.#answers.has(relay.id) : this.#answers.size > 0) return
     if (this.#session === undefined || this.#isStale) this.#beginDial(relay.id)
     else if (isAnyOpen) this.#isWanted = false
@@ -541,8 +625,8 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     if (path === undefined) return this.#unexpected()
     switch (type) {
       case 'm1':
-        // A handshake is bound to both peers' session ids in a room. A direct connection does not provide those ids, so it cannot carry a
-        // handshake.
+        // A handshake is bound to both peers' session ids in a room. A direct connection does not
+        // provide those ids, so it cannot carry a handshake.
         return path.via === 'relay' ? this.#dialled(id, bytes) : this.#unexpected()
       case 'm2': {
         const ours = [this.#dial, this.#finished].find((dial) => dial?.path === id)
@@ -554,7 +638,9 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
       }
       case 'join':
       case 'accept':
-        return this.#paths.receive(type, path, bytes, this.#session) ? undefined : this.#unexpected()
+        return this.#paths.receive(type, path, bytes, this.#session)
+          ? undefined
+          : this.#unexpected()
     }
   }
 
@@ -562,9 +648,11 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     const known = this.#answers.get(path)
     if (known !== undefined && equalBytes(known.first, first)) return this.#feed(known.task, first)
     if (this.#dial !== undefined) {
-      // Both sides dialled. The tie-break winner's handshake continues, unless its messages do not seem to reach the other side.
+      // Both sides dialled. The tie-break winner's handshake continues, unless its messages do not
+      // seem to reach the other side.
       if (this.#config.wins && this.#dial.tries <= CROSSED_DIAL_TRIES) return
-      // The winner never abandons its own handshake. The loser abandons its own as soon as the winner's M1 arrives on the same path.
+      // The winner never abandons its own handshake. The loser abandons its own as soon as the
+      // winner's M1 arrives on the same path.
       if (!this.#config.wins && this.#dial.path === path) this.#endDial()
       this.#isWanted = true // We will dial again if the peer's handshake fails.
     }
@@ -602,11 +690,16 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
       case 'established':
         if (result.reply !== undefined) this.#transmit(dial.path, result.reply)
         this.#dial = undefined
-        // If both handshakes finish at once, both peers must end up with the same keys. The winner therefore ends the peer's handshakes,
-        // while the loser keeps answering.
+        // If both handshakes finish at once, both peers must end up with the same keys. The winner
+        // therefore ends the peer's handshakes, while the loser keeps answering.
         if (this.#config.wins) this.#endAnswers()
         this.#endFinished()
-        this.#finished = { task: dial.task, path: dial.path, reply: result.reply, dueAtMs: undefined }
+        this.#finished = {
+          task: dial.task,
+          path: dial.path,
+          reply: result.reply,
+          dueAtMs: undefined,
+        }
         return this.#adopt(dial, result.role, nowMs)
       case 'impossible':
         this.#endDial()
@@ -627,7 +720,8 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
       case 'impossible':
         return this.#endAnswer(answer.path)
       case 'drop':
-        // Once we have sent M2, a forged message must not end the handshake, because the real M3 may still arrive.
+        // Once we have sent M2, a forged message must not end the handshake, because the real M3
+        // may still arrive.
         if (answer.message === undefined) this.#endAnswer(answer.path)
     }
   }
@@ -642,7 +736,10 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     load?.advanced(nowMs)
     if (this.#finished?.task === id && load?.mayBeQueued(nowMs, nowMs + M3_REPEAT_MS))
       this.#finished.dueAtMs = nowMs + M3_REPEAT_MS
-    this.#paths.adopt(this.#session, load?.mayBeQueued(sinceMs, nowMs) ? nowMs - sinceMs : undefined)
+    this.#paths.adopt(
+      this.#session,
+      load?.mayBeQueued(sinceMs, nowMs) ? nowMs - sinceMs : undefined,
+    )
   }
 
   #wake(nowMs: number): void {
@@ -651,7 +748,8 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     for (const answer of this.#answers.values()) {
       if (!isDue(answer, nowMs)) continue
       const { message, tries, sinceMs = nowMs } = answer
-      // The initiator repeats M1 or M3 if one of them goes unanswered, and it knows better than we do whether it is overloaded.
+      // The initiator repeats M1 or M3 if one of them goes unanswered, and it knows better than we
+      // do whether it is overloaded.
       if (this.#paths.get(answer.path)?.load?.mayBeQueued(sinceMs, nowMs))
         answer.dueAtMs = nowMs + HANDSHAKE_RESEND_MS
       else if (message === undefined || tries > CROSSED_DIAL_TRIES) this.#endAnswer(answer.path)

@@ -1,6 +1,7 @@
-// The keys of one direction in one epoch. An epoch consists of a generation and a step. A key update starts a new
-// generation, and within a generation each step ratchets the secret forward with a one-way hash. All channels in one direction advance to
-// the next step together, so an idle channel does not keep old keys alive.
+// The keys of one direction in one epoch. An epoch consists of a generation and a step. A key
+// update starts a new generation, and within a generation each step ratchets the secret forward
+// with a one-way hash. All channels in one direction advance to the next step together, so an idle
+// channel does not keep old keys alive.
 
 import { type AeadKey, type Hash, SIZES, type Suite } from '../../crypto/suite.ts'
 import { expand, RECORD_IV, RECORD_KEY, RECORD_STEP, wipe } from '../handshake/key-schedule.ts'
@@ -8,8 +9,8 @@ import { expand, RECORD_IV, RECORD_KEY, RECORD_STEP, wipe } from '../handshake/k
 /** A record header has four bits each for the generation and the step. */
 const MODULUS = 16
 /**
- * Maximum number of ratchet steps by which a sender may be ahead of us. The header's four bits distinguish 16 steps: seven ahead, the
- * current one, and eight behind.
+ * Maximum number of ratchet steps by which a sender may be ahead of us. The header's four bits
+ * distinguish 16 steps: seven ahead, the current one, and eight behind.
  */
 export const STEPS_AHEAD_MAX = 7
 export const EPOCHS_BEHIND_MAX = 8
@@ -59,7 +60,10 @@ export class EpochKeys {
     return new EpochKeys(secret, this.generation, this.step + 1)
   }
 
-  /** Returns how many steps the given epoch is ahead of this one, or undefined if it belongs to another generation. */
+  /**
+   * Returns how many steps the given epoch is ahead of this one, or undefined if it belongs to
+   * another generation.
+   */
   stepsTo(byte: number): number | undefined {
     if (byte >>> 4 !== this.generation % MODULUS) return undefined
     return ((byte % MODULUS) - (this.step % MODULUS) + MODULUS) % MODULUS
@@ -72,7 +76,10 @@ export class EpochKeys {
     this.#channels.clear()
   }
 
-  /** Throws if the keys have been erased, because anyone could compute keys that are derived from zeros. */
+  /**
+   * Throws if the keys have been erased, because anyone could compute keys that are derived from
+   * zeros.
+   */
   #check(): void {
     if (this.#erased) throw new TypeError('these keys have already been erased')
   }

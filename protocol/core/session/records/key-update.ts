@@ -1,9 +1,11 @@
-// Updates the keys of a link. The initiator sends a new X-Wing public key in a record, the responder encapsulates a secret to that key, and
-// both sides mix the new secret into the old one. After the update, previously stolen keys are useless to a passive attacker.
+// Updates the keys of a link. The initiator sends a new X-Wing public key in a record, the
+// responder encapsulates a secret to that key, and both sides mix the new secret into the old one.
+// After the update, previously stolen keys are useless to a passive attacker.
 //
-// The responder accepts records under the new keys as soon as it has answered, but encrypts with them only after the initiator has used
-// them. The initiator switches both directions when it gets the answer. This order ensures that a record never arrives before its keys.
-// Both sides then send `rekeyDone` with the new keys, in case they have nothing else to send.
+// The responder accepts records under the new keys as soon as it has answered, but encrypts with
+// them only after the initiator has used them. The initiator switches both directions when it gets
+// the answer. This order ensures that a record never arrives before its keys. Both sides then send
+// `rekeyDone` with the new keys, in case they have nothing else to send.
 
 import { concat, equalBytes } from '../../base/bytes.ts'
 import { SIZES, type Suite } from '../../crypto/suite.ts'
@@ -55,7 +57,12 @@ export class KeyUpdater {
   #answered: { readonly offer: Uint8Array; readonly answer: Uint8Array } | undefined
 
   /** Takes ownership of the session's root secret. */
-  constructor(suite: Suite, layer: RecordLayer, session: Pick<Session, 'role' | 'root'>, nowMs: number) {
+  constructor(
+    suite: Suite,
+    layer: RecordLayer,
+    session: Pick<Session, 'role' | 'root'>,
+    nowMs: number,
+  ) {
     this.#suite = suite
     this.#layer = layer
     this.#role = session.role
@@ -63,14 +70,18 @@ export class KeyUpdater {
     this.#sinceMs = nowMs
   }
 
-  /** Returns true if a key update is due. Only the initiator makes offers, so two offers never cross. An idle link keeps its keys. */
+  /**
+   * Returns true if a key update is due. Only the initiator makes offers, so two offers never
+   * cross. An idle link keeps its keys.
+   */
   due(nowMs: number): boolean {
     if (this.#role !== 'initiator' || !this.#layer.settled || this.#layer.bytes === 0) return false
     return nowMs - this.#sinceMs >= REKEY_MS || this.#layer.bytes >= REKEY_BYTES
   }
 
   /**
-   * Returns the same offer until the peer has answered, so that the offer can be resent. Returns undefined if there is nothing to offer.
+   * Returns the same offer until the peer has answered, so that the offer can be resent. Returns
+   * undefined if there is nothing to offer.
    */
   async offer(): Promise<Uint8Array | undefined> {
     if (this.#offered !== undefined) return this.#offered.body
@@ -78,7 +89,8 @@ export class KeyUpdater {
     const secret = await secretKey(this.#suite)
     // In the meantime, the link may have closed, or another call may have made the offer.
     if (this.#layer.closed || this.#offered !== undefined) wipe(secret.seed)
-    else this.#offered = { secret, body: concat([u32(this.#generation + 1), secret.pair.publicKey]) }
+    else
+      this.#offered = { secret, body: concat([u32(this.#generation + 1), secret.pair.publicKey]) }
     return this.#offered?.body
   }
 
@@ -164,7 +176,10 @@ export class KeyUpdater {
   }
 }
 
-/** Erases the keys of an update that was overtaken by another call, or whose link closed while they were being derived. */
+/**
+ * Erases the keys of an update that was overtaken by another call, or whose link closed while they
+ * were being derived.
+ */
 function abandon({ initiator, responder, root }: Fresh): Dropped {
   wipe(initiator, responder, root)
   return dropped('unexpected')

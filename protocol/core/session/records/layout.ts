@@ -1,5 +1,5 @@
-// The layout of a record: `type 1 ‖ epoch 1 ‖ sequence 6 ‖ ciphertext ‖ tag 16`. The eight header bytes are
-// authenticated but not encrypted.
+// The layout of a record: `type 1 ‖ epoch 1 ‖ sequence 6 ‖ ciphertext ‖ tag 16`. The eight header
+// bytes are authenticated but not encrypted.
 
 import * as t from '../../base/basic-codecs.ts'
 import { SIZES } from '../../crypto/suite.ts'
@@ -7,11 +7,17 @@ import { PAYLOAD_AT } from '../../wire/frame-registry.ts'
 
 export const HEADER_BYTES = 8
 export const OVERHEAD_BYTES = HEADER_BYTES + SIZES.tag
-/** Number of bytes reserved at the front of a record's buffer, so that a relay header can be added without copying the record. */
+/**
+ * Number of bytes reserved at the front of a record's buffer, so that a relay header can be added
+ * without copying the record.
+ */
 export const RECORD_FRONT_BYTES = PAYLOAD_AT
 export const SEQUENCE_MAX = 2 ** 48 - 1
 
-/** Record types. Numbers are never reused. Handshake messages begin with 'W' (0x57), so they cannot be mistaken for records. */
+/**
+ * Record types. Numbers are never reused. Handshake messages begin with 'W' (0x57), so they cannot
+ * be mistaken for records.
+ */
 export const RECORD = {
   data: 0x01, // link frames
   rekeyOffer: 0x02, // an X-Wing public key
@@ -29,7 +35,9 @@ export function writeHeader(header: Header): Uint8Array {
 
 /** Returns undefined if the record is too short, or its type is unknown. */
 export function readHeader(record: Uint8Array): Header | undefined {
-  return record.length < OVERHEAD_BYTES ? undefined : t.tryDecode(HEADER, record.subarray(0, HEADER_BYTES))
+  return record.length < OVERHEAD_BYTES
+    ? undefined
+    : t.tryDecode(HEADER, record.subarray(0, HEADER_BYTES))
 }
 
 /** Builds the nonce as TLS does, by XORing the sequence number into the end of the IV. */

@@ -1,19 +1,25 @@
-// Decrypts records. It finds the keys for each record's epoch, checks its sequence number, and retains old keys for
-// records that are still in flight. No state changes until a record has been authenticated.
+// Decrypts records. It finds the keys for each record's epoch, checks its sequence number, and
+// retains old keys for records that are still in flight. No state changes until a record has been
+// authenticated.
 
 import type { Suite } from '../../crypto/suite.ts'
 import { type Dropped, dropped } from '../handshake/session.ts'
 import { EPOCHS_BEHIND_MAX, EpochKeys, STEPS_AHEAD_MAX } from './epoch.ts'
 import { HEADER_BYTES, type Header, nonceOf, type RecordType, readHeader } from './layout.ts'
 
-/** Old keys are erased after this time, which is longer than a record can be in flight on any path. */
+/**
+ * Old keys are erased after this time, which is longer than a record can be in flight on any path.
+ */
 export const OLD_EPOCH_MS = 30_000
 
 export interface OpenedRecord {
   readonly kind: 'opened'
   readonly type: RecordType
   readonly body: Uint8Array
-  /** True for the first record with a new secret. Such a record proves that the peer has derived the secret too. */
+  /**
+   * True for the first record with a new secret. Such a record proves that the peer has derived the
+   * secret too.
+   */
   readonly renewed: boolean
 }
 
@@ -23,8 +29,9 @@ interface Old {
 }
 
 /**
- * Keys that may decrypt a record. `chain` holds the keys that were derived by ratcheting forward from keys that we already have. It is
- * empty if no ratchet step was needed. `after` is set if the chain starts from a generation that has been replaced.
+ * Keys that may decrypt a record. `chain` holds the keys that were derived by ratcheting forward
+ * from keys that we already have. It is empty if no ratchet step was needed. `after` is set if the
+ * chain starts from a generation that has been replaced.
  */
 interface Candidate {
   readonly keys: EpochKeys
@@ -65,7 +72,8 @@ export class RecordReceiver {
     this.sweep(nowMs)
     const header = readHeader(record)
     if (header === undefined) return dropped('malformed')
-    if (ordered && header.sequence !== (this.#next.get(channel) ?? 0)) return dropped('out-of-order')
+    if (ordered && header.sequence !== (this.#next.get(channel) ?? 0))
+      return dropped('out-of-order')
     const candidate = await this.#find(header.epoch)
     if (candidate === undefined) return dropped('epoch')
     const { key, iv } = await candidate.keys.channel(this.#suite, channel)
@@ -93,16 +101,20 @@ export class RecordReceiver {
   }
 
   erase(): void {
-    for (const keys of [this.#keys, this.#fresh, ...this.#old.map(({ keys }) => keys)]) keys?.erase()
+    for (const keys of [this.#keys, this.#fresh, ...this.#old.map(({ keys }) => keys)])
+      keys?.erase()
     this.#old = []
     this.#fresh = undefined
   }
 
   async #find(byte: number): Promise<Candidate | undefined> {
-    const had = [this.#keys, ...this.#old.map(({ keys }) => keys)].find((keys) => keys.byte === byte)
+    const had = [this.#keys, ...this.#old.map(({ keys }) => keys)].find(
+      (keys) => keys.byte === byte,
+    )
     if (had !== undefined) return { keys: had, chain: [] }
     const ahead = this.#keys.stepsTo(byte)
-    if (ahead !== undefined) return ahead > STEPS_AHEAD_MAX ? undefined : this.#walk(this.#keys, ahead, [])
+    if (ahead !== undefined)
+      return ahead > STEPS_AHEAD_MAX ? undefined : this.#walk(this.#keys, ahead, [])
     const beyond = this.#fresh?.stepsTo(byte)
     if (this.#fresh !== undefined && beyond !== undefined && beyond <= STEPS_AHEAD_MAX)
       return this.#walk(this.#fresh, beyond, [this.#fresh])
@@ -110,14 +122,16 @@ export class RecordReceiver {
   }
 
   /**
-   * Finds the keys for a late record of the previous generation. One channel may deliver records with the new keys while another still
-   * delivers older ones.
+   * Finds the keys for a late record of the previous generation. One channel may deliver records
+   * with the new keys while another still delivers older ones.
    */
   async #findLate(byte: number): Promise<Candidate | undefined> {
     const after = this.#old.find(({ keys }) => keys.stepsTo(byte) !== undefined)
     if (after === undefined || after.keys.generation === this.#keys.generation) return undefined
     const steps = after.keys.stepsTo(byte) ?? 0
-    return steps > STEPS_AHEAD_MAX ? undefined : { ...(await this.#walk(after.keys, steps, [])), after }
+    return steps > STEPS_AHEAD_MAX
+      ? undefined
+      : { ...(await this.#walk(after.keys, steps, [])), after }
   }
 
   async #walk(from: EpochKeys, steps: number, first: readonly EpochKeys[]): Promise<Candidate> {
@@ -142,8 +156,8 @@ export class RecordReceiver {
   }
 
   /**
-   * Stores the keys that were derived for a late record of an old generation. They expire together with the keys that they were derived
-   * from.
+   * Stores the keys that were derived for a late record of an old generation. They expire together
+   * with the keys that they were derived from.
    */
   #remember(chain: readonly EpochKeys[], after: Old): void {
     const at = this.#old.indexOf(after)
@@ -169,18 +183,24 @@ export class RecordReceiver {
 }
 
 /**
- * The size of the replay window. Relays and data channels reorder records by far fewer positions than this, so a record older than the
- * window counts as lost.
+ * The size of the replay window. Relays and data channels reorder records by far fewer positions
+ * than this, so a record older than the window counts as lost.
  */
 export const WINDOW = 1024
 const WORD = 32
 
-/** A sliding window over sequence numbers: the highest number seen, and a bitmap of the numbers just below it. */
+/**
+ * A sliding window over sequence numbers: the highest number seen, and a bitmap of the numbers just
+ * below it.
+ */
 export class ReplayWindow {
   readonly #bits = new Uint32Array(WINDOW / WORD)
   #highest = -1
 
-  /** Returns true the first time that it sees a number. Call it only after the record has been authenticated. */
+  /**
+   * Returns true the first time that it sees a number. Call it only after the record has been
+   * authenticated.
+   */
   take(sequence: number): boolean {
     if (sequence <= this.#highest - WINDOW) return false
     this.#advance(sequence)

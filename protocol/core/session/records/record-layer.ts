@@ -9,8 +9,9 @@ import { type OpenedRecord, RecordReceiver } from './receiver.ts'
 import { RecordSender } from './sender.ts'
 
 /**
- * One channel of a path, such as a single WebRTC data channel. Each channel has its own keys and sequence numbers. Records do not name
- * their channel, because the receiver knows where each one arrived. Set `ordered` only for channels that are reliable and in order.
+ * One channel of a path, such as a single WebRTC data channel. Each channel has its own keys and
+ * sequence numbers. Records do not name their channel, because the receiver knows where each one
+ * arrived. Set `ordered` only for channels that are reliable and in order.
  */
 export interface RecordChannel {
   readonly path: number
@@ -37,7 +38,9 @@ export class RecordLayer {
   #closed = false
   #bytes = 0
 
-  /** Takes ownership of the session's traffic secrets, so a session can have only one record layer. */
+  /**
+   * Takes ownership of the session's traffic secrets, so a session can have only one record layer.
+   */
   constructor(suite: Suite, session: Pick<Session, 'send' | 'receive'>) {
     this.#sending = new RecordSender(suite, takeSecret(session.send))
     this.#receiving = new RecordReceiver(suite, takeSecret(session.receive))
@@ -57,11 +60,20 @@ export class RecordLayer {
     return this.#receiving.wakeAtMs
   }
 
-  /** Encrypts a record. Rejects if the link or the path is closed. Do not change `body` before the promise settles. */
-  seal(channel: RecordChannel, type: RecordType, body: Uint8Array, nowMs: number): Promise<Uint8Array> {
+  /**
+   * Encrypts a record. Rejects if the link or the path is closed. Do not change `body` before the
+   * promise settles.
+   */
+  seal(
+    channel: RecordChannel,
+    type: RecordType,
+    body: Uint8Array,
+    nowMs: number,
+  ): Promise<Uint8Array> {
     const number = numberOf(channel)
     const sealed = this.#seals.then(() => {
-      if (this.#closed || this.#over.has(channel.path)) throw new TypeError('this link or path is closed')
+      if (this.#closed || this.#over.has(channel.path))
+        throw new TypeError('this link or path is closed')
       this.#bytes += body.length
       return this.#sending.seal(number, type, body, nowMs)
     })
@@ -69,10 +81,14 @@ export class RecordLayer {
     return sealed
   }
 
-  /** Decrypts a record. Invalid input results in a drop, never in a rejection. Do not modify `bytes` before the promise resolves. */
+  /**
+   * Decrypts a record. Invalid input results in a drop, never in a rejection. Do not modify `bytes`
+   * before the promise resolves.
+   */
   open(channel: RecordChannel, bytes: Uint8Array, nowMs: number): Promise<OpenedRecord | Dropped> {
     const number = numberOf(channel)
-    // Copy a record that is a small part of a large message, so that the message can be garbage-collected.
+    // Copy a record that is a small part of a large message, so that the message can be
+    // garbage-collected.
     const record = bytes.buffer.byteLength > 2 * bytes.length ? bytes.slice() : bytes
     const opened = this.#opens.then(async (): Promise<OpenedRecord | Dropped> => {
       if (this.#closed || this.#over.has(channel.path)) return { kind: 'drop', reason: 'closed' }
@@ -86,8 +102,8 @@ export class RecordLayer {
   }
 
   /**
-   * Starts a new generation. If `peerHasIt` is true, we send with the new keys immediately. If it is false, we wait until the peer has used
-   * the new keys. Call this only while `settled` is true.
+   * Starts a new generation. If `peerHasIt` is true, we send with the new keys immediately. If it
+   * is false, we wait until the peer has used the new keys. Call this only while `settled` is true.
    */
   renew(traffic: Traffic, peerHasIt: boolean): void {
     if (this.#closed || !this.settled) {
@@ -112,7 +128,9 @@ export class RecordLayer {
     return swept
   }
 
-  /** Rejects new calls immediately, and erases the keys once the calls in progress have finished. */
+  /**
+   * Rejects new calls immediately, and erases the keys once the calls in progress have finished.
+   */
   close(): void {
     this.#closed = true
     this.#seals = this.#seals.then(() => this.#sending.erase())

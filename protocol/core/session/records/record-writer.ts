@@ -1,13 +1,13 @@
-// Encrypts the frames of one channel. Frames that arrive while a record is being encrypted are batched into the next
-// record, so the cost per frame falls as traffic rises.
+// Encrypts the frames of one channel. Frames that arrive while a record is being encrypted are
+// batched into the next record, so the cost per frame falls as traffic rises.
 
 import { NO_BYTES } from '../../base/units.ts'
 import { type Pieces, packMessage } from '../../wire/batch.ts'
 import type { RecordChannel, RecordLayer } from './record-layer.ts'
 
 /**
- * Record bodies of at least this size are assembled in one reusable buffer. Smaller ones are allocated individually, because most links
- * never need the large buffer.
+ * Record bodies of at least this size are assembled in one reusable buffer. Smaller ones are
+ * allocated individually, because most links never need the large buffer.
  */
 const SHARED_FROM_BYTES = 16 * 1024
 

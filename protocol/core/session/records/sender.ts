@@ -1,14 +1,23 @@
-// Encrypts records. It assigns each record its sequence number, and ratchets the keys forward at regular intervals.
+// Encrypts records. It assigns each record its sequence number, and ratchets the keys forward at
+// regular intervals.
 
 import type { Suite } from '../../crypto/suite.ts'
 import { EpochKeys } from './epoch.ts'
-import { nonceOf, RECORD_FRONT_BYTES, type RecordType, SEQUENCE_MAX, writeHeader } from './layout.ts'
+import {
+  nonceOf,
+  RECORD_FRONT_BYTES,
+  type RecordType,
+  SEQUENCE_MAX,
+  writeHeader,
+} from './layout.ts'
 
-/** Number of records after which the keys ratchet forward, counted over all channels of a direction. */
+/**
+ * Number of records after which the keys ratchet forward, counted over all channels of a direction.
+ */
 export const STEP_RECORDS = 2 ** 14
 /**
- * The keys also ratchet forward after this time, so an attacker who reads our memory cannot decrypt records that were sent under earlier
- * keys.
+ * The keys also ratchet forward after this time, so an attacker who reads our memory cannot decrypt
+ * records that were sent under earlier keys.
  */
 export const STEP_MS = 60_000
 
@@ -25,7 +34,12 @@ export class RecordSender {
   }
 
   /** Calls must not overlap. */
-  async seal(channel: number, type: RecordType, body: Uint8Array, nowMs: number): Promise<Uint8Array> {
+  async seal(
+    channel: number,
+    type: RecordType,
+    body: Uint8Array,
+    nowMs: number,
+  ): Promise<Uint8Array> {
     const sequence = this.#sequences.get(channel) ?? 0
     if (sequence > SEQUENCE_MAX) throw new RangeError('the sequence number is too large')
     // Increment first, so that a sequence number is never reused, even after a failure.

@@ -1,26 +1,39 @@
-// Limits of direct connections: how many there may be, the size of their messages, and their timeouts.
+// Limits of direct connections: how many there may be, the size of their messages, and their
+// timeouts.
 
 import { KIB, MIB } from '../../base/units.ts'
 
-/** Maximum size of a datagram. Datagrams are not fragmented, so a larger one fails with `too-large`. */
+/**
+ * Maximum size of a datagram. Datagrams are not fragmented, so a larger one fails with `too-large`.
+ */
 export const DATAGRAM_BYTES_MAX = 16 * KIB
 
-/** The client stops sending when a data channel's buffer exceeds the high-water mark, and resumes below the low-water mark. */
+/**
+ * The client stops sending when a data channel's buffer exceeds the high-water mark, and resumes
+ * below the low-water mark.
+ */
 export const CHANNEL_HIGH_BYTES = MIB
 export const CHANNEL_LOW_BYTES = 256 * KIB
 
 /**
- * How long a member of a small room waits for a joining peer's offer before it makes its own. When two offers cross, one of them is
- * discarded, and half of the time that is the earlier one.
+ * How long a member of a small room waits for a joining peer's offer before it makes its own. When
+ * two offers cross, one of them is discarded, and half of the time that is the earlier one.
  */
 export const OFFER_AWAITED_MS = 2_000
 
-/** In rooms up to this size, all members connect to each other. In larger ones, peers connect when they first exchange messages. */
+/**
+ * In rooms up to this size, all members connect to each other. In larger ones, peers connect when
+ * they first exchange messages.
+ */
 export const SMALL_ROOM_PEERS_MAX = 10
-/** Maximum number of direct connections to the application's peers. Further peers are reached through the relay. */
+/**
+ * Maximum number of direct connections to the application's peers. Further peers are reached
+ * through the relay.
+ */
 export const CONNECTIONS_MAX = 20
 /**
- * A client with more direct connections than this declines new connections that only a feature needs. The connection pool has a lower limit
- * by default, which leaves capacity for incoming connections.
+ * A client with more direct connections than this declines new connections that only a feature
+ * needs. The connection pool has a lower limit by default, which leaves capacity for incoming
+ * connections.
  */
 export const FEATURE_LINKS_MAX = 28

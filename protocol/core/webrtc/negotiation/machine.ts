@@ -1,9 +1,11 @@
-// Establishes and maintains a WebRTC connection to one peer. It follows the perfect negotiation pattern that MDN
-// describes: when both peers send an offer at once, the one that is designated as *polite* withdraws its own.
+// Establishes and maintains a WebRTC connection to one peer. It follows the perfect negotiation
+// pattern that MDN describes: when both peers send an offer at once, the one that is designated as
+// *polite* withdraws its own.
 //
-// Signals travel through the room and can be lost, so offers and candidates are resent until they are answered. Each signal carries its
-// connection id and its offer-answer round, so that we can ignore outdated signals. When an open connection stops working, the machine
-// first tries an ICE restart, and then a new connection with backoff. See README.md.
+// Signals travel through the room and can be lost, so offers and candidates are resent until they
+// are answered. Each signal carries its connection id and its offer-answer round, so that we can
+// ignore outdated signals. When an open connection stops working, the machine first tries an ICE
+// restart, and then a new connection with backoff. See README.md.
 //
 // Invariants
 // 1. There is at most one current connection, and inputs about any other connection are ignored.
@@ -20,31 +22,38 @@ import type { DeclineReason } from '../../wire/frame-registry.ts'
 import type { FrameOf, SignalFrame } from '../../wire/frames.ts'
 import type { SkipReason } from '../paths/profile.ts'
 
-/** An unanswered offer is resent after this time, because the room's socket may have been reconnecting. */
+/**
+ * An unanswered offer is resent after this time, because the room's socket may have been
+ * reconnecting.
+ */
 export const SIGNAL_RESEND_MS = 3_000
 /**
- * An attempt fails if no channel has opened after this time. We need our own timeout because Chromium reports no
- * failure when it cannot resolve any candidate.
+ * An attempt fails if no channel has opened after this time. We need our own timeout because
+ * Chromium reports no failure when it cannot resolve any candidate.
  */
 export const ATTEMPT_TIMEOUT_MS = 16_000
 /**
- * The rate at which a peer may start new connections. The limit is needed because Chromium allows only 500 connections per page, and counts
- * closed ones until they are garbage-collected. Excess offers are dropped, and the peer resends them.
+ * The rate at which a peer may start new connections. The limit is needed because Chromium allows
+ * only 500 connections per page, and counts closed ones until they are garbage-collected. Excess
+ * offers are dropped, and the peer resends them.
  */
 export const OFFERS_PER_SECOND = 1 / 2
 export const OFFERS_BURST = 8
 /** ICE restarts if an open connection is disconnected for this long. */
 const ICE_RESTART_AFTER_MS = 1_500
 /**
- * ICE is restarted this long after the link reports that the path has gone silent. The link itself takes about a second to notice the
- * silence.
+ * ICE is restarted this long after the link reports that the path has gone silent. The link itself
+ * takes about a second to notice the silence.
  */
 const ICE_RESTART_SILENT_MS = 1_000
-/** An ICE restart counts as failed after this time. If the connection is still broken by then, it is closed and a new one is attempted. */
+/**
+ * An ICE restart counts as failed after this time. If the connection is still broken by then, it is
+ * closed and a new one is attempted.
+ */
 export const RESTART_TIMEOUT_MS = 8_000
 /**
- * Peers that had a direct connection within the last `RECOVERY_MS` retry with this short backoff, so they reconnect
- * within ten seconds of the path working again.
+ * Peers that had a direct connection within the last `RECOVERY_MS` retry with this short backoff,
+ * so they reconnect within ten seconds of the path working again.
  */
 const RECOVERY_MS = 600_000
 const RECOVERY_RETRY_MS = 1_000
@@ -52,7 +61,10 @@ const RECOVERY_RETRY_MAX_MS = 8_000
 /** The backoff between attempts for peers that have not had a direct connection recently. */
 export const ATTEMPT_RETRY_MS = 15_000
 export const ATTEMPT_RETRY_MAX_MS = 300_000
-/** The first candidate of a round is sent at once, so that ICE can start. Later ones that are gathered within this time share a frame. */
+/**
+ * The first candidate of a round is sent at once, so that ICE can start. Later ones that are
+ * gathered within this time share a frame.
+ */
 const CANDIDATE_GATHER_MS = 20
 
 export type FailureReason =
@@ -118,7 +130,11 @@ export type NegotiationEffect =
       readonly sdp: string
     }
   | { readonly kind: 'acceptAnswer'; readonly connection: number; readonly sdp: string }
-  | { readonly kind: 'addCandidates'; readonly connection: number; readonly candidates: readonly string[] }
+  | {
+      readonly kind: 'addCandidates'
+      readonly connection: number
+      readonly candidates: readonly string[]
+    }
   | { readonly kind: 'destroy'; readonly connection: number }
   | { readonly kind: 'signal'; readonly frame: SignalFrame }
   | { readonly kind: 'opened'; readonly connection: number }
@@ -136,7 +152,10 @@ type NegotiationState =
 interface Connection {
   readonly id: number
   round: number
-  /** Our offer in this round, until it is answered. `frame` is set once the browser has created the offer. */
+  /**
+   * Our offer in this round, until it is answered. `frame` is set once the browser has created the
+   * offer.
+   */
   offering: { frame: FrameOf<'offer'> | undefined; resendAtMs: number } | undefined
   /** The peer's last round that we answered. The answer is kept in case it must be resent. */
   answered: { readonly round: number; frame: FrameOf<'answer'> | undefined } | undefined
@@ -176,8 +195,8 @@ function newConnection(id: number, deadlineMs: number): Connection {
 }
 
 /**
- * Maximum number of closed connections whose ids are remembered. Signals for older connections are unlikely to arrive, because each
- * connection lasts at least a round trip.
+ * Maximum number of closed connections whose ids are remembered. Signals for older connections are
+ * unlikely to arrive, because each connection lasts at least a round trip.
  */
 const CLOSED_IDS_MAX = 8
 const RATE = { perSecond: OFFERS_PER_SECOND, burst: OFFERS_BURST }
@@ -205,7 +224,8 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 
   get wakeAtMs(): number | undefined {
     const c = this.#connection
-    if (c === undefined) return this.#closedState.kind === 'failed' ? this.#closedState.retryAtMs : undefined
+    if (c === undefined)
+      return this.#closedState.kind === 'failed' ? this.#closedState.retryAtMs : undefined
     const resendAtMs = c.offering?.frame === undefined ? undefined : c.offering.resendAtMs
     const due = [c.deadlineMs, c.restartAtMs, c.candidatesDueAtMs, resendAtMs].filter(
       (time) => time !== undefined,
@@ -271,7 +291,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     }
   }
 
-  // ---- attempts ------------------------------------------------------------------------------------------------
+  // ---- attempts ---------------------------------------------------------------------------------
 
   #attempt(nowMs: number): void {
     if (this.#config.declineReason() !== undefined) {
@@ -318,12 +338,16 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     if (c.offering === undefined) c.deadlineMs = undefined
   }
 
-  #iceState(c: Connection, state: 'connected' | 'disconnected' | 'failed' | 'closed', nowMs: number): void {
+  #iceState(
+    c: Connection,
+    state: 'connected' | 'disconnected' | 'failed' | 'closed',
+    nowMs: number,
+  ): void {
     if (state === 'closed') return this.#lost(nowMs)
     if (state === 'connected') {
       c.disconnected = false
-      // ICE can report `connected` although no data gets through. If the link has reported silence, only the link can confirm that the path
-      // works again.
+      // ICE can report `connected` although no data gets through. If the link has reported silence,
+      // only the link can confirm that the path works again.
       if (c.open && !c.silent) this.#recovered(c)
       return
     }
@@ -336,7 +360,10 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     c.restartAtMs = Math.min(c.restartAtMs ?? NEVER, nowMs + waitMs + this.#politeDelayMs())
   }
 
-  /** The polite peer restarts ICE later than the other peer, so that they rarely send offers at the same time. */
+  /**
+   * The polite peer restarts ICE later than the other peer, so that they rarely send offers at the
+   * same time.
+   */
   #politeDelayMs(): number {
     return this.#config.polite ? 1_000 : 0
   }
@@ -379,25 +406,36 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 
   #wake(c: Connection | undefined, nowMs: number): void {
     if (c === undefined) {
-      if (this.#closedState.kind === 'failed' && nowMs >= this.#closedState.retryAtMs) this.#attempt(nowMs)
+      if (this.#closedState.kind === 'failed' && nowMs >= this.#closedState.retryAtMs)
+        this.#attempt(nowMs)
       return
     }
     if (c.deadlineMs !== undefined && nowMs >= c.deadlineMs) {
       if (c.open) this.#openAtMs = nowMs
-      if (!c.open || c.silent || c.disconnected) return this.#fail(c.met ? 'no-path' : 'no-answer', nowMs)
+      if (!c.open || c.silent || c.disconnected)
+        return this.#fail(c.met ? 'no-path' : 'no-answer', nowMs)
       c.deadlineMs = undefined
-      c.offering = undefined // The peer has not answered. The browser lets the next offer replace this one.
+      // The peer has not answered. The browser lets the next offer replace this one.
+      c.offering = undefined
     }
-    if (c.candidatesDueAtMs !== undefined && nowMs >= c.candidatesDueAtMs) this.#sendCandidates(c, nowMs)
+    if (c.candidatesDueAtMs !== undefined && nowMs >= c.candidatesDueAtMs)
+      this.#sendCandidates(c, nowMs)
     if (c.restartAtMs !== undefined && nowMs >= c.restartAtMs) this.#restart(c, nowMs)
     if (c.offering?.frame !== undefined && nowMs >= c.offering.resendAtMs) this.#repeat(nowMs)
   }
 
-  // ---- signals to the peer ----------------------------------------------------------------------------------------
+  // ---- signals to the peer ----------------------------------------------------------------------
 
-  #described(c: Connection, as: 'offer' | 'answer', round: number, sdp: string, nowMs: number): void {
+  #described(
+    c: Connection,
+    as: 'offer' | 'answer',
+    round: number,
+    sdp: string,
+    nowMs: number,
+  ): void {
     if (as === 'offer') {
-      if (c.offering === undefined || c.round !== round) return // We have abandoned this offer in the meantime.
+      // We have abandoned this offer in the meantime.
+      if (c.offering === undefined || c.round !== round) return
       c.offering = {
         frame: { kind: 'offer', connection: c.id, round, sdp },
         resendAtMs: nowMs + SIGNAL_RESEND_MS,
@@ -418,8 +456,8 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   }
 
   /**
-   * Sends our ICE candidates, but only after the offer or answer that they belong to. Candidates are not acknowledged, so all are repeated
-   * until the connection opens.
+   * Sends our ICE candidates, but only after the offer or answer that they belong to. Candidates
+   * are not acknowledged, so all are repeated until the connection opens.
    */
   #sendCandidates(c: Connection, nowMs: number): void {
     c.candidatesDueAtMs = undefined
@@ -430,7 +468,11 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
       c.candidatesSent = 0
     }
     if (c.candidates.length === 0) return
-    this.#send({ kind: 'candidates', connection: c.id, candidates: c.candidates.slice(c.candidatesSent) })
+    this.#send({
+      kind: 'candidates',
+      connection: c.id,
+      candidates: c.candidates.slice(c.candidatesSent),
+    })
     c.candidatesSent = c.candidates.length
     if (c.deadlineMs !== undefined) c.candidatesDueAtMs = nowMs + SIGNAL_RESEND_MS
   }
@@ -455,7 +497,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     this.#emit({ kind: 'signal', frame })
   }
 
-  // ---- signals from the peer ------------------------------------------------------------------------------------
+  // ---- signals from the peer --------------------------------------------------------------------
 
   #signal(frame: SignalFrame, nowMs: number): void {
     const c = this.#connection
@@ -485,7 +527,8 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     if (c?.id === offer.connection) return this.#offeredAgain(c, offer, nowMs)
     // An offer that replaces an existing connection is never declined.
     const reason = c === undefined ? this.#config.declineReason() : undefined
-    if (reason !== undefined) return this.#send({ kind: 'decline', connection: offer.connection, reason })
+    if (reason !== undefined)
+      return this.#send({ kind: 'decline', connection: offer.connection, reason })
     // Both peers started a connection. The polite one gives up its own.
     const crossed = c !== undefined && !c.met
     if (crossed && !this.#config.polite) {
@@ -500,8 +543,8 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   }
 
   /**
-   * Handles another offer for the current connection. It is either a duplicate, an ICE restart, or an offer that was sent at the same time
-   * as ours.
+   * Handles another offer for the current connection. It is either a duplicate, an ICE restart, or
+   * an offer that was sent at the same time as ours.
    */
   #offeredAgain(c: Connection, offer: FrameOf<'offer'>, nowMs: number): void {
     if (c.answered?.round === offer.round) {
@@ -510,7 +553,8 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
       if (c.offering === undefined) c.candidatesSent = 0
       return this.#sendCandidates(c, nowMs)
     }
-    if (offer.round < c.round || (offer.round === c.round && c.offering === undefined)) return this.#stale()
+    if (offer.round < c.round || (offer.round === c.round && c.offering === undefined))
+      return this.#stale()
     if (c.offering !== undefined) {
       if (!this.#config.polite) return this.#stale()
       c.offering = undefined // The browser rolls back our offer when it accepts the peer's.
@@ -537,7 +581,10 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   }
 }
 
-/** The backoff is short if the peers were connected recently, because the path may come back at any moment. */
+/**
+ * The backoff is short if the peers were connected recently, because the path may come back at any
+ * moment.
+ */
 function retryDelayMs(failures: number, sinceOpenMs: number): number {
   return sinceOpenMs < RECOVERY_MS
     ? backoffMs(failures, RECOVERY_RETRY_MS, RECOVERY_RETRY_MAX_MS)

@@ -1,13 +1,19 @@
-// Infers the type of NAT from a browser's ICE candidates, and predicts which pairs of types cannot connect.
+// Infers the type of NAT from a browser's ICE candidates, and predicts which pairs of types cannot
+// connect.
 //
-// Behind a NAT, a device appears to a STUN server under a different address from its own. The browser reports that public address as a
-// srflx candidate. If two servers see the same port, the NAT uses one port for all destinations, and peers can connect to it. If they see
-// different ports, the NAT is symmetric: each connection gets a new port that the peer cannot predict. Browsers remove duplicate
-// candidates, so if both servers responded and there is only one candidate, both must have seen the same port.
+// Behind a NAT, a device appears to a STUN server under a different address from its own. The
+// browser reports that public address as a srflx candidate. If two servers see the same port, the
+// NAT uses one port for all destinations, and peers can connect to it. If they see different ports,
+// the NAT is symmetric: each connection gets a new port that the peer cannot predict. Browsers
+// remove duplicate candidates, so if both servers responded and there is only one candidate, both
+// must have seen the same port.
 
 import type { IceServer } from '../../edge/bootstrap.ts'
 
-/** A web page cannot distinguish between the kinds of cone NAT. The type is `unknown` if fewer than two STUN servers answered. */
+/**
+ * A web page cannot distinguish between the kinds of cone NAT. The type is `unknown` if fewer than
+ * two STUN servers answered.
+ */
 export const NAT_TYPES = ['open', 'cone', 'symmetric', 'udp-blocked', 'unknown'] as const
 export type NatType = (typeof NAT_TYPES)[number]
 
@@ -29,13 +35,15 @@ export interface Gathered {
 }
 
 /**
- * Returns the servers to ask for our address: those that answer STUN over UDP, including TURN servers. There are at most three, because a
- * long list slows the browser down and two responses are enough.
+ * Returns the servers to ask for our address: those that answer STUN over UDP, including TURN
+ * servers. There are at most three, because a long list slows the browser down and two responses
+ * are enough.
  */
 export function stunUrls(servers: readonly IceServer[]): string[] {
   const found = new Set<string>()
   for (const url of servers.flatMap(({ urls }) => urls)) {
-    const [, scheme, host, transport] = /^(stun|turn):([^?]+)(?:\?transport=(\w+))?$/.exec(url) ?? []
+    const [, scheme, host, transport] =
+      /^(stun|turn):([^?]+)(?:\?transport=(\w+))?$/.exec(url) ?? []
     if (scheme !== undefined && host !== undefined && transport !== 'tcp')
       found.add(`stun:${/:\d+$/.test(host) ? host : `${host}:3478`}`)
   }
@@ -45,8 +53,8 @@ export function stunUrls(servers: readonly IceServer[]): string[] {
 const GLOBAL_IPV6 = /^[23][\da-f]{3}:/i
 
 export function natOf({ candidates, finished, errors, servers }: Gathered): NatType {
-  // A browser that has not even gathered its own addresses in time is just busy, so the lack of candidates does not show that UDP is
-  // blocked.
+  // A browser that has not even gathered its own addresses in time is just busy, so the lack of
+  // candidates does not show that UDP is blocked.
   if (servers === 0 || (candidates.length === 0 && !finished)) return 'unknown'
   const mapped = candidates.filter(({ type }) => type === 'srflx')
   const isComplete = finished && errors === 0
@@ -57,12 +65,17 @@ export function natOf({ candidates, finished, errors, servers }: Gathered): NatT
   if (mapped.length === 0) return hasIpv6 ? 'unknown' : 'udp-blocked'
   // Each network interface has its own foundation and its own mapping.
   const mappings = new Set(mapped.map(({ foundation, address }) => `${foundation} ${address}`))
-  const ports = new Set(mapped.map(({ foundation, address, port }) => `${foundation} ${address} ${port}`))
+  const ports = new Set(
+    mapped.map(({ foundation, address, port }) => `${foundation} ${address} ${port}`),
+  )
   if (ports.size > mappings.size) return hasIpv6 ? 'unknown' : 'symmetric'
   return servers > 1 && isComplete ? 'cone' : 'unknown'
 }
 
-/** Predicts whether two networks can connect directly. `uncertain` means that the NAT types alone do not determine the outcome. */
+/**
+ * Predicts whether two networks can connect directly. `uncertain` means that the NAT types alone do
+ * not determine the outcome.
+ */
 export function outlookOf(
   one: NatType,
   other: NatType,

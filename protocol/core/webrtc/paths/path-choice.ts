@@ -1,16 +1,21 @@
-// Chooses between a working WebRTC path and the relay, by round-trip time, packet loss and price. To compare the paths, a link pings both
-// at the same moment, so that a busy page delays both equally. Pings on the relay cost money, so a link sends none while it is nearly idle,
-// or while WebRTC is so fast that the relay cannot be better. See README.md.
+// Chooses between a working WebRTC path and the relay, by round-trip time, packet loss and price.
+// To compare the paths, a link pings both at the same moment, so that a busy page delays both
+// equally. Pings on the relay cost money, so a link sends none while it is nearly idle, or while
+// WebRTC is so fast that the relay cannot be better. See README.md.
 
 import type { PathName } from '../../base/traffic.ts'
 import { KIB, NEVER } from '../../base/units.ts'
-import { PATH_SILENCE_MIN_MS, PATH_SILENCE_MS, PATH_SILENCE_USUAL_MAX_MS } from '../../link/limits.ts'
+import {
+  PATH_SILENCE_MIN_MS,
+  PATH_SILENCE_MS,
+  PATH_SILENCE_USUAL_MAX_MS,
+} from '../../link/limits.ts'
 
 /** One percent of packet loss counts as this much additional round-trip time. */
 const LOSS_PERCENT_MS = 20
 /**
- * A pong whose round trip exceeds the previous one by this margin was probably retransmitted, since TCP and SCTP wait at least
- * this long before they retransmit.
+ * A pong whose round trip exceeds the previous one by this margin was probably retransmitted, since
+ * TCP and SCTP wait at least this long before they retransmit.
  */
 const RETRANSMITTED_MS = 200
 /** Approximate number of comparisons over which the loss rate is averaged. */
@@ -18,37 +23,45 @@ const LOSS_COMPARISONS = 32
 /** The cheaper path is preferred as long as it is slower by no more than this margin. */
 const CHEAPER_WITHIN_MS = 20
 /**
- * A link moves to the more expensive path only if that path is faster by the fraction `MOVE_GAIN`, and by more than `CHEAPER_WITHIN_MS` +
- * `MOVE_GAIN_MS`.
+ * A link moves to the more expensive path only if that path is faster by the fraction `MOVE_GAIN`,
+ * and by more than `CHEAPER_WITHIN_MS` + `MOVE_GAIN_MS`.
  */
 const MOVE_GAIN = 0.2
 const MOVE_GAIN_MS = 10
-/** Number of consecutive comparisons that the unused path must win before the link switches to it. */
+/**
+ * Number of consecutive comparisons that the unused path must win before the link switches to it.
+ */
 const MOVE_WINS = 3
 /**
- * The intervals between comparisons. The shortest interval applies before the first comparison, and after the unused path has won one. The
- * middle interval applies to a busy link that uses the relay or is likely to switch to it. The longest interval applies to other links that
- * carry at least `COMPARE_AFTER_MESSAGES` messages. No comparisons run on idle links, or on direct paths that the relay cannot beat.
+ * The intervals between comparisons. The shortest interval applies before the first comparison, and
+ * after the unused path has won one. The middle interval applies to a busy link that uses the relay
+ * or is likely to switch to it. The longest interval applies to other links that carry at least
+ * `COMPARE_AFTER_MESSAGES` messages. No comparisons run on idle links, or on direct paths that the
+ * relay cannot beat.
  */
 const COMPARE_SOON_MS = 300
 const COMPARE_OFTEN_MS = 2_000
 export const COMPARE_EVERY_MS = 30_000
 /**
- * Minimum number of messages that a quiet link must carry between comparisons. A comparison costs two relayed messages, so more frequent
- * probing would cost more than relaying everything.
+ * Minimum number of messages that a quiet link must carry between comparisons. A comparison costs
+ * two relayed messages, so more frequent probing would cost more than relaying everything.
  */
 const COMPARE_AFTER_MESSAGES = 32
 /** The round-trip time that is assumed if a pong never arrives. */
 const COMPARE_TIMEOUT_MS = 2_000
 /**
- * Above this throughput a link always uses WebRTC, because rooms limit the bandwidth of their members. Comparisons are paused while the
- * throughput is that high, because pings would mostly measure the time spent behind the link's own data.
+ * Above this throughput a link always uses WebRTC, because rooms limit the bandwidth of their
+ * members. Comparisons are paused while the throughput is that high, because pings would mostly
+ * measure the time spent behind the link's own data.
  */
 const BULK_BYTES_PER_SECOND = 128 * KIB
 
 type PerPath = Record<PathName, number>
 
-/** Returns the cents per GB of each path. A relay that costs `Infinity` is used only while WebRTC does not work. */
+/**
+ * Returns the cents per GB of each path. A relay that costs `Infinity` is used only while WebRTC
+ * does not work.
+ */
 export type PathPrices = () => Readonly<PerPath>
 
 interface Comparison {
@@ -59,7 +72,8 @@ interface Comparison {
 export const PATHS = ['webrtc', 'relay'] as const
 const LONG_AGO = Number.NEGATIVE_INFINITY
 /**
- * The tokens of comparison pings start at this value, so that they cannot be confused with those of `PathHealth`, which count up from 0.
+ * The tokens of comparison pings start at this value, so that they cannot be confused with those of
+ * `PathHealth`, which count up from 0.
  */
 const FIRST_TOKEN = 2 ** 31
 
@@ -71,11 +85,17 @@ export class PathChoice {
   #comparison: Comparison | undefined
   #token = FIRST_TOKEN
   #comparedAtMs = LONG_AGO
-  /** The number of comparisons since the direct path opened. A temporary silence does not reset the count. */
+  /**
+   * The number of comparisons since the direct path opened. A temporary silence does not reset the
+   * count.
+   */
   #comparisons = 0
   #wins = 0
   #last: PerPath | undefined
-  /** The path whose pong was late in the last comparison. It is undefined if both pongs were late, or neither was. */
+  /**
+   * The path whose pong was late in the last comparison. It is undefined if both pongs were late,
+   * or neither was.
+   */
   #late: PathName | undefined
   readonly #loss: PerPath = { webrtc: 0, relay: 0 }
   /** How many application frames the link has carried since the last comparison began. */
@@ -131,8 +151,8 @@ export class PathChoice {
   }
 
   /**
-   * Returns the token of a ping to send on both paths now, if a comparison is due. `directMs` is a pessimistic estimate of WebRTC's
-   * round-trip time, or undefined while that path does not work.
+   * Returns the token of a ping to send on both paths now, if a comparison is due. `directMs` is a
+   * pessimistic estimate of WebRTC's round-trip time, or undefined while that path does not work.
    */
   check(directMs: number | undefined, isRelayUp: boolean, nowMs: number): number | undefined {
     const canRelay = isRelayUp && this.#prices().relay !== NEVER
@@ -176,8 +196,9 @@ export class PathChoice {
   }
 
   /**
-   * Both paths retransmit, so a lost packet shows up as a single late pong. If both pongs are late, a page was busy,
-   * and if the next pong is late too, the route has changed. Neither counts as loss.
+   * Both paths retransmit, so a lost packet shows up as a single late pong. If both pongs are late,
+   * a page was busy, and if the next pong is late too, the route has changed. Neither counts as
+   * loss.
    */
   #countLoss(ms: PerPath): void {
     const riseOf = (path: PathName) => ms[path] - (this.#last?.[path] ?? ms[path])
@@ -197,8 +218,8 @@ export class PathChoice {
     const gainMs = costOf(this.path) - costOf(other)
     const cents = this.#prices()
     if (cents[other] < cents[this.path]) return gainMs >= -CHEAPER_WITHIN_MS
-    // Requiring a relative gain keeps a link from flapping between paths. That margin does not apply to the first decision after WebRTC has
-    // opened.
+    // Requiring a relative gain keeps a link from flapping between paths. That margin does not
+    // apply to the first decision after WebRTC has opened.
     const share = this.#comparisons === this.#wins ? 0 : MOVE_GAIN
     return gainMs > CHEAPER_WITHIN_MS + MOVE_GAIN_MS && gainMs >= share * costOf(this.path)
   }
@@ -208,7 +229,9 @@ export class PathChoice {
     if (this.#directMs === undefined) return NEVER
     if (this.#comparison !== undefined) return this.#comparedAtMs + COMPARE_TIMEOUT_MS
     const intervalMs = this.#intervalMs(this.#directMs)
-    return intervalMs === NEVER ? NEVER : Math.max(this.#pausedUntilMs, this.#comparedAtMs + intervalMs)
+    return intervalMs === NEVER
+      ? NEVER
+      : Math.max(this.#pausedUntilMs, this.#comparedAtMs + intervalMs)
   }
 
   #intervalMs(directMs: number): number {
@@ -234,5 +257,8 @@ function otherThan(path: PathName): PathName {
 /** Returns how long an answer may be outstanding before the path counts as silent. */
 export function silentAfterMs(roundTripMs: number, jitterMs: number): number {
   const usualMs = Math.min(PATH_SILENCE_USUAL_MAX_MS, 4 * roundTripMs + 4 * jitterMs)
-  return Math.min(PATH_SILENCE_MS, Math.max(PATH_SILENCE_MIN_MS, usualMs, 2 * roundTripMs + 4 * jitterMs))
+  return Math.min(
+    PATH_SILENCE_MS,
+    Math.max(PATH_SILENCE_MIN_MS, usualMs, 2 * roundTripMs + 4 * jitterMs),
+  )
 }

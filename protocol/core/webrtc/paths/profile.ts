@@ -1,6 +1,7 @@
-// A profile describes our network to one peer, so that both can skip a connection attempt that is bound to fail, or agree on a TURN server.
-// It is sent as JSON in a signal rather than published in the room's roster, so only peers that receive our ICE candidates see it. Both
-// peers run the functions below on the same two profiles, and so reach the same decision.
+// A profile describes our network to one peer, so that both can skip a connection attempt that is
+// bound to fail, or agree on a TURN server. It is sent as JSON in a signal rather than published in
+// the room's roster, so only peers that receive our ICE candidates see it. Both peers run the
+// functions below on the same two profiles, and so reach the same decision.
 
 import { utf8 } from '../../base/bytes.ts'
 import { KIB } from '../../base/units.ts'
@@ -8,20 +9,31 @@ import { isNatType, type NatType, outlookOf } from './nat.ts'
 
 /** How many TURN servers a pair of peers measures. */
 const TURN_SERVERS_TIMED = 3
-/** Maximum size of a profile, which is enough for `TURN_SERVERS_NAMED` servers with long names. A larger profile is malformed. */
+/**
+ * Maximum size of a profile, which is enough for `TURN_SERVERS_NAMED` servers with long names. A
+ * larger profile is malformed.
+ */
 const PROFILE_BYTES_MAX = 16 * KIB
 
-/** Returns the TURN servers that both peers should measure, which are those with the highest combined score. */
+/**
+ * Returns the TURN servers that both peers should measure, which are those with the highest
+ * combined score.
+ */
 export function serversToTime(ownScores: PerServer, peerScores: PerServer): string[] {
   return bySum(ownScores, peerScores).slice(-TURN_SERVERS_TIMED)
 }
 
-/** Returns the server with the lowest combined round-trip time, or undefined if no server responded to both peers. */
+/**
+ * Returns the server with the lowest combined round-trip time, or undefined if no server responded
+ * to both peers.
+ */
 export function fastestServer(ownMs: PerServer, peerMs: PerServer): string | undefined {
   return bySum(ownMs, peerMs)[0]
 }
 
-/** Returns the hosts that both peers know, sorted by the sum of their two values and then by name. */
+/**
+ * Returns the hosts that both peers know, sorted by the sum of their two values and then by name.
+ */
 function bySum(own: PerServer, peer: PerServer): string[] {
   const sumOf = (host: string) => (own[host] ?? 0) + (peer[host] ?? 0)
   return Object.keys(own)
@@ -42,13 +54,19 @@ export interface Profile {
   /** Absent until the NAT type has been measured. */
   readonly nat?: NatType | undefined
   /**
-   * A short keyed hash of the sender's public IP address. It is absent if the sender never skips connection attempts, for example because
-   * it has a TURN server.
+   * A short keyed hash of the sender's public IP address. It is absent if the sender never skips
+   * connection attempts, for example because it has a TURN server.
    */
   readonly site?: string | undefined
-  /** Identifies the sender's network provider, and is signed by the edge. It is needed to report the attempt's outcome. */
+  /**
+   * Identifies the sender's network provider, and is signed by the edge. It is needed to report the
+   * attempt's outcome.
+   */
   readonly ticket?: string | undefined
-  /** True for a Node peer, which can get through NATs that stop a browser, by TCP or by predicting ports. */
+  /**
+   * True for a Node peer, which can get through NATs that stop a browser, by TCP or by predicting
+   * ports.
+   */
   readonly isNode?: true | undefined
   /** Set if the sender skips the current attempt. */
   readonly skip?: SkipReason | undefined
@@ -82,18 +100,23 @@ export function decodeProfile(signal: Uint8Array): Profile | undefined {
 }
 
 function perServer(value: unknown): PerServer | undefined {
-  const isValid = typeof value === 'object' && value !== null && Object.values(value).every(Number.isFinite)
+  const isValid =
+    typeof value === 'object' && value !== null && Object.values(value).every(Number.isFinite)
   return isValid ? (value as PerServer) : undefined
 }
 
-/** Peers with the same public address may share a LAN, where they can connect regardless of their NAT. */
+/**
+ * Peers with the same public address may share a LAN, where they can connect regardless of their
+ * NAT.
+ */
 function areApart(own: Profile, peer: Profile): boolean {
   return own.site !== undefined && peer.site !== undefined && own.site !== peer.site
 }
 
 /**
- * Classifies a connection attempt by both NAT types and the peer's network provider, in the format that the edge uses for its statistics.
- * Returns undefined if the outcome is predictable, or if the attempt cannot be classified. The statistics describe only browsers.
+ * Classifies a connection attempt by both NAT types and the peer's network provider, in the format
+ * that the edge uses for its statistics. Returns undefined if the outcome is predictable, or if the
+ * attempt cannot be classified. The statistics describe only browsers.
  */
 export function attemptKind(own: Profile, peer: Profile): string | undefined {
   if (!areApart(own, peer) || !own.nat || !peer.nat || !own.ticket || !peer.ticket) return undefined
@@ -102,8 +125,8 @@ export function attemptKind(own: Profile, peer: Profile): string | undefined {
 }
 
 /**
- * Returns the reason to skip the attempt, or undefined if there is none. `rarelyWorking` lists the kinds of attempt that have rarely
- * worked.
+ * Returns the reason to skip the attempt, or undefined if there is none. `rarelyWorking` lists the
+ * kinds of attempt that have rarely worked.
  */
 export function skipReason(
   own: Profile,

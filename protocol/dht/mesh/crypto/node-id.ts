@@ -1,14 +1,16 @@
-// A node id is a peer's position in the mesh's key space. It is derived from a proof of work and changes every week, so an
-// attacker who wants to be close to a key has to pay for every id that it tries.
+// A node id is a peer's position in the mesh's key space. It is derived from a proof of work and
+// changes every week, so an attacker who wants to be close to a key has to pay for every id that it
+// tries.
 //
 //   challenge = SHA-256("waypost node stamp" ‖ PeerId ‖ era 4)
 //   nonce     = 4 bytes, such that SHA-256(challenge ‖ 0 ‖ PeerId ‖ nonce) starts with the
 //               required number of zero bits
 //   node id   = SHA-256("waypost node" ‖ PeerId ‖ era 4 ‖ nonce)
 //
-// Admission to the edge uses the same kind of proof of work, but splits it into sixteen small puzzles. Splitting would be unsafe here,
-// because finding two nonces per puzzle would yield 65,536 node ids for only twice the work. With a single puzzle, every id
-// costs the full work, although the time needed to find a nonce varies more.
+// Admission to the edge uses the same kind of proof of work, but splits it into sixteen small
+// puzzles. Splitting would be unsafe here, because finding two nonces per puzzle would yield 65,536
+// node ids for only twice the work. With a single puzzle, every id costs the full work, although
+// the time needed to find a nonce varies more.
 
 import { leadingZeros } from '../../../core/admission/proof-of-work.ts'
 import type { Hash } from '../../../core/crypto/suite.ts'
@@ -16,11 +18,14 @@ import { NODE, NODE_PROOF_OF_WORK } from '../../crypto/labels.ts'
 import { DHT_AHEAD_MS } from '../../limits.ts'
 import { NODE_PROOF_OF_WORK_BYTES, type NodeClaim } from '../../records/announcement.ts'
 
-/** Node ids change every week, so an attacker who wants to stay close to a key has to keep repeating the proof of work. */
+/**
+ * Node ids change every week, so an attacker who wants to stay close to a key has to keep repeating
+ * the proof of work.
+ */
 export const DHT_NODE_ERA_MS = 7 * 24 * 3_600_000
 /**
- * Difficulty of a node id's proof of work, in leading zero bits. Finding a proof takes 2^20 hashes on average, which costs a
- * browser about a second once a week.
+ * Difficulty of a node id's proof of work, in leading zero bits. Finding a proof takes 2^20 hashes
+ * on average, which costs a browser about a second once a week.
  */
 export const DHT_NODE_PROOF_OF_WORK_BITS = 20
 
@@ -32,8 +37,8 @@ export function eraOf(nowMs: number): number {
 }
 
 /**
- * Returns true if the era is the current or the previous week. To allow for clock skew, the next week is also accepted shortly
- * before it begins.
+ * Returns true if the era is the current or the previous week. To allow for clock skew, the next
+ * week is also accepted shortly before it begins.
  */
 export function isEra(era: number, nowMs: number): boolean {
   return Number.isInteger(era) && era >= eraOf(nowMs) - 1 && era <= eraOf(nowMs + DHT_AHEAD_MS)
@@ -58,13 +63,17 @@ export async function nodePuzzle(
 }
 
 /** Derives the node id without verifying the claim. Use `checkNode` for other peers' claims. */
-export function nodeId(hash: Hash, peer: Uint8Array, { era, proofOfWork }: NodeClaim): Promise<Uint8Array> {
+export function nodeId(
+  hash: Hash,
+  peer: Uint8Array,
+  { era, proofOfWork }: NodeClaim,
+): Promise<Uint8Array> {
   return hash.sha256(NODE, peer, u32(era), proofOfWork)
 }
 
 /**
- * Verifies a claim and returns its node id, or undefined if the claim is out of date or its proof of work is not valid for
- * this peer.
+ * Verifies a claim and returns its node id, or undefined if the claim is out of date or its proof
+ * of work is not valid for this peer.
  */
 export async function checkNode(
   hash: Hash,
@@ -73,7 +82,8 @@ export async function checkNode(
   nowMs: number,
   bits: number = DHT_NODE_PROOF_OF_WORK_BITS,
 ): Promise<Uint8Array | undefined> {
-  if (claim.proofOfWork.length !== NODE_PROOF_OF_WORK_BYTES || !isEra(claim.era, nowMs)) return undefined
+  if (claim.proofOfWork.length !== NODE_PROOF_OF_WORK_BYTES || !isEra(claim.era, nowMs))
+    return undefined
   const { challenge, binding } = await nodePuzzle(hash, peer, claim.era, bits)
   const digest = await hash.sha256(challenge, FIRST_PUZZLE, binding, claim.proofOfWork)
   return leadingZeros(digest) >= bits ? nodeId(hash, peer, claim) : undefined

@@ -1,23 +1,33 @@
-// Finds other mesh nodes through rooms at the edge, by deciding which rooms to join and which members to connect to.
+// Finds other mesh nodes through rooms at the edge, by deciding which rooms to join and which
+// members to connect to.
 //
-// Each room is named after a prefix of node ids. The nodes with that prefix are the room's "residents", and the room is their
-// "neighbourhood". When a room becomes crowded, it splits in two. A few nodes stay behind as "markers", so that nodes that join
-// later can see that the room has split. To fill a distant bucket of its routing table, a node briefly joins another room.
+// Each room is named after a prefix of node ids. The nodes with that prefix are the room's
+// "residents", and the room is their "neighbourhood". When a room becomes crowded, it splits in
+// two. A few nodes stay behind as "markers", so that nodes that join later can see that the room
+// has split. To fill a distant bucket of its routing table, a node briefly joins another room.
 // README.md has the details.
 //
 // Invariants
-// 1. A node is in at most three rooms: its neighbourhood, a split room in which it is a marker, and a room that it has joined temporarily.
-// 2. Every `connect` ends with `linked` or `failed`. The pool in the `connections` feature creates the links and limits their
-//    number.
+// 1. A node is in at most three rooms: its neighbourhood, a split room in which it is a marker, and
+//    a room that it has joined temporarily.
+// 2. Every `connect` ends with `linked` or `failed`. The pool in the `connections` feature creates
+//    the links and limits their number.
 
 import type { Machine, Random } from '../../../core/base/machine-interface.ts'
 import { pickOne } from '../../../core/base/random.ts'
 import { NEVER } from '../../../core/base/units.ts'
-import { bitOf, bitsOf, compareBytes, compareDistance, hasPrefix, sharedBits } from '../../key-space.ts'
+import {
+  bitOf,
+  bitsOf,
+  compareBytes,
+  compareDistance,
+  hasPrefix,
+  sharedBits,
+} from '../../key-space.ts'
 
 /**
- * A prefix of node ids, written as zeros and ones. It identifies the room in which the nodes with that prefix find each other. The
- * empty prefix is the root room.
+ * A prefix of node ids, written as zeros and ones. It identifies the room in which the nodes with
+ * that prefix find each other. The empty prefix is the root room.
  */
 export type Bits = string
 
@@ -26,7 +36,10 @@ interface DiscoveryConfig {
   readonly random: Random
   /** Returns false while the pool of links is full. */
   readonly hasCapacity: () => boolean
-  /** Returns true if a link to the peer recently failed, or was recently released because the mesh did not need it. */
+  /**
+   * Returns true if a link to the peer recently failed, or was recently released because the mesh
+   * did not need it.
+   */
   readonly isBackingOff: (peer: string) => boolean
 }
 
@@ -34,15 +47,24 @@ interface DiscoveryConfig {
 interface DiscoveryMember {
   readonly peer: string
   readonly node: Uint8Array
-  /** True if the member belongs to a child neighbourhood, and stays here only to signal that this room has split. */
+  /**
+   * True if the member belongs to a child neighbourhood, and stays here only to signal that this
+   * room has split.
+   */
   readonly isMarker: boolean
 }
 
 export type DiscoveryInput =
   | { readonly kind: 'begin' }
-  /** The node has joined the room. All members that were already there have been reported with `seen`. */
+  /**
+   * The node has joined the room. All members that were already there have been reported with
+   * `seen`.
+   */
   | { readonly kind: 'entered'; readonly room: Bits }
-  /** The node is no longer in the room, or could not join it: the room is full, the edge refused the join, or the edge is unreachable. */
+  /**
+   * The node is no longer in the room, or could not join it: the room is full, the edge refused the
+   * join, or the edge is unreachable.
+   */
   | { readonly kind: 'ended'; readonly room: Bits; readonly isFull: boolean }
   /** A member joined, or changed its metadata. */
   | { readonly kind: 'seen'; readonly room: Bits; readonly member: DiscoveryMember }
@@ -59,7 +81,9 @@ export type DiscoveryInput =
 export type DiscoveryEffect =
   | { readonly kind: 'enter'; readonly room: Bits }
   | { readonly kind: 'leave'; readonly room: Bits }
-  /** The host should update this node's metadata in the room to say whether the node is a marker. */
+  /**
+   * The host should update this node's metadata in the room to say whether the node is a marker.
+   */
   | { readonly kind: 'setMarker'; readonly room: Bits; readonly isMarker: boolean }
   | { readonly kind: 'connect'; readonly room: Bits; readonly peer: string }
 
@@ -67,7 +91,10 @@ export type DiscoveryEffect =
 
 const PREFIX = 'waypost/mesh'
 
-/** Returns the name of a neighbourhood's room. Applications cannot join rooms with such names (protocol/core/base/names.ts). */
+/**
+ * Returns the name of a neighbourhood's room. Applications cannot join rooms with such names
+ * (protocol/core/base/names.ts).
+ */
 export function neighbourhoodRoom(bits: Bits): string {
   return bits === '' ? PREFIX : `${PREFIX}/${bits}`
 }
@@ -77,8 +104,16 @@ function childOf(bits: Bits, node: Uint8Array): Bits {
   return bits + bitOf(node, bits.length)
 }
 
-/** Returns a random neighbourhood within the bucket. Its prefix has `depth` bits, or `bucket + 1` bits if that is more. */
-export function bucketRoom(self: Uint8Array, bucket: number, depth: number, random: () => number): Bits {
+/**
+ * Returns a random neighbourhood within the bucket. Its prefix has `depth` bits, or `bucket + 1`
+ * bits if that is more.
+ */
+export function bucketRoom(
+  self: Uint8Array,
+  bucket: number,
+  depth: number,
+  random: () => number,
+): Bits {
   let bits = `${bitsOf(self, bucket)}${1 - bitOf(self, bucket)}`
   while (bits.length < depth) bits += random() < 0.5 ? '0' : '1'
   return bits
@@ -87,11 +122,14 @@ export function bucketRoom(self: Uint8Array, bucket: number, depth: number, rand
 // ---- this node's view of one room and its members
 
 /**
- * How long existing members of a room wait for a new member to connect before they initiate the connection themselves. This makes
- * simultaneous offers rare.
+ * How long existing members of a room wait for a new member to connect before they initiate the
+ * connection themselves. This makes simultaneous offers rare.
  */
 export const DISCOVERY_CONNECT_DELAY_MS = 3_000
-/** Maximum number of members that a node tracks per room, including members that joined only temporarily. Further members are ignored. */
+/**
+ * Maximum number of members that a node tracks per room, including members that joined only
+ * temporarily. Further members are ignored.
+ */
 export const DISCOVERY_MEMBERS_MAX = 256
 
 class RoomView {
@@ -99,8 +137,14 @@ class RoomView {
   readonly #self: Uint8Array
   /** True if this node has tried to connect to a member. */
   hasTriedMember = false
-  readonly #members = new Map<string, { readonly member: DiscoveryMember; readonly seenAtMs: number }>()
-  /** These two lists are cached until the membership changes, because the machine reads them for every input. */
+  readonly #members = new Map<
+    string,
+    { readonly member: DiscoveryMember; readonly seenAtMs: number }
+  >()
+  /**
+   * These two lists are cached until the membership changes, because the machine reads them for
+   * every input.
+   */
   #residents: readonly DiscoveryMember[] | undefined
   #nearest: readonly DiscoveryMember[] | undefined
   enteredAtMs: number | undefined
@@ -119,7 +163,10 @@ class RoomView {
     return [...this.#members.values()].map(({ member }) => member)
   }
 
-  /** Members whose node ids start with this room's prefix. Other members have joined only temporarily. */
+  /**
+   * Members whose node ids start with this room's prefix. Other members have joined only
+   * temporarily.
+   */
   get residents(): readonly DiscoveryMember[] {
     this.#residents ??= this.members.filter(({ node }) => hasPrefix(this.bits, node))
     return this.#residents
@@ -148,8 +195,8 @@ class RoomView {
   }
 
   /**
-   * Returns true if this node should connect to the peer now. Of two members, the one that joined later connects immediately,
-   * while the other waits for DISCOVERY_CONNECT_DELAY_MS.
+   * Returns true if this node should connect to the peer now. Of two members, the one that joined
+   * later connects immediately, while the other waits for DISCOVERY_CONNECT_DELAY_MS.
    */
   shouldConnect(peer: string, nowMs: number): boolean {
     const seenAtMs = this.#members.get(peer)?.seenAtMs
@@ -177,9 +224,10 @@ export interface Linked<P> {
 }
 
 /**
- * Chooses a link to close. Inbound links are closed first, so that peers that connect to us often cannot displace everyone else.
- * Among the candidates, the oldest link in the fullest bucket is chosen. Links to the `nearest` closest nodes are never closed.
- * Returns undefined if no link can be closed.
+ * Chooses a link to close. Inbound links are closed first, so that peers that connect to us often
+ * cannot displace everyone else. Among the candidates, the oldest link in the fullest bucket is
+ * chosen. Links to the `nearest` closest nodes are never closed. Returns undefined if no link can
+ * be closed.
  */
 export function leastUsefulPeer<P>(
   self: Uint8Array,
@@ -196,44 +244,57 @@ export function leastUsefulPeer<P>(
   for (const one of linked) {
     if (!far.includes(one) || !mayClose(one.peer)) continue
     const isWorse =
-      worst === undefined || (one.isInbound === worst.isInbound ? sizeOf(one) > sizeOf(worst) : one.isInbound)
+      worst === undefined ||
+      (one.isInbound === worst.isInbound ? sizeOf(one) > sizeOf(worst) : one.isInbound)
     if (isWorse) worst = one
   }
   return worst?.peer
 }
 
 /**
- * A neighbourhood splits when it has more residents than this, counting this node. Each of the two new rooms then has about 64 residents.
+ * A neighbourhood splits when it has more residents than this, counting this node. Each of the two
+ * new rooms then has about 64 residents.
  */
 export const DISCOVERY_RESIDENTS_MAX = 128
 /**
- * Number of residents that stay behind in a split room to direct joining nodes to its two child rooms. It is unlikely that all
- * eight leave at the same time.
+ * Number of residents that stay behind in a split room to direct joining nodes to its two child
+ * rooms. It is unlikely that all eight leave at the same time.
  */
 export const DISCOVERY_MARKERS = 8
 /**
- * If a node's neighbourhood has fewer than this many other residents for DISCOVERY_LONELY_MS, the node moves back to the parent
- * neighbourhood.
+ * If a node's neighbourhood has fewer than this many other residents for DISCOVERY_LONELY_MS, the
+ * node moves back to the parent neighbourhood.
  */
 export const DISCOVERY_OTHERS_MIN = 4
 export const DISCOVERY_LONELY_MS = 120_000
 /**
- * A node that has moved back to the parent neighbourhood stays there for this long, even though that room has split. This gives
- * other isolated nodes time to find it.
+ * A node that has moved back to the parent neighbourhood stays there for this long, even though
+ * that room has split. This gives other isolated nodes time to find it.
  */
 export const DISCOVERY_RETURNED_MS = 600_000
 /**
- * Maximum length of a neighbourhood prefix, beyond which rooms no longer split. With 64 nodes per room, prefixes of this length are
- * enough for four million nodes.
+ * Maximum length of a neighbourhood prefix, beyond which rooms no longer split. With 64 nodes per
+ * room, prefixes of this length are enough for four million nodes.
  */
 export const DISCOVERY_BITS_MAX = 16
-/** When a room splits, its members move at random times within this period, so that they do not all join the new rooms at once. */
+/**
+ * When a room splits, its members move at random times within this period, so that they do not all
+ * join the new rooms at once.
+ */
 export const DISCOVERY_SPREAD_MS = 10_000
-/** Number of nearest residents that a node connects to. With fewer links, the nodes around a key would not be connected to each other. */
+/**
+ * Number of nearest residents that a node connects to. With fewer links, the nodes around a key
+ * would not be connected to each other.
+ */
 export const DISCOVERY_NEAREST = 4
-/** A node that cannot join its neighbourhood, or was removed from it, tries again after this time. */
+/**
+ * A node that cannot join its neighbourhood, or was removed from it, tries again after this time.
+ */
 export const DISCOVERY_RETRY_MS = 30_000
-/** Wake-up intervals. The shorter one applies during a bucket search or a split, and just after a member has joined. */
+/**
+ * Wake-up intervals. The shorter one applies during a bucket search or a split, and just after a
+ * member has joined.
+ */
 export const DISCOVERY_BUSY_MS = 1_000
 export const DISCOVERY_IDLE_MS = 15_000
 
@@ -277,12 +338,14 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   }
 
   /**
-   * Returns the peer whose link the connection pool should close first, or undefined if all of these peers are among our nearest
-   * nodes.
+   * Returns the peer whose link the connection pool should close first, or undefined if all of
+   * these peers are among our nearest nodes.
    */
   leastUseful(peers: readonly string[]): string | undefined {
     const linked = [...this.#linked.values()]
-    return leastUsefulPeer(this.#config.self, linked, DISCOVERY_NEAREST, (peer) => peers.includes(peer))
+    return leastUsefulPeer(this.#config.self, linked, DISCOVERY_NEAREST, (peer) =>
+      peers.includes(peer),
+    )
   }
 
   receive(input: DiscoveryInput, nowMs: number): readonly DiscoveryEffect[] {
@@ -333,7 +396,10 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
     this.#fillBuckets(this.#neighbourhood)
   }
 
-  /** Moves to a neighbourhood. If the node is already in that room as a marker, it stays and becomes an ordinary resident. */
+  /**
+   * Moves to a neighbourhood. If the node is already in that room as a marker, it stays and becomes
+   * an ordinary resident.
+   */
   #moveTo(bits: Bits): void {
     const markedRoom = this.#markedRoom
     if (markedRoom?.bits === bits) {
@@ -346,8 +412,8 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   }
 
   /**
-   * Moves to the child neighbourhood if this room has markers, which means that it has split. If the room is overfull and has
-   * no markers yet, this node may start the split.
+   * Moves to the child neighbourhood if this room has markers, which means that it has split. If
+   * the room is overfull and has no markers yet, this node may start the split.
    */
   #splitIfCrowded(neighbourhood: RoomView): void {
     const { bits } = neighbourhood
@@ -358,15 +424,19 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
       this.#deeperAtMs = undefined
       // All residents choose the same markers: those with the lowest ids.
       const isFull = residents.length + 1 > DISCOVERY_RESIDENTS_MAX
-      const before = residents.filter(({ node }) => compareBytes(node, this.#config.self) < 0).length
+      const before = residents.filter(
+        ({ node }) => compareBytes(node, this.#config.self) < 0,
+      ).length
       if (isFull && before < DISCOVERY_MARKERS) this.#moveDeeper(neighbourhood, true)
       return
     }
-    // A node that has just joined moves to the child room at once. Existing residents move at random times, so that they do not
-    // all join it together.
-    const wait = neighbourhood.enteredAtMs === this.#nowMs ? 0 : this.#config.random() * DISCOVERY_SPREAD_MS
+    // A node that has just joined moves to the child room at once. Existing residents move at
+    // random times, so that they do not all join it together.
+    const wait =
+      neighbourhood.enteredAtMs === this.#nowMs ? 0 : this.#config.random() * DISCOVERY_SPREAD_MS
     this.#deeperAtMs ??= this.#nowMs + wait
-    if (this.#nowMs >= this.#deeperAtMs) this.#moveDeeper(neighbourhood, markers < DISCOVERY_MARKERS)
+    if (this.#nowMs >= this.#deeperAtMs)
+      this.#moveDeeper(neighbourhood, markers < DISCOVERY_MARKERS)
   }
 
   #moveDeeper(neighbourhood: RoomView, staysBehind: boolean): void {
@@ -377,9 +447,13 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
     this.#moveTo(childOf(neighbourhood.bits, this.#config.self))
   }
 
-  /** Moves back to the parent neighbourhood if there are too few residents here, in order to find other isolated nodes. */
+  /**
+   * Moves back to the parent neighbourhood if there are too few residents here, in order to find
+   * other isolated nodes.
+   */
   #mergeIfLonely(neighbourhood: RoomView): void {
-    const isLonely = neighbourhood.bits.length > 0 && neighbourhood.residents.length < DISCOVERY_OTHERS_MIN
+    const isLonely =
+      neighbourhood.bits.length > 0 && neighbourhood.residents.length < DISCOVERY_OTHERS_MIN
     if (!isLonely) {
       this.#lonelySinceMs = undefined
       return
@@ -397,7 +471,8 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
     else if (this.#search?.room.bits === bits) this.#search = undefined
     else if (neighbourhood?.bits === bits) {
       // Treat a full room as if it had split, since the child neighbourhood will have space.
-      if (isFull && bits.length < DISCOVERY_BITS_MAX) return this.#moveTo(childOf(bits, this.#config.self))
+      if (isFull && bits.length < DISCOVERY_BITS_MAX)
+        return this.#moveTo(childOf(bits, this.#config.self))
       this.#neighbourhood = undefined
       this.#joinAtMs = this.#nowMs + DISCOVERY_RETRY_MS
     }
@@ -413,8 +488,8 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   }
 
   /**
-   * Connects to nodes that would fill empty buckets. The nearest buckets can be filled from this room's residents. For any other
-   * bucket, the node has to join another room temporarily.
+   * Connects to nodes that would fill empty buckets. The nearest buckets can be filled from this
+   * room's residents. For any other bucket, the node has to join another room temporarily.
    */
   #fillBuckets(neighbourhood: RoomView): void {
     this.#continueSearch()
@@ -422,19 +497,26 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
       if (this.#isFilled(bucket)) continue
       if (bucket >= neighbourhood.bits.length) this.#connectToBucket(neighbourhood, bucket)
       else if (this.#search === undefined && this.#config.hasCapacity()) {
-        const bits = bucketRoom(this.#config.self, bucket, neighbourhood.bits.length, this.#config.random)
+        const bits = bucketRoom(
+          this.#config.self,
+          bucket,
+          neighbourhood.bits.length,
+          this.#config.random,
+        )
         this.#search = { bucket, room: this.#enter(bits) }
       }
     }
-    // We make one attempt to fill each bucket. If the bucket stays empty, the mesh reports it again later.
+    // We make one attempt to fill each bucket. If the bucket stays empty, the mesh reports it again
+    // later.
     this.#wanted = this.#wanted.filter(
       (bucket) => bucket < neighbourhood.bits.length && bucket !== this.#search?.bucket,
     )
   }
 
   /**
-   * Continues the search for a neighbour in a temporarily joined room. The node connects to a suitable member if there is one. If
-   * there is none, it leaves, and may try a room with a shorter prefix in the same bucket.
+   * Continues the search for a neighbour in a temporarily joined room. The node connects to a
+   * suitable member if there is one. If there is none, it leaves, and may try a room with a shorter
+   * prefix in the same bucket.
    */
   #continueSearch(): void {
     const search = this.#search
@@ -459,7 +541,8 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   }
 
   #connect(room: RoomView, peer: string): boolean {
-    if (this.#linked.has(peer) || this.#connecting.has(peer) || !this.#config.hasCapacity()) return false
+    if (this.#linked.has(peer) || this.#connecting.has(peer) || !this.#config.hasCapacity())
+      return false
     room.hasTriedMember = true
     this.#connecting.set(peer, room.bits)
     this.#emit({ kind: 'connect', room: room.bits, peer })
@@ -467,11 +550,15 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   }
 
   #isFilled(bucket: number): boolean {
-    return [...this.#linked.values()].some(({ node }) => sharedBits(this.#config.self, node) === bucket)
+    return [...this.#linked.values()].some(
+      ({ node }) => sharedBits(this.#config.self, node) === bucket,
+    )
   }
 
   #roomOf(bits: Bits): RoomView | undefined {
-    return [this.#neighbourhood, this.#markedRoom, this.#search?.room].find((room) => room?.bits === bits)
+    return [this.#neighbourhood, this.#markedRoom, this.#search?.room].find(
+      (room) => room?.bits === bits,
+    )
   }
 
   #enter(bits: Bits): RoomView {

@@ -1,4 +1,5 @@
-// A WebTorrent application for test pages. It seeds each text as a file of 200 kB, using the browser build from the npm package.
+// A WebTorrent application for test pages. It seeds each text as a file of 200 kB, using the
+// browser build from the npm package.
 
 import WebTorrent from 'webtorrent/dist/webtorrent.min.js'
 
@@ -14,13 +15,17 @@ export function start(host) {
 
 export function say(text) {
   const file = new File([text.padEnd(200_000)], 'text')
-  return new Promise((resolve) => client.seed(file, { announce }, (torrent) => resolve(torrent.infoHash)))
+  return new Promise((resolve) =>
+    client.seed(file, { announce }, (torrent) => resolve(torrent.infoHash)),
+  )
 }
 
 export function listen(infoHashes) {
   for (const infoHash of infoHashes.filter((each) => !added.has(each))) {
     added.add(infoHash)
     const torrent = client.add(infoHash, { announce })
-    torrent.on('done', async () => received.add((await (await torrent.files[0].blob()).text()).trimEnd()))
+    torrent.on('done', async () =>
+      received.add((await (await torrent.files[0].blob()).text()).trimEnd()),
+    )
   }
 }

@@ -1,4 +1,5 @@
-// Uses the edge that is mounted in this application's own Worker, after checking that the Worker's other parts answer too.
+// Uses the edge that is mounted in this application's own Worker, after checking that the Worker's
+// other parts answer too.
 
 import { exercise } from './shared/exercise.js'
 

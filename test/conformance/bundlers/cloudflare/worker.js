@@ -1,4 +1,5 @@
-// An existing Worker with a Durable Object of its own, to which the edge and one optional feature have been added.
+// An existing Worker with a Durable Object of its own, to which the edge and one optional feature
+// have been added.
 
 import { DurableObject } from 'cloudflare:workers'
 import { edge } from 'waypost/edge'
@@ -16,7 +17,8 @@ const waypost = edge({ path: '/edge' })
 
 export default {
   async fetch(request, env, context) {
-    if (new URL(request.url).pathname.startsWith('/edge')) return waypost.fetch(request, env, context)
+    if (new URL(request.url).pathname.startsWith('/edge'))
+      return waypost.fetch(request, env, context)
     return new Response(await env.GREETER.getByName('only').greet())
   },
 }

@@ -1,5 +1,5 @@
-// Uses the parts of the package that depend on the bundler: lazily loaded chunks, the peer dependency on Yjs, and a Web Worker. This folder
-// is copied into each application.
+// Uses the parts of the package that depend on the bundler: lazily loaded chunks, the peer
+// dependency on Yjs, and a Web Worker. This folder is copied into each application.
 
 import { connect } from 'waypost'
 import { openCompute } from 'waypost/compute'
@@ -26,6 +26,9 @@ export async function exercise(edge) {
 
   const worker = () => new Worker(new URL('./tasks.js', import.meta.url), { type: 'module' })
   await openCompute(adasRoom, { worker })
-  const squares = await (await openCompute(bobsRoom)).map([2, 3], 'square', { copies: 1, timeoutMs: 60_000 })
+  const squares = await (await openCompute(bobsRoom)).map([2, 3], 'square', {
+    copies: 1,
+    timeoutMs: 60_000,
+  })
   return { reply, text, content, squares }
 }

@@ -21,7 +21,9 @@ describe('traceparent', () => {
     })
     expect(parseTraceparent(`00-${TRACE}-${SPAN}-00`)?.sampled).toBe(false)
     expect(parseTraceparent(`00-${TRACE}-${SPAN}-02`)?.sampled).toBe(false)
-    expect(parseTraceparent(`cc-${TRACE}-${SPAN}-01-what-the-future-will-be-like`)?.sampled).toBe(true)
+    expect(parseTraceparent(`cc-${TRACE}-${SPAN}-01-what-the-future-will-be-like`)?.sampled).toBe(
+      true,
+    )
   })
 
   it.each([

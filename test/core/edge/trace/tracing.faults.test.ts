@@ -1,5 +1,5 @@
-// Tests the traces and logs of an edge, with real workerd and real HTTP. The test acts as the trace collector. It also checks that no trace
-// or log line contains a pass, a token or a peer id.
+// Tests the traces and logs of an edge, with real workerd and real HTTP. The test acts as the trace
+// collector. It also checks that no trace or log line contains a pass, a token or a peer id.
 
 import { once } from 'node:events'
 import { createServer, type IncomingHttpHeaders, type Server } from 'node:http'
@@ -35,8 +35,8 @@ const SERVICE_KEY = 'service-key-0123456789abcdef'
 const COLLECTOR_KEY = 'collector-key-0123456789abcdef'
 
 /**
- * The exports that the collector has received. The collector responds with an empty object and status 200, as the specification requires,
- * unless a test sets another status.
+ * The exports that the collector has received. The collector responds with an empty object and
+ * status 200, as the specification requires, unless a test sets another status.
  */
 const exports: Export[] = []
 let status = 200
@@ -76,14 +76,19 @@ afterAll(async () => {
   collector.close()
 })
 
-/** Parses the body of an export, and checks that it is an ExportTraceServiceRequest in OTLP’s JSON encoding. */
+/**
+ * Parses the body of an export, and checks that it is an ExportTraceServiceRequest in OTLP’s JSON
+ * encoding.
+ */
 function spansOf(text: string): readonly Span[] {
   const { resourceSpans, ...rest } = JSON.parse(text)
   expect(rest).toEqual({})
-  return resourceSpans.flatMap(({ resource, scopeSpans }: { resource: unknown; scopeSpans: unknown[] }) => {
-    expect(resource).toEqual({ attributes: expect.any(Array) })
-    return scopeSpans.flatMap((scoped) => (scoped as { spans: readonly Span[] }).spans)
-  })
+  return resourceSpans.flatMap(
+    ({ resource, scopeSpans }: { resource: unknown; scopeSpans: unknown[] }) => {
+      expect(resource).toEqual({ attributes: expect.any(Array) })
+      return scopeSpans.flatMap((scoped) => (scoped as { spans: readonly Span[] }).spans)
+    },
+  )
 }
 
 function expectSound(span: Span): void {
@@ -91,7 +96,8 @@ function expectSound(span: Span): void {
   expect(span.spanId).toMatch(/^[0-9a-f]{16}$/)
   expect([1, 2, 3, 4, 5]).toContain(span.kind)
   expect([0, 1, 2]).toContain(span.status.code)
-  for (const time of [span.startTimeUnixNano, span.endTimeUnixNano]) expect(time).toMatch(/^\d{19}$/)
+  for (const time of [span.startTimeUnixNano, span.endTimeUnixNano])
+    expect(time).toMatch(/^\d{19}$/)
   expect(BigInt(span.endTimeUnixNano) >= BigInt(span.startTimeUnixNano)).toBe(true)
   for (const { key, value } of span.attributes) {
     expect(key).toMatch(/^[a-z][a-z_.]+$/)
@@ -101,7 +107,8 @@ function expectSound(span: Span): void {
 }
 
 async function spansOfTrace(traceId: string, least: number): Promise<readonly Span[]> {
-  const found = () => exports.flatMap(({ spans }) => spans).filter((span) => span.traceId === traceId)
+  const found = () =>
+    exports.flatMap(({ spans }) => spans).filter((span) => span.traceId === traceId)
   await expect.poll(() => found().length).toBeGreaterThanOrEqual(least)
   return found()
 }
@@ -113,13 +120,19 @@ describe('a traced request', () => {
   it('is exported as part of the client’s trace, with spans for all calls and objects', async () => {
     const traceId = newTrace()
     const headers = { traceparent: `00-${traceId}-${PARENT}-01`, Authorization: `Bearer ${TOKEN}` }
-    const { objects } = (await (await fetch(`${edge.url}/health`, { headers })).json()) as { objects: object }
+    const { objects } = (await (await fetch(`${edge.url}/health`, { headers })).json()) as {
+      objects: object
+    }
     const classes = Object.keys(objects).sort()
-    // In addition to probing each class, the route calls the ServiceObject twice: once for the budget and once for the audit.
+    // In addition to probing each class, the route calls the ServiceObject twice: once for the
+    // budget and once for the audit.
     const spans = await spansOfTrace(traceId, 5 + 2 * classes.length)
     for (const span of spans) expectSound(span)
     const [own, ...rest] = spans
-    const [calls, work] = [3, 2].map((kind) => rest.filter((span) => span.kind === kind)) as [Span[], Span[]]
+    const [calls, work] = [3, 2].map((kind) => rest.filter((span) => span.kind === kind)) as [
+      Span[],
+      Span[],
+    ]
     expect(own).toMatchObject({
       name: 'GET /health',
       kind: 2,
@@ -149,7 +162,10 @@ describe('a traced request', () => {
   it('continues its trace in the Durable Object that accepts the socket', async () => {
     const [join, traceId] = [newJoin(), newTrace()]
     // Node's WebSocket accepts headers, unlike a browser's.
-    const options = { protocols: await offerOf(join), headers: { traceparent: `00-${traceId}-${PARENT}-01` } }
+    const options = {
+      protocols: await offerOf(join),
+      headers: { traceparent: `00-${traceId}-${PARENT}-01` },
+    }
     const socket = new WebSocket(roomUrl(edge.url, 'traced'), options as never)
     await new NodeMember(socket).next('welcome')
     socket.close()
@@ -179,13 +195,15 @@ describe('a traced request', () => {
     try {
       await waypost.join('lobby')
       const spans = await spansOfTrace(traceId, 2)
-      const ofClient = spans.filter(({ parentSpanId }) => parentSpanId === PARENT).map(({ name }) => name)
+      const ofClient = spans
+        .filter(({ parentSpanId }) => parentSpanId === PARENT)
+        .map(({ name }) => name)
       expect(ofClient).toContain('GET /v1/rooms/:room')
       expect(spans.map(({ name }) => name)).toContain('SignalingRoom accepts a socket')
       traceparent = undefined
       await waypost.join('annex')
-      // The collector receives spans in order. Once this marker request's span has arrived, any spans from the second join would have
-      // arrived too.
+      // The collector receives spans in order. Once this marker request's span has arrived, any
+      // spans from the second join would have arrived too.
       const last = newTrace()
       await fetch(`${edge.url}/health`, { headers: { traceparent: `00-${last}-${PARENT}-01` } })
       await spansOfTrace(last, 1)
@@ -198,14 +216,18 @@ describe('a traced request', () => {
 
   it('is exported at a limited rate, and a failing collector does not cause requests to fail', async () => {
     /**
-     * Counts the exports that the collector refused (`failed`). `all` also includes the exports that were dropped because too many were in
-     * progress.
+     * Counts the exports that the collector refused (`failed`). `all` also includes the exports
+     * that were dropped because too many were in progress.
      */
     const countExports = async () => {
-      const metrics = await fetch(`${edge.url}/metrics`, { headers: { Authorization: `Bearer ${TOKEN}` } })
+      const metrics = await fetch(`${edge.url}/metrics`, {
+        headers: { Authorization: `Bearer ${TOKEN}` },
+      })
       const text = await metrics.text()
       const [failed = 0, dropped = 0] = ['failed', 'dropped'].map((outcome) =>
-        Number(new RegExp(`trace_exports_total\\{.*outcome="${outcome}"\\} (\\d+)`).exec(text)?.[1] ?? 0),
+        Number(
+          new RegExp(`trace_exports_total\\{.*outcome="${outcome}"\\} (\\d+)`).exec(text)?.[1] ?? 0,
+        ),
       )
       return { failed, all: failed + dropped }
     }
@@ -229,8 +251,8 @@ describe('sampling', () => {
     const [before, traceId] = [exports.length, newTrace()]
     await fetch(`${edge.url}/health`, { headers: { traceparent: `00-${traceId}-${PARENT}-01` } })
     await edge.restart(vars(1e-9))
-    // At any sampling rate above 0, the edge traces requests from traced clients. Once these spans arrive, any earlier ones would have
-    // arrived too.
+    // At any sampling rate above 0, the edge traces requests from traced clients. Once these spans
+    // arrive, any earlier ones would have arrived too.
     const asked = newTrace()
     await fetch(`${edge.url}/health`, { headers: { traceparent: `00-${asked}-${PARENT}-01` } })
     await spansOfTrace(asked, 1)
@@ -259,14 +281,19 @@ describe('a client that disconnects before the response', () => {
       const { hostname, port: edgePort } = new URL(edge.url)
       const client = connectTo({ host: hostname, port: Number(edgePort) })
       client.on('error', () => {})
-      client.write(`GET /v1/turn HTTP/1.1\r\nHost: ${hostname}\r\nAuthorization: Bearer ${pass}\r\n\r\n`)
+      client.write(
+        `GET /v1/turn HTTP/1.1\r\nHost: ${hostname}\r\nAuthorization: Bearer ${pass}\r\n\r\n`,
+      )
       await expect.poll(() => asked).toBe(1)
       // Resets the connection, so that the server notices that the client is gone.
       client.resetAndDestroy()
       const metrics = async () => {
-        const answer = await fetch(`${edge.url}/metrics`, { headers: { Authorization: `Bearer ${TOKEN}` } })
+        const answer = await fetch(`${edge.url}/metrics`, {
+          headers: { Authorization: `Bearer ${TOKEN}` },
+        })
         const text = await answer.text()
-        const value = (name: string) => Number(new RegExp(`${name}.*\\} (\\d+)`).exec(text)?.[1] ?? 0)
+        const value = (name: string) =>
+          Number(new RegExp(`${name}.*\\} (\\d+)`).exec(text)?.[1] ?? 0)
         return {
           inFlight: value('in_flight\\{.*priority="normal"'),
           counted: value('requests_total\\{.*route="/v1/turn"'),
@@ -297,7 +324,10 @@ describe('secrets', () => {
     for (const secret of [pass, TOKEN]) {
       const places: [string, RequestInit][] = [
         [`/v1/mailboxes/${id}/messages`, { headers: { Authorization: `Bearer ${secret}` } }],
-        ['/health', { headers: { 'X-Request-Id': secret, Cookie: `pass=${secret}`, 'User-Agent': secret } }],
+        [
+          '/health',
+          { headers: { 'X-Request-Id': secret, Cookie: `pass=${secret}`, 'User-Agent': secret } },
+        ],
         [`/v1/bootstrap?network=${secret}&pass=${secret}`, {}],
         [`/v1/rooms/${secret}`, {}],
         ['/v1/turn', { headers: { Authorization: `Bearer ${secret}` } }],
@@ -318,7 +348,9 @@ describe('secrets', () => {
     const traceId = newTrace()
     await expect
       .poll(async () => {
-        await fetch(`${edge.url}/health`, { headers: { traceparent: `00-${traceId}-${PARENT}-01` } })
+        await fetch(`${edge.url}/health`, {
+          headers: { traceparent: `00-${traceId}-${PARENT}-01` },
+        })
         return exports.some(({ text }) => text.includes(traceId)) && log.includes(traceId)
       })
       .toBe(true)

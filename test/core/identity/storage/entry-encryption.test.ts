@@ -1,8 +1,7 @@
-// Tests the encryption of stored entries. The documented layout is recomputed independently with Node’s crypto, and modified entries
-// must fail to decrypt.
+// Tests the encryption of stored entries. The documented layout is recomputed independently with
+// Node’s crypto, and modified entries must fail to decrypt.
 
 import { createDecipheriv, createHmac } from 'node:crypto'
-import { cases } from '../../../support/cases.ts'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import type { Subtle } from '../../../../protocol/core/crypto/subtle-crypto.ts'
@@ -11,6 +10,7 @@ import {
   encodeEntry,
   entryEncryption,
 } from '../../../../protocol/core/identity/storage/entry-encryption.ts'
+import { cases } from '../../../support/cases.ts'
 import { fixedSuite } from '../../crypto/golden.ts'
 
 const keeping = { subtle: crypto.subtle as unknown as Subtle, suite: fixedSuite('storage') }
@@ -19,7 +19,8 @@ const OTHER_KEY = new Uint8Array(32).fill(1)
 const utf8 = (text: string) => new TextEncoder().encode(text)
 
 /** Computes HKDF-Expand, which is a single HMAC for outputs of up to 32 bytes. */
-const expanded = (label: string) => createHmac('sha256', KEY).update(label).update(Uint8Array.of(1)).digest()
+const expanded = (label: string) =>
+  createHmac('sha256', KEY).update(label).update(Uint8Array.of(1)).digest()
 const hidden = (path: string) =>
   `1${createHmac('sha256', expanded('waypost/1 stored keys')).update(path).digest().subarray(0, 16).toString('base64url')}`
 
@@ -35,7 +36,10 @@ describe('the storage location of a key', () => {
   })
 
   it('differs between storage keys, and between encryption keys', async () => {
-    const [one, other] = [await entryEncryption(keeping, KEY), await entryEncryption(keeping, OTHER_KEY)]
+    const [one, other] = [
+      await entryEncryption(keeping, KEY),
+      await entryEncryption(keeping, OTHER_KEY),
+    ]
     const key = fc
       .string({ unit: 'grapheme', minLength: 1, maxLength: 20 })
       .filter((text) => !text.endsWith('/'))
@@ -76,7 +80,10 @@ describe('a stored entry', () => {
   })
 
   it('decrypts only at its own location, with the right key, and if it is unmodified', async () => {
-    const [one, other] = [await entryEncryption(keeping, KEY), await entryEncryption(keeping, OTHER_KEY)]
+    const [one, other] = [
+      await entryEncryption(keeping, KEY),
+      await entryEncryption(keeping, OTHER_KEY),
+    ]
     const place = await one.encryptKey('a')
     const sealed = await one.seal(place, utf8('entry'))
     expect(await one.open(place, sealed)).toEqual(utf8('entry'))

@@ -1,10 +1,13 @@
-// Tests the identity record that a device stores, and its backup. Both must decrypt only with the right key or passphrase,
-// and only if no byte has changed.
+// Tests the identity record that a device stores, and its backup. Both must decrypt only with the
+// right key or passphrase, and only if no byte has changed.
 
 import { createDecipheriv, createHash, pbkdf2Sync } from 'node:crypto'
 import { describe, expect, it, vi } from 'vitest'
 import { utf8 } from '../../../../protocol/core/base/bytes.ts'
-import { PASSPHRASE_ROUNDS, passphraseKey } from '../../../../protocol/core/crypto/passphrase-key.ts'
+import {
+  PASSPHRASE_ROUNDS,
+  passphraseKey,
+} from '../../../../protocol/core/crypto/passphrase-key.ts'
 import type { Subtle } from '../../../../protocol/core/crypto/subtle-crypto.ts'
 import { makeBackup, openBackup } from '../../../../protocol/core/identity/storage/backup.ts'
 import {
@@ -27,7 +30,10 @@ const keepingOf = (name: string): StorageCrypto => ({ subtle, suite: fixedSuite(
 const ROOT = Uint8Array.from({ length: 32 }, (_, i) => i)
 
 const deviceKey = () =>
-  subtle.importKey('raw', new Uint8Array(32).fill(7), { name: 'AES-GCM' }, false, ['encrypt', 'decrypt'])
+  subtle.importKey('raw', new Uint8Array(32).fill(7), { name: 'AES-GCM' }, false, [
+    'encrypt',
+    'decrypt',
+  ])
 
 function flipped(bytes: Uint8Array, at: number): Uint8Array {
   const copy = bytes.slice()
@@ -39,7 +45,9 @@ describe('a passphrase', () => {
   it('gives the same key as PBKDF2 in Node', async () => {
     const salt = new Uint8Array(16).fill(1)
     const elsewhere = pbkdf2Sync('correct horse', salt, 1_000, 32, 'sha256')
-    expect(await passphraseKey(subtle, 'correct horse', salt, 1_000)).toEqual(new Uint8Array(elsewhere))
+    expect(await passphraseKey(subtle, 'correct horse', salt, 1_000)).toEqual(
+      new Uint8Array(elsewhere),
+    )
   })
 
   it('gives the same key in every Unicode normalization form', async () => {
@@ -67,7 +75,10 @@ describe('a locked box', () => {
     // Skips the two high bytes of the round count. Changing them would only add thousands or
     // millions of rounds.
     for (let at = 2; at < box.length; at++) {
-      expect(await unlockBox(keeping, 'open', about, flipped(box, at)), `byte ${at}`).toBeUndefined()
+      expect(
+        await unlockBox(keeping, 'open', about, flipped(box, at)),
+        `byte ${at}`,
+      ).toBeUndefined()
     }
     for (let length = 0; length < box.length; length++) {
       expect(await unlockBox(keeping, 'open', about, box.subarray(0, length))).toBeUndefined()
@@ -100,14 +111,18 @@ describe('a backup', () => {
     const bytes = Buffer.from(GOLDEN.slice('waypost-backup-1-'.length), 'base64url')
     const label = Buffer.from('waypost/1 identity backup')
     const box = bytes.subarray(0, 68)
-    expect(bytes.subarray(68)).toEqual(createHash('sha256').update(label).update(box).digest().subarray(0, 4))
+    expect(bytes.subarray(68)).toEqual(
+      createHash('sha256').update(label).update(box).digest().subarray(0, 4),
+    )
     const key = pbkdf2Sync('correct horse', box.subarray(4, 20), box.readUInt32BE(0), 32, 'sha256')
-    const opening = createDecipheriv('chacha20-poly1305', key, Buffer.alloc(12), { authTagLength: 16 })
+    const opening = createDecipheriv('chacha20-poly1305', key, Buffer.alloc(12), {
+      authTagLength: 16,
+    })
     opening.setAAD(label, { plaintextLength: 32 })
     opening.setAuthTag(box.subarray(52))
-    expect(new Uint8Array(Buffer.concat([opening.update(box.subarray(20, 52)), opening.final()]))).toEqual(
-      ROOT,
-    )
+    expect(
+      new Uint8Array(Buffer.concat([opening.update(box.subarray(20, 52)), opening.final()])),
+    ).toEqual(ROOT)
   })
 
   it('records the number of key derivation rounds', async () => {
@@ -137,7 +152,8 @@ describe('a backup', () => {
       text.toUpperCase(),
       text.slice(0, 30) + text.slice(31),
     ]
-    for (const each of damaged) expect(await openBackup(keeping, each, 'correct horse'), each).toBe('damaged')
+    for (const each of damaged)
+      expect(await openBackup(keeping, each, 'correct horse'), each).toBe('damaged')
     for (let at = 17; at < text.length; at++) {
       const other = text.slice(0, at) + (text[at] === 'A' ? 'B' : 'A') + text.slice(at + 1)
       expect(await openBackup(keeping, other, 'correct horse'), other).toBe('damaged')
@@ -159,7 +175,10 @@ describe('an identity record', () => {
     const key = await deviceKey()
     const sealed = await sealSecrets(keeping, key, about, secrets, undefined)
     expect(sealed.length).toBe(sealedBytes(false))
-    expect(await openSecrets(keeping, key, about, sealed, undefined)).toEqual({ ...secrets, root: ROOT })
+    expect(await openSecrets(keeping, key, about, sealed, undefined)).toEqual({
+      ...secrets,
+      root: ROOT,
+    })
     const other = await subtle.importKey('raw', ROOT, { name: 'AES-GCM' }, false, ['decrypt'])
     expect(await openSecrets(keeping, other, about, sealed, undefined)).toBe('damaged')
   })
@@ -176,13 +195,25 @@ describe('an identity record', () => {
 
   it('refuses a passphrase if it is not locked', async () => {
     const key = await deviceKey()
-    const sealed = await sealSecrets(keeping, key, about, newSecrets(keeping.suite.random), undefined)
+    const sealed = await sealSecrets(
+      keeping,
+      key,
+      about,
+      newSecrets(keeping.suite.random),
+      undefined,
+    )
     expect(await openSecrets(keeping, key, about, sealed, 'open')).toBe('wrong-passphrase')
   })
 
   it('does not open with another name or id, or if any bit changed', async () => {
     const key = await deviceKey()
-    const sealed = await sealSecrets(keeping, key, about, newSecrets(keeping.suite.random), undefined)
+    const sealed = await sealSecrets(
+      keeping,
+      key,
+      about,
+      newSecrets(keeping.suite.random),
+      undefined,
+    )
     const others: readonly IdentityMetadata[] = [
       { ...about, name: 'bob' },
       { ...about, id: new Uint8Array(32) },

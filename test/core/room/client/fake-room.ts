@@ -1,4 +1,5 @@
-// Simulates a room for one client. The room can send arbitrary frames, and records what is needed to check the machine’s invariants.
+// Simulates a room for one client. The room can send arbitrary frames, and records what is needed
+// to check the machine’s invariants.
 
 import {
   type RoomClientConfig,
@@ -36,7 +37,10 @@ export const WELCOME: WelcomeFrame = {
 
 const bytesOf = (length: number, number: number) => new Uint8Array(length).fill(number)
 
-/** Returns the roster entry of a numbered peer. A different session number gives another session of the same peer. */
+/**
+ * Returns the roster entry of a numbered peer. A different session number gives another session of
+ * the same peer.
+ */
 export function member(peer: number, session = 1, address = (peer << 16) | session): RosterMember {
   return {
     address: address >>> 0,
@@ -75,7 +79,9 @@ export class Scene extends KeptSocketScene<RoomClientMachine, RoomClientInput, R
   }
 
   sent<Kind extends Frame['kind']>(kind: Kind): Extract<Frame, { kind: Kind }>[] {
-    return this.frames.filter((frame): frame is Extract<Frame, { kind: Kind }> => frame.kind === kind)
+    return this.frames.filter(
+      (frame): frame is Extract<Frame, { kind: Kind }> => frame.kind === kind,
+    )
   }
 
   welcomes(...members: RosterMember[]): this {

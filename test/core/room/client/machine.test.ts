@@ -16,11 +16,16 @@ import {
   READ_REPORT_BYTES,
   REFUSALS_BURST,
 } from '../../../../protocol/core/room/server/limits.ts'
-import { CLOSE_CODE_BASE, REFUSAL, type RefusalCode } from '../../../../protocol/core/wire/frame-registry.ts'
+import {
+  CLOSE_CODE_BASE,
+  REFUSAL,
+  type RefusalCode,
+} from '../../../../protocol/core/wire/frame-registry.ts'
 import { START_MS } from '../../reconnecting-socket/fake-edge.ts'
 import { joins, member, Scene, SELF, WELCOME } from './fake-room.ts'
 
-const joined = (...others: number[]) => new Scene().starts().welcomes(...others.map((peer) => member(peer)))
+const joined = (...others: number[]) =>
+  new Scene().starts().welcomes(...others.map((peer) => member(peer)))
 const broadcast = (scene: Scene, text: string) =>
   scene.give({ kind: 'broadcast', token: 0, payload: new TextEncoder().encode(text) })
 const HOUR_MS = 3_600_000
@@ -52,15 +57,18 @@ describe('a join', () => {
     expect(scene.opened).toEqual([1, 2])
   })
 
-  it.each([500, 4_000, 30_000])('times out after a caller-specified timeout of %i ms', (withinMs) => {
-    const scene = new Scene({ firstJoinWithinMs: withinMs }).starts()
-    scene.after(withinMs - 1)
-    expect(scene.told).not.toContain('ended unreachable')
-    scene.after(1)
-    expect(scene.told.at(-1)).toBe('ended unreachable')
-    expect(scene.closed.length).toBe(scene.opened.length)
-    expect(scene.machine.wakeAtMs).toBeUndefined()
-  })
+  it.each([500, 4_000, 30_000])(
+    'times out after a caller-specified timeout of %i ms',
+    (withinMs) => {
+      const scene = new Scene({ firstJoinWithinMs: withinMs }).starts()
+      scene.after(withinMs - 1)
+      expect(scene.told).not.toContain('ended unreachable')
+      scene.after(1)
+      expect(scene.told.at(-1)).toBe('ended unreachable')
+      expect(scene.closed.length).toBe(scene.opened.length)
+      expect(scene.machine.wakeAtMs).toBeUndefined()
+    },
+  )
 
   it('times out even while the client is waiting between two attempts', () => {
     const scene = new Scene({ firstJoinWithinMs: 1_000, random: () => 0.999 }).starts()
@@ -75,14 +83,18 @@ describe('a join', () => {
     expect(scene.opened.length).toBeGreaterThan(200)
   })
 
-  it.each(['superseded', 'room-full', 'version-mismatch', 'bad-request', 'too-large', 'forbidden'] as const)(
-    'is not retried after the refusal %s',
-    (code) => {
-      const scene = new Scene().starts().closes(CLOSE_CODE_BASE + REFUSAL[code])
-      expect(scene.told).toEqual([`ended ${code}`])
-      expect(scene.after(HOUR_MS).opened).toEqual([1])
-    },
-  )
+  it.each([
+    'superseded',
+    'room-full',
+    'version-mismatch',
+    'bad-request',
+    'too-large',
+    'forbidden',
+  ] as const)('is not retried after the refusal %s', (code) => {
+    const scene = new Scene().starts().closes(CLOSE_CODE_BASE + REFUSAL[code])
+    expect(scene.told).toEqual([`ended ${code}`])
+    expect(scene.after(HOUR_MS).opened).toEqual([1])
+  })
 
   it('is retried if an earlier attempt that had timed out reaches the room late and supersedes the current socket', () => {
     const scene = new Scene()
@@ -93,15 +105,18 @@ describe('a join', () => {
     expect(scene.opened).toEqual([1, 2, 3])
   })
 
-  it.each(['flooding', 'vanished', 'edge-busy', 'internal', 'slow-reader'] as const satisfies RefusalCode[])(
-    'is retried after the refusal %s',
-    (code) => {
-      const scene = joined()
-        .closes(CLOSE_CODE_BASE + REFUSAL[code])
-        .after(RECONNECT_BASE_MS)
-      expect(scene.opened).toEqual([1, 2])
-    },
-  )
+  it.each([
+    'flooding',
+    'vanished',
+    'edge-busy',
+    'internal',
+    'slow-reader',
+  ] as const satisfies RefusalCode[])('is retried after the refusal %s', (code) => {
+    const scene = joined()
+      .closes(CLOSE_CODE_BASE + REFUSAL[code])
+      .after(RECONNECT_BASE_MS)
+    expect(scene.opened).toEqual([1, 2])
+  })
 
   it('opens only one socket, even if it is started twice', () => {
     expect(joined().starts().opened).toEqual([1])
@@ -169,7 +184,12 @@ describe('reconnection', () => {
 })
 
 it('a ban stops the room client immediately, without waiting for the socket to close', () => {
-  const scene = joined(1).says({ kind: 'refusal', code: 'blacklisted', refusedType: 0, retryAfterMs: 0 })
+  const scene = joined(1).says({
+    kind: 'refusal',
+    code: 'blacklisted',
+    refusedType: 0,
+    retryAfterMs: 0,
+  })
   expect([scene.machine.state, scene.closed]).toEqual(['ended', [1]])
 })
 
@@ -247,7 +267,10 @@ describe('the send window', () => {
   const pong = (scene: Scene, socket = scene.socket) =>
     scene.give({ kind: 'socketText', socket, text: 'pong' })
 
-  /** Sends 50 messages a second. None of them reaches the room, but frames from the room keep the socket alive. */
+  /**
+   * Sends 50 messages a second. None of them reaches the room, but frames from the room keep the
+   * socket alive.
+   */
   function sendIntoBacklog(scene: Scene, messages: number): Scene {
     for (let sent = 0; sent < messages; sent++)
       broadcast(scene, 'cursor').says({ kind: 'accepted', token: 1 }).after(20, 'dead')
@@ -280,7 +303,10 @@ describe('the send window', () => {
   })
 
   it('starts empty on a new socket, and ignores old pongs and other text messages', () => {
-    const scene = sendIntoBacklog(joined(1), 300).closes().after(RECONNECT_BASE_MS).welcomes(member(1))
+    const scene = sendIntoBacklog(joined(1), 300)
+      .closes()
+      .after(RECONNECT_BASE_MS)
+      .welcomes(member(1))
     pong(sendIntoBacklog(scene, 300), 1).give({ kind: 'socketText', socket: 2, text: 'renew' })
     expect(scene.sent('broadcast')).toHaveLength(2 * WINDOW_MESSAGES)
   })
@@ -296,7 +322,13 @@ describe('the roster', () => {
   it('is preserved across a reconnect, even if the members have new addresses', () => {
     const scene = joined(1).closes().after(RECONNECT_BASE_MS)
     scene.welcomes(member(1, 1, 0x0007_0101))
-    expect(scene.told).toEqual(['arrived 1.1', 'entered', 'interrupted', 'returned 1', 'entered again'])
+    expect(scene.told).toEqual([
+      'arrived 1.1',
+      'entered',
+      'interrupted',
+      'returned 1',
+      'entered again',
+    ])
     expect(scene.machine.canReach(toBase64url(member(1).session))).toBe(true)
   })
 
@@ -382,12 +414,17 @@ describe('the roster', () => {
       connectionId: toBase64url(member(1).session),
       isLinked: true,
     })
-    expect(scene.says({ kind: 'left', address: member(1).address, reason: 'revoked' }).here.size).toBe(0)
+    expect(
+      scene.says({ kind: 'left', address: member(1).address, reason: 'revoked' }).here.size,
+    ).toBe(0)
   })
 
   it('removes a disconnected member despite a direct link if the edge requires access tokens', () => {
     const { session, address } = member(1)
-    const scene = joined().says({ kind: 'access', session, denied: 0, user: '{}' }, joins(member(1)))
+    const scene = joined().says(
+      { kind: 'access', session, denied: 0, user: '{}' },
+      joins(member(1)),
+    )
     scene.give({ kind: 'linked', connectionId: toBase64url(session), isLinked: true })
     scene.says({ kind: 'left', address, reason: 'lost' })
     expect(scene.after(RECONNECT_GRACE_MS).here.size).toBe(0)
@@ -399,12 +436,9 @@ describe('the roster', () => {
       .says(joins(member(3)))
       .after(RECONNECT_GRACE_MS)
       .says(joins(member(4)))
-    expect([...scene.machine.roster.members()].map(({ joinedWhileOffline }) => joinedWhileOffline)).toEqual([
-      false,
-      true,
-      true,
-      false,
-    ])
+    expect(
+      [...scene.machine.roster.members()].map(({ joinedWhileOffline }) => joinedWhileOffline),
+    ).toEqual([false, true, true, false])
   })
 
   it('has two entries for two tabs of a peer', () => {
@@ -443,7 +477,8 @@ describe('sent frames', () => {
 
   it('metadata changes within one microtask are sent once, with the newest value', () => {
     const scene = joined()
-    for (let i = 0; i < 1_000; i++) scene.give({ kind: 'describe', metadata: Uint8Array.of(i & 255) })
+    for (let i = 0; i < 1_000; i++)
+      scene.give({ kind: 'describe', metadata: Uint8Array.of(i & 255) })
     scene.give({ kind: 'endOfTurn' })
     expect(scene.sent('metadata').map(({ metadata }) => [...metadata])).toEqual([[999 & 255]])
     expect(scene.machine.outgoing.waitingBytes).toBe(0)
@@ -493,7 +528,9 @@ describe('when the edge announces invalid limits', () => {
     'the client keeps pinging, without a busy loop, if the announced keep-alive interval is %i ms',
     (keepAliveMs) => {
       const scene = new Scene().starts()
-      scene.says({ ...WELCOME, keepAliveMs }, { kind: 'roster', last: true, members: [] }).after(120_000)
+      scene
+        .says({ ...WELCOME, keepAliveMs }, { kind: 'roster', last: true, members: [] })
+        .after(120_000)
       expect(scene.texts.length).toBeGreaterThan(1)
       expect(scene.texts.length).toBeLessThan(1_300)
     },

@@ -1,12 +1,16 @@
-// Tests how the room client handles passes. The client opens a socket only with a pass, requests a new pass if one is refused, and
-// renews the pass before it expires.
+// Tests how the room client handles passes. The client opens a socket only with a pass, requests a
+// new pass if one is refused, and renews the pass before it expires.
 
 import { describe, expect, it } from 'vitest'
 import {
   PASS_REFUSALS_MAX,
   PASS_RENEWAL_RETRY_MS,
 } from '../../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
-import { CLOSE_CODE_BASE, REFUSAL, type RefusalCode } from '../../../../protocol/core/wire/frame-registry.ts'
+import {
+  CLOSE_CODE_BASE,
+  REFUSAL,
+  type RefusalCode,
+} from '../../../../protocol/core/wire/frame-registry.ts'
 import { START_MS } from '../../reconnecting-socket/fake-edge.ts'
 import { member, Scene } from './fake-room.ts'
 
@@ -57,12 +61,15 @@ describe('a pass', () => {
     expect(scene.shown).toEqual(['pass 1', 'pass 2'])
   })
 
-  it.each(['pass-expired', 'pass-forged'] as const)('is requested again after the refusal %s', (refusal) => {
-    const scene = new Scene().starts().closes(codeOf(refusal)).after(1_000)
-    expect([scene.told, scene.shown]).toEqual([['passRefused pass 1'], ['pass 1', 'pass 2']])
-    scene.welcomes()
-    expect(scene.machine.state).toBe('joined')
-  })
+  it.each(['pass-expired', 'pass-forged'] as const)(
+    'is requested again after the refusal %s',
+    (refusal) => {
+      const scene = new Scene().starts().closes(codeOf(refusal)).after(1_000)
+      expect([scene.told, scene.shown]).toEqual([['passRefused pass 1'], ['pass 1', 'pass 2']])
+      scene.welcomes()
+      expect(scene.machine.state).toBe('joined')
+    },
+  )
 
   it.each([
     ['stop a client that has never joined', false, 'ended'],
@@ -80,7 +87,10 @@ describe('a pass', () => {
     for (let i = 0; i < PASS_REFUSALS_MAX; i++) closes(codeOf('pass-forged'))
     expect(scene.machine.state).toBe('connecting')
     closes(codeOf('pass-forged'))
-    expect([scene.machine.state, scene.told.includes('ended pass-refused')]).toEqual([state, !hasJoined])
+    expect([scene.machine.state, scene.told.includes('ended pass-refused')]).toEqual([
+      state,
+      !hasJoined,
+    ])
   })
 
   it.each(['pass-foreign', 'pass-malformed', 'blacklisted'] as const)(

@@ -1,14 +1,14 @@
-// Checks the invariants of protocol/core/room/client/machine.ts under random events from the network, the
-// edge and the application. The `Scene` helper throws if a peer arrives twice, if a frame is sent too early
-// or on a closed socket, or if the machine loops.
+// Checks the invariants of protocol/core/room/client/machine.ts under random events from the
+// network, the edge and the application. The `Scene` helper throws if a peer arrives twice, if a
+// frame is sent too early or on a closed socket, or if the machine loops.
 
 import fc from 'fast-check'
-import { cases } from '../../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
 import { RECONNECT_GRACE_MS } from '../../../../protocol/core/base/timeouts.ts'
 import { CLOSE_CODE_BASE, REFUSAL } from '../../../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../../../protocol/core/wire/frames.ts'
+import { cases } from '../../../support/cases.ts'
 import { expectReleased } from '../../../support/released.ts'
 import { SEND_QUEUE } from '../../resources.ts'
 import { anyFrame, frameLike } from '../../wire/arbitrary.ts'
@@ -80,11 +80,13 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   },
   {
     weight: 8,
-    arbitrary: fc.record({ ms: sleep, line: fc.constantFrom('alive' as const, 'dead' as const) }).map(
-      ({ ms, line }): Step =>
-        (scene) =>
-          scene.after(ms, line),
-    ),
+    arbitrary: fc
+      .record({ ms: sleep, line: fc.constantFrom('alive' as const, 'dead' as const) })
+      .map(
+        ({ ms, line }): Step =>
+          (scene) =>
+            scene.after(ms, line),
+      ),
   },
   {
     // The device sleeps, so due timers do not fire.
@@ -107,11 +109,17 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   },
   {
     weight: 3,
-    arbitrary: fc.record({ to: someone, as: fc.constantFrom('relay' as const, 'signal' as const) }).map(
-      ({ to, as }): Step =>
-        (scene) =>
-          scene.give({ kind: as, to: toBase64url(to.session), payload: new Uint8Array(18).subarray(9) }),
-    ),
+    arbitrary: fc
+      .record({ to: someone, as: fc.constantFrom('relay' as const, 'signal' as const) })
+      .map(
+        ({ to, as }): Step =>
+          (scene) =>
+            scene.give({
+              kind: as,
+              to: toBase64url(to.session),
+              payload: new Uint8Array(18).subarray(9),
+            }),
+      ),
   },
   {
     weight: 3,
@@ -160,7 +168,9 @@ describe('the room client', () => {
       fc.property(history, chance, (steps, random) => {
         const scene = lives(steps, random)
         const members = [...scene.machine.roster.members()]
-        expect(members.map(({ connectionId }) => connectionId).sort()).toEqual([...scene.here].sort())
+        expect(members.map(({ connectionId }) => connectionId).sort()).toEqual(
+          [...scene.here].sort(),
+        )
       }),
       { numRuns: cases(1_000) },
     )
@@ -168,24 +178,37 @@ describe('the room client', () => {
 
   it('has the same roster as the room after the network recovers', () => {
     fc.assert(
-      fc.property(history, chance, fc.array(someone, { maxLength: 4 }), (steps, random, members) => {
-        const scene = lives(steps, random)
-        const roster = [...new Map(members.map((each) => [toBase64url(each.session), each])).values()].map(
-          (each, slot) => ({
+      fc.property(
+        history,
+        chance,
+        fc.array(someone, { maxLength: 4 }),
+        (steps, random, members) => {
+          const scene = lives(steps, random)
+          const roster = [
+            ...new Map(members.map((each) => [toBase64url(each.session), each])).values(),
+          ].map((each, slot) => ({
             ...each,
             address: slot << 16,
-          }),
-        )
-        scene.closes()
-        for (let i = 0; i < 100 && scene.machine.state === 'waiting'; i++) scene.after(200)
-        if (scene.machine.state === 'ended') return // The edge has refused the client permanently, or the client gave up before its first join.
-        scene.says(WELCOME, { kind: 'roster', last: true, members: roster }).after(RECONNECT_GRACE_MS)
-        expect([...scene.here].sort()).toEqual(roster.map(({ session }) => toBase64url(session)).sort())
-        expect(scene.machine.state).toBe('joined')
-        expect(
-          [...scene.machine.roster.members()].every((known) => scene.machine.canReach(known.connectionId)),
-        ).toBe(true)
-      }),
+          }))
+          scene.closes()
+          for (let i = 0; i < 100 && scene.machine.state === 'waiting'; i++) scene.after(200)
+          // The edge has refused the client permanently, or the client gave up before its first
+          // join.
+          if (scene.machine.state === 'ended') return
+          scene
+            .says(WELCOME, { kind: 'roster', last: true, members: roster })
+            .after(RECONNECT_GRACE_MS)
+          expect([...scene.here].sort()).toEqual(
+            roster.map(({ session }) => toBase64url(session)).sort(),
+          )
+          expect(scene.machine.state).toBe('joined')
+          expect(
+            [...scene.machine.roster.members()].every((known) =>
+              scene.machine.canReach(known.connectionId),
+            ),
+          ).toBe(true)
+        },
+      ),
       { numRuns: cases(500) },
     )
   }, 60_000)
@@ -198,7 +221,9 @@ describe('the room client', () => {
         expect(scene.told.filter((each) => each.startsWith('ended')).length).toBe(1)
         expect(scene.here.size).toBe(0)
         expect(scene.machine.wakeAtMs).toBeUndefined()
-        expectReleased(scene.machine, [{ outgoing: SEND_QUEUE, roster: ['#byConnection', '#byAddress'] }])
+        expectReleased(scene.machine, [
+          { outgoing: SEND_QUEUE, roster: ['#byConnection', '#byAddress'] },
+        ])
         const told = scene.told.length
         for (const each of steps) each(scene)
         expect(scene.told.length).toBe(told)

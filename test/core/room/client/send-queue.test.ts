@@ -1,8 +1,8 @@
-// Tests that the send queue keeps an honest client within the rate limits, by feeding its output to a real room machine. Also checks
-// that urgent frames do not wait, that the queue is bounded, and that the cost per frame does not grow with its length.
+// Tests that the send queue keeps an honest client within the rate limits, by feeding its output to
+// a real room machine. Also checks that urgent frames do not wait, that the queue is bounded, and
+// that the cost per frame does not grow with its length.
 
 import fc from 'fast-check'
-import { cases } from '../../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import { MIB } from '../../../../protocol/core/base/units.ts'
 import { SendQueue } from '../../../../protocol/core/room/client/send-queue.ts'
@@ -11,15 +11,18 @@ import { BATCH_FRAMES_MAX, framesOf } from '../../../../protocol/core/wire/batch
 import { FRAME, WIRE_VERSION } from '../../../../protocol/core/wire/frame-registry.ts'
 import { encode, type JoinFrame } from '../../../../protocol/core/wire/frames.ts'
 import { RoomHost } from '../../../sim/room-host.ts'
-import { expectReleased } from '../../../support/released.ts'
+import { cases } from '../../../support/cases.ts'
 import { lowestCost } from '../../../support/cpu-time.ts'
+import { expectReleased } from '../../../support/released.ts'
 import { START_MS } from '../../reconnecting-socket/fake-edge.ts'
 import { SEND_QUEUE } from '../../resources.ts'
 
 const { tokens, bytes } = roomConfig({})
 
-const relay = (size: number, address = 1) => encode({ kind: 'relay', address, payload: new Uint8Array(size) })
-const broadcast = (size: number) => encode({ kind: 'broadcast', address: 0, payload: new Uint8Array(size) })
+const relay = (size: number, address = 1) =>
+  encode({ kind: 'relay', address, payload: new Uint8Array(size) })
+const broadcast = (size: number) =>
+  encode({ kind: 'broadcast', address: 0, payload: new Uint8Array(size) })
 const METADATA = encode({ kind: 'metadata', address: 0, metadata: new Uint8Array(10) })
 const DRAINED = encode({ kind: 'drained', bytes: 1 })
 
@@ -59,7 +62,8 @@ function allowed(): SendQueue {
   return outgoing
 }
 
-const framesIn = (messages: readonly Uint8Array[]) => messages.flatMap((message) => [...framesOf(message)])
+const framesIn = (messages: readonly Uint8Array[]) =>
+  messages.flatMap((message) => [...framesOf(message)])
 const typesIn = (messages: readonly Uint8Array[]) => framesIn(messages).map((frame) => frame[0])
 
 /** Returns all messages that are sent in the given period, each with its send time. */
@@ -102,7 +106,8 @@ describe('the room’s rate limit', () => {
           const leave = (untilMs: number) => {
             for (const { atMs, messages } of drain(outgoing, members, nowMs, untilMs)) {
               arrivedMs = Math.max(arrivedMs, atMs + (delays.next().value ?? 0))
-              for (const message of messages) room.host.message(room.ours, message.slice(), arrivedMs)
+              for (const message of messages)
+                room.host.message(room.ours, message.slice(), arrivedMs)
             }
             nowMs = untilMs
           }
@@ -128,7 +133,9 @@ describe('the room’s rate limit', () => {
     for (let i = 0; i < 20_000; i++) outgoing.push(relay(50))
     const left = drain(outgoing, 10, START_MS, START_MS + 10_000)
     expect(framesIn(left.flatMap(({ messages }) => messages)).length).toBeGreaterThan(6_000)
-    const lengths = left.flatMap(({ messages }) => messages).map((message) => framesOf(message).length)
+    const lengths = left
+      .flatMap(({ messages }) => messages)
+      .map((message) => framesOf(message).length)
     expect(Math.min(...lengths)).toBe(BATCH_FRAMES_MAX)
   })
 

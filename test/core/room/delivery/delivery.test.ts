@@ -1,4 +1,5 @@
-// Tests an outbox together with the inbox of one recipient. The tests manually delay or drop link messages and frames.
+// Tests an outbox together with the inbox of one recipient. The tests manually delay or drop link
+// messages and frames.
 
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/cbor.ts'
@@ -20,7 +21,10 @@ import { ROOM_INBOX } from '../../resources.ts'
 
 type Sent<Kind> = Extract<OutboxEffect, { kind: Kind }>
 
-/** A room in which Ada sends and Bob receives. Status messages and requests arrive instantly, and the other members never respond. */
+/**
+ * A room in which Ada sends and Bob receives. Status messages and requests arrive instantly, and
+ * the other members never respond.
+ */
 class Room {
   /** The messages that Bob's application received. */
   readonly received: string[] = []
@@ -51,15 +55,19 @@ class Room {
 
   send(text: string, to?: string, stream = 2): this {
     const send = { token: ++this.#token, stream, data: encodeCbor([text], 'text') }
-    return this.ada(to === undefined ? { kind: 'sendAll', ...send } : { kind: 'sendTo', member: to, ...send })
+    return this.ada(
+      to === undefined ? { kind: 'sendAll', ...send } : { kind: 'sendTo', member: to, ...send },
+    )
   }
 
   ada(input: OutboxInput): this {
     for (const effect of this.#outbox.receive(input, this.#nowMs)) {
       if (effect.kind === 'settled') this.outcomes.push(effect.outcome)
       else if (effect.kind === 'sendFrame') this.frames.push(effect)
-      else if (effect.kind === 'sendByLink' && effect.message.member === 'bob') this.link.push(effect)
-      else if (effect.kind === 'sendStatus' && effect.member === 'bob') this.#passStatus(effect.status)
+      else if (effect.kind === 'sendByLink' && effect.message.member === 'bob')
+        this.link.push(effect)
+      else if (effect.kind === 'sendStatus' && effect.member === 'bob')
+        this.#passStatus(effect.status)
     }
     return this
   }
@@ -141,14 +149,19 @@ describe('message ordering in a large room', () => {
   it('never delivers a broadcast from before a member joined once that member has received a newer message', () => {
     const room = new Room(0)
     for (let index = 0; index < 12; index++) room.ada({ kind: 'added', member: `m${index}` })
-    room.send('old').ada({ kind: 'added', member: 'bob' }).send('new', 'bob').passFrames().passLink()
+    room
+      .send('old')
+      .ada({ kind: 'added', member: 'bob' })
+      .send('new', 'bob')
+      .passFrames()
+      .passLink()
     expect(room.after(2_000).received).toEqual(['new'])
   })
 
   it('does not delay messages of one priority for missing messages of another priority', () => {
-    expect(new Room(12).send('low', undefined, 3).send('high', 'bob', 1).passLink().received).toEqual([
-      'high',
-    ])
+    expect(
+      new Room(12).send('low', undefined, 3).send('high', 'bob', 1).passLink().received,
+    ).toEqual(['high'])
   })
 })
 
@@ -160,7 +173,10 @@ describe('loss recovery', () => {
 
   it.each<[string, (room: Room) => unknown]>([
     ['a reconnect', (room) => room.bob({ kind: 'returned', member: 'ada' })],
-    ['a frame that could not be decrypted', (room) => room.bob({ kind: 'frameLost', member: 'ada' })],
+    [
+      'a frame that could not be decrypted',
+      (room) => room.bob({ kind: 'frameLost', member: 'ada' }),
+    ],
     [
       'the edge has skipped the recipient of a broadcast',
       (room) => room.ada({ kind: 'skipped', member: 'bob' }),
@@ -194,7 +210,9 @@ describe('loss recovery', () => {
 
   it('reports missed messages to a member that timed out, even if the room was empty in the meantime', () => {
     const room = new Room(1).ada({ kind: 'removed', member: 'bob', hasLeft: false })
-    expect(room.send('a').ada({ kind: 'added', member: 'bob' }).after(1_000).received).toEqual(['(missed)'])
+    expect(room.send('a').ada({ kind: 'added', member: 'bob' }).after(1_000).received).toEqual([
+      '(missed)',
+    ])
   })
 
   it('reports a loss to a member that was offline while a new member sent messages', () => {
@@ -212,16 +230,18 @@ describe('loss recovery', () => {
       .bob({ kind: 'returned', member: 'ada' })
       .after(2_000)
       .passFrames()
-    expect([room.outcomes.length, room.received.length, room.received.includes('(missed)')]).toEqual([
-      120,
-      120,
-      false,
-    ])
+    expect([
+      room.outcomes.length,
+      room.received.length,
+      room.received.includes('(missed)'),
+    ]).toEqual([120, 120, false])
   })
 
   it('reports a possible loss when a member leaves while we are offline', () => {
     const room = new Room(3).bob({ kind: 'interrupted', members: ['ada'] })
-    expect(room.bob({ kind: 'removed', member: 'ada', isBlocked: false }).received).toEqual(['(missed)'])
+    expect(room.bob({ kind: 'removed', member: 'ada', isBlocked: false }).received).toEqual([
+      '(missed)',
+    ])
   })
 
   it('handles a hostile member’s claim of a huge gap without iterating over the missing messages', () => {
@@ -232,7 +252,9 @@ describe('loss recovery', () => {
   })
 
   it('recognizes malformed positions and statuses', () => {
-    expect([[4, 1], [0, -1], [0, 0, []], [0, 1.5], [0, 1, 2], 'room'].filter(isPosition)).toEqual([])
+    expect([[4, 1], [0, -1], [0, 0, []], [0, 1.5], [0, 1, 2], 'room'].filter(isPosition)).toEqual(
+      [],
+    )
     expect(
       [
         ['answer', 1, []],
@@ -260,7 +282,9 @@ describe('a room-wide send', () => {
 
   it('fails if the members time out while we are offline', () => {
     const room = new Room(1).ada({ kind: 'online', isOnline: false }).send('a')
-    expect(room.ada({ kind: 'removed', member: 'bob', hasLeft: false }).outcomes).toEqual(['unreachable'])
+    expect(room.ada({ kind: 'removed', member: 'bob', hasLeft: false }).outcomes).toEqual([
+      'unreachable',
+    ])
   })
 
   it('fails when too many sends are waiting for the edge’s confirmation', () => {

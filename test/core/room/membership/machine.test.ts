@@ -1,4 +1,5 @@
-// The transitions of the membership machine. test/sim/clients runs it inside whole clients, under random faults.
+// The transitions of the membership machine. test/sim/clients runs it inside whole clients, under
+// random faults.
 
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { DEPARTED_GRACE_MS, STRANGER_WAITS_MS } from '../../../../protocol/core/link/limits.ts'
@@ -73,20 +74,29 @@ function withBob(): Scene {
 describe('the membership machine', () => {
   it('announces a new member with its presence, before its first message', () => {
     const scene = new Scene().give({ kind: 'arrived', member: 'bob', reach: 'edge' })
-    scene.give({ kind: 'hold', member: 'bob', message: 'hello', bytes: 5 }).presence('bob', 1, { n: 1 }, true)
+    scene
+      .give({ kind: 'hold', member: 'bob', message: 'hello', bytes: 5 })
+      .presence('bob', 1, { n: 1 }, true)
     expect(scene.take()).toEqual(['request to bob', 'join bob connected {"n":1}', 'release hello'])
   })
 
   it('announces a new member after three seconds even if its presence is missing, and keeps requesting the presence', () => {
     const scene = new Scene().give({ kind: 'arrived', member: 'bob', reach: 'edge' })
-    expect(scene.after(3_000).take()).toEqual(['request to bob', 'join bob connected {}', 'request to bob'])
+    expect(scene.after(3_000).take()).toEqual([
+      'request to bob',
+      'join bob connected {}',
+      'request to bob',
+    ])
     expect(scene.after(60_000).take()).toEqual(Array(4).fill('request to bob'))
-    expect(scene.presence('bob', 1, { n: 1 }).after(600_000).take()).toEqual(['update bob connected {"n":1}'])
+    expect(scene.presence('bob', 1, { n: 1 }).after(600_000).take()).toEqual([
+      'update bob connected {"n":1}',
+    ])
   })
 
   it('reports a member’s reconnect as two updates, and then sends that member only our newest presence', () => {
     const scene = withBob().give({ kind: 'reachChanged', member: 'bob', reach: 'none' })
-    for (let change = 0; change < 10; change++) scene.give({ kind: 'ownPresenceChanged' }).after(1_000)
+    for (let change = 0; change < 10; change++)
+      scene.give({ kind: 'ownPresenceChanged' }).after(1_000)
     scene.give({ kind: 'reachChanged', member: 'bob', reach: 'edge' })
     expect(scene.take()).toEqual([
       'update bob reconnecting {"n":1}',
@@ -112,7 +122,9 @@ describe('the membership machine', () => {
 
   it('emits no updates for a member that has left, but still delivers that member’s last messages', () => {
     const scene = withBob().give({ kind: 'departed', member: 'bob', hasLeft: true })
-    scene.presence('bob', 2, { n: 2 }).give({ kind: 'hold', member: 'bob', message: 'bye', bytes: 3 })
+    scene
+      .presence('bob', 2, { n: 2 })
+      .give({ kind: 'hold', member: 'bob', message: 'bye', bytes: 3 })
     expect(scene.take()).toEqual(['leave bob', 'release bye'])
     expect(scene.after(DEPARTED_GRACE_MS).take()).toEqual(['silenced bob', 'forgotten bob'])
   })
@@ -143,12 +155,16 @@ describe('the membership machine', () => {
   it('evicts a member that has announced its leave, once the edge no longer lists it', () => {
     const scene = withBob().presence('bob', 2, null)
     expect(scene.take()).toEqual([])
-    expect(scene.give({ kind: 'reachChanged', member: 'bob', reach: 'link' }).take()).toEqual(['evict bob'])
+    expect(scene.give({ kind: 'reachChanged', member: 'bob', reach: 'link' }).take()).toEqual([
+      'evict bob',
+    ])
   })
 
   it('publishes presence through the edge in a large room, and over a link only to a member that has lost the edge', () => {
     const scene = new Scene(...Array.from({ length: 30 }, (_, index) => `m${index}`))
-    expect(scene.take().filter((effect) => !effect.startsWith('listed'))).toEqual(['publishPresence'])
+    expect(scene.take().filter((effect) => !effect.startsWith('listed'))).toEqual([
+      'publishPresence',
+    ])
     scene.presence('m0', 1, {}).give({ kind: 'reachChanged', member: 'm0', reach: 'link' }).take()
     expect(scene.give({ kind: 'ownPresenceChanged' }).after(60_000).take()).toEqual([
       'publishPresence',

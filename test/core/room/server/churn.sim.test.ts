@@ -1,5 +1,6 @@
-// Simulates members that join and leave at random. Once the activity stops, each member must see exactly the members that
-// are present. A member that has vanished must be removed in time, and the same seed must give the same result.
+// Simulates members that join and leave at random. Once the activity stops, each member must see
+// exactly the members that are present. A member that has vanished must be removed in time, and the
+// same seed must give the same result.
 
 import { describe, expect, it } from 'vitest'
 import { measuredLatency } from '../../../sim/latency.ts'
@@ -10,8 +11,8 @@ import { RoomSimulation } from '../../../sim/room-simulation.ts'
 const GHOST_MS_MAX = 45_000 // protocol/core/room/server/limits.ts promises removal within 45 s.
 
 /**
- * Simulates about ten minutes in which up to `people` clients join, leave, vanish and reload, followed by
- * a quiet period.
+ * Simulates about ten minutes in which up to `people` clients join, leave, vanish and reload,
+ * followed by a quiet period.
  */
 function churn(
   seed: number | string,
@@ -21,12 +22,21 @@ function churn(
   evicted = false,
 ): RoomSimulation {
   const latency = measuredLatency(new Random(seed))
-  const sim = new RoomSimulation(seed, latency === undefined ? { conditions } : { conditions, latency })
+  const sim = new RoomSimulation(
+    seed,
+    latency === undefined ? { conditions } : { conditions, latency },
+  )
   const { random } = sim
   for (let i = 0; i < incidents; i++) {
     const name = `person ${random.below(people)}`
     if (!sim.alive.has(name)) sim.joins(name)
-    else random.pick([() => sim.leaves(name), () => sim.vanishes(name), () => sim.reloads(name), () => {}])()
+    else
+      random.pick([
+        () => sim.leaves(name),
+        () => sim.vanishes(name),
+        () => sim.reloads(name),
+        () => {},
+      ])()
     if (evicted) sim.edge.evicts()
     sim.runs(random.exponential(2_000))
   }
@@ -35,11 +45,14 @@ function churn(
 }
 
 describe('with members joining and leaving at random', () => {
-  it.each([1, 2, 3, 4, 5, 6])('all members agree on the roster, with no stale entries (seed %i)', (seed) => {
-    const sim = churn(seed, 12, GOOD_NETWORK)
-    expect(sim.oldestGhostMs).toBeLessThan(GHOST_MS_MAX)
-    expect(sim.alive.size).toBeGreaterThan(0)
-  })
+  it.each([1, 2, 3, 4, 5, 6])(
+    'all members agree on the roster, with no stale entries (seed %i)',
+    (seed) => {
+      const sim = churn(seed, 12, GOOD_NETWORK)
+      expect(sim.oldestGhostMs).toBeLessThan(GHOST_MS_MAX)
+      expect(sim.alive.size).toBeGreaterThan(0)
+    },
+  )
 
   it.each([11, 12, 13])('the room stays consistent on an unreliable network (seed %i)', (seed) => {
     expect(churn(seed, 12, POOR_NETWORK).oldestGhostMs).toBeLessThan(GHOST_MS_MAX)

@@ -1,14 +1,14 @@
-// Checks the invariants of protocol/core/room/server/machine.ts under random sequences of actions: joins, reloads,
-// reconnects, all kinds of messages, invalid bytes, lost sockets, and waits. After each step, the
-// views of all members must match the room.
+// Checks the invariants of protocol/core/room/server/machine.ts under random sequences of actions:
+// joins, reloads, reconnects, all kinds of messages, invalid bytes, lost sockets, and waits. After
+// each step, the views of all members must match the room.
 
 import fc from 'fast-check'
-import { cases } from '../../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import type { RoomConfig } from '../../../../protocol/core/room/server/config.ts'
 import { REFUSALS_PER_SECOND } from '../../../../protocol/core/room/server/limits.ts'
 import type { RoomEffect } from '../../../../protocol/core/room/server/machine.ts'
 import { packMember, unpackMember } from '../../../../protocol/core/room/server/member.ts'
+import { cases } from '../../../support/cases.ts'
 import { toHex } from '../../wire/notation.ts'
 import { expectAgreement, Person, Room } from './members.ts'
 import { Conversation, type Step, step } from './model.ts'
@@ -40,7 +40,9 @@ function expectFullCapacity(room: Room): void {
   }
   expect(room.host.count).toBe(0)
 
-  const newcomers = Array.from({ length: TIGHT.peersMax ?? 0 }, () => new Person('newcomer').joins(room))
+  const newcomers = Array.from({ length: TIGHT.peersMax ?? 0 }, () =>
+    new Person('newcomer').joins(room),
+  )
   expect(room.present().length).toBe(newcomers.length)
   expectAgreement(room)
 }
@@ -49,7 +51,8 @@ function expectFullCapacity(room: Room): void {
 function described(effect: RoomEffect): string {
   return Object.entries(effect)
     .map(([key, value]) => {
-      if (value instanceof Uint8Array) return `${key} ${toHex(value.subarray(0, 64))} of ${value.length}`
+      if (value instanceof Uint8Array)
+        return `${key} ${toHex(value.subarray(0, 64))} of ${value.length}`
       if (typeof value === 'object') return `${key} ${toHex(packMember(value).subarray(0, 200))}`
       return `${key} ${value}`
     })
@@ -63,7 +66,9 @@ describe('under random sequences of actions', () => {
         const conversation = having(steps, ({ room }) => {
           expectAgreement(room)
           expect(room.host.count).toBeLessThanOrEqual(TIGHT.peersMax ?? 0)
-          const connections = [...room.host.all()].map(({ peer, session }) => toHex(peer) + toHex(session))
+          const connections = [...room.host.all()].map(
+            ({ peer, session }) => toHex(peer) + toHex(session),
+          )
           expect(new Set(connections).size).toBe(connections.length)
         })
         expectFullCapacity(conversation.room)
@@ -77,7 +82,8 @@ describe('under random sequences of actions', () => {
       fc.property(conversations, (steps) => {
         const { room, addresses } = having(steps, () => {})
         const present = room.present()
-        room.nowMs += 600_000 // Refills all tokens. Then all members report that they have read everything.
+        // Refills all tokens. Then all members report that they have read everything.
+        room.nowMs += 600_000
         for (const person of present) person.sends({ kind: 'drained', bytes: 0xffff_ffff })
         for (const address of new Set(addresses.flat())) {
           for (const person of present) person.hears('relay')
@@ -119,7 +125,8 @@ describe('under random sequences of actions', () => {
         for (const next of steps) {
           for (const conversation of conversationsOf) conversation.take(next)
           evicted.host.evict()
-          if (awake.host.count === 0) awake.host.evict() // An empty room has nowhere to store its departure record.
+          // An empty room has nowhere to store its departure record.
+          if (awake.host.count === 0) awake.host.evict()
           expect(evicted.effects.map(described)).toEqual(awake.effects.map(described))
           awake.effects.length = 0
           evicted.effects.length = 0
@@ -131,15 +138,19 @@ describe('under random sequences of actions', () => {
 })
 
 /**
- * Returns the tokens that a member has spent on messages and refusals and has not regained yet, or undefined for a
- * non-member.
+ * Returns the tokens that a member has spent on messages and refusals and has not regained yet, or
+ * undefined for a non-member.
  */
 function paidBy(room: Room, person: Person): number | undefined {
   const member = room.memberOf(person)
   if (member === undefined || !person.isHere) return undefined
-  const owed = (untilMs: number, perSecond: number) => (Math.max(0, untilMs - room.nowMs) * perSecond) / 1_000
+  const owed = (untilMs: number, perSecond: number) =>
+    (Math.max(0, untilMs - room.nowMs) * perSecond) / 1_000
   const { perSecond } = TIGHT.tokens!
-  return owed(member.tokensPaidUntilMs, perSecond) + owed(member.refusalsPaidUntilMs, REFUSALS_PER_SECOND)
+  return (
+    owed(member.tokensPaidUntilMs, perSecond) +
+    owed(member.refusalsPaidUntilMs, REFUSALS_PER_SECOND)
+  )
 }
 
 function answersTo(person: Person): number {

@@ -1,4 +1,5 @@
-// Tests what happens at each of a room's limits, and that only the member that exceeds a limit is affected.
+// Tests what happens at each of a room's limits, and that only the member that exceeds a limit is
+// affected.
 
 import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../../../protocol/core/base/bytes.ts'
@@ -26,7 +27,12 @@ describe('invalid frames', () => {
     ['an empty message', new Uint8Array(), 'malformed', 0],
     ['an unknown type', Uint8Array.of(0xee, 1), 'malformed', 0xee],
     ['a relay without an address', Uint8Array.of(FRAME.relay, 1, 2), 'malformed', FRAME.relay],
-    ['a broadcast without an address field', Uint8Array.of(FRAME.broadcast), 'malformed', FRAME.broadcast],
+    [
+      'a broadcast without an address field',
+      Uint8Array.of(FRAME.broadcast),
+      'malformed',
+      FRAME.broadcast,
+    ],
     ['a sweep with trailing bytes', Uint8Array.of(FRAME.sweep, 0), 'malformed', FRAME.sweep],
     ['an empty batch', Uint8Array.of(FRAME.batch), 'malformed', FRAME.batch],
     [
@@ -40,7 +46,9 @@ describe('invalid frames', () => {
     (_, bytes, code, refusedType) => {
       const { room, alice, bob } = two()
       alice.sendsBytes(bytes)
-      expect(alice.hears('refusal')).toEqual([{ kind: 'refusal', code, refusedType, retryAfterMs: 0 }])
+      expect(alice.hears('refusal')).toEqual([
+        { kind: 'refusal', code, refusedType, retryAfterMs: 0 },
+      ])
       expect(room.host.drops.of(code)).toBe(1)
       expect(bob.heard.filter(({ kind }) => kind !== 'welcome' && kind !== 'roster')).toEqual([])
       expectAgreement(room)
@@ -79,7 +87,9 @@ describe('invalid frames', () => {
     ]
     for (const frame of frames) {
       alice.sends(frame)
-      expect(alice.hears('refusal')).toMatchObject([{ code: 'unexpected', refusedType: FRAME[frame.kind] }])
+      expect(alice.hears('refusal')).toMatchObject([
+        { code: 'unexpected', refusedType: FRAME[frame.kind] },
+      ])
     }
     expectAgreement(room)
   })
@@ -87,7 +97,9 @@ describe('invalid frames', () => {
   it('oversized metadata is refused and changes nothing', () => {
     const { room, alice } = two()
     alice.sends({ kind: 'metadata', address: 0, metadata: new Uint8Array(METADATA_BYTES_MAX + 1) })
-    expect(alice.hears('refusal')).toMatchObject([{ code: 'too-large', refusedType: FRAME.metadata }])
+    expect(alice.hears('refusal')).toMatchObject([
+      { code: 'too-large', refusedType: FRAME.metadata },
+    ])
     expectAgreement(room)
   })
 
@@ -120,14 +132,17 @@ describe('pass renewal', () => {
     expect(alice.hears('refusal')).toEqual([])
     alice.sends({ kind: 'passWanted' })
     expect(renewals(room).length).toBe(most)
-    expect(alice.hears('refusal')).toMatchObject([{ code: 'rate-limited', refusedType: FRAME.passWanted }])
+    expect(alice.hears('refusal')).toMatchObject([
+      { code: 'rate-limited', refusedType: FRAME.passWanted },
+    ])
   })
 
   it('each pass request in a batch counts against the rate limit', () => {
     const { room, alice } = two()
     const wanted = encode({ kind: 'passWanted' })
     alice.sends({ kind: 'batch', frames: Array(BATCH_FRAMES_MAX).fill(wanted) })
-    expect(renewals(room).length).toBe(BATCH_FRAMES_MAX) // A cost above the burst is allowed once, and leaves the bucket in debt.
+    // A cost above the burst is allowed once, and leaves the bucket in debt.
+    expect(renewals(room).length).toBe(BATCH_FRAMES_MAX)
     room.nowMs += (1_000 * (BATCH_FRAMES_MAX * TOKEN_COST.pass - TOKENS_BURST)) / TOKENS_PER_SECOND
     alice.sends({ kind: 'passWanted' })
     expect(renewals(room).length).toBe(BATCH_FRAMES_MAX)
@@ -178,7 +193,8 @@ describe('a member that exceeds its rate limit', () => {
 
   it('is charged as much for invalid messages as for valid ones', () => {
     const { alice } = two()
-    for (let i = 0; i < TOKENS_BURST + REFUSALS_BURST + 1; i++) alice.sendsBytes(Uint8Array.of(0xee))
+    for (let i = 0; i < TOKENS_BURST + REFUSALS_BURST + 1; i++)
+      alice.sendsBytes(Uint8Array.of(0xee))
     expectClosed(alice, 4008, 'flooding')
   })
 })

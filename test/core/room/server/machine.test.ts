@@ -40,7 +40,11 @@ describe('a join', () => {
       presenceTimeoutMs: 6_000,
       peersMax: 7,
     })
-    expect(welcome).toMatchObject({ tokensPerSecond: 100, tokensBurst: 200, bytesPerSecond: 4_194_304 })
+    expect(welcome).toMatchObject({
+      tokensPerSecond: 100,
+      tokensBurst: 200,
+      bytesPerSecond: 4_194_304,
+    })
   })
 
   it('with another protocol version is refused', () => {
@@ -53,9 +57,13 @@ describe('a join', () => {
 
   it('is refused if its metadata is too large', () => {
     const { room } = meeting()
-    const much = new Person('much').joins(room, { metadata: new Uint8Array(METADATA_BYTES_MAX).fill(7) })
+    const much = new Person('much').joins(room, {
+      metadata: new Uint8Array(METADATA_BYTES_MAX).fill(7),
+    })
     expect(much.isHere).toBe(true)
-    const more = new Person('more').joins(room, { metadata: new Uint8Array(METADATA_BYTES_MAX + 1) })
+    const more = new Person('more').joins(room, {
+      metadata: new Uint8Array(METADATA_BYTES_MAX + 1),
+    })
     expectClosed(more, 4003, 'too-large')
     expectAgreement(room)
   })
@@ -130,17 +138,22 @@ describe('a new member’s hello', () => {
 
   it('is not forwarded in a large room, where members do not all connect to each other', () => {
     const room = new Room()
-    const people = Array.from({ length: SMALL_ROOM_PEERS_MAX }, (_, n) => new Person(`${n}`).joins(room))
+    const people = Array.from({ length: SMALL_ROOM_PEERS_MAX }, (_, n) =>
+      new Person(`${n}`).joins(room),
+    )
     for (const person of people) person.hears('joined')
     const late = new Person('late').joins(room, { hello })
     expect(late.hears('welcome')).toMatchObject([{ greeted: false }])
-    for (const person of people) expect(person.hears('joined')).toMatchObject([{ hello: new Uint8Array() }])
+    for (const person of people)
+      expect(person.hears('joined')).toMatchObject([{ hello: new Uint8Array() }])
   })
 
   it('is not stored', () => {
     const room = new Room()
     new Person('alice').joins(room, { hello })
-    const [member] = room.effects.flatMap((effect) => (effect.kind === 'accept' ? [effect.member] : []))
+    const [member] = room.effects.flatMap((effect) =>
+      effect.kind === 'accept' ? [effect.member] : [],
+    )
     for (const bytes of [member?.peer, member?.session, member?.metadata])
       expect(bytes?.buffer.byteLength).toBe(bytes?.length)
   })
@@ -161,11 +174,14 @@ describe('a reconnect', () => {
     bob.resumes(room)
     expect(bob.hears('welcome')).toMatchObject([{ resumed: true, address }])
     expect(before?.closedWith).toEqual({ code: 4000 + REFUSAL.superseded, reason: 'superseded' })
-    for (const other of [alice, carol]) expect(other.heard.slice(-1)).not.toMatchObject([{ kind: 'left' }])
+    for (const other of [alice, carol])
+      expect(other.heard.slice(-1)).not.toMatchObject([{ kind: 'left' }])
     expect(carol.hears('left')).toEqual([])
     expectAgreement(room)
     alice.tells(bob, 'still here?')
-    expect(bob.hears('relay')).toMatchObject([{ address: alice.address, payload: utf8('still here?') }])
+    expect(bob.hears('relay')).toMatchObject([
+      { address: alice.address, payload: utf8('still here?') },
+    ])
   })
 
   it('with new metadata causes that metadata to be sent to the other members', () => {
@@ -262,7 +278,9 @@ describe('a leave', () => {
     room.passes(PRESENCE_TIMEOUT_MS + 1)
     const sweep = encode({ kind: 'sweep' })
     alice.sends({ kind: 'batch', frames: [sweep, sweep] })
-    expect(carol.hears('left')).toEqual([{ kind: 'left', address: bob.address, reason: 'vanished' }])
+    expect(carol.hears('left')).toEqual([
+      { kind: 'left', address: bob.address, reason: 'vanished' },
+    ])
     expectAgreement(room)
   })
 
@@ -345,7 +363,9 @@ describe('a frame', () => {
   it('in a batch is delivered in order', () => {
     const { alice, bob } = meeting()
     const words = ['one', 'two', 'three']
-    const frames = words.map((word) => encode({ kind: 'relay', address: bob.address, payload: utf8(word) }))
+    const frames = words.map((word) =>
+      encode({ kind: 'relay', address: bob.address, payload: utf8(word) }),
+    )
     alice.sends({ kind: 'batch', frames })
     expect(bob.hears('relay').map(({ payload }) => payload)).toEqual(words.map(utf8))
   })
@@ -358,7 +378,9 @@ describe('a frame', () => {
     expect(dave.address >>> 16).toBe(address >>> 16)
     for (const kind of ['relay', 'signal'] as const) {
       alice.sends({ kind, address, payload: utf8('bob?') })
-      expect(alice.hears('undeliverable')).toEqual([{ kind: 'undeliverable', address, reason: 'gone' }])
+      expect(alice.hears('undeliverable')).toEqual([
+        { kind: 'undeliverable', address, reason: 'gone' },
+      ])
     }
     expect(dave.hears('relay')).toEqual([])
     expect(room.host.drops.of('no-such-member')).toBe(2)

@@ -1,5 +1,5 @@
-// Helpers for readable room tests: alice.joins(room), bob.vanishes(), expectGone(bob). Time advances only when a test advances it, and
-// connected members keep pinging meanwhile.
+// Helpers for readable room tests: alice.joins(room), bob.vanishes(), expectGone(bob). Time
+// advances only when a test advances it, and connected members keep pinging meanwhile.
 
 import { expect } from 'vitest'
 import { equalBytes, utf8 } from '../../../../protocol/core/base/bytes.ts'
@@ -13,7 +13,12 @@ import {
   type LeftReason,
   WIRE_VERSION,
 } from '../../../../protocol/core/wire/frame-registry.ts'
-import { decode, encode, type Frame, type JoinFrame } from '../../../../protocol/core/wire/frames.ts'
+import {
+  decode,
+  encode,
+  type Frame,
+  type JoinFrame,
+} from '../../../../protocol/core/wire/frames.ts'
 import { RoomHost, type RoomSocketPort } from '../../../sim/room-host.ts'
 import { describeMember, RosterView } from '../../../sim/roster-view.ts'
 
@@ -24,7 +29,9 @@ export class Room {
   nowMs = 1_700_000_000_000
 
   constructor(config: Partial<RoomConfig> = {}) {
-    this.host = new RoomHost({ ...roomConfig({}), ...config }, (effect) => this.effects.push(effect))
+    this.host = new RoomHost({ ...roomConfig({}), ...config }, (effect) =>
+      this.effects.push(effect),
+    )
   }
 
   /** Advances the time in steps of one keep-alive interval, so that no ping is skipped. */
@@ -44,7 +51,10 @@ export class Room {
     return this.memberOf(person)?.metadata
   }
 
-  /** Returns everyone whose socket was welcomed and is open at both ends. Every member’s roster must list exactly these. */
+  /**
+   * Returns everyone whose socket was welcomed and is open at both ends. Every member’s roster must
+   * list exactly these.
+   */
   present(): Person[] {
     return this.people.filter((person) => person.isHere)
   }
@@ -88,7 +98,8 @@ export class Person {
   joins(room: Room, as: JoinsAs = {}): this {
     if (this.#room !== undefined) this.closes()
     this.session = new Uint8Array(16)
-    // The first two bytes become the tag in the member's address, so they must be different for every session in a test.
+    // The first two bytes become the tag in the member's address, so they must be different for
+    // every session in a test.
     this.#sessions++
     new DataView(this.session.buffer).setUint16(0, this.#sessions * 256 + (this.#number % 256))
     new DataView(this.session.buffer).setUint32(4, this.#number)
@@ -114,7 +125,8 @@ export class Person {
   }
 
   pings(): void {
-    if (this.#wellBehaved && this.line?.open === true) this.room.host.ping(this.line, this.room.nowMs)
+    if (this.#wellBehaved && this.line?.open === true)
+      this.room.host.ping(this.line, this.room.nowMs)
   }
 
   sends(frame: Frame): void {
@@ -241,7 +253,12 @@ export function expectGone(person: Person, reason: LeftReason): void {
 }
 
 export function expectClosed(person: Person, code: number, reason: string): void {
-  expect(person.heard.at(-1)).toEqual({ kind: 'refusal', code: reason, refusedType: 0, retryAfterMs: 0 })
+  expect(person.heard.at(-1)).toEqual({
+    kind: 'refusal',
+    code: reason,
+    refusedType: 0,
+    retryAfterMs: 0,
+  })
   expect(person.line?.closedWith).toEqual({ code, reason })
 }
 

@@ -1,5 +1,5 @@
-// Generates random sequences of actions in a room. The steps are plain values, which fast-check can shrink and
-// print. `Conversation` runs them.
+// Generates random sequences of actions in a room. The steps are plain values, which fast-check can
+// shrink and print. `Conversation` runs them.
 
 import fc from 'fast-check'
 import { UNREAD_BYTES_MAX } from '../../../../protocol/core/room/server/limits.ts'
@@ -12,14 +12,20 @@ export const PEOPLE = 5
 const who = fc.nat(PEOPLE - 1)
 const metadata = fc.oneof(
   { weight: 9, arbitrary: fc.uint8Array({ maxLength: 4 }) },
-  { weight: 1, arbitrary: fc.integer({ min: 1_023, max: 1_026 }).map((length) => new Uint8Array(length)) },
+  {
+    weight: 1,
+    arbitrary: fc.integer({ min: 1_023, max: 1_026 }).map((length) => new Uint8Array(length)),
+  },
 )
 const size = fc.oneof(
   { weight: 9, arbitrary: fc.nat(20) },
   { weight: 1, arbitrary: fc.constantFrom(60_000, 65_530, 65_531) },
 )
 
-/** Generates a frame for the room. If the frame has a recipient, it uses one of that person's current or former addresses. */
+/**
+ * Generates a frame for the room. If the frame has a recipient, it uses one of that person's
+ * current or former addresses.
+ */
 const say = fc.oneof(
   fc.record({ say: fc.constantFrom('relay', 'signal'), to: who, past: fc.nat(3), bytes: size }),
   fc.record({ say: fc.constant('broadcast'), bytes: size }),
@@ -33,7 +39,12 @@ type Say = typeof say extends fc.Arbitrary<infer Value> ? Value : never
 export const step = fc.oneof(
   {
     weight: 3,
-    arbitrary: fc.record({ does: fc.constant('join'), who, metadata, version: fc.constantFrom(1, 1, 1, 2) }),
+    arbitrary: fc.record({
+      does: fc.constant('join'),
+      who,
+      metadata,
+      version: fc.constantFrom(1, 1, 1, 2),
+    }),
   },
   { weight: 2, arbitrary: fc.record({ does: fc.constant('resume'), who, metadata }) },
   { weight: 2, arbitrary: fc.record({ does: fc.constantFrom('close', 'break', 'vanish'), who }) },
@@ -49,11 +60,18 @@ export const step = fc.oneof(
   },
   {
     weight: 3,
-    arbitrary: fc.record({ does: fc.constant('batch'), who, frames: fc.array(say, { maxLength: 6 }) }),
+    arbitrary: fc.record({
+      does: fc.constant('batch'),
+      who,
+      frames: fc.array(say, { maxLength: 6 }),
+    }),
   },
   {
     weight: 3,
-    arbitrary: fc.record({ does: fc.constant('wait'), ms: fc.constantFrom(0, 1, 400, 9_000, 31_000) }),
+    arbitrary: fc.record({
+      does: fc.constant('wait'),
+      ms: fc.constantFrom(0, 1, 400, 9_000, 31_000),
+    }),
   },
 )
 export type Step = typeof step extends fc.Arbitrary<infer Value> ? Value : never
@@ -92,7 +110,8 @@ export class Conversation {
         for (let i = 0; i < step.times; i++) person.sendsBytes(this.#bytesOf(step.frame))
         return this.#believe(person, [step.frame])
       case 'batch':
-        // A frame's length must fit into two bytes. Even a frame of that maximum length makes the batch too large for the room.
+        // A frame's length must fit into two bytes. Even a frame of that maximum length makes the
+        // batch too large for the room.
         person.sends({
           kind: 'batch',
           frames: step.frames.map((frame) => this.#bytesOf(frame).subarray(0, 0xffff)),
@@ -102,7 +121,10 @@ export class Conversation {
     if (person.view.address !== undefined) this.addresses[step.who]!.push(person.view.address)
   }
 
-  /** Returns the number of messages that a step sends, and an upper bound on the number of frames that they contain. */
+  /**
+   * Returns the number of messages that a step sends, and an upper bound on the number of frames
+   * that they contain.
+   */
   sizeOf(step: Step): { readonly messages: number; readonly frames: number } {
     if (step.does === 'say') return { messages: step.times, frames: step.times * BATCH_FRAMES_MAX }
     if (step.does === 'batch') return { messages: 1, frames: Math.max(1, step.frames.length) }
@@ -133,7 +155,10 @@ export class Conversation {
     }
   }
 
-  /** If the room accepted new metadata, updates the person's expected metadata, which the other members' views must then match. */
+  /**
+   * If the room accepted new metadata, updates the person's expected metadata, which the other
+   * members' views must then match.
+   */
   #believe(person: Person, said: readonly Say[]): void {
     const own = said.some(({ say }) => say === 'metadata' || say === 'garbage')
     const taken = own ? this.room.metadataOf(person) : undefined

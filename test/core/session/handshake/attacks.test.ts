@@ -1,12 +1,18 @@
-// Tests attacks on the handshake. Each attacker follows the protocol except in the one respect that the
-// test examines.
+// Tests attacks on the handshake. Each attacker follows the protocol except in the one respect that
+// the test examines.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import { concat } from '../../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../../protocol/core/crypto/suite.ts'
 import type { Identity } from '../../../../protocol/core/identity/keys.ts'
-import type { Binding, MemberAddress } from '../../../../protocol/core/session/handshake/channel-binding.ts'
-import { SIGN_INITIATOR, SIGN_RESPONDER } from '../../../../protocol/core/session/handshake/key-schedule.ts'
+import type {
+  Binding,
+  MemberAddress,
+} from '../../../../protocol/core/session/handshake/channel-binding.ts'
+import {
+  SIGN_INITIATOR,
+  SIGN_RESPONDER,
+} from '../../../../protocol/core/session/handshake/key-schedule.ts'
 import { readAuth } from '../../../../protocol/core/session/handshake/layout.ts'
 import { suiteOf } from '../../crypto/suites.ts'
 import { type Claim, Forger, forgedM2 } from './forgery.ts'
@@ -19,7 +25,10 @@ beforeAll(async () => {
   peers = await cast(suite)
 })
 
-/** Returns a proof that presents the public key of `as` but is signed by `by`. It is honest if the two are the same. */
+/**
+ * Returns a proof that presents the public key of `as` but is signed by `by`. It is honest if the
+ * two are the same.
+ */
 const signed =
   (by: Identity, context: Uint8Array, as = by): Claim =>
   async (transcript) => {
@@ -60,7 +69,9 @@ describe('when the responder is impersonated, the initiator', () => {
 
   it('drops an M2 that is signed with the initiator’s own stolen key', async () => {
     expect(await answered(signed(peers.alice, SIGN_RESPONDER))).toEqual(drop('wrong-peer'))
-    expect(await answered(signed(peers.alice, SIGN_RESPONDER, peers.bob))).toEqual(drop('signature'))
+    expect(await answered(signed(peers.alice, SIGN_RESPONDER, peers.bob))).toEqual(
+      drop('signature'),
+    )
   })
 
   it('sends no M3 after a forged M2, and so does not reveal its identity', async () => {
@@ -82,11 +93,15 @@ describe('when the initiator is impersonated, the responder', () => {
   }
 
   it('accepts a hand-made M3 signed with the real key, which shows that the forging helper works', async () => {
-    expect(await dialled(signed(peers.alice, SIGN_INITIATOR))).toMatchObject({ kind: 'established' })
+    expect(await dialled(signed(peers.alice, SIGN_INITIATOR))).toMatchObject({
+      kind: 'established',
+    })
   })
 
   it('drops an M3 that is not signed with the key of the peer that it claims to be from', async () => {
-    expect(await dialled(signed(peers.mallory, SIGN_INITIATOR, peers.alice))).toEqual(drop('signature'))
+    expect(await dialled(signed(peers.mallory, SIGN_INITIATOR, peers.alice))).toEqual(
+      drop('signature'),
+    )
   })
 
   it('drops an M3 with a signature that the claimed peer made as a responder', async () => {
@@ -97,7 +112,10 @@ describe('when the initiator is impersonated, the responder', () => {
     expect(await dialled(signed(peers.bob, SIGN_INITIATOR, peers.alice))).toEqual(drop('signature'))
     // An attacker with Bob’s key can still connect as a second tab of Bob.
     const session = { peer: peers.bob.id }
-    expect(await dialled(signed(peers.bob, SIGN_INITIATOR))).toMatchObject({ kind: 'established', session })
+    expect(await dialled(signed(peers.bob, SIGN_INITIATOR))).toMatchObject({
+      kind: 'established',
+      session,
+    })
   })
 
   it('drops an M3 with a signature from an earlier handshake', async () => {
@@ -110,7 +128,8 @@ describe('when the initiator is impersonated, the responder', () => {
 
 describe('a man in the middle', () => {
   it('cannot reuse one peer’s proof in a handshake with the other', async () => {
-    // Mallory runs two handshakes: one with Alice in which she poses as Bob, and one with Bob in which she poses as Alice.
+    // Mallory runs two handshakes: one with Alice in which she poses as Bob, and one with Bob in
+    // which she poses as Alice.
     const alice = await dial(suite, peers.alice, peers.bob)
     const bob = await listen(suite, peers.bob)
     const forger = await Forger.dialling(suite, RELAY)
@@ -141,8 +160,8 @@ describe('a man in the middle', () => {
   it('cannot redirect a handshake to another peer', async () => {
     const alice = await dial(suite, peers.alice, peers.bob)
     const mallorys = await listen(suite, peers.mallory)
-    // Here Mallory is an honest peer to whom the M1 was redirected, so Alice gets a response from a peer that she did not
-    // dial.
+    // Here Mallory is an honest peer to whom the M1 was redirected, so Alice gets a response from a
+    // peer that she did not dial.
     expect(await alice.receive(await m2Of(mallorys, alice.m1))).toEqual(drop('wrong-peer'))
   })
 
@@ -159,17 +178,28 @@ describe('a man in the middle', () => {
       RELAY,
       { ...RELAY, network: 'demol', room: 'obby' } as Binding,
     ],
-    ['the initiator’s certificate', DTLS, { ...DTLS, initiator: new Uint8Array(32).fill(0x33) } as Binding],
-    ['the responder’s certificate', DTLS, { ...DTLS, responder: new Uint8Array(32).fill(0x33) } as Binding],
+    [
+      'the initiator’s certificate',
+      DTLS,
+      { ...DTLS, initiator: new Uint8Array(32).fill(0x33) } as Binding,
+    ],
+    [
+      'the responder’s certificate',
+      DTLS,
+      { ...DTLS, responder: new Uint8Array(32).fill(0x33) } as Binding,
+    ],
     ['which certificate belongs to which peer', DTLS, swapped(DTLS)],
     ['the kind of channel', RELAY, DTLS],
   ]
 
-  it.each(otherBindings)('a handshake fails if the ends disagree about %s', async (_, alices, bobs) => {
-    const alice = await dial(suite, peers.alice, peers.bob, { binding: alices })
-    const bob = await listen(suite, peers.bob, { binding: bobs })
-    expect(await alice.receive(await m2Of(bob, alice.m1))).toEqual(drop('unopened'))
-  })
+  it.each(otherBindings)(
+    'a handshake fails if the ends disagree about %s',
+    async (_, alices, bobs) => {
+      const alice = await dial(suite, peers.alice, peers.bob, { binding: alices })
+      const bob = await listen(suite, peers.bob, { binding: bobs })
+      expect(await alice.receive(await m2Of(bob, alice.m1))).toEqual(drop('unopened'))
+    },
+  )
 })
 
 function at(place: MemberAddress, address: number): MemberAddress {
@@ -203,7 +233,10 @@ describe('reflected and repeated messages', () => {
   })
 
   it('M1, M2 and M3 are dropped in a new handshake if they come from an old one', async () => {
-    const old = await meet(await dial(suite, peers.alice, peers.bob), await listen(suite, peers.bob))
+    const old = await meet(
+      await dial(suite, peers.alice, peers.bob),
+      await listen(suite, peers.bob),
+    )
     const bob = await listen(suite, peers.bob)
     expect(await bob.receive(old.m3)).toEqual(drop('unexpected'))
     await m2Of(bob, old.m1)

@@ -1,5 +1,6 @@
-// Tests that a handshake overwrites every secret as soon as it no longer needs it, however the handshake ends. Forward secrecy depends on
-// this, and no other test would notice a missing erasure.
+// Tests that a handshake overwrites every secret as soon as it no longer needs it, however the
+// handshake ends. Forward secrecy depends on this, and no other test would notice a missing
+// erasure.
 
 import { describe, expect, it } from 'vitest'
 import { makeHello } from '../../../../protocol/core/session/handshake/initiator.ts'
@@ -15,7 +16,10 @@ import { cast, DTLS, dial, drop, flipped, listen, m2Of, meet, RELAY } from './pe
 const plain = await suiteOf('native')
 const { alice, bob, mallory } = await cast(plain)
 
-/** `derived` returns the shared and derived secrets that are still in memory. A link's id is derived too, but is not secret. */
+/**
+ * `derived` returns the shared and derived secrets that are still in memory. A link's id is derived
+ * too, but is not secret.
+ */
 function watched() {
   const { suite, remaining } = watchSecrets(plain)
   const derived = () =>

@@ -1,10 +1,13 @@
-// Builds the handshake messages of an attacker that knows the protocol, has its own keys, and can modify any byte
-// between two peers. The messages are valid in every respect that the attacker controls, so each test reaches the one
-// check that it targets.
+// Builds the handshake messages of an attacker that knows the protocol, has its own keys, and can
+// modify any byte between two peers. The messages are valid in every respect that the attacker
+// controls, so each test reaches the one check that it targets.
 
 import { concat } from '../../../../protocol/core/base/bytes.ts'
 import type { KemKeyPair, Suite } from '../../../../protocol/core/crypto/suite.ts'
-import { type Binding, encodeBinding } from '../../../../protocol/core/session/handshake/channel-binding.ts'
+import {
+  type Binding,
+  encodeBinding,
+} from '../../../../protocol/core/session/handshake/channel-binding.ts'
 import { boxKeys, NAME, NONCE_0 } from '../../../../protocol/core/session/handshake/key-schedule.ts'
 import {
   type Auth,
@@ -38,7 +41,10 @@ export async function forgedM2(
   return concat([front, await (await suite.aead.key(keys.responder)).seal(NONCE_0, h2, content)])
 }
 
-/** An initiator that claims a false identity. It creates its own M1, so it can decrypt the M2 that it receives. */
+/**
+ * An initiator that claims a false identity. It creates its own M1, so it can decrypt the M2 that
+ * it receives.
+ */
 export class Forger {
   readonly m1: Uint8Array
   readonly #suite: Suite
@@ -64,7 +70,10 @@ export class Forger {
     if (m2 === undefined) throw new Error('the bytes are not a valid M2')
     const { hash, aead } = this.#suite
     const secret = await this.#pair.decapsulate(m2.ciphertext)
-    const h2 = await hash.sha256(await transcriptOf(this.#suite, this.m1, this.#binding), m2.covered)
+    const h2 = await hash.sha256(
+      await transcriptOf(this.#suite, this.m1, this.#binding),
+      m2.covered,
+    )
     const keys = await boxKeys(hash, secret ?? new Uint8Array(), h2)
     const content = await (await aead.key(keys.responder)).open(NONCE_0, h2, m2.box)
     return { h2, h3: await hash.sha256(h2, m2.box), keys, content }
@@ -72,7 +81,9 @@ export class Forger {
 
   async m3(m2: Uint8Array, content: (h3: Uint8Array) => Promise<Uint8Array>): Promise<Uint8Array> {
     const { h3, keys } = await this.read(m2)
-    return writeM3(await (await this.#suite.aead.key(keys.initiator)).seal(NONCE_0, h3, await content(h3)))
+    return writeM3(
+      await (await this.#suite.aead.key(keys.initiator)).seal(NONCE_0, h3, await content(h3)),
+    )
   }
 
   claiming(m2: Uint8Array, claim: Claim): Promise<Uint8Array> {

@@ -1,4 +1,5 @@
-// Checks the golden bytes of the handshake, using fixed randomness. Changing them changes the protocol.
+// Checks the golden bytes of the handshake, using fixed randomness. Changing them changes the
+// protocol.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../../protocol/core/base/bytes.ts'
@@ -18,7 +19,8 @@ beforeAll(async () => {
   met = await meet(await dial(suite, peers.alice, peers.bob), await listen(suite, peers.bob))
 })
 
-const secrets = ({ send, receive, root, paths, link }: Session) => [send, receive, root, paths, link].map(hex)
+const secrets = ({ send, receive, root, paths, link }: Session) =>
+  [send, receive, root, paths, link].map(hex)
 
 describe('golden bytes', () => {
   it('match for peer ids', () => {

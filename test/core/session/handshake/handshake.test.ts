@@ -1,4 +1,5 @@
-// Tests successful handshakes between all pairs of implementations, including handshakes with lost or repeated messages.
+// Tests successful handshakes between all pairs of implementations, including handshakes with lost
+// or repeated messages.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { Backend, Suite } from '../../../../protocol/core/crypto/suite.ts'
@@ -9,7 +10,10 @@ import { BACKENDS, suiteOf } from '../../crypto/suites.ts'
 import { type Cast, cast, DTLS, dial, drop, listen, m2Of, meet, RELAY } from './peer-pair.ts'
 
 /** The channel binding for another member of the same room. */
-const ELSEWHERE = { ...RELAY, responder: { address: 0x0003_0303, session: new Uint8Array(16).fill(3) } }
+const ELSEWHERE = {
+  ...RELAY,
+  responder: { address: 0x0003_0303, session: new Uint8Array(16).fill(3) },
+}
 
 const suites = {} as Record<Backend, Suite>
 const casts = {} as Record<Backend, Cast>
@@ -58,7 +62,10 @@ describe('a handshake', () => {
     const { alice, bob } = casts.native
     const seen = new Set<string>()
     for (let time = 0; time < 2; time++) {
-      const { alices } = await meet(await dial(suites.native, alice, bob), await listen(suites.native, bob))
+      const { alices } = await meet(
+        await dial(suites.native, alice, bob),
+        await listen(suites.native, bob),
+      )
       for (const secret of [alices.send, alices.receive, alices.root, alices.paths, alices.link])
         seen.add(Buffer.from(secret).toString('hex'))
     }
@@ -75,7 +82,9 @@ describe('a handshake', () => {
     const first = await initiator.receive(m2)
     const again = await initiator.receive(m2)
     expect(again).toEqual({ kind: 'again', m3: 'm3' in first && first.m3 })
-    expect(await responder.receive('m3' in again ? again.m3 : m2)).toMatchObject({ kind: 'established' })
+    expect(await responder.receive('m3' in again ? again.m3 : m2)).toMatchObject({
+      kind: 'established',
+    })
   })
 
   it('produces a single session from repeated and concurrent messages', async () => {
@@ -83,7 +92,9 @@ describe('a handshake', () => {
     const initiator = await dial(suites.native, alice, bob)
     const responder = await listen(suites.native, bob)
     const answers = await Promise.all([1, 2, 3].map(() => responder.receive(initiator.m1)))
-    const m2 = answers.flatMap((answer) => (answer.kind === 'answer' ? [answer.m2] : []))[0] as Uint8Array
+    const m2 = answers.flatMap((answer) =>
+      answer.kind === 'answer' ? [answer.m2] : [],
+    )[0] as Uint8Array
     expect(answers.filter(({ kind }) => kind === 'answer')).toHaveLength(1)
     const told = await Promise.all([1, 2, 3].map(() => initiator.receive(m2)))
     const m3s = told.flatMap((answer) => (answer.kind === 'established' ? [answer.m3] : []))
@@ -108,7 +119,10 @@ describe('a handshake', () => {
 
   it('accepts no message after close()', async () => {
     const { alice, bob } = casts.native
-    const [initiator, responder] = [await dial(suites.native, alice, bob), await listen(suites.native, bob)]
+    const [initiator, responder] = [
+      await dial(suites.native, alice, bob),
+      await listen(suites.native, bob),
+    ]
     const m2 = await m2Of(responder, initiator.m1)
     initiator.close()
     expect(await initiator.receive(m2)).toEqual(drop('unexpected'))
@@ -118,7 +132,10 @@ describe('a handshake', () => {
 
   it('has all its secrets overwritten by eraseSession()', async () => {
     const { alice, bob } = casts.native
-    const { alices } = await meet(await dial(suites.native, alice, bob), await listen(suites.native, bob))
+    const { alices } = await meet(
+      await dial(suites.native, alice, bob),
+      await listen(suites.native, bob),
+    )
     eraseSession(alices)
     for (const secret of [alices.send, alices.receive, alices.root, alices.paths])
       expect(secret).toEqual(new Uint8Array(32))

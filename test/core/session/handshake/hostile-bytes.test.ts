@@ -1,15 +1,26 @@
-// Feeds random and corrupted messages to the handshake. No input may throw, a message with a flipped bit must never be
-// accepted, and the real message must still be accepted afterwards.
+// Feeds random and corrupted messages to the handshake. No input may throw, a message with a
+// flipped bit must never be accepted, and the real message must still be accepted afterwards.
 
 import fc from 'fast-check'
-import { cases } from '../../../support/cases.ts'
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { Backend, Suite } from '../../../../protocol/core/crypto/suite.ts'
 import { encodeBinding } from '../../../../protocol/core/session/handshake/channel-binding.ts'
 import { LENGTH, typeOf } from '../../../../protocol/core/session/handshake/layout.ts'
 import { PathJoiner, readJoining } from '../../../../protocol/core/session/handshake/path-joiner.ts'
+import { cases } from '../../../support/cases.ts'
 import { BACKENDS, suiteOf } from '../../crypto/suites.ts'
-import { type Cast, cast, dial, drop, flipped, listen, m2Of, meet, patched, RELAY } from './peer-pair.ts'
+import {
+  type Cast,
+  cast,
+  dial,
+  drop,
+  flipped,
+  listen,
+  m2Of,
+  meet,
+  patched,
+  RELAY,
+} from './peer-pair.ts'
 
 const suites = {} as Record<Backend, Suite>
 let suite: Suite
@@ -20,7 +31,9 @@ beforeAll(async () => {
   peers = await cast(suite)
 })
 
-/** Returns the positions of the first and last bit of each field, given the fields' byte offsets. */
+/**
+ * Returns the positions of the first and last bit of each field, given the fields' byte offsets.
+ */
 const edges = (...begins: readonly number[]) =>
   begins.flatMap((at) => [at * 8, at * 8 - 1]).filter((bit) => bit >= 0)
 const M1_EDGES = edges(0, 4, 5, 6, 38, 38 + 1184, 1254)
@@ -29,7 +42,10 @@ const M3_EDGES = edges(0, 4, 5, 6, 6 + 1952, 5283 - 16, 5283).filter((bit) => bi
 
 const anyBit = (length: number) => fc.integer({ min: 0, max: length * 8 - 1 })
 const within = (bits: readonly number[], length: number) => bits.filter((bit) => bit < length * 8)
-const many = (bits: readonly number[]) => ({ numRuns: cases(120), examples: bits.map((bit): [number] => [bit]) })
+const many = (bits: readonly number[]) => ({
+  numRuns: cases(120),
+  examples: bits.map((bit): [number] => [bit]),
+})
 
 describe('bit flips', () => {
   it('a flipped bit in M1 is detected when the initiator receives the answer', async () => {
@@ -71,7 +87,8 @@ describe('wrong lengths', () => {
     const bob = await listen(suite, peers.bob)
     const m2 = await m2Of(await listen(suite, peers.bob), alice.m1)
     for (const length of [0, 1, 4, 5, 6, 1261, 1263, 5542, 6696, 65_535]) {
-      const resized = (bytes: Uint8Array) => patched(new Uint8Array(length), 0, bytes.subarray(0, length))
+      const resized = (bytes: Uint8Array) =>
+        patched(new Uint8Array(length), 0, bytes.subarray(0, length))
       if (length !== LENGTH.m2) expect(await alice.receive(resized(m2))).toEqual(drop('malformed'))
       expect((await bob.receive(resized(alice.m1))).kind).toBe('drop')
     }
@@ -79,7 +96,10 @@ describe('wrong lengths', () => {
 })
 
 describe('random bytes', () => {
-  /** Random bytes rarely contain the right magic number, so some messages are given a valid header and length. */
+  /**
+   * Random bytes rarely contain the right magic number, so some messages are given a valid header
+   * and length.
+   */
   const lengths = Object.values(LENGTH)
   const messages = fc.oneof(
     fc.uint8Array({ maxLength: 7_000 }),
@@ -97,7 +117,10 @@ describe('random bytes', () => {
   )
 
   it('are dropped by each receiver, without an exception', async () => {
-    const { bobs } = await meet(await dial(suite, peers.alice, peers.bob), await listen(suite, peers.bob))
+    const { bobs } = await meet(
+      await dial(suite, peers.alice, peers.bob),
+      await listen(suite, peers.bob),
+    )
     const alice = await dial(suite, peers.alice, peers.bob)
     const bob = await listen(suite, peers.bob)
     const answered = await listen(suite, peers.bob)
@@ -117,32 +140,35 @@ describe('random bytes', () => {
     )
   })
 
-  it.each(BACKENDS)('invalid keys and ciphertexts are dropped with %s cryptography', async (backend) => {
-    const own = suites[backend]
-    const [ours, theirs] = [await cast(own), peers]
-    for (const filling of [0, 1, 255]) {
-      const alice = await dial(own, ours.alice, theirs.bob)
-      const m2 = await m2Of(await listen(suite, theirs.bob), alice.m1)
-      for (const [from, to] of [
-        [38, 1158],
-        [38, 1126],
-        [1126, 1158],
-      ] as const) {
-        const forged = patched(m2, from, new Uint8Array(to - from).fill(filling))
-        expect((await alice.receive(forged)).kind).toBe('drop')
+  it.each(BACKENDS)(
+    'invalid keys and ciphertexts are dropped with %s cryptography',
+    async (backend) => {
+      const own = suites[backend]
+      const [ours, theirs] = [await cast(own), peers]
+      for (const filling of [0, 1, 255]) {
+        const alice = await dial(own, ours.alice, theirs.bob)
+        const m2 = await m2Of(await listen(suite, theirs.bob), alice.m1)
+        for (const [from, to] of [
+          [38, 1158],
+          [38, 1126],
+          [1126, 1158],
+        ] as const) {
+          const forged = patched(m2, from, new Uint8Array(to - from).fill(filling))
+          expect((await alice.receive(forged)).kind).toBe('drop')
+        }
+        for (const [from, to] of [
+          [38, 1254],
+          [38, 1222],
+          [1222, 1254],
+        ] as const) {
+          const bob = await listen(own, theirs.bob)
+          const forged = patched(alice.m1, from, new Uint8Array(to - from).fill(filling))
+          const answer = await bob.receive(forged)
+          if (answer.kind === 'drop') expect(answer.reason).toBe('not-a-key')
+        }
       }
-      for (const [from, to] of [
-        [38, 1254],
-        [38, 1222],
-        [1222, 1254],
-      ] as const) {
-        const bob = await listen(own, theirs.bob)
-        const forged = patched(alice.m1, from, new Uint8Array(to - from).fill(filling))
-        const answer = await bob.receive(forged)
-        if (answer.kind === 'drop') expect(answer.reason).toBe('not-a-key')
-      }
-    }
-  })
+    },
+  )
 })
 
 it('a channel binding encodes the network name and the room name unambiguously', async () => {

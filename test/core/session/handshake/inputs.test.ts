@@ -1,4 +1,5 @@
-// Tests how a handshake treats its inputs: buffers that the caller reuses, invalid keys, and channel bindings at their limits.
+// Tests how a handshake treats its inputs: buffers that the caller reuses, invalid keys, and
+// channel bindings at their limits.
 
 import { expect, it } from 'vitest'
 import { SIZES } from '../../../../protocol/core/crypto/suite.ts'
@@ -23,18 +24,25 @@ function reusing<Result>(bytes: Uint8Array, use: (buffer: Uint8Array) => Result)
 
 it('a caller may reuse its buffers', async () => {
   const id = bob.id.slice()
-  const [initiator, responder] = [await dial(suite, alice, { ...bob, id }), await listen(suite, bob)]
+  const [initiator, responder] = [
+    await dial(suite, alice, { ...bob, id }),
+    await listen(suite, bob),
+  ]
   id.fill(0)
   const m2 = await reusing(initiator.m1, (bytes) => m2Of(responder, bytes))
   expect(await m2Of(responder, initiator.m1)).toEqual(m2)
-  expect(await reusing(m2, (bytes) => initiator.receive(bytes))).toMatchObject({ session: { peer: bob.id } })
+  expect(await reusing(m2, (bytes) => initiator.receive(bytes))).toMatchObject({
+    session: { peer: bob.id },
+  })
   expect(await initiator.receive(m2)).toMatchObject({ kind: 'again' })
 })
 
 it('a curve point of small order is dropped, and the handshake can still finish', async () => {
   const [initiator, responder] = [await dial(suite, alice, bob), await listen(suite, bob)]
   const zero = new Uint8Array(32)
-  expect(await responder.receive(patched(initiator.m1, LENGTH.m1 - 32, zero))).toEqual(drop('not-a-key'))
+  expect(await responder.receive(patched(initiator.m1, LENGTH.m1 - 32, zero))).toEqual(
+    drop('not-a-key'),
+  )
   const m2 = await m2Of(responder, initiator.m1)
   expect(await initiator.receive(patched(m2, COVERED.m2 - 32, zero))).toEqual(drop('not-a-key'))
   expect(await initiator.receive(m2)).toMatchObject({ kind: 'established' })
@@ -59,8 +67,11 @@ it('a failure to hash the transcript is reported by receive(), and is not an unh
 })
 
 it('a relay binding accepts only values that its encoding can distinguish', async () => {
-  const encode = (change: Partial<RelayBinding>) => encodeBinding(suite.hash, { ...RELAY, ...change })
-  const at = (address: number, length = 16) => ({ initiator: { address, session: new Uint8Array(length) } })
+  const encode = (change: Partial<RelayBinding>) =>
+    encodeBinding(suite.hash, { ...RELAY, ...change })
+  const at = (address: number, length = 16) => ({
+    initiator: { address, session: new Uint8Array(length) },
+  })
   for (const valid of [{ room: 'x'.repeat(0xffff) }, at(0), at(2 ** 32 - 1)])
     expect(await encode(valid)).toHaveLength(2 + SIZES.hash)
   await expect(encode({ room: 'x'.repeat(0x1_0000) })).rejects.toThrow('too long')

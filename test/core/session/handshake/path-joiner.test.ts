@@ -1,10 +1,13 @@
-// Tests adding a path to an existing link. A path number can be used only once, only if both ends see the same channel, and only by
-// the link's two peers.
+// Tests adding a path to an existing link. A path number can be used only once, only if both ends
+// see the same channel, and only by the link's two peers.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import { concat } from '../../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../../protocol/core/crypto/suite.ts'
-import { type Binding, encodeBinding } from '../../../../protocol/core/session/handshake/channel-binding.ts'
+import {
+  type Binding,
+  encodeBinding,
+} from '../../../../protocol/core/session/handshake/channel-binding.ts'
 import { expand, PATH_JOIN } from '../../../../protocol/core/session/handshake/key-schedule.ts'
 import {
   coveredJoining,
@@ -38,7 +41,8 @@ async function started(joins: PathJoiner, binding = DTLS): Promise<Join> {
 
 async function accepted(joins: PathJoiner, message: Uint8Array, binding = DTLS) {
   const answer = await joins.receive(message, binding)
-  if (answer.kind !== 'accepted') throw new Error(`expected an acceptance, but got ${JSON.stringify(answer)}`)
+  if (answer.kind !== 'accepted')
+    throw new Error(`expected an acceptance, but got ${JSON.stringify(answer)}`)
   return answer
 }
 
@@ -64,7 +68,12 @@ describe('joining a path', () => {
     const { alice, bob } = both()
     const join = await started(alice)
     const { accept } = await accepted(bob, join.message)
-    expect(await accepted(bob, join.message)).toEqual({ kind: 'accepted', accept, path: 2, again: true })
+    expect(await accepted(bob, join.message)).toEqual({
+      kind: 'accepted',
+      accept,
+      path: 2,
+      again: true,
+    })
   })
 
   it('a later join on the same channel replaces an earlier one', async () => {
@@ -135,15 +144,20 @@ describe('refused joins', () => {
     const join = await started(alice)
     expect(await new PathJoiner(suite, stranger).receive(join.message, DTLS)).toEqual(drop('mac'))
     const other = { ...copy(sessions.bobs), link: suite.random(16) }
-    expect(await new PathJoiner(suite, other).receive(join.message, DTLS)).toEqual(drop('unexpected'))
+    expect(await new PathJoiner(suite, other).receive(join.message, DTLS)).toEqual(
+      drop('unexpected'),
+    )
   })
 
   it('a join is dropped if it is reflected to its sender', async () => {
     const { alice, bob } = both()
     const join = await started(alice)
     expect(await alice.receive(join.message, DTLS)).toEqual(drop('unexpected'))
-    // The MAC covers the role of the joining peer, so changing the path number does not make the join valid.
-    expect(await alice.receive(patched(join.message, 6, Uint8Array.of(0, 1)), DTLS)).toEqual(drop('mac'))
+    // The MAC covers the role of the joining peer, so changing the path number does not make the
+    // join valid.
+    expect(await alice.receive(patched(join.message, 6, Uint8Array.of(0, 1)), DTLS)).toEqual(
+      drop('mac'),
+    )
     expect(await join.receive(patched(join.message, 4, Uint8Array.of(5)))).toEqual(drop('mac'))
     const { accept } = await accepted(bob, join.message)
     expect(await bob.receive(patched(accept, 4, Uint8Array.of(4)), DTLS)).toEqual(drop('mac'))

@@ -1,10 +1,20 @@
-// Helpers for the handshake tests, which involve two peers that connect and an attacker between them.
+// Helpers for the handshake tests, which involve two peers that connect and an attacker between
+// them.
 
 import type { Suite } from '../../../../protocol/core/crypto/suite.ts'
 import { type Identity, identityFromSeed } from '../../../../protocol/core/identity/keys.ts'
-import type { Binding, RelayBinding } from '../../../../protocol/core/session/handshake/channel-binding.ts'
-import { Initiator, type InitiatorOptions } from '../../../../protocol/core/session/handshake/initiator.ts'
-import { Responder, type ResponderOptions } from '../../../../protocol/core/session/handshake/responder.ts'
+import type {
+  Binding,
+  RelayBinding,
+} from '../../../../protocol/core/session/handshake/channel-binding.ts'
+import {
+  Initiator,
+  type InitiatorOptions,
+} from '../../../../protocol/core/session/handshake/initiator.ts'
+import {
+  Responder,
+  type ResponderOptions,
+} from '../../../../protocol/core/session/handshake/responder.ts'
 import type { Session } from '../../../../protocol/core/session/handshake/session.ts'
 
 export const NOW = 1_800_000_000_000
@@ -37,12 +47,18 @@ export interface Cast {
 }
 
 export async function cast(suite: Suite): Promise<Cast> {
-  const [alice, bob, mallory] = await Promise.all([1, 2, 3].map((number) => identityNo(suite, number)))
+  const [alice, bob, mallory] = await Promise.all(
+    [1, 2, 3].map((number) => identityNo(suite, number)),
+  )
   return { alice, bob, mallory } as Cast
 }
 
-export const dial = (suite: Suite, from: Identity, to: Identity, more: Partial<InitiatorOptions> = {}) =>
-  Initiator.start(suite, { identity: from, peer: to.id, binding: RELAY, ...more })
+export const dial = (
+  suite: Suite,
+  from: Identity,
+  to: Identity,
+  more: Partial<InitiatorOptions> = {},
+) => Initiator.start(suite, { identity: from, peer: to.id, binding: RELAY, ...more })
 
 export const listen = (suite: Suite, identity: Identity, more: Partial<ResponderOptions> = {}) =>
   Responder.listen(suite, { identity, binding: RELAY, ...more })
@@ -64,9 +80,11 @@ export interface Met {
 export async function meet(initiator: Initiator, responder: Responder): Promise<Met> {
   const m2 = await m2Of(responder, initiator.m1)
   const told = await initiator.receive(m2)
-  if (told.kind !== 'established') throw new Error(`expected an M3, but got ${JSON.stringify(told)}`)
+  if (told.kind !== 'established')
+    throw new Error(`expected an M3, but got ${JSON.stringify(told)}`)
   const done = await responder.receive(told.m3)
-  if (done.kind !== 'established') throw new Error(`expected a session, but got ${JSON.stringify(done)}`)
+  if (done.kind !== 'established')
+    throw new Error(`expected a session, but got ${JSON.stringify(done)}`)
   return { m1: initiator.m1, m2, m3: told.m3, alices: told.session, bobs: done.session }
 }
 

@@ -1,4 +1,5 @@
-// Tests that handshakes in a large room wait for messages that may be queued, and still recover from messages that are lost.
+// Tests that handshakes in a large room wait for messages that may be queued, and still recover
+// from messages that are lost.
 
 import { expect, it } from 'vitest'
 import { HandshakeLoad } from '../../../../protocol/core/session/key-exchange/handshake-load.ts'

@@ -1,5 +1,5 @@
-// Drives a key exchange machine without any cryptography. The test supplies the result of each task, and effects are
-// recorded as short strings.
+// Drives a key exchange machine without any cryptography. The test supplies the result of each
+// task, and effects are recorded as short strings.
 
 import type { PathName } from '../../../../protocol/core/base/traffic.ts'
 import type { MessageType } from '../../../../protocol/core/session/handshake/layout.ts'
@@ -28,7 +28,10 @@ export class Script {
     return effects.map(inWords)
   }
 
-  /** Returns the id of the most recently started task. If `as` is given, only tasks of that kind are considered. */
+  /**
+   * Returns the id of the most recently started task. If `as` is given, only tasks of that kind are
+   * considered.
+   */
   task(as?: string): number {
     const found = this.#begun.findLast((begun) => as === undefined || begun.as === as)
     if (found === undefined) throw new Error(`no ${as ?? 'task'} was begun`)
@@ -73,7 +76,9 @@ export class Script {
     return this.result(task, { kind: 'joined', number, reply: bytes })
   }
 
-  /** Advances the time and runs the due timers. Returns the effects, each with its delay in seconds. */
+  /**
+   * Advances the time and runs the due timers. Returns the effects, each with its delay in seconds.
+   */
   after(ms: number): string[] {
     const sinceMs = this.nowMs
     const untilMs = sinceMs + ms

@@ -1,5 +1,5 @@
-// Tests when the key exchange machine starts a handshake, on which path, and in which role. The tests supply the
-// results of its tasks.
+// Tests when the key exchange machine starts a handshake, on which path, and in which role. The
+// tests supply the results of its tasks.
 
 import { describe, expect, it } from 'vitest'
 import { Script } from './machine-driver.ts'
@@ -34,7 +34,10 @@ describe('dialling', () => {
     expect(script.wants()).toEqual(['dial 1 on 3'])
     for (const [task, way] of [2, 1, 3, 2].entries()) {
       script.says(task + 1, 'm1')
-      expect(script.after(7_000).slice(2)).toEqual([`7: end ${task + 1}`, `7: dial ${task + 2} on ${way}`])
+      expect(script.after(7_000).slice(2)).toEqual([
+        `7: end ${task + 1}`,
+        `7: dial ${task + 2} on ${way}`,
+      ])
     }
   })
 
@@ -117,7 +120,11 @@ describe('answering', () => {
     script.hears(1, 'm1')
     script.says(1, 'm2')
     expect(script.hears(1, 'm3')).toEqual(['feed 1 m3'])
-    expect(script.established(1, 'responder')).toEqual(['end 1', 'attach 1 as number 0 of 1', 'open 1'])
+    expect(script.established(1, 'responder')).toEqual([
+      'end 1',
+      'attach 1 as number 0 of 1',
+      'open 1',
+    ])
   })
 
   it('continues after a forged M3', () => {
@@ -163,7 +170,11 @@ describe('when both peers dial at once', () => {
 
   it('the handshake that was started by the peer with the smaller id wins', () => {
     expect(dialled(true).hears(1, 'm1', 'theirs')).toEqual([])
-    expect(dialled(false).hears(1, 'm1', 'theirs')).toEqual(['end 1', 'answer 2 on 1', 'feed 2 theirs'])
+    expect(dialled(false).hears(1, 'm1', 'theirs')).toEqual([
+      'end 1',
+      'answer 2 on 1',
+      'feed 2 theirs',
+    ])
   })
 
   describe('after the peer with the smaller id has sent M1 three times without a response', () => {

@@ -1,5 +1,5 @@
-// Tests how a session is extended to additional paths, and when a new session replaces it. The tests supply the results
-// of the machine’s tasks.
+// Tests how a session is extended to additional paths, and when a new session replaces it. The
+// tests supply the results of the machine’s tasks.
 
 import { describe, expect, it } from 'vitest'
 import { SESSION_LIFE_MS } from '../../../../protocol/core/session/key-exchange/machine.ts'
@@ -19,7 +19,11 @@ describe('additional paths', () => {
     const script = Script.with('responder')
     expect(script.up(2, 'webrtc')).toEqual([])
     expect(script.hears(2, 'join')).toEqual(['accept 2 on 2', 'feed 2 join'])
-    expect(script.joined(2, 4, 'accept')).toEqual(['end 2', 'say accept on 2', 'attach 2 as number 4 of 1'])
+    expect(script.joined(2, 4, 'accept')).toEqual([
+      'end 2',
+      'say accept on 2',
+      'attach 2 as number 4 of 1',
+    ])
     expect(script.give({ kind: 'received', session: 1, path: 2 })).toEqual(['open 2'])
     expect(script.give({ kind: 'received', session: 1, path: 2 })).toEqual([])
   })
@@ -28,7 +32,12 @@ describe('additional paths', () => {
     const script = Script.with('initiator')
     script.up(2, 'webrtc')
     script.says(2, 'join')
-    expect(script.after(20_000)).toEqual(['1: say join on 2', '3: say join on 2', '7: end 2', '7: giveUp 2'])
+    expect(script.after(20_000)).toEqual([
+      '1: say join on 2',
+      '3: say join on 2',
+      '7: end 2',
+      '7: giveUp 2',
+    ])
     expect(script.hears(2, 'accept')).toEqual(['drop unexpected'])
     expect(script.wants()).toEqual([])
   })

@@ -1,8 +1,7 @@
-// Feeds the key exchange machine random inputs from peers, rooms, tasks and hosts. The machine never loops, its
-// effects are consistent, and it releases everything that it holds.
+// Feeds the key exchange machine random inputs from peers, rooms, tasks and hosts. The machine
+// never loops, its effects are consistent, and it releases everything that it holds.
 
 import fc from 'fast-check'
-import { cases } from '../../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import {
   type KeyExchangeEffect,
@@ -10,6 +9,7 @@ import {
   KeyExchangeMachine,
   type TaskResult,
 } from '../../../../protocol/core/session/key-exchange/machine.ts'
+import { cases } from '../../../support/cases.ts'
 import { expectReleased } from '../../../support/released.ts'
 import { KEY_EXCHANGE } from '../../resources.ts'
 
@@ -37,14 +37,17 @@ class Watch {
         if (!this.tasks.delete(effect.task)) throw new Error(`${effect.task} ended twice`)
         return
       case 'feed':
-        if (!this.tasks.has(effect.task)) throw new Error(`task ${effect.task} got input after it ended`)
+        if (!this.tasks.has(effect.task))
+          throw new Error(`task ${effect.task} got input after it ended`)
         return
       case 'retire':
-        if (!this.sessions.delete(effect.session)) throw new Error(`${effect.session} retired twice`)
+        if (!this.sessions.delete(effect.session))
+          throw new Error(`${effect.session} retired twice`)
         return
       case 'attach':
         if (effect.session !== this.current) {
-          if (this.attached.size > 0) throw new Error('paths are still attached to the previous session')
+          if (this.attached.size > 0)
+            throw new Error('paths are still attached to the previous session')
           if (!this.sessions.has(effect.session))
             throw new Error('attached to a session that is not established')
           this.current = effect.session
@@ -52,7 +55,8 @@ class Watch {
         this.attached.set(effect.path, effect.number)
         return
       case 'open':
-        if (!this.attached.has(effect.path)) throw new Error('a path was opened before it was attached')
+        if (!this.attached.has(effect.path))
+          throw new Error('a path was opened before it was attached')
         this.open.add(effect.path)
         return
       case 'detach':
@@ -130,7 +134,12 @@ class Run {
         this.watch.open.delete(path)
         return this.give({ kind: 'pathDown', path })
       case 'message':
-        return this.give({ kind: 'message', path, type: TYPES[a % TYPES.length] as 'm1', bytes: bytes(c) })
+        return this.give({
+          kind: 'message',
+          path,
+          type: TYPES[a % TYPES.length] as 'm1',
+          bytes: bytes(c),
+        })
       case 'result':
         return this.#result(a, b, c)
       case 'received': {
@@ -152,7 +161,8 @@ class Run {
   #result(a: number, b: number, c: number): void {
     const tasks = [...this.watch.tasks.values()]
     const begun = tasks[a % Math.max(1, tasks.length)]
-    if (begun === undefined) return this.give({ kind: 'result', task: b, result: { kind: 'impossible' } })
+    if (begun === undefined)
+      return this.give({ kind: 'result', task: b, result: { kind: 'impossible' } })
     const { as, task } = begun
     const reply = c % 2 ? bytes(c) : undefined
     const result: TaskResult[] = [
@@ -173,7 +183,8 @@ class Run {
         task,
         result: { kind: 'established', role, reply: said },
       })
-      if (known < this.watch.sessions.size) throw new Error('a session appeared that no task established')
+      if (known < this.watch.sessions.size)
+        throw new Error('a session appeared that no task established')
       return
     }
     this.give({ kind: 'result', task, result: result[b % result.length] as TaskResult })
@@ -181,7 +192,11 @@ class Run {
 
   waits(ms: number): void {
     const untilMs = this.nowMs + ms
-    for (let at = this.machine.wakeAtMs; at !== undefined && at <= untilMs; at = this.machine.wakeAtMs) {
+    for (
+      let at = this.machine.wakeAtMs;
+      at !== undefined && at <= untilMs;
+      at = this.machine.wakeAtMs
+    ) {
       this.nowMs = Math.max(this.nowMs, at)
       this.give({ kind: 'wake' })
       const next = this.machine.wakeAtMs
@@ -199,8 +214,10 @@ describe('the key exchange machine', () => {
         const run = new Run(ours)
         for (const each of steps) {
           run.takes(each)
-          const of = (...as: string[]) => [...run.watch.tasks.values()].filter((task) => as.includes(task.as))
-          // There can be one dial in progress, one finished dial that is kept to resend M3, and one response in progress.
+          const of = (...as: string[]) =>
+            [...run.watch.tasks.values()].filter((task) => as.includes(task.as))
+          // There can be one dial in progress, one finished dial that is kept to resend M3, and one
+          // response in progress.
           expect(of('dial').length).toBeLessThanOrEqual(2)
           expect(of('answer').length).toBeLessThanOrEqual(1)
           expect(run.watch.sessions.size).toBeLessThanOrEqual(2)

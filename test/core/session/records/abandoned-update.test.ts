@@ -35,7 +35,11 @@ it('erases the unused secret key when two calls make an offer at once', async ()
 
 it('erases the new keys if the link closes while the responder derives them', async () => {
   const { alice, bob, remaining } = await watched('bob')
-  const answering = bob.rekeying.receive('rekeyOffer', (await alice.rekeying.offer()) as Uint8Array, 0)
+  const answering = bob.rekeying.receive(
+    'rekeyOffer',
+    (await alice.rekeying.offer()) as Uint8Array,
+    0,
+  )
   close(bob)
   expect(await answering).toEqual(drop('unexpected'))
   expect(remaining('shared', 'expanded')).toEqual([])
@@ -43,7 +47,11 @@ it('erases the new keys if the link closes while the responder derives them', as
 
 it('erases the new keys if the link closes while the initiator derives them', async () => {
   const { alice, bob, remaining } = await watched('alice')
-  const answer = await bob.rekeying.receive('rekeyOffer', (await alice.rekeying.offer()) as Uint8Array, 0)
+  const answer = await bob.rekeying.receive(
+    'rekeyOffer',
+    (await alice.rekeying.offer()) as Uint8Array,
+    0,
+  )
   if (answer.kind !== 'send') throw new Error('the responder did not answer')
   const finishing = alice.rekeying.receive('rekeyAnswer', answer.body, 0)
   close(alice)

@@ -1,4 +1,5 @@
-// Tests which of a link's secrets are in memory after each kind of event. A secret that outlives its use weakens forward secrecy.
+// Tests which of a link's secrets are in memory after each kind of event. A secret that outlives
+// its use weakens forward secrecy.
 
 import { expect, it } from 'vitest'
 import { SIZES } from '../../../../protocol/core/crypto/suite.ts'
@@ -12,7 +13,10 @@ import { End, exchange, GOSSIP, passes } from './record-pair.ts'
 
 const plain = await suiteOf('native')
 
-/** `secrets` counts the secrets that remain, whether the suite derived them or the link started with them. IVs are not counted. */
+/**
+ * `secrets` counts the secrets that remain, whether the suite derived them or the link started with
+ * them. IVs are not counted.
+ */
 function watched(role: 'initiator' | 'responder') {
   const { suite, remaining } = watchSecrets(plain)
   const seen = new Set<Uint8Array>()
@@ -58,9 +62,11 @@ it('a sender keeps one secret, and a receiver keeps a limited number for a limit
   expect([bob.secrets(), bob.layer.wakeAtMs]).toEqual([2, OLD_EPOCH_MS + 1])
   await alice.says('a second record in this epoch', GOSSIP)
   await close(alice, bob)
-  expect([...alice.remaining('expanded'), ...bob.remaining('expanded'), bob.layer.wakeAtMs]).toEqual([
-    undefined,
-  ])
+  expect([
+    ...alice.remaining('expanded'),
+    ...bob.remaining('expanded'),
+    bob.layer.wakeAtMs,
+  ]).toEqual([undefined])
 })
 
 it('the secrets that were derived for a forged record are erased', async () => {
@@ -73,7 +79,10 @@ it('the secrets that were derived for a forged record are erased', async () => {
 
 it('a key update leaves only the new root and the new traffic secrets', async () => {
   const { alice, bob } = pair()
-  const talk = async () => [await bob.hears(await alice.says('a')), await alice.hears(await bob.says('b'))]
+  const talk = async () => [
+    await bob.hears(await alice.says('a')),
+    await alice.hears(await bob.says('b')),
+  ]
   await talk()
   await exchange(alice, bob)
   expect(await talk()).toEqual(['a', 'b'])

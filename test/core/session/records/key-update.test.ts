@@ -1,5 +1,5 @@
-// Tests key updates within a link. No record is lost during an update, and only the two peers can start
-// one. An attacker with the old keys cannot decrypt new records.
+// Tests key updates within a link. No record is lost during an update, and only the two peers can
+// start one. An attacker with the old keys cannot decrypt new records.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { Backend, Encapsulated, Kem, Suite } from '../../../../protocol/core/crypto/suite.ts'
@@ -32,8 +32,12 @@ describe.each(BACKENDS.flatMap((one) => BACKENDS.map((other) => [one, other] as 
         expect(generationOf(done)).toBe(generation)
         expect(await alice.hears(before)).toBe('old keys still')
         expect(await bob.hears(done)).toBe('')
-        expect(await bob.rekeying.receive('rekeyDone', new Uint8Array(), 0)).toMatchObject({ kind: 'send' })
-        expect(await alice.rekeying.receive('rekeyDone', new Uint8Array(), 0)).toEqual({ kind: 'nothing' })
+        expect(await bob.rekeying.receive('rekeyDone', new Uint8Array(), 0)).toMatchObject({
+          kind: 'send',
+        })
+        expect(await alice.rekeying.receive('rekeyDone', new Uint8Array(), 0)).toEqual({
+          kind: 'nothing',
+        })
         const after = await bob.says('new keys')
         expect(generationOf(after)).toBe(generation)
         expect(await alice.hears(after)).toBe('new keys')
@@ -65,7 +69,10 @@ describe('key updates', () => {
     expect(busy.alice.rekeying.due(0)).toBe(true)
   })
 
-  /** Returns the result of an eavesdropper's attempt to decrypt a new record, when it knows either the old keys or the new secret. */
+  /**
+   * Returns the result of an eavesdropper's attempt to decrypt a new record, when it knows either
+   * the old keys or the new secret.
+   */
   async function eavesdropped(knows: 'the keys before' | 'the fresh secret') {
     let made: Encapsulated | undefined
     const watched: Kem = {
@@ -122,11 +129,15 @@ describe('key updates', () => {
     const offers = await Promise.all([alice.rekeying.offer(), alice.rekeying.offer()])
     expect(offers[0]).toEqual(offers[1])
     const offer = offers[0] as Uint8Array
-    const answers = await Promise.all([1, 2].map(() => bob.rekeying.receive('rekeyOffer', offer, 0)))
+    const answers = await Promise.all(
+      [1, 2].map(() => bob.rekeying.receive('rekeyOffer', offer, 0)),
+    )
     const good = answers.filter(({ kind }) => kind === 'send')
     expect(good).toHaveLength(1)
     const answer = await sent(Promise.resolve(good[0] as (typeof answers)[0]))
-    const done = await Promise.all([1, 2].map(() => alice.rekeying.receive('rekeyAnswer', answer, 0)))
+    const done = await Promise.all(
+      [1, 2].map(() => alice.rekeying.receive('rekeyAnswer', answer, 0)),
+    )
     expect(done.filter(({ kind }) => kind === 'send')).toHaveLength(1)
     expect(await bob.hears(await alice.says('hello'))).toBe('hello')
     expect(await alice.hears(await bob.says('hello'))).toBe('hello')
@@ -178,7 +189,9 @@ describe('key updates', () => {
     const { alice, bob } = ends(suite)
     const offer = await offered(alice)
     expect(await alice.rekeying.receive('rekeyOffer', offer, 0)).toEqual(drop('unexpected'))
-    expect(await bob.rekeying.receive('rekeyAnswer', new Uint8Array(1124), 0)).toEqual(drop('unexpected'))
+    expect(await bob.rekeying.receive('rekeyAnswer', new Uint8Array(1124), 0)).toEqual(
+      drop('unexpected'),
+    )
     const skipping = offer.slice()
     skipping[3] = 2
     expect(await bob.rekeying.receive('rekeyOffer', skipping, 0)).toEqual(drop('unexpected'))
@@ -189,9 +202,9 @@ describe('key updates', () => {
     // Starting a second generation before the first is in use would leave a record without keys.
     await sent(bob.rekeying.receive('rekeyOffer', offer, 0))
     expect(await bob.rekeying.receive('rekeyOffer', skipping, 0)).toEqual(drop('unexpected'))
-    expect(() => bob.layer.renew({ send: new Uint8Array(32), receive: new Uint8Array(32) }, true)).toThrow(
-      'key update is pending',
-    )
+    expect(() =>
+      bob.layer.renew({ send: new Uint8Array(32), receive: new Uint8Array(32) }, true),
+    ).toThrow('key update is pending')
   })
 
   it('an update is impossible after the link was closed', async () => {
@@ -205,7 +218,11 @@ describe('key updates', () => {
     expect(await alice.rekeying.offer()).toBeUndefined()
     expect(await alice.rekeying.receive('rekeyAnswer', answer, 0)).toEqual(drop('unexpected'))
     expect(
-      await bob.rekeying.receive('rekeyOffer', (await ends(suite).alice.rekeying.offer()) as Uint8Array, 0),
+      await bob.rekeying.receive(
+        'rekeyOffer',
+        (await ends(suite).alice.rekeying.offer()) as Uint8Array,
+        0,
+      ),
     ).toEqual(drop('unexpected'))
   })
 })

@@ -1,10 +1,14 @@
-// Helpers for the record tests. They create the two ends of a link from fixed secrets, without a handshake.
+// Helpers for the record tests. They create the two ends of a link from fixed secrets, without a
+// handshake.
 
 import { utf8 } from '../../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../../protocol/core/crypto/suite.ts'
 import { KeyUpdater } from '../../../../protocol/core/session/records/key-update.ts'
 import type { RecordType } from '../../../../protocol/core/session/records/layout.ts'
-import { type RecordChannel, RecordLayer } from '../../../../protocol/core/session/records/record-layer.ts'
+import {
+  type RecordChannel,
+  RecordLayer,
+} from '../../../../protocol/core/session/records/record-layer.ts'
 
 export const CONTROL: RecordChannel = { path: 0, lane: 0, ordered: true }
 export const BULK: RecordChannel = { path: 0, lane: 1, ordered: true }
@@ -23,7 +27,11 @@ export class End {
     this.rekeying = new KeyUpdater(suite, this.layer, { role, root }, 0)
   }
 
-  says(what: string | Uint8Array, channel = CONTROL, type: RecordType = 'data'): Promise<Uint8Array> {
+  says(
+    what: string | Uint8Array,
+    channel = CONTROL,
+    type: RecordType = 'data',
+  ): Promise<Uint8Array> {
     return this.layer.seal(channel, type, typeof what === 'string' ? utf8(what) : what, this.nowMs)
   }
 
@@ -50,7 +58,8 @@ export async function offered(alice: End): Promise<Uint8Array> {
 
 export async function sent(answer: ReturnType<End['rekeying']['receive']>): Promise<Uint8Array> {
   const what = await answer
-  if (what.kind !== 'send') throw new Error(`expected a message to send, but got ${JSON.stringify(what)}`)
+  if (what.kind !== 'send')
+    throw new Error(`expected a message to send, but got ${JSON.stringify(what)}`)
   return what.body
 }
 

@@ -1,8 +1,7 @@
-// Tests that each record decrypts exactly once, and only on its own channel and link, and that keys ratchet forward and
-// old ones are erased.
+// Tests that each record decrypts exactly once, and only on its own channel and link, and that keys
+// ratchet forward and old ones are erased.
 
 import fc from 'fast-check'
-import { cases } from '../../../support/cases.ts'
 import { beforeAll, describe, expect, it } from 'vitest'
 import { type Backend, SIZES, type Suite } from '../../../../protocol/core/crypto/suite.ts'
 import {
@@ -15,9 +14,14 @@ import {
   OVERHEAD_BYTES,
   RECORD_FRONT_BYTES,
 } from '../../../../protocol/core/session/records/layout.ts'
-import { OLD_EPOCH_MS, ReplayWindow, WINDOW } from '../../../../protocol/core/session/records/receiver.ts'
+import {
+  OLD_EPOCH_MS,
+  ReplayWindow,
+  WINDOW,
+} from '../../../../protocol/core/session/records/receiver.ts'
 import { RecordLayer } from '../../../../protocol/core/session/records/record-layer.ts'
 import { STEP_MS, STEP_RECORDS } from '../../../../protocol/core/session/records/sender.ts'
+import { cases } from '../../../support/cases.ts'
 import { BACKENDS, suiteOf } from '../../crypto/suites.ts'
 import { flipped } from '../handshake/peer-pair.ts'
 import { BULK, CONTROL, ends, GOSSIP, passes } from './record-pair.ts'
@@ -124,7 +128,11 @@ describe('a record', () => {
 describe('an ordered channel', () => {
   it('accepts only the next record', async () => {
     const { alice, bob } = ends(suite)
-    const [first, second, third] = [await alice.says('1'), await alice.says('2'), await alice.says('3')]
+    const [first, second, third] = [
+      await alice.says('1'),
+      await alice.says('2'),
+      await alice.says('3'),
+    ]
     expect(await bob.hears(second)).toBe('out-of-order')
     expect(await bob.hears(first)).toBe('1')
     expect(await bob.hears(first)).toBe('out-of-order')
@@ -138,7 +146,8 @@ describe('an unordered channel', () => {
   it('accepts each record once, in any order', async () => {
     const { alice, bob } = ends(suite)
     const records = await Promise.all([0, 1, 2, 3].map((i) => alice.says(`${i}`, GOSSIP)))
-    for (const i of [2, 0, 3, 1]) expect(await bob.hears(records[i] as Uint8Array, GOSSIP)).toBe(`${i}`)
+    for (const i of [2, 0, 3, 1])
+      expect(await bob.hears(records[i] as Uint8Array, GOSSIP)).toBe(`${i}`)
     for (const record of records) expect(await bob.hears(record, GOSSIP)).toBe('replayed')
   })
 
@@ -146,7 +155,8 @@ describe('an unordered channel', () => {
     const { alice, bob } = ends(suite)
     const old = await alice.says('old', GOSSIP)
     const edge = await alice.says('edge', GOSSIP)
-    const far = flipped(await alice.says('x', GOSSIP), 8 * 6 + 4) // the flipped bit raises the sequence number into the thousands
+    // the flipped bit raises the sequence number into the thousands
+    const far = flipped(await alice.says('x', GOSSIP), 8 * 6 + 4)
     expect(await bob.hears(far, GOSSIP)).toBe('unopened')
     for (let i = 3; i < WINDOW; i++) await alice.says('', GOSSIP)
     expect(await bob.hears(await alice.says('new', GOSSIP), GOSSIP)).toBe('new')
@@ -156,16 +166,19 @@ describe('an unordered channel', () => {
 
   it('has a replay window that agrees with a complete list of the received sequence numbers', () => {
     fc.assert(
-      fc.property(fc.array(fc.oneof(fc.nat({ max: 3_000 }), fc.nat({ max: 2 ** 40 }))), (sequences) => {
-        const window = new ReplayWindow()
-        const had = new Set<number>()
-        for (const sequence of sequences) {
-          const highest = Math.max(-1, ...had)
-          const fresh = !had.has(sequence) && sequence > highest - WINDOW
-          expect(window.take(sequence)).toBe(fresh)
-          if (fresh) had.add(sequence)
-        }
-      }),
+      fc.property(
+        fc.array(fc.oneof(fc.nat({ max: 3_000 }), fc.nat({ max: 2 ** 40 }))),
+        (sequences) => {
+          const window = new ReplayWindow()
+          const had = new Set<number>()
+          for (const sequence of sequences) {
+            const highest = Math.max(-1, ...had)
+            const fresh = !had.has(sequence) && sequence > highest - WINDOW
+            expect(window.take(sequence)).toBe(fresh)
+            if (fresh) had.add(sequence)
+          }
+        },
+      ),
       { numRuns: cases(500) },
     )
   })
@@ -220,7 +233,9 @@ describe('key ratchet steps', () => {
       passes(STEP_MS, alice)
     }
     expect(await bob.hears(records[STEPS_AHEAD_MAX + 1] as Uint8Array, GOSSIP)).toBe('epoch')
-    expect(await bob.hears(records[STEPS_AHEAD_MAX] as Uint8Array, GOSSIP)).toBe(`${STEPS_AHEAD_MAX}`)
+    expect(await bob.hears(records[STEPS_AHEAD_MAX] as Uint8Array, GOSSIP)).toBe(
+      `${STEPS_AHEAD_MAX}`,
+    )
     for (let step = 0; step < STEPS_AHEAD_MAX; step++)
       expect(await bob.hears(records[step] as Uint8Array, GOSSIP)).toBe(`${step}`)
   })
@@ -267,7 +282,8 @@ describe('closing and misuse', () => {
     alice.layer.close()
     await refused
     for (const outcome of await Promise.allSettled(asked))
-      if (outcome.status === 'fulfilled') expect(['1', '2']).toContain(await bob.hears(outcome.value))
+      if (outcome.status === 'fulfilled')
+        expect(['1', '2']).toContain(await bob.hears(outcome.value))
   })
 
   it('erased keys derive no further keys', async () => {

@@ -1,10 +1,15 @@
-// Tests the record layer at the boundaries between epochs: during a key update, after one, and where the replay window wraps around.
+// Tests the record layer at the boundaries between epochs: during a key update, after one, and
+// where the replay window wraps around.
 
 import { describe, expect, it } from 'vitest'
 import type { Suite } from '../../../../protocol/core/crypto/suite.ts'
 import { REKEY_MS } from '../../../../protocol/core/session/key-exchange/limits.ts'
 import { STEPS_AHEAD_MAX } from '../../../../protocol/core/session/records/epoch.ts'
-import { OLD_EPOCH_MS, ReplayWindow, WINDOW } from '../../../../protocol/core/session/records/receiver.ts'
+import {
+  OLD_EPOCH_MS,
+  ReplayWindow,
+  WINDOW,
+} from '../../../../protocol/core/session/records/receiver.ts'
 import { STEP_MS } from '../../../../protocol/core/session/records/sender.ts'
 import { suiteOf } from '../../crypto/suites.ts'
 import { drop, flipped, patched } from '../handshake/peer-pair.ts'
@@ -12,7 +17,10 @@ import { End, ends, exchange, GOSSIP, offered, passes, sent } from './record-pai
 
 const suite = await suiteOf('native')
 
-/** Returns one record for each of the sender's next ratchet steps, starting with the current one. Each record's text is its index. */
+/**
+ * Returns one record for each of the sender's next ratchet steps, starting with the current one.
+ * Each record's text is its index.
+ */
 async function steps(sender: End, count: number): Promise<Uint8Array[]> {
   const records: Uint8Array[] = []
   for (let step = 0; step < count; step++) {
@@ -100,7 +108,9 @@ describe('the messages of a key update', () => {
       ])
       const done = await sent(alice.rekeying.receive('rekeyAnswer', answer.body, nowMs))
       await bob.hears(await alice.says(done))
-      expect(await bob.rekeying.receive('rekeyDone', done, nowMs)).toMatchObject({ type: 'rekeyDone' })
+      expect(await bob.rekeying.receive('rekeyDone', done, nowMs)).toMatchObject({
+        type: 'rekeyDone',
+      })
       expect(await bob.rekeying.receive('data', done, nowMs)).toEqual(drop('malformed'))
     }
   })
@@ -125,7 +135,11 @@ describe('the messages of a key update', () => {
       return suite.kem.encapsulate(key)
     }
     const { alice, bob } = ends(suite, { ...suite, kem: { ...suite.kem, encapsulate } })
-    const delayed = bob.rekeying.receive('rekeyOffer', await offered(new End(suite, 'initiator')), 0)
+    const delayed = bob.rekeying.receive(
+      'rekeyOffer',
+      await offered(new End(suite, 'initiator')),
+      0,
+    )
     await exchange(alice, bob)
     await bob.hears(await alice.says('new'))
     resolve()

@@ -1,4 +1,5 @@
-// Tests that a peer cannot exhaust the browser’s connections by sending an endless stream of offers.
+// Tests that a peer cannot exhaust the browser’s connections by sending an endless stream of
+// offers.
 
 import { expect, it } from 'vitest'
 import {
@@ -10,10 +11,17 @@ import {
 it.each([true, false])(
   'a flood of offers creates only a limited number of connections (polite: %s)',
   (polite) => {
-    const machine = new NegotiationMachine({ polite, declineReason: () => undefined, random: () => 0.5 })
+    const machine = new NegotiationMachine({
+      polite,
+      declineReason: () => undefined,
+      random: () => 0.5,
+    })
     const offer = (connection: number, nowMs: number) =>
       machine
-        .receive({ kind: 'signal', frame: { kind: 'offer', connection, round: 1, sdp: 'v=0' } }, nowMs)
+        .receive(
+          { kind: 'signal', frame: { kind: 'offer', connection, round: 1, sdp: 'v=0' } },
+          nowMs,
+        )
         .filter(({ kind }) => kind === 'create' || kind === 'drop')
     const flood = Array.from({ length: 500 }, (_, n) => offer(n + 1, 1_000)).flat()
     expect(flood.filter(({ kind }) => kind === 'create').length).toBe(OFFERS_BURST)

@@ -1,5 +1,5 @@
-// Tests how two peers open, maintain and give up a direct connection. Each test covers one scenario from
-// protocol/core/webrtc/negotiation/README.md.
+// Tests how two peers open, maintain and give up a direct connection. Each test covers one scenario
+// from protocol/core/webrtc/negotiation/README.md.
 
 import { describe, expect, it } from 'vitest'
 import {
@@ -37,7 +37,9 @@ describe('connecting', () => {
     for (const party of pair.parties) pair.connects(party)
     pair.after(1_000)
     expect(pair.bothOpen).toBe(true)
-    expect(pair.parties.map(({ told }) => told.filter((each) => each === 'opened').length)).toEqual([1, 1])
+    expect(pair.parties.map(({ told }) => told.filter((each) => each === 'opened').length)).toEqual(
+      [1, 1],
+    )
   })
 
   it('is not disturbed by a late copy of the offer that lost the collision', () => {
@@ -51,21 +53,25 @@ describe('connecting', () => {
     expect(pair.bothOpen).toBe(true)
   })
 
-  it.each(['offer', 'answer', 'candidates'] as const)('survives the loss of the first %s', (kind) => {
-    const pair = new Pair(seeded(4))
-    for (const party of pair.parties) {
-      const give = party.machine.receive.bind(party.machine)
-      let lost = false
-      party.machine.receive = (input, nowMs) => {
-        if (input.kind !== 'signal' || input.frame.kind !== kind || lost) return give(input, nowMs)
-        lost = true
-        return []
+  it.each(['offer', 'answer', 'candidates'] as const)(
+    'survives the loss of the first %s',
+    (kind) => {
+      const pair = new Pair(seeded(4))
+      for (const party of pair.parties) {
+        const give = party.machine.receive.bind(party.machine)
+        let lost = false
+        party.machine.receive = (input, nowMs) => {
+          if (input.kind !== 'signal' || input.frame.kind !== kind || lost)
+            return give(input, nowMs)
+          lost = true
+          return []
+        }
       }
-    }
-    pair.connects(pair.other)
-    pair.after(2 * SIGNAL_RESEND_MS + 1_000)
-    expect(pair.bothOpen).toBe(true)
-  })
+      pair.connects(pair.other)
+      pair.after(2 * SIGNAL_RESEND_MS + 1_000)
+      expect(pair.bothOpen).toBe(true)
+    },
+  )
 
   it('sends the first candidate at once, and batches later ones', () => {
     const machine = new NegotiationMachine({
@@ -79,7 +85,9 @@ describe('connecting', () => {
     machine.receive({ kind: 'described', connection, as: 'offer', round: 1, sdp: 'offer' }, 0)
     machine.receive({ kind: 'candidate', connection, candidate: 'first' }, 1)
     expect(machine.wakeAtMs).toBe(1)
-    expect(machine.receive({ kind: 'wake' }, 1)).toMatchObject([{ frame: { candidates: ['first'] } }])
+    expect(machine.receive({ kind: 'wake' }, 1)).toMatchObject([
+      { frame: { candidates: ['first'] } },
+    ])
     for (const candidate of ['second', 'third'])
       machine.receive({ kind: 'candidate', connection, candidate }, 2)
     expect(machine.wakeAtMs).toBe(22)
@@ -148,7 +156,11 @@ describe('failed attempts', () => {
     expect(pair.polite.browser?.id).toBe(77)
     pair.give(pair.polite, { kind: 'close' })
     pair.give(pair.polite, { kind: 'signal', frame: { ...frame, connection: 78 } })
-    expect(pair.polite.signals.at(-1)).toEqual({ kind: 'decline', connection: 78, reason: 'too-many' })
+    expect(pair.polite.signals.at(-1)).toEqual({
+      kind: 'decline',
+      connection: 78,
+      reason: 'too-many',
+    })
   })
 
   it('closed peers make no further attempts', () => {
@@ -209,7 +221,9 @@ describe('an open connection', () => {
     const receive = pair.other.machine.receive.bind(pair.other.machine)
     let lost = 0
     pair.other.machine.receive = (input, nowMs) =>
-      input.kind === 'signal' && input.frame.kind === 'answer' && lost++ === 0 ? [] : receive(input, nowMs)
+      input.kind === 'signal' && input.frame.kind === 'answer' && lost++ === 0
+        ? []
+        : receive(input, nowMs)
     pair.changesNetwork(pair.other)
     pair.after(500)
     pair.give(pair.polite, { kind: 'responsive' })
@@ -222,13 +236,17 @@ describe('an open connection', () => {
     const receive = pair.other.machine.receive.bind(pair.other.machine)
     let lost = 0
     pair.other.machine.receive = (input, nowMs) =>
-      input.kind === 'signal' && input.frame.kind === 'answer' && lost++ === 0 ? [] : receive(input, nowMs)
+      input.kind === 'signal' && input.frame.kind === 'answer' && lost++ === 0
+        ? []
+        : receive(input, nowMs)
     pair.changesNetwork(pair.other)
     pair.after(500)
     pair.give(pair.polite, { kind: 'networkChanged' })
     pair.after(2 * SIGNAL_RESEND_MS + 1_000)
     expect(pair.bothOpen).toBe(true)
-    expect(pair.parties.flatMap(({ told }) => told).filter((each) => each.startsWith('failed'))).toEqual([])
+    expect(
+      pair.parties.flatMap(({ told }) => told).filter((each) => each.startsWith('failed')),
+    ).toEqual([])
   })
 
   it('restarts ICE when its TURN credentials are renewed, and stays open during the restart', () => {
@@ -243,10 +261,9 @@ describe('an open connection', () => {
     expect(offers().map((frame) => 'round' in frame && frame.round)).toEqual([1, 2])
     expect(pair.bothOpen).toBe(true)
     expect(pair.other.browser?.id).toBe(connection)
-    expect(pair.parties.flatMap(({ told }) => told).filter((each) => !each.startsWith('drop'))).toEqual([
-      'opened',
-      'opened',
-    ])
+    expect(
+      pair.parties.flatMap(({ told }) => told).filter((each) => !each.startsWith('drop')),
+    ).toEqual(['opened', 'opened'])
   })
 
   it('does not restart ICE for new TURN credentials while it is still being opened', () => {

@@ -17,8 +17,8 @@ interface Browser {
   /** The local offer that has not been answered yet. */
   pending: string | undefined
   /**
-   * The two descriptions of the last offer/answer exchange. Both ends have the same value if they completed the same
-   * exchange.
+   * The two descriptions of the last offer/answer exchange. Both ends have the same value if they
+   * completed the same exchange.
    */
   agreed: string | undefined
   candidates: number
@@ -40,7 +40,11 @@ export class Party {
 
   constructor(name: string, polite: boolean, random: () => number) {
     this.name = name
-    this.machine = new NegotiationMachine({ polite, random, declineReason: () => this.declineReason })
+    this.machine = new NegotiationMachine({
+      polite,
+      random,
+      declineReason: () => this.declineReason,
+    })
   }
 }
 
@@ -80,7 +84,9 @@ export class Pair {
     this.give(party, { kind: 'connect' })
   }
 
-  /** Changes the party's addresses, which cuts the connection until the next offer/answer exchange. */
+  /**
+   * Changes the party's addresses, which cuts the connection until the next offer/answer exchange.
+   */
   changesNetwork(party: Party, notices = true): void {
     this.#cut()
     if (notices) this.give(party, { kind: 'networkChanged' })
@@ -123,7 +129,8 @@ export class Pair {
       if (wakeAtMs === undefined || wakeAtMs > this.nowMs) continue
       this.give(party, { kind: 'wake' })
       const after = party.machine.wakeAtMs
-      if (after !== undefined && after <= this.nowMs) throw new Error('a wake did not change the deadline')
+      if (after !== undefined && after <= this.nowMs)
+        throw new Error('a wake did not change the deadline')
     }
   }
 
@@ -189,7 +196,8 @@ export class Pair {
   /** Browser calls take a few milliseconds, and run one after another. */
   #work(party: Party, step: (browser: Browser) => void): void {
     const { browser } = party
-    if (browser === undefined) throw new Error('the machine emitted an effect while it had no connection')
+    if (browser === undefined)
+      throw new Error('the machine emitted an effect while it had no connection')
     browser.busyUntilMs = Math.max(browser.busyUntilMs, this.nowMs) + 1 + this.#random() * 5
     this.#clock.at(browser.busyUntilMs, () => {
       if (browser.over) return
@@ -210,8 +218,10 @@ export class Pair {
 
   #look(): void {
     const [a, b] = this.parties.map(({ browser }) => browser)
-    if (!this.network || a === undefined || b === undefined || a.id !== b.id || a.over || b.over) return
-    if (a.agreed === undefined || a.agreed !== b.agreed || a.candidates === 0 || b.candidates === 0) return
+    if (!this.network || a === undefined || b === undefined || a.id !== b.id || a.over || b.over)
+      return
+    if (a.agreed === undefined || a.agreed !== b.agreed || a.candidates === 0 || b.candidates === 0)
+      return
     const { agreed } = a
     if (a.connected === agreed) return
     this.#clock.after(100, () => {

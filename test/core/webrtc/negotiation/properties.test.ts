@@ -1,13 +1,14 @@
-// Applies random signalling and connection events to two peers. In the end both must share one connection, and no
-// attempt may have exceeded its timeout. `Pair` throws if a machine loops, or wakes without changing its deadline.
+// Applies random signalling and connection events to two peers. In the end both must share one
+// connection, and no attempt may have exceeded its timeout. `Pair` throws if a machine loops, or
+// wakes without changing its deadline.
 
 import fc from 'fast-check'
-import { cases } from '../../../support/cases.ts'
 import { describe, expect, it } from 'vitest'
 import {
   ATTEMPT_RETRY_MAX_MS,
   ATTEMPT_TIMEOUT_MS,
 } from '../../../../protocol/core/webrtc/negotiation/machine.ts'
+import { cases } from '../../../support/cases.ts'
 import { seeded } from '../../link/simulation.ts'
 import { anyFrame } from '../../wire/arbitrary.ts'
 import { Pair, type Party } from './pair.ts'
@@ -92,39 +93,49 @@ function expectCleanClose(pair: Pair): void {
 describe('two peers with unreliable signals', () => {
   it('end up with the same open connection after the network recovers', () => {
     fc.assert(
-      fc.property(fc.array(step, { minLength: 3, maxLength: 40, size: 'max' }), fc.nat(), (steps, seed) => {
-        const pair = lives(steps, seed)
-        Object.assign(pair, { loss: 0, repeat: 0, jitterMs: 0, network: true })
-        for (const party of pair.parties) pair.connects(party)
-        pair.after(2 * ATTEMPT_RETRY_MAX_MS)
-        expect(pair.bothOpen).toBe(true)
-        expectCleanClose(pair)
-      }),
+      fc.property(
+        fc.array(step, { minLength: 3, maxLength: 40, size: 'max' }),
+        fc.nat(),
+        (steps, seed) => {
+          const pair = lives(steps, seed)
+          Object.assign(pair, { loss: 0, repeat: 0, jitterMs: 0, network: true })
+          for (const party of pair.parties) pair.connects(party)
+          pair.after(2 * ATTEMPT_RETRY_MAX_MS)
+          expect(pair.bothOpen).toBe(true)
+          expectCleanClose(pair)
+        },
+      ),
       { numRuns: cases(500) },
     )
   }, 60_000)
 
   it('never spend longer than ATTEMPT_TIMEOUT_MS on an attempt', () => {
     fc.assert(
-      fc.property(fc.array(step, { minLength: 3, maxLength: 40, size: 'max' }), fc.nat(), (steps, seed) => {
-        const pair = lives(steps, seed)
-        pair.breaks()
-        for (let i = 0; i < 60; i++) {
-          pair.after(1_000)
-          for (const { machine, createdAtMs } of pair.parties) {
-            if (machine.state.kind !== 'attempting') continue
-            expect(pair.nowMs - createdAtMs).toBeLessThanOrEqual(ATTEMPT_TIMEOUT_MS)
+      fc.property(
+        fc.array(step, { minLength: 3, maxLength: 40, size: 'max' }),
+        fc.nat(),
+        (steps, seed) => {
+          const pair = lives(steps, seed)
+          pair.breaks()
+          for (let i = 0; i < 60; i++) {
+            pair.after(1_000)
+            for (const { machine, createdAtMs } of pair.parties) {
+              if (machine.state.kind !== 'attempting') continue
+              expect(pair.nowMs - createdAtMs).toBeLessThanOrEqual(ATTEMPT_TIMEOUT_MS)
+            }
           }
-        }
-        expect(pair.parties.every(({ machine }) => machine.state.kind !== 'open')).toBe(true)
-        expectCleanClose(pair)
-      }),
+          expect(pair.parties.every(({ machine }) => machine.state.kind !== 'open')).toBe(true)
+          expectCleanClose(pair)
+        },
+      ),
       { numRuns: cases(200) },
     )
   }, 60_000)
 
   it('never throw, loop or wait forever because of hostile frames', () => {
-    const frame = anyFrame.filter(({ kind }) => ['offer', 'answer', 'candidates', 'decline'].includes(kind))
+    const frame = anyFrame.filter(({ kind }) =>
+      ['offer', 'answer', 'candidates', 'decline'].includes(kind),
+    )
     fc.assert(
       fc.property(
         fc.array(fc.tuple(frame, fc.nat({ max: 4 })), { maxLength: 40 }),

@@ -1,4 +1,5 @@
-// Tests how NAT types are inferred from candidates, and which connection attempts two profiles rule out.
+// Tests how NAT types are inferred from candidates, and which connection attempts two profiles rule
+// out.
 
 import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../../../protocol/core/base/bytes.ts'
@@ -38,8 +39,16 @@ describe('the NAT type', () => {
       'symmetric',
     ],
     ['different ports on two network interfaces', gathered([mapped(1), mapped(2, '3')]), 'cone'],
-    ['two public addresses for one interface', gathered([mapped(1), mapped(2, '2', '198.51.100.1')]), 'cone'],
-    ['a response from only one of two servers', gathered([mapped(1)], { finished: false }), 'unknown'],
+    [
+      'two public addresses for one interface',
+      gathered([mapped(1), mapped(2, '2', '198.51.100.1')]),
+      'cone',
+    ],
+    [
+      'a response from only one of two servers',
+      gathered([mapped(1)], { finished: false }),
+      'unknown',
+    ],
     ['one response and one error', gathered([mapped(1)], { errors: 1 }), 'unknown'],
     ['a response from the only server', gathered([mapped(1)], { servers: 1 }), 'unknown'],
     ['responses that reveal no new address', gathered([]), 'open'],
@@ -63,7 +72,11 @@ describe('the NAT type', () => {
 })
 
 describe('skipping direct attempts', () => {
-  const at = (site: string, nat: Profile['nat'], ticket = '64500.x'): Profile => ({ site, nat, ticket })
+  const at = (site: string, nat: Profile['nat'], ticket = '64500.x'): Profile => ({
+    site,
+    nat,
+    ticket,
+  })
 
   it.each([
     ['cone', 'cone', undefined],
@@ -95,10 +108,21 @@ describe('a network profile', () => {
   const decoded = (text: string) => decodeProfile(Uint8Array.of(PROFILE_SIGNAL, ...utf8(text)))
 
   it('round-trips through encoding, and invalid fields are dropped', () => {
-    const profile = { nat: 'cone', site: 'abc', skip: 'udp-blocked', turnMs: { 'a.example': 12 } } as const
+    const profile = {
+      nat: 'cone',
+      site: 'abc',
+      skip: 'udp-blocked',
+      turnMs: { 'a.example': 12 },
+    } as const
     expect(decodeProfile(encodeProfile(profile))).toEqual(profile)
-    expect(decoded('{"nat":"x","site":1,"skip":"<b>","turnMs":{"a":"1"},"turnScores":null}')).toEqual({})
-    expect(['', 'null', `"${'x'.repeat(20_000)}"`].map(decoded)).toEqual([undefined, undefined, undefined])
+    expect(
+      decoded('{"nat":"x","site":1,"skip":"<b>","turnMs":{"a":"1"},"turnScores":null}'),
+    ).toEqual({})
+    expect(['', 'null', `"${'x'.repeat(20_000)}"`].map(decoded)).toEqual([
+      undefined,
+      undefined,
+      undefined,
+    ])
   })
 })
 
@@ -117,7 +141,12 @@ describe('choosing a TURN server', () => {
 })
 
 describe('Node peers', () => {
-  const node = (site: string, nat: Profile['nat']): Profile => ({ site, nat, ticket: '1.x', isNode: true })
+  const node = (site: string, nat: Profile['nat']): Profile => ({
+    site,
+    nat,
+    ticket: '1.x',
+    isNode: true,
+  })
 
   it.each(['symmetric', 'udp-blocked'] as const)(
     'always try to connect to each other, even if both are %s',

@@ -2,15 +2,25 @@
 
 import { describe, expect, it } from 'vitest'
 import type { PathName } from '../../../../protocol/core/base/traffic.ts'
-import { CLOUDFLARE_TURN_CENTS, RELAY_CENTS } from '../../../../protocol/core/webrtc/paths/limits.ts'
+import {
+  CLOUDFLARE_TURN_CENTS,
+  RELAY_CENTS,
+} from '../../../../protocol/core/webrtc/paths/limits.ts'
 import { COMPARE_EVERY_MS } from '../../../../protocol/core/webrtc/paths/path-choice.ts'
 import { FAIR, seeded, World } from '../../link/simulation.ts'
 
 function setRoundTrips(world: World, webrtcMs: number, relayMs: number): void {
-  world.weather = { webrtc: { ...FAIR, delayMs: webrtcMs / 2 }, relay: { ...FAIR, delayMs: relayMs / 2 } }
+  world.weather = {
+    webrtc: { ...FAIR, delayMs: webrtcMs / 2 },
+    relay: { ...FAIR, delayMs: relayMs / 2 },
+  }
 }
 
-function linked(webrtcMs: number, relayMs: number, cents = { webrtc: 0, relay: RELAY_CENTS }): World {
+function linked(
+  webrtcMs: number,
+  relayMs: number,
+  cents = { webrtc: 0, relay: RELAY_CENTS },
+): World {
   const world = new World()
   world.cents = cents
   setRoundTrips(world, webrtcMs, relayMs)
@@ -90,12 +100,14 @@ describe('path choice', () => {
   })
 
   it('a link switches away from a faster path that has to retransmit a fifth of its packets', () => {
-    // The loss is estimated from only a few pings, so about a third of these links temporarily return to the direct path.
+    // The loss is estimated from only a few pings, so about a third of these links temporarily
+    // return to the direct path.
     const minutes = [1, 2, 3, 4, 5].map((seed) => {
       const world = linked(60, 100)
       const random = seeded(seed)
       world.passes = (from, _frame, path) => {
-        if (path === 'webrtc') setRoundTrips(world, from === world.a && random() < 0.2 ? 660 : 60, 100)
+        if (path === 'webrtc')
+          setRoundTrips(world, from === world.a && random() < 0.2 ? 660 : 60, 100)
         return true
       }
       chat(world, 60_000)
@@ -127,7 +139,8 @@ describe('path choice', () => {
     'a link abandons a dead direct path within a second (round trip of %i ms)',
     (ms) => {
       const world = linked(ms, ms)
-      // Pings that are already in flight still arrive in the simulation, and would delay detecting the failure.
+      // Pings that are already in flight still arrive in the simulation, and would delay detecting
+      // the failure.
       world.after(ms)
       world.passes = (_from, _frame, path) => path === 'relay'
       chat(world, 1_000)

@@ -1,5 +1,6 @@
-// Tests how mesh nodes find each other. A small mesh shares one room, and a large mesh splits into several rooms, called neighbourhoods.
-// Each node should link to its closest nodes and to one node per bucket, without exceeding a browser's link limit.
+// Tests how mesh nodes find each other. A small mesh shares one room, and a large mesh splits into
+// several rooms, called neighbourhoods. Each node should link to its closest nodes and to one node
+// per bucket, without exceeding a browser's link limit.
 
 import { describe, expect, it } from 'vitest'
 import { RETRY_MS } from '../../../../protocol/connections/limits.ts'
@@ -102,7 +103,9 @@ describe('many mesh nodes', () => {
     for (const { meeting, place } of nodes) {
       const { neighbourhood: home } = meeting
       expect(home).toBeDefined()
-      expect(sharedBits(place, placeOf(home as string))).toBeGreaterThanOrEqual(home?.length as number)
+      expect(sharedBits(place, placeOf(home as string))).toBeGreaterThanOrEqual(
+        home?.length as number,
+      )
       expect(world.residents(home as string)).toBeLessThanOrEqual(DISCOVERY_RESIDENTS_MAX)
     }
     const depths = nodes.map(({ meeting }) => meeting.neighbourhood?.length ?? 0)
@@ -132,10 +135,13 @@ describe('many mesh nodes', () => {
 
   it('are in three rooms at most, and have a limited number of links', () => {
     expect(Math.max(...nodes.map(({ roomsMost }) => roomsMost))).toBeLessThanOrEqual(3)
-    expect(Math.max(...nodes.map(({ linksMost }) => linksMost))).toBeLessThanOrEqual(DEFAULTS.linksMax + 8)
+    expect(Math.max(...nodes.map(({ linksMost }) => linksMost))).toBeLessThanOrEqual(
+      DEFAULTS.linksMax + 8,
+    )
     const links = nodes.map(({ linked }) => linked.size)
     expect(links.reduce((a, b) => a + b) / nodes.length).toBeLessThan(20)
-    // Eventually each node is only in its neighbourhood's room, except for a few nodes that are also markers in a split room.
+    // Eventually each node is only in its neighbourhood's room, except for a few nodes that are
+    // also markers in a split room.
     expect(nodes.filter(({ rooms }) => rooms.size > 2).length).toBeLessThan(PEERS / 20)
     const entries = nodes.map((node) => node.entries)
     expect(entries.reduce((a, b) => a + b) / nodes.length).toBeLessThan(20)

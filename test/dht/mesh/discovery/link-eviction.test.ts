@@ -1,5 +1,5 @@
-// Tests which link is closed when there are too many. Links to the closest nodes are kept, and inbound links are closed before
-// outbound ones.
+// Tests which link is closed when there are too many. Links to the closest nodes are kept, and
+// inbound links are closed before outbound ones.
 
 import { expect, it } from 'vitest'
 import { type Linked, leastUsefulPeer } from '../../../../protocol/dht/mesh/discovery/machine.ts'

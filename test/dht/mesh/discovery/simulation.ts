@@ -1,5 +1,6 @@
-// Simulates rooms and links for many discovery machines and their connection managers, without an edge or a network. It records the rooms
-// and links of each node, and how often the node entered a room.
+// Simulates rooms and links for many discovery machines and their connection managers, without an
+// edge or a network. It records the rooms and links of each node, and how often the node entered a
+// room.
 
 import {
   ConnectionManager,
@@ -43,7 +44,8 @@ export class Node {
     this.name = name
     this.place = place
     this.pool = new ConnectionManager({
-      // Links never go silent in this simulation, so the connection manager's health checks are turned off.
+      // Links never go silent in this simulation, so the connection manager's health checks are
+      // turned off.
       settings: { ...DEFAULTS, suspectMs: 1e9, failMs: 1e9 },
       isServer: false,
       links: () =>
@@ -104,10 +106,12 @@ export class MeetingWorld {
   runs(ms: number): void {
     for (const endMs = this.nowMs + ms; this.nowMs < endMs; this.#world.runs(TICK_MS)) {
       for (const node of [...this.nodes.values()]) {
-        if (this.nowMs % REFRESH_MS < TICK_MS) this.gives(node, { kind: 'wanted', buckets: emptyOf(node) })
+        if (this.nowMs % REFRESH_MS < TICK_MS)
+          this.gives(node, { kind: 'wanted', buckets: emptyOf(node) })
         if ((node.meeting.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs)
           this.gives(node, { kind: 'wake' })
-        if ((node.pool.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs) this.pools(node, { kind: 'wake' })
+        if ((node.pool.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs)
+          this.pools(node, { kind: 'wake' })
       }
     }
   }
@@ -150,7 +154,9 @@ export class MeetingWorld {
   }
 
   residents(bits: Bits): number {
-    return [...(this.#rooms.get(bits) ?? [])].filter(({ meeting }) => meeting.neighbourhood === bits).length
+    return [...(this.#rooms.get(bits) ?? [])].filter(
+      ({ meeting }) => meeting.neighbourhood === bits,
+    ).length
   }
 
   #perform(node: Node, effect: DiscoveryEffect): void {
@@ -164,7 +170,8 @@ export class MeetingWorld {
         return this.#leaves(node, effect.room)
       case 'setMarker': {
         node.rooms.set(effect.room, { isMarker: effect.isMarker })
-        for (const other of this.#rooms.get(effect.room) ?? []) this.#shows(other, effect.room, node)
+        for (const other of this.#rooms.get(effect.room) ?? [])
+          this.#shows(other, effect.room, node)
         return
       }
       case 'connect':

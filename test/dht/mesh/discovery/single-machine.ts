@@ -15,7 +15,10 @@ export const placed = (...first: readonly number[]) => {
   return place
 }
 
-/** A discovery machine that has been started with the given node id. Its random choices pick the first item by default. */
+/**
+ * A discovery machine that has been started with the given node id. Its random choices pick the
+ * first item by default.
+ */
 export class Alone {
   readonly meeting: DiscoveryMachine
   random = 0
@@ -46,7 +49,10 @@ export class Alone {
     return this.tell({ kind: 'wake' })
   }
 
-  /** Joins a room with the given number of other members, some of which are markers, and returns the effects. */
+  /**
+   * Joins a room with the given number of other members, some of which are markers, and returns the
+   * effects.
+   */
   comesInto(room: Bits, others = 0, markers = 0, nodeOf = (i: number) => placed(0, 0, i + 1)) {
     this.nowMs++
     const before = Array.from({ length: others }, (_, i) => {
@@ -67,10 +73,15 @@ export class Alone {
 }
 
 /**
- * Returns a machine that has joined the root room with the given numbers of members and markers, along with the effects of
- * joining.
+ * Returns a machine that has joined the root room with the given numbers of members and markers,
+ * along with the effects of joining.
  */
-export function among(self: number | readonly number[], others: number, markers = 0, hasCapacity = true) {
+export function among(
+  self: number | readonly number[],
+  others: number,
+  markers = 0,
+  hasCapacity = true,
+) {
   const one = new Alone(placed(...[self].flat()))
   one.hasCapacity = hasCapacity
   return { one, came: one.comesInto('', others, markers, (i) => placed(0x80, i)) }
@@ -80,7 +91,8 @@ export const asked = (effects: readonly DiscoveryEffect[]) =>
   effects.filter(({ kind }) => kind === 'connect').length
 export const names = (effects: readonly DiscoveryEffect[]) =>
   effects.flatMap((effect) => (effect.kind === 'connect' ? [effect.peer] : []))
-export const moved = (effects: readonly DiscoveryEffect[]) => effects.filter(({ kind }) => kind !== 'connect')
+export const moved = (effects: readonly DiscoveryEffect[]) =>
+  effects.filter(({ kind }) => kind !== 'connect')
 export const enter = (room: Bits) => ({ kind: 'enter', room })
 export const leave = (room: Bits) => ({ kind: 'leave', room })
 export const say = (room: Bits, isMarker: boolean) => ({ kind: 'setMarker', room, isMarker })

@@ -1,5 +1,6 @@
-// Tests the decisions of a single discovery machine: which neighbourhood it joins, where it looks for links, and where it stays as a marker
-// (a node that remains in a split room to redirect joining nodes).
+// Tests the decisions of a single discovery machine: which neighbourhood it joins, where it looks
+// for links, and where it stays as a marker (a node that remains in a split room to redirect
+// joining nodes).
 
 import { describe, expect, it } from 'vitest'
 import {
@@ -23,8 +24,11 @@ describe('a node choosing its neighbourhood', () => {
   it('splits a full room, and stays in it as a marker if the node has one of the lowest ids', () => {
     expect(moved(among(0, DISCOVERY_RESIDENTS_MAX - 1).came)).toEqual([])
     expect(moved(among(0, DISCOVERY_RESIDENTS_MAX).came)).toEqual([say('', true), enter('0')])
-    const between = (before: number) => moved(among([0x80, before - 1, 1], DISCOVERY_RESIDENTS_MAX).came)
-    expect([between(DISCOVERY_MARKERS - 1).length, between(DISCOVERY_MARKERS).length]).toEqual([2, 0])
+    const between = (before: number) =>
+      moved(among([0x80, before - 1, 1], DISCOVERY_RESIDENTS_MAX).came)
+    expect([between(DISCOVERY_MARKERS - 1).length, between(DISCOVERY_MARKERS).length]).toEqual([
+      2, 0,
+    ])
   })
 
   it('moves on from a split room that it has just joined, but stays as a marker if the room has too few markers', () => {
@@ -34,7 +38,10 @@ describe('a node choosing its neighbourhood', () => {
     ])
     const one = new Alone(placed(0))
     one.random = 0.9
-    expect(moved(one.comesInto('', DISCOVERY_MARKERS, DISCOVERY_MARKERS))).toEqual([leave(''), enter('0')])
+    expect(moved(one.comesInto('', DISCOVERY_MARKERS, DISCOVERY_MARKERS))).toEqual([
+      leave(''),
+      enter('0'),
+    ])
   })
 
   it('moves to a child room at a random time after a split, unless the markers have left', () => {
@@ -142,7 +149,11 @@ describe('the discovery timer', () => {
     isBusy(true) // The members have just joined.
     one.onWake(DISCOVERY_CONNECT_DELAY_MS)
     isBusy(false)
-    one.tell({ kind: 'seen', room: '000', member: { peer: 'late', node: placed(0x10), isMarker: false } })
+    one.tell({
+      kind: 'seen',
+      room: '000',
+      member: { peer: 'late', node: placed(0x10), isMarker: false },
+    })
     isBusy(true)
     one.tell({ kind: 'gone', room: '000', peer: 'late' })
     one.onWake(DISCOVERY_CONNECT_DELAY_MS)
@@ -152,7 +163,11 @@ describe('the discovery timer', () => {
     one.tell({ kind: 'ended', room: '100', isFull: false })
     isBusy(false)
     one.random = 0.9
-    one.tell({ kind: 'seen', room: '000', member: { peer: 'peer 0', node: placed(0, 0, 1), isMarker: true } })
+    one.tell({
+      kind: 'seen',
+      room: '000',
+      member: { peer: 'peer 0', node: placed(0, 0, 1), isMarker: true },
+    })
     one.onWake(DISCOVERY_CONNECT_DELAY_MS)
     isBusy(true)
     one.tell({ kind: 'gone', room: '000', peer: 'peer 0' })
@@ -209,7 +224,8 @@ describe('an empty bucket', () => {
   it('triggers no more searches once the node has linked to a candidate or has tried every candidate', () => {
     const one = settled()
     one.tell(WANTED)
-    for (const peer of ['far', 'farther']) one.tell({ kind: 'seen', room: '100', member: OTHER(peer) })
+    for (const peer of ['far', 'farther'])
+      one.tell({ kind: 'seen', room: '100', member: OTHER(peer) })
     one.random = 0.9
     expect(one.comesInto('100')).toEqual([{ kind: 'connect', room: '100', peer: 'farther' }])
     expect(one.onWake(1)).toEqual([])

@@ -1,5 +1,5 @@
-// One experiment, in which some peers of a simulated mesh store records and others look them up. A baseline DHT can be given
-// the same workload at the same time (see bench/kademlia.ts).
+// One experiment, in which some peers of a simulated mesh store records and others look them up. A
+// baseline DHT can be given the same workload at the same time (see bench/kademlia.ts).
 
 import type { VerifiedItem } from '../../../../protocol/dht/mesh/types.ts'
 import { type Latency, measuredLatency, seededLatency } from '../../../sim/latency.ts'
@@ -21,7 +21,10 @@ export interface ExperimentOptions {
   readonly sybilsOfEach?: number
   readonly paths?: number
   readonly pathsMax?: number
-  /** The edge goes down after this time. From then on, no new links are made and no new peers arrive. */
+  /**
+   * The edge goes down after this time. From then on, no new links are made and no new peers
+   * arrive.
+   */
   readonly edgeGoneAfterMinutes?: number
   readonly measured?: boolean
   /** If true, the experiment looks up records that were never stored. */
@@ -120,7 +123,8 @@ class Experiment {
     const { seed, peers, minutes = 15, maliciousShare = 0, malice = 'drops' } = options
     this.#world = new World(`mesh ${seed}`)
     this.#untilMs = LOOK_FROM_MS + minutes * MINUTE_MS
-    const edgeGoneAtMs = LOOK_FROM_MS + (options.edgeGoneAfterMinutes ?? Number.POSITIVE_INFINITY) * MINUTE_MS
+    const edgeGoneAtMs =
+      LOOK_FROM_MS + (options.edgeGoneAfterMinutes ?? Number.POSITIVE_INFINITY) * MINUTE_MS
     const random = this.#world.random('keys')
     this.#records = Array.from({ length: options.records ?? 200 }, (_, i) => ({
       key: random.bytes(32),
@@ -138,7 +142,8 @@ class Experiment {
       churn: options.churn ?? true,
     })
     const map = this.#world.random('map')
-    const latency = (options.measured === true ? measuredLatency(map) : undefined) ?? seededLatency(map)
+    const latency =
+      (options.measured === true ? measuredLatency(map) : undefined) ?? seededLatency(map)
     const { paths, pathsMax } = options
     this.#crowd = new Crowd(this.#world, this.#lives, latency, {
       peers,
@@ -180,7 +185,8 @@ class Experiment {
     const item = this.#itemOf(record)
     this.#crowd.puts(record.owner, record.key, item, ({ copies }) => this.#copies.push(copies))
     this.#storeInBaseline(record)
-    // The record is stored now, and its owner republishes it later. A name gets a new version halfway through the experiment.
+    // The record is stored now, and its owner republishes it later. A name gets a new version
+    // halfway through the experiment.
     this.#world.after(REPUBLISH_MS, () => this.#publishes(record))
     if (record.isFinal) return
     this.#world.after((this.#untilMs - LOOK_FROM_MS) / 2, () => {
@@ -240,7 +246,9 @@ class Experiment {
     const fifthMs = (this.#untilMs - LOOK_FROM_MS) / 5
     const beganAtMs = Math.min(...this.#ours.map(({ atMs }) => atMs))
     const inFifth = (fifth: number) =>
-      this.#ours.filter(({ atMs }) => Math.min(4, Math.floor((atMs - beganAtMs) / fifthMs)) === fifth)
+      this.#ours.filter(
+        ({ atMs }) => Math.min(4, Math.floor((atMs - beganAtMs) / fifthMs)) === fifth,
+      )
     return {
       hash: this.#world.hash,
       events: this.#world.ran,
@@ -264,7 +272,10 @@ class Experiment {
   }
 }
 
-/** Summarizes the lookups, excluding those that never finished because their peer left. Durations cover successful lookups only. */
+/**
+ * Summarizes the lookups, excluding those that never finished because their peer left. Durations
+ * cover successful lookups only.
+ */
 function statsOf(samples: readonly Sample[]): LookupStats {
   const found = samples.filter(({ found }) => found)
   const times = found.map(({ ms }) => ms)

@@ -1,8 +1,10 @@
-// Models how a client chooses its links while the edge is available. The client links to two peers in its application's room, and to the
-// four closest nodes in its neighbourhood, which is a group of about 64 nodes that share an id prefix. For each empty bucket, the client
-// briefly joins a room that belongs to that bucket and links to one member.
+// Models how a client chooses its links while the edge is available. The client links to two peers
+// in its application's room, and to the four closest nodes in its neighbourhood, which is a group
+// of about 64 nodes that share an id prefix. For each empty bucket, the client briefly joins a room
+// that belongs to that bucket and links to one member.
 //
-// One in five pairs of peers cannot connect directly, and therefore cannot link without an edge. A client has at most 24 links.
+// One in five pairs of peers cannot connect directly, and therefore cannot link without an edge. A
+// client has at most 24 links.
 
 import { sharedBits } from '../../../../protocol/dht/key-space.ts'
 import { fnv1a, type Random } from '../../../sim/random.ts'
@@ -65,7 +67,8 @@ export class MeetingPlaces {
       if (bucket >= this.depth) continue
       const place = this.#random.bytes(32)
       const own = this.#lives.node(peer)
-      for (let bit = 0; bit <= bucket; bit++) setBit(place, bit, bitOf(own, bit) !== (bit === bucket))
+      for (let bit = 0; bit <= bucket; bit++)
+        setBit(place, bit, bitOf(own, bit) !== (bit === bucket))
       const [from, to] = this.#lives.range(place, this.depth)
       const other = this.#visit(peer, from, to, met)
       if (other !== undefined) met.push(other)
@@ -78,7 +81,8 @@ export class MeetingPlaces {
       const other = from + this.#random.below(to - from)
       if (!met.includes(other) && this.#isOpen(peer, other)) return other
     }
-    // Random picks may keep failing if few of these peers are connectable, so scan the peers in order from a random starting point.
+    // Random picks may keep failing if few of these peers are connectable, so scan the peers in
+    // order from a random starting point.
     const first = this.#random.below(Math.max(1, to - from))
     for (let i = 0; i < Math.min(to - from, NEIGHBOURHOOD * 2); i++) {
       const other = from + ((first + i) % (to - from))

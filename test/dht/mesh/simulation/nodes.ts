@@ -1,11 +1,17 @@
-// Simulates many mesh nodes that run the client's own code over simulated links. New nodes connect to existing ones. When a node leaves,
-// its neighbours notice either immediately or after a delay. Messages have latency, and some nodes are malicious.
+// Simulates many mesh nodes that run the client's own code over simulated links. New nodes connect
+// to existing ones. When a node leaves, its neighbours notice either immediately or after a delay.
+// Messages have latency, and some nodes are malicious.
 
 import { DropCounts } from '../../../../protocol/core/base/drops.ts'
 import { sharedBits } from '../../../../protocol/dht/key-space.ts'
 import { type Linked, leastUsefulPeer } from '../../../../protocol/dht/mesh/discovery/machine.ts'
 import { MeshNode } from '../../../../protocol/dht/mesh/machine.ts'
-import { encodeMesh, isRequest, MESH_FRAME, tryDecodeMesh } from '../../../../protocol/dht/mesh/messages.ts'
+import {
+  encodeMesh,
+  isRequest,
+  MESH_FRAME,
+  tryDecodeMesh,
+} from '../../../../protocol/dht/mesh/messages.ts'
 import type {
   LookupResult,
   MeshConfig,
@@ -24,7 +30,10 @@ const HANDLING_MS = 1
 const JITTER_SHARE = 0.1
 /** Time that ICE and the handshake take for a new link. */
 const LINKING_MS = 1_500
-/** Fraction of tabs that vanish without closing their links, which their neighbours notice only later. */
+/**
+ * Fraction of tabs that vanish without closing their links, which their neighbours notice only
+ * later.
+ */
 const VANISH_SHARE = 0.3
 const NOTICED_AFTER_MS = 5_000
 const RELINK_MS = 2_000
@@ -98,7 +107,10 @@ export class Crowd {
     return this.#peers.has(number)
   }
 
-  /** Starts the initial peers together with their links. All other peers arrive and leave at their scheduled times. */
+  /**
+   * Starts the initial peers together with their links. All other peers arrive and leave at their
+   * scheduled times.
+   */
   begins(): void {
     const first: number[] = []
     this.#lives.all.forEach(({ fromMs, untilMs }, number) => {
@@ -106,9 +118,11 @@ export class Crowd {
         this.#enters(number)
         first.push(number)
       } else this.#world.at(START_TIME_MS + fromMs, () => this.#arrives(number))
-      if (Number.isFinite(untilMs)) this.#world.at(START_TIME_MS + untilMs, () => this.#departs(number))
+      if (Number.isFinite(untilMs))
+        this.#world.at(START_TIME_MS + untilMs, () => this.#departs(number))
     })
-    for (const number of first) for (const other of this.#places.atFirst(number)) this.#links(number, other)
+    for (const number of first)
+      for (const other of this.#places.atFirst(number)) this.#links(number, other)
   }
 
   finds(number: number, key: Uint8Array, thorough: boolean, asked: Asked): void {
@@ -117,7 +131,12 @@ export class Crowd {
     this.#give(number, { kind: 'find', lookup, wanted: 'value', key, thorough })
   }
 
-  puts(number: number, key: Uint8Array, item: VerifiedItem, done: (result: LookupResult) => void): void {
+  puts(
+    number: number,
+    key: Uint8Array,
+    item: VerifiedItem,
+    done: (result: LookupResult) => void,
+  ): void {
     const lookup = this.#nextLookup++
     this.#asked.set(lookup, { found: () => {}, done })
     this.#give(number, { kind: 'put', lookup, itemKind: 'record', key, item })
@@ -182,7 +201,10 @@ export class Crowd {
     this.#makeRoom(b)
   }
 
-  /** Closes a link if the node is above its limit, as the client does. Malicious nodes have no limit. */
+  /**
+   * Closes a link if the node is above its limit, as the client does. Malicious nodes have no
+   * limit.
+   */
   #makeRoom(number: number): void {
     if (this.#linksOf(number) <= LINKS_MAX) return
     const { links } = this.#peers.get(number) as Peer
@@ -201,7 +223,9 @@ export class Crowd {
     peer.alarm?.cancel()
     const silentMs = this.#random.chance(VANISH_SHARE) ? NOTICED_AFTER_MS : 0
     for (const other of peer.links.keys())
-      this.#world.after(silentMs + this.#latency(`${number}`, `${other}`), () => this.#misses(other, number))
+      this.#world.after(silentMs + this.#latency(`${number}`, `${other}`), () =>
+        this.#misses(other, number),
+      )
   }
 
   #misses(number: number, gone: number): void {
@@ -210,7 +234,8 @@ export class Crowd {
     peer.links.delete(gone)
     this.#give(number, { kind: 'unlinked', neighbour: gone })
     this.#world.after(RELINK_MS, () => {
-      if (this.#hasEdge && this.#peers.has(number)) this.#meets(number, this.#places.inNeighbourhood(number))
+      if (this.#hasEdge && this.#peers.has(number))
+        this.#meets(number, this.#places.inNeighbourhood(number))
     })
   }
 
@@ -249,7 +274,10 @@ export class Crowd {
     this.#rearms(peer)
   }
 
-  /** Reschedules the peer's alarm only if it would otherwise fire too late, because an early alarm is harmless. */
+  /**
+   * Reschedules the peer's alarm only if it would otherwise fire too late, because an early alarm
+   * is harmless.
+   */
   #rearms(peer: Peer): void {
     const atMs = peer.machine?.wakeAtMs
     if (atMs === undefined || (peer.alarm !== undefined && peer.alarm.atMs <= atMs)) return
@@ -257,7 +285,8 @@ export class Crowd {
     peer.alarm = this.#world.at(atMs, () => {
       peer.alarm = undefined
       const dueMs = peer.machine?.wakeAtMs
-      if (dueMs !== undefined && dueMs <= this.#world.nowMs) this.#give(peer.number, { kind: 'wake' })
+      if (dueMs !== undefined && dueMs <= this.#world.nowMs)
+        this.#give(peer.number, { kind: 'wake' })
       else this.#rearms(peer)
     })
   }
@@ -266,7 +295,8 @@ export class Crowd {
     this.messages++
     const carriesRecord = bytes[0] === MESH_FRAME.record || bytes[0] === MESH_FRAME.store
     this.bytes += bytes.length + (carriesRecord ? REAL_RECORD_BYTES : 0)
-    const ms = this.#latency(`${from}`, `${to}`) * (1 + JITTER_SHARE * this.#random.unit()) + HANDLING_MS
+    const ms =
+      this.#latency(`${from}`, `${to}`) * (1 + JITTER_SHARE * this.#random.unit()) + HANDLING_MS
     this.#world.after(ms, () => {
       const peer = this.#peers.get(to)
       if (peer === undefined || !peer.links.has(from)) return
@@ -276,7 +306,8 @@ export class Crowd {
   }
 
   /**
-   * Responds as a malicious node. A lying node denies having a record or returns a forged one, and confirms copies that it did not store.
+   * Responds as a malicious node. A lying node denies having a record or returns a forged one, and
+   * confirms copies that it did not store.
    */
   #cheats(liar: number, from: number, bytes: Uint8Array): void {
     const message = tryDecodeMesh(bytes)

@@ -1,12 +1,16 @@
-// Records without real signatures, for the simulated mesh. Each contains its key, its version, and a flag that says whether it is genuine.
-// Verifying one takes as much simulated time as it would in a browser.
+// Records without real signatures, for the simulated mesh. Each contains its key, its version, and
+// a flag that says whether it is genuine. Verifying one takes as much simulated time as it would in
+// a browser.
 
 import { equalBytes } from '../../../../protocol/core/base/bytes.ts'
 import type { VerifiedItem } from '../../../../protocol/dht/mesh/types.ts'
 
 /** Time that a laptop takes to verify an ML-DSA-65 signature in JavaScript. */
 export const VERIFY_MS = 3
-/** Size of a real name record without its value. Simulated records are shorter, so this size is added when traffic is counted. */
+/**
+ * Size of a real name record without its value. Simulated records are shorter, so this size is
+ * added when traffic is counted.
+ */
 export const REAL_RECORD_BYTES = 5_400
 
 const TRUE = 0x74
@@ -33,8 +37,13 @@ export function forgedRecord(key: Uint8Array): Uint8Array {
   return bytes
 }
 
-export function checks(key: Uint8Array, bytes: Uint8Array, expiresAtMs: number): VerifiedItem | undefined {
-  const isTrue = bytes.length === BYTES && bytes[34] === TRUE && equalBytes(bytes.subarray(0, 32), key)
+export function checks(
+  key: Uint8Array,
+  bytes: Uint8Array,
+  expiresAtMs: number,
+): VerifiedItem | undefined {
+  const isTrue =
+    bytes.length === BYTES && bytes[34] === TRUE && equalBytes(bytes.subarray(0, 32), key)
   return isTrue ? checkedOf(bytes.slice(), expiresAtMs) : undefined
 }
 

@@ -1,8 +1,9 @@
-// Generates the session times of all peers in a simulation. The times are drawn in advance, so that different DHTs can be compared on the
-// same sessions.
+// Generates the session times of all peers in a simulation. The times are drawn in advance, so that
+// different DHTs can be compared on the same sessions.
 //
-// Session lengths follow a Weibull distribution (k = 0.5, λ = 12 min), with a mean of 24 minutes and a median of six. This
-// matches measurements of file-sharing networks; browser tabs are shorter-lived. The simulation starts in the steady state.
+// Session lengths follow a Weibull distribution (k = 0.5, λ = 12 min), with a mean of 24 minutes
+// and a median of six. This matches measurements of file-sharing networks; browser tabs are
+// shorter-lived. The simulation starts in the steady state.
 
 import { compareDistance } from '../../../../protocol/dht/key-space.ts'
 import type { Random } from '../../../sim/random.ts'
@@ -30,7 +31,10 @@ export interface LivesOptions {
   readonly churn: boolean
 }
 
-/** Peers are numbered in the order of their node ids, so those that share a prefix form a contiguous range. */
+/**
+ * Peers are numbered in the order of their node ids, so those that share a prefix form a contiguous
+ * range.
+ */
 export class Lives {
   readonly all: readonly Life[]
   readonly #there: Uint8Array
@@ -48,7 +52,11 @@ export class Lives {
       add(0, options.churn ? residualMs(random) : Number.POSITIVE_INFINITY)
     const everyMs = MEAN_MS / options.peers
     if (options.churn) {
-      for (let ms = random.exponential(everyMs); ms < options.arrivalsMs; ms += random.exponential(everyMs))
+      for (
+        let ms = random.exponential(everyMs);
+        ms < options.arrivalsMs;
+        ms += random.exponential(everyMs)
+      )
         add(ms, ms + sessionMs(random))
     }
     for (const key of options.sybilsNear) {
@@ -83,19 +91,28 @@ export class Lives {
     return (this.all[peer] as Life).node
   }
 
-  /** Returns the range of peers whose node ids share their first `bits` bits with `place`. The end of the range is exclusive. */
+  /**
+   * Returns the range of peers whose node ids share their first `bits` bits with `place`. The end
+   * of the range is exclusive.
+   */
   range(place: Uint8Array, bits: number): readonly [number, number] {
     return [this.#firstNotBelow(place, bits, 0), this.#firstNotBelow(place, bits, 0xff)]
   }
 
   /** Returns the online peers that are nearest to the id `place`, nearest first. */
-  nearest(place: Uint8Array, count: number, isMeant = (peer: number) => this.isThere(peer)): number[] {
+  nearest(
+    place: Uint8Array,
+    count: number,
+    isMeant = (peer: number) => this.isThere(peer),
+  ): number[] {
     for (let bits = Math.min(40, Math.ceil(Math.log2(this.all.length)) + 8); ; bits--) {
       const [from, to] = this.range(place, bits)
       const found: number[] = []
       for (let peer = from; peer < to; peer++) if (isMeant(peer)) found.push(peer)
       if (found.length < count && bits > 0) continue
-      return found.sort((a, b) => compareDistance(this.node(a), this.node(b), place)).slice(0, count)
+      return found
+        .sort((a, b) => compareDistance(this.node(a), this.node(b), place))
+        .slice(0, count)
     }
   }
 
@@ -116,8 +133,9 @@ function sessionMs(random: Random): number {
 }
 
 /**
- * Returns the remaining duration of a session that is already running when the simulation starts. Such sessions tend to be long: the
- * fraction that lasts longer than t is (1 + u) e^-u, where u = √(t/λ).
+ * Returns the remaining duration of a session that is already running when the simulation starts.
+ * Such sessions tend to be long: the fraction that lasts longer than t is (1 + u) e^-u, where u =
+ * √(t/λ).
  */
 function residualMs(random: Random): number {
   // The value u is distributed as the sum of two exponential variables.

@@ -1,4 +1,5 @@
-// A client component as docs/guides/react.md shows it. The server also evaluates this module, but must not connect or create the identity.
+// A client component as docs/guides/react.md shows it. The server also evaluates this module, but
+// must not connect or create the identity.
 
 'use client'
 import { useEffect } from 'react'
