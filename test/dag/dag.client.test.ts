@@ -1,3 +1,5 @@
+// Tests the DAG with real clients, real signatures and an edge in workerd.
+
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { agreementAccessOf } from '../../client/agreement/access.ts'
 import { hostOf } from '../../client/core/index.ts'
