@@ -161,7 +161,10 @@ const hint = flags.all || paths.length > 0 ? '' : ' `npm test -- --all` runs the
 console.log(`Running ${files.length} of ${SUITES.all.length} test files.${hint}`)
 
 if (paths.length === 0) {
-  runCheck('lint')
+  // CI runs the integration tests after `npm test`, which has already linted everything.
+  if (!flags.integration) {
+    runCheck('lint')
+  }
   runCheck('typecheck', flags.all || flags.integration ? ['--all'] : [])
 }
 

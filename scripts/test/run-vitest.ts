@@ -58,7 +58,7 @@ export async function runVitest({
 
   const [status, signal] = await once(vitest, 'close')
   const hasNotStarted = unreported.size === files.length
-  const isUnexplained = status !== 0 && !hasFailures
+  const isUnexplained = status !== 0 && !hasFailures && unreported.size === 0
   if (hasNotStarted || isUnexplained) {
     const failure = {
       title: 'the run is incomplete',
