@@ -6,6 +6,7 @@ import { rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { CommandError } from './command-error.ts'
 import {
+  closingDevVar,
   closingSetting,
   DEV_VARS,
   newSecret,
@@ -53,11 +54,13 @@ export async function deploy(
   const assets = project.hasWorker && folder !== undefined ? ['--assets', folder] : []
   const options = [...config, ...assets]
   const settings = await readConfig(project, worker?.path ?? project.wranglerConfig)
+  const { vars } = settings.env?.[process.env.CLOUDFLARE_ENV ?? ''] ?? settings
   warnOfInvocationLogs(settings)
 
   if (isDryRun) {
     run(project, ['deploy', ...options, '--dry-run'])
     warnOfLocalSecrets(project, [])
+    warnOfPossibleOpening(project, { ...vars })
     if (worker === undefined) return
     const edge = (site ?? project.functions) === undefined ? '/' : '/edge/'
     return say(`\nA deploy would publish the Worker "${worker.name}", with the edge at ${edge}`)
@@ -75,7 +78,6 @@ export async function deploy(
     ['npx waypost wrangler secret put', secret, ...name, ...account].join(' ')
 
   const known = knownSecrets(project, [...config, ...account])
-  const { vars } = settings.env?.[process.env.CLOUDFLARE_ENV ?? ''] ?? settings
   const production = { ...vars, ...Object.fromEntries(known.map((secret) => [secret, true])) }
   refuseAccidentalOpening(
     project.folder,
@@ -122,6 +124,18 @@ function warnOfLocalSecrets(project: Project, known: readonly string[]): void {
       `\nA deploy does not upload ${DEV_VARS}, which sets ${names.join(', ')}.\n` +
         `If the deployed Worker needs one of these, run: npx waypost wrangler secret put NAME${project.hasWorker ? '' : ` --name ${project.name}`}`,
     )
+}
+
+/** A dry run does not contact Cloudflare, so it can only warn of what a deploy would refuse. */
+function warnOfPossibleOpening(project: Project, vars: Readonly<Record<string, unknown>>): void {
+  const name = closingDevVar(project.folder)
+  if (name !== undefined && closingSetting(vars) === undefined) {
+    say(
+      `\nWarning: ${name} in ${DEV_VARS} closes this edge only in development.\n` +
+        "A dry run cannot see the Worker's secrets. Without TOKEN_SECRET or TOKEN_JWKS_URL\n" +
+        'among them, the edge would be open to everyone, so a real deploy will stop.',
+    )
+  }
 }
 
 function requireLogin(project: Project): void {

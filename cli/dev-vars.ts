@@ -52,7 +52,15 @@ export function ignoreInGit(folder: string, names: readonly string[]): void {
 }
 
 export function readDevVars(folder: string): Record<string, string> {
-  return parseEnv(readFileSync(join(folder, DEV_VARS), 'utf8')) as Record<string, string>
+  const path = join(folder, DEV_VARS)
+  try {
+    return parseEnv(readFileSync(path, 'utf8')) as Record<string, string>
+  } catch (error) {
+    throw new CommandError(
+      `Could not read ${path}: ${(error as Error).message}`,
+      'Let this user read the file. On a server, delete it, because only development needs it.',
+    )
+  }
 }
 
 /** Returns the names that the application has added to the file. */
@@ -69,6 +77,11 @@ export function closingSetting(vars: Readonly<Record<string, unknown>>): string 
   return CLOSING_SETTINGS.find((name) => vars[name])
 }
 
+/** Returns the name of the setting that closes the edge in development, if there is one. */
+export function closingDevVar(folder: string): string | undefined {
+  return existsSync(join(folder, DEV_VARS)) ? closingSetting(readDevVars(folder)) : undefined
+}
+
 /**
  * Throws if the application's edge is closed in development, but would be open with the settings of
  * production. `howToSet` returns the advice for adding a setting there.
@@ -78,9 +91,13 @@ export function refuseAccidentalOpening(
   production: Readonly<Record<string, unknown>>,
   howToSet: (name: string) => string,
 ): void {
-  const development = existsSync(join(folder, DEV_VARS)) ? readDevVars(folder) : {}
-  const name = closingSetting(development)
-  if (name === undefined || closingSetting(production) !== undefined) {
+  // This check comes first, because a service's user is usually not allowed to read the file.
+  if (closingSetting(production) !== undefined) {
+    return
+  }
+
+  const name = closingDevVar(folder)
+  if (name === undefined) {
     return
   }
 

@@ -4,7 +4,7 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { ClassConfig } from './edge-classes.ts'
 import { OWN_PACKAGE } from './tools.ts'
-import { launchWorker } from './workerd.ts'
+import { launchWorker, type WorkerConfig, type Workerd, type WorkerOptions } from './workerd.ts'
 
 export const BUILT_EDGE = join(OWN_PACKAGE, 'dist', 'edge')
 
@@ -21,27 +21,15 @@ export interface EdgeConfig extends ClassConfig {
 export const edgeConfig = (): EdgeConfig =>
   JSON.parse(readFileSync(join(BUILT_EDGE, 'all-features.json'), 'utf8')) as EdgeConfig
 
-export interface LocalEdgeOptions {
-  /** A folder from which workerd can be imported, such as that of wrangler. */
-  readonly project: string
-  readonly port: number
-  /** Where Durable Objects are stored. */
-  readonly stateFolder: string
-  /**
-   * The Worker's name. Objects are stored under it in the same way as by wrangler, so that both can
-   * use one folder.
-   */
-  readonly name: string
+export interface LocalEdgeOptions
+  extends Pick<WorkerOptions, 'project' | 'port' | 'stateFolder'>,
+    Pick<WorkerConfig, 'name'> {
   /** Settings and secrets that override the defaults. */
   readonly vars: Readonly<Record<string, string | number>>
 }
 
-export interface LocalEdge {
+export interface LocalEdge extends Pick<Workerd, 'ended' | 'stop'> {
   readonly port: number
-  /** Resolves when workerd exits, for any reason. */
-  readonly ended: Promise<void>
-  /** Kills workerd. With `graceMs`, it first gets SIGTERM and that much time to exit by itself. */
-  stop(graceMs?: number): Promise<void>
 }
 
 export async function startLocalEdge({

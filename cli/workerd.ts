@@ -1,6 +1,7 @@
-// Runs a Worker directly in the workerd binary that comes with wrangler. `waypost dev`,
-// `npm start`, the tests and the benchmarks all start their edges here. Miniflare could do this
-// too, but just importing it takes twice as long as this entire startup.
+// Runs a Worker directly in the workerd binary that comes with wrangler. Miniflare could do this
+// too, but just importing it takes twice as long as this entire startup. Most local edges start
+// here. The exceptions are `waypost/test` and `waypost dev --cloud`, which use Miniflare, and
+// applications with functions or their own Worker, which `waypost dev` runs with wrangler.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -71,7 +72,32 @@ interface Socket {
 export function launchWorker(options: WorkerOptions): Workerd {
   mkdirSync(options.stateFolder, { recursive: true })
 
+  // The configuration contains secrets, so it is deleted as soon as workerd has read it.
   const folder = mkdtempSync(join(tmpdir(), 'waypost-'))
+  const removeFolder = () => {
+    process.off('exit', removeFolder)
+    rmSync(folder, { recursive: true, force: true, maxRetries: 3 })
+  }
+
+  try {
+    const workerd = launchFrom(folder, options)
+
+    // Windows may refuse to delete files that a running process has mapped. For the same reason,
+    // our exit listener comes after the one that kills workerd.
+    const released: Promise<unknown> =
+      process.platform === 'win32' ? workerd.ended : workerd.listening
+    void released.then(removeFolder, removeFolder)
+    process.once('exit', removeFolder)
+
+    return workerd
+  } catch (error) {
+    removeFolder()
+    throw error
+  }
+}
+
+/** Writes the modules and the configuration to a folder, and starts workerd with them. */
+function launchFrom(folder: string, options: WorkerOptions): Workerd {
   for (const [name, source] of Object.entries(options.modules)) {
     writeFileSync(join(folder, name), source)
   }
@@ -80,16 +106,7 @@ export function launchWorker(options: WorkerOptions): Workerd {
   const configFile = join(folder, 'config.capnp')
   writeFileSync(configFile, workerdConfig(options, sockets), { mode: 0o600 })
 
-  const workerd = spawnWorkerd([configFile], options, sockets.length)
-
-  // The configuration contains secrets, so it is deleted as soon as workerd has read it. Windows
-  // may refuse to delete files that a running process has mapped.
-  const removeFolder = () => rmSync(folder, { recursive: true, force: true })
-  const released: Promise<unknown> =
-    process.platform === 'win32' ? workerd.ended : workerd.listening
-  void released.then(removeFolder, removeFolder)
-
-  return workerd
+  return spawnWorkerd([configFile], options, sockets.length)
 }
 
 /** Runs `workerd serve` with a configuration whose main socket is named `http`. */

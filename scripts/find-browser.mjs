@@ -56,6 +56,9 @@ async function playwrightBrowser() {
   return canStart ? path : undefined
 }
 
+/** True if the user wants no browser to be used or downloaded. */
+export const isBrowserDisabled = () => process.env.WAYPOST_CHROMIUM === 'none'
+
 /**
  * Returns the path of a Chromium that can be started, or undefined. WAYPOST_CHROMIUM takes
  * precedence. If it points to a file that is not executable, this throws instead of looking for
@@ -63,6 +66,10 @@ async function playwrightBrowser() {
  * @returns {Promise<string | undefined>}
  */
 export async function findBrowser() {
+  if (isBrowserDisabled()) {
+    return undefined
+  }
+
   const named = process.env.WAYPOST_CHROMIUM
   if (named !== undefined && named !== '') {
     if (isExecutable(named)) return named
@@ -91,7 +98,8 @@ export async function installBrowser(say) {
   }
   return (
     'no Chromium could be installed. Install Chromium or Google Chrome (Debian and Ubuntu: `apt-get install chromium`), ' +
-    'or set WAYPOST_CHROMIUM to the executable of one you have.'
+    'or set WAYPOST_CHROMIUM to the executable of one you have. ' +
+    'To skip the browser tests and this download, set WAYPOST_CHROMIUM=none.'
   )
 }
 

@@ -16,10 +16,13 @@ import {
 } from 'node:fs'
 import { delimiter, dirname, join, sep } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { findBrowser, installBrowser } from './find-browser.mjs'
+import { findBrowser, installBrowser, isBrowserDisabled } from './find-browser.mjs'
 
 const root = join(dirname(fileURLToPath(import.meta.url)), '..')
 const windows = process.platform === 'win32'
+
+// Node is downloaded here. The folder exists until the last step of an installation has succeeded.
+const nodeFolder = join(root, 'dist', 'node-download')
 
 // Node 22.18 is the first release that runs TypeScript files without a flag; wrangler itself
 // requires 22.0.
@@ -76,8 +79,12 @@ function packagesIn(path) {
 }
 
 /**
- * @typedef {{ version?: string, optional?: boolean, os?: string[], cpu?: string[], libc?: string[]
- * }} LockEntry
+ * @typedef {object} LockEntry
+ * @property {string} [version]
+ * @property {boolean} [optional]
+ * @property {string[]} [os]
+ * @property {string[]} [cpu]
+ * @property {string[]} [libc]
  */
 
 /**
@@ -95,6 +102,7 @@ function isForThisMachine(entry) {
 function whyInstall() {
   const wanted = packagesIn(join(root, 'package-lock.json'))
   if (wanted === undefined) return fail('package-lock.json cannot be read')
+  if (existsSync(nodeFolder)) return 'the last installation was interrupted'
   // npm writes this file last, so an interrupted installation has none.
   const installed = packagesIn(join(root, 'node_modules', '.package-lock.json'))
   if (installed === undefined) return 'nothing is installed yet'
@@ -168,7 +176,7 @@ function installNodeIn(folder) {
   mkdirSync(folder, { recursive: true })
   writeFileSync(join(folder, 'package.json'), JSON.stringify(manifest))
   writeFileSync(join(folder, 'package-lock.json'), JSON.stringify({ lockfileVersion: 3, packages }))
-  return npm(['ci'], folder)
+  return npm(['ci', '--include=dev'], folder)
 }
 
 /**
@@ -185,7 +193,6 @@ function takeNodeFrom(folder) {
     rmSync(target, { recursive: true, force: true })
     renameSync(join(folder, 'node_modules', path), target)
   }
-  rmSync(folder, { recursive: true })
 }
 
 /**
@@ -198,8 +205,10 @@ async function ensurePackages() {
   if (why === undefined) return
   say(`${why}: running npm ci`)
 
-  const nodeFolder = join(root, 'dist', 'node-download')
-  const results = await Promise.all([npm(['ci', '--ignore-scripts']), installNodeIn(nodeFolder)])
+  const results = await Promise.all([
+    npm(['ci', '--include=dev', '--ignore-scripts']),
+    installNodeIn(nodeFolder),
+  ])
   if (results.includes(false)) {
     fail('npm ci failed with the error above')
   }
@@ -210,11 +219,13 @@ async function ensurePackages() {
   if (!(await npm(['rebuild', ...others]))) {
     fail('an install script failed with the error above')
   }
+
+  rmSync(nodeFolder, { recursive: true })
 }
 
 async function ensureBrowser() {
   const found = await findBrowser().catch((error) => fail(error.message))
-  if (found !== undefined) return
+  if (found !== undefined || isBrowserDisabled()) return
   say('no Chromium found: installing one for the browser tests')
   const problem = await installBrowser(say)
   // Most tests need no browser, and the summary of `npm test` names those that do.

@@ -27,8 +27,8 @@ export function sourceConfig(repository = root): SourceConfig {
 }
 
 /**
- * The options that wrangler (4.155.0) uses with our wrangler.toml: the same conditions and target,
- * and no minification.
+ * The options that wrangler uses with our wrangler.toml: the same conditions and target, and no
+ * minification.
  */
 export const workerBundle = {
   absWorkingDir: root,

@@ -106,9 +106,12 @@ function holdLink(
       if (next !== 'failed') return
       // The pool applies a backoff before the next attempt. If the client has forgotten the
       // endpoint, we release the link instead of retrying.
-      if (host.links.of(peer) === undefined) release()
-      // The retry is deferred, so that other events are handled first.
-      else setAlarm(nowMs(), () => holder.hold(peer))
+      if (host.links.of(peer) === undefined) {
+        release()
+      } else {
+        // The retry is deferred, so that other events are handled first.
+        setAlarm(nowMs(), () => holder.hold(peer))
+      }
     },
     leastUseful: () => undefined,
   })

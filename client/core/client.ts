@@ -218,8 +218,10 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   }
 
   #forget(room: ActiveRoom): void {
-    // The room has been joined again in the meantime.
-    if (this.rooms.get(room.name) !== room) return
+    if (this.rooms.get(room.name) !== room) {
+      // The room has been joined again in the meantime.
+      return
+    }
     this.#forgotRoomAtMs = nowMs()
     this.rooms.delete(room.name)
     this.views.delete(room.name)

@@ -253,8 +253,10 @@ export class OpenDag {
         return void this.#agreement
           .propose(this.#key, effect.summary, this.#resource.closed)
           .catch((error) => {
-            // Another proposal has won, or we have closed.
-            if (error.code === 'declined' || this.#resource.closed.aborted) return
+            if (error.code === 'declined' || this.#resource.closed.aborted) {
+              // Another proposal has won, or we have closed.
+              return
+            }
             this.#host.reportFailure('proposing tips')(error)
             this.runner.dispatch({ kind: 'proposalFailed' })
           })

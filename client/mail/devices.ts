@@ -57,7 +57,7 @@ export class DeviceDirectory {
 
   #since(peer: PeerId, sinceMs: number): Lookup | undefined {
     const known = this.#lookups.get(peer)
-    // The clock may have been set back.
+    // A request time in the future means that the clock has been set back.
     if (known === undefined || known.requestedAtMs > wallClockMs()) return undefined
     return known.requestedAtMs > Math.max(sinceMs, wallClockMs() - MAIL_DEVICE_CACHE_MS)
       ? known

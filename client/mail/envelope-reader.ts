@@ -416,7 +416,7 @@ export class EnvelopeReader {
 
   #add(message: Omit<InboxMessage, 'order'>, batch: Batch): void {
     this.#addReceipt(message.from, message.id, batch)
-    // The message has already arrived by link or by mail.
+    // Ignore a message that has already arrived by link or by mail.
     if (!this.#state.ids.add(message.from, message.id)) return
     this.#waiting.add(keyOf(message.from, message.id))
     const order = this.#nextOrder++

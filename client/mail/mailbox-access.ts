@@ -78,8 +78,10 @@ export class MailboxAccess {
         return 'unreachable'
       }
       this.#challenges.set(keyOf(api, to), { challenge: answer.challenge, receivedAtMs: nowMs() })
-      // The mailbox is new, and its owner has not published prekeys yet.
-      if (answer.bundle === undefined) return 'later'
+      if (answer.bundle === undefined) {
+        // The mailbox is new, and its owner has not published prekeys yet.
+        return 'later'
+      }
       const bundle = await readBundle(
         this.#state.suite,
         answer.bundle,

@@ -223,8 +223,10 @@ export class Call {
           candidate,
           streams = [],
         } = JSON.parse(new TextDecoder().decode(bytes)) as Signal
-        // The candidate may belong to an offer that we ignored.
-        if (candidate !== undefined) return pc.addIceCandidate(candidate).catch(() => {})
+        if (candidate !== undefined) {
+          // The candidate may belong to an offer that we ignored.
+          return pc.addIceCandidate(candidate).catch(() => {})
+        }
         if (description === undefined) return
         const isOffer = description.type === 'offer'
         const isCrossing = isOffer && (this.#isOffering || pc.signalingState !== 'stable')

@@ -36,9 +36,11 @@ export function useDirectMessages(waypost: Waypost, me: string) {
     const key = `${me} ${sending.id}`
     stored?.set(key, { id: key, from: me, partner: userId, text, sentAt: Date.now() })
     await sending.catch((error: WaypostError) => {
-      // The call has timed out, but the message stays in the outbox, even across a reload, and its
-      // receipt comes later.
-      if (error.messageId) return
+      if (error.messageId) {
+        // The call has timed out, but the message stays in the outbox, even across a reload, and
+        // its receipt comes later.
+        return
+      }
       notes?.set(key, RECEIPTS.failed)
       throw error
     })

@@ -153,8 +153,10 @@ export class MailboxClient {
   }
 
   #receiveFrame(frame: MailFrame | Frame, fresh: ReceivedEnvelope[]): void {
-    // A fatal refusal is repeated in the close code that follows.
-    if (frame.kind === 'refusal') return
+    if (frame.kind === 'refusal') {
+      // A fatal refusal is repeated in the close code that follows.
+      return
+    }
     if (!this.#socket.isAccepted) {
       if (frame.kind !== 'ready') return this.#listener.dropped('unexpected')
       this.#socket.accepted(frame.keepAliveMs)

@@ -3,7 +3,19 @@
 // hostile.
 
 import { expect, it } from 'vitest'
+import { expectReleased } from '../support/released.ts'
 import { attacked, undisturbed } from './simulation/scenarios.ts'
+import type { World } from './simulation/world.ts'
+
+/** Once the network has settled, only a member with an open proposal may still hold a timer. */
+function expectIdle(world: World): void {
+  world.queue.runs(60_000)
+  for (const { machine } of world.honest) {
+    if (machine?.ledger.open.size === 0) {
+      expectReleased(machine, ['wakeAtMs'])
+    }
+  }
+}
 
 it.each([
   [4, 1, 2_000],
@@ -11,7 +23,7 @@ it.each([
 ])(
   'never certifies two values for the same decision among %i members, of whom %i are hostile',
   (members, hostile, decisions) => {
-    const counts = attacked({ members, hostile, decisions, seed: 1 })
+    const counts = attacked({ members, hostile, decisions, seed: 1, ended: expectIdle })
     expect(counts).toMatchObject({ decided: decisions, forks: 0, undecided: 0 })
     for (const count of [
       counts.ledByMembers,

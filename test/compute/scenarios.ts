@@ -5,6 +5,7 @@ import { decodeValues, encodeValues } from '../../protocol/compute/averaging/com
 import { SKIP_COORDINATOR_MS } from '../../protocol/compute/averaging/series.ts'
 import type { Compress } from '../../protocol/compute/averaging/types.ts'
 import { Random } from '../sim/random.ts'
+import { expectReleased } from '../support/released.ts'
 import { accuracyOf, Learner } from './model.ts'
 import { AveragingWorld, hashOf, type Node, type Outcome } from './world.ts'
 
@@ -65,7 +66,9 @@ export function withLosses(
     const sim = new AveragingWorld(size, compress, `${seed} ${part}`)
     const length = 1 + random.below(200)
     let isCalm = false
+    let isOver = false
     const loop = (node: Node, last: ArrayLike<number>) => {
+      if (isOver) return
       const next = randomVector(random, length).map((value, i) => value + (last[i] ?? 0))
       sim.world.after(isCalm ? 1_500 : random.exponential(100), () =>
         sim.average(node, next, (outcome) => loop(node, outcome?.vector ?? last)),
@@ -101,8 +104,22 @@ export function withLosses(
       result.faults.push(
         `part ${part} (${compress}): ${last.length} of ${size} nodes ended with ${distinct(last)} averages`,
       )
+
+    isOver = true
+    expectIdle(sim)
   }
   return result
+}
+
+/** Lets the last calls finish. After that, no node may hold a timer, a call or a gathering. */
+function expectIdle(sim: AveragingWorld): void {
+  sim.world.runs(120_000)
+  for (const { machine } of sim.all) {
+    expectReleased(machine, [
+      'wakeAtMs',
+      { '#coordinator': ['#gatherings'], '#series.*': ['#call'] },
+    ])
+  }
 }
 
 /**

@@ -30,6 +30,7 @@ export interface Outcome extends RoundReport {
 
 export interface Node {
   readonly name: string
+  readonly machine: Averaging
   readonly runner: MachineRunner<AveragingInput, AveragingEffect>
   readonly outcomes: Outcome[]
   /** Modifies or drops the frames that the node sends. */
@@ -94,7 +95,7 @@ export class AveragingWorld {
       progressAtMs: () => this.progressAtMs,
     })
     const runner = new MachineRunner(machine, (effect) => this.#perform(node, effect), time)
-    const node: Node = { name, runner, outcomes: [], uplinkFreeAtMs: 0, sentBytes: 0 }
+    const node: Node = { name, machine, runner, outcomes: [], uplinkFreeAtMs: 0, sentBytes: 0 }
     for (const other of this.all) {
       other.runner.dispatch({ kind: 'peer', peer: name, isPresent: true })
       runner.dispatch({ kind: 'peer', peer: other.name, isPresent: true })

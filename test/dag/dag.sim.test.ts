@@ -15,6 +15,7 @@ import {
   type NetworkNode,
   type TopologyChange,
 } from '../../protocol/dag/network-state.ts'
+import { expectReleased } from '../support/released.ts'
 import { apply, contentOf, type Device, World } from './world.ts'
 
 /** Three honest members and a hostile one. */
@@ -443,5 +444,14 @@ it.each([1, 2, 3, 4, 5, 6, 7, 8])(
     expect(world.approved.flatMap(({ vertices }) => vertices.map(contentOf))).not.toContain(
       'invalid',
     )
+
+    for (const { machine } of devices) {
+      expectReleased(machine, ['#decided', '#skippers', { pool: ['ready'] }])
+
+      // Forged vertices whose parents never arrive keep the sync timer running until they expire.
+      const pending = [...machine.pool.pending.values()]
+      expect(pending.filter(({ author }) => !author.startsWith('evil'))).toEqual([])
+      expect(machine.wakeAtMs !== undefined).toBe(pending.length > 0)
+    }
   },
 )

@@ -1,10 +1,19 @@
 // Tests the settings file of a local edge. Its secrets are generated once, reused afterwards, and
 // readable only by the file's owner.
 
-import { chmodSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import {
+  chmodSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
+import { CommandError } from '../../cli/command-error.ts'
 import { DEV_VARS, ensureDevVars, refuseAccidentalOpening } from '../../cli/dev-vars.ts'
 import { parseSecret } from '../../protocol/core/admission/keys.ts'
 import { problemsIn } from '../../protocol/core/edge/settings/setting-types.ts'
@@ -84,6 +93,18 @@ it.each(['TOKEN_SECRET', 'TOKEN_JWKS_URL'])(
     expect(checking({ TOKEN_JWKS_URL: 'deployed' })).not.toThrow()
   },
 )
+
+it('reports an unreadable file only if the edge would be open in production', () => {
+  // File modes do not stop root, but nobody can read a folder as a file.
+  mkdirSync(path())
+
+  const closed = () => refuseAccidentalOpening(folder, { TOKEN_SECRET: 'deployed' }, () => '')
+  expect(closed).not.toThrow()
+
+  const open = () => refuseAccidentalOpening(folder, {}, () => '')
+  expect(open).toThrow(CommandError)
+  expect(open).toThrow(`Could not read ${path()}`)
+})
 
 it.each([
   [undefined, '.dev.vars\n'],

@@ -138,9 +138,11 @@ it(
     const before = readFileSync(join(cwd, 'package.json'), 'utf8')
     await withApp(chat, cwd)
     appendFileSync(join(cwd, '.dev.vars'), 'MY_SECRET=only-on-this-machine\n')
+    appendFileSync(join(cwd, '.dev.vars'), `TOKEN_SECRET=${'x'.repeat(32)}\n`)
     const output = execFileSync('npx', ['waypost', 'deploy', '--dry-run'], options)
     expect(output).toContain('--dry-run: exiting now')
     expect(output).toContain('does not upload .dev.vars, which sets MY_SECRET')
+    expect(output).toContain('TOKEN_SECRET in .dev.vars closes this edge only in development')
     expect(readFileSync(join(cwd, 'package.json'), 'utf8')).toBe(before)
   },
   TIMEOUT_MS,

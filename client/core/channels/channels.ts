@@ -591,8 +591,8 @@ class NamedChannel<From> {
     const cost = size + WAITING_OVERHEAD_BYTES
     if (!this.#port.hold(from, cost)) return this.#reject(waiting, 'overloaded')
     waiting.cost = cost
-    // Otherwise, a channel without a listener would fill the link's window and block all other
-    // channels.
+    // Release the message from the link's window, so that a channel without a listener cannot fill
+    // the window and block all other channels.
     handling.finish()
   }
 

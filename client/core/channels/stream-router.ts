@@ -69,8 +69,10 @@ export class Streams {
         this.#downloads.offered(stream, from, offer),
       )
     } catch (error) {
-      // The stream failed, and the sender already knows the cause.
-      if (error instanceof WaypostError) return
+      if (error instanceof WaypostError) {
+        // The stream failed, and the sender already knows the cause.
+        return
+      }
       dropped('malformed')
       return stream.refuse('malformed')
     }

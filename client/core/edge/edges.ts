@@ -105,7 +105,7 @@ export class Edges {
         })
     if (this.failover !== undefined) return this.failover.socketEvent(edge, outcome, isSilent)
     if (outcome === 'accepted') {
-      // `edge.problem` records the error.
+      // If the request fails, `edge.problem` records the error.
       if (this.client.isPersistent) edge.fetchInfo().catch(() => {})
       return
     }

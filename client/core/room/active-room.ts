@@ -229,9 +229,12 @@ export class ActiveRoom {
       interrupted: () => {
         if (this.#isReplaced) this.markReplaced()
         links.roomChanged()
-        if (this.state === 'connected') this.#become('reconnecting')
-        // The socket closed while the roster was loading.
-        else for (const member of this.members) this.#view?.reachChanged(member)
+        if (this.state === 'connected') {
+          this.#become('reconnecting')
+        } else {
+          // The socket closed while the roster was loading.
+          for (const member of this.members) this.#view?.reachChanged(member)
+        }
       },
       arrived: (member, hello) => {
         this.#owner.features?.checkUser(this.connection, member)

@@ -168,8 +168,10 @@ export class RosterPresence {
   async receiveCertificate(from: Endpoint, bytes: Uint8Array): Promise<void> {
     const author = this.#authorOf(from)
     if (bytes.length === 1) {
-      // We have signed nothing that needs a certificate.
-      if (!signers.has(this.#self)) return this.#owner.dropped('unwanted')
+      if (!signers.has(this.#self)) {
+        // We have signed nothing that needs a certificate.
+        return this.#owner.dropped('unwanted')
+      }
       if (nowMs() < (author.answerAtMs ?? 0)) return this.#owner.dropped('rate-limited')
       author.answerAtMs = nowMs() + ANSWER_INTERVAL_MS
       return this.#owner.send((await this.#signer()).certificate, from.connectionId)

@@ -142,7 +142,7 @@ export class IceServers {
   /** Resolves when the edge has named its ICE servers, or has failed to. */
   async requestEdgeInfo(): Promise<void> {
     const { custom, edges } = this.#source
-    // `edge.problem` records the error.
+    // If the request fails, `edge.problem` records the error.
     if (custom === undefined) await edges.current.fetchInfo().catch(() => {})
   }
 

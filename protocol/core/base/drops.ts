@@ -21,32 +21,29 @@ export type DropReason =
   | 'wrong-peer' // a different peer answered
   | 'signature' // a handshake, broadcast or presence has an invalid signature
   | 'mac' // a request to add a path has the wrong MAC
+
   // Handshakes, records and encrypted broadcasts
-  //
-  // decryption failed, because the message was modified or was encrypted with other keys
-  | 'unopened'
-  // a path number or record was seen before, or the record is too old for the replay window
-  | 'replayed'
+  | 'unopened' // decryption failed: the message was modified, or encrypted with other keys
+  | 'replayed' // a repeated path number or record, or a record older than the replay window
+
   // Records
   | 'closed' // the path or the link has been closed
   | 'epoch' // the record's keys are not known yet, or have been erased
   | 'out-of-order' // not the next record on an ordered channel
+
   // Encrypted broadcasts
   | 'wrong-room' // a key or key request for another room
   | 'not-a-member' // the sender did not appear in the room's roster in time
   | 'no-key' // the key did not arrive in time
   | 'too-much-held' // too many messages are waiting for a key, or for their sender to join
   | 'overloaded' // frames arrive faster than they can be decrypted
-  // sent before the point at which our copy of the key chain starts, probably before we joined
-  | 'earlier'
+  | 'earlier' // sent before our copy of the key chain starts, probably before we joined
   | 'passed' // this frame or a later one has already been received
   | 'too-far' // too many preceding broadcasts were lost
   | 'key-erased' // the frame's key has been replaced and erased
   | 'key-unsent' // our own key or key request did not reach the member
   | 'key-known' // a key that we already have
-  // a key request from a former member, or one that arrives while we have no key or too soon after
-  // the previous one
-  | 'unwanted'
+  | 'unwanted' // a key request from a former member, or too soon, or while we have no key
 
 export class DropCounts {
   readonly #counts = new Map<string, number>()

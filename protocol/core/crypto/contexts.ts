@@ -8,9 +8,9 @@ import { utf8 } from '../base/bytes.ts'
 export const CONTEXTS = {
   // The edge chooses what is signed, so the signature must not be valid for any other purpose.
   pass: utf8('waypost/1 pass'),
-  // Each role has its own context, so that a peer's signature
+  // Each role has its own context, so that a peer's signature cannot be sent back to it as the
+  // other side's signature.
   handshakeResponder: utf8('waypost/1 handshake responder'),
-  // cannot be sent back to it as the other side's signature.
   handshakeInitiator: utf8('waypost/1 handshake initiator'),
 } as const
 

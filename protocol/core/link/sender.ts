@@ -171,10 +171,14 @@ export class SendingLane {
   }
 
   acknowledge(next: number, windowBytes: number, nowMs: number): Acknowledged {
-    // The peer acknowledges a fragment that was never sent.
-    if (next > this.#nextSeq) return { settled: [], drop: 'unexpected' }
-    // A later acknowledgement arrived first, so this window is outdated.
-    if (next < this.base) return { settled: [] }
+    if (next > this.#nextSeq) {
+      // The peer acknowledges a fragment that was never sent.
+      return { settled: [], drop: 'unexpected' }
+    }
+    if (next < this.base) {
+      // A later acknowledgement arrived first, so this window is outdated.
+      return { settled: [] }
+    }
     this.#windowBytes = Math.min(windowBytes, LINK_WINDOW_BYTES)
     const settled: Settled[] = []
     let roundTrip: Acknowledged['roundTrip']

@@ -194,6 +194,7 @@ testCompatRules({
   pattern: '/compat/peerjs/peerjs',
   path: (number) => `/compat/peerjs/peerjs?id=${idsOfOneShard[number]}`,
   room: 'compat/peerjs/*',
+  ownToken: 'secret',
   frame: '{}',
   malformed: '{',
 })

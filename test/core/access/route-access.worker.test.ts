@@ -333,6 +333,13 @@ describe("a route for another library's clients", () => {
     expect((await call(rule)).compat.client.peer).toBeUndefined()
   })
 
+  it("refuses a token on an open edge, unless it may be the library's own", async () => {
+    const url = '/?token=anything'
+    expect(await outcomeOf(rule, { url })).toBe('403 not-allowed')
+    expect((await call(rule, { url })).error?.message).toContain('TOKEN_SECRET')
+    expect(await outcomeOf({ ...rule, hasOwnToken: true }, { url })).toBe(200)
+  })
+
   it('needs a token that allows sending in the room', async () => {
     expect((await call(rule, { env: CLOSED })).error?.message).toContain('add ?token=')
     expect(

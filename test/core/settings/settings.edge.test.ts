@@ -67,6 +67,12 @@ describe('an edge with invalid settings', () => {
     },
   )
 
+  it.each(['é', '\n', ' '])('refuses an ADMIN_TOKEN that ends in %j', async (character) => {
+    await deployedWith({ ADMIN_TOKEN: 'A'.repeat(43) + character }, async () => {
+      expect((await ask('/health')).message).toContain('ADMIN_TOKEN must be printable ASCII')
+    })
+  })
+
   it('refuses sockets and reports the reason', async () => {
     await deployedWith({ NETWORK_VIEW: 'everybody' }, async () => {
       const { code } = await refusedFor(await RoomSocket.join('a room of a wrong edge'))

@@ -19,6 +19,8 @@ export interface CompatRoute {
   path(number: number): string
   /** The pattern that a token needs in `rooms`. */
   readonly room: string
+  /** The token that the library sends even to an open edge. */
+  readonly ownToken?: string
   /** A valid frame. */
   readonly frame: Uint8Array | string
   readonly malformed: string
@@ -28,7 +30,7 @@ let sockets = 0
 
 async function open(
   route: CompatRoute,
-  token = 'secret',
+  token = route.ownToken ?? '',
   headers: Readonly<Record<string, string>> = {},
 ) {
   const request = new Request(`https://edge.example${route.path(sockets++)}&token=${token}`, {
@@ -101,6 +103,13 @@ function testRefusals(route: CompatRoute): void {
 function testTokens(route: CompatRoute): void {
   const { name, room, frame } = route
   const tokenOf = (access: object) => createToken(TOKEN_SECRET, { rooms: [room], ...access })
+
+  if (route.ownToken === undefined) {
+    it(`${name}: an open edge refuses a client with a token`, async () => {
+      const client = await open(route, await tokenOf({}))
+      expect(await client.closed).toContain('the edge is open to everyone')
+    })
+  }
 
   it(`${name}: a closed edge requires a token for the room, and closes the socket when the token expires`, () =>
     deployedWith({ TOKEN_SECRET }, async () => {

@@ -25,7 +25,10 @@ function partyRoutes(bindings: readonly string[]): Routes {
   const bindingOf = new Map(bindings.map((binding) => [serverNameOf(binding), binding]))
   const route: Route = {
     summary: "Reach a room of the application's partyserver class",
-    access: { compatRoom: (c) => `parties/${c.req.param('server')}/${objectNameOf(c)}` },
+    access: {
+      compatRoom: (c) => `parties/${c.req.param('server')}/${objectNameOf(c)}`,
+      hasOwnToken: true,
+    },
     network: () => DEFAULT_NETWORK,
     priority: 'normal',
     path: {

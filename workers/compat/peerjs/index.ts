@@ -42,7 +42,7 @@ export const peerjs: EdgeFeature = {
     },
     'GET /compat/peerjs/peerjs': {
       summary: 'Open the WebSocket of a PeerJS client',
-      access: { compatRoom: (c) => `compat/peerjs/${c.req.query('id')}` },
+      access: { compatRoom: (c) => `compat/peerjs/${c.req.query('id')}`, hasOwnToken: true },
       network: networkOf,
       query: {
         key: s.described('The network. `peerjs` means `default`', s.networkName),

@@ -21,6 +21,10 @@ import { verifyToken } from './token.ts'
 
 export const ACCESS_MODES = ['open', 'token', 'hook'] as const
 
+/** With its code, this fits the 123 bytes of a socket's close reason. */
+export const OPEN_EDGE =
+  "this client has a token, but the edge is open to everyone; set the edge's TOKEN_SECRET, or remove `token`"
+
 export function accessMode(c: EdgeContext): (typeof ACCESS_MODES)[number] {
   if (needsToken(c)) return 'token'
   return c.get('authorize') === undefined ? 'open' : 'hook'

@@ -7,11 +7,11 @@ import { admissionFingerprint } from '../../../protocol/core/admission/fingerpri
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { sha256Of } from '../admission-context.ts'
 import { payerOf } from '../budget.ts'
-import { admitPeer, type EdgeContext } from '../feature.ts'
+import { admitPeer, type CompatAccess, type EdgeContext } from '../feature.ts'
 import { hashAddress } from '../middleware/client-address.ts'
 import { peerWaitMs } from '../middleware/rate-limit.ts'
 import type { HttpRefusal } from '../refusal.ts'
-import { accessMode, allowedAccess } from './authorization.ts'
+import { accessMode, allowedAccess, OPEN_EDGE } from './authorization.ts'
 
 /**
  * Maximum lifetime of a socket, and therefore the maximum time for which a revoked user stays
@@ -21,13 +21,21 @@ const SOCKET_LIFETIME_MS = 3_600_000
 
 /**
  * Returns a refusal, or stores the admitted client in the context as `compat`. These clients have
- * no read-only mode, so on a closed edge the user must be allowed to send in `room`.
+ * no read-only mode, so on a closed edge the user must be allowed to send in the room.
  */
 export async function admitCompatClient(
   c: EdgeContext,
-  room: string,
+  { compatRoom, hasOwnToken }: CompatAccess,
 ): Promise<HttpRefusal | undefined> {
-  const access = accessMode(c) === 'open' ? undefined : await accessOf(c, room)
+  const isOpen = accessMode(c) === 'open'
+
+  // An application that sends access tokens relies on the edge to keep strangers out.
+  if (isOpen && !hasOwnToken && c.req.query('token')) {
+    return [403, 'not-allowed', OPEN_EDGE, { detail: OPEN_EDGE }]
+  }
+
+  const room = compatRoom(c)
+  const access = isOpen ? undefined : await accessOf(c, room)
   if (typeof access === 'string') return [403, 'not-allowed', `${access} (room ${room})`]
   const address = await hashAddress(c.req.raw, c.env, 'a compat client')
   const user = access?.userId === undefined ? undefined : await compatUserPeer(access.userId)

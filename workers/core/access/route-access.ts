@@ -14,12 +14,8 @@ import { admitPeer, type EdgeContext, type PeerAccess, type Route } from '../fea
 import { counters } from '../metrics/counters.ts'
 import { peerWaitMs } from '../middleware/rate-limit.ts'
 import { bearerOf, type HttpRefusal, refuse } from '../refusal.ts'
-import { accessMode, leaseFor } from './authorization.ts'
+import { accessMode, leaseFor, OPEN_EDGE } from './authorization.ts'
 import { admitCompatClient } from './compat-clients.ts'
-
-/** With its code, this fits the 123 bytes of a socket's close reason. */
-const OPEN_EDGE =
-  "this client has a token, but the edge is open to everyone; set the edge's TOKEN_SECRET, or remove `token`"
 
 /**
  * Returns a refusal if access is denied. If access is granted, returns undefined and records the
@@ -33,7 +29,7 @@ export async function checkAccess(c: EdgeContext, route: Route): Promise<Respons
     return access !== 'admin' && isViewOpen(c) ? undefined : refuseUnlessAdmin(c)
   const refusal =
     'compatRoom' in access
-      ? await admitCompatClient(c, access.compatRoom(c))
+      ? await admitCompatClient(c, access)
       : await admitCaller(c, access, 101 in route.responses)
   return refusal && refuse(c, ...refusal)
 }

@@ -228,7 +228,7 @@ export const SETTINGS = {
   ),
   ADMIN_TOKEN: secret(
     'Token for the admin routes: at least 32 random ASCII characters. Without it, those routes are disabled',
-    optionalText,
+    parseBearerToken,
   ),
   TRACE_HEADERS: secret(
     'Headers to send to `TRACE_COLLECTOR`, as JSON, such as `{"Authorization":"Bearer …"}`',
@@ -298,6 +298,15 @@ export function turnProblem(settings: TurnSettings): string | undefined {
 
 const missing = (name: string, secret: string) =>
   `${name} is set, and ${secret} is not: \`npx wrangler secret put ${secret}\` sets it`
+
+/** HTTP headers carry only ASCII reliably, and lose the spaces at either end of a value. */
+function parseBearerToken(name: string, raw: string): string | undefined {
+  if (/[^ -~]/.test(raw) || raw !== raw.trim()) {
+    throw new RangeError(`${name} must be printable ASCII, without spaces at either end`)
+  }
+
+  return optionalText(name, raw)
+}
 
 function optionalText(name: string, raw: string): string | undefined {
   return optionalSecret(name, raw) && raw

@@ -119,8 +119,10 @@ export class PartialFile {
    */
   async #write(storage: Storage, number: number, part: Uint8Array): Promise<void> {
     const [, , stored = 0] = await this.#entry()
-    // The earlier parts have been deleted, so this one would be useless.
-    if (number > stored) return
+    if (number > stored) {
+      // The earlier parts have been deleted, so this one would be useless.
+      return
+    }
     const entry = encodeCbor(
       [wallClockMs(), this.#storedMax, Math.max(stored, number + 1), this.#label],
       'index',

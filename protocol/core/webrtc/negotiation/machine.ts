@@ -434,8 +434,10 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     nowMs: number,
   ): void {
     if (as === 'offer') {
-      // We have abandoned this offer in the meantime.
-      if (c.offering === undefined || c.round !== round) return
+      if (c.offering === undefined || c.round !== round) {
+        // We have abandoned this offer in the meantime.
+        return
+      }
       c.offering = {
         frame: { kind: 'offer', connection: c.id, round, sdp },
         resendAtMs: nowMs + SIGNAL_RESEND_MS,
