@@ -31,10 +31,14 @@ export class ExampleApp {
     const modules = join(this.folder, 'node_modules')
     mkdirSync(modules)
     symlinkSync(root, join(modules, 'waypost'), 'junction')
-    for (const name of readdirSync(join(root, 'node_modules')).filter(
-      (each) => !each.startsWith('.'),
-    ))
+
+    // npm leaves an empty folder behind when it removes the last package of a scope.
+    const packages = readdirSync(join(root, 'node_modules'))
+      .filter((name) => !name.startsWith('.'))
+      .filter((name) => readdirSync(join(root, 'node_modules', name)).length > 0)
+    for (const name of packages) {
       symlinkSync(join(root, 'node_modules', name), join(modules, name), 'junction')
+    }
 
     if ([...files.values()].some((text) => text.includes("from '@tiptap/"))) {
       installFolder('examples')
