@@ -29,12 +29,13 @@ const STANDARD = [
   'core/rate-limit/{rate-limit,load-shedding}.edge',
   'project/route-access.edge',
   'project/{link-rights,socket-rights}.client',
-  'users/{attacks,directory}.client',
+  'users/{attacks,directory,theft}.client',
 
   // Rooms, links and messages.
   'core/signaling-room/{membership,refusals,stale-sockets}.edge',
   'core/routes/{http,tunnel,turn}.edge',
   'core/api/{forgery,messages,rooms}.client',
+  'core/streams/streams.client',
   'core/secure-link/{secure-link,secure-link-attacks}.client',
 
   // Stored data must not be lost, repeated or forged.
@@ -62,6 +63,7 @@ const STANDARD = [
 
   // What only a browser can show.
   'core/webrtc/connection.browser',
+  'topics/dashboard.browser',
 ]
 
 const INTEGRATION = [

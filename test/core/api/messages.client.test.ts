@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { clientOf } from '../../../client/core/client.ts'
-import type { Channel, Room, Waypost } from '../../../client/index.ts'
+import type { Channel, PeerId, Room, Waypost } from '../../../client/index.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { LINK_QUEUE_MESSAGES_MAX, LINK_WINDOW_BYTES } from '../../../protocol/core/link/limits.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
@@ -446,4 +446,24 @@ describe('closing', () => {
     }
     await expect.poll(() => bob.peers.length).toBe(1)
   })
+})
+
+it('an unreliable message for one peer reaches no other member of the room', async () => {
+  const { clients, rooms } = await openRoom(edge.url, [{}, {}, {}])
+  const cursor = rooms[0]!.channel('cursor')
+  const atBob: unknown[] = []
+  const atCarol: unknown[] = []
+  rooms[1]!.channel('cursor').on('message', (message) => atBob.push(message))
+  rooms[2]!.channel('cursor').on('message', (message) => atCarol.push(message))
+  await cursor.send('first')
+
+  // Unreliable messages may be dropped, so we repeat each one until it has arrived.
+  const repeat = (message: string, to: PeerId, received: unknown[]) =>
+    expect
+      .poll(() => cursor.send(message, { to, reliable: false }).then(() => received))
+      .toContain(message)
+  await repeat('for Bob', clients[1]!.id, atBob)
+  await repeat('for Carol', clients[2]!.id, atCarol)
+
+  expect(atCarol).not.toContain('for Bob')
 })

@@ -1,0 +1,29 @@
+// Tests how a room packs its members' frames into WebSocket messages.
+
+import { expect, it, vi } from 'vitest'
+import type { Connection, Connections } from '../../../durable-objects/core/connections.ts'
+import { FrameBatcher } from '../../../durable-objects/core/frame-batcher.ts'
+import { messagesOf } from '../../../protocol/core/wire/batch.ts'
+
+function newMember() {
+  const received: Uint8Array[] = []
+  const socket = { readyState: 1, send: (message: Uint8Array) => received.push(message) }
+  const connection = { socket, queue: [], unreadBytes: 0 } as unknown as Connection
+  return { connection, received }
+}
+
+it("does not give a member another member's batch that begins with the same broadcast", () => {
+  const batcher = new FrameBatcher({} as Connections, vi.fn())
+  const [ada, bob] = [newMember(), newMember()]
+  const [broadcast, forAda, forBob] = [Uint8Array.of(1), Uint8Array.of(2), Uint8Array.of(3)]
+
+  batcher.begin(1_000)
+  batcher.send(ada.connection, broadcast)
+  batcher.send(bob.connection, broadcast)
+  batcher.send(ada.connection, forAda)
+  batcher.send(bob.connection, forBob)
+  batcher.end()
+
+  expect(ada.received).toEqual(messagesOf([broadcast, forAda]))
+  expect(bob.received).toEqual(messagesOf([broadcast, forBob]))
+})
