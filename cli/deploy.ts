@@ -57,9 +57,14 @@ export async function deploy(
   const { vars } = settings.env?.[process.env.CLOUDFLARE_ENV ?? ''] ?? settings
   warnOfInvocationLogs(settings)
 
+  const account = isTemporary ? ['--temporary'] : []
+  const name = worker === undefined ? [] : ['--name', worker.name]
+  const commandToSet = (secret: string) =>
+    ['npx waypost wrangler secret put', secret, ...name, ...account].join(' ')
+
   if (isDryRun) {
     run(project, ['deploy', ...options, '--dry-run'])
-    warnOfLocalSecrets(project, [])
+    warnOfLocalSecrets(project, [], commandToSet('NAME'))
     warnOfPossibleOpening(project, { ...vars })
     if (worker === undefined) return
     const edge = (site ?? project.functions) === undefined ? '/' : '/edge/'
@@ -71,11 +76,6 @@ export async function deploy(
   } else {
     requireLogin(project)
   }
-
-  const account = isTemporary ? ['--temporary'] : []
-  const name = worker === undefined ? [] : ['--name', worker.name]
-  const commandToSet = (secret: string) =>
-    ['npx waypost wrangler secret put', secret, ...name, ...account].join(' ')
 
   const known = knownSecrets(project, [...config, ...account])
   const production = { ...vars, ...Object.fromEntries(known.map((secret) => [secret, true])) }
@@ -95,7 +95,7 @@ export async function deploy(
   upload(project, [...options, ...account], secrets)
 
   say(LIMITS)
-  warnOfLocalSecrets(project, known)
+  warnOfLocalSecrets(project, known, commandToSet('NAME'))
   if (closingSetting(production) === undefined)
     say(
       '\nWithout the secret TOKEN_SECRET, TOKEN_JWKS_URL or an `authorize` hook, this edge is open: everyone can join its rooms,\n' +
@@ -117,12 +117,12 @@ function warnOfInvocationLogs({ observability }: Settings): void {
  * An application that works locally would otherwise lose its secrets without notice. `known` are
  * those that the Worker already has.
  */
-function warnOfLocalSecrets(project: Project, known: readonly string[]): void {
+function warnOfLocalSecrets(project: Project, known: readonly string[], command: string): void {
   const names = ownDevVars(project.folder).filter((name) => !known.includes(name))
   if (names.length > 0)
     say(
       `\nA deploy does not upload ${DEV_VARS}, which sets ${names.join(', ')}.\n` +
-        `If the deployed Worker needs one of these, run: npx waypost wrangler secret put NAME${project.hasWorker ? '' : ` --name ${project.name}`}`,
+        `If the deployed Worker needs one of these, run: ${command}`,
     )
 }
 

@@ -58,7 +58,8 @@ export function readDevVars(folder: string): Record<string, string> {
   } catch (error) {
     throw new CommandError(
       `Could not read ${path}: ${(error as Error).message}`,
-      'Let this user read the file. On a server, delete it, because only development needs it.',
+      'Let this user read the file. On a server, set TOKEN_SECRET instead, or delete the file if ' +
+        'you want an edge that is open to everyone.',
     )
   }
 }

@@ -75,9 +75,7 @@ export async function writeWorker(
     ...edge,
     ...own,
     main: 'worker.js',
-    compatibility_flags: [
-      ...new Set([...edge.compatibility_flags, ...(own.compatibility_flags ?? [])]),
-    ],
+    compatibility_flags: mergeFlags(edge.compatibility_flags, own.compatibility_flags),
     vars: { ...edge.vars, ...own.vars },
     exports: { ...whole.exports, ...own.exports },
     // Switching logs on must not switch on the invocation logs by accident, because they contain
@@ -117,6 +115,15 @@ ${functions ? `import functions ${from(functions)}\n` : ''}
 ${parts.map((part) => `export * ${from(join(BUILT_EDGE, `${part}.js`))}`).join('\n')}
 export default ${handler}
 `
+}
+
+/** The runtime refuses a flag together with its opposite, so the application's choice wins. */
+export function mergeFlags(ours: readonly string[], theirs: readonly string[] = []): string[] {
+  const flags = new Set([...ours, ...theirs])
+  if (theirs.includes('global_fetch_private_origin')) {
+    flags.delete('global_fetch_strictly_public')
+  }
+  return [...flags]
 }
 
 /**
