@@ -108,10 +108,12 @@ async function sendMail(edge: TestEdge, options: NodeOptions, recipients: readon
  * Opens two sockets to each compatibility server. Returns a function that sends messages between
  * the sockets of each pair.
  */
-async function openCompatSockets(edge: TestEdge, token: string): Promise<() => void> {
+async function openCompatSockets(edge: TestEdge, token?: string): Promise<() => void> {
   const open = async (path: string, greeting?: string) => {
     const url = new URL(edge.url.replace('http', 'ws') + path)
-    url.searchParams.set('token', token)
+    if (token !== undefined) {
+      url.searchParams.set('token', token)
+    }
     const socket = new WebSocket(url)
     await expect.poll(() => socket.readyState).toBe(WebSocket.OPEN)
     if (greeting !== undefined) socket.send(greeting)
@@ -186,7 +188,7 @@ it.each([
     const options = 'TOKEN_SECRET' in before ? { token } : {}
     const ada = await openEverything(edge, 'ada', options)
     const bob = await openEverything(edge, 'bob', options)
-    const sendOnCompatSockets = await openCompatSockets(edge, await token())
+    const sendOnCompatSockets = await openCompatSockets(edge, await options.token?.())
     const expectOldSocketsClosed = await deploy(edge, sockets, after)
     secret = NEW_SECRET
 
@@ -212,7 +214,7 @@ it('stops an already connected client without a token from sending or receiving 
   const identity = 'ada-before-and-after'
   const founder = await openEverything(edge, 'ada', { identity })
   const eve = await openEverything(edge, 'eve', {})
-  const sendOnCompatSockets = await openCompatSockets(edge, 'none')
+  const sendOnCompatSockets = await openCompatSockets(edge)
   const expectOldSocketsClosed = await deploy(edge, sockets, { TOKEN_SECRET })
 
   sendOnCompatSockets()
@@ -271,7 +273,7 @@ it('neither idle sockets nor offers to offline PeerJS peers keep an object awake
   const sockets = recordSockets()
   await using edge = await startFullEdge()
   await openEverything(edge, 'ada', {})
-  await openCompatSockets(edge, 'none')
+  await openCompatSockets(edge)
   const caller = sockets.find(({ url }) => url.includes('peerjs'))
   await edge.advance(60_000)
   await edge.resetMeters()
