@@ -1,0 +1,70 @@
+// The cumulative acknowledgement with which a device tells a sender what became of its messages.
+//
+// Each acknowledgement describes a whole stream, so a later one makes up for any that were lost.
+// Consecutive messages with the same fate form a run, which keeps it small: ten thousand messages
+// that have all been read take nine bytes.
+
+import * as t from '../core/base/codec.ts'
+
+/**
+ * Maximum number of runs in a stream. Beyond it, the oldest messages count as `skipped`, so they
+ * expire unless an earlier acknowledgement has confirmed them.
+ */
+export const RUNS_MAX = 1_024
+
+export const streamIdCodec = t.base64url(16)
+export const messageNumberCodec = t.checked(t.u64, Number.isSafeInteger)
+
+const RUN = t.record({
+  /** The run's last message. It begins after the previous run. */
+  through: messageNumberCodec,
+  /** `skipped` confirms nothing, but says that the device no longer waits for these messages. */
+  fate: t.oneOf('skipped', 'delivered', 'read', 'refused'),
+})
+export type Run = t.Infer<typeof RUN>
+export type Fate = Run['fate']
+export const RUNS = t.list(RUN, { count: t.u16, max: RUNS_MAX })
+
+export const ACKNOWLEDGEMENT = t.record({
+  stream: streamIdCodec,
+  /** Counts the stream's changes at the receiver. */
+  revision: t.u48,
+  /** Asks the sender to repeat everything after the last run. */
+  hasGap: t.flag,
+  runs: RUNS,
+})
+export type Acknowledgement = t.Infer<typeof ACKNOWLEDGEMENT>
+
+export function lastNumber(runs: readonly Run[]): number {
+  return runs.at(-1)?.through ?? 0
+}
+
+export function findFate(runs: readonly Run[], number: number): Fate | undefined {
+  return runs.find((run) => run.through >= number)?.fate
+}
+
+/** Records one message's fate. Any numbers between the last run and this one are skipped. */
+export function withFate(runs: readonly Run[], number: number, fate: Fate): readonly Run[] {
+  return compact([
+    ...runs.filter((run) => run.through < number - 1),
+    { through: number - 1, fate: findFate(runs, number - 1) ?? 'skipped' },
+    { through: number, fate },
+    ...runs.filter((run) => run.through > number),
+  ])
+}
+
+/** Forgets the fates of the messages before `oldest`, in which the sender has lost interest. */
+export function forgetBefore(runs: readonly Run[], oldest: number): readonly Run[] {
+  const remaining = runs.filter((run) => run.through >= oldest)
+  return compact([{ through: oldest - 1, fate: 'skipped' }, ...remaining])
+}
+
+function compact(runs: readonly Run[]): readonly Run[] {
+  const merged = runs.filter((run, index) => run.fate !== runs[index + 1]?.fate)
+  if (merged.length <= RUNS_MAX) {
+    return merged
+  }
+
+  const forgotten = merged.splice(0, merged.length - RUNS_MAX + 1)
+  return [{ through: lastNumber(forgotten), fate: 'skipped' }, ...merged]
+}

@@ -1,0 +1,35 @@
+// Encrypts acknowledgements with the key that came with the acknowledged messages.
+//
+// They bypass the ratchet, so that they cost no key encapsulation and remain readable when either
+// side has dropped its sessions. The result has the size and the outside of any other envelope.
+
+import { equalMacs } from '../../core/crypto/equal-macs.ts'
+import type { Suite } from '../../core/crypto/suite.ts'
+import { openBody, readOutside, SALT_BYTES, SLOT_AT, salted, sealBody, sizeFor, TAG_BYTES, writeOutside } from './envelope.ts'
+import { ACK_BODY, ACK_TAG } from './labels.ts'
+import { expand } from './layout.ts'
+
+export async function sealAcknowledgement(suite: Suite, key: Uint8Array, content: Uint8Array): Promise<Uint8Array> {
+  const salt = suite.random(SALT_BYTES)
+  const tag = await expand(suite.hash, key, ACK_TAG, [salt], TAG_BYTES)
+  const bodyKey = await salted(suite, key, ACK_BODY, salt)
+
+  return sealBody(bodyKey, writeOutside({ salt, tag }), content, sizeFor('later', content.length))
+}
+
+/** Resolves to undefined unless the envelope was sealed with this key and is intact. */
+export async function openAcknowledgement(suite: Suite, key: Uint8Array, envelope: Uint8Array): Promise<Uint8Array | undefined> {
+  const outside = readOutside(envelope)
+  if (outside === undefined) {
+    return undefined
+  }
+
+  const tag = await expand(suite.hash, key, ACK_TAG, [outside.salt], TAG_BYTES)
+  if (!equalMacs(tag, outside.tag)) {
+    return undefined
+  }
+
+  const bodyKey = await salted(suite, key, ACK_BODY, outside.salt)
+  const content = await openBody(bodyKey, envelope, SLOT_AT)
+  return typeof content === 'string' ? undefined : content
+}

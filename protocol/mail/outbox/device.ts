@@ -1,0 +1,127 @@
+// Tracks one stream's progress at one device, and chooses between its link and its mailbox.
+//
+// Both paths begin after the last acknowledged message, and the receiver drops what it gets twice.
+// So either path can take over at any moment, without regard for what the other has in flight.
+
+import { backoffMs } from '../../core/base/backoff.ts'
+import type { Random } from '../../core/base/machine-interface.ts'
+import { HOUR_MS } from '../../core/base/units.ts'
+import { MAIL_LINK_STALL_MS, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS } from '../limits.ts'
+import type { DeviceCursor, Failure, Path, PutOutcome } from './types.ts'
+
+/** After this many failed puts, `send()` stops waiting for a device if another has the message. */
+const AWAITED_FAILURES_MAX = 3
+/** How long a mailbox that has refused a message is left alone, unless there is new mail for it. */
+const REFUSED_RETRY_MS = HOUR_MS
+
+export class Device {
+  readonly cursor: DeviceCursor
+  link: 'none' | 'working' | 'stalled' = 'none'
+  /** The last message that was handed to the link. */
+  linkedThrough = 0
+  stallAtMs = Infinity
+  /** The request in flight, with the number of the stream's newest message when it began. */
+  put: { readonly newest: number; isObsolete: boolean } | undefined
+  failures = 0
+  retryAtMs = 0
+  refusal: { readonly failure: Failure; readonly through: number } | undefined
+  #lastGap: { readonly after: number; readonly atMs: number } | undefined
+
+  constructor(cursor: DeviceCursor) {
+    this.cursor = cursor
+  }
+
+  /** The last message that the device or its mailbox has. */
+  get reached(): number {
+    return Math.max(this.cursor.stored, this.cursor.acknowledged)
+  }
+
+  get isFailing(): boolean {
+    return this.refusal !== undefined || this.failures >= AWAITED_FAILURES_MAX
+  }
+
+  /** Returns true if the mailbox has refused the message, and no link may still deliver it. */
+  refuses(number: number): boolean {
+    const isOnLink = this.link === 'working' || number <= this.linkedThrough
+    return !isOnLink && number > this.reached && number <= (this.refusal?.through ?? 0)
+  }
+
+  resetLink(link: Device['link']): void {
+    this.link = link
+    this.linkedThrough = 0
+    this.stallAtMs = Infinity
+  }
+
+  sentByLink(through: number, nowMs: number): void {
+    this.linkedThrough = through
+    this.stallAtMs = Math.min(this.stallAtMs, nowMs + MAIL_LINK_STALL_MS)
+  }
+
+  checkStall(nowMs: number): void {
+    if (this.stallAtMs <= nowMs) {
+      this.link = 'stalled'
+      this.stallAtMs = Infinity
+    }
+  }
+
+  acknowledge(through: number, via: Path, nowMs: number): void {
+    if (via !== 'mailbox' && this.link === 'stalled') {
+      this.resetLink('working')
+    }
+
+    if (through > this.cursor.acknowledged) {
+      this.cursor.acknowledged = through
+      this.stallAtMs = through < this.linkedThrough ? nowMs + MAIL_LINK_STALL_MS : Infinity
+      this.forgetRefusal()
+    }
+  }
+
+  /** Every message behind a gap makes the device report it, but one repetition answers them all. */
+  reportGap(after: number, nowMs: number): void {
+    const isAnswered = this.#lastGap?.after === after && nowMs < this.#lastGap.atMs + MAIL_RETRY_MAX_MS
+    if (!isAnswered) {
+      this.#lastGap = { after, atMs: nowMs }
+      this.rewind()
+    }
+  }
+
+  /** Arranges for all unacknowledged messages to be sent again. */
+  rewind(): void {
+    this.cursor.stored = 0
+    this.linkedThrough = 0
+    if (this.put !== undefined) {
+      this.put.isObsolete = true
+    }
+  }
+
+  forgetRefusal(): void {
+    if (this.refusal !== undefined) {
+      this.refusal = undefined
+      this.retryAtMs = 0
+    }
+  }
+
+  putEnded(outcome: PutOutcome, newest: number, nowMs: number, random: Random): void {
+    const isCurrent = this.put?.isObsolete === false
+    this.put = undefined
+    this.refusal = undefined
+
+    if (outcome.kind === 'stored') {
+      this.failures = 0
+      if (isCurrent) {
+        this.cursor.stored = outcome.through
+      }
+      return
+    }
+
+    if (outcome.kind === 'refused') {
+      this.refusal = { failure: outcome.failure, through: newest }
+      this.retryAtMs = nowMs + REFUSED_RETRY_MS
+    } else if (outcome.kind === 'later' || this.failures > 0) {
+      const requestedMs = outcome.kind === 'later' ? outcome.retryAfterMs : 0
+      const delayMs = backoffMs(this.failures, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS, random)
+      this.retryAtMs = nowMs + Math.max(delayMs, Math.min(requestedMs, MAIL_RETRY_MAX_MS))
+    }
+    this.failures += 1
+  }
+}

@@ -1,0 +1,265 @@
+// The sender's half of the mail protocol. It keeps each message until the recipient's devices have
+// acknowledged it, and decides when to send it, to which device, and over which path.
+//
+// The host (client/mail/outbox.ts) has the plaintext and the sessions. This file holds what the
+// streams (stream.ts) share: space, requests, links, and reading our own mailbox before an expiry.
+//
+// Invariants
+// 1. Unless it is cancelled, each message is reported as `delivered`, `failed` or `expired`.
+// 2. A message is `delivered` only if a device that was sent it has acknowledged it.
+// 3. A transmitted message expires only after our mailbox has been read since its deadline.
+// 4. A message that a mailbox has accepted never goes to another identity.
+
+import { backoffMs } from '../../core/base/backoff.ts'
+import type { Machine } from '../../core/base/machine-interface.ts'
+import { MIB } from '../../core/base/units.ts'
+import type { PeerId } from '../../core/identity/peer-id.ts'
+import { MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS } from '../limits.ts'
+import { isConfirmed, OutboxStream, type StreamContext } from './stream.ts'
+import type { DeviceInput, Failure, NewMessage, OutboxEffect, OutboxInput, OutboxMessage, OutboxOptions, StreamRecord } from './types.ts'
+
+/**
+ * The outbox can fill five mailboxes of the default size. At either limit it drops messages that
+ * one device has already confirmed, and if there are none, `send()` fails with `queue-full`.
+ */
+const OUTBOX_MESSAGES_MAX = 50_000
+export const OUTBOX_BYTES_MAX = 256 * MIB
+/** Maximum number of requests in flight, which leaves some connections free for the page. */
+export const OUTBOX_REQUESTS_MAX = 4
+/** More messages than a client can send in a millisecond. */
+const NUMBERS_PER_MS = 1_000
+
+const FULL: Failure = {
+  code: 'queue-full',
+  message: `the outbox is full (${OUTBOX_MESSAGES_MAX} messages, or ${OUTBOX_BYTES_MAX} bytes)`,
+}
+
+export interface StoredOutbox {
+  readonly streams: readonly StreamRecord[]
+  readonly messages: readonly OutboxMessage[]
+}
+
+export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
+  readonly #context: StreamContext
+  readonly #streams = new Map<string, OutboxStream>()
+  readonly #links = new Map<string, DeviceInput>()
+  readonly #waitingForRequest = new Set<OutboxStream>()
+  #requests = 0
+  #firstNumber: number | undefined
+  /** We have seen all acknowledgements that reached our mailbox before this date. */
+  #caughtUpAtMs = 0
+  #catchUp: { readonly beganAtMs: number } | undefined
+  #catchUpFailures = 0
+  #catchUpRetryAtMs = 0
+  #effects: OutboxEffect[] = []
+
+  /** The machine resumes the stored work at its first `networkChanged`. */
+  constructor(stored: StoredOutbox, options: OutboxOptions) {
+    this.#context = {
+      ...options,
+      emit: (effect) => this.#effects.push(effect),
+      startRequest: (stream) => this.#startRequest(stream),
+    }
+
+    for (const record of stored.streams) {
+      this.#streams.set(streamKey(record), new OutboxStream(record, this.#context))
+    }
+    for (const message of stored.messages.toSorted((one, other) => one.number - other.number)) {
+      const stream = this.#streams.get(streamKey(message)) ?? this.#openStream(message, 0)
+      stream.restore({ ...message })
+    }
+  }
+
+  get messages(): OutboxMessage[] {
+    return this.#all.flatMap((stream) => [...stream.messages.values()])
+  }
+
+  /** The keys with which acknowledgements may arrive, starting with the most likely. */
+  get ackKeys(): string[] {
+    const streams = this.#all.sort((one, other) => other.record.usedAtMs - one.record.usedAtMs)
+    return streams.flatMap(({ record }) => record.keys.map(({ key }) => key))
+  }
+
+  get wakeAtMs(): number | undefined {
+    const catchUpAtMs = this.#wantsCatchUp ? this.#catchUpRetryAtMs : Infinity
+    const atMs = this.#all.reduce((min, stream) => Math.min(min, stream.wakeAtMs), catchUpAtMs)
+    return atMs === Infinity ? undefined : atMs
+  }
+
+  find(id: string): OutboxMessage | undefined {
+    return this.#all.find((stream) => stream.messages.has(id))?.messages.get(id)
+  }
+
+  hasMailFor(peer: PeerId): boolean {
+    return this.#streamsTo(peer).some((stream) => stream.messages.size > 0)
+  }
+
+  receive(input: OutboxInput, nowMs: number): readonly OutboxEffect[] {
+    this.#effects = []
+    const dateMs = this.#context.dateMs(nowMs)
+    const changed = this.#apply(input, nowMs)
+    for (const stream of changed) {
+      stream.review(nowMs, this.#caughtUpAtMs)
+    }
+
+    // Streams that have been waiting for a request go first, so that a busy one cannot starve them.
+    for (const stream of this.#waitingForRequest) {
+      if (this.#requests >= OUTBOX_REQUESTS_MAX) {
+        break
+      }
+      this.#waitingForRequest.delete(stream)
+      stream.advance(nowMs)
+    }
+
+    for (const stream of changed) {
+      stream.advance(nowMs)
+      if (stream.obsoleteAtMs <= dateMs) {
+        this.#streams.delete(streamKey(stream.record))
+        this.#effects.push({ kind: 'deleteStream', id: stream.record.id })
+      }
+    }
+
+    if (this.#wantsCatchUp && this.#catchUpRetryAtMs <= nowMs) {
+      this.#catchUp = { beganAtMs: dateMs }
+      this.#effects.push({ kind: 'catchUp' })
+    }
+    return this.#effects
+  }
+
+  /** Returns the streams that need a review. */
+  #apply(input: OutboxInput, nowMs: number): readonly OutboxStream[] {
+    switch (input.kind) {
+      case 'add':
+        this.#add(input.message, nowMs)
+        return []
+      case 'cancel':
+        return this.#cancel(input.id)
+      case 'replaced':
+        for (const message of this.#streamsTo(input.former).flatMap((stream) => stream.takeUnsent())) {
+          this.#add({ ...message, to: input.to }, nowMs)
+        }
+        return this.#streamsTo(input.former)
+      case 'denied':
+        return update(this.#all, (stream) => stream.deny(input.failure))
+      case 'caughtUp':
+        this.#caughtUp(input.isComplete, nowMs)
+        return this.#all.filter((stream) => stream.needsCatchUp)
+      case 'networkChanged':
+        this.#catchUpRetryAtMs = 0
+        this.#caughtUpAtMs = 0 // The clock may have been set back.
+        return update(this.#all, (stream) => stream.retryNow())
+      case 'wake':
+        return this.#all.filter((stream) => stream.wakeAtMs <= nowMs)
+      case 'listed':
+      case 'putEnded':
+      case 'acknowledged': {
+        if (input.kind !== 'acknowledged') {
+          this.#requests -= 1
+        }
+        const streams = this.#all.filter(({ record }) => record.id === input.stream)
+        return update(streams, (stream) => stream.receive(input, nowMs))
+      }
+      default:
+        if (input.kind === 'linked') {
+          this.#links.set(`${input.to} ${input.device}`, input)
+        } else if (input.kind === 'unlinked') {
+          this.#links.delete(`${input.to} ${input.device}`)
+        }
+        return update(this.#streamsTo(input.to), (stream) => stream.receive(input, nowMs))
+    }
+  }
+
+  #add(message: NewMessage, nowMs: number): void {
+    if (!this.#makeRoom(message.bytes)) {
+      this.#effects.push({ kind: 'erasePlaintext', id: message.id })
+      this.#effects.push({ kind: 'receipt', message, state: 'failed', failure: FULL })
+      return
+    }
+
+    // Each run starts counting at the current time. A device that was restored from a backup would
+    // otherwise reuse numbers, and its new messages would be acknowledged as duplicates.
+    this.#firstNumber ??= this.#context.dateMs(nowMs) * NUMBERS_PER_MS
+    const stream = this.#streams.get(streamKey(message)) ?? this.#openStream(message, nowMs)
+    stream.add(message, Math.max(stream.record.lastNumber + 1, this.#firstNumber), nowMs)
+    stream.advance(nowMs)
+  }
+
+  #cancel(id: string): readonly OutboxStream[] {
+    const streams = this.#all.filter((stream) => stream.messages.has(id))
+    return update(streams, (stream) => stream.delete(stream.messages.get(id) as OutboxMessage))
+  }
+
+  #makeRoom(addedBytes: number): boolean {
+    const streams = this.#all
+    let count = streams.reduce((sum, stream) => sum + stream.messages.size, 1)
+    let bytes = streams.reduce((sum, stream) => sum + stream.bytes, addedBytes)
+    const fits = () => count <= OUTBOX_MESSAGES_MAX && bytes <= OUTBOX_BYTES_MAX
+
+    for (const stream of streams) {
+      for (const message of stream.messages.values()) {
+        if (fits() || !isConfirmed(message)) {
+          break
+        }
+        count -= 1
+        bytes -= message.bytes
+        stream.delete(message)
+      }
+    }
+    return fits()
+  }
+
+  #openStream({ to, priority }: NewMessage, nowMs: number): OutboxStream {
+    const record: StreamRecord = {
+      id: this.#context.newSecret(16), to, priority, lastNumber: 0, usedAtMs: 0, listVersion: '', listedAtMs: 0, listedThrough: 0, keys: [], devices: [],
+    }
+    const stream = new OutboxStream(record, this.#context)
+    this.#streams.set(streamKey(record), stream)
+
+    for (const link of this.#links.values()) {
+      if (link.to === to) {
+        stream.receive(link, nowMs)
+      }
+    }
+    return stream
+  }
+
+  #startRequest(stream: OutboxStream): boolean {
+    if (this.#requests >= OUTBOX_REQUESTS_MAX) {
+      this.#waitingForRequest.add(stream)
+      return false
+    }
+
+    this.#requests += 1
+    return true
+  }
+
+  #caughtUp(isComplete: boolean, nowMs: number): void {
+    if (isComplete) {
+      this.#caughtUpAtMs = this.#catchUp?.beganAtMs ?? 0
+    }
+    this.#catchUp = undefined
+    this.#catchUpFailures = isComplete ? 0 : this.#catchUpFailures + 1
+    this.#catchUpRetryAtMs = nowMs + backoffMs(this.#catchUpFailures, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS)
+  }
+
+  get #wantsCatchUp(): boolean {
+    return this.#catchUp === undefined && this.#all.some((stream) => stream.needsCatchUp)
+  }
+
+  get #all(): OutboxStream[] {
+    return [...this.#streams.values()]
+  }
+
+  #streamsTo(peer: PeerId): OutboxStream[] {
+    return this.#all.filter(({ record }) => record.to === peer)
+  }
+}
+
+function streamKey({ to, priority }: Pick<NewMessage, 'to' | 'priority'>): string {
+  return `${to} ${priority}`
+}
+
+function update(streams: readonly OutboxStream[], change: (stream: OutboxStream) => void) {
+  streams.forEach(change)
+  return streams
+}

@@ -1,0 +1,139 @@
+// The stored records, inputs and effects of the outbox machine.
+
+import type { ErrorCode } from '../../core/base/errors.ts'
+import type { DateOf, Random } from '../../core/base/machine-interface.ts'
+import type { Priority } from '../../core/base/priority-queue.ts'
+import type { PeerId } from '../../core/identity/peer-id.ts'
+import type { Acknowledgement } from '../acknowledgement.ts'
+import type { Heading } from '../envelope-content.ts'
+
+export type Path = 'direct' | 'relay' | 'mailbox'
+export type ReceiptState = 'delivered' | 'read' | 'failed' | 'expired'
+
+export interface Failure {
+  readonly code: ErrorCode
+  readonly message: string
+  readonly hint?: string | undefined
+}
+
+export interface NewMessage {
+  readonly id: string
+  readonly to: PeerId
+  /** Set if the application addressed a user instead of a peer. */
+  readonly userId: string | undefined
+  readonly channel: string
+  readonly priority: Priority
+  readonly expiresAtMs: number
+  readonly keepForNextLogin: boolean
+  /** The size of the plaintext, which the host stores. It is 0 once that has been erased. */
+  bytes: number
+}
+
+export interface OutboxMessage extends NewMessage {
+  readonly number: number
+  /** A `sent` message is in the mailboxes. A `finished` one has had its last receipt. */
+  state: 'queued' | 'sent' | 'delivered' | 'finished'
+}
+
+/** How far a stream has got at one device. Both numbers are cumulative. */
+export interface DeviceCursor {
+  /** The recipient's own id stands for the device on which a signed-out user logs in next. */
+  readonly id: PeerId
+  stored: number
+  acknowledged: number
+}
+
+export interface AckKey {
+  readonly key: string
+  readonly device: PeerId
+  /** The last message that was sent with this key. The key cannot acknowledge later ones. */
+  through: number
+  isRetired: boolean
+}
+
+export interface StreamRecord {
+  readonly id: string
+  readonly to: PeerId
+  readonly priority: Priority
+  lastNumber: number
+  usedAtMs: number
+  listVersion: string
+  listedAtMs: number
+  /** The last message that was added before the edge confirmed the list of devices. */
+  listedThrough: number
+  keys: readonly AckKey[]
+  readonly devices: readonly DeviceCursor[]
+}
+
+export interface Listing {
+  readonly devices: readonly PeerId[]
+  readonly version: string
+  /** Tells a user who has signed out from one whose first mailbox may be about to open. */
+  readonly hadDevices: boolean
+}
+
+export type PutOutcome =
+  /** The mailbox has the messages up to this one. */
+  | { readonly kind: 'stored'; readonly through: number }
+  | { readonly kind: 'devicesChanged' }
+  | { readonly kind: 'later'; readonly retryAfterMs: number }
+  | { readonly kind: 'refused'; readonly failure: Failure }
+
+/** Messages for one device, in order. */
+export interface Batch {
+  readonly to: PeerId
+  readonly device: PeerId
+  readonly stream: string
+  readonly listVersion: string
+  readonly userId: string | undefined
+  readonly headings: readonly Heading[]
+}
+
+/** Inputs that concern one stream. */
+export type StreamInput = { readonly stream: string } & (
+  /** Answers `list`. There is no listing if the edge could not be reached. */
+  | { readonly kind: 'listed'; readonly listing: Listing | undefined }
+  | { readonly kind: 'putEnded'; readonly device: PeerId; readonly outcome: PutOutcome }
+  | ({ readonly kind: 'acknowledged'; readonly ackKey: string; readonly via: Path } & Acknowledgement)
+)
+
+/** Inputs that concern all streams to a device. */
+export interface DeviceInput {
+  /** `seen` means that the device has written to us, and `unreadable` that it failed to decrypt. */
+  readonly kind: 'linked' | 'unlinked' | 'linkFailed' | 'seen' | 'unreadable'
+  readonly to: PeerId
+  readonly device: PeerId
+}
+
+export type OutboxInput =
+  | StreamInput
+  | DeviceInput
+  | { readonly kind: 'add'; readonly message: NewMessage }
+  | { readonly kind: 'cancel'; readonly id: string }
+  /** A user has a new identity. Only mail that has not left yet follows the user there. */
+  | { readonly kind: 'replaced'; readonly former: PeerId; readonly to: PeerId }
+  /** The edge refuses our user, so queued messages fail. */
+  | { readonly kind: 'denied'; readonly failure: Failure }
+  | { readonly kind: 'caughtUp'; readonly isComplete: boolean }
+  | { readonly kind: 'networkChanged' }
+  | { readonly kind: 'wake' }
+
+/** The host must commit the changes of an input before any of its other effects becomes visible. */
+export type OutboxEffect =
+  | { readonly kind: 'saveMessage'; readonly message: OutboxMessage }
+  | { readonly kind: 'erasePlaintext' | 'deleteMessage' | 'deleteStream'; readonly id: string }
+  | { readonly kind: 'saveStream'; readonly record: StreamRecord }
+  | { readonly kind: 'list'; readonly stream: string; readonly to: PeerId; readonly userId: string | undefined }
+  | { readonly kind: 'put' | 'sendByLink'; readonly batch: Batch }
+  /** Pass on the acknowledgements that are waiting in our mailbox, and answer with `caughtUp`. */
+  | { readonly kind: 'catchUp' }
+  | { readonly kind: 'sent'; readonly id: string; readonly via: Path }
+  | { readonly kind: 'receipt'; readonly message: NewMessage; readonly state: ReceiptState; readonly failure?: Failure }
+
+export interface OutboxOptions {
+  readonly random: Random
+  /** Returns this many unpredictable bytes, in base64url. */
+  readonly newSecret: (bytes: number) => string
+  /** Stored times are dates by the edge's clock, whereas retries run on the machine's own time. */
+  readonly dateMs: DateOf
+}
