@@ -936,8 +936,9 @@ export interface ChannelEvents<Message, Reply, From> {
   file(file: IncomingFile, info: { readonly from: From }): void
   /**
    * Reports the progress of a message on `waypost.channel()`, whichever path it took: `delivered`
-   * and then `read`, or `failed`. Each state is reported once, and only after `send()` has settled.
-   * Receipts require a persistent identity.
+   * and then `read`, or else `failed` or `expired`. Each state is reported once, and only after
+   * `send()` has settled. Receipts require a persistent identity, and are stored until the channel
+   * has a listener.
    */
   receipt(receipt: MailReceipt): void
 }
@@ -954,7 +955,8 @@ export interface MailReceipt {
   readonly userId?: string | undefined
   /**
    * `delivered` means that the peer's device has the message, and `read` means that a listener has
-   * handled it.
+   * handled it. `failed` means that it was refused, and `expired` that no device had confirmed it
+   * when its `ttlMs` ended.
    */
-  readonly state: 'delivered' | 'read' | 'failed'
+  readonly state: 'delivered' | 'read' | 'failed' | 'expired'
 }

@@ -254,7 +254,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     const [, id] = message.values
     const router = this.features?.extensions.messageRouter
     if (router === undefined || !(id instanceof Uint8Array)) deliver(handling)
-    else router.receive({ from: sender, id, data: bytes, via, handling }, deliver)
+    else router.receive({ ...message, from: sender, id, data: bytes }, deliver)
   }
 
   /** Returns undefined if the message is rejected. */

@@ -99,6 +99,7 @@ export interface MessageRouter {
    * now.
    */
   peerLeft(peer: PeerId): void
+  receiptListenerAdded(): void
 }
 
 export interface RouterPort {
@@ -120,8 +121,9 @@ export interface RouterPort {
   endpointOf(to: To, what?: string): Endpoint | undefined
   /** Sends a message over that link. Settles when the link has delivered it or given up. */
   sendByLink(to: To, data: Uint8Array, options: MailOptions): Promise<Via>
-  /** Emits a `receipt` event on the named channel, or on all channels if the name is not known. */
-  emitReceipt(receipt: MailReceipt, channel?: string): void
+  /** Returns the names of the channels that have a `receipt` listener. */
+  receiptChannels(): string[]
+  emitReceipt(receipt: MailReceipt, channel: string): void
   /**
    * Like `host.isBlocked`, but reads the storage, so it also covers peers that were blocked in
    * other tabs. False if the read fails.
@@ -132,7 +134,6 @@ export interface RouterPort {
 export interface RoutedMessage {
   readonly to: To
   readonly channel: string
-  /** The message has the same id on every route, so that the receiver can drop duplicates. */
   readonly id: Uint8Array
   readonly data: Uint8Array
   readonly options: MailOptions
@@ -140,6 +141,7 @@ export interface RoutedMessage {
 
 export interface LinkedMessage {
   readonly from: Contact
+  readonly endpoint: Endpoint
   readonly id: Uint8Array
   readonly data: Uint8Array
   readonly via: Via

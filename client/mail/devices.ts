@@ -2,93 +2,83 @@
 // not read anything, because all prekeys are signed by the peer.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
+import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { MAIL_DEVICE_CACHE_MS, MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
+import {
+  MAIL_DEVICE_CACHE_MS,
+  MAIL_DEVICES_WAIT_MS,
+  MAIL_PEERS_MAX,
+} from '../../protocol/mail/limits.ts'
 import type { DeviceList } from '../../protocol/mail/mailbox/devices.ts'
-import { wallClockMs } from '../core/index.ts'
+import { leaseClockMs } from '../core/index.ts'
 import type { MailServers } from './mailboxes.ts'
 
 interface Lookup {
-  readonly requestedAtMs: number
-  /** Resolves to undefined if the edge did not answer. */
-  readonly list: Promise<DeviceList | undefined>
-  /**
-   * Whether the peer has several devices, counting one that has just been removed. Falls back to
-   * the last known answer if this lookup fails.
-   */
-  readonly hasSeveral: Promise<boolean>
-  /** The latest answer received so far, from this lookup or an earlier one. */
-  knownAnswer: boolean | undefined
-  /** Whether the latest answer listed no devices. */
-  isEmpty: boolean
+  readonly beganAtMs: number
+  /** Resolves when the edge has answered, or has had enough time to. */
+  readonly waited: Promise<unknown>
+  isAnswered: boolean
 }
 
 export class DeviceDirectory {
   readonly #servers: () => MailServers
   readonly #lookups = new BoundedMap<PeerId, Lookup>(MAIL_PEERS_MAX)
+  readonly #lists = new BoundedMap<PeerId, DeviceList>(MAIL_PEERS_MAX)
 
   constructor(servers: () => MailServers) {
     this.#servers = servers
   }
 
-  /**
-   * Returns the peer's devices, from a list that was requested after `sentAtMs`. Messages that are
-   * queued together share one request.
-   */
-  async listOf(peer: PeerId, sentAtMs: number): Promise<DeviceList | undefined> {
-    return (await this.#since(peer, sentAtMs)?.list) ?? this.#lookUp(peer).list
+  /** Resolves to undefined if the edge does not answer. */
+  fetch(peer: PeerId): Promise<DeviceList | undefined> {
+    const answer = this.#request(peer).then((list) => {
+      if (list !== undefined) {
+        lookup.isAnswered = true
+        this.#lists.set(peer, list)
+      }
+      return list
+    })
+
+    const waited = withDeadline(answer, MAIL_DEVICES_WAIT_MS, () => {})
+    const lookup: Lookup = { beganAtMs: leaseClockMs(), waited, isAnswered: false }
+    this.#lookups.set(peer, lookup)
+    return answer
   }
 
-  hasSeveral(peer: PeerId): Promise<boolean> {
-    return (this.#since(peer, 0) ?? this.#lookUp(peer)).hasSeveral
-  }
-
   /**
-   * Returns the latest answer of `hasSeveral` without waiting, and refreshes it if it is stale.
-   * Undefined until the first answer arrives.
+   * Resolves to a list of the last minute, or to the last known one if the edge does not answer.
+   * With `watchesRemovals`, a list of several devices is never reused while the edge works, because
+   * any of them may just have removed another.
    */
-  isKnownToHaveSeveral(peer: PeerId): boolean | undefined {
-    return (this.#since(peer, 0) ?? this.#lookUp(peer)).knownAnswer
+  async recent(peer: PeerId, { watchesRemovals = false } = {}): Promise<DeviceList | undefined> {
+    const last = this.#lookups.get(peer)
+    const hasSeveral = (this.#lists.get(peer)?.devices.length ?? 0) > 1
+    const isOld = last === undefined || leaseClockMs() > last.beganAtMs + MAIL_DEVICE_CACHE_MS
+    if (isOld || (watchesRemovals && hasSeveral && last.isAnswered)) {
+      void this.fetch(peer)
+    }
+
+    await this.#lookups.get(peer)?.waited
+    return this.#lists.get(peer)
   }
 
   lacksMailbox(peer: PeerId): boolean {
-    return this.#lookups.get(peer)?.isEmpty === true
+    const list = this.#lists.get(peer)
+    return list?.devices.length === 0 && !list.removal
   }
 
-  #since(peer: PeerId, sinceMs: number): Lookup | undefined {
-    const known = this.#lookups.get(peer)
-    // A request time in the future means that the clock has been set back.
-    if (known === undefined || known.requestedAtMs > wallClockMs()) return undefined
-    return known.requestedAtMs > Math.max(sinceMs, wallClockMs() - MAIL_DEVICE_CACHE_MS)
-      ? known
-      : undefined
-  }
-
-  #lookUp(peer: PeerId): Lookup {
-    const {
-      hasSeveral: before = false,
-      knownAnswer,
-      isEmpty = false,
-    } = this.#lookups.get(peer) ?? {}
-    const list = this.#fetch(peer)
-    const hasSeveral = list.then(async (got) => {
-      lookup.knownAnswer = got ? got.devices.length > 1 || got.isMailOnly === true : await before
-      lookup.isEmpty = got?.devices.length === 0 && !got.removal
-      return lookup.knownAnswer
-    })
-    const lookup: Lookup = { requestedAtMs: wallClockMs(), list, hasSeveral, knownAnswer, isEmpty }
-
-    this.#lookups.set(peer, lookup)
-    return lookup
-  }
-
-  async #fetch(peer: PeerId): Promise<DeviceList | undefined> {
+  async #request(peer: PeerId): Promise<DeviceList | undefined> {
     const { apis, areAll } = this.#servers()
     let empty: DeviceList = { devices: [] }
+
     for (const api of apis) {
       const list = await api.getDevices(peer)
-      if (list?.devices.length !== 0) return list
-      if (list.removal) empty = list
+      if (list?.devices.length !== 0) {
+        return list
+      }
+      if (list.removal) {
+        empty = list
+      }
     }
     return areAll ? empty : undefined
   }

@@ -1,8 +1,9 @@
 // The mail feature, which delivers messages to peers that are offline.
 
-import { hostOf, type Waypost } from '../core/index.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import { type FeatureHost, hostOf, type Waypost } from '../core/index.ts'
 import { usersOf } from '../users/index.ts'
-import { routerOf } from './channel-router.ts'
+import { installRouter } from './channel-router.ts'
 import type { MailStatus } from './mail.ts'
 import { recipientCheck } from './removed-devices.ts'
 
@@ -22,16 +23,21 @@ declare module '../core/index.ts' {
 export async function openMail(waypost: Waypost): Promise<void> {
   const host = hostOf(waypost, 'mail')
   host.extend({ checkRecipient: recipientCheck(host) })
-  if (!host.isPersistent) return
-  const router = routerOf(host)
+  if (!host.isPersistent) {
+    declineMail(host)
+    return
+  }
+
+  const router = installRouter(host)
   try {
     const users = usersOf(waypost)
     // A device that the edge refuses to enrol must not open a mailbox.
     const [{ Mail, describeUnsentMail }] = await Promise.all([import('./mail.ts'), users.ready])
-    const mail = new Mail(host, users)
+    const mail = new Mail(host, router.port, users, (await users.deviceId()) as PeerId)
+    router.mail = mail
     host.extend({
       describeUnsent: (storageOf) => describeUnsentMail(storageOf('mail')),
-      flushReceipts: () => mail.flushReceipts(),
+      flushReceipts: () => mail.flush(),
     })
     host.showStatus(() => mail.status)
     host.onClose(() => mail.close())
@@ -39,4 +45,16 @@ export async function openMail(waypost: Waypost): Promise<void> {
     router.problem = error
     throw error
   }
+}
+
+/** Answers a peer's greeting without naming a device, so that it sends its messages directly. */
+function declineMail(host: FeatureHost): void {
+  // This is a `hello` frame that wants no reply. Writing it out saves loading mail's codecs.
+  const hello = Uint8Array.of(0, 0)
+
+  host.onMessage((from, [kind, wantsReply]) => {
+    if (kind === hello[0] && wantsReply) {
+      host.send(from, hello).catch(host.reportFailure('answering a greeting'))
+    }
+  })
 }

@@ -1,5 +1,5 @@
-// Obtains what a sender needs to write to a mailbox: prekeys for a new session, and a proof for
-// each envelope.
+// Writes to a peer's mailbox, at whichever edge has it. That takes prekeys for a new session, and a
+// proof for each envelope.
 
 import type { Challenge } from '../../protocol/core/admission/challenge.ts'
 import { CHALLENGE_LIFETIME_MS } from '../../protocol/core/admission/limits.ts'
@@ -20,12 +20,31 @@ import {
 } from '../../protocol/mail/crypto/put-proof.ts'
 import { needsBundle } from '../../protocol/mail/crypto/session-record.ts'
 import type { Proof } from '../../protocol/mail/frames.ts'
-import { MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
+import {
+  MAIL_BATCH_ENVELOPES_MAX,
+  MAIL_ENVELOPE_BYTES_MAX,
+  MAIL_PEERS_MAX,
+} from '../../protocol/mail/limits.ts'
 import { type DeviceAddress, splitAddress } from '../../protocol/mail/mailbox/devices.ts'
-import { nowMs, solveChallenge, wallClockMs } from '../core/index.ts'
-import type { MailboxApi, PrekeysAnswer } from './mailbox-api.ts'
+import { nowMs, solveChallenge } from '../core/index.ts'
+import type { HashedPut, MailboxApi, PrekeysAnswer, PutAnswer } from './mailbox-api.ts'
 import type { MailServers } from './mailboxes.ts'
 import type { MailState } from './state.ts'
+
+/** This allows one retry for an outdated access key, and another for an expired challenge. */
+const PROOF_ATTEMPTS_MAX = 3
+
+export interface SealedEnvelope extends Pick<HashedPut, 'envelope' | 'digest' | 'priority'> {
+  readonly expiresAtMs: number
+}
+
+interface PutOptions {
+  readonly accessKey: Uint8Array | undefined
+  /** Unless this is empty, the edge refuses the put if the device list has another version. */
+  readonly listVersion: string
+  /** Whether to do a proof of work if the mailbox refuses the access key. */
+  readonly mayWork: boolean
+}
 
 interface KnownChallenge {
   readonly challenge: Challenge
@@ -52,8 +71,79 @@ export class MailboxAccess {
     this.#closing.abort()
   }
 
-  forgetChallenge(api: MailboxApi, mailbox: DeviceAddress): void {
-    this.#challenges.delete(keyOf(api, mailbox))
+  /** Stores as many of the envelopes as one request can carry. */
+  async put(
+    mailbox: DeviceAddress,
+    envelopes: readonly SealedEnvelope[],
+    options: PutOptions,
+  ): Promise<PutAnswer> {
+    const { apis, areAll } = this.#servers()
+
+    for (const api of apis) {
+      // Each edge has its own list, and ours comes from the first one that has the mailbox.
+      const listVersion = api === apis[0] ? options.listVersion : ''
+      const answer = await this.#putAt(api, mailbox, envelopes, { ...options, listVersion })
+      if (answer.kind === 'stored' || answer.reason !== 'no-such-mailbox') {
+        return answer
+      }
+    }
+    return { kind: 'refused', reason: areAll ? 'no-such-mailbox' : 'unreachable', retryAfterMs: 0 }
+  }
+
+  async #putAt(
+    api: MailboxApi,
+    mailbox: DeviceAddress,
+    envelopes: readonly SealedEnvelope[],
+    options: PutOptions,
+  ): Promise<PutAnswer> {
+    let { accessKey } = options
+
+    for (let attempt = 1; ; attempt++) {
+      const puts = await this.#proveAll(api, mailbox, envelopes, accessKey)
+      const answer = Array.isArray(puts) ? await api.put(mailbox, puts, options.listVersion) : puts
+      if (answer.kind === 'stored' || !options.mayWork || attempt === PROOF_ATTEMPTS_MAX) {
+        return answer
+      }
+
+      if (answer.reason === 'bad-access') {
+        accessKey = undefined
+        await this.#state.update((changes) => this.#state.setPeer(mailbox, { accessKey }, changes))
+      } else if (answer.reason.endsWith('proof-of-work')) {
+        this.#challenges.delete(keyOf(api, mailbox))
+      } else {
+        return answer
+      }
+    }
+  }
+
+  async #proveAll(
+    api: MailboxApi,
+    mailbox: DeviceAddress,
+    envelopes: readonly SealedEnvelope[],
+    accessKey: Uint8Array | undefined,
+  ): Promise<HashedPut[] | PutAnswer> {
+    const countMax = accessKey === undefined ? 1 : MAIL_BATCH_ENVELOPES_MAX
+    const puts: HashedPut[] = []
+    let bytes = 0
+
+    for (const { expiresAtMs, ...sealed } of envelopes.slice(0, countMax)) {
+      // This leaves at least 4 KiB for the other fields.
+      bytes += sealed.envelope.length
+      if (puts.length > 0 && bytes >= MAIL_ENVELOPE_BYTES_MAX) {
+        break
+      }
+
+      const proof = await this.#prove(api, mailbox, accessKey, sealed.digest)
+      if (typeof proof === 'number') {
+        return { kind: 'refused', reason: 'unreachable', retryAfterMs: proof }
+      }
+      if (typeof proof === 'string') {
+        return { kind: 'refused', reason: proof, retryAfterMs: 0 }
+      }
+      const ttlS = Math.max(1, Math.ceil((expiresAtMs - this.#state.dateMs()) / 1_000))
+      puts.push({ ...sealed, ttlS, proof })
+    }
+    return puts
   }
 
   /**
@@ -64,7 +154,7 @@ export class MailboxAccess {
     to: DeviceAddress,
   ): Promise<Bundle | undefined | 'no-mailbox' | 'later' | 'unreachable' | WaypostError> {
     const { sessionRecord } = this.#state.peer(to)
-    if (!needsBundle(sessionRecord, wallClockMs())) return undefined
+    if (!needsBundle(sessionRecord, this.#state.dateMs())) return undefined
     const { apis, areAll } = this.#servers()
     for (const api of apis) {
       const answer = await this.#draw(api, to)
@@ -86,11 +176,11 @@ export class MailboxAccess {
         this.#state.suite,
         answer.bundle,
         sessionRecord.peer,
-        wallClockMs(),
+        this.#state.dateMs(),
       )
       return bundle.kind === 'bundle'
         ? bundle
-        : invalidPrekeys(splitAddress(to).peer, bundle.reason)
+        : invalidPrekeys(splitAddress(to).peer, bundle.reason, this.#state.dateMs())
     }
     return areAll ? 'no-mailbox' : 'later' // The mailbox may be at an unreachable edge.
   }
@@ -138,7 +228,7 @@ export class MailboxAccess {
    * Returns a proof that this client may write to the mailbox, or the number of milliseconds to
    * wait before retrying.
    */
-  async prove(
+  async #prove(
     api: MailboxApi,
     mailbox: DeviceAddress,
     accessKey: Uint8Array | undefined,
@@ -147,7 +237,7 @@ export class MailboxAccess {
     const { hash } = this.#state.suite
     const owner = parsePeerId(splitAddress(mailbox).peer)
     if (accessKey !== undefined) {
-      const day = dayOf(wallClockMs())
+      const day = dayOf(this.#state.dateMs())
       return { kind: 'access', day, mac: await accessMac(hash, accessKey, owner, day, digest) }
     }
     const challenge = await this.#challengeOf(api, mailbox)
@@ -174,9 +264,9 @@ export class MailboxAccess {
   }
 }
 
-function invalidPrekeys(peer: string, reason: PrekeyDrop): WaypostError {
+function invalidPrekeys(peer: string, reason: PrekeyDrop, dateMs: number): WaypostError {
   const problem = `the prekeys of ${peer}`
-  const clock = `this device's clock, which says ${new Date(wallClockMs()).toISOString()}`
+  const clock = `this device's clock, which says ${new Date(dateMs).toISOString()}`
   if (reason === 'too-early')
     return new WaypostError('not-allowed', `${problem} are more than a day ahead of ${clock}`, {
       hint: "Correct the clock on this device or on the peer's.",

@@ -6,8 +6,9 @@ import { type Challenge, readChallenge } from '../../protocol/core/admission/cha
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import { readStream } from '../../protocol/core/base/read-stream.ts'
-import { KIB } from '../../protocol/core/base/units.ts'
+import { KIB, MIB } from '../../protocol/core/base/units.ts'
 import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { isDenial } from '../../protocol/core/wire/frame-registry.ts'
 import { envelopeIdOf } from '../../protocol/mail/crypto/put-proof.ts'
@@ -34,18 +35,22 @@ import { type EdgeAccess, type EdgeRequest, edgeErrorOf, refusalError } from '..
  * response is treated as a failed request.
  */
 const MAIL_RESPONSE_BYTES_MAX = 64 * KIB
+/** A page has up to 1 MiB of envelopes in base64url. The largest mailbox has fewer pages. */
+const PAGE_BYTES_MAX = 2 * MIB
+const SCAN_PAGES_MAX = 4_096
 
 /** A put request, and the hash of its envelope. */
 export type HashedPut = PutRequest & { readonly digest: Uint8Array }
 
 export type PutAnswer =
   /** The first `count` envelopes were stored. The others have no outcome yet. */
-  | { readonly kind: 'stored'; readonly count: number }
-  | {
-      readonly kind: 'refused'
-      readonly reason: MailRefusal | 'unreachable'
-      readonly retryAfterMs: number
-    }
+  { readonly kind: 'stored'; readonly count: number } | PutRefusal
+
+export interface PutRefusal {
+  readonly kind: 'refused'
+  readonly reason: MailRefusal | 'devices-changed' | 'unreachable'
+  readonly retryAfterMs: number
+}
 
 export type PrekeysAnswer =
   | {
@@ -59,6 +64,12 @@ export type PrekeysAnswer =
       readonly reason: 'no-such-mailbox' | 'quota' | 'unreachable'
       readonly retryAfterMs: number
     }
+
+interface MailboxRequest extends EdgeRequest {
+  /** True for a request to this device's own mailbox. */
+  readonly isOwn?: boolean
+  readonly bytesMax?: number
+}
 
 interface Answer {
   readonly status: number
@@ -106,9 +117,14 @@ export class MailboxApi {
    * shows that it came from a server that received the envelope. A refusal applies to the first
    * envelope.
    */
-  async put(mailbox: DeviceAddress, puts: readonly HashedPut[]): Promise<PutAnswer> {
+  async put(
+    mailbox: DeviceAddress,
+    puts: readonly HashedPut[],
+    listVersion = '',
+  ): Promise<PutAnswer> {
     const body = encodePutBatch(puts)
-    const answer = await this.#request(mailbox, 'messages', {
+    const path = listVersion === '' ? 'messages' : `messages?listVersion=${listVersion}`
+    const answer = await this.#request(mailbox, path, {
       method: 'POST',
       body,
       withPass: false,
@@ -154,7 +170,7 @@ export class MailboxApi {
 
   /** Returns undefined if the edge does not answer. */
   async getDevices(peer: PeerId): Promise<DeviceList | undefined> {
-    const { devices, first, unreadable, ...rest } =
+    const { devices, first, unreadable, version, mailboxTags, ...rest } =
       (await this.#request(peer, 'devices'))?.body ?? {}
     if (!Array.isArray(devices)) return undefined
     const valid = [...new Set<unknown>(devices)].filter(
@@ -165,7 +181,42 @@ export class MailboxApi {
       valid.find((id) => id === first),
     )
     const ids = Array.isArray(unreadable) ? unreadable.slice(-MAIL_UNREADABLE_MAX) : []
-    return { ...rest, devices: valid.slice(0, MAIL_DEVICES_MAX), unreadable: ids }
+    return {
+      ...rest,
+      devices: valid.slice(0, MAIL_DEVICES_MAX),
+      unreadable: ids,
+      version: readTag(version),
+      mailboxTags: Array.isArray(mailboxTags) ? mailboxTags.map(readTag) : [],
+    }
+  }
+
+  /**
+   * Visits the envelopes of one priority in our own mailbox, without deleting them. Resolves to
+   * false if it could not read them all.
+   */
+  async scan(
+    owner: DeviceAddress,
+    priority: Priority,
+    visit: (envelope: Uint8Array) => Promise<unknown>,
+  ): Promise<boolean> {
+    let path = 'messages'
+
+    for (let page = 0; page < SCAN_PAGES_MAX; page++) {
+      const answer = await this.#request(owner, path, { isOwn: true, bytesMax: PAGE_BYTES_MAX })
+      const { messages, cursor, more } = answer?.body ?? {}
+      if (!Array.isArray(messages)) {
+        return edgeErrorOf(answer?.body).code === 'no-such-mailbox'
+      }
+
+      for (const message of messages.filter((each) => each?.priority === priority)) {
+        await visit(fromBase64url(String(message.envelope)) ?? new Uint8Array())
+      }
+      if (more !== true) {
+        return true
+      }
+      path = `messages?cursor=${readTag(cursor)}`
+    }
+    return false
   }
 
   /**
@@ -175,6 +226,7 @@ export class MailboxApi {
   reportUnreadable(owner: DeviceAddress, ids: readonly Uint8Array[]): void {
     void this.#request(owner, `messages/${ids.map(toBase64url).join()}?unreadable=1`, {
       method: 'DELETE',
+      isOwn: true,
     })
   }
 
@@ -196,7 +248,7 @@ export class MailboxApi {
     path: 'prekeys' | 'access',
     init: EdgeRequest,
   ): Promise<void> {
-    const answer = await this.#request(owner, path, { ...init, method: 'PUT' })
+    const answer = await this.#request(owner, path, { ...init, method: 'PUT', isOwn: true })
     const failure = `could not publish the ${path === 'access' ? 'access keys' : path}: ${this.origin}`
     if (answer === undefined) throw new Error(`${failure} did not answer`)
     const reason = edgeErrorOf(answer.body).message ?? 'no reason given'
@@ -208,12 +260,11 @@ export class MailboxApi {
   async #request(
     mailbox: DeviceAddress,
     path: string,
-    init: EdgeRequest = {},
+    { isOwn = false, bytesMax = MAIL_RESPONSE_BYTES_MAX, ...init }: MailboxRequest = {},
   ): Promise<Answer | undefined> {
     const signal = AbortSignal.any([this.#closing.signal, this.#requests.signal])
     const { peer, device } = splitAddress(mailbox)
     const isFirst = device === peer || device === this.#firstDevices.get(peer)
-    const isOwn = init.method === 'PUT' || init.method === 'DELETE'
     const which = isOwn ? this.#ownQuery : isFirst ? '' : `device=${device}`
     const query = which && `${path.includes('?') ? '&' : '?'}${which}`
     try {
@@ -221,7 +272,7 @@ export class MailboxApi {
         ...init,
         signal,
       })
-      const bytes = await readStream(response.body, MAIL_RESPONSE_BYTES_MAX)
+      const bytes = await readStream(response.body, bytesMax)
       if (bytes === undefined) return undefined
       const text = new TextDecoder().decode(bytes)
       // This throws if a captive portal responds with HTML.
@@ -237,9 +288,15 @@ export class MailboxApi {
   }
 }
 
-function refusalOf(answer: Answer | undefined): MailRefusal | 'unreachable' {
+/** Returns a short opaque value from a response, or '' if it is not safe to store and send back. */
+function readTag(value: unknown): string {
+  return typeof value === 'string' && /^[\w-]{1,64}$/.test(value) ? value : ''
+}
+
+function refusalOf(answer: Answer | undefined): PutRefusal['reason'] {
   if (answer === undefined) return 'unreachable'
   const { code } = edgeErrorOf(answer?.body)
+  if (code === 'devices-changed') return code
   if (MAIL_REFUSALS.includes(code as MailRefusal)) return code as MailRefusal
   return answer.status >= 500 || answer.status === 429 ? 'internal' : 'malformed'
 }

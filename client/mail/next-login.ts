@@ -10,7 +10,7 @@ import { type PeerId, parsePeerId } from '../../protocol/core/identity/peer-id.t
 import { openEnvelope } from '../../protocol/mail/crypto/decryption.ts'
 import type { Bundle } from '../../protocol/mail/crypto/prekey-publication.ts'
 import { NO_PREKEYS } from '../../protocol/mail/crypto/prekeys.ts'
-import { type FeatureHost, wallClockMs } from '../core/index.ts'
+import type { FeatureHost } from '../core/index.ts'
 import { fetchKeys, sealingSeedOf } from '../users/index.ts'
 
 /** Resolves to a bundle with the peer's verified sealing key. */
@@ -38,5 +38,5 @@ export async function openWithSealingKey(host: FeatureHost, envelope: Uint8Array
     { seed: await sealingSeedOf(host), madeHour: 0, endHour: Infinity, eraseHour: Infinity },
   ]
   const me = { id: host.self.bytes, prekeys: { ...NO_PREKEYS, signed }, sessionRecords: [] }
-  return openEnvelope(host.suite, me, envelope, wallClockMs())
+  return openEnvelope(host.suite, me, envelope, host.clock.dateMs())
 }

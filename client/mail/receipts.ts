@@ -1,93 +1,70 @@
-// Sends receipts for received messages. They go over a link immediately if there is one. Without a
-// link, they are included in the next message to that peer, or mailed on their own after two
-// seconds.
+// Stores each receipt until a listener in some tab has had it, so that an outcome is not lost to a
+// reload, or because it arrived before the application was listening.
 
-import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { encodeContent } from '../../protocol/mail/envelope-content.ts'
-import { MAIL_RECEIPT_DELAY_MS, MAIL_RECEIPTS_MAX } from '../../protocol/mail/limits.ts'
-import type { MailState } from './state.ts'
+import { MINUTE_MS } from '../../protocol/core/base/units.ts'
+import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
+import type { OutboxEffect } from '../../protocol/mail/outbox/types.ts'
+import { nowMs } from '../core/index.ts'
+import type { LeaderContext } from './leader-context.ts'
+import { RECEIPTS, type StoredReceipt } from './storage.ts'
 
-export interface ReceiptSender {
-  /**
-   * Resolves when the peer has received the content. Returns undefined if there is no link to the
-   * peer.
-   */
-  sendByLink(to: PeerId, content: Uint8Array): Promise<unknown> | undefined
-  /** Puts an envelope that contains only receipts into the peer's mailbox. */
-  sendByMail(to: PeerId): void
-}
+/** An application may never listen for receipts, so older or further ones are dropped. */
+const RECEIPT_LIFETIME_MS = MAIL_TTL_MS
+const RECEIPTS_MAX = 100_000
+/** After an absence, the application gets this long to add its listeners. */
+const STARTUP_MS = MINUTE_MS
 
 export class Receipts {
-  readonly #state: MailState
-  readonly #sender: ReceiptSender
-  readonly #timers = new Map<PeerId, ReturnType<typeof setTimeout>>()
-  readonly #sending = new Set<PeerId>()
-  #isClosed = false
+  readonly #context: LeaderContext
+  readonly #waiting = new Map<number, StoredReceipt>()
+  readonly #openedAtMs = nowMs()
+  #lastOrder: number
 
-  constructor(state: MailState, sender: ReceiptSender) {
-    this.#state = state
-    this.#sender = sender
-  }
-
-  get isSendingByLink(): boolean {
-    return this.#sending.size > 0
-  }
-
-  /** Sends the receipts left over from earlier runs. */
-  restore(): void {
-    for (const peer of this.#state.peersWithReceipts) this.sendSoon(peer)
-  }
-
-  /** Sends the receipts that were added while others were in flight. */
-  sendRest(to: PeerId): void {
-    if (this.#state.receiptsFor(to).length > 0) this.sendSoon(to)
-  }
-
-  sendSoon(to: PeerId): void {
-    // The peer may be holding back its next message until it gets the receipt.
-    this.sendNow(to, false)
-    this.#sendLater(to)
-  }
-
-  #sendLater(to: PeerId): void {
-    if (this.#timers.has(to) || this.#isClosed) return
-    const timer = setTimeout(() => {
-      this.#timers.delete(to)
-      this.sendNow(to, true)
-    }, MAIL_RECEIPT_DELAY_MS)
-    this.#timers.set(to, timer)
-  }
-
-  /**
-   * Sends receipts over the link. Without a link, they are mailed if `byMail` is set and the peer
-   * has given us an access key.
-   */
-  sendNow(to: PeerId, byMail: boolean): void {
-    const receipts = this.#state.receiptsFor(to).slice(0, MAIL_RECEIPTS_MAX)
-    if (receipts.length === 0 || this.#sending.has(to) || this.#isClosed) return
-    const sent = this.#sender.sendByLink(to, encodeContent({ receipts }))
-    if (sent === undefined) {
-      // A peer that never gave us an access key has no open mailbox, or does not want to receive
-      // mail.
-      if (byMail && this.#state.devicesWithAccessKey(to).length > 0) this.#sender.sendByMail(to)
-      return
+  constructor(context: LeaderContext, stored: readonly StoredReceipt[]) {
+    this.#context = context
+    this.#lastOrder = Math.max(stored.at(-1)?.order ?? 0, context.state.dateMs())
+    for (const receipt of stored) {
+      this.#waiting.set(receipt.order, receipt)
     }
-    this.#sending.add(to)
-    void sent
-      .then(() =>
-        this.#state.update((changes) => this.#state.removeReceipts(to, receipts, changes)),
-      )
-      .finally(() => this.#sending.delete(to))
-      .then(
-        () => this.sendRest(to),
-        // The link or the storage failed. The next attempt may use the mailbox.
-        () => this.#sendLater(to),
-      )
   }
 
-  close(): void {
-    this.#isClosed = true
-    for (const timer of this.#timers.values()) clearTimeout(timer)
-    this.#timers.clear()
+  add({ message, state, failure }: Omit<Extract<OutboxEffect, { kind: 'receipt' }>, 'kind'>): void {
+    const { journal, dateMs } = this.#context.state
+    const { id, to, userId, channel } = message
+    const receipt = { order: ++this.#lastOrder, atMs: dateMs(), id, to, userId, channel, state }
+
+    RECEIPTS.write(journal, String(receipt.order), receipt)
+    journal.afterCommit(() => {
+      this.#waiting.set(receipt.order, receipt)
+      this.#context.announce({ kind: 'receipt', receipt, failure })
+    })
+    this.#dropOld(receipt.atMs)
+  }
+
+  /** Announces the waiting receipts again, for a channel that has gained a listener. */
+  replay(channel: string): void {
+    for (const receipt of this.#waiting.values()) {
+      if (receipt.channel === channel) {
+        this.#context.announce({ kind: 'receipt', receipt })
+      }
+    }
+  }
+
+  delete(order: number): void {
+    if (this.#waiting.delete(order)) {
+      RECEIPTS.write(this.#context.state.journal, String(order))
+    }
+  }
+
+  #dropOld(dateMs: number): void {
+    const hasStarted = nowMs() > this.#openedAtMs + STARTUP_MS
+
+    for (const { order, atMs } of this.#waiting.values()) {
+      const isOld = hasStarted && dateMs > atMs + RECEIPT_LIFETIME_MS
+      if (!isOld && this.#waiting.size < RECEIPTS_MAX) {
+        return
+      }
+      this.delete(order)
+    }
   }
 }

@@ -16,49 +16,8 @@
 //    rejects the commits of earlier leaders. Mail always commits before it sends or acknowledges an
 //    envelope, so a former leader can do no harm.
 
-import type { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import {
-  type Alarm,
-  type MailReceipt,
-  nowMs,
-  type Receipt,
-  type Storage,
-  setAlarm,
-} from '../core/index.ts'
-import type { OutgoingMessage, ReceivedMessage } from './channel-router.ts'
-
-export type MailedMessage = Omit<OutgoingMessage, 'isConnected' | 'link' | 'signal'>
-
-export type TabMessage =
-  /**
-   * A follower sends `ping` to check that there is a leader, and the leader replies with `pong`.
-   */
-  | { readonly kind: 'ping' | 'pong' }
-  /**
-   * A follower that is signing out asks the leader to send all receipts now, and the leader reports
-   * when it has.
-   */
-  | { readonly kind: 'flushReceipts' | 'receiptsFlushed' }
-  /** This tab is the new leader. The other tabs then resend their pending messages to it. */
-  | { readonly kind: 'elected' }
-  /** This tab is no longer the leader. */
-  | { readonly kind: 'resigned' }
-  | { readonly kind: 'send'; readonly message: MailedMessage }
-  /** A link delivered this message to one device of the peer. */
-  | { readonly kind: 'copy'; readonly message: MailedMessage }
-  | { readonly kind: 'cancel'; readonly id: string }
-  | {
-      readonly kind: 'settled'
-      readonly id: string
-      readonly outcome: Receipt | Pick<WaypostError, 'code' | 'message' | 'hint'>
-    }
-  | { readonly kind: 'received'; readonly message: ReceivedMessage }
-  /** The application of this tab has handled a received message. */
-  | { readonly kind: 'handled'; readonly from: PeerId; readonly id: string }
-  | { readonly kind: 'receipt'; readonly receipt: MailReceipt }
-  /** A peer's device has given this tab its access key over a link. */
-  | { readonly kind: 'accessKey'; readonly address: string; readonly accessKey: Uint8Array }
+import { type Alarm, nowMs, type Storage, setAlarm } from '../core/index.ts'
+import type { TabMessage } from './tab-messages.ts'
 
 export interface MailTabs {
   post(message: TabMessage): void

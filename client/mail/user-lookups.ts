@@ -5,6 +5,7 @@
 import { backoffMs } from '../../protocol/core/base/backoff.ts'
 import { sleep, withDeadline } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import type { UserRecord } from '../../protocol/users/directory.ts'
 import type { FeatureHost } from '../core/index.ts'
 import type { Users } from '../users/index.ts'
 
@@ -23,7 +24,8 @@ export class UserLookups {
   readonly #host: FeatureHost
   readonly #users: Users
   readonly #isOffline: () => boolean
-  readonly #peers = new Map<string, Promise<PeerId>>()
+  readonly #records = new Map<string, Promise<UserRecord>>()
+  readonly #recipients = new Map<PeerId, Promise<string | undefined>>()
   readonly #userIds = new Map<PeerId, Promise<string | undefined>>()
 
   constructor(host: FeatureHost, users: Users, isOffline: () => boolean) {
@@ -40,11 +42,9 @@ export class UserLookups {
    * Rejects if the user is unknown, or if this device has never seen the user and cannot reach the
    * directory.
    */
-  peerOf(userId: string, isFresh: boolean): Promise<PeerId> {
-    return shared(
-      this.#peers,
-      userId,
-      async () => (await this.#users.find(userId, { isFresh })).id as PeerId,
+  find(userId: string, { isFresh = false } = {}): Promise<UserRecord> {
+    return shared(this.#records, `${isFresh} ${userId}`, () =>
+      this.#users.find(userId, { isFresh }),
     )
   }
 
@@ -53,10 +53,12 @@ export class UserLookups {
    * we are offline.
    */
   recipientOf(peer: PeerId): Promise<string | undefined> {
-    const lookup = this.#users
-      .userIdOf(peer)
-      .catch(this.#host.reportFailure("looking up a peer's user"))
-    return withDeadline(lookup, RECEIPT_WAIT_MS, () => undefined)
+    return shared(this.#recipients, peer, () => {
+      const lookup = this.#users
+        .userIdOf(peer)
+        .catch(this.#host.reportFailure("looking up a peer's user"))
+      return withDeadline(lookup, RECEIPT_WAIT_MS, () => undefined)
+    })
   }
 
   /**

@@ -12,7 +12,12 @@ interface DirectMessage extends Message {
   readonly partner: string
 }
 
-const RECEIPTS = { delivered: 'Delivered', read: 'Delivered', failed: 'Not delivered' }
+const RECEIPTS = {
+  delivered: 'Delivered',
+  read: 'Delivered',
+  failed: 'Not delivered',
+  expired: 'Expired',
+}
 
 export function useDirectMessages(waypost: Waypost, me: string) {
   const [history, { error }] = useDocument(waypost, 'direct-messages', { listed: false })

@@ -64,6 +64,13 @@ const LINK_FRAME = t.union({
 })
 export type LinkFrame = t.Infer<typeof LINK_FRAME>
 
+/** The data of mail to our own devices, which tells them what we have sent to somebody else. */
+export const OWN_COPY = t.record({
+  to: peerIdCodec,
+  userId: t.sized(t.optional(t.text)),
+  original: t.rest,
+})
+
 export const encodeContent = (content: Content) => t.encode(CONTENT, content)
 export const tryDecodeContent = (bytes: Uint8Array) => t.tryDecode(CONTENT, bytes)
 

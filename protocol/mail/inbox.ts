@@ -14,9 +14,22 @@ import type { DateOf, Machine } from '../core/base/machine-interface.ts'
 import { PRIORITIES, type Priority } from '../core/base/priority-queue.ts'
 import { HOUR_MS, MIB } from '../core/base/units.ts'
 import type { PeerId } from '../core/identity/peer-id.ts'
-import { type Acknowledgement, findFate, forgetBefore, lastNumber, type Run, withFate } from './acknowledgement.ts'
+import {
+  type Acknowledgement,
+  findFate,
+  forgetBefore,
+  lastNumber,
+  type Run,
+  withFate,
+} from './acknowledgement.ts'
 import type { Heading, Part } from './envelope-content.ts'
-import { MAIL_ACK_DELAY_MS, MAIL_CLOCK_SKEW_MS, MAIL_INBOX_BYTES_MAX, MAIL_PEERS_MAX, MAIL_TTL_MAX_MS } from './limits.ts'
+import {
+  MAIL_ACK_DELAY_MS,
+  MAIL_CLOCK_SKEW_MS,
+  MAIL_INBOX_BYTES_MAX,
+  MAIL_PEERS_MAX,
+  MAIL_TTL_MAX_MS,
+} from './limits.ts'
 import type { Path } from './outbox/types.ts'
 
 /** With this many unhandled messages, the host stops reading, and mail waits in the mailbox. */
@@ -78,7 +91,12 @@ export type InboxInput =
   | { readonly kind: 'arrived'; readonly arrivals: readonly Arrival[] }
   | { readonly kind: 'handled'; readonly message: InboxMessage; readonly fate: 'read' | 'refused' }
   /** The sender or its mailbox has this acknowledgement, or that mailbox is gone for good. */
-  | { readonly kind: 'ackSettled'; readonly from: PeerId; readonly stream: string; readonly revision: number }
+  | {
+      readonly kind: 'ackSettled'
+      readonly from: PeerId
+      readonly stream: string
+      readonly revision: number
+    }
   /** Ends a `mailAck`, whether or not it was settled. */
   | { readonly kind: 'ackEnded'; readonly from: PeerId; readonly stream: string }
   | { readonly kind: 'linked'; readonly from: PeerId }
@@ -94,7 +112,11 @@ export type InboxEffect =
   | { readonly kind: 'saveMessage'; readonly key: string; readonly value?: InboxMessage }
   | { readonly kind: 'deliver'; readonly message: InboxMessage }
   /** The host ignores `linkAck` if it has no link to the device. */
-  | { readonly kind: 'linkAck' | 'mailAck'; readonly stream: InboxStream; readonly acknowledgement: Acknowledgement }
+  | {
+      readonly kind: 'linkAck' | 'mailAck'
+      readonly stream: InboxStream
+      readonly acknowledgement: Acknowledgement
+    }
   | { readonly kind: 'dropped'; readonly reason: 'too-much-held' | 'stranger' }
 
 export interface StoredInbox {
@@ -143,12 +165,18 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   }
 
   get hasRoom(): boolean {
-    const bytes = [...this.#waiting, ...this.#handling].reduce((sum, { data }) => sum + data.length, 0)
+    const bytes = [...this.#waiting, ...this.#handling].reduce(
+      (sum, { data }) => sum + data.length,
+      0,
+    )
     return this.size < INBOX_MESSAGES_MAX && bytes < MAIL_INBOX_BYTES_MAX
   }
 
   get wakeAtMs(): number | undefined {
-    const atMs = [...this.#owed.values()].reduce((min, owed) => Math.min(min, owed.mailAtMs), this.#reviewHeldAtMs)
+    const atMs = [...this.#owed.values()].reduce(
+      (min, owed) => Math.min(min, owed.mailAtMs),
+      this.#reviewHeldAtMs,
+    )
     return atMs === Infinity ? undefined : atMs
   }
 
@@ -219,7 +247,9 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   /** Accepts the messages whose turn has come, and drops the parts that are of no more use. */
   #reviewHeld(nowMs: number): void {
     const dateMs = this.#dateMs(nowMs)
-    const inOrder = [...this.#held.values()].sort((one, other) => one.part.heading.number - other.part.heading.number)
+    const inOrder = [...this.#held.values()].sort(
+      (one, other) => one.part.heading.number - other.part.heading.number,
+    )
     this.#reviewHeldAtMs = Infinity
 
     for (const held of inOrder) {
@@ -247,7 +277,10 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   }
 
   #assemble(held: HeldPart): Uint8Array | undefined {
-    const pieces = Array.from({ length: held.part.count }, (_, index) => this.#held.get(partKey(held, index))?.part.bytes)
+    const pieces = Array.from(
+      { length: held.part.count },
+      (_, index) => this.#held.get(partKey(held, index))?.part.bytes,
+    )
     return pieces.every((piece) => piece !== undefined) ? concat(pieces) : undefined
   }
 
@@ -287,7 +320,9 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   // ---- the application --------------------------------------------------------------------------
 
   #deliver(): void {
-    this.#waiting.sort((one, other) => PRIORITIES.indexOf(one.priority) - PRIORITIES.indexOf(other.priority))
+    this.#waiting.sort(
+      (one, other) => PRIORITIES.indexOf(one.priority) - PRIORITIES.indexOf(other.priority),
+    )
 
     for (const message of this.#waiting.splice(0, HANDLING_MAX - this.#handling.size)) {
       this.#handling.add(message)
@@ -353,10 +388,15 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     const { from, id, revision, runs, newest } = stream
     // A large message whose first parts have arrived in turn is not a gap.
     const firstPart = this.#held.get(`${messageKey(from, { stream: id, number: newest })}/0`)
-    const isArriving = firstPart !== undefined && blockedUntilMs(firstPart.part.heading, stream) === 0
+    const isArriving =
+      firstPart !== undefined && blockedUntilMs(firstPart.part.heading, stream) === 0
     const hasGap = newest > lastNumber(runs) && !isArriving
 
-    this.#effects.push({ kind, stream: { ...stream }, acknowledgement: { stream: id, revision, hasGap, runs } })
+    this.#effects.push({
+      kind,
+      stream: { ...stream },
+      acknowledgement: { stream: id, revision, hasGap, runs },
+    })
   }
 
   // ---- streams ----------------------------------------------------------------------------------
@@ -408,7 +448,11 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   }
 
   #saveStream(stream: InboxStream): void {
-    this.#effects.push({ kind: 'saveStream', key: streamKey(stream.from, stream.id), value: stream })
+    this.#effects.push({
+      kind: 'saveStream',
+      key: streamKey(stream.from, stream.id),
+      value: stream,
+    })
   }
 }
 

@@ -17,16 +17,14 @@ export const MAIL_RETRY_MAX_MS = 300_000
  * Sending a larger one fails with `too-large`, so use a stream for such data.
  */
 export const MAIL_MESSAGE_BYTES_MAX = 900 * KIB
+/** A part of this size fits in the largest envelope, even with an introduction. */
+export const MAIL_PART_BYTES_MAX = 240 * KIB
+export const MAIL_PARTS_MAX = 4
 /**
- * Maximum number of parts in one message. Another implementation may use 64 KiB envelopes, and
- * would need 15 of them for the largest message.
+ * Maximum number of predecessors that a message names. It needs several only if the messages before
+ * it have ever shorter lifetimes.
  */
-export const MAIL_PARTS_MAX = 16
-/**
- * Maximum number of incomplete messages from one peer. Beyond it, the oldest is dropped as
- * `too-much-held`.
- */
-export const MAIL_PARTIALS_OF_PEER_MAX = 4
+export const MAIL_PREDECESSORS_MAX = 16
 /**
  * Maximum total size of received messages that the application has not handled yet. Further
  * envelopes wait in the mailbox.
@@ -39,12 +37,10 @@ export const MAIL_INBOX_BYTES_MAX = 32 * MIB
  */
 export const MAIL_PEERS_MAX = 4_096
 /**
- * Receipts wait this long, so that they can share an envelope with other receipts or with the next
- * message to the peer.
+ * An acknowledgement waits this long before it is mailed, so that one envelope covers a burst of
+ * messages and their handling, and none is needed if a link is faster.
  */
-export const MAIL_RECEIPT_DELAY_MS = 2_000
-/** Maximum number of receipts in one envelope. */
-export const MAIL_RECEIPTS_MAX = 100
+export const MAIL_ACK_DELAY_MS = 2_000
 
 /**
  * Envelopes are padded to one of these sizes, so an observer learns little about a message's
@@ -126,11 +122,15 @@ export const MAIL_REMEMBERED_OF_PEER_MAX = 64
  */
 export const MAIL_SESSIONS_MAX = 4
 /**
- * Maximum number of keys retained for one peer's late messages (45 KB). It also limits how many
- * consecutive messages may be missing, since skipping 1,000 of them costs 2,000 hashes. A message
- * after a longer gap is dropped as `too-far`.
+ * Maximum number of keys retained for one peer's late messages (45 KB).
  */
 export const MAIL_SKIPPED_MAX = 1_000
+/**
+ * How many consecutive messages may be missing, which is as many as can expire in a full mailbox.
+ * Each costs a hash. A message after a longer gap is dropped as `too-far`, and its sender repeats
+ * it in a new session.
+ */
+export const MAIL_GAP_MAX = 10_000
 /**
  * Maximum number of ratchet turns per session that can still receive late messages. Each costs one
  * HMAC for every incoming envelope.

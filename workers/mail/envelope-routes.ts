@@ -16,12 +16,14 @@ import { type ErrorStatus, refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import {
   deviceMailbox,
+  type MailboxStub,
   mailboxOf,
   mailboxQuery,
   OWNER,
   refuseUnknownDevice,
   SENDER,
 } from './admission.ts'
+import { tagListing } from './list-version.ts'
 
 const StoredEnvelope = s.object(
   {
@@ -57,7 +59,13 @@ export const envelopeRoutes: Routes = {
       'Send the envelopes that the response does not list again. An error refers to the first.',
     access: SENDER,
     path,
-    query: mailboxQuery,
+    query: {
+      ...mailboxQuery,
+      listVersion: s.described(
+        'Refuse the put unless the device list has this version',
+        s.base64url,
+      ),
+    },
     body: s.bytes('A batch of envelopes with their proofs (protocol/mail/mailbox/README.md)'),
     bytesMax: MAILBOX_FRAME_BYTES_MAX,
     responses: {
@@ -68,6 +76,7 @@ export const envelopeRoutes: Routes = {
       400: ['malformed'],
       403: ['bad-access', 'bad-proof-of-work', 'blocked'],
       404: ['no-such-mailbox'],
+      409: ['devices-changed'],
       410: ['stale-proof-of-work'],
       415: ['unsupported-media-type'],
       507: ['over-quota'],
@@ -143,9 +152,37 @@ const PUT_ERRORS: Readonly<Record<MailRefusal, readonly [ErrorStatus, string]>> 
   internal: [500, 'the mailbox could not store the envelope; send it again'],
 }
 
+/** Finds the mailbox for a put, provided that its sender knows the current list of devices. */
+async function recipientMailbox(c: EdgeContext): Promise<MailboxStub | Response | undefined> {
+  const { listVersion, device } = c.req.query()
+  if (listVersion === undefined) {
+    return deviceMailbox(c)
+  }
+
+  const listing = await mailboxOf(c).stub.listing()
+  if (listing.all.every(({ isRemoved }) => isRemoved)) {
+    return undefined
+  }
+  if ((await tagListing(listing)).version !== listVersion) {
+    return refuse(
+      c,
+      409,
+      'devices-changed',
+      'the device list has changed; see GET /v1/mailboxes/:id/devices',
+    )
+  }
+
+  const slot =
+    device === undefined
+      ? 0
+      : listing.all.findIndex(({ id, isRemoved }) => id === device && !isRemoved)
+  return slot < 0 ? undefined : mailboxOf(c, slot).stub
+}
+
 /** This request is idempotent: an envelope is only stored once. */
 async function putEnvelopes(c: EdgeContext): Promise<Response> {
-  const stub = await deviceMailbox(c)
+  const stub = await recipientMailbox(c)
+  if (stub instanceof Response) return stub
   if (stub === undefined) return refuseUnknownDevice(c)
   const result = await stub.put(
     await proofOfWorkAudience(c),

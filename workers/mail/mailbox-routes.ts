@@ -44,6 +44,7 @@ import {
   SENDER,
 } from './admission.ts'
 import { registerDevice } from './devices.ts'
+import { tagListing } from './list-version.ts'
 
 /**
  * Reads a sender's request for a one-time prekey. An invalid proof of work is treated as if there
@@ -79,6 +80,11 @@ const DrawnPrekeys = s.object(
 const DeviceList = s.object(
   {
     devices: s.described('The active devices. Send one envelope to each', s.list(s.peerId)),
+    version: s.described('Pass it as `listVersion` when you put envelopes', s.base64url),
+    mailboxTags: s.described(
+      'For each device, a value that changes if its mailbox is emptied',
+      s.list(s.base64url),
+    ),
     isMailOnly: s.optional(
       s.described('A removed device may still be in rooms, so do not use links', s.flag),
     ),
@@ -211,9 +217,11 @@ async function openMailbox(c: EdgeContext): Promise<Response> {
 }
 
 async function listDevices(c: EdgeContext): Promise<Response> {
-  const { all, removedAtMs, unreadable } = await mailboxOf(c).stub.listing()
+  const listing = await mailboxOf(c).stub.listing()
+  const { all, removedAtMs, unreadable } = listing
   const body: s.TypeOf<typeof DeviceList> = {
     devices: activeDevices(all),
+    ...(await tagListing(listing)),
     first: all[0]?.id ?? null,
     unreadable,
   }

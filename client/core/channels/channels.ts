@@ -262,6 +262,8 @@ export class Channels<From extends Contact> {
   readonly #busy = new Set<Handling>()
   /** Number of the application's reliable messages whose `send()` has not settled. */
   unsent = 0
+  /** Called when the application adds a listener to any channel. */
+  declare onListen?: (event: string) => void
 
   constructor(owner: ChannelOwner) {
     this.#owner = owner
@@ -376,6 +378,7 @@ export class Channels<From extends Contact> {
       reply: (message, results) => this.#requests.reply(message, results),
       hold: (from, bytes) => this.#hold(from, bytes),
       busy: this.#busy,
+      onListen: (event) => this.onListen?.(event),
       isClosed: () => this.#owner.isClosed === true,
       reject: (message, reason) => this.#reject(message, reason),
     })
@@ -463,6 +466,7 @@ interface ChannelPort<From> {
   reply(message: ChannelMessage<From>, results: readonly unknown[]): void
   hold(from: From, bytes: number): boolean
   readonly busy: Set<Handling>
+  onListen(event: string): void
   isClosed(): boolean
   reject(message: ChannelMessage<From>, reason: Rejection): void
 }
@@ -521,6 +525,7 @@ class NamedChannel<From> {
       ...calls,
       on: (event, listener) => {
         const remove = this.listeners.add(event, listener)
+        port.onListen(event)
         // The site may be unreachable by the time a transfer begins. If this download fails, the
         // transfer repeats it.
         if (event === 'stream' || event === 'file') loadTransfers().catch(() => {})

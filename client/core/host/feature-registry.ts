@@ -226,7 +226,12 @@ class FeatureRegistry implements ClientFeatures {
     Object.assign(this.extensions, extensions)
     const { parts } = this.#client
     if (extensions.connector && parts.notDirect === 'no-webrtc') parts.notDirect = undefined
-    extensions.messageRouter?.install(routerPort(this.#client))
+    const router = extensions.messageRouter
+    if (router !== undefined) {
+      router.install(routerPort(this.#client))
+      this.#client.channels.onListen = (event) =>
+        event === 'receipt' && router.receiptListenerAdded()
+    }
   }
 
   hold(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void {
@@ -304,10 +309,12 @@ function routerPort(client: WaypostClient): RouterPort {
     },
     endpointOf: (to, what) => client.linkTo(to, what),
     sendByLink: (to, data, options) => client.send(data, { ...options, to }),
-    emitReceipt: (receipt, channel) => {
-      for (const [name, { listeners }] of client.channels.byName)
-        if (channel === undefined || channel === name) listeners.emit('receipt', receipt)
-    },
+    receiptChannels: () =>
+      [...client.channels.byName]
+        .filter(([, { listeners }]) => listeners.has('receipt'))
+        .map(([name]) => name),
+    emitReceipt: (receipt, channel) =>
+      client.channels.byName.get(channel)?.listeners.emit('receipt', receipt),
     isBlocked: async (peer) =>
       client.parts.isPersistent
         ? (await client.parts.storage?.get(BLOCKED + peer).catch(() => {})) !== undefined

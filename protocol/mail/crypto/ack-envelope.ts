@@ -5,11 +5,25 @@
 
 import { equalMacs } from '../../core/crypto/equal-macs.ts'
 import type { Suite } from '../../core/crypto/suite.ts'
-import { openBody, readOutside, SALT_BYTES, SLOT_AT, salted, sealBody, sizeFor, TAG_BYTES, writeOutside } from './envelope.ts'
+import {
+  openBody,
+  readOutside,
+  SALT_BYTES,
+  SLOT_AT,
+  salted,
+  sealBody,
+  sizeFor,
+  TAG_BYTES,
+  writeOutside,
+} from './envelope.ts'
 import { ACK_BODY, ACK_TAG } from './labels.ts'
 import { expand } from './layout.ts'
 
-export async function sealAcknowledgement(suite: Suite, key: Uint8Array, content: Uint8Array): Promise<Uint8Array> {
+export async function sealAcknowledgement(
+  suite: Suite,
+  key: Uint8Array,
+  content: Uint8Array,
+): Promise<Uint8Array> {
   const salt = suite.random(SALT_BYTES)
   const tag = await expand(suite.hash, key, ACK_TAG, [salt], TAG_BYTES)
   const bodyKey = await salted(suite, key, ACK_BODY, salt)
@@ -18,7 +32,11 @@ export async function sealAcknowledgement(suite: Suite, key: Uint8Array, content
 }
 
 /** Resolves to undefined unless the envelope was sealed with this key and is intact. */
-export async function openAcknowledgement(suite: Suite, key: Uint8Array, envelope: Uint8Array): Promise<Uint8Array | undefined> {
+export async function openAcknowledgement(
+  suite: Suite,
+  key: Uint8Array,
+  envelope: Uint8Array,
+): Promise<Uint8Array | undefined> {
   const outside = readOutside(envelope)
   if (outside === undefined) {
     return undefined

@@ -67,6 +67,8 @@ export const CHAIN_STEP = utf8('waypost/1 mail step')
  */
 export const SEAL_HEADER = utf8('waypost/1 mail header')
 export const SEAL_BODY = utf8('waypost/1 mail body')
-/** Labels for deriving an acknowledgement's tag, and its key and nonce, from the envelope's salt. */
+/**
+ * Labels for deriving an acknowledgement's tag, and its key and nonce, from the envelope's salt.
+ */
 export const ACK_TAG = utf8('waypost/1 mail ack tag')
 export const ACK_BODY = utf8('waypost/1 mail ack body')

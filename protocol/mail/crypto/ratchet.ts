@@ -4,7 +4,7 @@
 // secret again once both sides have begun a new turn.
 
 import { type Hash, SIZES, type Suite } from '../../core/crypto/suite.ts'
-import { MAIL_LATE_MS, MAIL_SKIPPED_MAX } from '../limits.ts'
+import { MAIL_GAP_MAX, MAIL_LATE_MS, MAIL_SKIPPED_MAX } from '../limits.ts'
 import {
   CHAIN_MESSAGE,
   CHAIN_STEP,
@@ -131,6 +131,10 @@ async function advanceTo(
   const skipped = [...chain.skipped]
   let key = chain.key
   let next = chain.next
+  // Only the last keys would be retained, so the earlier ones are not even derived.
+  for (; key !== undefined && next < number - MAIL_SKIPPED_MAX; next++) {
+    key = await expand(hash, key, CHAIN_STEP, [])
+  }
   for (; key !== undefined && next < number; next++) {
     const { messageKey, chain: after } = await step(hash, key)
     skipped.push({ number: next, key: messageKey, untilMs: nowMs + MAIL_LATE_MS })
@@ -150,7 +154,7 @@ export async function closeChain(
   nowMs: number,
 ): Promise<ReceivingChain | 'too-far'> {
   if (chain.key === undefined) return chain
-  if (length - chain.next > MAIL_SKIPPED_MAX) return 'too-far'
+  if (length - chain.next > MAIL_GAP_MAX) return 'too-far'
   return { ...(await advanceTo(hash, chain, length, nowMs)), key: undefined }
 }
 
@@ -176,7 +180,7 @@ export async function receivingKey(
   }
   if (number < chain.next) return 'replayed'
   if (chain.key === undefined) return 'unopened'
-  if (number - chain.next > MAIL_SKIPPED_MAX) return 'too-far'
+  if (number - chain.next > MAIL_GAP_MAX) return 'too-far'
   const reached = await advanceTo(hash, chain, number, nowMs)
   if (reached.key === undefined) return 'unopened'
   const { messageKey, chain: after } = await step(hash, reached.key)

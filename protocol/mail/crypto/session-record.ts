@@ -123,6 +123,26 @@ export function abandonSessions(record: SessionRecord, nowMs: number): SessionRe
   }
 }
 
+/** A receiver that has nothing to say still turns the ratchet after this many messages. */
+const UNANSWERED_MAX = 32
+
+/** Returns true if the peer is still introducing itself, or has had no answer for a long turn. */
+export function awaitsAnswer({ sessions: [session] }: SessionRecord): boolean {
+  const received = session?.receiving[0]?.next ?? 0
+  return session?.phase.kind === 'receiving' && (session.turn === 0 || received >= UNANSWERED_MAX)
+}
+
+/**
+ * Keeps only the most recently used session, if both sides write in it. Call this once no other has
+ * been used for as long as a message can be late.
+ */
+export function forgetOtherSessions(record: SessionRecord, nowMs: number): SessionRecord {
+  const [session, ...others] = record.sessions
+  const isShared =
+    session !== undefined && session.turn > 0 && session === sessionToSendOn(record, nowMs)
+  return isShared && others.length > 0 ? { ...record, sessions: [session] } : record
+}
+
 /** Returns true if the next `seal` starts a session. */
 export function needsBundle(sessionRecord: SessionRecord, nowMs: number): boolean {
   return sessionToSendOn(sessionRecord, nowMs) === undefined

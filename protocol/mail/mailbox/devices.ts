@@ -70,6 +70,10 @@ export interface Removals {
 /** What a sender learns about an identity before it encrypts a message. */
 export interface DeviceList {
   readonly devices: readonly string[]
+  /** Changes whenever a sender needs to fetch the list again. */
+  readonly version?: string
+  /** One for each device. It changes if the device has lost its mailbox and got an empty one. */
+  readonly mailboxTags?: readonly string[]
   readonly isMailOnly?: boolean
   /**
    * Set if a device has ever been removed or has signed out. It is `recent` while a device that

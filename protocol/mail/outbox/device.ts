@@ -78,7 +78,8 @@ export class Device {
 
   /** Every message behind a gap makes the device report it, but one repetition answers them all. */
   reportGap(after: number, nowMs: number): void {
-    const isAnswered = this.#lastGap?.after === after && nowMs < this.#lastGap.atMs + MAIL_RETRY_MAX_MS
+    const isAnswered =
+      this.#lastGap?.after === after && nowMs < this.#lastGap.atMs + MAIL_RETRY_MAX_MS
     if (!isAnswered) {
       this.#lastGap = { after, atMs: nowMs }
       this.rewind()

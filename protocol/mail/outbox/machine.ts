@@ -16,7 +16,16 @@ import { MIB } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS } from '../limits.ts'
 import { isConfirmed, OutboxStream, type StreamContext } from './stream.ts'
-import type { DeviceInput, Failure, NewMessage, OutboxEffect, OutboxInput, OutboxMessage, OutboxOptions, StreamRecord } from './types.ts'
+import type {
+  DeviceInput,
+  Failure,
+  NewMessage,
+  OutboxEffect,
+  OutboxInput,
+  OutboxMessage,
+  OutboxOptions,
+  StreamRecord,
+} from './types.ts'
 
 /**
  * The outbox can fill five mailboxes of the default size. At either limit it drops messages that
@@ -135,7 +144,9 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
       case 'cancel':
         return this.#cancel(input.id)
       case 'replaced':
-        for (const message of this.#streamsTo(input.former).flatMap((stream) => stream.takeUnsent())) {
+        for (const message of this.#streamsTo(input.former).flatMap((stream) =>
+          stream.takeUnsent(),
+        )) {
           this.#add({ ...message, to: input.to }, nowMs)
         }
         return this.#streamsTo(input.former)
@@ -210,7 +221,16 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
 
   #openStream({ to, priority }: NewMessage, nowMs: number): OutboxStream {
     const record: StreamRecord = {
-      id: this.#context.newSecret(16), to, priority, lastNumber: 0, usedAtMs: 0, listVersion: '', listedAtMs: 0, listedThrough: 0, keys: [], devices: [],
+      id: this.#context.newSecret(16),
+      to,
+      priority,
+      lastNumber: 0,
+      usedAtMs: 0,
+      listVersion: '',
+      listedAtMs: 0,
+      listedThrough: 0,
+      keys: [],
+      devices: [],
     }
     const stream = new OutboxStream(record, this.#context)
     this.#streams.set(streamKey(record), stream)
@@ -239,7 +259,8 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
     }
     this.#catchUp = undefined
     this.#catchUpFailures = isComplete ? 0 : this.#catchUpFailures + 1
-    this.#catchUpRetryAtMs = nowMs + backoffMs(this.#catchUpFailures, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS)
+    this.#catchUpRetryAtMs =
+      nowMs + backoffMs(this.#catchUpFailures, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS)
   }
 
   get #wantsCatchUp(): boolean {

@@ -8,9 +8,29 @@ import { HOUR_MS, KIB, MIB } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { findFate, lastNumber } from '../acknowledgement.ts'
 import type { Heading, Predecessor } from '../envelope-content.ts'
-import { MAIL_BATCH_ENVELOPES_MAX, MAIL_DEVICE_CACHE_MS, MAIL_DEVICES_MAX, MAIL_PREDECESSORS_MAX, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS, MAIL_TTL_MAX_MS, MAIL_TTL_MS } from '../limits.ts'
+import {
+  MAIL_BATCH_ENVELOPES_MAX,
+  MAIL_DEVICE_CACHE_MS,
+  MAIL_DEVICES_MAX,
+  MAIL_PREDECESSORS_MAX,
+  MAIL_RETRY_BASE_MS,
+  MAIL_RETRY_MAX_MS,
+  MAIL_TTL_MAX_MS,
+  MAIL_TTL_MS,
+} from '../limits.ts'
 import { Device } from './device.ts'
-import type { Batch, DeviceInput, Failure, Listing, NewMessage, OutboxEffect, OutboxMessage, OutboxOptions, StreamInput, StreamRecord } from './types.ts'
+import type {
+  Batch,
+  DeviceInput,
+  Failure,
+  Listing,
+  NewMessage,
+  OutboxEffect,
+  OutboxMessage,
+  OutboxOptions,
+  StreamInput,
+  StreamRecord,
+} from './types.ts'
 
 /** A new identity opens its mailbox after `connect()`, so we look for it a few times. */
 const NEW_MAILBOX_LOOKUPS = 6
@@ -94,7 +114,8 @@ export class OutboxStream {
   /** Removes and returns the messages to a user that no device or mailbox has accepted. */
   takeUnsent(): OutboxMessage[] {
     const unsent = [...this.messages.values()].filter(
-      (message) => message.userId !== undefined && message.state === 'queued' && !this.#hasLeft(message),
+      (message) =>
+        message.userId !== undefined && message.state === 'queued' && !this.#hasLeft(message),
     )
     for (const message of unsent) {
       this.messages.delete(message.id)
@@ -192,7 +213,12 @@ export class OutboxStream {
     if (listAtMs <= nowMs && this.#context.startRequest(this)) {
       this.#listingThrough = this.record.lastNumber
       const queued = [...this.messages.values()].filter(({ state }) => state === 'queued')
-      this.#context.emit({ kind: 'list', stream: this.record.id, to: this.record.to, userId: findUser(queued) })
+      this.#context.emit({
+        kind: 'list',
+        stream: this.record.id,
+        to: this.record.to,
+        userId: findUser(queued),
+      })
     }
 
     const timers = [listAtMs, ...devices.flatMap((device) => [device.stallAtMs, device.retryAtMs])]
@@ -223,7 +249,14 @@ export class OutboxStream {
     const through = this.#listingThrough ?? 0
     this.#listingThrough = undefined
     if (listing === undefined) {
-      this.#listRetryAtMs = nowMs + backoffMs(this.#failedLookups++, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS, this.#context.random)
+      this.#listRetryAtMs =
+        nowMs +
+        backoffMs(
+          this.#failedLookups++,
+          MAIL_RETRY_BASE_MS,
+          MAIL_RETRY_MAX_MS,
+          this.#context.random,
+        )
       return
     }
 
@@ -237,7 +270,10 @@ export class OutboxStream {
     this.#emptyLookups = this.#devices.size === 0 ? this.#emptyLookups + 1 : 0
 
     if (isSignedOut) {
-      this.#failQueued(signedOut(this.record.to), (message) => message.number <= through && !message.keepForNextLogin)
+      this.#failQueued(
+        signedOut(this.record.to),
+        (message) => message.number <= through && !message.keepForNextLogin,
+      )
     } else if (this.#emptyLookups >= NEW_MAILBOX_LOOKUPS) {
       this.#failQueued(noMailbox(this.record.to), (message) => message.number <= through)
     } else if (this.#emptyLookups > 0) {
@@ -289,7 +325,7 @@ export class OutboxStream {
       device.resetLink('none')
     } else if (kind === 'linkFailed' && device.link !== 'none') {
       device.resetLink('stalled')
-    } else if (kind === 'unreadable') {
+    } else if (kind === 'lost') {
       device.rewind()
     }
   }
@@ -297,7 +333,12 @@ export class OutboxStream {
   // ---- transmitting -----------------------------------------------------------------------------
 
   #sendByLink(device: Device, nowMs: number): void {
-    const window = this.#select(device, device.cursor.acknowledged, LINK_WINDOW, this.#context.dateMs(nowMs))
+    const window = this.#select(
+      device,
+      device.cursor.acknowledged,
+      LINK_WINDOW,
+      this.#context.dateMs(nowMs),
+    )
     const fresh = window.filter(({ message }) => message.number > device.linkedThrough)
     const last = fresh.at(-1)
     if (last !== undefined) {
@@ -324,8 +365,10 @@ export class OutboxStream {
 
     for (const message of this.messages.values()) {
       const { number, expiresAtMs } = message
-      const isPending = number > device.cursor.acknowledged && message.bytes > 0 && expiresAtMs > dateMs
-      const mayUseLongTermKey = message.keepForNextLogin && !isConfirmed(message) && number <= this.record.listedThrough
+      const isPending =
+        number > device.cursor.acknowledged && message.bytes > 0 && expiresAtMs > dateMs
+      const mayUseLongTermKey =
+        message.keepForNextLogin && !isConfirmed(message) && number <= this.record.listedThrough
       if (!isPending || (isNextLogin && !mayUseLongTermKey)) {
         continue
       }
@@ -355,7 +398,16 @@ export class OutboxStream {
     const headings: Heading[] = []
     for (const { message, after } of selected) {
       const { id, number, expiresAtMs } = message
-      headings.push({ id, stream, priority, number, oldest, expiresAtMs, after, ackKey: ackKey.key })
+      headings.push({
+        id,
+        stream,
+        priority,
+        number,
+        oldest,
+        expiresAtMs,
+        after,
+        ackKey: ackKey.key,
+      })
       ackKey.through = Math.max(ackKey.through, number)
     }
     this.#save()
@@ -364,7 +416,10 @@ export class OutboxStream {
     return { to, device: cursor.id, stream, listVersion, userId, headings }
   }
 
-  #putEnded({ device: id, outcome }: Extract<StreamInput, { kind: 'putEnded' }>, nowMs: number): void {
+  #putEnded(
+    { device: id, outcome }: Extract<StreamInput, { kind: 'putEnded' }>,
+    nowMs: number,
+  ): void {
     const device = this.#devices.get(id)
     if (device?.put === undefined) {
       return
@@ -374,14 +429,18 @@ export class OutboxStream {
       this.#confirmList(device.put.newest, nowMs)
     }
     // Another device may have taken the place of one that refuses us.
-    const mayBeGone = outcome.kind === 'refused' && !['quota', 'mailbox-full'].includes(outcome.failure.code)
+    const mayBeGone =
+      outcome.kind === 'refused' && !['quota', 'mailbox-full'].includes(outcome.failure.code)
     this.#isListStale ||= mayBeGone || outcome.kind === 'devicesChanged'
     device.putEnded(outcome, this.record.lastNumber, nowMs, this.#context.random)
   }
 
   // ---- outcomes ---------------------------------------------------------------------------------
 
-  #acknowledged({ ackKey, runs, hasGap, via }: Extract<StreamInput, { kind: 'acknowledged' }>, nowMs: number): void {
+  #acknowledged(
+    { ackKey, runs, hasGap, via }: Extract<StreamInput, { kind: 'acknowledged' }>,
+    nowMs: number,
+  ): void {
     const key = this.record.keys.find(({ key }) => key === ackKey)
     if (key === undefined) {
       return

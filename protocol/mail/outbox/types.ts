@@ -90,17 +90,25 @@ export interface Batch {
 }
 
 /** Inputs that concern one stream. */
-export type StreamInput = { readonly stream: string } & (
-  /** Answers `list`. There is no listing if the edge could not be reached. */
+export type StreamInput = {
+  readonly stream: string
+} & /** Answers `list`. There is no listing if the edge could not be reached. */
+(
   | { readonly kind: 'listed'; readonly listing: Listing | undefined }
   | { readonly kind: 'putEnded'; readonly device: PeerId; readonly outcome: PutOutcome }
-  | ({ readonly kind: 'acknowledged'; readonly ackKey: string; readonly via: Path } & Acknowledgement)
+  | ({
+      readonly kind: 'acknowledged'
+      readonly ackKey: string
+      readonly via: Path
+    } & Acknowledgement)
 )
 
 /** Inputs that concern all streams to a device. */
 export interface DeviceInput {
-  /** `seen` means that the device has written to us, and `unreadable` that it failed to decrypt. */
-  readonly kind: 'linked' | 'unlinked' | 'linkFailed' | 'seen' | 'unreadable'
+  /**
+   * `seen` means that the device has written to us, and `lost` that it cannot read what we stored.
+   */
+  readonly kind: 'linked' | 'unlinked' | 'linkFailed' | 'seen' | 'lost'
   readonly to: PeerId
   readonly device: PeerId
 }
@@ -123,12 +131,22 @@ export type OutboxEffect =
   | { readonly kind: 'saveMessage'; readonly message: OutboxMessage }
   | { readonly kind: 'erasePlaintext' | 'deleteMessage' | 'deleteStream'; readonly id: string }
   | { readonly kind: 'saveStream'; readonly record: StreamRecord }
-  | { readonly kind: 'list'; readonly stream: string; readonly to: PeerId; readonly userId: string | undefined }
+  | {
+      readonly kind: 'list'
+      readonly stream: string
+      readonly to: PeerId
+      readonly userId: string | undefined
+    }
   | { readonly kind: 'put' | 'sendByLink'; readonly batch: Batch }
   /** Pass on the acknowledgements that are waiting in our mailbox, and answer with `caughtUp`. */
   | { readonly kind: 'catchUp' }
   | { readonly kind: 'sent'; readonly id: string; readonly via: Path }
-  | { readonly kind: 'receipt'; readonly message: NewMessage; readonly state: ReceiptState; readonly failure?: Failure }
+  | {
+      readonly kind: 'receipt'
+      readonly message: NewMessage
+      readonly state: ReceiptState
+      readonly failure?: Failure
+    }
 
 export interface OutboxOptions {
   readonly random: Random

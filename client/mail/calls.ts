@@ -1,0 +1,411 @@
+// The application's calls of `send()` in this tab. Each finds its recipient, and is then handed to
+// the leader until that reports the message as sent or failed.
+//
+// Three kinds of message are not mail, and take a link directly: those to a single tab, those to a
+// peer without a persistent identity, and those that are too large for a mailbox.
+
+import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
+import * as t from '../../protocol/core/base/codec.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import { OWN_COPY } from '../../protocol/mail/envelope-content.ts'
+import { MAIL_MESSAGE_BYTES_MAX, MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
+import type { Failure } from '../../protocol/mail/outbox/types.ts'
+import {
+  addressOf,
+  type Endpoint,
+  nowMs,
+  type RoutedMessage,
+  setAlarm,
+  type Via,
+  within,
+} from '../core/index.ts'
+import type { ChannelReceipt, Deliveries, TabContext } from './deliveries.ts'
+import { OrderedTasks } from './ordered-tasks.ts'
+import type { OutgoingMessage } from './tab-messages.ts'
+
+/** How many direct messages can wait for their `read` receipt. */
+const UNREAD_DIRECT_MAX = 4_096
+
+type Recipient = Pick<OutgoingMessage, 'to' | 'userId' | 'formerIds'>
+
+interface Call {
+  readonly message: OutgoingMessage
+  readonly options: RoutedMessage['options']
+  readonly result: PromiseWithResolvers<Via>
+  /** Aborted when the message has left or failed. */
+  readonly ended: AbortController
+  path: 'undecided' | 'mail' | 'direct'
+  /** False once `send()` has timed out. A failure is then reported as a receipt. */
+  isAwaited: boolean
+}
+
+export class Calls {
+  readonly #context: TabContext
+  readonly #deliveries: Deliveries
+  readonly #lacksMailbox: (peer: PeerId) => boolean
+  readonly #calls = new Map<string, Call>()
+  readonly #toUsers = new OrderedTasks()
+  readonly #toPeers = new OrderedTasks()
+  readonly #unreadDirect = new BoundedMap<
+    string,
+    { readonly receipt: ChannelReceipt; readonly sending: Promise<unknown> }
+  >(UNREAD_DIRECT_MAX)
+  /** Set while no tab can open the outbox. */
+  #storageFailure: Failure | undefined
+
+  constructor(
+    context: TabContext,
+    deliveries: Deliveries,
+    lacksMailbox: (peer: PeerId) => boolean,
+  ) {
+    this.#context = context
+    this.#deliveries = deliveries
+    this.#lacksMailbox = lacksMailbox
+  }
+
+  /** Counts the unsent messages, here and in the outbox, for which no `send()` is waiting. */
+  countUnawaited(outboxIds: readonly string[]): number {
+    const ids = new Set([...outboxIds, ...this.#calls.keys()])
+    return [...ids].filter((id) => !this.#calls.get(id)?.isAwaited).length
+  }
+
+  async send(routed: RoutedMessage, deadlineMs: number): Promise<Via> {
+    const { id, userId, connectionId } = addressOf(routed.to)
+    const opening = this.#open(routed, deadlineMs)
+
+    // A user may turn out to be any peer, so a message to either waits for those to the other kind.
+    const [sameKind, otherKind] =
+      id === undefined ? [this.#toUsers, this.#toPeers] : [this.#toPeers, this.#toUsers]
+    const earlier = otherKind.settled()
+    const routing = sameKind.run(id ?? (userId as string), async () => {
+      await earlier
+      await this.#route(await opening, connectionId)
+    })
+
+    const result = opening.then((call) => call.result.promise)
+    const [via] = await Promise.all([result, routing])
+    return via
+  }
+
+  sent(id: string, via: Via): void {
+    this.#take(id)?.result.resolve(via)
+  }
+
+  rejected(id: string, failure: Failure): void {
+    const call = this.#calls.get(id)
+    if (call?.path === 'mail') {
+      this.#fail(call, toError(failure, call.message))
+    }
+  }
+
+  receipt(receipt: ChannelReceipt, failure: Failure | undefined): void {
+    const call = this.#calls.get(receipt.id)
+    if (call === undefined || failure === undefined) {
+      this.#deliveries.report(receipt)
+      return
+    }
+
+    // A connected peer without a mailbox may merely be slow to answer our greeting.
+    if (failure.code === 'peer-unreachable' && this.#lacksMailbox(receipt.to)) {
+      this.divert(receipt.to)
+    }
+    if (call.path === 'direct' || call.isAwaited) {
+      this.#deliveries.dismiss(receipt)
+      this.rejected(receipt.id, failure)
+    } else {
+      this.#take(receipt.id)?.result.reject(toError(failure, call.message))
+      this.#deliveries.report(receipt)
+    }
+  }
+
+  handledDirectly(peer: PeerId, id: string): void {
+    const unread = this.#unreadDirect.get(id)
+    if (unread?.receipt.to === peer) {
+      this.#unreadDirect.delete(id)
+      void unread.sending.then(() => this.#deliveries.report({ ...unread.receipt, state: 'read' }))
+    }
+  }
+
+  /** Takes the messages to a peer back from the outbox, because that peer does not use mail. */
+  divert(peer: PeerId): void {
+    for (const call of this.#calls.values()) {
+      const endpoint =
+        call.path === 'mail' && call.message.to === peer && this.#findEndpoint(call.message)
+      if (endpoint) {
+        this.#context.toLeader({ kind: 'cancel', id: call.message.id })
+        this.#sendDirectly(call, endpoint)
+      }
+    }
+  }
+
+  handOver(): void {
+    this.#storageFailure = undefined
+    for (const call of this.#calls.values()) {
+      if (call.path === 'mail') {
+        this.#mail(call)
+      }
+    }
+  }
+
+  storageFailed(problem: unknown): void {
+    this.#storageFailure = { code: 'storage-failed', message: `mail failed: ${String(problem)}` }
+    for (const id of this.#calls.keys()) {
+      this.rejected(id, this.#storageFailure)
+    }
+  }
+
+  close(): void {
+    const problem =
+      'closed before the message was delivered; it may still be sent when this identity is used again'
+
+    for (const [id, call] of this.#calls) {
+      if (call.path === 'undecided') {
+        this.#mail(call)
+      }
+      this.#take(id)?.result.reject(new WaypostError('closed', problem))
+    }
+  }
+
+  // ---- addressing -------------------------------------------------------------------------------
+
+  async #open(routed: RoutedMessage, deadlineMs: number): Promise<Call> {
+    const { host, port } = this.#context
+    const { channel, data, options } = routed
+    const { priority = 'normal', ttlMs = MAIL_TTL_MS, keepForNextLogin = false, signal } = options
+    const { id: peer, userId } = addressOf(routed.to)
+    const recipient =
+      peer === undefined
+        ? await this.#findUser(userId as string, signal, deadlineMs)
+        : { to: peer, userId: undefined, formerIds: [] }
+
+    port.endpointOf(recipient.to, 'send') // This throws if the recipient is invalid.
+    host.signal.throwIfAborted()
+    if (signal?.aborted) {
+      throw new WaypostError('aborted', 'send was aborted', { cause: signal.reason })
+    }
+
+    const id = toBase64url(routed.id)
+    const call = this.#add(
+      { ...recipient, id, channel, data, priority, ttlMs, keepForNextLogin },
+      options,
+    )
+    const alarm = setAlarm(deadlineMs, () => this.#timeOut(call))
+    call.ended.signal.addEventListener('abort', alarm.cancel)
+    return call
+  }
+
+  /** If the directory fails, a room may still know the user, under the key that we remember. */
+  #findUser(
+    userId: string,
+    signal: AbortSignal | undefined,
+    deadlineMs: number,
+  ): Promise<Recipient> {
+    const { host, port, users } = this.#context
+    const timeoutMs = Math.max(1, Math.ceil(deadlineMs - nowMs()))
+    const late = () => lookupFailed(userId, host.edge.problem)
+
+    return within(
+      `looking up the user '${userId}'`,
+      { timeoutMs, signal, closed: host.signal, late },
+      async () => {
+        try {
+          const user = await users.find(userId)
+          return { to: user.id as PeerId, userId, formerIds: user.previousIds as PeerId[] }
+        } catch (error) {
+          const endpoint = port.endpointOf({ userId })
+          if (endpoint !== undefined) {
+            return { to: endpoint.id, userId, formerIds: [] }
+          }
+          const isOutage = error instanceof WaypostError && error.code === 'edge-unreachable'
+          throw isOutage ? lookupFailed(userId, error) : error
+        }
+      },
+    )
+  }
+
+  /**
+   * A user's key is not enough to get that user's messages, because a removed device has it too.
+   */
+  #findEndpoint({ to, userId }: Recipient): Endpoint | undefined {
+    const endpoint = this.#context.port.endpointOf(to)
+    return userId === undefined || endpoint?.access?.userId === userId ? endpoint : undefined
+  }
+
+  // ---- sending ----------------------------------------------------------------------------------
+
+  async #route(call: Call, connectionId: string | undefined): Promise<void> {
+    const { port, links } = this.#context
+    const { message } = call
+    const tab =
+      connectionId === undefined ? undefined : port.endpointOf({ id: message.to, connectionId })
+    const isForTab = tab !== undefined && tab.connectionId === connectionId
+    if (!isForTab) {
+      await links.greet(message.to)
+    }
+    if (call.ended.signal.aborted) {
+      return
+    }
+
+    const endpoint = isForTab ? tab : this.#findEndpoint(message)
+    const canBeMailed =
+      message.data.length <= MAIL_MESSAGE_BYTES_MAX && this.#storageFailure === undefined
+    if (endpoint !== undefined && (isForTab || !canBeMailed || links.isEphemeral(endpoint))) {
+      this.#sendDirectly(call, endpoint)
+    } else {
+      this.#mail(call)
+    }
+
+    if (call.options.copyToSelf) {
+      this.#copyToSelf(call)
+    }
+  }
+
+  #mail(call: Call): void {
+    const { message } = call
+    call.path = 'mail'
+
+    if (message.data.length > MAIL_MESSAGE_BYTES_MAX) {
+      const problem = `a mailed message can have at most ${MAIL_MESSAGE_BYTES_MAX} bytes; use a stream for larger data`
+      this.#fail(call, new WaypostError('too-large', problem))
+    } else if (this.#storageFailure !== undefined) {
+      this.rejected(message.id, this.#storageFailure)
+    } else {
+      this.#context.toLeader({ kind: 'send', message })
+    }
+  }
+
+  #sendDirectly(call: Call, endpoint: Endpoint): void {
+    const { id, to, channel, data, ttlMs } = call.message
+    const receipt = {
+      id,
+      to,
+      channel,
+      userId: endpoint.access?.userId,
+      state: 'delivered',
+    } as const
+    call.path = 'direct'
+
+    const sending = this.#context.port
+      .sendByLink(endpoint, data, { ...call.options, timeoutMs: ttlMs })
+      .then(
+        (via) => {
+          this.sent(id, via)
+          this.#deliveries.report(receipt)
+        },
+        (error: WaypostError) => {
+          this.#unreadDirect.delete(id)
+          // The tab may belong to a removed device, so its user's other devices get the message.
+          if (error.cause === 'device-removed' && data.length <= MAIL_MESSAGE_BYTES_MAX) {
+            this.#mail(call)
+          } else {
+            this.#fail(call, error)
+          }
+        },
+      )
+    this.#unreadDirect.set(id, { receipt, sending })
+  }
+
+  #copyToSelf({ message, options }: Call): void {
+    const { host, users, tabs } = this.#context
+    const to = host.self.id
+    const id = toBase64url(host.suite.random(16))
+    const data = t.encode(OWN_COPY, {
+      to: message.to,
+      userId: message.userId,
+      original: message.data,
+    })
+    tabs.post({
+      kind: 'received',
+      message: { from: to, userId: users.own, id, data, via: 'mailbox', isStored: false },
+    })
+
+    const copy = this.#add(
+      { ...message, id, to, data, userId: undefined, formerIds: [], keepForNextLogin: false },
+      options,
+    )
+    copy.isAwaited = false
+    copy.result.promise.catch((error: WaypostError) => {
+      const hasOtherDevices = error.code !== 'peer-unreachable'
+      if (hasOtherDevices) {
+        host.reportFailure('copying mail')(error)
+      }
+    })
+    this.#mail(copy)
+  }
+
+  // ---- outcomes ---------------------------------------------------------------------------------
+
+  #add(message: OutgoingMessage, options: Call['options']): Call {
+    const call: Call = {
+      message,
+      options,
+      result: Promise.withResolvers(),
+      ended: new AbortController(),
+      path: 'undecided',
+      isAwaited: true,
+    }
+    this.#calls.set(message.id, call)
+
+    const abort = () => {
+      this.#context.toLeader({ kind: 'cancel', id: message.id })
+      const problem = 'send was aborted; the message may still arrive'
+      this.#fail(call, new WaypostError('aborted', problem, { cause: options.signal?.reason }))
+    }
+    options.signal?.addEventListener('abort', abort, { signal: call.ended.signal })
+    return call
+  }
+
+  /** `timeoutMs` limits how long the caller waits, but does not cancel delivery. */
+  #timeOut(call: Call): void {
+    const { id, to } = call.message
+    const { timeoutMs = DEFAULT_TIMEOUT_MS } = call.options
+    const cause = this.#context.host.edge.problem
+    const reason = this.#lacksMailbox(to) ? 'the peer has no mailbox yet' : cause?.message
+    const problem = `neither the peer ${to} nor its mailbox confirmed the message within ${timeoutMs} ms${reason ? ` (${reason})` : ''}`
+    const hint =
+      'The client keeps trying, so do not send it again. A `receipt` event reports the outcome.'
+
+    call.isAwaited = false
+    call.result.reject(
+      Object.assign(new WaypostError('timeout', problem, { hint, cause }), { messageId: id }),
+    )
+  }
+
+  #fail({ message }: Call, error: WaypostError): void {
+    const { id, to, userId, channel } = message
+    const call = this.#take(id)
+    call?.result.reject(error)
+
+    if (call?.isAwaited === false) {
+      this.#deliveries.report({ id, to, userId, channel, state: 'failed' })
+    }
+  }
+
+  #take(id: string): Call | undefined {
+    const call = this.#calls.get(id)
+    this.#calls.delete(id)
+    call?.ended.abort('ended')
+    return call
+  }
+}
+
+/** Names the recipient as the application did. */
+function toError({ code, message, hint }: Failure, { to, userId }: Recipient): WaypostError {
+  const problem = userId === undefined ? message : message.replace(to, () => `'${userId}'`)
+  return new WaypostError(code, problem, { hint })
+}
+
+/**
+ * This is not a `timeout` even if the time has run out, because after a `timeout` the application
+ * expects a receipt.
+ */
+function lookupFailed(userId: string, cause: Error | undefined): WaypostError {
+  const why = cause?.message ?? 'the time ran out'
+  const problem = `the message was not sent, because the user '${userId}' could not be looked up (${why})`
+  const hint =
+    'Send it again later. To write to a user while offline, call `findUser()` once while online.'
+  return new WaypostError('edge-unreachable', problem, { cause, hint })
+}

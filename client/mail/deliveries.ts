@@ -1,0 +1,188 @@
+// Passes messages and receipts to this tab's channels, each once and in order.
+//
+// A copy for our own devices (`copyToSelf`) is mail to our own identity, with an id of its own. It
+// contains the recipient and the original message.
+
+import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
+import * as t from '../../protocol/core/base/codec.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { SerialQueue, sleep } from '../../protocol/core/base/promises.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import { OWN_COPY } from '../../protocol/mail/envelope-content.ts'
+import {
+  type FeatureHost,
+  type Handling,
+  type LinkedMessage,
+  type RouterPort,
+  UNACKNOWLEDGED,
+} from '../core/index.ts'
+import { OrderedTasks } from './ordered-tasks.ts'
+import type { StoredReceipt } from './storage.ts'
+import type { TabLinks } from './tab-links.ts'
+import type { ReceivedMessage, ToLeader } from './tab-messages.ts'
+import type { MailTabs } from './tabs.ts'
+import type { UserLookups } from './user-lookups.ts'
+
+/** How many messages and receipts a tab remembers, because a new leader repeats the latest ones. */
+const RECENT_MAX = 4_096
+/** The flags in the first byte of a message id. */
+const FOR_ALL_TABS = 1
+const WANTS_RECEIPTS = 2
+
+export interface TabContext {
+  readonly host: FeatureHost
+  readonly port: RouterPort
+  readonly users: UserLookups
+  readonly tabs: MailTabs
+  readonly links: TabLinks
+  toLeader(message: ToLeader): void
+}
+
+/** Only a receipt for mail is stored, and has an `order`. */
+export type ChannelReceipt = Omit<StoredReceipt, 'order' | 'atMs'> & { readonly order?: number }
+
+type Fate = 'read' | 'refused'
+
+export class Deliveries {
+  readonly #context: TabContext
+  readonly #recentMessages = new BoundedMap<string, Promise<Fate>>(RECENT_MAX)
+  readonly #recentReceipts = new BoundedMap<string, true>(RECENT_MAX)
+  readonly #queuedReceipts = new Set<string>()
+  readonly #receipts = new OrderedTasks()
+  readonly #ownCopies = new SerialQueue()
+
+  constructor(context: TabContext) {
+    this.#context = context
+  }
+
+  deliver(message: ReceivedMessage): void {
+    const { from, id, isStored } = message
+    const key = `${from} ${id}`
+    const handled = this.#recentMessages.get(key) ?? this.#emit(message)
+    this.#recentMessages.set(key, handled)
+
+    if (isStored) {
+      void handled.then((fate) => this.#context.toLeader({ kind: 'handled', from, id, fate }))
+    }
+  }
+
+  /** Shares a message that is not mail with our other tabs, and returns how to handle it here. */
+  async receiveDirect({
+    from,
+    endpoint,
+    id: idBytes,
+    data,
+    via,
+    handling,
+  }: LinkedMessage): Promise<Handling> {
+    const { tabs, users, links } = this.#context
+    const peer = from.id as PeerId
+    const id = toBase64url(idBytes)
+    const flags = idBytes[0] ?? 0
+
+    // The room has named the user, but only a lookup stores it, which lets us reply while offline.
+    if (from.userId !== undefined) {
+      void users.recipientOf(peer)
+    }
+    if (flags & FOR_ALL_TABS) {
+      // Another tab may have received the sender's previous message.
+      await tabs.drain()
+      tabs.post({
+        kind: 'received',
+        message: { from: peer, userId: from.userId, id, data, via, isStored: false },
+      })
+    }
+
+    return observe(handling, (fate) => {
+      if (fate === 'read' && flags & WANTS_RECEIPTS) {
+        links.send(endpoint, { kind: 'handled', id })
+      }
+    })
+  }
+
+  /** Asks the leader for the stored receipts of the channels that have a listener. */
+  requestReceipts(): void {
+    for (const channel of this.#context.port.receiptChannels()) {
+      this.#context.toLeader({ kind: 'listening', channel })
+    }
+  }
+
+  report(receipt: ChannelReceipt): void {
+    const { host, port, users } = this.#context
+    const { id, to, state, channel } = receipt
+    const key = `${id} ${state}`
+    const isListening = () => !host.signal.aborted && port.receiptChannels().includes(channel)
+    if (to === host.self.id || this.#recentReceipts.has(key)) {
+      this.dismiss(receipt)
+      return
+    }
+    if (this.#queuedReceipts.has(key) || !isListening()) {
+      return
+    }
+
+    // The application may take the message's id from the result of `send()`, so let the code that
+    // awaits that call run first.
+    const ready = Promise.all([receipt.userId ?? users.recipientOf(to), sleep(0)])
+    this.#queuedReceipts.add(key)
+    void this.#receipts.run(to, async () => {
+      const [userId] = await ready
+      this.#queuedReceipts.delete(key)
+      if (isListening()) {
+        this.dismiss(receipt)
+        port.emitReceipt({ id, to, userId, state }, channel)
+      }
+    })
+  }
+
+  /** Records that the application knows what the receipt says. */
+  dismiss({ id, state, order }: ChannelReceipt): void {
+    this.#recentReceipts.set(`${id} ${state}`, true)
+    if (order !== undefined) {
+      this.#context.toLeader({ kind: 'receiptHeard', order })
+    }
+  }
+
+  async #emit({ from: id, userId, data, via, isStored }: ReceivedMessage): Promise<Fate> {
+    const { host, port, users } = this.#context
+    const from = { id, userId }
+    const handled = Promise.withResolvers<Fate>()
+    const handling = observe({ ...UNACKNOWLEDGED, isStored }, handled.resolve)
+    if (id !== host.self.id) {
+      port.deliver({ from }, data, via, handling)
+      return handled.promise
+    }
+
+    const copy = t.tryDecode(OWN_COPY, data)
+    if (copy === undefined) {
+      return 'refused'
+    }
+    await this.#ownCopies.run(async () => {
+      const to = { id: copy.to, userId: copy.userId ?? (await users.userOf(copy.to)) }
+      port.deliver({ from, to }, copy.original, via, handling)
+    })
+    return handled.promise
+  }
+}
+
+/** A message that is finished while it still waits for a listener does not count as read. */
+function observe(inner: Handling, settled: (fate: Fate) => void): Handling {
+  let isWithListener = false
+
+  return {
+    ...inner,
+    accept() {
+      isWithListener = true
+      inner.accept()
+    },
+    refuse(reason) {
+      settled('refused')
+      inner.refuse(reason)
+    },
+    finish() {
+      if (isWithListener) {
+        settled('read')
+      }
+      inner.finish()
+    },
+  }
+}

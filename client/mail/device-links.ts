@@ -1,0 +1,96 @@
+// The leader's view of the links of all tabs, by the device that each leads to.
+//
+// A link proves a peer's identity but not its device, and a removed device still has that
+// identity's key. Where users log in, we therefore ask the edge before we trust a link.
+
+import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import type { LinkFrame } from '../../protocol/mail/envelope-content.ts'
+import { MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
+import type { FeatureHost } from '../core/index.ts'
+import type { DeviceDirectory } from './devices.ts'
+import { OrderedTasks } from './ordered-tasks.ts'
+import type { FromLeader, MailLink } from './tab-messages.ts'
+import type { UserLookups } from './user-lookups.ts'
+
+interface Recipient {
+  readonly to: PeerId
+  readonly device: PeerId
+  readonly userId?: string | undefined
+}
+
+interface LinksContext {
+  readonly host: FeatureHost
+  readonly users: UserLookups
+  readonly directory: DeviceDirectory
+  announce(message: FromLeader): void
+}
+
+export class DeviceLinks {
+  readonly #context: LinksContext
+  readonly #links = new BoundedMap<string, MailLink>(MAIL_PEERS_MAX)
+  readonly #sending = new OrderedTasks()
+
+  constructor(context: LinksContext) {
+    this.#context = context
+  }
+
+  add(link: MailLink): void {
+    this.#links.set(`${link.tab} ${link.endpoint}`, link)
+  }
+
+  delete(link: MailLink): void {
+    this.#links.delete(`${link.tab} ${link.endpoint}`)
+  }
+
+  /** Returns the newest link to the device, or to any device of the peer. */
+  find(peer: PeerId, device?: PeerId): MailLink | undefined {
+    return [...this.#links.values()].findLast(
+      (link) => link.peer === peer && (device === undefined || link.device === device),
+    )
+  }
+
+  /** Resolves to false if there is no link that we trust. Delivery is not confirmed. */
+  async send({ to, device, userId }: Recipient, frames: readonly LinkFrame[]): Promise<boolean> {
+    const link = this.find(to, device)
+    if (link === undefined || (userId !== undefined && userId !== link.userId)) {
+      return false
+    }
+
+    const checking = this.#isTrusted(link, frames[0]?.kind === 'content')
+    return this.#sending.run(to, async () => {
+      const isTrusted = await checking
+      if (isTrusted) {
+        this.#context.announce({ kind: 'linkSend', link, frames })
+      }
+      return isTrusted
+    })
+  }
+
+  /**
+   * Checks an endpoint's claim to have no device, with which a removed one could avoid the checks.
+   */
+  async isEphemeral({ peer }: MailLink): Promise<boolean> {
+    const list = this.#hasLogins ? await this.#context.directory.recent(peer) : undefined
+    return list?.removal === undefined
+  }
+
+  async #isTrusted({ peer, device, userId }: MailLink, watchesRemovals: boolean): Promise<boolean> {
+    const { directory, users } = this.#context
+    const list = this.#hasLogins ? await directory.recent(peer, { watchesRemovals }) : undefined
+    if (list?.removal === undefined) {
+      return true
+    }
+    if (list.isMailOnly || !list.devices.includes(device as PeerId)) {
+      return false
+    }
+
+    // By now a removed device has lost its login, but it could have joined as somebody else.
+    return userId !== undefined && userId === (await users.recipientOf(peer))
+  }
+
+  get #hasLogins(): boolean {
+    const { client, links } = this.#context.host
+    return client.hasToken || links.isEdgeClosed
+  }
+}

@@ -1,0 +1,241 @@
+// Encrypts messages and acknowledgements, and puts them into a device's mailbox. Each call makes
+// one attempt, and leaves it to the machines whether and when to try again.
+
+import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
+import * as t from '../../protocol/core/base/codec.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import { ACKNOWLEDGEMENT, type Acknowledgement } from '../../protocol/mail/acknowledgement.ts'
+import { sealAcknowledgement } from '../../protocol/mail/crypto/ack-envelope.ts'
+import type { Bundle } from '../../protocol/mail/crypto/prekey-publication.ts'
+import { envelopeHash, envelopeIdOf } from '../../protocol/mail/crypto/put-proof.ts'
+import {
+  awaitsAnswer,
+  deviceProof,
+  newSessionRecord,
+  seal,
+} from '../../protocol/mail/crypto/session-record.ts'
+import { ackKeyCodec, encodeContent, type Part } from '../../protocol/mail/envelope-content.ts'
+import type { InboxStream } from '../../protocol/mail/inbox.ts'
+import { MAIL_TTL_MAX_MS, MAIL_UNREADABLE_MAX } from '../../protocol/mail/limits.ts'
+import { type DeviceAddress, deviceAddress } from '../../protocol/mail/mailbox/devices.ts'
+import { noMailbox } from '../../protocol/mail/outbox/stream.ts'
+import type { Batch, PutOutcome } from '../../protocol/mail/outbox/types.ts'
+import type { FeatureHost } from '../core/index.ts'
+import type { MailboxAccess, SealedEnvelope } from './mailbox-access.ts'
+import type { PutRefusal } from './mailbox-api.ts'
+import { sealingBundle } from './next-login.ts'
+import type { MailState } from './state.ts'
+
+/** How many envelopes are kept for their next attempt. Others are encrypted again. */
+const UNSTORED_MAX = 256
+/** After these refusals there is no point in repeating an acknowledgement. */
+const FINAL_REFUSALS: readonly string[] = ['no-such-mailbox', 'blocked', 'malformed']
+
+export const TRY_LATER: PutOutcome = { kind: 'later', retryAfterMs: 0 }
+
+export class EnvelopeWriter {
+  readonly #host: FeatureHost
+  readonly #state: MailState
+  readonly #access: MailboxAccess
+  /**
+   * A retry sends the same envelope, so that a mailbox which already has it stores no second one.
+   */
+  readonly #unstored = new BoundedMap<string, SealedEnvelope>(UNSTORED_MAX)
+
+  constructor(host: FeatureHost, state: MailState, access: MailboxAccess) {
+    this.#host = host
+    this.#state = state
+    this.#access = access
+  }
+
+  /** Call this when the sessions with a peer have changed. */
+  discardEnvelopes(peer: PeerId): void {
+    for (const key of this.#unstored.keys()) {
+      if (key.startsWith(peer)) {
+        this.#unstored.delete(key)
+      }
+    }
+  }
+
+  /** Stores the parts of at least one message, and of as many more as fit into the same request. */
+  async putMessages({ to, device, listVersion }: Batch, all: readonly Part[]): Promise<PutOutcome> {
+    const address = deviceAddress(to, device)
+    const bundle =
+      device === to ? await this.#longTermBundle(to) : await this.#access.fetchBundle(address)
+    if (bundle instanceof WaypostError) {
+      return {
+        kind: 'refused',
+        failure: { code: bundle.code, message: bundle.message, hint: bundle.hint },
+      }
+    }
+    if (typeof bundle === 'string') {
+      return bundle === 'no-mailbox' ? { kind: 'refused', failure: noMailbox(to) } : TRY_LATER
+    }
+
+    // Without an access key, each envelope needs its own request and proof of work.
+    const { accessKey } = this.#state.peer(address)
+    const parts = accessKey === undefined ? all.slice(0, all[0]?.count) : all
+    const envelopes = await this.#seal(address, parts, bundle, { keepsSession: device !== to })
+
+    let stored = 0
+    for (;;) {
+      const answer = await this.#access.put(address, envelopes.slice(stored), {
+        accessKey,
+        listVersion,
+        mayWork: true,
+      })
+      if (answer.kind === 'refused') {
+        return explainRefusal(answer, to)
+      }
+
+      stored += answer.count
+      const last = parts[stored - 1] as Part
+      if (last.index + 1 === last.count) {
+        for (const part of parts.slice(0, stored)) {
+          this.#unstored.delete(envelopeKey(address, part))
+        }
+        return { kind: 'stored', through: last.heading.number }
+      }
+    }
+  }
+
+  /** Resolves to false if the acknowledgement should be sent again later. */
+  async putAcknowledgement(
+    { from, device, ackKey, accessKey }: InboxStream,
+    acknowledgement: Acknowledgement,
+  ): Promise<boolean> {
+    if (accessKey === undefined) {
+      return true // A sender must not be able to make us do a proof of work.
+    }
+
+    const address = deviceAddress(from, device)
+    const sealed = await sealAcknowledgement(
+      this.#state.suite,
+      t.encode(ackKeyCodec, ackKey),
+      t.encode(ACKNOWLEDGEMENT, acknowledgement),
+    )
+    const envelopes = [await this.#describe(sealed), ...(await this.#turnRatchet(address))]
+
+    const answer = await this.#access.put(address, envelopes, {
+      accessKey,
+      listVersion: '',
+      mayWork: false,
+    })
+    return answer.kind === 'stored' || FINAL_REFUSALS.includes(answer.reason)
+  }
+
+  /** Returns an empty envelope for a peer whose session has gone unanswered for too long. */
+  async #turnRatchet(address: DeviceAddress): Promise<SealedEnvelope[]> {
+    if (!awaitsAnswer(this.#state.peer(address).sessionRecord)) {
+      return []
+    }
+
+    // Without prekeys the answer has to wait for the next acknowledgement.
+    const bundle = await this.#access.fetchBundle(address)
+    const isUnavailable = typeof bundle === 'string' || bundle instanceof WaypostError
+    return isUnavailable ? [] : this.#seal(address, [undefined], bundle, { keepsSession: true })
+  }
+
+  /** Resolves once the advanced session is on disk, so that no message key is used twice. */
+  #seal(
+    address: DeviceAddress,
+    parts: readonly (Part | undefined)[],
+    bundle: Bundle | undefined,
+    { keepsSession }: { readonly keepsSession: boolean },
+  ): Promise<SealedEnvelope[]> {
+    const state = this.#state
+    const me = { identity: state.me, mailbox: state.device }
+
+    return state.update(async (changes) => {
+      const nowMs = state.dateMs()
+      const peer = state.peer(address)
+      // A peer to whom we never write does not get our access key, and remains a stranger.
+      const isContact = peer.isContact || parts[0] !== undefined
+      const accessKey = isContact ? state.accessKey : undefined
+      let sessionRecord = keepsSession
+        ? peer.sessionRecord
+        : newSessionRecord(peer.sessionRecord.peer, nowMs)
+      const proof = await deviceProof(state.suite, sessionRecord, nowMs)
+
+      const envelopes: SealedEnvelope[] = []
+      for (const part of parts) {
+        let envelope = part && this.#unstored.get(envelopeKey(address, part))
+        if (envelope === undefined) {
+          const content = encodeContent({ accessKey, proof, part })
+          const sealed = await seal(state.suite, me, sessionRecord, content, { nowMs, bundle })
+          sessionRecord = sealed.sessionRecord
+          envelope = await this.#describe(sealed.envelope, part)
+        }
+        if (part !== undefined) {
+          this.#unstored.set(envelopeKey(address, part), envelope)
+        }
+        envelopes.push(envelope)
+      }
+
+      if (keepsSession && sessionRecord !== peer.sessionRecord) {
+        const added = envelopes.map(({ digest }) => toBase64url(envelopeIdOf(digest)))
+        const envelopeIds = [...new Set([...peer.envelopeIds, ...added])].slice(
+          -MAIL_UNREADABLE_MAX,
+        )
+        state.setPeer(address, { sessionRecord, isContact, envelopeIds }, changes)
+      }
+      return envelopes
+    })
+  }
+
+  /** An envelope without a message has low priority, so that it causes no push notification. */
+  async #describe(envelope: Uint8Array, part?: Part): Promise<SealedEnvelope> {
+    return {
+      envelope,
+      digest: await envelopeHash(this.#state.suite.hash, envelope),
+      priority: part?.heading.priority ?? 'low',
+      expiresAtMs: part?.heading.expiresAtMs ?? this.#state.dateMs() + MAIL_TTL_MAX_MS,
+    }
+  }
+
+  async #longTermBundle(to: PeerId): Promise<Bundle | WaypostError | 'no-mailbox'> {
+    try {
+      return await sealingBundle(this.#host, to)
+    } catch (error) {
+      const finalCodes = ['user-unknown', 'unverified', 'not-allowed', 'quota']
+      if (error instanceof WaypostError && finalCodes.includes(error.code)) {
+        return error.code === 'user-unknown' ? 'no-mailbox' : error
+      }
+      throw error
+    }
+  }
+}
+
+/** An envelope cannot be reused if it would make its receiver wait for a withdrawn message. */
+function envelopeKey(address: DeviceAddress, { heading, index }: Part): string {
+  const predecessors = heading.after.map(({ number }) => number)
+  return [address, heading.id, index, heading.ackKey, ...predecessors].join(' ')
+}
+
+function explainRefusal({ reason, retryAfterMs }: PutRefusal, to: PeerId): PutOutcome {
+  switch (reason) {
+    case 'unreachable':
+    case 'rate-limited':
+    case 'internal':
+      return { kind: 'later', retryAfterMs }
+    case 'devices-changed':
+      return { kind: 'devicesChanged' }
+    case 'no-such-mailbox':
+      return { kind: 'refused', failure: noMailbox(to) }
+    case 'over-quota': {
+      const message = `the peer's mailbox is full for messages of this priority (${to})`
+      const hint = 'Try again after the peer has come online and read its mail.'
+      return { kind: 'refused', failure: { code: 'mailbox-full', message, hint } }
+    }
+    case 'quota': {
+      const message = `the edge cannot store the message, because a quota is used up (${to})`
+      return { kind: 'refused', failure: { code: 'quota', message } }
+    }
+    default: {
+      const message = `the peer's mailbox refuses messages from this client (${to}: ${reason})`
+      return { kind: 'refused', failure: { code: 'not-allowed', message } }
+    }
+  }
+}

@@ -1,0 +1,134 @@
+// The host of the inbox machine (protocol/mail/inbox.ts). A message reaches the application, and an
+// acknowledgement its sender, only once the machine's changes are on disk.
+
+import {
+  type InboxEffect,
+  type InboxInput,
+  InboxMachine,
+  type InboxMessage,
+  type StoredInbox,
+} from '../../protocol/mail/inbox.ts'
+import { MachineRunner } from '../core/index.ts'
+import type { LeaderContext } from './leader-context.ts'
+import { OrderedTasks } from './ordered-tasks.ts'
+import { IN_MESSAGES, IN_PARTS, IN_STREAMS } from './storage.ts'
+import type { ToLeader } from './tab-messages.ts'
+
+type AckEffect = Extract<InboxEffect, { kind: 'linkAck' | 'mailAck' }>
+
+export class Inbox {
+  readonly machine: InboxMachine
+  readonly #context: LeaderContext
+  readonly #runner: MachineRunner<InboxInput, InboxEffect>
+  readonly #deliveries = new OrderedTasks()
+  /** The messages that the tabs have been given, each with its sender's user. */
+  readonly #offered = new Map<InboxMessage, string | undefined>()
+  /** Of a stream's acknowledgements that wait for the same commit, only the last is sent. */
+  readonly #linkAcks = new Map<string, AckEffect>()
+  #undeleted = 0
+
+  constructor(context: LeaderContext, stored: StoredInbox) {
+    this.#context = context
+    this.machine = new InboxMachine(stored, context.host.clock.dateMs)
+    this.#runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))
+  }
+
+  /** The number of messages that would be delivered again after a crash. */
+  get size(): number {
+    return this.machine.size + this.#undeleted
+  }
+
+  dispatch(input: InboxInput): void {
+    this.#runner.dispatch(input)
+  }
+
+  handled({ from, id, fate }: Extract<ToLeader, { kind: 'handled' }>): void {
+    for (const message of this.#offered.keys()) {
+      if (message.from === from && message.id === id) {
+        this.#offered.delete(message)
+        this.dispatch({ kind: 'handled', message, fate })
+
+        this.#undeleted += 1
+        this.#context.state.journal.afterCommit(() => {
+          this.#undeleted -= 1
+        })
+      }
+    }
+  }
+
+  /** Offers the unhandled messages again, for a tab that has just opened. */
+  replay(): void {
+    for (const [message, userId] of this.#offered) {
+      this.#offer(message, userId)
+    }
+  }
+
+  close(): void {
+    this.#runner.stop()
+  }
+
+  #perform(effect: InboxEffect): void {
+    const { host, state, start } = this.#context
+
+    switch (effect.kind) {
+      case 'saveStream':
+        return IN_STREAMS.write(state.journal, effect.key, effect.value)
+      case 'savePart':
+        return IN_PARTS.write(state.journal, effect.key, effect.value)
+      case 'saveMessage':
+        return IN_MESSAGES.write(state.journal, effect.key, effect.value)
+      case 'deliver':
+        return state.journal.afterCommit(() => this.#deliver(effect.message))
+      case 'linkAck':
+        return start(() => this.#linkAck(effect))
+      case 'mailAck':
+        return start(() => this.#mailAck(effect))
+      case 'dropped':
+        return host.dropped(effect.reason)
+    }
+  }
+
+  #deliver(message: InboxMessage): void {
+    const { links, users } = this.#context
+    const { from, via } = message
+    // A room has named the user of a link, so such a message need not wait for the directory.
+    const link = via === 'mailbox' ? undefined : links.find(from)
+    const lookup = link === undefined ? users.userOf(from) : link.userId
+
+    void this.#deliveries.run(from, async () => this.#offer(message, await lookup))
+  }
+
+  #offer(message: InboxMessage, userId: string | undefined): void {
+    const { from, id, data, via } = message
+    this.#offered.set(message, userId)
+    this.#context.announce({
+      kind: 'received',
+      message: { from, userId, id, data, via, isStored: true },
+    })
+  }
+
+  async #linkAck(effect: AckEffect): Promise<void> {
+    const { stream, acknowledgement } = effect
+    const { from, device, ackKey } = stream
+    this.#linkAcks.set(ackKey, effect)
+    await Promise.resolve()
+
+    if (this.#linkAcks.get(ackKey) === effect) {
+      this.#linkAcks.delete(ackKey)
+      await this.#context.links.send({ to: from, device }, [
+        { kind: 'acknowledgement', ackKey, acknowledgement },
+      ])
+    }
+  }
+
+  async #mailAck({ stream, acknowledgement }: AckEffect): Promise<void> {
+    const { from, id, revision } = stream
+    try {
+      if (await this.#context.writer.putAcknowledgement(stream, acknowledgement)) {
+        this.dispatch({ kind: 'ackSettled', from, stream: id, revision })
+      }
+    } finally {
+      this.dispatch({ kind: 'ackEnded', from, stream: id })
+    }
+  }
+}

@@ -1,0 +1,79 @@
+// Commits mail's changes in order. Changes that are made without an `await` between them share a
+// commit, and a commit that fails is repeated, so storage always holds a state that memory once
+// had.
+
+import { SerialQueue, sleep } from '../../protocol/core/base/promises.ts'
+import { oncePerMicrotask, type Storage } from '../core/index.ts'
+import type { Changes } from './storage.ts'
+
+const RETRY_MS = 2_000
+
+export class Journal {
+  /** Called each time a commit fails. */
+  onFailure: (problem: unknown) => void = () => {}
+  readonly #storage: Storage
+  readonly #commits = new SerialQueue()
+  readonly #closing = new AbortController()
+  readonly #commitSoon = oncePerMicrotask(() => this.#commits.run(() => this.#commit()))
+  #changes: Changes = new Map()
+  #actions: (() => void)[] = []
+
+  constructor(storage: Storage) {
+    this.#storage = storage
+  }
+
+  /** Deletes the entry if the value is undefined. */
+  set(key: string, value: Uint8Array | undefined): void {
+    this.#changes.set(key, value)
+    this.#commitSoon()
+  }
+
+  write(changes: Changes): void {
+    for (const [key, value] of changes) {
+      this.set(key, value)
+    }
+  }
+
+  /** Runs the action once all changes so far are on disk, or never if the journal closes first. */
+  afterCommit(action: () => void): void {
+    this.#actions.push(action)
+    this.#commitSoon()
+  }
+
+  committed(): Promise<void> {
+    return new Promise((resolve) => this.afterCommit(resolve))
+  }
+
+  /** Makes a last attempt to commit. */
+  async close(): Promise<void> {
+    this.#closing.abort()
+    await this.#commits.run(() => this.#commit())
+  }
+
+  async #commit(): Promise<void> {
+    const { signal } = this.#closing
+    const changes = this.#changes
+    const actions = this.#actions
+    this.#changes = new Map()
+    this.#actions = []
+
+    try {
+      if (changes.size > 0) {
+        await this.#storage.commit(changes)
+      }
+    } catch (problem) {
+      this.#changes = new Map([...changes, ...this.#changes])
+      this.#actions = [...actions, ...this.#actions]
+      if (!signal.aborted) {
+        this.onFailure(problem)
+        // Closing cuts the pause short, and makes its own attempt.
+        await sleep(RETRY_MS, signal).then(this.#commitSoon, () => {})
+      }
+      return
+    }
+
+    for (const action of signal.aborted ? [] : actions) {
+      action()
+    }
+  }
+}

@@ -1,0 +1,247 @@
+// The work of the leading tab: it connects the outbox and the inbox to the mailboxes, and to the
+// links and applications of all tabs. A leader starts from what is in storage.
+
+import { type PeerId, parsePeerId } from '../../protocol/core/identity/peer-id.ts'
+import type { FeatureHost, Storage } from '../core/index.ts'
+import type { Users } from '../users/index.ts'
+import { DeviceLinks } from './device-links.ts'
+import { DeviceDirectory } from './devices.ts'
+import { EnvelopeReader, type ReaderPort } from './envelope-reader.ts'
+import { EnvelopeWriter } from './envelope-writer.ts'
+import { Inbox } from './inbox.ts'
+import type { LeaderContext } from './leader-context.ts'
+import { MailboxAccess } from './mailbox-access.ts'
+import { Mailboxes } from './mailboxes.ts'
+import { Outbox } from './outbox.ts'
+import { Receipts } from './receipts.ts'
+import { MailState } from './state.ts'
+import {
+  IN_MESSAGES,
+  IN_PARTS,
+  IN_STREAMS,
+  OUT_MESSAGES,
+  OUT_STREAMS,
+  RECEIPTS,
+} from './storage.ts'
+import type { MailLink, ToLeader } from './tab-messages.ts'
+
+export interface LeaderOptions
+  extends Pick<LeaderContext, 'host' | 'users' | 'announce'>,
+    Pick<ReaderPort, 'isBlocked' | 'broken'> {
+  readonly account: Users
+  readonly device: PeerId
+  /** Refuses our commits once another tab leads. */
+  readonly storage: Storage
+}
+
+async function load({ host, account, device, storage }: LeaderOptions) {
+  const me = { id: host.self.bytes, key: host.self.key }
+
+  return {
+    state: await MailState.open(host.suite, me, storage, parsePeerId(device), host.clock.dateMs),
+    deviceQuery: await account.deviceQuery(),
+    receipts: await RECEIPTS.read(storage),
+    outbox: {
+      streams: await OUT_STREAMS.read(storage),
+      messages: await OUT_MESSAGES.read(storage),
+    },
+    inbox: {
+      streams: await IN_STREAMS.read(storage),
+      parts: await IN_PARTS.read(storage),
+      messages: await IN_MESSAGES.read(storage),
+    },
+  }
+}
+
+export class Leader {
+  readonly mailboxes: Mailboxes
+  readonly directory: DeviceDirectory
+  readonly outbox: Outbox
+  readonly inbox: Inbox
+  readonly #context: LeaderContext
+  readonly #access: MailboxAccess
+  readonly #reader: EnvelopeReader
+  readonly #receipts: Receipts
+  readonly #work = new Set<Promise<unknown>>()
+
+  static async open(options: LeaderOptions): Promise<Leader> {
+    const [stored] = await Promise.all([load(options), options.host.clock.ready()])
+    return new Leader(options, stored)
+  }
+
+  private constructor(options: LeaderOptions, stored: Awaited<ReturnType<typeof load>>) {
+    const { host, users, account, announce, isBlocked, broken } = options
+    const { state } = stored
+    this.mailboxes = new Mailboxes(host, state, stored.deviceQuery, {
+      denied: ({ code, message, hint }) =>
+        this.outbox.dispatch({ kind: 'denied', failure: { code, message, hint } }),
+      ended: (error) => account.closeIfFatal(error),
+      opened: () => this.retryNow(),
+      received: (envelopes) => this.#reader.read(envelopes),
+    })
+
+    const servers = () => this.mailboxes.servers
+    const directory = new DeviceDirectory(servers)
+    this.directory = directory
+    this.#access = new MailboxAccess(state, host.network, servers)
+    this.#context = {
+      host,
+      users,
+      state,
+      directory,
+      servers,
+      announce,
+      writer: new EnvelopeWriter(host, state, this.#access),
+      links: new DeviceLinks({ host, users, directory, announce }),
+      start: (work) => state.journal.afterCommit(() => this.#track(work())),
+    }
+
+    this.#receipts = new Receipts(this.#context, stored.receipts)
+    this.outbox = new Outbox(this.#context, stored.outbox, this.#receipts)
+    this.inbox = new Inbox(this.#context, stored.inbox)
+    this.#reader = new EnvelopeReader(this.#context, {
+      inbox: this.inbox,
+      outbox: this.outbox,
+      isBlocked,
+      broken,
+      stored: (ids, unreadable) => this.mailboxes.delete(ids, unreadable),
+    })
+  }
+
+  start(): void {
+    this.mailboxes.start()
+    this.retryNow()
+  }
+
+  retryNow(): void {
+    this.outbox.dispatch({ kind: 'networkChanged' })
+    this.inbox.dispatch({ kind: 'flush' })
+  }
+
+  receive(message: ToLeader): void {
+    const { announce } = this.#context
+
+    switch (message.kind) {
+      case 'send':
+        return this.outbox.add(message.message)
+      case 'cancel':
+        return this.outbox.dispatch(message)
+      case 'handled':
+        this.inbox.handled(message)
+        return this.#reader.resume()
+      case 'joined':
+        return this.inbox.replay()
+      case 'listening':
+        return this.#receipts.replay(message.channel)
+      case 'receiptHeard':
+        return this.#receipts.delete(message.order)
+      case 'peerConnected':
+        if (
+          this.outbox.machine.hasMailFor(message.peer) ||
+          this.inbox.machine.owesAckTo(message.peer)
+        ) {
+          announce({ kind: 'greet', peer: message.peer })
+        }
+        return
+      case 'linkOpened':
+        return this.#linkOpened(message.link)
+      case 'linkClosed':
+        return this.#linkClosed(message.link)
+      case 'linkReceived':
+        return this.#linkReceived(message)
+      case 'flush':
+        void this.flush().then(() => announce({ kind: 'flushed' }))
+    }
+  }
+
+  /** Mails the owed acknowledgements, and waits for the requests that are in flight. */
+  async flush(): Promise<void> {
+    // The second round covers streams that changed while their acknowledgement was on its way.
+    for (let round = 0; round < 2; round++) {
+      this.inbox.dispatch({ kind: 'flush' })
+      await this.#context.state.journal.committed()
+      await Promise.all(this.#work)
+    }
+  }
+
+  /** Leaves further envelopes in the mailbox, for a client that is about to close. */
+  stopReading(): void {
+    this.#reader.close()
+  }
+
+  /** Stops at once, and resolves when the last changes have been committed. */
+  close(): Promise<void> {
+    this.stopReading()
+    this.mailboxes.close()
+    this.#access.close()
+    this.outbox.close()
+    this.inbox.close()
+    return this.#context.state.journal.close()
+  }
+
+  #track(work: Promise<unknown>): void {
+    const tracked = work
+      .catch(this.#context.host.reportFailure('sending'))
+      .finally(() => this.#work.delete(tracked))
+    this.#work.add(tracked)
+  }
+
+  #linkOpened(link: MailLink): void {
+    const { links, users, announce } = this.#context
+    const { peer, device } = link
+    if (device === undefined) {
+      this.#track(
+        links
+          .isEphemeral(link)
+          .then((isConfirmed) => isConfirmed && announce({ kind: 'ephemeral', link })),
+      )
+      return
+    }
+
+    // The room has named the user, but only a lookup stores it, which lets us reply while offline.
+    if (link.userId !== undefined) {
+      void users.recipientOf(peer)
+    }
+    links.add(link)
+    this.outbox.dispatch({ kind: 'linked', to: peer, device })
+    this.inbox.dispatch({ kind: 'linked', from: peer })
+  }
+
+  #linkClosed(link: MailLink): void {
+    const { links } = this.#context
+    const { peer, device } = link
+    links.delete(link)
+
+    if (device !== undefined) {
+      this.outbox.dispatch({
+        kind: links.find(peer, device) ? 'linked' : 'unlinked',
+        to: peer,
+        device,
+      })
+    }
+  }
+
+  #linkReceived({ link, via, frame }: Extract<ToLeader, { kind: 'linkReceived' }>): void {
+    const { state, announce } = this.#context
+    const { peer: from, device } = link
+
+    if (frame.kind === 'content' && frame.part !== undefined && device !== undefined) {
+      this.#reader.readFromLink({
+        from,
+        device,
+        via,
+        accessKey: frame.accessKey?.slice(),
+        part: frame.part,
+      })
+    } else if (frame.kind === 'settled') {
+      this.inbox.dispatch({ ...frame, kind: 'ackSettled', from })
+    } else if (frame.kind === 'acknowledgement') {
+      const { ackKey, acknowledgement } = frame
+      const { stream, revision } = acknowledgement
+      this.outbox.dispatch({ kind: 'acknowledged', ...acknowledgement, ackKey, via })
+      state.journal.afterCommit(() =>
+        announce({ kind: 'linkSend', link, frames: [{ kind: 'settled', stream, revision }] }),
+      )
+    }
+  }
+}

@@ -1,0 +1,213 @@
+// Lends this tab's links to the leader. Two endpoints first greet each other to name their devices,
+// which they do only once there is mail between them.
+
+import { withDeadline } from '../../protocol/core/base/promises.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import {
+  encodeLinkFrame,
+  type LinkFrame,
+  tryDecodeLinkFrame,
+} from '../../protocol/mail/envelope-content.ts'
+import type { Endpoint, FeatureHost, RouterPort } from '../core/index.ts'
+import type { MailLink, ToLeader } from './tab-messages.ts'
+
+/**
+ * How long the first message to an endpoint waits for its greeting, before it takes the mailbox.
+ */
+const GREETING_WAIT_MS = 2_000
+
+interface Greeted {
+  readonly endpoint: Endpoint
+  readonly answered: PromiseWithResolvers<void>
+  waited?: Promise<void>
+  link?: MailLink
+  isEphemeral?: boolean
+}
+
+export interface LinksListener {
+  toLeader(message: ToLeader): void
+  /** The peer has handled a message that was not mail. */
+  handled(peer: PeerId, id: string): void
+}
+
+export class TabLinks {
+  readonly #host: FeatureHost
+  readonly #port: RouterPort
+  readonly #device: PeerId
+  readonly #listener: LinksListener
+  readonly #greeted = new Map<string, Greeted>()
+
+  constructor(host: FeatureHost, port: RouterPort, device: PeerId, listener: LinksListener) {
+    this.#host = host
+    this.#port = port
+    this.#device = device
+    this.#listener = listener
+  }
+
+  start(): void {
+    this.#host.requireRight('mail')
+    this.#host.onMessage((from, bytes) => this.#receive(from, bytes))
+    this.#host.onPeer((endpoint, isConnected) => {
+      if (isConnected) {
+        this.#listener.toLeader({ kind: 'peerConnected', peer: endpoint.id })
+      } else {
+        this.#forget(endpoint.connectionId)
+      }
+    })
+  }
+
+  /** Greets the peer if it is connected, and resolves when it has had time to answer. */
+  async greet(peer: PeerId): Promise<void> {
+    const endpoint = this.#port.endpointOf(peer)
+    if (endpoint === undefined) {
+      return
+    }
+
+    if (!this.#greeted.has(endpoint.connectionId)) {
+      this.#sayHello(endpoint, true)
+    }
+    const greeted = this.#remember(endpoint)
+    greeted.waited ??= withDeadline(greeted.answered.promise, GREETING_WAIT_MS, () => {})
+    await greeted.waited
+  }
+
+  /** Introduces the links to a new leader, and makes the peers repeat what the old one dropped. */
+  leaderChanged(): void {
+    for (const { endpoint, link } of this.#greeted.values()) {
+      if (link !== undefined) {
+        this.#listener.toLeader({ kind: 'linkOpened', link })
+        this.#sayHello(endpoint, false)
+      }
+    }
+    for (const { endpoint } of this.#host.links.all) {
+      this.#listener.toLeader({ kind: 'peerConnected', peer: endpoint.id })
+    }
+  }
+
+  isEphemeral({ connectionId }: Endpoint): boolean {
+    return this.#greeted.get(connectionId)?.isEphemeral === true
+  }
+
+  markEphemeral(link: MailLink): void {
+    const greeted = this.#greeted.get(link.endpoint)
+    if (greeted !== undefined) {
+      greeted.isEphemeral = true
+      greeted.answered.resolve()
+    }
+  }
+
+  forward(link: MailLink, frames: readonly LinkFrame[]): void {
+    const endpoint = this.#greeted.get(link.endpoint)?.endpoint
+    if (
+      endpoint === undefined ||
+      !this.#isVisible(endpoint) ||
+      endpoint.access?.userId !== link.userId
+    ) {
+      this.#forget(link.endpoint)
+      return
+    }
+
+    this.#host.links.connect(endpoint)
+    for (const frame of frames) {
+      this.send(endpoint, frame)
+    }
+  }
+
+  /**
+   * A frame that is lost is repeated through the mailbox, so a failure only ends the link's use.
+   */
+  send(endpoint: Endpoint, frame: LinkFrame): void {
+    const priority = frame.kind === 'content' ? (frame.part?.heading.priority ?? 'low') : 'critical'
+    this.#host
+      .send(endpoint, encodeLinkFrame(frame), { priority, mayHandshake: true })
+      .catch(() => this.#forget(endpoint.connectionId))
+  }
+
+  /** Stops using the links to a peer, or all links. */
+  release(peer?: PeerId): void {
+    for (const { endpoint } of this.#greeted.values()) {
+      if (peer === undefined || endpoint.id === peer) {
+        this.#forget(endpoint.connectionId)
+      }
+    }
+  }
+
+  #receive(from: Endpoint, bytes: Uint8Array): void {
+    const frame = tryDecodeLinkFrame(bytes)
+    const link = this.#greeted.get(from.connectionId)?.link
+
+    if (frame === undefined) {
+      this.#host.dropped('malformed')
+    } else if (frame.kind === 'hello') {
+      this.#receiveHello(from, frame)
+    } else if (frame.kind === 'handled') {
+      this.#listener.handled(from.id, frame.id)
+    } else if (!this.#isVisible(from)) {
+      this.#host.dropped('stranger')
+    } else if (link !== undefined) {
+      const via = this.#host.links.of(from)?.receivedAtMs === undefined ? 'relay' : 'direct'
+      this.#listener.toLeader({ kind: 'linkReceived', link, via, frame })
+    } else if (!this.#greeted.has(from.connectionId)) {
+      // We have forgotten this endpoint. A greeting makes it start again.
+      this.#remember(from)
+      this.#sayHello(from, true)
+    }
+  }
+
+  #receiveHello(
+    from: Endpoint,
+    { device, wantsReply }: Extract<LinkFrame, { kind: 'hello' }>,
+  ): void {
+    const greeted = this.#remember(from)
+    const isImpostor =
+      device === from.id || (greeted.link !== undefined && greeted.link.device !== device)
+    if (isImpostor) {
+      this.#host.dropped('malformed')
+      return
+    }
+
+    if (wantsReply) {
+      this.#sayHello(from, false)
+    }
+    greeted.link = {
+      tab: this.#host.waypost.connectionId,
+      endpoint: from.connectionId,
+      peer: from.id,
+      userId: from.access?.userId,
+      device,
+    }
+    this.#listener.toLeader({ kind: 'linkOpened', link: greeted.link })
+    if (device !== undefined) {
+      greeted.answered.resolve()
+    }
+  }
+
+  #sayHello(endpoint: Endpoint, wantsReply: boolean): void {
+    this.send(endpoint, { kind: 'hello', wantsReply, device: this.#device })
+  }
+
+  /**
+   * Links that only other features use carry no mail, or strangers could avoid the proof of work.
+   */
+  #isVisible(endpoint: Endpoint): boolean {
+    return this.#port.endpointOf(endpoint)?.connectionId === endpoint.connectionId
+  }
+
+  #remember(endpoint: Endpoint): Greeted {
+    const greeted = this.#greeted.get(endpoint.connectionId) ?? {
+      endpoint,
+      answered: Promise.withResolvers<void>(),
+    }
+    this.#greeted.set(endpoint.connectionId, greeted)
+    return greeted
+  }
+
+  #forget(connectionId: string): void {
+    const greeted = this.#greeted.get(connectionId)
+    this.#greeted.delete(connectionId)
+    greeted?.answered.resolve()
+    if (greeted?.link !== undefined) {
+      this.#listener.toLeader({ kind: 'linkClosed', link: greeted.link })
+    }
+  }
+}

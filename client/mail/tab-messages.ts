@@ -1,0 +1,84 @@
+// The messages between the tabs of one device. The leading tab sends them to itself too, so that
+// mail works in the same way whichever tab the application or a link is in.
+
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import type { LinkFrame } from '../../protocol/mail/envelope-content.ts'
+import type { Failure, NewMessage } from '../../protocol/mail/outbox/types.ts'
+import type { Via } from '../core/index.ts'
+import type { StoredReceipt } from './storage.ts'
+
+export interface OutgoingMessage extends Omit<NewMessage, 'bytes' | 'expiresAtMs'> {
+  readonly data: Uint8Array
+  readonly ttlMs: number
+  /** The identities that the addressed user has replaced. */
+  readonly formerIds: readonly PeerId[]
+}
+
+export interface ReceivedMessage {
+  readonly from: PeerId
+  /** The sender's user, as the room of a link or the directory has confirmed it. */
+  readonly userId: string | undefined
+  readonly id: string
+  readonly data: Uint8Array
+  readonly via: Via
+  /** True if the inbox keeps the message until a tab reports it as handled. */
+  readonly isStored: boolean
+}
+
+/** A link from one of our tabs to a tab of a peer. */
+export interface MailLink {
+  /** The connection ids of the two tabs. */
+  readonly tab: string
+  readonly endpoint: string
+  readonly peer: PeerId
+  readonly userId: string | undefined
+  /** The device that the endpoint claims to be. It has none without a persistent identity. */
+  readonly device: PeerId | undefined
+}
+
+export type ToLeader =
+  | { readonly kind: 'send'; readonly message: OutgoingMessage }
+  | { readonly kind: 'cancel'; readonly id: string }
+  | {
+      readonly kind: 'handled'
+      readonly from: PeerId
+      readonly id: string
+      readonly fate: 'read' | 'refused'
+    }
+  | { readonly kind: 'listening'; readonly channel: string }
+  | { readonly kind: 'receiptHeard'; readonly order: number }
+  | { readonly kind: 'peerConnected'; readonly peer: PeerId }
+  | { readonly kind: 'linkOpened' | 'linkClosed'; readonly link: MailLink }
+  | {
+      readonly kind: 'linkReceived'
+      readonly link: MailLink
+      readonly via: Via
+      readonly frame: LinkFrame
+    }
+  /** `joined` asks for the unhandled messages, and `flush` sends the owed acknowledgements now. */
+  | { readonly kind: 'joined' | 'flush' }
+
+export type FromLeader =
+  | { readonly kind: 'sent'; readonly id: string; readonly via: Via }
+  /** The message never entered the outbox. */
+  | { readonly kind: 'rejected'; readonly id: string; readonly failure: Failure }
+  | {
+      readonly kind: 'receipt'
+      readonly receipt: StoredReceipt
+      readonly failure?: Failure | undefined
+    }
+  /** A tab also sends this itself, for a message that is not mail but is meant for all tabs. */
+  | { readonly kind: 'received'; readonly message: ReceivedMessage }
+  | { readonly kind: 'greet'; readonly peer: PeerId }
+  /** The peer has no persistent identity, so messages to it take the link directly. */
+  | { readonly kind: 'ephemeral'; readonly link: MailLink }
+  | { readonly kind: 'linkSend'; readonly link: MailLink; readonly frames: readonly LinkFrame[] }
+  | { readonly kind: 'flushed' }
+
+export type TabMessage =
+  | FromLeader
+  | { readonly kind: 'toLeader'; readonly message: ToLeader }
+  /** A follower sends `ping` to check that there is a leader, which replies with `pong`. */
+  | { readonly kind: 'ping' | 'pong' }
+  /** There is a new leader, to which the other tabs hand their pending work again. */
+  | { readonly kind: 'elected' }
