@@ -143,17 +143,14 @@ export interface ConnectOptions extends Pick<CallOptions, 'signal'> {
    */
   token?(room?: string, document?: string): string | Response | Promise<string | Response>
   /**
-   * Lets this client take the place of something that the user has lost. Pass it only after the
+   * Lets this client take the place of an identity that the user has lost. Pass it only after the
    * user has agreed, and only once.
    *
    * After `identity-conflict`, `identity: true` makes this client's identity the user's, and the
-   * edge refuses the previous one from then on. After `too-many-devices`, `device: true` removes
-   * the least recently seen device, preferring offline ones. `note` is reserved for
-   * `replaceIdentity()`.
+   * edge refuses the previous one from then on. `note` is reserved for `replaceIdentity()`.
    */
   readonly replace?: {
     readonly identity?: boolean
-    readonly device?: boolean
     readonly note?: Uint8Array
   }
   /**

@@ -26,7 +26,13 @@ export type {
 } from './extensions.ts'
 export type { EdgeAccess } from './host/edge-directory.ts'
 export type { Identity, OpenIdentity } from './identity/identity.ts'
-export { type Entry, type Storage, storageBelow, withLock } from './identity/storage.ts'
+export {
+  type Entry,
+  type Processes,
+  type Storage,
+  storageBelow,
+  withLock,
+} from './identity/storage.ts'
 export { type Handling, UNACKNOWLEDGED } from './link/peer-link.ts'
 export type { SelectiveRoom } from './room/selective-room.ts'
 

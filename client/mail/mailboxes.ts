@@ -1,13 +1,19 @@
 // Manages this client's mailboxes. The client has a mailbox at each edge that the application
 // configured, and keeps all of them open. An envelope is usually stored at only one edge. If two
 // edges store it, the client reads it once and deletes both copies.
+//
+// A socket reconnects by itself until the edge refuses it. The application has no handle with which
+// to open a mailbox again, so this class then keeps trying with new sockets, at a slower pace.
 
 import { backoffMs } from '../../protocol/core/base/backoff.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
+import * as t from '../../protocol/core/base/codec.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { identityError } from '../../protocol/core/base/identity-errors.ts'
-import { mailSubprotocols } from '../../protocol/mail/frames.ts'
+import { DAY_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
+import type { SocketEnd } from '../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
+import { type DeviceReplacedFrame, mailSubprotocols } from '../../protocol/mail/frames.ts'
 import { MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS } from '../../protocol/mail/limits.ts'
 import { MailboxClient, type ReceivedEnvelope } from '../../protocol/mail/mailbox-client.ts'
 import {
@@ -15,28 +21,43 @@ import {
   type EdgeAccess,
   type FeatureHost,
   type FeatureSocket,
+  leaseClockMs,
   nowMs,
   setAlarm,
+  setLeaseAlarm,
+  watchNetwork,
 } from '../core/index.ts'
+import type { DeviceReplacement } from '../users/index.ts'
 import { MailboxApi } from './mailbox-api.ts'
 import { PrekeyPublisher } from './prekeys.ts'
+import { restoreSubscription } from './push-subscription.ts'
 import type { MailState } from './state.ts'
-import { PUBLISHED } from './storage.ts'
 
-/** How often a device that stays connected notifies the edge that it is still in use. */
-const MAIL_DEVICE_REFRESH_MS = 24 * 3_600_000
+/** The delay before a refused mailbox is opened again. It doubles up to the maximum. */
+const REOPEN_BASE_MS = 2_000
+const REOPEN_MAX_MS = 15 * MINUTE_MS
+
+/** Minimum time before we ask `token()` or the edge again whether a refusal still stands. */
+const REFUSAL_STANDS_MS = MINUTE_MS
+
+/** After these refusals the client closes, so there is nothing to retry. */
+const FINAL_ENDS: readonly SocketEnd[] = ['device-removed', 'identity-replaced', 'identity-foreign']
+
+/** For each edge, this folder stores the time of the last replacement that we have reported. */
+const ANNOUNCED = 'announced/'
 
 /**
- * `open` means that other peers can leave messages, which arrive immediately. `superseded` means
- * that the identity has too many devices, and a new device has evicted this one.
+ * `open` means that other peers can leave messages, which arrive immediately. `failed` means that
+ * the last attempt was refused.
  */
-export type MailboxState = 'connecting' | 'open' | 'superseded' | 'failed'
+export type MailboxState = 'connecting' | 'open' | 'failed'
 
 export interface MailboxesListener {
   /** Called when the current edge refuses the user. */
   denied(error: WaypostError): void
-  /** Called when an edge has closed the mailbox's socket for good. */
+  /** Called when an edge has refused the mailbox's socket. */
   ended(error: WaypostError): void
+  deviceReplaced(replacement: DeviceReplacement): void
   /** Called when the mailbox at the current edge connects. */
   opened(): void
   received(envelopes: readonly ReceivedEnvelope[]): void
@@ -74,7 +95,13 @@ interface Mailbox {
    * it.
    */
   isOpen: boolean
-  ended: 'superseded' | 'failed' | undefined
+  /** Why the last socket was refused. It is cleared once a socket is accepted. */
+  refusal?: SocketEnd | undefined
+  /** Set while a refused mailbox waits for its next attempt. */
+  reopening?: Alarm | undefined
+  /** The number of recent refusals, which determines the backoff. */
+  refusals: number
+  refusedAtMs: number
 }
 
 export class Mailboxes {
@@ -83,7 +110,9 @@ export class Mailboxes {
   readonly #mailboxes = new Map<EdgeAccess, Mailbox>()
   readonly #mailState: MailState
   readonly #ownQuery: string
-  #refreshTimer: ReturnType<typeof setInterval> | undefined
+  readonly #stopWatching: (() => void)[] = []
+  #nextRefresh: Alarm | undefined
+  #refusalStandsUntilMs = 0
   #isStarted = false
   #isClosed = false
 
@@ -96,8 +125,11 @@ export class Mailboxes {
 
   /** The state of the mailbox at the current edge. */
   get state(): MailboxState {
-    const { isOpen, ended } = this.#current
-    return ended ?? (isOpen ? 'open' : 'connecting')
+    const { isOpen, refusal } = this.#current
+    if (refusal !== undefined) {
+      return 'failed'
+    }
+    return isOpen ? 'open' : 'connecting'
   }
 
   get problem(): unknown {
@@ -112,8 +144,26 @@ export class Mailboxes {
     this.#addMissing()
     this.#isStarted = true
     this.#refresh()
-    this.#refreshTimer = setInterval(() => this.#refresh(), MAIL_DEVICE_REFRESH_MS)
     for (const mailbox of this.#mailboxes.values()) this.#connect(mailbox)
+
+    this.#stopWatching.push(
+      // The user may have signed in elsewhere before returning to this tab.
+      watchNetwork(() => this.#reopenRefused()),
+      this.#host.edges.on('online', (isOnline) => {
+        if (isOnline) {
+          // A room that has been accepted clears the client's refusals right after this event.
+          queueMicrotask(() => this.#reopenRefused())
+        }
+      }),
+    )
+  }
+
+  /** Call this when the application sends mail, because the user may have signed in again. */
+  retryRefused(): void {
+    if (this.#current.refusal !== undefined) {
+      this.#host.edges.forgetRefusal()
+      this.#reopenRefused()
+    }
   }
 
   /** Aborts requests to the other edges, so that they are retried at the current one. */
@@ -139,27 +189,34 @@ export class Mailboxes {
 
   close(): void {
     this.#isClosed = true
-    clearInterval(this.#refreshTimer)
-    for (const { connection, api, nextPublication } of this.#mailboxes.values()) {
+    this.#nextRefresh?.cancel()
+    for (const stop of this.#stopWatching) {
+      stop()
+    }
+
+    for (const { connection, api, nextPublication, reopening } of this.#mailboxes.values()) {
       nextPublication?.cancel()
+      reopening?.cancel()
       connection?.socket.close()
       api.close()
     }
   }
 
   /**
-   * Runs at the start and then daily. It erases expired keys, and sets the access key again at each
-   * open mailbox, which keeps this device in the edge's device list. A failure is only counted,
-   * because the edge lists a device for a month.
+   * Runs at the start and then daily, counting the time that the device sleeps. It erases expired
+   * keys and rotates the prekeys. Setting the access key again tells the edge that this device is
+   * still in use.
    */
   #refresh(): void {
-    const { address, accessKey } = this.#mailState
+    this.#nextRefresh = setLeaseAlarm(leaseClockMs() + DAY_MS, () => this.#refresh())
     this.#mailState.eraseExpiredKeys().catch(this.#host.reportFailure('erasing expired keys'))
-    for (const { api, isOpen } of this.#mailboxes.values())
-      if (isOpen)
-        api
-          .setAccessKey(address, accessKey)
-          .catch(this.#host.reportFailure('refreshing the access key'))
+
+    for (const mailbox of this.#mailboxes.values()) {
+      mailbox.prekeys.isAccessKeyDue = true
+      if (mailbox.isConnected) {
+        void this.#publish(mailbox)
+      }
+    }
   }
 
   get #current(): Mailbox {
@@ -179,19 +236,21 @@ export class Mailboxes {
   #at(edge: EdgeAccess): Mailbox {
     const known = this.#mailboxes.get(edge)
     if (known !== undefined) return known
-    const { configured } = this.#host.edges
     const denied = (error: WaypostError) =>
       edge === this.#host.edges.working[0] && this.#listener.denied(error)
     const api = new MailboxApi(edge, denied, this.#ownQuery)
-    const published =
-      edge === configured[0] ? undefined : PUBLISHED + toBase64url(utf8(edge.url.href))
+    const restorePush = () =>
+      restoreSubscription(this.#host, edge, this.#ownQuery).catch(
+        this.#host.reportFailure('restoring the push subscription'),
+      )
     const mailbox: Mailbox = {
       edge,
       api,
-      prekeys: new PrekeyPublisher(this.#mailState, api, published),
+      prekeys: new PrekeyPublisher(this.#mailState, api, restorePush),
       isConnected: false,
       isOpen: false,
-      ended: undefined,
+      refusals: 0,
+      refusedAtMs: 0,
     }
     this.#mailboxes.set(edge, mailbox)
     if (this.#isClosed) api.close()
@@ -205,26 +264,38 @@ export class Mailboxes {
       subprotocols: (pass) => mailSubprotocols(client.connecting(), pass),
       received: (bytes) => client.receive(bytes),
       passWanted: () => client.requestPass(),
-      lost: () => markLost(mailbox, undefined, socket.cause),
+      lost: () => markLost(mailbox, socket.cause),
       ended: (error, reason) => {
         this.#listener.ended(
           reason === 'device-removed'
             ? identityError(reason, 'this device has been removed')
             : error,
         )
-        const problem = socket.cause ?? `the connection to the mailbox ended: ${reason}`
-        markLost(mailbox, reason === 'superseded' ? 'superseded' : 'failed', problem)
+        markLost(mailbox, socket.cause ?? `the connection to the mailbox ended: ${reason}`)
+        this.#refused(mailbox, reason)
       },
     })
     const client = new MailboxClient(socket, {
       ready: (_stored, prekeysLeft) => {
         if (mailbox === this.#current) this.#listener.opened()
-        void this.#publish(mailbox, prekeysLeft)
+
+        mailbox.refusal = undefined
+        mailbox.isConnected = true
+        mailbox.prekeys.stock = { signedPrekey: undefined, oneTimeLeft: prekeysLeft }
+        void this.#publish(mailbox)
       },
       received: (envelopes) => this.#listener.received(envelopes),
-      prekeysLeft: (left) => void this.#publish(mailbox, left),
+      prekeysLeft: (left) => {
+        mailbox.prekeys.stock.oneTimeLeft = left
+        void this.#publish(mailbox)
+      },
       signedPrekey: (publicKey) => {
-        mailbox.prekeys.reported = publicKey
+        mailbox.prekeys.stock.signedPrekey = publicKey
+      },
+      deviceReplaced: (frame) => {
+        this.#mailState
+          .exclusively(() => this.#announceOnce(mailbox.edge, frame))
+          .catch(this.#host.reportFailure('announcing a replaced device'))
       },
       dropped: (reason) => this.#host.dropped(reason),
     })
@@ -232,20 +303,75 @@ export class Mailboxes {
     socket.start()
   }
 
+  #refused(mailbox: Mailbox, reason: SocketEnd): void {
+    if (mailbox.refusal === undefined) {
+      this.#refusalStandsUntilMs = nowMs() + REFUSAL_STANDS_MS
+    }
+    mailbox.refusal = reason
+    if (this.#isClosed || FINAL_ENDS.includes(reason)) {
+      return
+    }
+
+    // Being accepted does not reset the backoff, because two copies of one device would then take
+    // the mailbox from each other in a tight loop.
+    const isRepeated = nowMs() - mailbox.refusedAtMs < 2 * REOPEN_MAX_MS
+    mailbox.refusals = isRepeated ? mailbox.refusals + 1 : 0
+    mailbox.refusedAtMs = nowMs()
+
+    const delayMs = backoffMs(mailbox.refusals, REOPEN_BASE_MS, REOPEN_MAX_MS)
+    mailbox.reopening = setAlarm(nowMs() + delayMs, () => this.#reopen(mailbox))
+  }
+
+  /** Skips the backoff, except where another socket of this device has taken over. */
+  #reopenRefused(): void {
+    for (const mailbox of this.#mailboxes.values()) {
+      if (mailbox.refusal !== 'superseded') {
+        this.#reopen(mailbox)
+      }
+    }
+  }
+
+  /** While the client remembers that the user was refused, this fails without any request. */
+  #reopen(mailbox: Mailbox): void {
+    if (this.#isClosed || mailbox.reopening === undefined) {
+      return
+    }
+    mailbox.reopening.cancel()
+    mailbox.reopening = undefined
+
+    if (nowMs() >= this.#refusalStandsUntilMs) {
+      this.#refusalStandsUntilMs = nowMs() + REFUSAL_STANDS_MS
+      this.#host.edges.forgetRefusal()
+    }
+    this.#connect(mailbox)
+  }
+
+  async #announceOnce(edge: EdgeAccess, { atMs, device, by }: DeviceReplacedFrame): Promise<void> {
+    const { storage } = this.#mailState
+    const key = ANNOUNCED + toBase64url(utf8(edge.url.href))
+    const announced = await storage.get(key)
+    const isKnown = announced !== undefined && atMs <= t.decode(t.u48, announced)
+    if (isKnown || !this.#host.edges.configured.includes(edge)) {
+      return
+    }
+
+    this.#listener.deviceReplaced({ device, by, at: new Date(atMs) })
+    await storage.commit(new Map([[key, t.encode(t.u48, atMs)]]))
+  }
+
   /**
    * Publishes prekeys, retrying with backoff. A mailbox does not count as open until its prekeys
    * are published, because new senders need them to write to it.
    */
-  async #publish(mailbox: Mailbox, prekeysLeft: number, retries = 0): Promise<void> {
-    mailbox.isConnected = true
+  async #publish(mailbox: Mailbox, retries = 0): Promise<void> {
     mailbox.nextPublication?.cancel()
-    const problem = await mailbox.prekeys.publish(prekeysLeft).catch((problem: unknown) => problem)
+    const problem = await mailbox.prekeys.publish().catch((problem: unknown) => problem)
     if (!mailbox.isConnected || this.#isClosed) return // The next connection publishes again.
     mailbox.problem = problem
     mailbox.isOpen = problem === undefined
     mailbox.nextPublication?.cancel()
     if (mailbox.isOpen) return
-    const retry = () => void this.#publish(mailbox, prekeysLeft, retries + 1)
+    const retry = () => void this.#publish(mailbox, retries + 1)
     mailbox.nextPublication = setAlarm(
       nowMs() + backoffMs(retries, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS),
       retry,
@@ -253,10 +379,9 @@ export class Mailboxes {
   }
 }
 
-function markLost(mailbox: Mailbox, ended: Mailbox['ended'], problem: unknown): void {
+function markLost(mailbox: Mailbox, problem: unknown): void {
   mailbox.problem = problem
   mailbox.nextPublication?.cancel()
   mailbox.isConnected = false
   mailbox.isOpen = false
-  mailbox.ended = ended
 }

@@ -1,16 +1,25 @@
 // Publishes what other peers need to write to this client's mailbox at one edge: fresh prekeys, and
 // the access key for its contacts. Both are stored on this device before they are published.
+//
+// The mailbox reports its signed prekey on each connection, and we publish whenever that is not our
+// newest one. This one rule covers rotation, further edges, restored storage, and a mailbox that
+// was emptied while this device was replaced.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
-import * as t from '../../protocol/core/base/codec.ts'
+import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { HOUR_MS } from '../../protocol/core/base/units.ts'
 import {
   forgetOldPrekeys,
   keyPairOf,
   makePrekeys,
   replenish,
+  type SignedPrekey,
 } from '../../protocol/mail/crypto/prekeys.ts'
-import { MAIL_CLOCK_SKEW_MS, MAIL_PREKEY_ROTATION_MS } from '../../protocol/mail/limits.ts'
+import {
+  MAIL_CLOCK_SKEW_MS,
+  MAIL_ONE_TIME_MAX,
+  MAIL_PREKEY_ROTATION_MS,
+} from '../../protocol/mail/limits.ts'
 import { MAILBOX_PREKEYS_LOW } from '../../protocol/mail/mailbox/limits.ts'
 import { nowMs, wallClockMs } from '../core/index.ts'
 import type { MailboxApi } from './mailbox-api.ts'
@@ -27,119 +36,134 @@ const MAIL_REPLENISH_MS = 120_000
 
 interface Publication {
   readonly bytes: Uint8Array
-  /** When the publication's signed prekey was created, in hours since 1970. */
-  readonly hour: number
+  readonly signedPrekey: Uint8Array
+  readonly oneTimeCount: number
+}
+
+/** What we know about the prekeys in the mailbox. Each connection starts with a new record. */
+export interface MailboxStock {
+  signedPrekey: Uint8Array | undefined
+  oneTimeLeft: number
 }
 
 export class PrekeyPublisher {
-  /**
-   * The signed prekey that the mailbox has reported. We may not have its secret, for example after
-   * our storage was restored.
-   */
-  reported: Uint8Array | undefined
   readonly #state: MailState
   readonly #api: MailboxApi
-  /**
-   * The storage key that records which signed prekey this edge has. The prekey is identified by the
-   * hour of its creation.
-   */
-  readonly #publishedKey: string | undefined
-  #busy: Promise<void> = Promise.resolve()
-  /**
-   * The publishing attempt that is queued behind the current one, if any. All callers share it
-   * until it starts.
-   */
-  #next: Promise<void> | undefined
-  #prekeysLeft = 0
-  /** A publication that has been generated but not yet accepted by the edge. */
-  #pending: Publication | undefined
+  readonly #restoreSettings: () => Promise<void>
+  readonly #queue = new SerialQueue()
+  stock: MailboxStock = { signedPrekey: undefined, oneTimeLeft: 0 }
   /**
    * The access key is published once per run of the client, because someone with a stolen pass may
-   * have replaced it.
+   * have replaced it. Set this to publish it again.
    */
-  #hasPublishedAccessKey = false
+  isAccessKeyDue = true
+  /** The attempt that has not started yet. All callers share it, which bounds the queue. */
+  #nextAttempt: Promise<void> | undefined
+  /** A publication that has been generated but not yet accepted by the edge. */
+  #pending: Publication | undefined
   #madeAtMs = Number.NEGATIVE_INFINITY
 
-  /** `publishedKey` is undefined for the first edge, which always gets the newest prekeys. */
-  constructor(state: MailState, api: MailboxApi, publishedKey: string | undefined) {
+  /** `restoreSettings` is called if the mailbox may have lost what this device had stored there. */
+  constructor(state: MailState, api: MailboxApi, restoreSettings: () => Promise<void>) {
     this.#state = state
     this.#api = api
-    this.#publishedKey = publishedKey
+    this.#restoreSettings = restoreSettings
   }
 
-  /**
-   * Publishes whatever the edge is missing, and rejects on failure. `prekeysLeft` is the number of
-   * one-time prekeys that the mailbox reports.
-   */
-  publish(prekeysLeft: number): Promise<void> {
-    this.#prekeysLeft = prekeysLeft
-    this.#next ??= this.#busy.then(async () => {
-      this.#next = undefined
-      const isForeign = await this.#isForeign()
-      if (isForeign || !this.#hasPublishedAccessKey)
-        await this.#api.setAccessKey(this.#state.address, this.#state.accessKey)
-      this.#hasPublishedAccessKey = true
-      await this.#publishPrekeys(isForeign ? 0 : this.#prekeysLeft, isForeign)
+  /** Rotates the prekeys if that is due, and publishes whatever the mailbox is missing. */
+  publish(): Promise<void> {
+    this.#nextAttempt ??= this.#queue.run(() => {
+      this.#nextAttempt = undefined
+      return this.#publish(this.stock)
     })
-    this.#busy = this.#next.catch(() => {}) // The caller gets the error.
-    return this.#next
+    return this.#nextAttempt
   }
 
-  async #isForeign(): Promise<boolean> {
+  async #publish(stock: MailboxStock): Promise<void> {
+    const { address, accessKey } = this.#state
+
+    const isOutdated = !(await this.#isNewest(stock.signedPrekey))
+    if (isOutdated || this.isAccessKeyDue) {
+      await this.#api.setAccessKey(address, accessKey)
+      this.isAccessKeyDue = false
+    }
+    if (isOutdated) {
+      await this.#restoreSettings()
+    }
+
+    const publication = await this.#state.exclusively(() => this.#prepare(stock))
+    if (publication === undefined) {
+      return
+    }
+
+    this.#pending = publication
+    await this.#api.publishPrekeys(address, publication.bytes)
+    this.#pending = undefined
+    stock.signedPrekey = publication.signedPrekey
+    stock.oneTimeLeft = publication.oneTimeCount
+  }
+
+  async #isNewest(signedPrekey: Uint8Array | undefined): Promise<boolean> {
     const [newest] = this.#state.prekeys.signed
-    const own = this.reported && newest && (await keyPairOf(this.#state.suite, newest)).publicKey
-    return own !== undefined && !equalBytes(own, this.reported ?? own)
+    if (newest === undefined || signedPrekey === undefined) {
+      return false
+    }
+
+    const { publicKey } = await keyPairOf(this.#state.suite, newest)
+    return equalBytes(publicKey, signedPrekey)
   }
 
-  async #publishPrekeys(prekeysLeft: number, isForeign: boolean): Promise<void> {
+  /** Returns what to publish, or undefined if the mailbox has enough fresh prekeys. */
+  async #prepare(stock: MailboxStock): Promise<Publication | undefined> {
+    if (isRotationDue(this.#state.prekeys.signed[0], wallClockMs())) {
+      return this.#generate(makePrekeys, MAIL_ONE_TIME_MAX)
+    }
+
     // Retry a rejected publication instead of generating another one, because new prekeys would
     // push older ones out of storage.
-    this.#pending =
-      (await this.#state.exclusively(() => this.#makePrekeys(prekeysLeft, isForeign))) ??
-      this.#pending
-    const pending = this.#pending
-    if (pending === undefined) return
-    await this.#api.publishPrekeys(this.#state.address, pending.bytes)
-    this.#pending = undefined
-    this.reported = undefined
-    if (this.#publishedKey === undefined) return
-    // If this commit fails, the prekeys are simply published again.
-    await this.#state.storage
-      .commit(new Map([[this.#publishedKey, t.encode(t.u32, pending.hour)]]))
-      .catch(() => {})
+    if (await this.#isNewest(this.#pending?.signedPrekey)) {
+      return this.#pending
+    }
+
+    const mayReplenish = nowMs() - this.#madeAtMs >= MAIL_REPLENISH_MS
+    if (!(await this.#isNewest(stock.signedPrekey))) {
+      return this.#generate(replenish, mayReplenish ? MAIL_ONE_TIME_MAX : 0)
+    }
+
+    if (mayReplenish && stock.oneTimeLeft <= MAILBOX_PREKEYS_LOW) {
+      return this.#generate(replenish, MAIL_ONE_TIME_MAX)
+    }
+    return undefined
   }
 
-  /** Generates a publication, or returns undefined if the edge has enough fresh prekeys. */
-  async #makePrekeys(prekeysLeft: number, isForeign: boolean): Promise<Publication | undefined> {
+  async #generate(make: typeof replenish, oneTimeCount: number): Promise<Publication> {
     const { suite, me, storage } = this.#state
     const dateMs = wallClockMs()
     const known = forgetOldPrekeys(this.#state.prekeys, dateMs)
-    const newest = known.signed[0]
-    const ageMs =
-      newest === undefined ? Number.POSITIVE_INFINITY : dateMs - newest.madeHour * HOUR_MS
-    // A prekey dated in the future was generated while the clock was wrong, and no sender would
-    // accept it.
-    const isFresh = ageMs < MAIL_PREKEY_ROTATION_MS && ageMs > -MAIL_CLOCK_SKEW_MS
-    if (isFresh && this.#pending !== undefined) return undefined
-    const published =
-      this.#publishedKey === undefined ? undefined : await storage.get(this.#publishedKey)
-    const isPublished =
-      this.#publishedKey === undefined ||
-      (published && t.tryDecode(t.u32, published)) === newest?.madeHour
-    const areEnough =
-      prekeysLeft > MAILBOX_PREKEYS_LOW || nowMs() - this.#madeAtMs < MAIL_REPLENISH_MS
-    if (isFresh && isPublished && areEnough && !isForeign) return undefined
-    const made = await (isFresh
-      ? replenish(suite, me, dateMs, known, areEnough ? 0 : undefined)
-      : makePrekeys(suite, me, dateMs, known))
+    const { prekeys, publication } = await make(suite, me, dateMs, known, oneTimeCount)
+
     const changes: Changes = new Map()
-    this.#state.setPrekeys(made.prekeys, changes)
-    await storage.commit(changes).catch((problem: unknown) => {
-      // Roll back, or the next attempt would find fresh keys in memory and publish nothing.
+    this.#state.setPrekeys(prekeys, changes)
+    try {
+      await storage.commit(changes)
+    } catch (problem) {
       this.#state.setPrekeys(known, new Map())
       throw problem
-    })
+    }
     this.#madeAtMs = nowMs()
-    return { bytes: made.publication, hour: made.prekeys.signed[0]?.madeHour ?? 0 }
+
+    const { publicKey } = await keyPairOf(suite, prekeys.signed[0] as SignedPrekey)
+    return { bytes: publication, signedPrekey: publicKey, oneTimeCount }
   }
+}
+
+function isRotationDue(newest: SignedPrekey | undefined, dateMs: number): boolean {
+  if (newest === undefined) {
+    return true
+  }
+
+  // A prekey dated in the future was generated while the clock was wrong, and no sender would
+  // accept it.
+  const ageMs = dateMs - newest.madeHour * HOUR_MS
+  return ageMs >= MAIL_PREKEY_ROTATION_MS || ageMs <= -MAIL_CLOCK_SKEW_MS
 }

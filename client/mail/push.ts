@@ -14,6 +14,7 @@ import {
   type Waypost,
 } from '../core/index.ts'
 import { usersOf } from '../users/index.ts'
+import { rememberSubscription } from './push-subscription.ts'
 
 /** A new mailbox can take a few seconds to open, so requests to it are retried. */
 const OPENING_TRIES = 30
@@ -79,6 +80,7 @@ export async function enablePush(
   await Promise.all(
     edges.map((edge) => request(edge, path, { method: 'PUT', body: JSON.stringify({ endpoint }) })),
   )
+  await rememberSubscription(hostOf(waypost, 'mail'), endpoint)
 }
 
 /**
@@ -89,6 +91,7 @@ export async function enablePush(
  */
 export async function disablePush(waypost: Waypost): Promise<void> {
   const { edges, path } = await mailboxOf(waypost, 'disablePush')
+  await rememberSubscription(hostOf(waypost, 'mail'), undefined)
   await Promise.all(edges.map((edge) => request(edge, path, { method: 'DELETE' })))
 }
 

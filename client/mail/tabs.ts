@@ -1,7 +1,7 @@
 // Connects the tabs of one identity and elects a leader among them. The leader owns the mailbox
 // connection, the outbox and the encryption keys. It sends messages on behalf of the other tabs,
-// and forwards received messages to them. In Node, the "tabs" are the clients within one process;
-// other processes have to wait until they are elected.
+// and forwards received messages to them. In Node, the "tabs" are the clients that share a
+// directory, in any number of processes (processes.ts).
 //
 // The leader is whoever holds a lock. A lock alone is not enough in a browser, where a tab can be
 // suspended at any moment and resume much later with stale keys in memory. So there are three
@@ -20,12 +20,14 @@ import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
   type Alarm,
+  type FeatureHost,
   type MailReceipt,
   nowMs,
   type Receipt,
   type Storage,
   setAlarm,
 } from '../core/index.ts'
+import type { DeviceReplacement } from '../users/index.ts'
 import type { OutgoingMessage, ReceivedMessage } from './channel-router.ts'
 
 export type MailedMessage = Omit<OutgoingMessage, 'isConnected' | 'link' | 'signal'>
@@ -42,8 +44,7 @@ export type TabMessage =
   | { readonly kind: 'flushReceipts' | 'receiptsFlushed' }
   /** This tab is the new leader. The other tabs then resend their pending messages to it. */
   | { readonly kind: 'elected' }
-  /** This tab is no longer the leader. */
-  | { readonly kind: 'resigned' }
+  | { readonly kind: 'deviceReplaced'; readonly replacement: DeviceReplacement }
   | { readonly kind: 'send'; readonly message: MailedMessage }
   /** A link delivered this message to one device of the peer. */
   | { readonly kind: 'copy'; readonly message: MailedMessage }
@@ -64,15 +65,55 @@ export interface MailTabs {
   post(message: TabMessage): void
   /** Resolves when this tab has received everything that other tabs have posted so far. */
   drain(): Promise<void>
-  close(): void
+  close(): Promise<void>
+}
+
+/** Tells this Node process, or this worker thread, from the others. */
+const PROCESS_ID = String(Math.random())
+
+/** Opens the channel to this identity's other tabs, and in Node to its other processes. */
+export function connectTabs(
+  host: FeatureHost,
+  device: Promise<string>,
+  receive: (message: TabMessage) => void,
+): MailTabs {
+  const { self, network, storage } = host
+  if (storage.processes === undefined) {
+    return connectByBroadcast(`${self.id} ${network}`, device, receive)
+  }
+
+  let isClosed = false
+  const local = connectByBroadcast(`${self.id} ${network} ${PROCESS_ID}`, device, receive)
+  const failed = host.reportFailure('reaching other processes')
+  const remote = import('./processes.ts')
+    .then(
+      ({ ProcessChannel }) =>
+        new ProcessChannel({ storage, processId: PROCESS_ID, receive, failed }),
+    )
+    .catch(failed)
+
+  return {
+    post: (message) => {
+      if (!isClosed) {
+        local.post(message)
+        void remote.then((channel) => channel?.post(message))
+      }
+    },
+    drain: async () => {
+      await Promise.all([local.drain(), remote.then((channel) => channel?.drain())])
+    },
+    close: async () => {
+      isClosed = true
+      await Promise.all([local.close(), remote.then((channel) => channel?.close())])
+    },
+  }
 }
 
 /**
- * Opens the channel to this identity's other tabs. Messages are tagged with the device id, because
- * one Node process may open the same identity from two directories, which count as separate
- * devices.
+ * Messages are tagged with the device id, because one Node process may open the same identity from
+ * two directories, which count as separate devices.
  */
-export function connectTabs(
+function connectByBroadcast(
   name: string,
   device: Promise<string>,
   receive: (message: TabMessage) => void,
@@ -103,7 +144,7 @@ export function connectTabs(
         draining.push(resolve)
         echo.postMessage([echoId])
       }),
-    close: () => {
+    close: async () => {
       isClosed = true
       echo.close()
       for (const resolve of draining.splice(0)) resolve()
@@ -195,8 +236,7 @@ export class Election {
   #ping(): void {
     if (this.#unansweredPings++ === UNANSWERED_PINGS_MAX) return void this.#campaign(true)
     this.#listener.ping()
-    // In Node, the leader may be another process, which receives no pings and whose lock cannot be
-    // stolen.
+    // In Node, a lock cannot be stolen, so further pings would be of no use.
     if (typeof indexedDB !== 'undefined')
       this.#alarm = setAlarm(nowMs() + PING_INTERVAL_MS, () => this.#ping())
   }

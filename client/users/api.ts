@@ -6,13 +6,15 @@ import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { safetyNumber } from '../../protocol/users/directory.ts'
 import { hostOf, type PeerId, type Waypost } from '../core/index.ts'
-import { usersOf } from './index.ts'
+import { type DeviceReplacement, usersOf } from './index.ts'
 import { request } from './requests.ts'
 
 export { type PasskeyOptions, passkeySecret } from './passkey.ts'
 export { createRecoveryPhrase, recoveryPhraseSecret } from './recovery-phrase.ts'
 
 export { type ReplaceOptions, replaceIdentity } from './replacement.ts'
+
+export type { DeviceReplacement }
 
 /** A user of a closed edge, as returned by `findUser()`. */
 export interface User {
@@ -40,6 +42,11 @@ export interface Device {
    * updated once a day.
    */
   readonly seenAt: Date
+  /**
+   * Set if another device has taken this one's place. It gets no mail, but can come back unless you
+   * remove it.
+   */
+  readonly replacedAt?: Date
 }
 
 /**
@@ -65,18 +72,41 @@ export async function findUser(waypost: Waypost, userId: string): Promise<User> 
  *   console.log(`${name}, last seen ${seenAt}`)
  */
 export async function listDevices(waypost: Waypost): Promise<Device[]> {
-  type Listed = Pick<Device, 'id' | 'name' | 'loginId'> & { enrolledAtMs: number; seenAtMs: number }
+  type Listed = Pick<Device, 'id' | 'name' | 'loginId'> & {
+    enrolledAtMs: number
+    seenAtMs: number
+    replacedAtMs?: number
+  }
   const { devices } = await request<{ devices: Listed[] }>(
     persistentHost(waypost, 'listDevices').edge,
     'v1/devices',
   )
   const current = await usersOf(waypost).deviceId()
-  return devices.map(({ enrolledAtMs, seenAtMs, ...device }) => ({
+  return devices.map(({ enrolledAtMs, seenAtMs, replacedAtMs, ...device }) => ({
     ...device,
     isCurrent: device.id === current,
     enrolledAt: new Date(enrolledAtMs),
     seenAt: new Date(seenAtMs),
+    ...(replacedAtMs !== undefined && { replacedAt: new Date(replacedAtMs) }),
   }))
+}
+
+/**
+ * Calls the listener when one of the user's devices has replaced another, which happens when a
+ * fifth device connects. Returns a function that removes the listener.
+ *
+ * A device that was offline is told when it next connects, so add the listener right after
+ * `connect()`.
+ *
+ * @example
+ * onDeviceReplaced(waypost, ({ device, by }) => console.log(`${by.name} replaced ${device.name}`))
+ */
+export function onDeviceReplaced(
+  waypost: Waypost,
+  listener: (replacement: DeviceReplacement) => void,
+): () => void {
+  persistentHost(waypost, 'onDeviceReplaced')
+  return usersOf(waypost).events.add('deviceReplaced', listener)
 }
 
 /**

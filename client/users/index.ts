@@ -7,9 +7,9 @@ import {
   oncePer,
   type Waypost,
 } from '../core/index.ts'
-import { Users } from './users.ts'
+import { type DeviceReplacement, Users } from './users.ts'
 
-export type { Users }
+export type { DeviceReplacement, Users }
 
 /**
  * Moves the documents to the next identity. `finish` is called with a client of that identity, once

@@ -20,6 +20,7 @@ import {
   checkOptions,
   type EdgeAccess,
   type FeatureHost,
+  Listeners,
   leaseClockMs,
   withLock,
 } from '../core/index.ts'
@@ -66,7 +67,21 @@ type Query = readonly [by: 'userId' | 'peer', value: string]
 
 const keyOf = ([by, value]: Query) => `${by}/${toBase64url(utf8(`=${value}`))}`
 
+/** A device has taken over the mailbox of another, as reported by `onDeviceReplaced()`. */
+export interface DeviceReplacement {
+  /** The device that gets no more mail until it connects again. */
+  readonly device: { readonly id: string; readonly name: string }
+  /** The device that has taken its place. */
+  readonly by: { readonly id: string; readonly name: string }
+  readonly at: Date
+}
+
+interface UsersEvents {
+  deviceReplaced(replacement: DeviceReplacement): void
+}
+
 export class Users {
+  readonly events = new Listeners<UsersEvents>('users', ['deviceReplaced'])
   /** Resolves when `connect()` may, and rejects if it must. */
   readonly ready: Promise<void>
   readonly #host: FeatureHost
@@ -209,7 +224,7 @@ export class Users {
 
   async #start(): Promise<void> {
     const { client, edges } = this.#host
-    checkOptions('connect: replace', client.replace, ['identity', 'device', 'note'])
+    checkOptions('connect: replace', client.replace, ['identity', 'note'])
     const [isRemoved, seen, stored] = await Promise.all([
       this.#read('removed'),
       this.#host.storage.list('userId/'),
@@ -286,7 +301,6 @@ export class Users {
       keys: await publishedKeys(this.#host),
       replaces: replace?.identity ? 'any' : (this.#user?.previousIds ?? []),
       note: replace?.note ? toBase64url(replace.note) : this.#user?.note,
-      replacesDevice: replace?.device === true,
     }
     const init = { method: 'PUT', body: JSON.stringify(body), withNewToken }
     const { user } = await request<Enrolment>(edge, 'v1/users/me', init)

@@ -1,87 +1,19 @@
-// Tracks when a mailbox's owner was last seen. This file stores the owner's device list, and
-// detects abandoned mailboxes so that their storage and metrics can be deleted.
+// Tracks when a mailbox's owner was last seen, and detects abandoned mailboxes so that their
+// storage and metrics can be deleted.
 
 import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { ownerCost } from '../../protocol/mail/cost.ts'
-import {
-  type ListedDevice,
-  mailboxObjectName,
-  type NewDevice,
-  NO_REMOVALS,
-  parseMailboxName,
-  type Removals,
-  slotFor,
-} from '../../protocol/mail/mailbox/devices.ts'
+import { mailboxObjectName, parseMailboxName } from '../../protocol/mail/mailbox/devices.ts'
 import { MAILBOX_ABANDONED_MS } from '../../protocol/mail/mailbox/limits.ts'
 import type { Alarm } from '../core/alarm.ts'
 import type { MetricsReporter } from '../core/metrics-reporter.ts'
+import { DeviceRegistry } from './device-registry.ts'
 
 /**
  * The time of the owner's last connection is stored only to this precision, because each update
  * costs a row write.
  */
 const EXPIRY_PRECISION_MS = 7 * 24 * 3_600_000
-
-const DEVICES_KEY = 'devices'
-/** A device's last-seen time is only rewritten after this long, to save row writes. */
-export const SEEN_PRECISION_MS = 3_600_000
-
-export function storedDevices({ kv }: DurableObjectStorage): readonly ListedDevice[] {
-  return kv.get<ListedDevice[]>(DEVICES_KEY) ?? []
-}
-
-const REMOVALS_KEY = 'removals'
-const REMOVED_MAX = 64
-
-export const storedRemovals = ({ kv }: DurableObjectStorage) =>
-  kv.get<Removals>(REMOVALS_KEY) ?? NO_REMOVALS
-
-export function storedSlot(storage: DurableObjectStorage, id: string, device: NewDevice) {
-  return slotFor(storedDevices(storage), id, device, Date.now(), storedRemovals(storage))
-}
-
-/**
- * Adds a device or updates its last-seen time. `hasEvicted` is true if the device took over another
- * device's slot.
- */
-export function storeDevice(
-  storage: DurableObjectStorage,
-  id: string,
-  device: NewDevice,
-  nowMs: number,
-) {
-  const slot = storedSlot(storage, id, device)
-  if (typeof slot === 'string') return slot
-  const devices = [...storedDevices(storage)]
-  const before = devices[slot]
-  const listed = before?.id === id ? before : { id, name: device.name ?? '', enrolledAtMs: nowMs }
-  devices[slot] = { ...listed, loginId: device.loginId, seenAtMs: nowMs }
-  storage.kv.put(DEVICES_KEY, devices)
-  return { slot, hasEvicted: before !== undefined && before.id !== id }
-}
-
-/** Returns the slot that the device had, or -1 if it is not listed. */
-export function storeRemoval(
-  storage: DurableObjectStorage,
-  id: string,
-  issuedAtMs: number,
-  isSelf: boolean,
-) {
-  const devices = storedDevices(storage)
-  const slot = devices.findIndex((device) => device.id === id)
-  // A device that has signed itself out may still be hostile, so removing it again counts as a
-  // removal.
-  if (slot < 0) return slot
-  const removed = { ...(devices[slot] as ListedDevice), isRemoved: true, seenAtMs: Date.now() }
-  storage.kv.put(DEVICES_KEY, devices.with(slot, removed))
-  const { ids, tokensFromMs, atMs } = storedRemovals(storage)
-  storage.kv.put(REMOVALS_KEY, {
-    ids: [...new Set([...ids, id])].slice(-REMOVED_MAX),
-    tokensFromMs: Math.max(tokensFromMs, issuedAtMs),
-    atMs: isSelf ? (atMs ?? 0) : Date.now(),
-  })
-  return slot
-}
 
 export interface MailboxNamespace {
   getByName(name: string): { opened(): Promise<boolean> }
@@ -159,7 +91,8 @@ export class MailboxExpiry {
       this.#ctx.id.name !== mailboxObjectName(mailbox.network, mailbox.id)
     )
       return false
-    for (let slot = 1; slot < storedDevices(this.#ctx.storage).length; slot++)
+    const { devices } = new DeviceRegistry(this.#ctx.storage).roster
+    for (let slot = 1; slot < devices.length; slot++)
       if (
         await this.#mailboxes
           .getByName(mailboxObjectName(mailbox.network, mailbox.id, slot))

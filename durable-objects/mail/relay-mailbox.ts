@@ -9,6 +9,7 @@
 // put is on disk.
 
 import type { PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
+import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
@@ -33,6 +34,7 @@ import {
 } from '../../protocol/mail/cost.ts'
 import { readHead, splitPublication } from '../../protocol/mail/crypto/prekey-publication.ts'
 import {
+  ANNOUNCEMENTS_HEADER,
   encodeMail,
   HELLO_HEADER,
   helloOf,
@@ -43,11 +45,12 @@ import {
 import { MAIL_UNREADABLE_MAX } from '../../protocol/mail/limits.ts'
 import { type MailboxSettings, mailboxConfig } from '../../protocol/mail/mailbox/config.ts'
 import { SEQ_LIMIT } from '../../protocol/mail/mailbox/cursor.ts'
-import {
-  type MailboxAddress,
-  type NewDevice,
-  parseMailboxName,
-} from '../../protocol/mail/mailbox/devices.ts'
+import type {
+  Admission,
+  DeviceRemoval,
+  DeviceRequest,
+} from '../../protocol/mail/mailbox/device-roster.ts'
+import { type MailboxAddress, parseMailboxName } from '../../protocol/mail/mailbox/devices.ts'
 import { MAILBOX_FRAME_BYTES_MAX, MAILBOX_PREKEYS_LOW } from '../../protocol/mail/mailbox/limits.ts'
 import { MailboxMachine } from '../../protocol/mail/mailbox/machine.ts'
 import { PrekeyDispenser } from '../../protocol/mail/mailbox/prekey-dispenser.ts'
@@ -77,16 +80,8 @@ import {
   type Upgrade,
 } from '../core/sockets.ts'
 import { sendTo } from '../core/websocket.ts'
-import {
-  MailboxExpiry,
-  type MailboxNamespace,
-  SEEN_PRECISION_MS,
-  storeDevice,
-  storedDevices,
-  storedRemovals,
-  storedSlot,
-  storeRemoval,
-} from './lifecycle.ts'
+import { DeviceRegistry } from './device-registry.ts'
+import { MailboxExpiry, type MailboxNamespace } from './lifecycle.ts'
 import { ProofVerifier } from './proof-verifier.ts'
 import { Pusher, type PushSettings } from './push.ts'
 import { mailboxTables, SqliteEnvelopeStore, SqliteOwnerStore } from './sqlite-store.ts'
@@ -141,6 +136,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   readonly #expiry: MailboxExpiry
   readonly #owner = new SqliteOwnerStore(this.#tables, this.ctx.storage.kv)
   readonly #alarm = new Alarm(this.ctx, this.#tables.read() !== undefined)
+  readonly #registry = new DeviceRegistry(this.ctx.storage)
   readonly #proofs: ProofVerifier
   readonly #prekeys = new PrekeyDispenser(this.#owner)
   readonly #reporter: MetricsReporter
@@ -193,9 +189,11 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     } as const
     const head = this.#owner.prekeyHead()
     const publicKey = head && readHead(head)?.publicKey
+    const announcements = upgrade.headers.get(ANNOUNCEMENTS_HEADER)?.match(/[^,]+/g) ?? []
     this.#sendToOwner([
       encodeMail(ready),
       ...(publicKey ? [encodeMail({ kind: 'signedPrekey', publicKey })] : []),
+      ...announcements.flatMap((text) => fromBase64url(text) ?? []),
     ])
     this.#pusher.ownerConnected()
     this.#receive({ kind: 'hello', window: hello, cursor: hello.cursor })
@@ -233,7 +231,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     if (!this.#owner.opened || this.#machine.wakeAtMs !== undefined) return
     await this.#expiry.check(this.sockets.all.size > 0 || this.#verifying > 0, () => {
       this.#loadedMachine = undefined
-      return this.#tables.deleteAll()
+      return this.#registry.preserveRemovals(() => this.#tables.deleteAll())
     })
   }
 
@@ -350,14 +348,19 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     this.#owner.setAccess(rules)
   }
 
+  roster() {
+    return this.#registry.roster
+  }
+
   devices() {
-    return this.#owner.opened ? storedDevices(this.ctx.storage) : []
+    return this.#owner.opened ? this.roster().devices : []
   }
 
   /** Returns everything that senders are told about the identity. */
   listing() {
     const unreadable = this.ctx.storage.kv.get<string[]>(UNREADABLE_KEY) ?? []
-    return { all: this.devices(), removedAtMs: storedRemovals(this.ctx.storage).atMs, unreadable }
+    const { devices, removedAtMs } = this.roster()
+    return { all: devices, removedAtMs, unreadable }
   }
 
   async noteUnreadable(ids: readonly string[], payer?: Payer): Promise<void> {
@@ -366,32 +369,38 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     this.ctx.storage.kv.put(UNREADABLE_KEY, all.slice(-MAIL_UNREADABLE_MAX))
   }
 
-  async addDevice(id: string, payer?: Payer, device: NewDevice = {}) {
-    const slot = storedSlot(this.ctx.storage, id, device)
-    if (typeof slot === 'string') return slot
-    await this.#open(payer)
-    const devices = storedDevices(this.ctx.storage)
-    if (devices[slot]?.id !== id) await this.#budget.pay(payer, NEW_DEVICE_COST)
-    else {
-      // A known device must always be able to read its mail, so if its budget is used up we just
-      // skip updating its last-seen time.
-      const isNewLogin = devices[slot]?.loginId !== device.loginId
-      const isDue = isNewLogin || Date.now() - (devices[slot]?.seenAtMs ?? 0) >= SEEN_PRECISION_MS
-      const isPaid = isDue && (await this.#budget.tryToPay(payer, ownerCost(1)))
-      if (!isPaid) return { slot, hasEvicted: false }
+  async addDevice(request: DeviceRequest, payer?: Payer): Promise<Admission> {
+    const preview = this.#registry.preview(request)
+    if (preview.kind === 'refused') {
+      return preview
     }
-    return storeDevice(this.ctx.storage, id, device, Date.now())
+
+    await this.#open(payer)
+    if (preview.kind !== 'known') {
+      await this.#budget.pay(payer, NEW_DEVICE_COST)
+      return this.#registry.admit(request)
+    }
+
+    // A known device must always be able to read its mail, so if its budget is used up we just skip
+    // updating its last-seen time.
+    const isPaid = preview.needsWrite && (await this.#budget.tryToPay(payer, ownerCost(1)))
+    return isPaid ? this.#registry.admit(request) : preview
   }
 
-  removeDevice(id: string, issuedAtMs: number, isSelf: boolean): number {
-    return storeRemoval(this.ctx.storage, id, issuedAtMs, isSelf)
+  removeDevice(removal: DeviceRemoval): number {
+    return this.#owner.opened ? this.#registry.remove(removal) : -1
+  }
+
+  /** Passes a frame on to the owner, if it is connected. */
+  announce(frame: Uint8Array): void {
+    this.#sendToOwner([frame])
   }
 
   /**
-   * Called when this mailbox's device has been removed. Closes its socket, and deletes everything
-   * that was stored for it.
+   * Called when this mailbox's device has been removed or replaced. Closes its socket, and deletes
+   * everything that was stored for it.
    */
-  vacate(reason: 'device-removed' | 'identity-replaced'): void {
+  vacate(reason: 'device-removed' | 'identity-replaced' | 'superseded'): void {
     for (const socket of this.sockets.all.keys()) this.sockets.close(socket, reason)
     if (!this.#owner.opened) return
     if (reason === 'identity-replaced') this.ctx.storage.kv.put(REPLACED_KEY, true)

@@ -3,15 +3,15 @@
 // later, so reading, acknowledging and deleting mail are always free.
 
 import { DAY_MS, KIB } from '../core/base/units.ts'
+import { RETENTION_DAYS_MAX } from '../core/edge/budget/limits.ts'
 import type { Cost } from '../core/edge/budget/machine.ts'
 import { MAIL_TTL_MAX_MS } from './limits.ts'
-import { MAILBOX_ABANDONED_MS } from './mailbox/limits.ts'
 
 /** The cost of data that the owner stores. Such data is retained until the mailbox is abandoned. */
 export const ownerCost = (rows: number, bytes = 0): Cost => ({
   rows,
   bytes,
-  retentionDays: MAILBOX_ABANDONED_MS / DAY_MS,
+  retentionDays: RETENTION_DAYS_MAX,
 })
 
 /**
@@ -20,10 +20,10 @@ export const ownerCost = (rows: number, bytes = 0): Cost => ({
  */
 export const NEW_MAILBOX_COST = ownerCost(16, 32 * KIB)
 /**
- * The cost of adding a device. It covers updating the device list, and deleting the prekeys and
- * push subscription of any device that is evicted.
+ * The cost of adding a device. It covers updating the device list, deleting the prekeys and
+ * push subscription of any device that is replaced, and recording its own removal later.
  */
-export const NEW_DEVICE_COST = ownerCost(4)
+export const NEW_DEVICE_COST = ownerCost(6)
 /**
  * The cost of handing out a one-time prekey. It covers updating the remaining prekeys and recording
  * who took the prekey.

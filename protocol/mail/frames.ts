@@ -27,6 +27,7 @@ export const MAIL_FRAME = {
   ack: 0x66,
   prekeysLeft: 0x67,
   signedPrekey: 0x68,
+  deviceReplaced: 0x69,
 } as const
 
 /** The ways in which a sender can prove that it may write to a mailbox. */
@@ -51,6 +52,7 @@ export type MailRefusal = (typeof MAIL_REFUSALS)[number]
 
 export const priorityCodec = t.oneOf(...PRIORITIES)
 const envelopeId = t.bytes(ENVELOPE_ID_BYTES)
+const namedDevice = t.record({ id: t.sized(t.text, t.u8), name: t.sized(t.text, t.u8) })
 
 export const MAIL_CODEC = t.union(
   {
@@ -83,11 +85,14 @@ export const MAIL_CODEC = t.union(
      * own.
      */
     signedPrekey: { publicKey: t.rest },
+    /** One of the owner's devices has taken the slot of another. Repeated on each connection. */
+    deviceReplaced: { atMs: t.u48, device: namedDevice, by: namedDevice },
   },
   { numbers: MAIL_FRAME },
 )
 export type MailFrame = t.Infer<typeof MAIL_CODEC>
 export type HelloFrame = Extract<MailFrame, { kind: 'hello' }>
+export type DeviceReplacedFrame = Extract<MailFrame, { kind: 'deviceReplaced' }>
 export type EnvelopeFrame = Extract<MailFrame, { kind: 'envelope' }>
 
 const PROOF = t.union(
@@ -158,6 +163,9 @@ const MAIL_SUBPROTOCOL_PREFIX = 'waypost.mail.'
 
 /** The header in which the Worker forwards the owner's hello after checking the pass. */
 export const HELLO_HEADER = 'x-waypost-hello'
+
+/** The header with frames that the mailbox sends after `ready`, as a list in base64url. */
+export const ANNOUNCEMENTS_HEADER = 'x-waypost-announcements'
 
 /** Returns the WebSocket subprotocols that an owner offers when it opens its mailbox's socket. */
 export function mailSubprotocols(hello: HelloFrame, pass: string): string[] {

@@ -74,10 +74,10 @@ export const MAIL_TTL_MAX_MS = 2_592_000_000
  */
 export const MAIL_ONE_TIME_MAX = 64
 /**
- * How long a signed prekey is valid. A peer that stays offline for longer cannot receive mail from
- * new senders.
+ * How long a signed prekey is valid, and so how long a peer can be offline and still be written to.
+ * This does not delay erasure, because the owner replaces an old prekey as soon as it is online.
  */
-export const MAIL_PREKEY_MS = 30 * 24 * 3_600_000
+export const MAIL_PREKEY_MS = 365 * 24 * 3_600_000
 /**
  * How often an online owner publishes a new signed prekey. If a prekey is stolen, rotation limits
  * how long new sessions keep using it.
@@ -138,7 +138,7 @@ export const MAIL_SKIPPED_MAX = 1_000
 export const MAIL_CHAINS_MAX = 6
 /**
  * Maximum number of devices per identity. A sender has to encrypt one envelope for each device. At
- * the limit, a new device evicts the least recently seen one.
+ * the limit, a new device replaces one that is offline (mailbox/device-roster.ts).
  */
 export const MAIL_DEVICES_MAX = 4
 /**

@@ -22,6 +22,7 @@ import { framesOf } from '../core/wire/batch.ts'
 import { WIRE_VERSION } from '../core/wire/frame-registry.ts'
 import { encode, type Frame, tryDecode } from '../core/wire/frames.ts'
 import {
+  type DeviceReplacedFrame,
   type EnvelopeFrame,
   encodeMail,
   type HelloFrame,
@@ -61,6 +62,7 @@ export interface MailboxListener {
   prekeysLeft(left: number): void
   /** Called after `ready`, with the signed prekey that the mailbox gives to senders. */
   signedPrekey?(publicKey: Uint8Array): void
+  deviceReplaced?(frame: DeviceReplacedFrame): void
   dropped(reason: DropReason): void
 }
 
@@ -164,6 +166,7 @@ export class MailboxClient {
     }
     if (frame.kind === 'prekeysLeft') return this.#listener.prekeysLeft(frame.left)
     if (frame.kind === 'signedPrekey') return this.#listener.signedPrekey?.(frame.publicKey)
+    if (frame.kind === 'deviceReplaced') return this.#listener.deviceReplaced?.(frame)
     if (frame.kind === 'pass') return this.#socket.passRenewed(frame.pass)
     if (frame.kind !== 'envelope') return this.#listener.dropped('unexpected')
 

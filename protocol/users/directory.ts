@@ -109,8 +109,6 @@ export interface EnrolRequest {
    */
   readonly replaces: 'any' | readonly PeerId[]
   readonly note?: string | undefined
-  /** Whether to remove the least recently seen device if the user has too many. */
-  readonly replacesDevice: boolean
 }
 
 /** A caller whose token and pass the edge has verified. */

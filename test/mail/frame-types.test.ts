@@ -16,6 +16,7 @@ const FRAMES_EVER = {
   102: 'ack',
   103: 'prekeysLeft',
   104: 'signedPrekey',
+  105: 'deviceReplaced',
 }
 
 describeNumbers([

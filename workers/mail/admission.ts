@@ -5,12 +5,13 @@
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import {
-  type DeviceRefusal,
-  type ListedDevice,
-  mailboxObjectName,
-  type NewDevice,
-} from '../../protocol/mail/mailbox/devices.ts'
+import type {
+  Admission,
+  DeviceRemoval,
+  DeviceRequest,
+  DeviceRoster,
+} from '../../protocol/mail/mailbox/device-roster.ts'
+import { type ListedDevice, mailboxObjectName } from '../../protocol/mail/mailbox/devices.ts'
 import type {
   AccessRules,
   Page,
@@ -51,14 +52,12 @@ export interface MailboxStub extends LeaseStub {
     unreadable: string[]
   }>
   noteUnreadable(ids: readonly string[], payer: Payer): Promise<void>
-  addDevice(
-    id: string,
-    payer: Payer,
-    device?: NewDevice,
-  ): Promise<{ readonly slot: number; readonly hasEvicted: boolean } | DeviceRefusal>
+  roster(): Promise<DeviceRoster>
+  addDevice(request: DeviceRequest, payer: Payer): Promise<Admission>
   /** Returns the slot that the device had, or -1. */
-  removeDevice(id: string, issuedAtMs: number, isSelf: boolean): Promise<number>
-  vacate(reason: 'device-removed' | 'identity-replaced'): Promise<void>
+  removeDevice(removal: DeviceRemoval): Promise<number>
+  announce(frame: Uint8Array): Promise<void>
+  vacate(reason: 'device-removed' | 'identity-replaced' | 'superseded'): Promise<void>
   deletePrekeys(): Promise<void>
   subscribe(subscription: Subscription | null): Promise<void>
 }

@@ -1,82 +1,126 @@
-// Adds devices to an identity's list and removes them. The list is stored in the identity's first
-// mailbox, and the users feature serves it.
+// Adds devices to an identity's list, replaces them and removes them. The list is stored in the
+// identity's first mailbox, and the users feature serves it.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import { encodeMail } from '../../protocol/mail/frames.ts'
 import {
-  deviceName,
-  leastRecentlySeen,
-  mailboxObjectName,
-} from '../../protocol/mail/mailbox/devices.ts'
+  type Admission,
+  type Replacement,
+  removableDevices,
+  replacementsFor,
+} from '../../protocol/mail/mailbox/device-roster.ts'
+import { deviceName, mailboxObjectName } from '../../protocol/mail/mailbox/devices.ts'
 import { payerOf } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
-import { type DeviceStore, issuedAtMs, refusalOf, revokeTokens } from '../users/index.ts'
-import { type Bindings, type MailboxStub, mailboxOf } from './admission.ts'
+import { type DeviceStore, issuedAtMs, refusalOf } from '../users/index.ts'
+import type { Bindings, MailboxStub } from './admission.ts'
 
 const mailbox = (c: EdgeContext, owner: PeerId, slot = 0) =>
   (c.env as Bindings).MAILBOXES.getByName(mailboxObjectName(c.get('network'), owner, slot))
 
-/** Resolves to the device's slot, or to the reason why it gets none. */
-async function addDevice(c: EdgeContext, owner: PeerId, id: string) {
-  const added = await mailbox(c, owner).addDevice(id, await payerOf(c), {
+const encodeAnnouncement = (replacement: Replacement) =>
+  encodeMail({ kind: 'deviceReplaced', ...replacement })
+
+async function addDevice(c: EdgeContext, owner: PeerId, id: string): Promise<Admission> {
+  const payer = await payerOf(c)
+  const request = {
+    id,
     name: deviceName(c.req.header('User-Agent') ?? ''),
     loginId: c.get('access')?.loginId,
     issuedAtMs: c.get('userId') === undefined ? undefined : issuedAtMs(c),
-  })
-  if (typeof added === 'string') return added
-  // The new device could not decrypt messages sent to the evicted device's prekeys.
-  if (added.hasEvicted) await mailbox(c, owner, added.slot).deletePrekeys()
-  return added.slot
+  }
+
+  // Only a full list is worth the requests that find out which devices are offline.
+  let admission = await mailbox(c, owner).addDevice({ ...request, offlineIds: [] }, payer)
+  if (admission.kind === 'refused' && admission.reason === 'too-many-devices') {
+    const offlineIds = await findOfflineDevices(c, owner)
+    admission = await mailbox(c, owner).addDevice({ ...request, offlineIds }, payer)
+  }
+
+  if (admission.kind === 'reused') {
+    // The envelopes stay, because they were kept for the user's next login.
+    await mailbox(c, owner, admission.slot).deletePrekeys()
+  }
+
+  if (admission.kind === 'replaced') {
+    await mailbox(c, owner, admission.slot).vacate('superseded')
+
+    const frame = encodeAnnouncement(admission.replacement)
+    const slots = [...admission.roster.devices.keys()]
+    await Promise.all(slots.map((slot) => mailbox(c, owner, slot).announce(frame)))
+  }
+
+  return admission
+}
+
+async function findOfflineDevices(c: EdgeContext, owner: PeerId): Promise<string[]> {
+  const all = await mailbox(c, owner).devices()
+  const isOffline = await Promise.all(
+    all.map((_, slot) => mailbox(c, owner, slot).isOwnerOffline()),
+  )
+
+  return all.filter((_, slot) => isOffline[slot]).map(({ id }) => id)
+}
+
+interface RegisteredDevice {
+  readonly stub: MailboxStub
+  /** A frame for each replacement that the device may have missed while it was offline. */
+  readonly announcements: readonly Uint8Array[]
 }
 
 /**
  * Like `deviceMailbox`, but registers the device if it is new. Call this only for the authenticated
  * owner.
  */
-export async function registerDevice(c: EdgeContext): Promise<MailboxStub | Response> {
+export async function registerDevice(c: EdgeContext): Promise<RegisteredDevice | Response> {
+  const owner = c.req.param('id') as PeerId
   const device = c.req.query('device')
-  const slot = device === undefined ? 0 : await addDevice(c, c.req.param('id') as PeerId, device)
-  return typeof slot === 'string' ? refuse(c, ...refusalOf(slot)) : mailboxOf(c, slot).stub
-}
+  if (device === undefined) {
+    return { stub: mailbox(c, owner), announcements: [] }
+  }
 
-/**
- * The list records when each device connected, so one that has stayed connected can look like the
- * oldest while it is in use.
- */
-async function deviceToReplace(c: EdgeContext, owner: PeerId): Promise<string> {
-  const all = await mailbox(c, owner).devices()
-  const isOffline = await Promise.all(
-    all.map((_, slot) => mailbox(c, owner, slot).isOwnerOffline()),
-  )
-  const offline = all.filter((_, slot) => isOffline[slot])
-  return leastRecentlySeen(offline.length > 0 ? offline : all).id
+  const admission = await addDevice(c, owner, device)
+  if (admission.kind === 'refused') {
+    return refuse(c, ...refusalOf(admission.reason))
+  }
+
+  const { roster, slot } = admission
+  const announcements = replacementsFor(roster, slot).map(encodeAnnouncement)
+  return { stub: mailbox(c, owner, slot), announcements }
 }
 
 export const devices: DeviceStore = {
-  list: async (c, owner) =>
-    (await mailbox(c, owner).devices()).filter(({ isRemoved }) => !isRemoved),
-  async add(c, owner, device, mayReplace) {
-    const slot = await addDevice(c, owner, device)
-    if (slot !== 'too-many-devices' || !mayReplace)
-      return typeof slot === 'string' ? slot : undefined
-    await revokeTokens(c)
-    await devices.remove(c, owner, await deviceToReplace(c, owner), 'device-removed')
-    return devices.add(c, owner, device, false)
+  async list(c, owner) {
+    const roster = await mailbox(c, owner).roster()
+    return removableDevices(roster).map(({ isRegular: _, ...device }) => device)
   },
+
+  async add(c, owner, device) {
+    const admission = await addDevice(c, owner, device)
+    return admission.kind === 'refused' ? admission.reason : undefined
+  },
+
   async remove(c, owner, device, reason) {
-    const revokedAtMs = c.get('access')?.issuedAt?.getTime() ?? 0
-    const slot = await mailbox(c, owner).removeDevice(
-      device,
-      revokedAtMs,
-      c.req.query('isSelf') === '1',
-    )
-    if (slot >= 0) await mailbox(c, owner, slot).vacate(reason)
+    const slot = await mailbox(c, owner).removeDevice({
+      id: device,
+      issuedAtMs: c.get('access')?.issuedAt?.getTime() ?? 0,
+      isSelf: c.req.query('isSelf') === '1',
+      isUser: c.get('userId') !== undefined,
+    })
+
+    if (slot >= 0) {
+      await mailbox(c, owner, slot).vacate(reason)
+    }
   },
+
   async retire(c, owner) {
     // The first mailbox takes the requests that name no device, so it must refuse them even if its
     // own device was removed earlier.
     await mailbox(c, owner).vacate('identity-replaced')
-    for (const { id } of await devices.list(c, owner))
+
+    for (const { id } of await devices.list(c, owner)) {
       await devices.remove(c, owner, id, 'identity-replaced')
+    }
   },
 }

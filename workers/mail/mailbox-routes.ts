@@ -21,7 +21,12 @@ import {
   senderSource,
   verifyProofOfWork,
 } from '../../protocol/mail/crypto/put-proof.ts'
-import { encodeMail, HELLO_HEADER, offeredHello } from '../../protocol/mail/frames.ts'
+import {
+  ANNOUNCEMENTS_HEADER,
+  encodeMail,
+  HELLO_HEADER,
+  offeredHello,
+} from '../../protocol/mail/frames.ts'
 import { ACCESS_KEY_BYTES } from '../../protocol/mail/limits.ts'
 import { activeDevices } from '../../protocol/mail/mailbox/devices.ts'
 import { MAILBOX_ACCESS_KEYS_MAX } from '../../protocol/mail/mailbox/limits.ts'
@@ -205,9 +210,17 @@ async function openMailbox(c: EdgeContext): Promise<Response> {
   const hello = offeredHello(c.req.header('Sec-WebSocket-Protocol'))
   if (hello === undefined) return refuseUpgrade(c.req.raw, 'bad-request')
   if (hello.version !== WIRE_VERSION) return refuseUpgrade(c.req.raw, 'version-mismatch')
-  const headers = { [HELLO_HEADER]: toBase64url(encodeMail(hello)) }
-  const stub = await registerDevice(c)
-  return stub instanceof Response ? stub : stub.fetch(await socketRequest(c, headers))
+
+  const device = await registerDevice(c)
+  if (device instanceof Response) {
+    return device
+  }
+
+  const headers = {
+    [HELLO_HEADER]: toBase64url(encodeMail(hello)),
+    [ANNOUNCEMENTS_HEADER]: device.announcements.map(toBase64url).join(),
+  }
+  return device.stub.fetch(await socketRequest(c, headers))
 }
 
 async function listDevices(c: EdgeContext): Promise<Response> {
@@ -291,9 +304,9 @@ async function drawPrekeys(c: EdgeContext): Promise<Response> {
 
 async function setAccess(c: EdgeContext): Promise<Response> {
   const { keys, strangers } = c.get('body') as s.TypeOf<typeof AccessRulesBody>
-  const stub = await registerDevice(c)
-  if (stub instanceof Response) return stub
-  await stub.setAccess(
+  const device = await registerDevice(c)
+  if (device instanceof Response) return device
+  await device.stub.setAccess(
     { keys: keys.flatMap((key) => fromBase64url(key) ?? []), strangers },
     await payerOf(c),
   )

@@ -20,7 +20,10 @@ const ERRORS = {
   'identity-replaced': [403, 'this identity has been replaced'],
   'not-allowed': [403, 'replacing an identity needs a token with `mayReplaceIdentity: true`'],
   'device-removed': [403, 'this device has been removed'],
-  'too-many-devices': [409, 'this user already has the maximum number of devices'],
+  'too-many-devices': [
+    409,
+    'this user already has the maximum number of devices, and all are online',
+  ],
   'token-stale': [
     403,
     'this needs a token that was issued (`iat`) within five minutes, and after the last removal of a device',

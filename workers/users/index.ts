@@ -32,7 +32,7 @@ import {
   type UserRefusal,
 } from './admission.ts'
 
-export { issuedAtMs, refusalOf, revokeTokens }
+export { issuedAtMs, refusalOf }
 
 const Device = s.object(
   {
@@ -41,6 +41,7 @@ const Device = s.object(
     loginId: s.optional<string | undefined>(s.text()),
     enrolledAtMs: s.ms,
     seenAtMs: s.ms,
+    replacedAtMs: s.optional(s.described('When another device took its mailbox', s.ms)),
   },
   'Device',
 )
@@ -52,12 +53,7 @@ const Device = s.object(
 export interface DeviceStore {
   list(c: EdgeContext, owner: PeerId): Promise<readonly s.TypeOf<typeof Device>[]>
   /** Adds a device, unless it is listed already. Resolves to the reason if it is refused. */
-  add(
-    c: EdgeContext,
-    owner: PeerId,
-    device: string,
-    mayReplace: boolean,
-  ): Promise<UserRefusal | undefined>
+  add(c: EdgeContext, owner: PeerId, device: string): Promise<UserRefusal | undefined>
   /** Removes a device, deletes its mail, and closes its mailbox's socket with `reason`. */
   remove(
     c: EdgeContext,
@@ -124,7 +120,6 @@ const routes: Routes = {
       s.object({
         device: s.peerId,
         replaces: s.anyOf(s.only('any'), s.list(s.peerId, { maxItems: PREVIOUS_IDS_MAX })),
-        replacesDevice: s.flag,
         note,
         keys,
       }),
@@ -203,7 +198,9 @@ async function findUser(c: EdgeContext): Promise<Response> {
     ? shardOf(c, userId).entry(userId)
     : ownerOf(c, peer as PeerId))
   const devices = entry && withDevice ? await devicesOf(c)?.list(c, entry.id) : undefined
-  const deviceId = devices?.toSorted((a, b) => b.seenAtMs - a.seenAtMs)[0]?.id
+  const deviceId = devices
+    ?.filter(({ replacedAtMs }) => replacedAtMs === undefined)
+    .sort((a, b) => b.seenAtMs - a.seenAtMs)[0]?.id
   if (peer !== undefined && !byPeer) return c.json({ deviceId })
   return c.json({
     user: entry && { userId: entry.userId, id: entry.id, previousIds: entry.previousIds },
@@ -234,7 +231,7 @@ async function enrolCaller(c: EdgeContext): Promise<Response> {
   // A repeated request finishes a replacement that was interrupted here.
   if (previousId !== undefined && (before?.id !== id || request.replaces === 'any'))
     await devices?.retire(c, previousId)
-  const refusal = await devices?.add(c, id, request.device, request.replacesDevice)
+  const refusal = await devices?.add(c, id, request.device)
   if (refusal !== undefined) return refuse(c, ...refusalOf(refusal))
   return c.json({ user: { userId, id, previousIds: entry.previousIds, note: entry.note } })
 }

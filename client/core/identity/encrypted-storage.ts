@@ -3,6 +3,8 @@
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { identityError } from '../../../protocol/core/base/identity-errors.ts'
+import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import type { SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import {
   decodeEntry,
@@ -11,7 +13,7 @@ import {
   entryEncryption,
 } from '../../../protocol/core/identity/storage/entry-encryption.ts'
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
-import type { Changes, Entry, EntryRange, LockOptions, Storage } from './storage.ts'
+import type { Changes, Entry, EntryRange, LockOptions, Processes, Storage } from './storage.ts'
 
 /**
  * An identity as it is stored on a device. Decrypting `sealed` requires `key`, which browsers do
@@ -25,8 +27,14 @@ export interface StoredIdentity {
   readonly key: SubtleKey
 }
 
-/** The storage of one identity on this device. All failures are `storage-failed`. */
+/**
+ * The storage of one identity on this device. Calls fail with `storage-evicted` if it has been
+ * deleted, and otherwise with `storage-failed`.
+ */
 export interface Database {
+  /** Called when the database turns out to have been deleted, before any call fails for that. */
+  onEvicted?: (error: WaypostError) => void
+  readonly processes?: Processes
   identity(): Promise<StoredIdentity | 'damaged' | undefined>
   /**
    * Stores the identity. Resolves to false if another tab or process stored one first, unless
@@ -69,6 +77,13 @@ export async function attempt<Result>(
   }
 }
 
+/** Tells the database's owner that it has been deleted, and returns the error to throw. */
+export function reportEviction(database: Database): WaypostError {
+  const error = identityError('storage-evicted', 'the data stored on this device has been deleted')
+  database.onEvicted?.(error)
+  return error
+}
+
 /** A fencing token. See `Storage.fence`. */
 export interface Fence {
   readonly name: string
@@ -106,10 +121,10 @@ export async function encryptedStorage(
   const closing = new AbortController()
   const locks = new Set<() => void>()
   /** Commits take effect in the order they are called, and each read sees the commits before it. */
-  let commits: Promise<unknown> = Promise.resolve()
+  const commits = new SerialQueue()
   const read = async <Result>(work: () => Promise<Result>): Promise<Result> => {
     closing.signal.throwIfAborted()
-    await commits
+    await commits.settled()
     return work().catch((problem) => {
       closing.signal.throwIfAborted() // The database was closed meanwhile.
       throw problem
@@ -120,9 +135,11 @@ export async function encryptedStorage(
     work: (input: Input) => Promise<Result>,
   ) => {
     closing.signal.throwIfAborted()
-    const [preparing, earlier] = [prepare(), commits]
-    const writing = Promise.all([preparing, earlier]).then(([input]) => work(input))
-    commits = Promise.allSettled([earlier, writing]).then(() => {}) // The caller gets the error.
+
+    // Encryption starts at once, and overlaps with the earlier commits.
+    const preparing = prepare()
+    const writing = commits.run(async () => work(await preparing))
+    await Promise.all([preparing, writing])
     return writing
   }
   const commit = (changes: Changes, fence?: Fence) =>
@@ -131,6 +148,7 @@ export async function encryptedStorage(
       (rows) => database.write(rows, fence),
     )
   return {
+    processes: database.processes,
     get: (key) => read(() => readEntry(database, encryption, key)),
     list: (folder, range) => read(() => readFolder(database, encryption, folder, range)),
     commit: async (changes) => void (await commit(changes)),
@@ -160,7 +178,7 @@ export async function encryptedStorage(
     close: async () => {
       if (closing.signal.aborted) return
       closing.abort(new WaypostError('closed', 'this identity was closed'))
-      await commits
+      await commits.settled()
       for (const release of locks) release()
       locks.clear()
       database.close()

@@ -10,7 +10,7 @@
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { sleep, withDeadline } from '../../../protocol/core/base/promises.ts'
 import { nowMs } from '../base/clock.ts'
-import type { Device } from './encrypted-storage.ts'
+import type { Database, Device } from './encrypted-storage.ts'
 import type { ManagedClient } from './identity.ts'
 import { type Changes, type Storage, storageBelow } from './storage.ts'
 
@@ -62,14 +62,20 @@ export function announce(device: Device, name: string, id?: string): void {
 }
 
 /** Resolves to the reason why clients with this id must close. */
-export function watchEnd(device: Device, name: string, id: string) {
+export function watchEnd(device: Device, database: Database, name: string, id: string) {
   const channel = channelOf(device, name)
   // In Node, the channel must not keep the process alive.
   ;(channel as { unref?: () => void }).unref?.()
   const ended = new Promise<WaypostError>((resolve) => {
     channel.onmessage = ({ data }) => data !== id && resolve(data ? replaced() : signedOut())
+    database.onEvicted = resolve
   })
-  return { ended, stop: () => channel.close() }
+
+  const stop = () => {
+    channel.close()
+    delete database.onEvicted
+  }
+  return { ended, stop }
 }
 
 export const signedOut = () =>

@@ -157,7 +157,7 @@ export async function openPersistentIdentity(
     const { id, secrets, storage } = unlocked
     const opened = await withKeys(place, unlocked, await rootsIn(storage, FORMER))
     wipe(secrets)
-    const { ended, stop } = watchEnd(place.device, name, id)
+    const { ended, stop } = watchEnd(place.device, database, name, id)
     const release = async (reason?: WaypostError) => {
       stop()
       // If the mark cannot be written, the edge refuses the next client too, which then tries
@@ -441,6 +441,9 @@ async function forget(directory: string | undefined, name: string): Promise<void
   checkName('forget: name', name)
   const { device } = await deviceFor(directory)
   if (!(await device.names()).includes(name)) throw notFound(device, name)
+
+  // Clients that were not told first would take the deletion for an eviction.
+  announce(device, name)
   await device.erase(name)
   announce(device, name)
 }

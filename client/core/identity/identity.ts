@@ -80,7 +80,7 @@ export interface OpenIdentity {
 }
 
 export interface IdentityLifecycle {
-  /** Resolves when any tab has deleted or replaced the identity. */
+  /** Resolves when any tab has deleted or replaced the identity, or it has been evicted. */
   readonly ended: Promise<WaypostError>
   signOut(client: ManagedClient, options?: SignOutOptions): Promise<void>
   /**

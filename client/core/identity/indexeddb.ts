@@ -1,5 +1,12 @@
-// Stores identities in a browser, each in its own IndexedDB database. Clearing the site's data or
-// forgetting the identity closes the database in all tabs.
+// Stores identities in a browser, each in its own IndexedDB database.
+//
+// A browser can close a connection at any time, and iOS does so in background tabs
+// (https://github.com/dexie/Dexie.js/issues/2008). We then open it again and repeat the
+// transaction, which is safe because each one only sets or deletes rows.
+//
+// The connection also closes when the site's data is evicted or cleared. Another tab may have
+// created a new database by the time we look, with other keys. To tell the two apart, each database
+// has an empty store with a random name.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { PEER_ID_BYTES } from '../../../protocol/core/identity/peer-id.ts'
@@ -11,12 +18,16 @@ import {
   type Fence,
   IDENTITY_ROW,
   type Row,
+  reportEviction,
   type StoredIdentity,
 } from './encrypted-storage.ts'
 import type { LockOptions } from './storage.ts'
 
 const PREFIX = 'waypost identity '
 const STORE = 'rows'
+
+/** The errors with which browsers report a closed or broken connection. */
+const CONNECTION_ERRORS = ['InvalidStateError', 'UnknownError', 'AbortError']
 
 export const browserDevice: Device = {
   where: 'in this browser',
@@ -28,10 +39,12 @@ export const browserDevice: Device = {
   open: (name) =>
     attempt('IndexedDB', async () => {
       const request = indexedDB.open(PREFIX + name)
-      request.onupgradeneeded = () =>
+      request.onupgradeneeded = () => {
+        request.result.createObjectStore(`uuid ${crypto.randomUUID()}`)
         request.result
           .createObjectStore(STORE, { keyPath: 'rowKey' })
           .createIndex('fence', 'fence', { unique: true })
+      }
       return new IndexedDb(name, await resultOf(request))
     }),
   erase: async (name) => {
@@ -41,12 +54,16 @@ export const browserDevice: Device = {
 
 class IndexedDb implements Database {
   readonly #name: string
-  readonly #database: IDBDatabase
+  readonly #storeNames: string
+  /** Undefined while the connection is lost. */
+  #connection: IDBDatabase | undefined
+  #reopening: Promise<IDBDatabase> | undefined
+  #isClosed = false
 
-  constructor(name: string, database: IDBDatabase) {
+  constructor(name: string, connection: IDBDatabase) {
     this.#name = name
-    this.#database = database
-    database.onversionchange = () => database.close()
+    this.#storeNames = listStores(connection)
+    this.#adopt(connection)
   }
 
   async identity(): Promise<StoredIdentity | 'damaged' | undefined> {
@@ -112,39 +129,138 @@ class IndexedDb implements Database {
   }
 
   close(): void {
-    this.#database.close()
+    this.#isClosed = true
+    this.#connection?.close()
   }
 
-  /**
-   * Resolves to the result of the request. A write resolves only when its transaction is complete
-   * and on disk.
-   */
-  #transact<Result>(
-    mode: IDBTransactionMode,
-    act: (store: IDBObjectStore) => IDBRequest<Result> | undefined,
-  ): Promise<Result> {
-    const transact = (resolve: (result: Result) => void, reject: (problem: unknown) => void) => {
-      const transaction = this.#database.transaction(STORE, mode, { durability: 'strict' })
-      transaction.onabort = () => reject(transaction.error)
-      try {
-        const request = act(transaction.objectStore(STORE))
-        const done = () => resolve(request?.result as Result)
-        // Chromium completes a committed read before it has loaded values above 64 kB, so a read
-        // waits for its request instead.
-        if (mode === 'readonly' && request) {
-          request.onsuccess = done
-          request.onerror = () => reject(request.error)
-        } else transaction.oncomplete = done
-        // Commit explicitly. Otherwise a page that closes before all requests have completed would
-        // write nothing, and a frozen page would block other tabs.
-        transaction.commit()
-      } catch (problem) {
-        reject(problem) // A value was too large, for example.
-        transaction.abort()
+  #adopt(connection: IDBDatabase): void {
+    const lost = () => {
+      this.#discard(connection)
+      // Reopening reveals an eviction now, rather than at the user's next edit. After any other
+      // failure, the next transaction tries again and reports the error.
+      this.#reopen().catch(() => {})
+    }
+
+    connection.onclose = lost
+    connection.onversionchange = lost
+    this.#connection = connection
+  }
+
+  #discard(connection: IDBDatabase): void {
+    connection.close()
+    if (this.#connection === connection) {
+      this.#connection = undefined
+    }
+  }
+
+  /** Resolves to an open connection. Concurrent callers share one attempt. */
+  async #reopen(): Promise<IDBDatabase> {
+    if (this.#connection !== undefined) {
+      return this.#connection
+    }
+
+    this.#reopening ??= this.#openSameDatabase().finally(() => {
+      this.#reopening = undefined
+    })
+    return this.#reopening
+  }
+
+  async #openSameDatabase(): Promise<IDBDatabase> {
+    const connection = await attempt('IndexedDB', () => openExisting(PREFIX + this.#name))
+    if (connection === undefined || listStores(connection) !== this.#storeNames) {
+      connection?.close()
+      throw reportEviction(this)
+    }
+
+    this.#adopt(connection)
+    if (this.#isClosed) {
+      connection.close()
+    }
+    return connection
+  }
+
+  /** Runs a transaction, and repeats it once on a new connection if the old one was lost. */
+  async #transact<Result>(mode: IDBTransactionMode, act: Action<Result>): Promise<Result> {
+    const connection = this.#connection ?? (await this.#reopen())
+    try {
+      return await transact(connection, mode, act)
+    } catch (problem) {
+      if (this.#isClosed || !CONNECTION_ERRORS.includes(causeName(problem))) {
+        throw problem
       }
     }
-    return attempt('IndexedDB', () => new Promise(transact))
+
+    this.#discard(connection)
+    return transact(await this.#reopen(), mode, act)
   }
+}
+
+type Action<Result> = (store: IDBObjectStore) => IDBRequest<Result> | undefined
+
+/**
+ * Resolves to the result of the request. A write resolves only when its transaction is complete and
+ * on disk.
+ */
+function transact<Result>(
+  connection: IDBDatabase,
+  mode: IDBTransactionMode,
+  act: Action<Result>,
+): Promise<Result> {
+  const run = (resolve: (result: Result) => void, reject: (problem: unknown) => void) => {
+    const transaction = connection.transaction(STORE, mode, { durability: 'strict' })
+    transaction.onabort = () => reject(transaction.error)
+
+    try {
+      const request = act(transaction.objectStore(STORE))
+      const done = () => resolve(request?.result as Result)
+
+      // Chromium completes a committed read before it has loaded values above 64 kB, so a read
+      // waits for its request instead.
+      if (mode === 'readonly' && request) {
+        request.onsuccess = done
+        request.onerror = () => reject(request.error)
+      } else {
+        transaction.oncomplete = done
+      }
+
+      // Commit explicitly. Otherwise a page that closes before all requests have completed would
+      // write nothing, and a frozen page would block other tabs.
+      transaction.commit()
+    } catch (problem) {
+      reject(problem) // A value was too large, for example.
+      transaction.abort()
+    }
+  }
+
+  return attempt('IndexedDB', () => new Promise(run))
+}
+
+/** Resolves to undefined, and creates nothing, if there is no such database. */
+async function openExisting(name: string): Promise<IDBDatabase | undefined> {
+  const request = indexedDB.open(name)
+  let isMissing = false
+  request.onupgradeneeded = () => {
+    isMissing = true
+    request.transaction?.abort()
+  }
+
+  try {
+    return await resultOf(request)
+  } catch (problem) {
+    if (isMissing) {
+      return undefined
+    }
+    throw problem
+  }
+}
+
+function listStores(connection: IDBDatabase): string {
+  return Array.from(connection.objectStoreNames).join()
+}
+
+/** Returns the name of the browser's exception behind a `storage-failed` error. */
+function causeName(problem: unknown): string {
+  return ((problem as WaypostError).cause as DOMException | null)?.name ?? ''
 }
 
 function rowOf({ name, token }: Fence): object {
@@ -160,8 +276,7 @@ async function isAccepted(transaction: Promise<unknown>): Promise<boolean> {
     await transaction
     return true
   } catch (problem) {
-    if (((problem as WaypostError).cause as DOMException | null)?.name === 'ConstraintError')
-      return false
+    if (causeName(problem) === 'ConstraintError') return false
     throw problem
   }
 }

@@ -22,8 +22,10 @@ import {
   type Fence,
   IDENTITY_ROW,
   type Row,
+  reportEviction,
   type StoredIdentity,
 } from './encrypted-storage.ts'
+import type { Processes } from './storage.ts'
 
 interface Sqlite {
   readonly DatabaseSync: new (path: string) => Connection
@@ -43,6 +45,7 @@ interface Files {
   openSync(path: string, flags: string, mode: number): number
   closeSync(file: number): void
   readdirSync(path: string): string[]
+  statSync(path: string, options: { throwIfNoEntry: false }): { readonly ino: number } | undefined
   rmSync(path: string, options: { force: true }): void
 }
 interface Process {
@@ -56,6 +59,8 @@ const KEY_BYTES = 32
 const BUSY_TIMEOUT_MS = 5_000
 /** How often a process retries a lock that another process holds. */
 const LOCK_RETRY_MS = 100
+/** How often a client checks for the commits of others. The check reads no rows. */
+const WATCH_INTERVAL_MS = 100
 /**
  * How long old rows stay in the write-ahead log. Emptying it waits for the disk, so the writes of
  * this period share that cost.
@@ -105,8 +110,12 @@ function deviceOf(
       attempt('SQLite', () => {
         const path = `${directory}/${escapeName(name)}${SUFFIX}`
         files.mkdirSync(directory, { recursive: true, mode: 0o700 })
-        files.closeSync(files.openSync(path, 'a', 0o600))
-        return new SqliteDatabase(DatabaseSync, path, subtle)
+        // Closing any descriptor of a file drops all of this process's locks on it, so we must not
+        // touch a database that may be open: https://sqlite.org/howtocorrupt.html, section 2.2.
+        if (!files.existsSync(path)) {
+          files.closeSync(files.openSync(path, 'a', 0o600))
+        }
+        return new SqliteDatabase(DatabaseSync, files, path, subtle)
       }),
     erase: (name) =>
       attempt('SQLite', () => {
@@ -118,6 +127,12 @@ function deviceOf(
 }
 
 class SqliteDatabase implements Database {
+  readonly processes: Processes = {
+    watch: (changed) => this.#watch(changed),
+    tryLock: (name) => this.#tryLock(name),
+  }
+  readonly #files: Files
+  readonly #inode: number | undefined
   readonly #open: Sqlite['DatabaseSync']
   readonly #path: string
   readonly #subtle: Subtle
@@ -125,11 +140,13 @@ class SqliteDatabase implements Database {
   readonly #isDamaged: boolean = false
   #purge: Alarm | undefined
 
-  constructor(open: Sqlite['DatabaseSync'], path: string, subtle: Subtle) {
+  constructor(open: Sqlite['DatabaseSync'], files: Files, path: string, subtle: Subtle) {
+    this.#files = files
     this.#open = open
     this.#path = path
     this.#subtle = subtle
     this.#connection = new open(path)
+    this.#inode = this.#currentInode()
     try {
       this.#connection.exec(SETUP)
     } catch (problem) {
@@ -168,7 +185,24 @@ class SqliteDatabase implements Database {
     await this.write(new Map([[FENCE_ROW + name, utf8(token)]]))
   }
 
-  write(changes: ReadonlyMap<string, Uint8Array | undefined>, fence?: Fence): Promise<boolean> {
+  async write(
+    changes: ReadonlyMap<string, Uint8Array | undefined>,
+    fence?: Fence,
+  ): Promise<boolean> {
+    const isAccepted = await this.#write(changes, fence)
+
+    // Writes to a deleted file succeed, but nobody will ever read them.
+    if (this.#inode !== (await attempt('SQLite', () => this.#currentInode()))) {
+      throw reportEviction(this)
+    }
+    return isAccepted
+  }
+
+  #currentInode(): number | undefined {
+    return this.#files.statSync(this.#path, { throwIfNoEntry: false })?.ino
+  }
+
+  #write(changes: ReadonlyMap<string, Uint8Array | undefined>, fence?: Fence): Promise<boolean> {
     return attempt('SQLite', () => {
       this.#connection.exec('BEGIN IMMEDIATE')
       try {
@@ -219,24 +253,61 @@ class SqliteDatabase implements Database {
     return this.#connection.prepare(sql).all(FENCE_ROW + name, utf8(token)).length > 0
   }
 
+  async lock(name: string, { signal }: { readonly signal: AbortSignal }): Promise<() => void> {
+    while (true) {
+      signal.throwIfAborted()
+      const release = this.#tryLock(name)
+      if (release !== undefined) {
+        return release
+      }
+      await sleep(LOCK_RETRY_MS)
+    }
+  }
+
   /**
    * Each lock is an open transaction on a separate file, so it is released when the process exits.
    */
-  async lock(name: string, { signal }: { readonly signal: AbortSignal }): Promise<() => void> {
+  #tryLock(name: string): (() => void) | undefined {
+    if (this.#inode !== this.#currentInode()) {
+      throw reportEviction(this)
+    }
+
     const connection = new this.#open(`${this.#path}-lock-${escapeName(name)}`)
-    while (true) {
-      try {
-        signal.throwIfAborted()
-        connection.exec('BEGIN EXCLUSIVE')
-        return () => connection.close()
-      } catch (problem) {
-        if (!signal.aborted && codeOf(problem) === BUSY) {
-          await sleep(LOCK_RETRY_MS)
-          continue
-        }
-        connection.close()
-        throw problem
+    try {
+      connection.exec('BEGIN EXCLUSIVE')
+      return () => connection.close()
+    } catch (problem) {
+      connection.close()
+      if (codeOf(problem) === BUSY) {
+        return undefined
       }
+      throw problem
+    }
+  }
+
+  #watch(changed: () => void): () => void {
+    let knownVersion = this.#dataVersion()
+    const timer = setInterval(() => {
+      const version = this.#dataVersion()
+      if (version !== knownVersion) {
+        knownVersion = version
+        changed()
+      }
+    }, WATCH_INTERVAL_MS)
+
+    // Watching must not keep the process alive.
+    ;(timer as { unref?(): void }).unref?.()
+    return () => clearInterval(timer)
+  }
+
+  /** SQLite changes this number whenever another connection commits. */
+  #dataVersion(): number | undefined {
+    try {
+      const [row] = this.#connection.prepare('PRAGMA data_version').all()
+      return (row as Record<string, number>).data_version
+    } catch {
+      // This counts as a change, so the watcher reads the database and gets the error itself.
+      return undefined
     }
   }
 

@@ -26,6 +26,18 @@ export interface Storage {
    * `onLost`, and then rejects with `storage-failed`.
    */
   fence(name: string, onLost: () => void): Promise<Storage['commit']>
+  /** Only in Node, where the processes that share an identity have no other way to meet. */
+  readonly processes?: Processes | undefined
+}
+
+export interface Processes {
+  /**
+   * Calls `changed` soon after another client has committed anything. Returns a function that stops
+   * watching.
+   */
+  watch(changed: () => void): () => void
+  /** Returns a function that releases the lock, or undefined if someone else holds it. */
+  tryLock(name: string): (() => void) | undefined
 }
 
 export interface LockOptions {
@@ -63,6 +75,7 @@ export interface EntryRange {
  * that folder, except those that match `outside`.
  */
 export function storageBelow(storage: Storage, folder: string, outside?: RegExp): Storage {
+  const { processes } = storage
   const prefixOf = (key: string) => (outside?.test(key) ? '' : folder)
   const below = (commit: Storage['commit']) => (changes: Changes) =>
     commit(new Map([...changes].map(([key, value]) => [prefixOf(key) + key, value])))
@@ -80,6 +93,7 @@ export function storageBelow(storage: Storage, folder: string, outside?: RegExp)
     commit: below((changes) => storage.commit(changes)),
     lock: (name, options) => storage.lock(folder + name, options),
     fence: async (name, onLost) => below(await storage.fence(folder + name, onLost)),
+    processes: processes && { ...processes, tryLock: (name) => processes.tryLock(folder + name) },
   }
 }
 

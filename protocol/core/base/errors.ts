@@ -61,6 +61,7 @@ export type IdentityCode =
   | 'secret-failed'
   | 'device-removed'
   | 'too-many-devices'
+  | 'storage-evicted'
   | 'user-unknown'
   | 'wrong-passphrase'
   | 'backup-damaged'

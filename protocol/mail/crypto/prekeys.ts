@@ -75,15 +75,19 @@ export async function makePrekeys(
   const seed = suite.random(SIZES.kemSeed)
   const signed = { seed, madeHour, endHour, eraseHour: endHour + LINGER_HOURS }
   const retained = forgetOldPrekeys(before, nowMs)
-  const all = [signed, ...withEarlierErasure(retained.signed, madeHour)].slice(
-    0,
-    MAIL_SIGNED_RETAINED_MAX,
-  )
-  return publish(suite, owner, { ...retained, signed: all }, madeHour, count)
+  const allSigned = [signed, ...withEarlierErasure(retained.signed, madeHour)]
+  const rotated = {
+    signed: allSigned.slice(0, MAIL_SIGNED_RETAINED_MAX),
+    oneTime: withEarlierErasure(retained.oneTime, madeHour),
+    remembered: withEarlierErasure(retained.remembered, madeHour),
+  }
+
+  return publish(suite, owner, rotated, count)
 }
 
 /**
  * Makes more one-time prekeys for the current signed prekey. Call this when the edge has few left.
+ * Earlier ones keep their lifetime, because an edge may hand them out until the next rotation.
  */
 export async function replenish(
   suite: Suite,
@@ -96,14 +100,13 @@ export async function replenish(
   const newest = retained.signed[0]
   if (newest === undefined || newest.endHour <= hourOf(nowMs))
     throw new TypeError('cannot add one-time prekeys, because there is no valid signed prekey')
-  return publish(suite, owner, retained, hourOf(nowMs), count)
+  return publish(suite, owner, retained, count)
 }
 
 async function publish(
   suite: Suite,
   { key, id: owner }: Identity,
   retained: Prekeys,
-  nowHour: number,
   count: number,
 ): Promise<Published> {
   const signed = retained.signed[0]
@@ -128,7 +131,7 @@ async function publish(
   )
   const oneTime = [
     ...generated.map(({ id, seed, eraseHour }) => ({ id, seed, eraseHour })),
-    ...withEarlierErasure(retained.oneTime, nowHour),
+    ...retained.oneTime,
   ]
   return {
     publication: concat([covered, key.publicKey, signature, ...parts]),

@@ -4,8 +4,7 @@
 
 import { isNetworkName } from '../../core/base/names.ts'
 import { isPeerId, type PeerId, parsePeerId, peerIdText } from '../../core/identity/peer-id.ts'
-import { isFresh } from '../../users/directory.ts'
-import { MAIL_DEVICE_IDLE_MS, MAIL_DEVICES_MAX } from '../limits.ts'
+import { MAIL_DEVICE_IDLE_MS } from '../limits.ts'
 
 // The name of a mailbox object consists of the network and the owner's id, so the object can read
 // both from its own name. For every device but the first, the slot number is appended.
@@ -44,27 +43,8 @@ export interface ListedDevice {
    * keep theirs.
    */
   readonly isRemoved?: boolean
-}
-
-export interface NewDevice extends Partial<Pick<ListedDevice, 'name' | 'loginId'>> {
-  /** When the caller's token was issued. Undefined unless the caller is a logged-in user. */
-  readonly issuedAtMs?: number | undefined
-}
-
-/** What an identity's list remembers of its removals. */
-export interface Removals {
-  /** The devices that were removed last. They stay refused after their slots have been reused. */
-  readonly ids: readonly string[]
-  /**
-   * A new device needs a token from this time or later. The Worker refuses older tokens too, but
-   * only after its cache has expired.
-   */
-  readonly tokensFromMs: number
-  /**
-   * When a device was last removed by another one. It is 0 if devices have only signed themselves
-   * out.
-   */
-  readonly atMs?: number | undefined
+  /** True if the device has come back after its first day, which a private window does not. */
+  readonly isRegular: boolean
 }
 
 /** What a sender learns about an identity before it encrypts a message. */
@@ -80,40 +60,7 @@ export interface DeviceList {
   readonly unreadable?: readonly string[]
 }
 
-export const NO_REMOVALS: Removals = { ids: [], tokensFromMs: 0 }
-
-export type DeviceRefusal = 'device-removed' | 'token-stale' | 'too-many-devices'
-
 type Seen = Pick<ListedDevice, 'id' | 'seenAtMs' | 'isRemoved'>
-
-/**
- * Returns a device's slot. A new device gets a free slot. If none is free, it takes over the slot
- * of the least recently seen device. A logged-in user's device does that only if the other one has
- * been idle for so long that it gets no mail anyway.
- */
-export function slotFor(
-  devices: readonly Seen[],
-  id: string,
-  { issuedAtMs }: NewDevice,
-  nowMs: number,
-  removals = NO_REMOVALS,
-): number | DeviceRefusal {
-  if (removals.ids.includes(id)) return 'device-removed'
-  const known = devices.findIndex((device) => device.id === id)
-  if (known >= 0) return devices[known]?.isRemoved ? 'device-removed' : known
-  const isUser = issuedAtMs !== undefined
-  if (isUser && !isFresh(issuedAtMs, nowMs, removals.tokensFromMs)) return 'token-stale'
-  const free = devices.findIndex(({ isRemoved }) => isRemoved)
-  if (free >= 0) return free
-  if (devices.length < MAIL_DEVICES_MAX) return devices.length
-  const oldest = leastRecentlySeen(devices)
-  const isInUse = nowMs - oldest.seenAtMs <= MAIL_DEVICE_IDLE_MS
-  return isUser && isInUse ? 'too-many-devices' : devices.indexOf(oldest)
-}
-
-export function leastRecentlySeen(devices: readonly Seen[]): Seen {
-  return devices.reduce((oldest, device) => (device.seenAtMs < oldest.seenAtMs ? device : oldest))
-}
 
 /**
  * Returns the devices that should receive mail. The most recently seen device is always included.

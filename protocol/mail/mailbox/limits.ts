@@ -1,7 +1,7 @@
 // Limits of a mailbox and of its owner's socket.
 
 import { KIB, MIB } from '../../core/base/units.ts'
-import { MAIL_ENVELOPE_BYTES_MAX } from '../limits.ts'
+import { MAIL_ENVELOPE_BYTES_MAX, MAIL_PREKEY_MS } from '../limits.ts'
 
 /**
  * Maximum size of a put request or a message on a mailbox socket. It allows for the largest
@@ -38,6 +38,6 @@ export const MAILBOX_PREKEYS_LOW = 16
 
 /**
  * An empty mailbox is deleted once its owner has been offline this long. By then, the owner's
- * prekeys have been expired for at least two months.
+ * prekeys have expired.
  */
-export const MAILBOX_ABANDONED_MS = 90 * 24 * 3_600_000
+export const MAILBOX_ABANDONED_MS = MAIL_PREKEY_MS

@@ -1,0 +1,195 @@
+// Carries the messages of tabs.ts between Node processes that share an identity. BroadcastChannel
+// ends at the process, so they travel through the identity's storage, which is already shared,
+// encrypted and ordered.
+//
+// Each client takes the lowest free member number, and holds a lock of that name. It has a queue,
+// which the clients of other processes fill, and which it empties. A member whose lock is free has
+// crashed, and whoever notices that deletes its queue. A process that is alone writes no messages.
+
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { SerialQueue } from '../../protocol/core/base/promises.ts'
+import { type Processes, type Storage, storageBelow } from '../core/index.ts'
+
+/** Maps each member's number to the id of its process. */
+const MEMBERS = 'members/'
+const queueFolder = (member: string) => `queues/${member}/`
+const memberLock = (member: string) => `member ${member}`
+
+/**
+ * How many batches from one sender wait for a member. A process that has been stopped misses the
+ * older ones, as a suspended tab would.
+ */
+const QUEUED_BATCHES_MAX = 1_024
+
+/** The structured clone algorithm, as `node:v8` provides it. */
+interface Serializer {
+  serialize(value: unknown): Uint8Array
+  deserialize(bytes: Uint8Array): unknown
+}
+
+declare const process: { getBuiltinModule(name: 'node:v8'): Serializer }
+
+interface Membership {
+  readonly member: string
+  readonly unlock: () => void
+}
+
+export interface ProcessChannelOptions<Message> {
+  readonly storage: Storage
+  /** Clients with the same id reach each other in another way, and are skipped. */
+  readonly processId: string
+  receive(message: Message): void
+  failed(problem: unknown): void
+}
+
+export class ProcessChannel<Message> {
+  readonly #options: ProcessChannelOptions<Message>
+  readonly #storage: Storage
+  readonly #processes: Processes
+  readonly #serializer = process.getBuiltinModule('node:v8')
+  readonly #tasks = new SerialQueue()
+  readonly #senderId = crypto.randomUUID()
+  readonly #stopWatching: () => void
+  #membership: Membership | undefined
+  /** The members that are in other processes. */
+  readonly #others = new Set<string>()
+  readonly #unsent: Message[] = []
+  #nextBatch = 0
+  #isClosed = false
+
+  constructor(options: ProcessChannelOptions<Message>) {
+    this.#options = options
+    this.#storage = storageBelow(options.storage, 'processes/')
+    this.#processes = this.#storage.processes as Processes
+    this.#stopWatching = this.#processes.watch(() => this.#scheduleRead())
+  }
+
+  post(message: Message): void {
+    this.#unsent.push(message)
+    if (this.#unsent.length === 1) {
+      void this.#tasks.run(() => this.#flush()).catch(this.#options.failed)
+    }
+  }
+
+  /** Resolves when this client has received everything that is in its queue. */
+  async drain(): Promise<void> {
+    if (this.#others.size > 0 && !this.#isClosed) {
+      await this.#scheduleRead()
+    }
+  }
+
+  /** Sends the remaining messages, and gives up the membership. */
+  async close(): Promise<void> {
+    this.#isClosed = true
+    this.#stopWatching()
+    await this.#tasks.settled()
+
+    if (this.#membership !== undefined) {
+      const { member, unlock } = this.#membership
+      await this.#resetMember(member).catch(this.#options.failed)
+      unlock()
+    }
+  }
+
+  #scheduleRead(): Promise<void> {
+    return this.#tasks.run(() => this.#read()).catch(this.#options.failed)
+  }
+
+  /** Resolves to our member number, and takes one first if necessary. */
+  async #join(): Promise<string> {
+    for (let number = 0; this.#membership === undefined; number++) {
+      const member = String(number)
+      const unlock = this.#processes.tryLock(memberLock(member))
+      if (unlock === undefined) {
+        continue
+      }
+
+      try {
+        await this.#resetMember(member, this.#options.processId)
+        await this.#findOthers()
+        this.#membership = { member, unlock }
+      } catch (problem) {
+        unlock()
+        throw problem
+      }
+    }
+
+    return this.#membership.member
+  }
+
+  async #findOthers(): Promise<void> {
+    const members = await this.#storage.list(MEMBERS)
+
+    this.#others.clear()
+    for (const [key, processId] of members) {
+      if (new TextDecoder().decode(processId) !== this.#options.processId) {
+        this.#others.add(key.slice(MEMBERS.length))
+      }
+    }
+  }
+
+  /** Empties a member's queue, and assigns the member to a process or deletes it. */
+  async #resetMember(member: string, processId?: string): Promise<void> {
+    const owner = processId === undefined ? undefined : utf8(processId)
+    const changes = new Map([[MEMBERS + member, owner]])
+    for (const [key] of await this.#storage.list(queueFolder(member))) {
+      changes.set(key, undefined)
+    }
+
+    await this.#storage.commit(changes)
+  }
+
+  async #read(): Promise<void> {
+    const member = await this.#join()
+
+    // The members are read after the queue, so that we can answer every sender.
+    const batches = await this.#storage.list(queueFolder(member))
+    await this.#findOthers()
+    if (batches.length === 0) {
+      return
+    }
+
+    await this.#storage.commit(new Map(batches.map(([key]) => [key, undefined])))
+    if (this.#isClosed) {
+      return
+    }
+
+    for (const [, bytes] of batches) {
+      for (const message of this.#serializer.deserialize(bytes) as Message[]) {
+        this.#options.receive(message)
+      }
+    }
+  }
+
+  async #flush(): Promise<void> {
+    const messages = this.#unsent.splice(0)
+    await this.#join()
+    await this.#forgetEndedMembers()
+    if (this.#others.size === 0) {
+      return
+    }
+
+    const batch = this.#nextBatch++
+    const bytes = this.#serializer.serialize(messages)
+    const changes = new Map<string, Uint8Array | undefined>()
+    for (const member of this.#others) {
+      const folder = `${queueFolder(member)}${this.#senderId}/`
+      changes.set(folder + batch, bytes)
+      if (batch >= QUEUED_BATCHES_MAX) {
+        changes.set(folder + (batch - QUEUED_BATCHES_MAX), undefined)
+      }
+    }
+
+    await this.#storage.commit(changes)
+  }
+
+  async #forgetEndedMembers(): Promise<void> {
+    for (const member of this.#others) {
+      const unlock = this.#processes.tryLock(memberLock(member))
+      if (unlock !== undefined) {
+        await this.#resetMember(member).finally(unlock)
+        this.#others.delete(member)
+      }
+    }
+  }
+}

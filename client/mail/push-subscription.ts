@@ -1,0 +1,28 @@
+// Remembers this device's push subscription, because the edge deletes it when the device is
+// replaced.
+
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { type EdgeAccess, type FeatureHost, responseError } from '../core/index.ts'
+
+const PUSH_ENDPOINT = 'push endpoint'
+
+export function rememberSubscription(host: FeatureHost, endpoint: string | undefined) {
+  const value = endpoint === undefined ? undefined : utf8(endpoint)
+  return host.storage.commit(new Map([[PUSH_ENDPOINT, value]]))
+}
+
+/** Subscribes again at an edge, if the application has enabled push there. */
+export async function restoreSubscription(host: FeatureHost, edge: EdgeAccess, ownQuery: string) {
+  const stored = await host.storage.get(PUSH_ENDPOINT)
+  if (stored === undefined || !host.edges.configured.includes(edge)) {
+    return
+  }
+
+  const response = await edge.fetch(`v1/mailboxes/${host.self.id}/push?${ownQuery}`, {
+    method: 'PUT',
+    body: JSON.stringify({ endpoint: new TextDecoder().decode(stored) }),
+  })
+  if (!response.ok) {
+    throw responseError(edge.url, response.status, await response.text())
+  }
+}

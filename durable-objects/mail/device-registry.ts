@@ -1,0 +1,80 @@
+// Stores an identity's devices in its first mailbox. protocol/mail/mailbox/device-roster.ts has the
+// rules.
+//
+// Each removed device has a small row of its own, which is only ever read by its key. In a bounded
+// list, later removals would push a device out, and so let it back in.
+
+import {
+  type Admission,
+  admitDevice,
+  type DeviceRemoval,
+  type DeviceRequest,
+  type DeviceRoster,
+  EMPTY_ROSTER,
+  removeDevice,
+} from '../../protocol/mail/mailbox/device-roster.ts'
+
+const ROSTER_KEY = 'roster'
+const REMOVED_PREFIX = 'removed/'
+
+interface Tombstone {
+  /** Like a user's entry in the directory, a removal by that user never expires. */
+  readonly outlivesMailbox: boolean
+}
+
+export class DeviceRegistry {
+  readonly #kv: DurableObjectStorage['kv']
+
+  constructor(storage: DurableObjectStorage) {
+    this.#kv = storage.kv
+  }
+
+  get roster(): DeviceRoster {
+    return this.#kv.get<DeviceRoster>(ROSTER_KEY) ?? EMPTY_ROSTER
+  }
+
+  /** Returns what `admit` would do, without writing anything. */
+  preview(request: DeviceRequest): Admission & { readonly needsWrite: boolean } {
+    if (this.#kv.get(REMOVED_PREFIX + request.id) !== undefined) {
+      return { kind: 'refused', reason: 'device-removed', needsWrite: false }
+    }
+
+    const { roster } = this
+    const admission = admitDevice(roster, request, Date.now())
+    return { ...admission, needsWrite: admission.kind !== 'refused' && admission.roster !== roster }
+  }
+
+  admit(request: DeviceRequest): Admission {
+    const admission = this.preview(request)
+    if (admission.kind !== 'refused' && admission.needsWrite) {
+      this.#kv.put(ROSTER_KEY, admission.roster)
+    }
+    return admission
+  }
+
+  /** Returns the slot that the device had, or -1 if it had none. */
+  remove(removal: DeviceRemoval): number {
+    const { id, isUser, isSelf } = removal
+    const key = REMOVED_PREFIX + id
+    if (!this.#kv.get<Tombstone>(key)?.outlivesMailbox) {
+      this.#kv.put<Tombstone>(key, { outlivesMailbox: isUser && !isSelf })
+    }
+
+    const roster = removeDevice(this.roster, removal, Date.now())
+    this.#kv.put(ROSTER_KEY, roster)
+    return roster.devices.findIndex((device) => device.id === id)
+  }
+
+  /** Runs `erase`, which deletes all storage, and then restores the removals that must last. */
+  async preserveRemovals(erase: () => Promise<void>): Promise<void> {
+    const tombstones = [...this.#kv.list<Tombstone>({ prefix: REMOVED_PREFIX })]
+
+    await erase()
+
+    for (const [key, tombstone] of tombstones) {
+      if (tombstone.outlivesMailbox) {
+        this.#kv.put(key, tombstone)
+      }
+    }
+  }
+}

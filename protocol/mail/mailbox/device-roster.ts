@@ -1,0 +1,186 @@
+// Decides which devices of an identity have a mailbox. Decision 78 explains the design.
+//
+// A device can lose its slot in two ways. It is *replaced* when a new device needs the slot, and
+// may enrol again like any new device. It is *removed* by the user, and is refused from then on.
+//
+// Invariants
+// 1. A device that is online is never replaced.
+// 2. A user's device gets a slot only with a fresh token from after the last removal.
+// 3. Replacements have strictly increasing times, so a client can tell which ones it has reported.
+
+import { DAY_MS } from '../../core/base/units.ts'
+import { isFresh } from '../../users/directory.ts'
+import { MAIL_DEVICE_IDLE_MS, MAIL_DEVICES_MAX } from '../limits.ts'
+import type { ListedDevice } from './devices.ts'
+
+/** How many replacements are remembered. Older ones are no longer announced or listed. */
+export const REPLACEMENTS_MAX = 16
+
+/** A device's last-seen time is only rewritten after this long, to save row writes. */
+const SEEN_PRECISION_MS = 3_600_000
+
+export interface Replacement {
+  readonly atMs: number
+  readonly device: ListedDevice
+  readonly by: Pick<ListedDevice, 'id' | 'name'>
+}
+
+export interface DeviceRoster {
+  /** A device's index is its slot. */
+  readonly devices: readonly ListedDevice[]
+  /** The oldest comes first. */
+  readonly replacements: readonly Replacement[]
+  /**
+   * A new device needs a token from this time or later. The Worker refuses older tokens too, but
+   * only after its cache has expired.
+   */
+  readonly tokensFromMs: number
+  /**
+   * When a device was last removed by another one. It is 0 if devices have only signed themselves
+   * out.
+   */
+  readonly removedAtMs?: number
+}
+
+export const EMPTY_ROSTER: DeviceRoster = { devices: [], replacements: [], tokensFromMs: 0 }
+
+export interface DeviceRequest extends Pick<ListedDevice, 'id' | 'name' | 'loginId'> {
+  /** When the caller's token was issued. Undefined unless the caller is a logged-in user. */
+  readonly issuedAtMs: number | undefined
+  /** The devices that are known to be offline. Only these can be replaced. */
+  readonly offlineIds: readonly string[]
+}
+
+export interface DeviceRemoval {
+  readonly id: string
+  /** When the caller's token was issued, or 0 if that is unknown. */
+  readonly issuedAtMs: number
+  /** True if the device is signing itself out. */
+  readonly isSelf: boolean
+  /** True if the caller is a logged-in user. */
+  readonly isUser: boolean
+}
+
+export type DeviceRefusal = 'device-removed' | 'token-stale' | 'too-many-devices'
+
+interface Admitted {
+  readonly slot: number
+  /** The same object as before if nothing needs to be stored. */
+  readonly roster: DeviceRoster
+}
+
+export type Admission =
+  | { readonly kind: 'refused'; readonly reason: DeviceRefusal }
+  /** `reused` means that the slot used to belong to a device that has been removed. */
+  | (Admitted & { readonly kind: 'known' | 'added' | 'reused' })
+  | (Admitted & { readonly kind: 'replaced'; readonly replacement: Replacement })
+
+/** Finds a slot for a device. The caller has checked that the device was never removed. */
+export function admitDevice(
+  roster: DeviceRoster,
+  request: DeviceRequest,
+  nowMs: number,
+): Admission {
+  const { devices, replacements } = roster
+  const { id, name, loginId, issuedAtMs, offlineIds } = request
+
+  const known = devices.find((device) => device.id === id)
+  if (known !== undefined) {
+    const slot = devices.indexOf(known)
+    const isCurrent = known.loginId === loginId && nowMs - known.seenAtMs < SEEN_PRECISION_MS
+    const isRegular = known.isRegular || nowMs - known.enrolledAtMs >= DAY_MS
+    const seen = { ...known, loginId, seenAtMs: nowMs, isRegular }
+    return { kind: 'known', slot, roster: isCurrent ? roster : withDevice(roster, slot, seen) }
+  }
+
+  if (issuedAtMs !== undefined && !isFresh(issuedAtMs, nowMs, roster.tokensFromMs)) {
+    return { kind: 'refused', reason: 'token-stale' }
+  }
+
+  const isRegular = replacements.some(({ device }) => device.id === id)
+  const newcomer = { id, name, loginId, enrolledAtMs: nowMs, seenAtMs: nowMs, isRegular }
+
+  const vacantSlot = devices.findIndex(({ isRemoved }) => isRemoved)
+  if (vacantSlot >= 0) {
+    return { kind: 'reused', slot: vacantSlot, roster: withDevice(roster, vacantSlot, newcomer) }
+  }
+
+  if (devices.length < MAIL_DEVICES_MAX) {
+    const slot = devices.length
+    return { kind: 'added', slot, roster: withDevice(roster, slot, newcomer) }
+  }
+
+  const [replaced] = devices
+    .filter((device) => offlineIds.includes(device.id))
+    .sort((one, other) => expectedUntilMs(one) - expectedUntilMs(other))
+  if (replaced === undefined) {
+    return { kind: 'refused', reason: 'too-many-devices' }
+  }
+
+  const slot = devices.indexOf(replaced)
+  const atMs = Math.max(nowMs, (replacements.at(-1)?.atMs ?? 0) + 1)
+  const replacement = { atMs, device: replaced, by: { id, name } }
+  const next = { ...roster, replacements: [...replacements, replacement].slice(-REPLACEMENTS_MAX) }
+  return { kind: 'replaced', slot, replacement, roster: withDevice(next, slot, newcomer) }
+}
+
+/**
+ * A regular device is expected back for as long as it gets mail. Without this allowance, a few
+ * private windows would displace a phone that was used yesterday.
+ */
+function expectedUntilMs({ seenAtMs, isRegular }: ListedDevice): number {
+  return isRegular ? seenAtMs + MAIL_DEVICE_IDLE_MS : seenAtMs
+}
+
+function withDevice(roster: DeviceRoster, slot: number, device: ListedDevice): DeviceRoster {
+  return { ...roster, devices: roster.devices.toSpliced(slot, 1, device) }
+}
+
+/**
+ * Marks a device as removed, whether it has a slot or has been replaced. A device that has signed
+ * itself out may still be hostile, so removing it again counts as a removal.
+ */
+export function removeDevice(
+  roster: DeviceRoster,
+  { id, issuedAtMs, isSelf }: DeviceRemoval,
+  nowMs: number,
+): DeviceRoster {
+  const known = [...roster.devices, ...roster.replacements.map(({ device }) => device)]
+  if (!known.some((device) => device.id === id)) {
+    return roster
+  }
+
+  const mark = (device: ListedDevice) =>
+    device.id === id ? { ...device, isRemoved: true, seenAtMs: nowMs } : device
+
+  return {
+    devices: roster.devices.map(mark),
+    replacements: roster.replacements.map((each) => ({ ...each, device: mark(each.device) })),
+    tokensFromMs: Math.max(roster.tokensFromMs, issuedAtMs),
+    removedAtMs: isSelf ? (roster.removedAtMs ?? 0) : nowMs,
+  }
+}
+
+/**
+ * Returns the devices that the user can remove: those with a slot, followed by the replaced ones,
+ * which could otherwise come back.
+ */
+export function removableDevices({ devices, replacements }: DeviceRoster) {
+  const replaced = replacements
+    .map(({ device, atMs }) => ({ ...device, replacedAtMs: atMs }))
+    .reverse()
+  const all: (ListedDevice & { replacedAtMs?: number })[] = [...devices, ...replaced]
+
+  return all.filter(
+    (device) => !device.isRemoved && device === all.find(({ id }) => id === device.id),
+  )
+}
+
+/** Returns the replacements that have happened since the device in this slot first enrolled. */
+export function replacementsFor(roster: DeviceRoster, slot: number): Replacement[] {
+  const current = roster.devices[slot]
+  const earliest = roster.replacements.find(({ device }) => device.id === current?.id)?.device
+  const sinceMs = (earliest ?? current)?.enrolledAtMs ?? Number.POSITIVE_INFINITY
+
+  return roster.replacements.filter(({ atMs }) => atMs >= sinceMs)
+}
