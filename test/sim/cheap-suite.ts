@@ -40,7 +40,7 @@ export function checksum(parts: readonly Uint8Array[], length: number = SIZES.ha
 /** A public key is identified by its first 32 bytes. */
 const nameOf = (publicKey: Uint8Array) => publicKey.slice(0, SIZES.hash)
 
-function aeadKey(key: Uint8Array): AeadKey {
+export function aeadKey(key: Uint8Array): AeadKey {
   return {
     async seal(nonce, aad, plaintext) {
       const sealed = new Uint8Array(plaintext.length + SIZES.tag)

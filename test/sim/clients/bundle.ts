@@ -13,6 +13,7 @@ import { compileFunction } from 'node:vm'
 import { build, type Plugin } from 'esbuild'
 import { root, withForwardSlashes } from '../../../scripts/paths.ts'
 import type { KeySizes } from '../cheap-suite.ts'
+import { ModuleVariables } from './realm.ts'
 
 /**
  * Matches a top-level `let`, or a top-level `const` that holds a mutable collection or a lazy
@@ -66,7 +67,7 @@ function withSwappableState(path: string, sizes: KeySizes): string {
   const each = (statement: (name: string, initial: string) => string) =>
     variables.map(([, name = '', initial = 'undefined']) => statement(name, initial)).join('\n')
   return `${source}
-    registerModuleState({
+    moduleVariables.register({
       isOfEdge: ${/^(workers|durable-objects)/.test(relative(root, path))},
       reset() { ${each((name, initial) => `${name} = ${initial}\n;`)} },
       save() { return { ${each((name) => `${name},`)} } },
@@ -91,14 +92,11 @@ const simulated = (sizes: KeySizes): Plugin => ({
 })
 
 /**
- * Runs a module with these globals, and returns its exports. `entry` is the module's source code,
- * with import paths relative to the repository root.
+ * Bundles a module, and resolves to a function that runs a new copy of it with the given globals.
+ * That function returns the module's exports, and its variables as `modules`. `entry` is the
+ * module's source code, with import paths relative to the repository root.
  */
-export async function loadProduct(
-  entry: string,
-  globals: Readonly<Record<string, unknown>>,
-  sizes = KEY_SIZES,
-): Promise<unknown> {
+export async function compileProduct(entry: string, sizes = KEY_SIZES) {
   const { outputFiles } = await build({
     stdin: { contents: entry, resolveDir: root, loader: 'ts' },
     bundle: true,
@@ -107,6 +105,7 @@ export async function loadProduct(
     globalName: 'product',
     target: 'node24',
     external: ['node:*'],
+    loader: { '.sql': 'text' },
     // `globalThis.crypto` would bypass the simulated `crypto`, and real WebCrypto does not finish
     // in virtual time.
     define: {
@@ -124,8 +123,13 @@ export async function loadProduct(
     LAZY_IMPORT,
     'downloadModule("$2").then(() => $1$2',
   )
-  const run = compileFunction(`${code}\nreturn product`, Object.keys(globals), {
-    filename: 'product.js',
-  })
-  return run(...Object.values(globals))
+
+  let run: ReturnType<typeof compileFunction> | undefined
+  return (globals: Readonly<Record<string, unknown>>): unknown => {
+    const parameters = ['moduleVariables', ...Object.keys(globals)]
+    run ??= compileFunction(`${code}\nreturn product`, parameters, { filename: 'product.js' })
+
+    const modules = new ModuleVariables()
+    return { ...run(modules, ...Object.values(globals)), modules }
+  }
 }

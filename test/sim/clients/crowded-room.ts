@@ -6,7 +6,7 @@ import type { Room } from '../../../client/index.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import type { LongRun } from '../../support/long-run.ts'
 import { World } from '../simulator.ts'
-import { loadProduct } from './bundle.ts'
+import { compileProduct } from './bundle.ts'
 import { Page } from './network.ts'
 import { PLATFORM, toyCrypto } from './platform.ts'
 import type { Stage } from './realm.ts'
@@ -26,15 +26,18 @@ interface CrowdedRoom {
 }
 
 export async function sendFirstMessage({ members, megabitsPerSecond }: CrowdedRoom) {
-  const product = (await loadProduct(
-    CORE_ENTRY,
-    { ...PLATFORM, toyCrypto: toyCrypto(SIZES) },
-    SIZES,
-  )) as Product
+  const instantiate = await compileProduct(CORE_ENTRY, SIZES)
+  const product = instantiate({ ...PLATFORM, toyCrypto: toyCrypto(SIZES) }) as Product
   const world = new World(1)
   const result = { received: 0, lastAfterMs: 0, errors: [] as string[] }
   const failed = (error: unknown) => void result.errors.push(`${error}`)
-  const stage: Stage = { world, log: undefined, count() {}, violation: (_, what) => failed(what) }
+  const stage: Stage = {
+    world,
+    modules: product.modules,
+    log: undefined,
+    count() {},
+    violation: (_, what) => failed(what),
+  }
   const edge = new Edge(stage, product)
   const pages = Array.from({ length: members }, (_, at) => new Page(`c${at}`, stage, edge))
   const sender = new Page('sender', stage, edge)

@@ -4,7 +4,7 @@
 
 import { KEEP_ALIVE_PING } from '../../../protocol/core/wire/frame-registry.ts'
 import type { World } from '../simulator.ts'
-import { FakeRequest, type FakeResponse } from './http.ts'
+import { FakeRequest, type FakeResponse, type RequestOptions } from './http.ts'
 import { currentRealm, Realm, type Stage } from './realm.ts'
 import type { Edge, ServerSocket } from './workerd.ts'
 
@@ -46,7 +46,7 @@ export class Pipe {
 }
 
 /**
- * One direction of a page's network link. Its bandwidth applies to WebSocket messages, and is
+ * One direction of a page's network link. Its bandwidth applies to messages and bodies, and is
  * unlimited by default.
  */
 class Bandwidth {
@@ -80,6 +80,12 @@ export class Page extends Realm {
   /** For each other page, the time until which the direct path to it is cut. */
   readonly directCutUntilMs = new Map<Page, number>()
   extraLatencyMs = 0
+  /** The IP address by which the edge limits rates. */
+  address: string | undefined
+  /** Lets a test observe, drop or falsify this page's requests. It runs in the edge's realm. */
+  intercept:
+    | ((request: FakeRequest, forward: () => Promise<FakeResponse>) => Promise<FakeResponse>)
+    | undefined
   readonly uplink = new Bandwidth()
   readonly downlink = new Bandwidth()
   /** When the page last received data from the edge or from a peer. */
@@ -93,6 +99,16 @@ export class Page extends Realm {
 
   latencyMs(): number {
     return this.#latencyMs + this.extraLatencyMs + this.random.below(8)
+  }
+
+  /** Called when one of this page's requests arrives at the edge. */
+  askEdge(request: FakeRequest): Promise<FakeResponse> {
+    if (this.address !== undefined) {
+      request.headers.set('CF-Connecting-IP', this.address)
+    }
+
+    const forward = () => this.edge.answer(request)
+    return this.intercept?.(request, forward) ?? forward()
   }
 
   /** Breaks all connections to the edge. `noticedBy` selects which sides are notified. */
@@ -159,7 +175,7 @@ export class Connection {
 
 export function fakeFetch(
   url: URL,
-  { signal }: { readonly signal?: AbortSignal } = {},
+  { signal, ...options }: RequestOptions & { readonly signal?: AbortSignal } = {},
 ): Promise<FakeResponse> {
   return new Promise((resolve, reject) => {
     signal?.throwIfAborted()
@@ -169,14 +185,22 @@ export function fakeFetch(
       reject(signal?.reason)
     }
     signal?.addEventListener('abort', abort)
+
+    const request = new FakeRequest(url, options)
+    if (request.body !== null) {
+      request.headers.set('Content-Length', `${request.bodyBytes}`)
+    }
+
     connection.toEdge(async () => {
-      const response = await connection.page.edge.answer(new FakeRequest(url.href), url)
+      const { page } = connection
+      const response = await page.askEdge(request)
+      page.stage.log?.(page.name, `  ${request.method} ${url.pathname}: ${response.status}`)
       connection.toPage(() => {
         connection.end()
         signal?.removeEventListener('abort', abort)
         resolve(response)
-      })
-    })
+      }, response.bodyBytes)
+    }, request.bodyBytes)
   })
 }
 
@@ -214,9 +238,8 @@ export class FakeWebSocket {
       this.#server?.broke()
     }
     connection.toEdge(async () => {
-      const { webSocket } = await page.edge.answer(
+      const { webSocket } = await page.askEdge(
         new FakeRequest(url.href.replace('ws', 'http'), { headers }),
-        url,
       )
       if (webSocket === undefined) return connection.break({ page: true, edge: false })
       this.#accepted(webSocket as ServerSocket)

@@ -1,14 +1,14 @@
 // The simulated globals that the product sees: clocks, timers, random numbers, cryptography and the
 // network. Each one acts on behalf of the currently running realm.
 
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
+import { concat, equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import { cheapSuite, checksum } from '../cheap-suite.ts'
+import { SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'
+import { aeadKey, cheapSuite, checksum } from '../cheap-suite.ts'
 import { KEY_SIZES } from './bundle.ts'
 import { FakeHeaders, FakeRequest, FakeResponse } from './http.ts'
 import { FakeWebSocket, fakeFetch } from './network.ts'
-import { currentRealm, type Realm, registerModuleState, type Timer } from './realm.ts'
+import { currentRealm, type Realm, type Timer } from './realm.ts'
 import { FakePeerConnection } from './webrtc.ts'
 import { FakeWebSocketPair } from './workerd.ts'
 
@@ -26,6 +26,12 @@ function delayed<Result>(result: Promise<Result>): Promise<Result> {
   )
 }
 
+/** Unlike a long checksum, the result has no padding, so it can be split into several keys. */
+function expand(key: Uint8Array, info: Uint8Array, length: number): Uint8Array {
+  const first = checksum([key, info], Math.min(length, SIZES.hash))
+  return length > SIZES.hash ? concat([first, expand(key, first, length - SIZES.hash)]) : first
+}
+
 export function toyCrypto(sizes = KEY_SIZES): Suite {
   const suite = cheapSuite((length) => realm().random.bytes(length), sizes)
   const { hash, aead, signatures } = suite
@@ -34,7 +40,7 @@ export function toyCrypto(sizes = KEY_SIZES): Suite {
     hash: {
       ...hash,
       extract: hash.hmac,
-      expand: async (key, info, length) => checksum([key, info], length),
+      expand: async (key, info, length) => expand(key, info, length),
     },
     aead: {
       async key(bytes) {
@@ -49,20 +55,74 @@ export function toyCrypto(sizes = KEY_SIZES): Suite {
   }
 }
 
-/**
- * The algorithms that the product takes from WebCrypto directly: PBKDF2 and Ed25519. A key is
- * represented by the bytes of its public key.
- */
+type KeyAlgorithm = string | { readonly name: string; readonly hash?: string }
+
+/** A key pair is represented by the bytes of its public key. jose inspects the other fields. */
+class ToyKey {
+  readonly [Symbol.toStringTag] = 'CryptoKey'
+  readonly type = 'secret'
+  readonly bytes: Uint8Array
+  readonly algorithm: { readonly name: string; readonly hash?: object }
+  readonly usages: readonly string[]
+
+  constructor(bytes: Uint8Array, algorithm: KeyAlgorithm, usages: readonly string[]) {
+    this.bytes = bytes
+    this.usages = usages
+    this.algorithm =
+      typeof algorithm === 'string'
+        ? { name: algorithm }
+        : { name: algorithm.name, hash: { name: algorithm.hash } }
+  }
+
+  sign(data: Uint8Array): Uint8Array {
+    return checksum([this.bytes, data], this.algorithm.name === 'HMAC' ? 32 : 64)
+  }
+}
+
+interface GcmParameters {
+  readonly iv: Uint8Array
+  readonly additionalData: Uint8Array
+}
+
+/** The algorithms that the product takes from WebCrypto directly. */
 const subtle = {
-  importKey: async (format: string, bytes: Uint8Array) =>
-    format === 'pkcs8' ? checksum([bytes]) : bytes.slice(),
-  exportKey: async (_format: string, key: Uint8Array) => ({ x: toBase64url(key) }),
-  deriveBits: ({ salt }: { salt: Uint8Array }, key: Uint8Array) =>
-    delayed(Promise.resolve(checksum([key, salt]).buffer)),
-  sign: (_how: string, key: Uint8Array, data: Uint8Array) =>
-    delayed(Promise.resolve(checksum([key, data], 64).buffer)),
-  verify: (_how: string, key: Uint8Array, signature: Uint8Array, data: Uint8Array) =>
-    delayed(Promise.resolve(equalBytes(signature, checksum([key, data], 64)))),
+  importKey: async (
+    format: string,
+    bytes: Uint8Array,
+    algorithm: KeyAlgorithm,
+    _extractable: boolean,
+    usages: string[],
+  ) => new ToyKey(format === 'pkcs8' ? checksum([bytes]) : bytes.slice(), algorithm, usages),
+  generateKey: async (algorithm: KeyAlgorithm, _extractable: boolean, usages: string[]) =>
+    new ToyKey(realm().random.bytes(SIZES.aeadKey), algorithm, usages),
+  exportKey: async (_format: string, key: ToyKey) => ({ x: toBase64url(key.bytes) }),
+  deriveBits: ({ salt }: { salt: Uint8Array }, key: ToyKey) =>
+    delayed(Promise.resolve(checksum([key.bytes, salt]).buffer)),
+  sign: (_how: unknown, key: ToyKey, data: Uint8Array) =>
+    delayed(Promise.resolve(key.sign(data).buffer)),
+  verify: (_how: unknown, key: ToyKey, signature: Uint8Array, data: Uint8Array) =>
+    delayed(Promise.resolve(equalBytes(signature, key.sign(data)))),
+
+  async encrypt({ iv, additionalData }: GcmParameters, key: ToyKey, data: Uint8Array) {
+    const sealed = await delayed(aeadKey(key.bytes).seal(iv, additionalData, data))
+    return sealed.buffer
+  },
+
+  async decrypt({ iv, additionalData }: GcmParameters, key: ToyKey, data: Uint8Array) {
+    const opened = await delayed(aeadKey(key.bytes).open(iv, additionalData, data))
+    if (opened === undefined) {
+      throw new DOMException('The data could not be decrypted.', 'OperationError')
+    }
+    return opened.buffer
+  },
+}
+
+/** The Worker calls this while it loads, which may be before any realm runs. */
+function randomUUID(): string {
+  const bytes = currentRealm()?.random.bytes(16) ?? new Uint8Array(16)
+  return Buffer.from(bytes)
+    .toString('hex')
+    .replace(/(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-')
 }
 
 function downloadModule(name: string): Promise<void> {
@@ -91,7 +151,9 @@ function addPageListener(
   listener: unknown,
   options?: AddEventListenerOptions,
 ): void {
-  realm().listeners.push({ event, listener, signal: options?.signal })
+  const page = realm()
+  page.listeners = page.listeners.filter(({ signal }) => !signal?.aborted)
+  page.listeners.push({ event, listener, signal: options?.signal })
 }
 
 function removePageListener(event: string, listener: unknown): void {
@@ -104,7 +166,6 @@ function removePageListener(event: string, listener: unknown): void {
 const clearTimer = (timer: Timer | undefined) => timer?.clear()
 
 export const PLATFORM = {
-  registerModuleState,
   downloadModule,
   timeoutSignal,
   addPageListener,
@@ -116,9 +177,11 @@ export const PLATFORM = {
   mathRandom: () => realm().random.unit(),
   crypto: {
     subtle,
-    getRandomValues: (bytes: Uint8Array) => {
+    randomUUID,
+    getRandomValues: (array: ArrayBufferView) => {
+      const bytes = new Uint8Array(array.buffer, array.byteOffset, array.byteLength)
       bytes.set(realm().random.bytes(bytes.length))
-      return bytes
+      return array
     },
   },
   setTimeout: (ring: (...values: unknown[]) => void, ms = 0, ...values: unknown[]) =>
@@ -128,6 +191,7 @@ export const PLATFORM = {
   clearInterval: clearTimer,
   queueMicrotask: (task: () => void) => void Promise.resolve().then(task),
   reportError: (error: unknown) => realm().uncaught(error),
+  CryptoKey: ToyKey,
   fetch: fakeFetch,
   Headers: FakeHeaders,
   Request: FakeRequest,

@@ -19,6 +19,7 @@ export interface ModuleState {
 /** The state that is shared by all parts of one schedule. */
 export interface Stage {
   readonly world: World
+  readonly modules: ModuleVariables
   /**
    * Adds a line to the trace. Undefined unless tracing is enabled, so that `log?.(…)` costs
    * nothing.
@@ -29,22 +30,47 @@ export interface Stage {
   count(what: string): void
 }
 
-const pageModules: ModuleState[] = []
-const edgeModules: ModuleState[] = []
 let current: Realm | undefined
-/** The realm whose values are currently loaded into the variables of `pageModules`. */
-let loaded: Realm | undefined
 let clockReadings = 0
 
 /** An event that reads the clock more often than this is assumed to be in an endless loop. */
 const CLOCK_READINGS_MAX = 1_000_000
 
-export function registerModuleState(state: ModuleState): void {
-  ;(state.isOfEdge ? edgeModules : pageModules).push(state)
-}
+/** The module-level variables of one copy of the product. */
+export class ModuleVariables {
+  readonly #pageModules: ModuleState[] = []
+  readonly #edgeModules: ModuleState[] = []
+  /** Where the values that are currently in the variables of `#pageModules` will be saved. */
+  #loaded: object[] = []
 
-export function resetEdgeModules(): void {
-  for (const state of edgeModules) state.reset()
+  register(state: ModuleState): void {
+    const modules = state.isOfEdge ? this.#edgeModules : this.#pageModules
+    modules.push(state)
+  }
+
+  resetEdge(): void {
+    for (const state of this.#edgeModules) {
+      state.reset()
+    }
+  }
+
+  /** Saves the values of the previous realm, and loads those of another. */
+  load(values: object[]): void {
+    if (values === this.#loaded) {
+      return
+    }
+
+    this.#pageModules.forEach((state, at) => {
+      this.#loaded[at] = state.save()
+      const saved = values[at]
+      if (saved === undefined) {
+        state.reset()
+      } else {
+        state.restore(saved)
+      }
+    })
+    this.#loaded = values
+  }
 }
 
 export function currentRealm(): Realm | undefined {
@@ -85,7 +111,7 @@ export class Realm {
   readonly stage: Stage
   readonly random: Random
   readonly timers = new Set<Timer>()
-  /** The listeners on the global object. They are only counted, and never called. */
+  /** The listeners on the global object. */
   listeners: {
     readonly event: string
     readonly listener: unknown
@@ -104,7 +130,7 @@ export class Realm {
   wakesAtMs = 0
   #sleptMs = 0
   #monotonicOriginMs: number
-  readonly #saved: object[] = []
+  #saved: object[] = []
 
   constructor(name: string, stage: Stage) {
     this.name = name
@@ -150,6 +176,16 @@ export class Realm {
   /** Schedules code in this realm. Unlike a timer, this is invisible to the product. */
   after(ms: number, code: () => void): void {
     this.stage.world.after(ms, () => this.run(code))
+  }
+
+  /** Stops the realm for good, and lets go of the product's objects in it. */
+  kill(): void {
+    this.isDead = true
+    this.listeners = []
+    this.#saved = []
+    for (const timer of this.timers) {
+      timer.clear()
+    }
   }
 
   uncaught(error: unknown): void {
@@ -200,15 +236,7 @@ export class Realm {
   #enter(): void {
     current = this
     clockReadings = 0
-    if (loaded === this) return
-    for (let at = 0; at < pageModules.length; at++) {
-      const state = pageModules[at] as ModuleState
-      if (loaded !== undefined) loaded.#saved[at] = state.save()
-      const saved = this.#saved[at]
-      if (saved === undefined) state.reset()
-      else state.restore(saved)
-    }
-    loaded = this
+    this.stage.modules.load(this.#saved)
   }
 
   #checkProgress(): void {

@@ -119,6 +119,7 @@ function drawFaultMs(random: Random): number {
 export class Schedule implements Stage {
   readonly world: World
   readonly log: Stage['log']
+  readonly modules: Stage['modules']
   readonly #product: Product
   readonly #random: Random
   readonly #setting: ReturnType<typeof drawSetting>
@@ -150,6 +151,7 @@ export class Schedule implements Stage {
     const isLight = seed > FULL_SEEDS && seed % FULL_EVERY !== 0
     this.#setting = isLight ? drawLightSetting(this.#random) : drawSetting(this.#random)
     resetPeerConnections()
+    this.modules = product.modules
     this.#edge = new Edge(this, product)
     this.#faults = new Faults(this, this.#edge, this.#pages)
     this.#contract = new Contract(this, this.#faults)

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { root } from '../../../scripts/paths.ts'
 import type { LongRun } from '../../support/long-run.ts'
-import { loadProduct } from './bundle.ts'
+import { compileProduct } from './bundle.ts'
 import type { SimulatedFeature } from './feature.ts'
 import { PLATFORM } from './platform.ts'
 import { type Outcome, type Product, Schedule } from './schedule.ts'
@@ -25,9 +25,11 @@ export const CORE_ENTRY = `
   import { roomRoutes } from './workers/core/routes/rooms.ts'
   export { connect } from './client/connect.ts'
   export { clientOf } from './client/core/client.ts'
-  export { checkRoute } from './workers/core/edge.ts'
-  export { settings } from './workers/core/settings/settings.ts'
+  import { checkRoute } from './workers/core/edge.ts'
+  import { settings } from './workers/core/settings/settings.ts'
+  import { bareWorker } from './test/sim/clients/bare-worker.ts'
   export const routes = { ...roomRoutes, 'GET /v1/bootstrap': bootstrapRoute([]) }
+  export const worker = bareWorker({ routes, settings, checkRoute })
   export const objects = { ROOMS: SignalingRoom }
 `
 
@@ -42,7 +44,8 @@ async function load(): Promise<readonly [Product, readonly SimulatedFeature[]]> 
     ),
   )
   const entry = [CORE_ENTRY, ...features.map((feature) => feature.entry)].join('\n')
-  return [(await loadProduct(entry, PLATFORM)) as Product, features]
+  const instantiate = await compileProduct(entry)
+  return [instantiate(PLATFORM) as Product, features]
 }
 
 export const failingSeeds = (): number[] => JSON.parse(readFileSync(FAILING_SEEDS, 'utf8'))

@@ -1,36 +1,33 @@
-// The edge in the simulation: the Worker's real route handlers and the real Durable Object classes,
+// The edge in the simulation: a Worker and the real Durable Object classes,
 // on an imitation of workerd. An object hibernates as on the platform: its instance is discarded,
-// and only its sockets, their attachments, its storage and its alarm remain. The Worker's
-// middleware (rate limits, metrics and circuit breakers) is left out.
+// and only its sockets, their attachments, its storage and its alarm remain.
 
 import { KEEP_ALIVE_PONG } from '../../../protocol/core/wire/frame-registry.ts'
 import { TEST_SECRET } from '../../support/passes.ts'
-import { type FakeRequest, FakeResponse } from './http.ts'
-import { Realm, resetEdgeModules, type Stage } from './realm.ts'
+import type { FakeRequest, FakeResponse } from './http.ts'
+import { copyValue, ObjectStorage } from './object-storage.ts'
+import { type ModuleVariables, Realm, type Stage } from './realm.ts'
 
 /** The platform evicts an object that has had no event for this long. */
 const HIBERNATE_AFTER_MS = 10_000
 
 type Instance = Readonly<Record<string, ((...values: unknown[]) => unknown) | undefined>>
 export type ObjectClass = new (ctx: object, env: object) => Instance
-export type Routes = Readonly<Record<string, { handler(context: object): Promise<FakeResponse> }>>
 
 /** The parts of the bundled product that make up the edge. */
 export interface EdgeCode {
-  readonly routes: Routes
+  readonly modules: ModuleVariables
+  readonly worker: {
+    fetch(request: FakeRequest, env: object, context: object): Promise<FakeResponse>
+  }
   /** Keyed by binding name. */
   readonly objects: Readonly<Record<string, ObjectClass>>
-  settings(env: object): object
-  checkRoute(context: object, route: object): Promise<FakeResponse | undefined>
 }
 
 interface ClientEnd {
   message(data: string | ArrayBuffer): void
   close(code: number, reason: string): void
 }
-
-const copyOf = (value: unknown) =>
-  value instanceof Uint8Array ? value.slice() : value && structuredClone(value)
 
 /** The edge's end of a WebSocket. */
 export class ServerSocket {
@@ -61,11 +58,11 @@ export class ServerSocket {
   }
 
   serializeAttachment(value: unknown): void {
-    this.#attachment = copyOf(value)
+    this.#attachment = copyValue(value)
   }
 
   deserializeAttachment(): unknown {
-    return copyOf(this.#attachment)
+    return copyValue(this.#attachment)
   }
 
   attach(client: ClientEnd): void {
@@ -110,10 +107,15 @@ export class FakeWebSocketPair {
 
 class DurableObjectHost {
   readonly sockets = new Set<ServerSocket>()
+  readonly storage = new ObjectStorage()
+  /** Calls, socket upgrades and alarms. */
+  requests = 0
+  socketMessages = 0
   readonly #edge: Edge
   readonly #name: string
   readonly #class: ObjectClass
-  readonly #stored = new Map<string, unknown>()
+  /** While this is set, the object is in `blockConcurrencyWhile` and receives no events. */
+  #blocked: Promise<unknown> | undefined
   #instance: Instance | undefined
   #activeAtMs = 0
   #alarmAtMs: number | null = null
@@ -132,6 +134,15 @@ class DurableObjectHost {
     if (this.nowMs - this.#activeAtMs >= HIBERNATE_AFTER_MS) this.hibernate()
     this.#activeAtMs = this.nowMs
     this.#instance ??= new this.#class(this.#context(), this.#edge.env)
+    if (this.#blocked !== undefined) {
+      return this.#blocked.then(() => this.call(method, ...values))
+    }
+
+    if (method === 'webSocketMessage') {
+      this.socketMessages++
+    } else if (method !== 'webSocketClose') {
+      this.requests++
+    }
     return this.#instance[method]?.(...values)
   }
 
@@ -152,21 +163,18 @@ class DurableObjectHost {
   }
 
   #context(): object {
-    const stored = this.#stored
-    const kv = {
-      get: (key: string) => copyOf(stored.get(key)),
-      put: (key: string, value: unknown) => void stored.set(key, copyOf(value)),
-      delete: (key: string) => stored.delete(key),
-      list: ({ prefix = '' } = {}) =>
-        [...stored.keys()]
-          .filter((key) => key.startsWith(prefix))
-          .sort()
-          .map((key) => [key, kv.get(key)]),
-    }
+    const { storage } = this
     return {
-      id: { name: this.#name, toString: () => '000000' },
+      id: { name: this.#name, objectClass: this.#class, toString: () => '000000' },
       storage: {
-        kv,
+        kv: storage.kv,
+        sql: storage.sql,
+        transactionSync: (work: () => unknown) => storage.transactionSync(work),
+        sync: async () => {},
+        deleteAll: async () => storage.deleteAll(),
+        deleteAlarm: async () => {
+          this.#alarmAtMs = null
+        },
         getAlarm: async () => this.#alarmAtMs,
         setAlarm: async (atMs: number) => this.#setAlarm(atMs),
       },
@@ -181,7 +189,13 @@ class DurableObjectHost {
       setWebSocketAutoResponse: () => {},
       getWebSocketAutoResponseTimestamp: ({ pingedAtMs }: ServerSocket) =>
         pingedAtMs ? new Date(pingedAtMs) : null,
-      blockConcurrencyWhile: (work: () => unknown) => work(),
+      blockConcurrencyWhile: (work: () => Promise<unknown>) => {
+        this.#blocked = work().finally(() => {
+          this.#blocked = undefined
+        })
+        return this.#blocked
+      },
+      abort: (reason: string) => this.#edge.stage.violation('object aborted', reason),
       waitUntil: () => {},
     }
   }
@@ -210,8 +224,11 @@ export class Edge {
   realm: Realm
   /** Until this time, new connections fail immediately. */
   downUntilMs = 0
+  /** The number of requests to the Worker. */
+  requests = 0
   readonly #code: EdgeCode
-  readonly #objects = new Map<string, DurableObjectHost>()
+  /** Keyed by binding and name. */
+  readonly objects = new Map<string, DurableObjectHost>()
   #starts = 0
 
   constructor(stage: Stage, code: EdgeCode) {
@@ -219,38 +236,33 @@ export class Edge {
     this.#code = code
     this.realm = this.#start()
     for (const [binding, objectClass] of Object.entries(code.objects))
-      this.env[binding] = { getByName: (name: string) => this.#stub(binding, name, objectClass) }
+      this.env[binding] = {
+        getByName: (name: string) => this.#stub(binding, name, objectClass),
+        idFromName: () => ({
+          equals: (id: { objectClass: ObjectClass }) => id.objectClass === objectClass,
+        }),
+      }
   }
 
-  /** Runs the checks and the handler of a GET route, with a minimal imitation of hono's context. */
-  async answer(request: FakeRequest, url: URL): Promise<FakeResponse> {
-    const [, version, kind, room] = url.pathname.split('/')
-    const route = this.#code.routes[`GET /${version}/${kind}${room === undefined ? '' : '/:room'}`]
-    if (route === undefined) throw new Error(`the simulation has no route for ${url.pathname}`)
-    const query = (name: string) => url.searchParams.get(name) ?? undefined
-    const variables: Record<string, unknown> = {
-      features: [],
-      settings: this.#code.settings(this.env),
+  answer(request: FakeRequest): Promise<FakeResponse> {
+    this.requests++
+    return this.#code.worker.fetch(request, this.env, { waitUntil() {} })
+  }
+
+  /** Adds up a meter over all objects, or over those of one binding such as 'MAILBOXES'. */
+  total(meter: 'requests' | 'socketMessages' | 'rowsWritten' | 'bytes', binding = ''): number {
+    let total = 0
+    for (const [key, object] of this.objects) {
+      if (key.startsWith(binding)) {
+        total +=
+          meter === 'bytes' || meter === 'rowsWritten' ? object.storage[meter] : object[meter]
+      }
     }
-    const context = {
-      env: this.env,
-      req: {
-        raw: request,
-        url: request.url,
-        query,
-        queries: (name: string) => url.searchParams.getAll(name),
-        param: () => decodeURIComponent(room ?? ''),
-        header: (name: string) => request.headers.get(name) ?? undefined,
-      },
-      get: (name: string) => variables[name],
-      set: (name: string, value: unknown) => Object.assign(variables, { [name]: value }),
-      json: (body: unknown, status: number) => new FakeResponse(JSON.stringify(body), { status }),
-    }
-    return (await this.#code.checkRoute(context, route)) ?? route.handler(context)
+    return total
   }
 
   hibernate(): void {
-    for (const object of this.#objects.values()) object.hibernate()
+    for (const object of this.objects.values()) object.hibernate()
   }
 
   /** Kills the process. Its connections are reset, and only the storage of objects survives. */
@@ -258,23 +270,25 @@ export class Edge {
     this.downUntilMs = Math.max(this.downUntilMs, this.stage.world.nowMs + downMs)
     this.realm.isDead = true
     for (const connection of [...this.connections]) connection.break({ page: true, edge: false })
-    for (const object of this.#objects.values()) object.crash()
+    for (const object of this.objects.values()) object.crash()
     this.realm = this.#start()
   }
 
   #start(): Realm {
-    resetEdgeModules()
+    this.stage.modules.resetEdge()
     return new Realm(`edge ${++this.#starts}`, this.stage)
   }
 
   #stub(binding: string, name: string, objectClass: ObjectClass): object {
     const key = `${binding} ${name}`
-    const object = this.#objects.get(key) ?? new DurableObjectHost(this, name, objectClass)
-    this.#objects.set(key, object)
+    const object = this.objects.get(key) ?? new DurableObjectHost(this, name, objectClass)
+    this.objects.set(key, object)
     const methodOf =
       (method: string) =>
       async (...values: unknown[]) =>
-        object.call(method, ...values)
+        method === 'fetch'
+          ? object.call(method, ...values)
+          : copyValue(await object.call(method, ...values.map(copyValue)))
     return new Proxy(
       {},
       { get: (_, method: string) => (method === 'then' ? undefined : methodOf(method)) },

@@ -1,0 +1,115 @@
+// The storage of a simulated Durable Object: a key-value store, and a real SQLite database in
+// memory.
+
+import { DatabaseSync, type SQLInputValue, type StatementSync } from 'node:sqlite'
+import { serialize } from 'node:v8'
+
+export const copyValue = (value: unknown) =>
+  value instanceof Uint8Array ? value.slice() : value && structuredClone(value)
+
+const cursor = <Row>(rows: Row[]) => Object.assign(rows.values(), { one: () => rows[0] })
+
+export class ObjectStorage {
+  /** Rows and keys that were inserted, changed or deleted. Cloudflare also bills index rows. */
+  rowsWritten = 0
+  #values = new Map<string, unknown>()
+  #database: DatabaseSync | undefined
+  readonly #statements = new Map<string, StatementSync>()
+
+  readonly kv = {
+    get: (key: string) => copyValue(this.#values.get(key)),
+    put: (key: string, value: unknown) => {
+      this.rowsWritten++
+      this.#values.set(key, copyValue(value))
+    },
+    delete: (key: string) => {
+      this.rowsWritten += Number(this.#values.has(key))
+      return this.#values.delete(key)
+    },
+    list: ({ prefix = '', start = '', startAfter = '', end = '\uffff', limit = Infinity } = {}) =>
+      [...this.#values.keys()]
+        .filter((key) => key.startsWith(prefix) && key >= start && key > startAfter && key < end)
+        .sort()
+        .slice(0, limit)
+        .map((key) => [key, this.kv.get(key)]),
+  }
+
+  readonly sql = {
+    exec: (query: string, ...values: unknown[]) => {
+      const changesBefore = this.#totalChanges()
+      const rows = this.#query(query, values)
+      const rowsWritten = this.#totalChanges() - changesBefore
+      this.rowsWritten += rowsWritten
+
+      const names = this.#prepare(query)
+        .columns()
+        .map(({ name }) => name)
+      const named = rows.map((row) => Object.fromEntries(names.map((name, at) => [name, row[at]])))
+      return Object.assign(cursor(named), { raw: () => cursor(rows), rowsWritten })
+    },
+  }
+
+  /** The size of the stored keys and values, without SQLite's own overhead. */
+  get bytes(): number {
+    let bytes = 0
+    for (const [key, value] of this.#values) {
+      bytes += key.length + serialize(value).length
+    }
+
+    for (const [table] of this.#query("SELECT name FROM sqlite_schema WHERE type = 'table'")) {
+      for (const value of this.#query(`SELECT * FROM "${table}"`).flat()) {
+        bytes += value instanceof ArrayBuffer ? value.byteLength : `${value ?? ''}`.length
+      }
+    }
+    return bytes
+  }
+
+  transactionSync<Result>(work: () => Result): Result {
+    const valuesBefore = new Map(this.#values)
+    this.#query('SAVEPOINT work')
+
+    try {
+      return work()
+    } catch (error) {
+      this.#query('ROLLBACK TO work')
+      this.#values = valuesBefore
+      throw error
+    } finally {
+      this.#query('RELEASE work')
+    }
+  }
+
+  deleteAll(): void {
+    this.#values.clear()
+    this.#statements.clear()
+    this.#database?.close()
+    this.#database = undefined
+  }
+
+  #totalChanges(): number {
+    return Number(this.#query('SELECT total_changes()')[0]?.[0])
+  }
+
+  /** Blobs are `ArrayBuffer`s in workerd, and `Uint8Array`s in Node. */
+  #query(query: string, values: readonly unknown[] = []): unknown[][] {
+    const bound = values.map((value) =>
+      value instanceof ArrayBuffer ? new Uint8Array(value) : (value ?? null),
+    )
+    const rows = this.#prepare(query).all(...(bound as SQLInputValue[])) as unknown as unknown[][]
+    return rows.map((row) =>
+      row.map((value) => (value instanceof Uint8Array ? value.buffer : value)),
+    )
+  }
+
+  #prepare(query: string): StatementSync {
+    this.#database ??= new DatabaseSync(':memory:')
+
+    let statement = this.#statements.get(query)
+    if (statement === undefined) {
+      statement = this.#database.prepare(query)
+      statement.setReturnArrays(true)
+      this.#statements.set(query, statement)
+    }
+    return statement
+  }
+}

@@ -1,0 +1,287 @@
+// A team of logged-in users on a closed edge, in virtual time. The client, the whole Worker and the
+// Durable Objects are the real ones. The browser, the network, workerd and the cryptographic
+// primitives are imitations, but keys and signatures have their real sizes.
+//
+// Call the product only inside `tab.run()` or `tab.start()`, or from its own listeners, because its
+// timers and sockets belong to whichever page is running. Properties can be read anywhere. Time
+// passes only while the test awaits a method of this file, and it must await one at a time.
+//
+// Set SIM_TRACE=1 to print every request and socket.
+
+import type * as Documents from '../../../client/documents/index.ts'
+import type { ConnectOptions, connect, identities, Waypost } from '../../../client/index.ts'
+import type * as Tokens from '../../../client/token.ts'
+import type * as Users from '../../../client/users/api.ts'
+import { SIZES } from '../../../protocol/core/crypto/suite.ts'
+import { TOKEN_SECRET } from '../../support/tokens.ts'
+import { flushPromises, World } from '../simulator.ts'
+import { BrowserPage, browserGlobals, Profile } from './browser.ts'
+import { compileProduct } from './bundle.ts'
+import { toyCrypto } from './platform.ts'
+import type { ModuleVariables, Stage } from './realm.ts'
+import { Edge, type EdgeCode } from './workerd.ts'
+
+export const SECOND = 1_000
+export const MINUTE = 60 * SECOND
+export const HOUR = 60 * MINUTE
+export const DAY = 24 * HOUR
+
+const WAIT_MS = 5 * MINUTE
+const IDENTITY_SECRET = 'the secret from which the simulated server derives identities'
+
+const ENTRY = `
+  import worker, * as classes from './workers/index.ts'
+  import { withCore } from './workers/core/index.ts'
+  import * as features from './workers/features.ts'
+  export { connect, identities } from './client/index.ts'
+  export * from './client/documents/index.ts'
+  export * from './client/token.ts'
+  export * from './client/users/api.ts'
+  export { worker }
+  export const objects = Object.fromEntries(
+    withCore(features)
+      .flatMap((feature) => Object.entries(feature.objects ?? {}))
+      .map(([binding, name]) => [binding, classes[name]]),
+  )
+`
+
+/** The public functions of the simulated product. Those that a test imports run in real time. */
+export type Sdk = typeof Documents &
+  typeof Users &
+  typeof Tokens & { readonly connect: typeof connect; readonly identities: typeof identities }
+
+export interface TeamOptions {
+  readonly seed?: number
+  /** Settings of the edge. */
+  readonly vars?: Readonly<Record<string, unknown>>
+}
+
+let compiling: ReturnType<typeof compileProduct> | undefined
+
+/**
+ * Starts a closed edge that has no users yet.
+ *
+ * @example
+ * const team = await startTeam()
+ * const ada = await team.device('ada').open()
+ * const notes = await ada.run((waypost) => team.sdk.openDocument(waypost, 'notes'))
+ * await team.until(() => notes.synced)
+ */
+export async function startTeam(options: TeamOptions = {}): Promise<Team> {
+  compiling ??= compileProduct(ENTRY, SIZES)
+  const instantiate = await compiling
+  const product = instantiate({ ...browserGlobals(), toyCrypto: toyCrypto(SIZES) })
+  return new Team(product as Sdk & EdgeCode, options)
+}
+
+export class Team implements Stage {
+  readonly world: World
+  readonly sdk: Sdk
+  readonly modules: ModuleVariables
+  readonly edge: Edge
+  readonly counts: Record<string, number> = {}
+  log: Stage['log']
+  readonly #devices = new Map<string, Device>()
+  #failure: Error | undefined
+
+  constructor(product: Sdk & EdgeCode, { seed = 1, vars }: TeamOptions) {
+    this.world = new World(seed)
+    this.sdk = product
+    this.modules = product.modules
+    this.edge = new Edge(this, product)
+    Object.assign(this.edge.env, { TOKEN_SECRET }, vars)
+
+    if (process.env.SIM_TRACE) {
+      this.log = (who, what) => process.stdout.write(`${this.world.passedMs} ${who} ${what}\n`)
+    }
+  }
+
+  /** Returns one of a user's devices. It has no data until it opens its first tab. */
+  device(userId: string, name = 'laptop'): Device {
+    const fullName = `${userId}'s ${name}`
+    const address = `2001:db8:${this.#devices.size + 1}::1`
+    const device = this.#devices.get(fullName) ?? new Device(this, userId, fullName, address)
+    this.#devices.set(fullName, device)
+    return device
+  }
+
+  /** Lets time pass. That costs almost nothing while all tabs are closed or asleep. */
+  async advance(ms: number): Promise<void> {
+    await this.#play(() => false, ms)
+  }
+
+  /** Lets time pass until the condition holds, and rejects if that takes too long. */
+  async until(condition: () => unknown, withinMs = WAIT_MS, what = `${condition}`): Promise<void> {
+    await this.#play(condition, withinMs)
+    if (!condition()) {
+      throw new Error(`still waiting after ${withinMs} simulated ms: ${what}`)
+    }
+  }
+
+  violation(rule: string, what: string): void {
+    this.#failure ??= new Error(`${rule}: ${what}`)
+  }
+
+  count(what: string, amount = 1): void {
+    this.counts[what] = (this.counts[what] ?? 0) + amount
+  }
+
+  async #play(isDone: () => unknown, ms: number): Promise<void> {
+    const untilMs = this.world.nowMs + ms
+    do {
+      await flushPromises()
+      if (this.#failure !== undefined) {
+        throw this.#failure
+      }
+    } while (!isDone() && this.world.step(untilMs))
+  }
+}
+
+export interface TabOptions extends ConnectOptions {
+  /** Added to the user's tokens. */
+  readonly access?: Tokens.Access
+}
+
+/** A browser profile in which one user is logged in. */
+export class Device extends Profile {
+  readonly team: Team
+  readonly userId: string
+  readonly name: string
+  readonly pages = new Set<BrowserPage>()
+  readonly #address: string
+  #pageLoads = 0
+
+  constructor(team: Team, userId: string, name: string, address: string) {
+    super()
+    this.team = team
+    this.userId = userId
+    this.name = name
+    this.#address = address
+  }
+
+  /** Opens a tab, and resolves once `connect()` has. Pass `relayOnly: false` for direct links. */
+  async open(options: TabOptions = {}): Promise<Tab> {
+    const { team, userId } = this
+    const { sdk } = team
+    const { access, ...overrides } = options
+
+    const page = new BrowserPage(`${this.name} #${++this.#pageLoads}`, team.edge, this)
+    page.address = this.#address
+    page.refusedUntilMs = this.isOnline ? 0 : Number.POSITIVE_INFINITY
+    this.pages.add(page)
+
+    const token = () => this.#askServer(() => sdk.createToken(TOKEN_SECRET, { userId, ...access }))
+    const secret = () =>
+      this.#askServer(() => sdk.createIdentitySecret(IDENTITY_SECRET, { userId }))
+    const defaults = { token, identity: { name: userId, secret }, relayOnly: true }
+    const waypost = await runInPage(team, page, () =>
+      sdk.connect('https://edge.test', { ...defaults, ...overrides }),
+    )
+    return new Tab(this, page, waypost, options)
+  }
+
+  /** Cuts the device off from the edge and the application's server, but not from direct links. */
+  goOffline(): void {
+    this.isOnline = false
+    for (const page of this.pages) {
+      page.refusedUntilMs = Number.POSITIVE_INFINITY
+      page.breakConnections({ page: true, edge: true })
+    }
+  }
+
+  goOnline(): void {
+    this.isOnline = true
+    for (const page of this.pages) {
+      page.refusedUntilMs = 0
+      page.dispatch('online')
+    }
+  }
+
+  /** Suspends the open tabs, which keep their memory but lose their sockets. */
+  sleep(ms: number, { stopsClock = false } = {}): void {
+    for (const page of this.pages) {
+      page.sleep(ms, stopsClock)
+      page.breakConnections({ page: true, edge: true })
+    }
+  }
+
+  /** Ends all tabs without warning. */
+  crash(): void {
+    for (const page of this.pages) {
+      page.kill()
+    }
+    this.pages.clear()
+  }
+
+  /** Deletes the site's data. Tabs that are open keep running. */
+  evict(): void {
+    this.disk.evict()
+  }
+
+  #askServer(answer: () => Promise<string>): Promise<string> {
+    return this.isOnline ? answer() : Promise.reject(new TypeError('Failed to fetch'))
+  }
+}
+
+export class Tab {
+  readonly device: Device
+  readonly page: BrowserPage
+  readonly waypost: Waypost
+  readonly #options: TabOptions
+
+  constructor(device: Device, page: BrowserPage, waypost: Waypost, options: TabOptions) {
+    this.device = device
+    this.page = page
+    this.waypost = waypost
+    this.#options = options
+  }
+
+  /** Runs code in this tab, and lets time pass until its result has settled. */
+  run<Result>(code: (waypost: Waypost) => Result, withinMs = WAIT_MS): Promise<Awaited<Result>> {
+    return runInPage(this.device.team, this.page, () => code(this.waypost), withinMs)
+  }
+
+  /** Schedules code in this tab without waiting for it. If it rejects, the test fails. */
+  start(code: (waypost: Waypost) => unknown, afterMs = 0): void {
+    this.page.after(afterMs, () => {
+      Promise.resolve(code(this.waypost)).catch((error) => this.page.uncaught(error))
+    })
+  }
+
+  /** Closes the client properly, and then the tab. */
+  async close(): Promise<void> {
+    await this.run((waypost) => waypost.close())
+    this.crash()
+  }
+
+  crash(): void {
+    this.page.kill()
+    this.device.pages.delete(this.page)
+  }
+
+  /** Ends this tab without closing its client, as a reload does, and resolves to its successor. */
+  async reload(): Promise<Tab> {
+    this.page.dispatch('pagehide')
+    await this.device.team.advance(0)
+    this.crash()
+    return this.device.open(this.#options)
+  }
+}
+
+async function runInPage<Result>(
+  team: Team,
+  page: BrowserPage,
+  code: () => Result,
+  withinMs = WAIT_MS,
+): Promise<Awaited<Result>> {
+  const started = new Promise<void>((resolve) => page.after(0, resolve))
+  const result = started.then(code)
+
+  let isSettled = false
+  void Promise.allSettled([result]).then(() => {
+    isSettled = true
+  })
+
+  await team.until(() => isSettled, withinMs, `a call in ${page.name}`)
+  return await result
+}
