@@ -21,6 +21,7 @@ import {
   type Vertex,
 } from '../../protocol/agreement/types.ts'
 import * as t from '../../protocol/core/base/codec.ts'
+import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import {
   type Alarm,
@@ -76,7 +77,7 @@ export class Member {
   /** The number of the last decision that was loaded from storage. */
   #loaded = 0
   readonly #unchecked = new Map<string, number>()
-  #queue: Promise<unknown> = Promise.resolve()
+  readonly #queue = new SerialQueue()
   #alarm: Alarm | undefined
   #unlock: (() => void) | undefined
   /**
@@ -136,18 +137,24 @@ export class Member {
   /** Resolves once the voting lock has been released to other tabs. */
   async close(): Promise<void> {
     this.#isClosed = true
-    await this.#queue
+    await this.#queue.settled()
     this.#alarm?.cancel()
     this.#unlock?.()
   }
 
   #enqueue(task: () => Promise<void>): void {
-    this.#queue = this.#queue
-      .then(() => (this.#isClosed ? undefined : task()))
-      .catch((cause) => {
+    void this.#queue.run(async () => {
+      if (this.#isClosed) {
+        return
+      }
+
+      try {
+        await task()
+      } catch (cause) {
         this.#isClosed = true
         this.#owner.failed(cause)
-      })
+      }
+    })
   }
 
   /** Starts voting if this device holds the member's vote, and this tab holds the lock. */

@@ -17,6 +17,7 @@ import { tryDecode } from '../../protocol/core/base/basic-codecs.ts'
 import { concat } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { lacks } from '../../protocol/core/room/client/roster.ts'
 import { DENIED, FRAME, REFUSAL } from '../../protocol/core/wire/frame-registry.ts'
@@ -81,7 +82,7 @@ export class OpenAgreement {
   readonly #claimants = new Map<string, Claimant>()
   /** Undefined until we have the founding record. */
   #parts: { readonly member: Member; readonly proposals: Proposals } | undefined
-  #frames: Promise<unknown> = Promise.resolve()
+  readonly #frames = new SerialQueue()
   #isConnected = false
   #isFull = false
 
@@ -171,9 +172,17 @@ export class OpenAgreement {
    * Handles the socket's events strictly in order, even though checking a welcome is asynchronous.
    */
   #enqueue(task: () => unknown): void {
-    this.#frames = this.#frames
-      .then(() => !this.#isClosed && task())
-      .catch((error) => this.#resource.end(error))
+    void this.#frames.run(async () => {
+      if (this.#isClosed) {
+        return
+      }
+
+      try {
+        await task()
+      } catch (error) {
+        await this.#resource.end(error as WaypostError)
+      }
+    })
   }
 
   #fromEdge(bytes: Uint8Array): void {

@@ -6,7 +6,7 @@ import type { Vector } from '../../protocol/compute/averaging/types.ts'
 import { equalBytes, utf8, Writer } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { withDeadline } from '../../protocol/core/base/promises.ts'
+import { SerialQueue, withDeadline } from '../../protocol/core/base/promises.ts'
 import { MIB } from '../../protocol/core/base/units.ts'
 import { DHT_VALUE_BYTES_MAX } from '../../protocol/dht/limits.ts'
 import {
@@ -56,7 +56,7 @@ export class Checkpoints {
     answer(isStored: boolean): void
   }>()
   /** Each peer's queue of replica downloads. The downloads in a queue run one at a time. */
-  readonly #downloads = new Map<string, { last: Promise<unknown>; count: number }>()
+  readonly #downloads = new Map<string, SerialQueue>()
 
   constructor(host: FeatureHost, peers: Peers) {
     this.#host = host
@@ -178,14 +178,13 @@ export class Checkpoints {
     const owner = this.#peers.infoOf(peer)?.id
     const answer = (isStored: boolean) =>
       this.#peers.send(peer, { kind: 'replicated', cid, isStored })
-    const downloads = this.#downloads.get(peer) ?? { last: Promise.resolve(), count: 0 }
-    if (owner === undefined || downloads.count >= 8) return answer(false)
+    const downloads = this.#downloads.get(peer) ?? new SerialQueue()
+    if (owner === undefined || downloads.size >= 8) return answer(false)
     const store = async (limits: CallOptions) =>
       this.#store(await this.#fetch(cid, limits), owner, limits)
     this.#downloads.set(peer, downloads)
-    downloads.count++
-    downloads.last = downloads.last
-      .then(() => this.#within('replicate', { timeoutMs: REPLICATION_TIMEOUT_MS }, store))
+    void downloads
+      .run(() => this.#within('replicate', { timeoutMs: REPLICATION_TIMEOUT_MS }, store))
       .then(
         () => answer(true),
         (error) => {
@@ -193,7 +192,11 @@ export class Checkpoints {
           answer(false)
         },
       )
-      .then(() => --downloads.count === 0 && this.#downloads.delete(peer))
+      .then(() => {
+        if (downloads.size === 0) {
+          this.#downloads.delete(peer)
+        }
+      })
   }
 
   /**

@@ -7,6 +7,7 @@ import { concat, equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import * as t from '../../protocol/core/base/codec.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
 import { type Batch, dataOf } from '../../protocol/dag/batch.ts'
 import * as wire from '../../protocol/dag/crypto/wire.ts'
@@ -70,7 +71,7 @@ export class OpenDag {
   readonly #caughtUp = Promise.withResolvers<OpenDag>()
   readonly #decisions = new Map<number | undefined, Decision>()
   readonly #appends = new Map<string, PromiseWithResolvers<FinalVertex>>()
-  readonly #inboxes = new Map<string, { bytes: number; queue: Promise<unknown> }>()
+  readonly #inboxes = new Map<string, { bytes: number; queue: SerialQueue }>()
   /** The members to whom a large answer is on its way. They get no other until it has arrived. */
   readonly #downloading = new Set<string>()
   /**
@@ -78,8 +79,8 @@ export class OpenDag {
    * each small proposal.
    */
   readonly #stored = new WeakSet<Batch>()
-  #signing: Promise<unknown> = Promise.resolve()
-  #saving: Promise<unknown> = Promise.resolve()
+  readonly #signing = new SerialQueue()
+  readonly #saving = new SerialQueue()
   #previous: string | undefined
 
   constructor(
@@ -116,7 +117,7 @@ export class OpenDag {
     this.runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))
     resource.onEnd = () => {
       this.runner.stop()
-      return this.#saving
+      return this.#saving.settled()
     }
   }
 
@@ -150,7 +151,7 @@ export class OpenDag {
     if (!equalBytes(bytes.subarray(0, this.#scope.length), utf8(this.#scope))) return
     if (!this.#agreement.peers().some(({ id }) => id === from.id))
       return this.#host.dropped('not-a-member')
-    const inbox = this.#inboxes.get(from.id) ?? { bytes: 0, queue: Promise.resolve() }
+    const inbox = this.#inboxes.get(from.id) ?? { bytes: 0, queue: new SerialQueue() }
     const cost = bytes.length + KIB
     if (inbox.bytes + cost > UNCHECKED_BYTES_MAX) return this.#host.dropped('rate-limited')
     this.#inboxes.set(from.id, inbox)
@@ -161,7 +162,7 @@ export class OpenDag {
       if (message === undefined) this.#host.dropped('malformed')
       else this.runner.dispatch({ ...message, from })
     }
-    inbox.queue = inbox.queue.then(handle).catch((error) => this.#resource.end(error))
+    inbox.queue.run(handle).catch((error) => this.#resource.end(error))
   }
 
   async append(value: unknown, options: CallOptions): Promise<FinalVertex> {
@@ -170,7 +171,7 @@ export class OpenDag {
     const limits = { ...options, closed: this.#resource.closed, late: () => errorOf('timeout') }
     return within('appending', limits, (ended) => {
       const final = Promise.withResolvers<FinalVertex>()
-      this.#signing = this.#signing.then(() => this.#add(cbor, final, ended)).catch(final.reject)
+      this.#signing.run(() => this.#add(cbor, final, ended)).catch(final.reject)
       return final.promise
     })
   }
@@ -265,9 +266,9 @@ export class OpenDag {
         if (!this.#stored.has(effect.batch))
           void this.#save(`${number - 1}/1/${digest}`, { kind: 'vertices', vertices })
         this.#stored.add(effect.batch)
-        void this.#saving.then(
-          () => this.#resource.closed.aborted || this.#agreement.approve(effect.id),
-        )
+        void this.#saving
+          .settled()
+          .then(() => this.#resource.closed.aborted || this.#agreement.approve(effect.id))
       }
     }
   }
@@ -322,7 +323,7 @@ export class OpenDag {
       void this.#resource.end(
         new WaypostError('storage-failed', 'the DAG could not be stored', { cause }),
       )
-    this.#saving = this.#saving.then(save).catch(failed)
-    return this.#saving
+    // A failure must close the DAG before the queue moves on to an approval.
+    return this.#saving.run(() => save().catch(failed))
   }
 }

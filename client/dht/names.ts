@@ -4,6 +4,7 @@
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { Identity } from '../../protocol/core/identity/keys.ts'
 import { nameKey, signRecord } from '../../protocol/dht/crypto/record-signature.ts'
 import { readSigned, type SignedKind } from '../../protocol/dht/records/signed-record.ts'
@@ -40,9 +41,9 @@ export class Names {
   readonly #seen: SequenceStore
 
   /**
-   * The latest publication for each key, so that publications of the same key run one at a time.
+   * Publications of the same key run one at a time.
    */
-  readonly #turns = new Map<string, Promise<unknown>>()
+  readonly #queues = new Map<string, SerialQueue>()
 
   constructor(host: DhtHost, identity: Identity, queries: DhtQueries, seen: SequenceStore) {
     this.#host = host
@@ -57,13 +58,17 @@ export class Names {
 
   async publish(name: NewName, signal: AbortSignal): Promise<PublishedRecord> {
     const key = await this.keyOf(name.kind, this.#identity.id, name.salt)
-    const turn = toBase64url(key)
-    const before = this.#turns.get(turn) ?? Promise.resolve()
-    const published = before.then(() => this.#publish(name, key, signal))
-    const over = published.catch(() => {}) // The caller gets the error.
-    this.#turns.set(turn, over)
-    void over.then(() => this.#turns.get(turn) === over && this.#turns.delete(turn))
-    return published
+    const queueName = toBase64url(key)
+    const queue = this.#queues.get(queueName) ?? new SerialQueue()
+    this.#queues.set(queueName, queue)
+
+    try {
+      return await queue.run(() => this.#publish(name, key, signal))
+    } finally {
+      if (queue.size === 0) {
+        this.#queues.delete(queueName)
+      }
+    }
   }
 
   async #publish(name: NewName, key: Key, signal: AbortSignal): Promise<PublishedRecord> {

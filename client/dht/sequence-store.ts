@@ -8,6 +8,7 @@
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import * as t from '../../protocol/core/base/codec.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
 import { bigU64 } from '../../protocol/dht/records/layout.ts'
 import { compareRecords } from '../../protocol/dht/records/precedence.ts'
@@ -36,7 +37,7 @@ export class SequenceStore {
   readonly #storage: Storage
   readonly #pages = new Map<string, Promise<Page>>()
   readonly #records = new BoundedMap<string, Verified<SignedRecord>>(SEEN_RECORDS_MAX)
-  #saving: Promise<unknown> = Promise.resolve()
+  readonly #saving = new SerialQueue()
 
   constructor(storage: Storage) {
     this.#storage = storage
@@ -61,11 +62,7 @@ export class SequenceStore {
     })
 
     if (known !== undefined && known.sequence >= sequence) return
-    // An earlier save's error has already been delivered to its own caller.
-    this.#saving = this.#saving
-      .catch(() => {})
-      .then(() => this.#save(storageKey(origin, key), page))
-    await this.#saving
+    await this.#saving.run(() => this.#save(storageKey(origin, key), page))
   }
 
   /** Returns the last record seen under this key, unless it has expired. */

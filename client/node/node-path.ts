@@ -2,6 +2,7 @@
 // head start, and the first transport to open is used. If the two ends happen to open different
 // transports at the same moment, both close and negotiation starts over.
 
+import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { ChannelName } from '../../protocol/core/link/machine.ts'
 import type { Binding } from '../../protocol/core/session/handshake/channel-binding.ts'
 import type { Role } from '../../protocol/core/session/handshake/session.ts'
@@ -66,7 +67,7 @@ export class NodePath implements DirectPath {
   #isStarted = false
   #isOfferer = false
   #hasPredicted = false
-  #work: Promise<void> = Promise.resolve()
+  readonly #steps = new SerialQueue()
   #fallback: ReturnType<typeof setTimeout> | undefined
   #isClosed = false
 
@@ -250,7 +251,7 @@ export class NodePath implements DirectPath {
   }
 
   #do(step: () => unknown): void {
-    this.#work = this.#work.then(async () => {
+    void this.#steps.run(async () => {
       try {
         if (!this.#isClosed) await step()
       } catch {

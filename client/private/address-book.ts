@@ -2,6 +2,7 @@
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
 import { type KemKeyPair, SIZES } from '../../protocol/core/crypto/suite.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -43,7 +44,7 @@ export class AddressBook {
     this.forget(id),
   )
   readonly #host: FeatureHost
-  #updating: Promise<unknown> = Promise.resolve()
+  readonly #updating = new SerialQueue()
 
   private constructor(host: FeatureHost, own: OwnState) {
     this.#host = host
@@ -80,7 +81,7 @@ export class AddressBook {
     nowMs: number,
     changes: { delivery?: PeerId | undefined; ranking?: readonly PeerId[]; renew?: boolean } = {},
   ): Promise<void> {
-    const updated = this.#updating.then(async () => {
+    return this.#updating.run(async () => {
       const { storage, suite, self } = this.#host
       const {
         delivery = this.address?.delivery,
@@ -119,8 +120,6 @@ export class AddressBook {
         endSeconds: own.endSeconds,
       }
     })
-    this.#updating = updated.catch(() => {}) // The caller gets the error.
-    return updated
   }
 
   /**

@@ -5,6 +5,7 @@ import { DEGREE_MAX } from '../../protocol/connections/limits.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
+import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { FULL, take } from '../../protocol/core/base/token-bucket.ts'
 import type { GossipEffect, GossipInput } from '../../protocol/topics/gossip/types.ts'
@@ -39,7 +40,7 @@ export class Publisher {
    * that are still pending. The next message names the last id in this list as its predecessor.
    */
   #chain: string[] = []
-  #signed: Promise<unknown> = Promise.resolve()
+  readonly #signing = new SerialQueue()
   #paidUntilMs = FULL
 
   constructor(ports: PublisherPorts) {
@@ -74,7 +75,7 @@ export class Publisher {
     }
     const late = () => timedOut(timeoutMs, answer)
     const sent = within('send', { timeoutMs, signal, closed, late }, (ended) => {
-      this.#signed = this.#signed.then(() => publish(ended)).catch(answer.reject)
+      this.#signing.run(() => publish(ended)).catch(answer.reject)
       return answer.promise
     })
     this.#pending.add(sent)

@@ -1,7 +1,7 @@
 // An open topic. It hosts the gossip machine, and connects it to the relay, the neighbours and the
 // application.
 
-import { withDeadline } from '../../protocol/core/base/promises.ts'
+import { SerialQueue, withDeadline } from '../../protocol/core/base/promises.ts'
 import type { Ed25519 } from '../../protocol/core/crypto/ed25519.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import type { TopicCipher } from '../../protocol/topics/crypto/password.ts'
@@ -181,7 +181,7 @@ export class Subscription {
   readonly #neighbours: Neighbours
   readonly #inboxOf = oncePer((handle: OpenHandle<Events>) => new Inbox(handle))
   /** Signature checks run sequentially, so that messages stay in order. */
-  #checks: Promise<unknown> = Promise.resolve()
+  readonly #checks = new SerialQueue()
 
   constructor(
     host: FeatureHost,
@@ -291,7 +291,7 @@ export class Subscription {
       case 'conduct':
         return this.#neighbours.report(effect.neighbour, effect.conduct)
       case 'check':
-        this.#checks = this.#checks.then(() => this.#check(effect))
+        void this.#checks.run(() => this.#check(effect))
         return
       case 'deliver': {
         if (this.#host.isBlocked(effect.publisherKey.peer)) return

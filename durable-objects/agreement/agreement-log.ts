@@ -20,6 +20,7 @@ import {
 import type { Vertex } from '../../protocol/agreement/types.ts'
 import { encode } from '../../protocol/core/base/basic-codecs.ts'
 import { networkOfRoom, roomObjectName } from '../../protocol/core/base/names.ts'
+import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { KIB, MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
@@ -95,7 +96,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
   readonly #broadcasts: [frame: Uint8Array, to: Peers | undefined][] = []
   readonly #budget = new Budget(this.env, Date.now)
   #log: StoredLog | undefined
-  #queue: Promise<unknown> = Promise.resolve()
+  readonly #queue = new SerialQueue()
 
   /** Answers GET /health. */
   probe(): number {
@@ -163,16 +164,18 @@ export class AgreementLog extends SocketObject<LogSettings> {
    * is being checked.
    */
   #enqueue<Result>(task: (log: StoredLog) => Promise<Result>): Promise<Result> {
-    const done = this.#queue.then(async () => {
-      const result = await task(this.#log ?? (await this.#open()))
-      for (const [frame, to] of this.#broadcasts.splice(0)) this.#broadcast(frame, to)
-      return result
+    return this.#queue.run(async () => {
+      try {
+        const result = await task(this.#log ?? (await this.#open()))
+        for (const [frame, to] of this.#broadcasts.splice(0)) this.#broadcast(frame, to)
+        return result
+      } catch (error) {
+        // After a failure, the in-memory state may differ from storage, so the next task reloads
+        // it.
+        this.#log = undefined
+        throw error
+      }
     })
-    // After a failure, the in-memory state may differ from storage, so the next task reloads it.
-    this.#queue = done.catch(() => {
-      this.#log = undefined
-    })
-    return done
   }
 
   async #open(): Promise<StoredLog> {

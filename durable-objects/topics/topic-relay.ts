@@ -5,7 +5,7 @@
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { secretBytes } from '../../protocol/core/admission/keys.ts'
 import { type PassSecrets, passSecret } from '../../protocol/core/admission/pass-secret.ts'
-import { lazy, withDeadline } from '../../protocol/core/base/promises.ts'
+import { lazy, SerialQueue, withDeadline } from '../../protocol/core/base/promises.ts'
 import { nativeEd25519 } from '../../protocol/core/crypto/ed25519.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { NOBODY } from '../../protocol/core/edge/budget/limits.ts'
@@ -177,7 +177,7 @@ export class TopicRelay extends SocketObject<Settings> {
     return relayKeys(subtle, suite.hash, secret, this.#topic)
   })
   /** Frames are handled strictly in order, even though verification is asynchronous. */
-  #handled: Promise<unknown> = Promise.resolve()
+  readonly #frames = new SerialQueue()
   #timer: { readonly atMs: number; readonly id: ReturnType<typeof setTimeout> } | undefined
 
   constructor(ctx: DurableObjectState, env: Settings) {
@@ -266,9 +266,7 @@ export class TopicRelay extends SocketObject<Settings> {
     if (frames === undefined || frames.length === 0) return this.sockets.close(socket, 'malformed')
     this.#sweep()
     if (!frames.every(isSweep)) this.sockets.noteActive(socket)
-    const handled = this.#handled.then(() => this.#handle(socket, frames))
-    this.#handled = handled.catch(() => {})
-    await handled
+    await this.#frames.run(() => this.#handle(socket, frames))
   }
 
   override alarm(): void {

@@ -3,7 +3,7 @@
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
-import { nowMs, setAlarm } from './clock.ts'
+import { setDeadline } from './deadline.ts'
 
 export interface CallLimits {
   /**
@@ -34,30 +34,31 @@ export async function within<Result>(
   closed.throwIfAborted()
   if (signal?.aborted) throw abortedError()
 
+  const deadline = {
+    timeoutMs: timeoutMs ?? DEFAULT_TIMEOUT_MS,
+    progressAtMs: timeoutMs === undefined ? progressAtMs : undefined,
+    // Node warns if many calls listen to the same signal, so each call derives its own.
+    signal: AbortSignal.any(signal === undefined ? [closed] : [closed, signal]),
+  }
+  const errorFor = (reason: 'timeout' | 'aborted'): unknown => {
+    if (reason === 'aborted') {
+      return closed.aborted ? closed.reason : abortedError()
+    }
+    const problem = deadline.progressAtMs ? 'made no progress for' : 'did not finish in'
+    return late?.() ?? new WaypostError('timeout', `${what} ${problem} ${deadline.timeoutMs} ms`)
+  }
+
   const ending = new AbortController()
-  const { promise: ended, reject } = Promise.withResolvers<never>()
-  const end = (error: unknown) => {
-    reject(error)
+  const ended = Promise.withResolvers<never>()
+  const cancelDeadline = setDeadline(deadline, (reason) => {
+    const error = errorFor(reason)
+    ended.reject(error)
     ending.abort(error)
-  }
-  // Node warns if many calls listen to the same signal, so each call derives its own.
-  const either = AbortSignal.any(signal === undefined ? [closed] : [closed, signal])
-  const abort = () => end(closed.aborted ? closed.reason : abortedError())
-  const waitMs = timeoutMs ?? DEFAULT_TIMEOUT_MS
-  const beganAtMs = nowMs()
-  const check = () => {
-    const movedAtMs = timeoutMs === undefined ? progressAtMs?.() : undefined
-    const dueAtMs = Math.max(beganAtMs, movedAtMs ?? beganAtMs) + waitMs
-    const problem = movedAtMs === undefined ? 'did not finish in' : 'made no progress for'
-    if (nowMs() < dueAtMs) alarm = setAlarm(dueAtMs, check)
-    else end(late?.() ?? new WaypostError('timeout', `${what} ${problem} ${waitMs} ms`))
-  }
-  let alarm = setAlarm(beganAtMs + waitMs, check)
-  either.addEventListener('abort', abort)
+  })
+
   try {
-    return await Promise.race([ended, work(ending.signal)])
+    return await Promise.race([ended.promise, work(ending.signal)])
   } finally {
-    alarm.cancel()
-    either.removeEventListener('abort', abort)
+    cancelDeadline()
   }
 }

@@ -24,7 +24,8 @@ import type {
   SendOptions,
   To,
 } from '../api.ts'
-import { nowMs, setAlarm, wallClockMs } from '../base/clock.ts'
+import { wallClockMs } from '../base/clock.ts'
+import { setDeadline } from '../base/deadline.ts'
 import type { OpenHandle } from '../base/handles.ts'
 import { loadFailed, loadPersistently } from '../base/lazy-code.ts'
 import { cancellations, FAILED, isThenable, Listeners, report } from '../base/listeners.ts'
@@ -79,12 +80,14 @@ class Requests {
     const { promise, resolve, reject } = Promise.withResolvers<unknown>()
     const hint =
       'Check that the peer listens on a channel with this name, or allow more time with `timeoutMs`.'
-    const timeout = () =>
-      reject(new WaypostError('timeout', `request: no answer within ${timeoutMs} ms`, { hint }))
-    const abort = () =>
-      reject(new WaypostError('aborted', 'request: aborted', { cause: signal?.reason }))
-    const alarm = setAlarm(nowMs() + timeoutMs, timeout)
-    signal?.addEventListener('abort', abort)
+    const cancelDeadline = setDeadline({ timeoutMs, signal }, (reason) => {
+      if (reason === 'timeout') {
+        reject(new WaypostError(reason, `request: no answer within ${timeoutMs} ms`, { hint }))
+      } else {
+        reject(new WaypostError(reason, 'request: aborted', { cause: signal?.reason }))
+      }
+    })
+
     this.#waiting.set(number, { endpoint, resolve, reject })
     sending.catch(reject)
     try {
@@ -97,8 +100,7 @@ class Requests {
         this.#send(endpoint, [null, number])
       throw error
     } finally {
-      alarm.cancel()
-      signal?.removeEventListener('abort', abort)
+      cancelDeadline()
       this.#waiting.delete(number)
     }
   }

@@ -7,6 +7,7 @@
 // a message as part of validating it, and therefore before acknowledging it.
 
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'
 import { LINK_MESSAGE_BYTES_MAX } from '../../../protocol/core/link/limits.ts'
@@ -28,10 +29,7 @@ const BACKLOG_BYTES_MAX = 32 * MIB
 const BACKLOG_OVERHEAD_BYTES = 256
 
 /** The work that is queued for a sending channel or for a remote endpoint. */
-const queueOf = oncePer((): { last: Promise<unknown>; bytes: number } => ({
-  last: Promise.resolve(),
-  bytes: 0,
-}))
+const queueOf = oncePer(() => ({ tasks: new SerialQueue(), bytes: 0 }))
 
 /**
  * Like `owner.send`, but compresses the message first. The time that this takes counts towards the
@@ -48,7 +46,7 @@ export async function sendCompressed(
   const queue = queueOf(reliable === false ? {} : channel)
   const limits = { timeoutMs, signal, closed: new AbortController().signal }
   return within('send', limits, async (ended) => {
-    const turn = queue.last.then(async () => {
+    return queue.tasks.run(async () => {
       const packed = ended.aborted ? bytes : await pack(bytes)
       ended.throwIfAborted()
       const remainingMs = Math.max(
@@ -59,8 +57,6 @@ export async function sendCompressed(
       // delivered.
       return { sending: owner.send(packed, { ...options, timeoutMs: remainingMs }, ...rest) }
     })
-    queue.last = turn.catch(() => {}) // The caller gets the error.
-    return turn
   }).then(({ sending }) => sending)
 }
 
@@ -84,7 +80,7 @@ export async function validateCompressed<Result>(
   if (!(body instanceof Uint8Array) || queue.bytes > BACKLOG_BYTES_MAX) return { issues: true }
   const cost = body.length + BACKLOG_OVERHEAD_BYTES
   queue.bytes += cost
-  const inflating = queue.last.then(async () => {
+  const inflating = queue.tasks.run(async () => {
     const plain = await decompress(body, LINK_MESSAGE_BYTES_MAX).finally(() => {
       queue.bytes -= cost
     })
@@ -93,7 +89,6 @@ export async function validateCompressed<Result>(
     Object.assign(message, { size: Math.max(message.size, plain.length) })
     return decodeCbor(plain)
   })
-  queue.last = inflating.then(Boolean, Boolean) // The queue must not retain the message.
   return inflating.then(
     ([value]) => validate(value),
     (issues) => ({ issues }),

@@ -9,7 +9,8 @@ import type { Departure, KnownMember } from '../../../protocol/core/room/client/
 import { makeHello } from '../../../protocol/core/session/handshake/initiator.ts'
 import { PASSWORD_MARK, PRESENCE_CERTIFICATE } from '../../../protocol/core/wire/frame-registry.ts'
 import type { HandleState } from '../api.ts'
-import { nowMs, setAlarm } from '../base/clock.ts'
+import { nowMs } from '../base/clock.ts'
+import { setDeadline } from '../base/deadline.ts'
 import { loadFailed } from '../base/lazy-code.ts'
 import type { RoomStatus } from '../base/types.ts'
 import { roomErrorOf } from '../edge/socket-error.ts'
@@ -140,28 +141,23 @@ export class ActiveRoom {
    */
   wait(signal?: AbortSignal, timeoutMs = this.#timeoutMs): Promise<void> {
     const { promise, resolve, reject } = Promise.withResolvers<void>()
-    const stop = () => {
-      alarm?.cancel()
-      signal?.removeEventListener('abort', abort)
-    }
-    const giveUp = (error: WaypostError) => {
-      stop()
-      reject(error)
-      if (--this.#waiting === 0 && this.state === 'connecting') void this.leave()
-    }
-    const abort = () =>
-      giveUp(
-        new WaypostError('aborted', `joining '${this.name}' was aborted`, {
-          cause: signal?.reason as unknown,
-        }),
-      )
-    const alarm = Number.isFinite(timeoutMs)
-      ? setAlarm(nowMs() + timeoutMs, () => giveUp(this.#timeoutError(timeoutMs)))
-      : undefined
     this.#waiting++
-    signal?.addEventListener('abort', abort)
-    if (signal?.aborted) abort()
-    void this.#entering.promise.then(resolve, reject).finally(stop)
+
+    const cancelDeadline = setDeadline({ timeoutMs, signal }, (reason) => {
+      if (reason === 'timeout') {
+        reject(this.#timeoutError(timeoutMs))
+      } else {
+        const message = `joining '${this.name}' was aborted`
+        reject(new WaypostError(reason, message, { cause: signal?.reason }))
+      }
+
+      this.#waiting--
+      if (this.#waiting === 0 && this.state === 'connecting') {
+        void this.leave()
+      }
+    })
+
+    void this.#entering.promise.then(resolve, reject).finally(cancelDeadline)
     return promise
   }
 

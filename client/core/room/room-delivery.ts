@@ -32,7 +32,7 @@ import {
 import type { Reach } from '../../../protocol/core/room/membership/machine.ts'
 import type { Lane } from '../../../protocol/core/wire/frames.ts'
 import type { Via } from '../api.ts'
-import { nowMs, setAlarm } from '../base/clock.ts'
+import { setDeadline } from '../base/deadline.ts'
 import { loadPersistently } from '../base/lazy-code.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import type { Endpoint } from '../base/types.ts'
@@ -181,32 +181,21 @@ export class RoomDelivery {
   sendAll(data: Uint8Array, options: TimedOptions): Promise<Via> {
     const { timeoutMs, signal } = options
     const { token, stream, sending } = this.#begin(options)
-    const giveUp = (error: WaypostError) => {
-      this.#take(token)?.reject(error)
-      this.#outbox.dispatch({ kind: 'cancel', token })
-    }
-    const alarm = setAlarm(nowMs() + timeoutMs, () => {
-      const cause =
-        this.#connection.machine.state === 'joined' ? '' : ', because the room is reconnecting'
-      giveUp(
-        new WaypostError(
-          'timeout',
-          `nobody confirmed the message within ${timeoutMs} ms${cause}; it may still arrive`,
-        ),
-      )
-    })
-    const abort = () =>
-      giveUp(
-        new WaypostError('aborted', 'send was aborted; the message may still arrive', {
-          cause: signal?.reason,
-        }),
-      )
-    signal?.addEventListener('abort', abort)
     this.#outbox.dispatch({ kind: 'sendAll', token, stream, data })
-    return this.#track(sending).finally(() => {
-      alarm.cancel()
-      signal?.removeEventListener('abort', abort)
+
+    const cancelDeadline = setDeadline(options, (reason) => {
+      const isJoined = this.#connection.machine.state === 'joined'
+      const explanation = isJoined ? '' : ', because the room is reconnecting'
+      const message =
+        reason === 'timeout'
+          ? `nobody confirmed the message within ${timeoutMs} ms${explanation}; it may still arrive`
+          : 'send was aborted; the message may still arrive'
+
+      this.#take(token)?.reject(new WaypostError(reason, message, { cause: signal?.reason }))
+      this.#outbox.dispatch({ kind: 'cancel', token })
     })
+
+    return this.#track(sending).finally(cancelDeadline)
   }
 
   /**

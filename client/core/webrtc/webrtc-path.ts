@@ -2,6 +2,7 @@
 // decisions. Calls to the WebRTC API run one after another, and their outcomes go back to the
 // machine as inputs.
 
+import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
 import type { Binding } from '../../../protocol/core/session/handshake/channel-binding.ts'
 import type { Role } from '../../../protocol/core/session/handshake/session.ts'
@@ -43,7 +44,7 @@ class WebRtcPath implements DirectPath {
    * Records that wait for a channel's buffer to drain. The link's window limits their total size.
    */
   readonly #waiting: Record<ChannelName, Uint8Array[]> = { control: [], bulk: [], gossip: [] }
-  #work: Promise<void> = Promise.resolve()
+  readonly #steps = new SerialQueue()
   /** Our certificate's fingerprint, and the peer's. */
   #fingerprints: readonly [Uint8Array, Uint8Array] | undefined
   #over = false
@@ -245,9 +246,15 @@ class WebRtcPath implements DirectPath {
   }
 
   #do(step: () => Promise<void>): void {
-    this.#work = this.#work
-      .then(() => (this.#over ? undefined : step()))
-      .catch(() => this.#input({ kind: 'broken', connection: this.id }))
+    void this.#steps.run(async () => {
+      try {
+        if (!this.#over) {
+          await step()
+        }
+      } catch {
+        this.#input({ kind: 'broken', connection: this.id })
+      }
+    })
   }
 
   #input(input: NegotiationInput): void {

@@ -4,6 +4,7 @@
 import { CID } from 'multiformats/cid'
 import { encodeStateAsUpdate } from 'yjs'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { type FeatureHost, leaseClockMs, type Waypost } from '../../core/index.ts'
 import { dhtOf, extendDht } from '../../dht/index.ts'
 import { openDocument } from '../../documents/index.ts'
@@ -44,7 +45,7 @@ export class StorageTasks {
    * Content is downloaded one item at a time, so that each download sees how much space is really
    * left.
    */
-  #fetching: Promise<unknown> = Promise.resolve()
+  readonly #fetching = new SerialQueue()
 
   constructor(waypost: Waypost, host: FeatureHost, tasks: Tasks, bytesMax: number) {
     this.#waypost = waypost
@@ -129,9 +130,7 @@ export class StorageTasks {
   }
 
   #inTurn(cid: string): Promise<RunningTask> {
-    const keeping = this.#fetching.then(() => this.#keepContent(cid))
-    this.#fetching = keeping.catch(() => {}) // The task reports the error.
-    return keeping
+    return this.#fetching.run(() => this.#keepContent(cid))
   }
 
   async #keepContent(cid: string): Promise<RunningTask> {

@@ -9,6 +9,7 @@ import {
   type StoredObject,
   TIME_TRAVEL_MS,
 } from '../../../protocol/admin/recovery/pages.ts'
+import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { type ServiceEnv, serviceClient } from '../../../protocol/core/edge/service-object.ts'
 import { retryOnce } from '../../core/object-calls.ts'
 import { listenToStorage, type StorageListener } from '../../core/storage-events.ts'
@@ -25,8 +26,7 @@ const LISTED_KEY = `${OWN_PREFIX}listed`
  * its next write or restart.
  */
 export class CatalogEntry implements StorageListener {
-  /** Resolves when the catalog has answered all calls so far. */
-  settled: Promise<unknown> = Promise.resolve()
+  readonly #calls = new SerialQueue()
   readonly #ctx: DurableObjectState
   readonly #note: (isDeleted: boolean) => Promise<void>
   #state: 'unlisted' | 'registering' | 'listed'
@@ -53,6 +53,11 @@ export class CatalogEntry implements StorageListener {
     return this.#state === 'listed'
   }
 
+  /** Resolves when the catalog has answered all calls so far. */
+  get settled(): Promise<void> {
+    return this.#calls.settled()
+  }
+
   stored(): void {
     if (this.#state === 'unlisted') this.#register()
   }
@@ -73,11 +78,17 @@ export class CatalogEntry implements StorageListener {
     this.#state = 'unlisted'
   }
 
-  /** Calls are chained so that the catalog receives them in order. */
+  /** Calls are queued so that the catalog receives them in order. */
   #notify(isDeleted: boolean, done: (isNoted: boolean) => void): void {
-    const noted = this.settled.then(() => this.#note(isDeleted))
-    this.settled = noted.then(() => done(true)).catch(() => done(false))
-    this.#ctx.waitUntil(this.settled)
+    const call = this.#calls.run(async () => {
+      try {
+        await this.#note(isDeleted)
+        done(true)
+      } catch {
+        done(false)
+      }
+    })
+    this.#ctx.waitUntil(call)
   }
 }
 

@@ -12,6 +12,7 @@ import { equalBytes, utf8 } from '../base/bytes.ts'
 import type { DropReason } from '../base/drops.ts'
 import { toBase64url } from '../base/encoding.ts'
 import { WaypostError } from '../base/errors.ts'
+import { SerialQueue } from '../base/promises.ts'
 import { MIB } from '../base/units.ts'
 import { SIZES } from '../crypto/suite.ts'
 import { wipe } from '../session/handshake/key-schedule.ts'
@@ -38,7 +39,7 @@ export class GroupSession {
   readonly #members = new Map<string, BroadcastReceiver>()
   /** The receivers that have a deadline. Tracking them avoids a scan of all members. */
   readonly #waking = new Set<BroadcastReceiver>()
-  #calls: Promise<unknown> = Promise.resolve()
+  readonly #calls = new SerialQueue()
   #openingBytes = 0
   #closed = false
 
@@ -157,7 +158,7 @@ export class GroupSession {
    */
   close(): void {
     this.#closed = true
-    this.#calls = this.#calls.then(() => {
+    void this.#calls.run(() => {
       this.#sender.erase()
       for (const receiver of this.#members.values()) receiver.erase()
       this.#members.clear()
@@ -166,9 +167,7 @@ export class GroupSession {
   }
 
   #queue(call: () => Promise<Effects>): Promise<Effects> {
-    const answer = this.#calls.then(() => (this.#closed ? [] : call()))
-    this.#calls = answer.catch(() => undefined)
-    return answer
+    return this.#calls.run(() => (this.#closed ? [] : call()))
   }
 
   #receiver(member: string, nowMs: number): BroadcastReceiver {

@@ -9,6 +9,7 @@
 // advance. The advance is half of what the payer has spent in this isolate so far, up to
 // `ADVANCE_MAX`.
 
+import { SerialQueue } from '../../base/promises.ts'
 import { type ServiceEnv, serviceClient } from '../service-object.ts'
 import { ADVANCE_MAX, REFUSAL_CACHE_MS } from './limits.ts'
 import { type Amount, type Cost, covers, type Draw, dayOf, NOTHING, plus } from './machine.ts'
@@ -66,7 +67,7 @@ export class Budget {
    * Payments run one at a time. That keeps them in order, and lets queued payments use the advance
    * that an earlier one has drawn.
    */
-  #last: Promise<unknown> = Promise.resolve()
+  readonly #payments = new SerialQueue()
 
   constructor(env: ServiceEnv, nowMs: () => number) {
     this.#service = serviceClient<BudgetService>(env, 'budget')
@@ -79,9 +80,7 @@ export class Budget {
    */
   pay(payer: Payer, cost: Cost): Promise<void> {
     if (payer === undefined) return Promise.resolve()
-    const paid = this.#last.then(() => this.#pay(payer, cost))
-    this.#last = paid.catch(() => {})
-    return paid
+    return this.#payments.run(() => this.#pay(payer, cost))
   }
 
   /** Pays for an optional write. Resolves to false if the write must be skipped. */

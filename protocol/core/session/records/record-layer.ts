@@ -1,6 +1,7 @@
 // Encrypts and decrypts everything that a link sends after its handshake, on all its paths. Calls
 // are queued, so records leave in the order of the calls.
 
+import { SerialQueue } from '../../base/promises.ts'
 import type { Suite } from '../../crypto/suite.ts'
 import { takeSecret, wipe } from '../handshake/key-schedule.ts'
 import type { Dropped, Session } from '../handshake/session.ts'
@@ -32,8 +33,8 @@ export class RecordLayer {
   readonly #sending: RecordSender
   readonly #receiving: RecordReceiver
   readonly #over = new Set<number>()
-  #seals: Promise<unknown> = Promise.resolve()
-  #opens: Promise<unknown> = Promise.resolve()
+  readonly #seals = new SerialQueue()
+  readonly #opens = new SerialQueue()
   #waiting: Uint8Array | undefined
   #closed = false
   #bytes = 0
@@ -71,14 +72,12 @@ export class RecordLayer {
     nowMs: number,
   ): Promise<Uint8Array> {
     const number = numberOf(channel)
-    const sealed = this.#seals.then(() => {
+    return this.#seals.run(() => {
       if (this.#closed || this.#over.has(channel.path))
         throw new TypeError('this link or path is closed')
       this.#bytes += body.length
       return this.#sending.seal(number, type, body, nowMs)
     })
-    this.#seals = sealed.catch(() => undefined)
-    return sealed
   }
 
   /**
@@ -90,15 +89,13 @@ export class RecordLayer {
     // Copy a record that is a small part of a large message, so that the message can be
     // garbage-collected.
     const record = bytes.buffer.byteLength > 2 * bytes.length ? bytes.slice() : bytes
-    const opened = this.#opens.then(async (): Promise<OpenedRecord | Dropped> => {
+    return this.#opens.run(async (): Promise<OpenedRecord | Dropped> => {
       if (this.#closed || this.#over.has(channel.path)) return { kind: 'drop', reason: 'closed' }
       const result = await this.#receiving.open(number, channel.ordered, record, nowMs)
       if (result.kind === 'opened') this.#bytes += result.body.length
       if (result.kind === 'opened' && result.renewed) this.#sendUnderFresh()
       return result
     })
-    this.#opens = opened.catch(() => undefined)
-    return opened
   }
 
   /**
@@ -123,9 +120,7 @@ export class RecordLayer {
 
   /** Erases old keys. Call this at `wakeAtMs`. */
   sweep(nowMs: number): Promise<void> {
-    const swept = this.#opens.then(() => this.#receiving.sweep(nowMs))
-    this.#opens = swept
-    return swept
+    return this.#opens.run(() => this.#receiving.sweep(nowMs))
   }
 
   /**
@@ -133,8 +128,8 @@ export class RecordLayer {
    */
   close(): void {
     this.#closed = true
-    this.#seals = this.#seals.then(() => this.#sending.erase())
-    this.#opens = this.#opens.then(() => this.#receiving.erase())
+    void this.#seals.run(() => this.#sending.erase())
+    void this.#opens.run(() => this.#receiving.erase())
     wipe(this.#waiting)
     this.#waiting = undefined
   }
@@ -148,7 +143,7 @@ export class RecordLayer {
     this.#waiting = undefined
     if (secret === undefined) return
     // Queued, so that the keys do not change while a record is being encrypted.
-    this.#seals = this.#seals.then(() => this.#sending.renew(secret))
+    void this.#seals.run(() => this.#sending.renew(secret))
   }
 }
 
