@@ -245,6 +245,15 @@ export interface Waypost extends Closable {
    */
   signOut(options?: SignOutOptions): Promise<void>
   /**
+   * Closes the client with everything that it has open, after sending its last messages and edits.
+   *
+   * @throws {WaypostError} `unsent-work` if an edit to a document exists only in memory. The client
+   * is closed anyway.
+   * @example
+   * await waypost.close()
+   */
+  close(): Promise<void>
+  /**
    * Returns a snapshot of the client's connection to the edge and of its links to other peers. The
    * `status` event reports changes.
    *

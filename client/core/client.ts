@@ -445,7 +445,9 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     for (const view of this.views.values()) void view.close(streams, error)
     for (const room of this.rooms.values()) void room.leave(streams)
     await Promise.all([streams, ...this.#leaving.values()])
-    await this.features?.close()
+    // If a feature cannot save its work, we release everything before we report that.
+    const saved = this.features?.close()
+    await Promise.allSettled([saved])
     this.parts.edges.close()
     this.channels.close(new WaypostError('closed', 'this Waypost is closed', { cause: error }))
     this.links.close()
@@ -455,6 +457,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
       error?.code === 'identity-conflict' && this.api.userId ? undefined : error,
     )
     this.listeners.emit('close', error)
+    await saved
   }
 }
 

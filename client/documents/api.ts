@@ -69,6 +69,28 @@ export interface SharedDocument extends Handle {
   readonly saved: 'memory' | 'device' | 'edge'
   readonly members: DocumentMembers
   /**
+   * Loads and saves. It resolves once `doc` has everything that the edge had stored at the time of
+   * the call, and the edge has stored all edits made before it. Documents sync by themselves, so
+   * call it only where you must wait for that, and not for every keystroke.
+   *
+   * @throws {WaypostError} the document's `error`, such as `read-only` or `quota`, or `timeout`
+   * without the edge. The document keeps trying afterwards.
+   * @example
+   * notes.doc.getArray('log').push(['deployed'])
+   * await notes.sync()
+   */
+  sync(options?: CallOptions): Promise<void>
+  /**
+   * Closes this handle. The last handle first sends the unsaved edits. It waits for the edge for up
+   * to a second if this device has stored them, and otherwise for up to ten.
+   *
+   * @throws {WaypostError} `unsent-work` if an edit exists only in memory. The document is closed
+   * anyway, and `doc` still has the edit.
+   * @example
+   * await notes.close()
+   */
+  close(): Promise<void>
+  /**
    * Deletes the document for all members, at the edge and on their devices, and closes its handles
    * with the error `deleted`. Only admins can do this, so a password-protected document cannot be
    * deleted. The name of a deleted document cannot be used again.

@@ -6,14 +6,18 @@
 // downloaded before that, so other users cannot use up this device's storage or bandwidth.
 
 import * as Y from 'yjs'
-import { concat } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { DAY_MS, NO_BYTES } from '../../protocol/core/base/units.ts'
-import { parseDocumentFrame, SYNC_ITEM_BYTES } from '../../protocol/documents/frames.ts'
-import { SYNC_DOCUMENTS_MAX } from '../../protocol/documents/limits.ts'
-import { responseError, withLock } from '../core/index.ts'
+import { SerialQueue } from '../../protocol/core/base/promises.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import {
+  type ClosedDocument,
+  HISTORY_DAYS,
+  planRound,
+  type RoundOutcome,
+} from '../../protocol/documents/background-sync.ts'
+import { wallClockMs, withLock } from '../core/index.ts'
 import type { ListedDocument, ListListener } from './api.ts'
 import { FOLDERS } from './device-log.ts'
 import { formatUrl, privateAccess, sharedAccess, urlAccess } from './document-access.ts'
@@ -23,32 +27,6 @@ import { type CatalogueNote, type OpenDocuments, reportUncaught } from './open-d
 import type { Replica } from './replica.ts'
 import { deleteShare, type ReceivedShare, ShareInbox } from './shares.ts'
 import type { SyncedDocument } from './synced-document.ts'
-
-/** How many days of usage history the catalogue keeps for each document. */
-const HISTORY_DAYS = 90
-const RECENT_DAYS = 7
-const FREQUENT_DOCUMENTS = 50
-
-/**
- * Groups document ids by sync priority: those opened in the last week, then the 50 opened most
- * often in the last 90 days, then the rest.
- */
-export function syncPhases(
-  items: ReadonlyMap<string, { readonly days: readonly number[] }>,
-  nowMs: number,
-): string[][] {
-  const daysWithin = (id: string, span: number) =>
-    items.get(id)?.days.filter((day) => day >= nowMs / DAY_MS - span).length ?? 0
-  const ids = [...items.keys()].sort(
-    (a, b) => daysWithin(b, HISTORY_DAYS) - daysWithin(a, HISTORY_DAYS),
-  )
-  const recent = ids.filter((id) => daysWithin(id, RECENT_DAYS) > 0)
-  const older = ids.filter((id) => daysWithin(id, RECENT_DAYS) === 0)
-  const frequent = older
-    .filter((id) => daysWithin(id, HISTORY_DAYS) > 0)
-    .slice(0, FREQUENT_DOCUMENTS)
-  return [recent, frequent, older.slice(frequent.length)]
-}
 
 interface CatalogueItem extends CatalogueNote {
   /** The days on which the document was opened, as days since 1970 in ascending order. */
@@ -120,7 +98,9 @@ export async function watchCatalogue(
 ) {
   const catalogue = await Catalogue.load(documents)
   const document = await documents.connect(catalogue.access, catalogue.replica, { signal })
-  let [updates, isQueued, reported] = [Promise.resolve(), false, '']
+  const updates = new SerialQueue()
+  let isQueued = false
+  let reported = ''
   let list: ListedDocument[] = []
   const update = async () => {
     isQueued = false
@@ -139,7 +119,7 @@ export async function watchCatalogue(
     if (reported !== before && !signal.aborted) listener(list, error)
   }
   const changed = () => {
-    if (!isQueued) updates = updates.then(update).catch(reportUncaught)
+    if (!isQueued) updates.run(update).catch(reportUncaught)
     isQueued = true
   }
   catalogue.inbox.onChange = changed
@@ -171,30 +151,62 @@ function listOf({ items, unopened }: Contents): ListedDocument[] {
 }
 
 /**
- * Syncs the documents with unsent edits first, then the rest in the order of `syncPhases`. A lock
- * prevents other tabs from syncing at the same time. Rejects if the edge is unreachable.
+ * Runs one round of the background sync. A lock prevents other tabs from doing so at the same time.
+ * Rejects if the edge refuses this client.
  */
-export async function syncClosedDocuments(documents: OpenDocuments): Promise<void> {
-  const { storage } = documents.host
-  await withLock(storage, 'sync', async () => {
-    const { items } = await readCatalogue(documents, SYNC_TIMEOUT_MS)
-    const unsent = new Set(
-      (await storage.list(FOLDERS.pending)).map(([key]) => key.split('/')[1] ?? ''),
-    )
-    const savesData = (globalThis.navigator as { connection?: { saveData?: boolean } })?.connection
-      ?.saveData
-    const phases = syncPhases(items, Date.now()).slice(0, savesData ? -1 : undefined)
-    const names = [...new Set([...unsent, ...phases.flat()])].filter(
-      (name) => items.has(name) && !items.get(name)?.isUnopened,
-    )
-    while (names.length > 0) {
-      const batch = names.splice(0, SYNC_DOCUMENTS_MAX).filter((name) => !documents.isOpen(name))
-      const hasChanges = await findChanged(documents, batch)
-      for (const [index, name] of batch.entries())
-        if (hasChanges[index] || unsent.has(name))
-          await syncDocument(documents, name, items.get(name))
+export function syncClosedDocuments(
+  documents: OpenDocuments,
+  { isRefresh } = { isRefresh: true },
+): Promise<RoundOutcome> {
+  return withLock(documents.host.storage, 'sync', async () => {
+    const { items, sync } = await readCatalogue(documents, SYNC_TIMEOUT_MS)
+    if (sync?.error?.code === 'not-allowed') {
+      throw sync.error
     }
+    if (!sync?.synced && sync?.problem === undefined) {
+      return 'failed'
+    }
+
+    const { connection } = (globalThis.navigator ?? {}) as { connection?: { saveData?: boolean } }
+    const { ids, hasBacklog } = planRound(await describeClosed(documents, items), {
+      dateMs: wallClockMs(),
+      isRefresh,
+      savesData: connection?.saveData === true,
+    })
+
+    let outcome: RoundOutcome = hasBacklog ? 'backlog' : 'done'
+    for (const id of ids) {
+      documents.host.signal.throwIfAborted()
+      if (!documents.isOpen(id) && !(await syncDocument(documents, id, items.get(id)))) {
+        outcome = 'failed'
+      }
+    }
+    return outcome
   })
+}
+
+async function describeClosed(
+  documents: OpenDocuments,
+  items: Contents['items'],
+): Promise<ClosedDocument[]> {
+  const { storage } = documents.host
+  const checked = new Map(await storage.list(FOLDERS.checked))
+  const pending = await storage.list(FOLDERS.pending)
+  const unsent = new Set(pending.map(([key]) => key.split('/')[1]))
+
+  return [...items]
+    .filter(([id, { isUnopened }]) => !isUnopened && !documents.isOpen(id))
+    .map(([id, { openedAtMs, days, isDeleted }]) => {
+      const date = checked.get(FOLDERS.checked + id)
+      return {
+        id,
+        openedAtMs,
+        days,
+        checkedAtMs: date && (decodeCbor(date)[0] as number),
+        hasUnsentEdits: unsent.has(id),
+        isReportedDeleted: isDeleted === true,
+      }
+    })
 }
 
 /**
@@ -316,42 +328,30 @@ class Catalogue {
   }
 }
 
-/**
- * Asks the edge in one request which documents have changed. For a document that has never been
- * synced in the background, we send an all-zero access key. The edge does not recognise that key,
- * and so reports the document as changed.
- */
-async function findChanged({ host, edge }: OpenDocuments, names: string[]): Promise<boolean[]> {
-  if (names.length === 0) return []
-  const requests = names.map(async (name) => {
-    const id = idOf(name)
-    const cursor = await host.storage.get(FOLDERS.cursor + name)
-    return concat([id, cursor ?? new Uint8Array(SYNC_ITEM_BYTES - id.length)])
-  })
-  const body = concat(await Promise.all(requests))
-  const response = await edge.fetch('v1/documents/sync', {
-    method: 'POST',
-    body,
-    signal: host.signal,
-  })
-  if (!response.ok) throw responseError(edge.url, response.status, await response.text())
-  return response.json()
-}
-
+/** Resolves to false if the document is worth another attempt soon. */
 async function syncDocument(
   documents: OpenDocuments,
   name: string,
   item?: CatalogueItem,
-): Promise<void> {
+): Promise<boolean> {
   const { host } = documents
   const access = await (item?.seed
     ? sharedAccess(host, item.seed)
     : urlAccess(host, { id: idOf(name) }))
   const replica = await documents.load(access, { doc: new Y.Doc(), schema: item?.schema ?? 0 })
-  await runSync(documents, access, replica, SYNC_TIMEOUT_MS, async () => {})
-  if (replica.log.problem === 'deleted') return void (await documents.erased)
-  const cursor = parseDocumentFrame(replica.log.readFrame)?.payload
-  await host.storage.commit(new Map([[FOLDERS.cursor + name, cursor]]))
+  const isSaved = async (document?: SyncedDocument) => document?.synced && document.saved === 'edge'
+  if (await runSync(documents, access, replica, SYNC_TIMEOUT_MS, isSaved)) {
+    return true
+  }
+
+  const { problem, refusal } = replica.log
+  if (problem === undefined || problem === 'quota' || refusal?.isPermanent === false) {
+    return false
+  }
+
+  // A lasting refusal counts as an answer, or such documents would take up every round.
+  await (problem === 'deleted' ? documents.erased : documents.markChecked(name))
+  return true
 }
 
 /**

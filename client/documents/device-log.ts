@@ -12,6 +12,7 @@ import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
+import type { WaitingEdit } from '../../protocol/documents/append-schedule.ts'
 import { LOG_START, type LogEntry, type LogPosition } from '../../protocol/documents/entry.ts'
 import { BLOB_BYTES_MAX, LIVE_BYTES_MAX } from '../../protocol/documents/limits.ts'
 import { type Entry, oncePerMicrotask, type Storage } from '../core/index.ts'
@@ -26,14 +27,10 @@ export interface LogRow extends LogPosition {
   readonly update: Uint8Array
 }
 
-export interface PendingUpdate {
-  readonly update: Uint8Array
+export interface PendingUpdate extends WaitingEdit {
   readonly coverage: Coverage
-  /**
-   * When this client will append another writer's edit itself. It is 0 for this client's own edits,
-   * and for edits that this client has already adopted.
-   */
-  dueAtMs: number
+  /** False for an edit that another client has sent us, and is responsible for. */
+  readonly isOwn: boolean
 }
 
 export interface DeviceLogOptions {
@@ -71,8 +68,8 @@ export const FOLDERS = {
    * opened.
    */
   opened: 'opened/',
-  /** The position at which the last background sync ended. */
-  cursor: 'cursor/',
+  /** The date on which the edge last answered this device about the document. */
+  checked: 'checked/',
   /** The members' user ids, which are shown until the directory has been asked again. */
   userIds: 'userIds/',
   /** Marks a deleted document, so that opening its name does not create it again. */
@@ -168,10 +165,10 @@ export class DeviceLog {
   }
 
   /** Records an update as pending, unless the log already contains it. */
-  addPending(update: Uint8Array, dueAtMs: number): void {
+  addPending(update: Uint8Array, dueAtMs: number, sharedAtMs = 0): void {
     const coverage = Coverage.of(update)
     if (coverage === undefined || this.coverage.contains(coverage)) return
-    this.#addPending({ update, coverage, dueAtMs })
+    this.#addPending({ update, coverage, dueAtMs, sharedAtMs, isOwn: dueAtMs === 0 })
     if (this.#added % MERGE_AT_ROWS === 0) this.#mergePending()
   }
 
@@ -299,7 +296,7 @@ export class DeviceLog {
   #restore([key, update]: Entry): void {
     const coverage = Coverage.of(update)
     if (coverage === undefined || this.coverage.contains(coverage)) this.#change(key, undefined)
-    else this.pending.set(key, { update, coverage, dueAtMs: 0 })
+    else this.pending.set(key, { update, coverage, dueAtMs: 0, sharedAtMs: 0, isOwn: true })
   }
 
   #addPending(pending: PendingUpdate): void {
@@ -323,7 +320,11 @@ export class DeviceLog {
     const coverage = update && Coverage.of(update)
     if (update === undefined || coverage === undefined) return
     for (const key of small.keys()) this.#dropPending(key)
-    this.#addPending({ update, coverage, dueAtMs: 0 })
+
+    const parts = [...small.values()]
+    const sharedAtMs = parts.reduce((oldest, part) => Math.min(oldest, part.sharedAtMs), Infinity)
+    const isOwn = parts.some((part) => part.isOwn)
+    this.#addPending({ update, coverage, dueAtMs: 0, sharedAtMs, isOwn })
   }
 }
 

@@ -26,6 +26,7 @@ export function reportTo(
   ownsDoc: boolean,
 ): void {
   const { doc } = document
+  document.hasHandles = true
   users.set(doc, document)
   const report = () => {
     // Such a copy can save no more edits, so there is no reason to wait for `close()`.
@@ -54,6 +55,27 @@ export function reportTo(
   if (resource.closed.aborted) void resource.onEnd()
 }
 
+/**
+ * Makes the application's `close()` reject if it loses edits. The client also closes handles by
+ * itself, where nobody could catch the error, and `waypost.close()` reports those losses.
+ */
+export function reportLossOnClose(
+  documents: OpenDocuments,
+  handle: SharedDocument,
+): SharedDocument {
+  const release = handle.close
+  const close = async () => {
+    await release()
+
+    const loss = documents.unreportedLosses.get(handle.id)
+    if (loss !== undefined) {
+      documents.unreportedLosses.delete(handle.id)
+      throw loss
+    }
+  }
+  return Object.assign(handle, { close, [Symbol.asyncDispose]: close })
+}
+
 export function apiOf(
   documents: OpenDocuments,
   document: SyncedDocument,
@@ -74,6 +96,11 @@ export function apiOf(
       return document.saved
     },
     members: handle.guard({ ...document.members }, { add: 2, invite: 1, remove: 1 }),
+    // This is not guarded, so that it shares the time that `close()` gives the last edits.
+    async sync(options) {
+      handle.signal.throwIfAborted()
+      await document.sync(options)
+    },
     // These two calls close the handle themselves, so `guard` would abort them.
     async delete(options) {
       handle.signal.throwIfAborted()

@@ -2,11 +2,9 @@
 
 import * as Y from 'yjs'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { lazy } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
-import { DOCUMENT_RETRY_MS } from '../../protocol/documents/limits.ts'
 import {
   type CallOptions,
   checkOptions,
@@ -25,6 +23,7 @@ import type {
   ListListener,
   SharedDocument,
 } from './api.ts'
+import { syncInBackground } from './background-sync.ts'
 import { FOLDERS, SUCCESSOR } from './device-log.ts'
 import {
   parseUrl,
@@ -33,7 +32,7 @@ import {
   sharedAccess,
   urlAccess,
 } from './document-access.ts'
-import { apiOf, type DocumentApi, reportTo } from './document-handle.ts'
+import { apiOf, type DocumentApi, reportLossOnClose, reportTo } from './document-handle.ts'
 import { OpenDocuments } from './open-documents.ts'
 import { problemError } from './problems.ts'
 import { limitsOf, type SyncedDocument } from './synced-document.ts'
@@ -52,11 +51,6 @@ export type {
 } from './api.ts'
 export { fields } from './fields.ts'
 
-/**
- * Background sync starts after this delay, so that it does not compete with documents being opened.
- */
-const FIRST_SYNC_MS = 3_000
-const SYNC_PERIOD_MS = 10 * 60_000
 /** How long `listDocuments` waits for catalogue updates from the identity's other devices. */
 const LIST_WAIT_MS = 3_000
 
@@ -82,7 +76,7 @@ export async function openDocument(
   const host = hostOf(waypost, 'documents')
   host.edges.forgetRefusal()
   const found = findAccess(host, nameOrUrl, settings)
-  return openHandle<DocumentEvents, SyncedDocument, DocumentApi>(host, {
+  const opened = await openHandle<DocumentEvents, SyncedDocument, DocumentApi>(host, {
     title: 'the document',
     key: found.then(({ access }) => toBase64url(access.id)),
     events: ['status', 'members'],
@@ -114,7 +108,7 @@ export async function openDocument(
       void documents.syncWithPeers(document)
       note()
       if (host.isPersistent) {
-        syncLater(documents)
+        syncInBackground(documents)
         persistAfterFirstEdit(settings.doc)
       }
       return document
@@ -134,6 +128,7 @@ export async function openDocument(
       return apiOf(OpenDocuments.of(host), document, handle)
     },
   })
+  return reportLossOnClose(OpenDocuments.of(host), opened)
 }
 
 type Settings = ReturnType<typeof checkArguments>
@@ -232,7 +227,7 @@ export async function listDocuments(
   const host = hostOf(waypost, 'documents')
   const documents = OpenDocuments.of(host)
   host.edges.forgetRefusal()
-  if (host.isPersistent) syncLater(documents)
+  syncInBackground(documents)
   const edgeWaitMs = Math.min(LIST_WAIT_MS, (options.timeoutMs ?? DEFAULT_TIMEOUT_MS) / 2)
   return within('listDocuments', { ...options, closed: host.signal }, async () =>
     (await import('./catalogue.ts').catch(loadFailed)).listCatalogue(documents, edgeWaitMs),
@@ -260,7 +255,7 @@ export function watchDocuments(waypost: Waypost, listener: ListListener): () => 
   const stopped = new AbortController()
   const signal = AbortSignal.any([host.signal, stopped.signal])
   host.edges.forgetRefusal()
-  if (host.isPersistent) syncLater(documents)
+  syncInBackground(documents)
   import('./catalogue.ts')
     .catch(loadFailed)
     .then((code) => code.watchCatalogue(documents, signal, listener))
@@ -305,29 +300,6 @@ export async function dismissDocument(
  */
 export const moveDocuments: DocumentMover = async (waypost, next) =>
   (await import('./replacement.ts').catch(loadFailed)).moveAll(waypost, next)
-
-/** Schedules the background sync, unless it is already scheduled or running. */
-function syncLater(documents: OpenDocuments, delayMs = FIRST_SYNC_MS): void {
-  const sync = async () => (await import('./catalogue.ts')).syncClosedDocuments(documents)
-  const run = async () => {
-    let waitMs: number | undefined = SYNC_PERIOD_MS
-    try {
-      await sync()
-    } catch (error) {
-      // Stop syncing if the edge refuses this client. Open documents report the refusal to the
-      // application. The next `openDocument` or `listDocuments` restarts the sync.
-      if (error instanceof WaypostError && error.code === 'not-allowed') waitMs = undefined
-      else waitMs = DOCUMENT_RETRY_MS
-    }
-    documents.syncTimer = undefined
-    if (waitMs !== undefined) syncLater(documents, waitMs)
-  }
-  if (documents.host.signal.aborted) return
-  documents.host.extend({ flush: async () => Promise.all([documents.sendNow(), sync()]) })
-  documents.syncTimer ??= setTimeout(run, delayMs)
-  // Do not keep a Node process alive for the background sync.
-  ;(documents.syncTimer as { unref?: () => void }).unref?.()
-}
 
 function checkArguments(nameOrUrl: string, options: DocumentOptions) {
   const known = ['password', 'doc', 'initial', 'version', 'listed', 'timeoutMs', 'signal']

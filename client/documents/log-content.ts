@@ -44,7 +44,7 @@ export class SyncFailure extends Error {
 /** Matches requests to responses on one socket. A request rejects if the socket is lost. */
 export class LogConnection {
   isOpen = true
-  readonly pages = { received: 0, read: 0, beforeStale: 0 }
+  readonly pages = { received: 0, read: 0, beforeStale: 0, beforeResult: 0 }
   readonly #send: (frame: Uint8Array) => void
   #response: PromiseWithResolvers<DocumentFrame> | undefined
 
@@ -58,6 +58,11 @@ export class LogConnection {
    */
   get isBehind(): boolean {
     return this.pages.read < this.pages.beforeStale
+  }
+
+  /** True once the client has read the pages that arrived before the edge's latest response. */
+  get hasReadToResult(): boolean {
+    return this.pages.read >= this.pages.beforeResult
   }
 
   /**
@@ -74,12 +79,18 @@ export class LogConnection {
 
   receiveResult(frame: DocumentFrame): void {
     if (RESULTS[frame.number] === 'stale') this.pages.beforeStale = this.pages.received
+    this.pages.beforeResult = this.pages.received
     this.#response?.resolve(frame)
   }
 
   close(): void {
     this.isOpen = false
     this.#response?.reject(new SyncFailure())
+  }
+
+  /** Resolves once everything that the edge had sent before this call has arrived. */
+  async barrier(): Promise<void> {
+    await this.#request('barrier', 0, NO_BYTES)
   }
 
   /** Appends an entry to the edge's log. Its blob is only uploaded if the edge requests it. */

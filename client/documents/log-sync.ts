@@ -9,7 +9,9 @@
 
 import { equalBytes, WireError } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { orAborted } from '../../protocol/core/base/promises.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
+import type { AppendSchedule } from '../../protocol/documents/append-schedule.ts'
 import { encodeLogEntry, type LogEntry } from '../../protocol/documents/entry.ts'
 import {
   DENIALS,
@@ -22,19 +24,14 @@ import {
 } from '../../protocol/documents/frames.ts'
 import { DOCUMENT_RETRY_MS } from '../../protocol/documents/limits.ts'
 import type { Alarm, Time } from '../core/index.ts'
-import type { Adoption } from './adoption.ts'
 import type { DeviceLog } from './device-log.ts'
 import { LogConnection, LogContent, SyncFailure } from './log-content.ts'
 import type { Membership } from './membership.ts'
 import { type DocumentProblem, problemError } from './problems.ts'
+import { Coverage } from './updates.ts'
 
 /** The delay before the first edit after a pause is appended. */
 const APPEND_DELAY_MS = 300
-/**
- * Edits within this period are batched into one entry, because each entry needs a 3.3 kB signature
- * and its own database row at the edge.
- */
-const APPEND_PERIOD_MS = 5_000
 
 export interface Refusal {
   readonly error: WaypostError
@@ -76,7 +73,7 @@ export interface LogSyncOptions extends SyncPorts {
   readonly schema: number
   readonly membership: Membership
   readonly device: DeviceLog
-  readonly adoption: Adoption
+  readonly appends: AppendSchedule
   /** Returns the content of the Y.Doc that is not in the log yet. */
   difference(): Uint8Array | undefined
   apply(updates: Uint8Array[]): void
@@ -96,6 +93,15 @@ export interface LogSyncOptions extends SyncPorts {
 export interface RosterTask extends Pick<PromiseWithResolvers<void>, 'resolve' | 'reject'> {
   /** Builds the roster entry, or resolves to undefined if the roster already has the change. */
   build(): Promise<LogEntry | undefined>
+}
+
+/** A call of `sync()` that is waiting. */
+interface SyncRequest {
+  /** The edits that were pending at the time of the call. */
+  readonly edits: Coverage
+  /** True once the edge has answered a request that we sent after the call. */
+  isAnswered: boolean
+  resolve(): void
 }
 
 const RESTART_MS = 1_000
@@ -128,7 +134,7 @@ export class LogSync {
    * checkpoint is being read.
    */
   #isCurrent = false
-  #appendAtMs = 0
+  readonly #syncRequests = new Set<SyncRequest>()
   /** True while this client authenticates with its invitation instead of its own key. */
   #isGuest = false
   /**
@@ -228,6 +234,24 @@ export class LogSync {
   }
 
   /**
+   * Resolves once this client has read what the edge has now, and has found the edits that are
+   * pending now in the log. It keeps trying, across connections, until the signal aborts.
+   */
+  async sync(signal: AbortSignal): Promise<void> {
+    const edits = new Coverage()
+    for (const { coverage } of this.#options.device.pending.values()) {
+      edits.add(coverage)
+    }
+
+    const { promise, resolve } = Promise.withResolvers<void>()
+    const request = { edits, isAnswered: false, resolve }
+    this.#syncRequests.add(request)
+    void this.sendDue()
+
+    await orAborted(promise, signal).finally(() => this.#syncRequests.delete(request))
+  }
+
+  /**
    * Accepts roster entries from a peer and uploads them immediately. The edge would reject our
    * edits if they referred to a roster version that it does not have.
    */
@@ -263,10 +287,10 @@ export class LogSync {
   }
 
   get #dueAtMs(): number {
-    let dueAtMs = Number.POSITIVE_INFINITY
-    for (const pending of this.#options.device.pending.values())
-      dueAtMs = Math.min(dueAtMs, pending.dueAtMs)
-    return Math.max(dueAtMs, this.#appendAtMs)
+    const { appends, time, schema } = this.#options
+    // Only our own entry tells the members with an older data model to stop writing.
+    const needsOwnEntry = schema > 0 && schema > this.#content.schema
+    return appends.nextAppendAtMs(time.nowMs(), { needsOwnEntry })
   }
 
   get mayAppend(): boolean {
@@ -287,6 +311,9 @@ export class LogSync {
     const { kind, number, payload } = frame
     if (!connection?.isOpen) return
     if (kind === 'page') connection.pages.received++
+    if (kind === 'page' && this.#isCurrent) {
+      this.#options.appends.logGrew(this.#options.time.nowMs())
+    }
     if (kind === 'result') connection.receiveResult(frame)
     else if (kind === 'page')
       void this.enqueue(() => this.#read(connection, parsePage(payload)), connection)
@@ -321,7 +348,7 @@ export class LogSync {
     this.#readProblem = this.refusal = undefined
     if (page.votes.length > 0) {
       this.#isDisputed = false
-      this.#appendAtMs = 0 // The checkpoint may have freed space.
+      this.#options.appends.compacted()
     }
     this.#options.apply(updates)
     if (!page.isLast) return connection.send(this.readFrame)
@@ -409,20 +436,61 @@ export class LogSync {
 
   async #sendDue(connection: LogConnection, isUrgent = false): Promise<void> {
     if (!this.#isCurrent || connection.isBehind || (await this.#changeRoster(connection))) return
-    const { device, time, adoption, membership } = this.#options
-    const isDue = device.pending.size > 0 && (isUrgent || this.#dueAtMs <= time.nowMs())
-    if (isDue) adoption.adoptAndCount(isUrgent ? Number.POSITIVE_INFINITY : time.nowMs())
-    const edit =
-      isDue && this.mayAppend ? device.nextEdit(0, this.#options.difference()) : undefined
-    if (edit !== undefined) {
-      const result = membership.mustRotate
-        ? this.rotationResult
-        : await this.#content.append(connection, edit, this.#options.schema)
-      this.#writeProblem = result && PROBLEMS[result]
-      const waitMs = this.#writeProblem ? DOCUMENT_RETRY_MS : APPEND_PERIOD_MS
-      this.#appendAtMs = time.nowMs() + waitMs
+
+    const { device, time } = this.#options
+    // Until we have read our last entry, its edits still look unsent.
+    const isAwaited =
+      connection.hasReadToResult &&
+      this.#writeProblem === undefined &&
+      [...this.#syncRequests].some((request) => !this.#isLogged(request))
+    const isDue = isUrgent || isAwaited || this.#dueAtMs <= time.nowMs()
+    if (isDue && device.pending.size > 0 && this.mayAppend) {
+      await this.#appendEdits(connection, isUrgent || isAwaited)
     }
+
     this.schedule()
+    await this.#finishSyncRequests(connection)
+  }
+
+  async #appendEdits(connection: LogConnection, isUrgent: boolean): Promise<void> {
+    const { device, time, appends, membership, schema } = this.#options
+    appends.fillEntry(time.nowMs(), { isUrgent })
+    const edit = device.nextEdit(0, this.#options.difference())
+    if (edit === undefined) {
+      return
+    }
+
+    const requests = [...this.#syncRequests]
+    const result = membership.mustRotate
+      ? this.rotationResult
+      : await this.#content.append(connection, edit, schema)
+    this.#writeProblem = result && PROBLEMS[result]
+    appends.appended(time.nowMs(), { isRefused: this.#writeProblem !== undefined })
+
+    for (const request of requests) {
+      request.isAnswered ||= result === 'ok'
+    }
+  }
+
+  /** If pages are still waiting to be read, reading the last of them calls this again. */
+  async #finishSyncRequests(connection: LogConnection): Promise<void> {
+    const requests = [...this.#syncRequests].filter((request) => this.#isLogged(request))
+    if (requests.some(({ isAnswered }) => !isAnswered)) {
+      await connection.barrier()
+    }
+
+    for (const request of requests) {
+      request.isAnswered = true
+      if (connection.hasReadToResult) {
+        request.resolve()
+      }
+    }
+  }
+
+  #isLogged({ edits }: SyncRequest): boolean {
+    const { device } = this.#options
+    // The first test spares a client that only reads from computing the log's coverage.
+    return (device.pending.size === 0 && !device.isFrozen) || device.coverage.contains(edits)
   }
 
   /**

@@ -103,7 +103,9 @@ export interface CatalogueNote {
 
 export class OpenDocuments {
   readonly host: FeatureHost
-  syncTimer: ReturnType<typeof setTimeout> | undefined
+  /** The documents that were closed with unsaved edits, by id, until a `close()` has rejected. */
+  readonly unreportedLosses = new Map<string, WaypostError>()
+  onClosedWithUnsentEdits = () => {}
   /** Called when a note has been stored. */
   readonly noteListeners = new Set<() => void>()
   /** Resolves when the erasures that have begun so far are over. */
@@ -122,10 +124,7 @@ export class OpenDocuments {
     host.onMessage((from, bytes) => {
       for (const { links } of this.#open.values()) links?.receive(from, bytes)
     })
-    host.onClose(() =>
-      Promise.all([...this.#open.keys()].map((each) => each.close())).then(() => this.erased),
-    )
-    host.signal.addEventListener('abort', () => clearTimeout(this.syncTimer))
+    host.onClose(() => this.#closeAll())
     // Flush when the page is hidden, because it may never run again.
     const flush = () => document.hidden && this.sendNow()
     globalThis.document?.addEventListener('visibilitychange', flush, { signal: host.signal })
@@ -178,6 +177,43 @@ export class OpenDocuments {
     this.host.storage.commit(rows).then(notify, this.host.reportFailure('listing a document'))
   }
 
+  /** Records that the edge has just answered, so that the background sync can skip the document. */
+  async markChecked(name: string): Promise<void> {
+    const date = encodeCbor([wallClockMs()], 'date')
+    await this.host.storage
+      .commit(new Map([[FOLDERS.checked + name, date]]))
+      .catch(this.host.reportFailure('recording a sync'))
+  }
+
+  async #closeAll(): Promise<void> {
+    await Promise.all([...this.#open.keys()].map((document) => document.close()))
+    await this.erased
+
+    const [loss] = this.unreportedLosses.values()
+    const { cause } = this.host.signal.reason
+    this.unreportedLosses.clear()
+    if (loss === undefined || cause?.code === 'signed-out') {
+      return
+    }
+
+    // If the client has closed by itself, there is no call to reject.
+    if (cause === undefined) {
+      throw loss
+    }
+    reportUncaught(loss)
+  }
+
+  #closed(document: SyncedDocument): void {
+    this.#open.delete(document)
+
+    const { lossError } = document
+    if (lossError !== undefined) {
+      this.unreportedLosses.set(document.id, lossError)
+    } else if (document.hasHandles && document.saved !== 'edge') {
+      this.onClosedWithUnsentEdits()
+    }
+  }
+
   /** Drops a document's unsent edits, in all tabs. */
   async discardUnsent(document: SyncedDocument): Promise<void> {
     const opened = this.#open.get(document)
@@ -223,7 +259,7 @@ export class OpenDocuments {
     this.erased = Promise.all([this.erased, device.freeze()])
       .then(async () => {
         const changes = await this.#deletionsOf(name, folders)
-        for (const folder of [FOLDERS.confirmed, FOLDERS.cursor, FOLDERS.userIds])
+        for (const folder of [FOLDERS.confirmed, FOLDERS.checked, FOLDERS.userIds])
           changes.set(folder + name, undefined)
         await this.host.storage.commit(changes.set(FOLDERS.deleted + name, Uint8Array.of(1)))
         this.note(access, { isDeleted: true })
@@ -285,12 +321,23 @@ export class OpenDocuments {
     const document = new SyncedDocument(this.host, access.id, replica, () => {
       opened.links?.close()
       discards?.close()
-      this.#open.delete(document)
+      this.#closed(document)
       closed?.()
     })
     this.#open.set(document, opened)
+    if (!this.host.isPersistent && replica.hasUnsentEdits) {
+      // The client's memory has kept the edits, so they get another chance.
+      this.unreportedLosses.delete(document.id)
+    }
+
     let isGone = false
+    let wasSynced = false
     replica.onChange = () => {
+      if (document.synced && !wasSynced) {
+        void this.markChecked(document.id)
+      }
+      wasSynced = document.synced
+
       const { problem } = replica.log
       // A device log that is already frozen means that the application has called
       // `discardUnsent()`.

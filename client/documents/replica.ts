@@ -6,7 +6,7 @@
 // little later.
 //
 // A writer also records other clients' live edits as pending, because its own edits may depend on
-// them and their author might fail to append them (adoption.ts).
+// them and their author might fail to append them (protocol/documents/append-schedule.ts).
 //
 // A Y.Doc can neither refuse an edit nor forget one, and later edits depend on earlier ones. So
 // once a reader has edited a Y.Doc, or its unsent edits have been discarded, it has *diverged*: it
@@ -15,13 +15,14 @@
 import * as Y from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
+import { AppendSchedule } from '../../protocol/documents/append-schedule.ts'
 import type { DocumentSuite } from '../../protocol/documents/crypto/keys.ts'
 import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
 import { type DocumentFrame, documentFrame } from '../../protocol/documents/frames.ts'
 import { LIVE_BYTES_MAX, LIVE_PERIOD_MS } from '../../protocol/documents/limits.ts'
 import { type Alarm, oncePerMicrotask, type Storage } from '../core/index.ts'
-import { Adoption } from './adoption.ts'
 import { DeviceLog } from './device-log.ts'
 import { LogSync, type SyncPorts } from './log-sync.ts'
 import { type DocumentAccess, Membership } from './membership.ts'
@@ -65,8 +66,6 @@ export class Replica {
   readonly log: LogSync
   readonly presence: DocumentPresence
   readonly peers: PeerSync
-  /** The number of other clients that are connected to this document at the edge. */
-  others = 0
   /**
    * True once a Yjs transaction has failed to finish. Such a Y.Doc stops reporting edits, so they
    * cannot be saved, and its content is no longer sent to peers.
@@ -74,11 +73,11 @@ export class Replica {
   isDamaged = false
   onChange = () => {}
   readonly #ports: ReplicaPorts
-  readonly #adoption: Adoption
+  readonly #appends: AppendSchedule
   readonly #unsent: Uint8Array[] = []
   readonly #sendEdits: () => void
   /** Live frames have their own queues, so that they never wait behind a request to the log. */
-  readonly #queues = { in: Promise.resolve(), out: Promise.resolve(), peers: Promise.resolve() }
+  readonly #queues = { in: new SerialQueue(), out: new SerialQueue(), peers: new SerialQueue() }
   /** Where the updates being applied came from. Undefined outside of `#apply`. */
   #origin: SyncPeer | 'edge' | undefined
   #sweepAlarm: Alarm | undefined
@@ -124,7 +123,7 @@ export class Replica {
     this.device = device
     this.membership = membership
     this.#ports = ports
-    this.#adoption = new Adoption(device, ports.random())
+    this.#appends = new AppendSchedule(device.pending, ports.random())
     this.#sendEdits = throttle(time, LIVE_PERIOD_MS.edit, () =>
       this.#sendLive('edit', this.#unsent.splice(0)),
     )
@@ -134,7 +133,7 @@ export class Replica {
       schema,
       membership,
       device,
-      adoption: this.#adoption,
+      appends: this.#appends,
       difference: () =>
         this.isDamaged || this.hasDiverged
           ? undefined
@@ -161,6 +160,22 @@ export class Replica {
     doc.on('afterTransaction', this.#detectReaderEdit)
     doc.on('beforeTransaction', this.#detectDamageSoon)
     this.#restore(updates)
+  }
+
+  /** The number of other clients that are connected to this document at the edge. */
+  get others(): number {
+    return this.#appends.others
+  }
+
+  /** True if the edge lacks edits that were made on this device. */
+  get hasUnsentEdits(): boolean {
+    return [...this.device.pending.values()].some(({ isOwn }) => isOwn)
+  }
+
+  /** True if the Y.Doc has edits that can never be saved, because it is damaged or a reader's. */
+  get hasUnsavableEdits(): boolean {
+    const unfinished = this.isDamaged ? this.doc._transactionCleanups : []
+    return this.hasDiverged || unfinished.some(({ local }) => local)
   }
 
   get hasDiverged(): boolean {
@@ -209,7 +224,7 @@ export class Replica {
     this.presence.remove(() => true)
     this.presence.awareness.destroy()
     this.#sendAwareness(this.presence.state)
-    await this.#queues.out
+    await this.#queues.out.settled()
     this.#isClosed = true
     this.log.close()
     this.#sweepAlarm?.cancel()
@@ -275,7 +290,8 @@ export class Replica {
   }
 
   #addPending(update: Uint8Array, dueAtMs: number): void {
-    this.device.addPending(update, dueAtMs)
+    const isShared = this.others > 0 && update.length <= LIVE_BYTES_MAX
+    this.device.addPending(update, dueAtMs, isShared ? this.#ports.time.nowMs() : 0)
     this.log.schedule()
     this.onChange()
   }
@@ -306,8 +322,8 @@ export class Replica {
     // The daily allowance does not apply to peers' edits while we are cut off from the edge,
     // because those edits have no other way to reach us.
     const isLimited = origin === 'edge' || (origin.name !== '' && this.log.isSynced)
-    if (!isLimited && !this.log.isSynced) this.#adoption.adopt(nowMs)
-    if (isLimited && !this.#adoption.canAfford(update, nowMs))
+    if (!isLimited && !this.log.isSynced) this.#appends.adopt(nowMs)
+    if (isLimited && !this.#appends.canAfford(update, nowMs))
       return this.#ports.dropped('over-window')
     let isNew = false
     const note = () => {
@@ -321,7 +337,7 @@ export class Replica {
       !this.isDamaged &&
       (isNew || doc.store.pendingStructs || doc.store.pendingDs)
     )
-      this.#addPending(update, this.#adoption.dueAtMs(nowMs))
+      this.#addPending(update, this.#appends.adoptAtMs(nowMs))
   }
 
   #sendAwareness(state: Uint8Array): void {
@@ -350,7 +366,7 @@ export class Replica {
   async #receiveLive({ kind, number, payload }: DocumentFrame): Promise<void> {
     if (kind === 'joined') return this.#joined(number)
     if (kind === 'left') {
-      this.others = Math.max(0, this.others - 1)
+      this.#appends.others = Math.max(0, this.others - 1)
       return this.presence.remove((sender) => sender === number)
     }
     const open = () => {
@@ -367,7 +383,7 @@ export class Replica {
 
   async #joined(others: number): Promise<void> {
     if (this.membership.keys === undefined) await this.log.idle
-    this.others = others
+    this.#appends.others = others
     this.peers.setOffline(false)
     this.presence.announce()
     // Send the joining client the edits that are not in the log yet, because later live edits
@@ -380,7 +396,7 @@ export class Replica {
   }
 
   #lost(): void {
-    this.others = 0
+    this.#appends.others = 0
     this.presence.remove((sender) => typeof sender === 'number')
     this.peers.setOffline(true)
   }
@@ -404,8 +420,8 @@ export class Replica {
 
   #enqueue(queue: 'in' | 'out' | 'peers', task: () => Promise<void>): void {
     if (!this.#isClosed)
-      this.#queues[queue] = this.#queues[queue]
-        .then(task)
+      this.#queues[queue]
+        .run(task)
         .catch((error) =>
           error instanceof WireError ? this.#ports.dropped('malformed') : this.#ports.failed(error),
         )

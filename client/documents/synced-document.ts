@@ -5,7 +5,7 @@ import type { Awareness } from 'y-protocols/awareness'
 import type { Doc } from 'yjs'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { withDeadline } from '../../protocol/core/base/promises.ts'
+import { SerialQueue, withDeadline } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import {
   isPeerId,
@@ -35,8 +35,12 @@ import type { PublishedIdentity } from './membership.ts'
 import { type DocumentProblem, problemError } from './problems.ts'
 import type { Replica } from './replica.ts'
 
-/** How long `close()` waits for the edge to store the last edits. */
+/** How long `close()` waits for the edge to store edits that are safe on this device. */
 const CLOSE_FLUSH_MS = 1_000
+/** How much longer it waits if they would otherwise be lost. */
+const CLOSE_RESCUE_MS = 9_000
+/** How long it waits for the device's storage. */
+const CLOSE_STORAGE_MS = 9_000
 /**
  * How long `delete()` waits for the document's shares to be withdrawn. The rest are withdrawn in
  * the background.
@@ -79,6 +83,10 @@ export class SyncedDocument {
   findName = async () => ''
   /** True while `delete()` waits for the edge. */
   isDeleting = false
+  /** False for the catalogue and for the background sync, which hold no new work of the user. */
+  hasHandles = false
+  /** Aborted once the document has closed. It outlasts the client's signal, for the last flush. */
+  readonly #lifetime = new AbortController()
   readonly #host: FeatureHost
   readonly #id: Uint8Array
   readonly #replica: Replica
@@ -94,7 +102,7 @@ export class SyncedDocument {
   readonly #remembered = new Set<string>()
   #storedUserIds = '[]'
   /** Lookups run one at a time, so that a large document stays within the client's rate limit. */
-  #lookups = Promise.resolve()
+  readonly #lookups = new SerialQueue()
   #closing: Promise<void> | undefined
   #error: WaypostError | undefined
   /** True if the Y.Doc was edited after `close()`. Such edits are not saved. */
@@ -205,6 +213,65 @@ export class SyncedDocument {
     )
   }
 
+  async sync(options: CallOptions = {}): Promise<void> {
+    checkOptions('sync', options, ['timeoutMs', 'signal'])
+    await this.#whileSyncable(options, (signal) => this.#replica.log.sync(signal))
+  }
+
+  /** The error for edits that closing the document has lost, or would lose now. */
+  get lossError(): WaypostError | undefined {
+    if (!this.#hasOnlyCopy) {
+      return undefined
+    }
+
+    const cause = this.error ?? this.#replica.log.cause
+    const reason = cause instanceof Error ? cause.message : 'the edge did not confirm them in time'
+    return new WaypostError('unsent-work', `a document was closed with unsaved edits: ${reason}`, {
+      cause,
+      hint: 'Its `doc` still has them. Before closing, wait for `sync()` or call `discardUnsent()`.',
+    })
+  }
+
+  get #hasOnlyCopy(): boolean {
+    const { device, isDiscarded, hasUnsentEdits, hasUnsavableEdits } = this.#replica
+    const isGivenUp = isDiscarded || device.isFrozen
+    if (!this.hasHandles || isGivenUp) {
+      return false
+    }
+
+    const isOnDevice = this.#host.isPersistent && device.isStored
+    return hasUnsavableEdits || (hasUnsentEdits && !isOnDevice)
+  }
+
+  /** Why the document cannot sync. The edge can take edits even if the device's storage fails. */
+  get #syncError(): WaypostError | undefined {
+    const { log } = this.#replica
+    const problem = this.problem === 'storage-failed' ? log.problem : this.problem
+    if (problem === undefined) {
+      return undefined
+    }
+
+    if (problem === 'refused' || problem === log.refusal?.error.code) {
+      return log.refusal?.error ?? new WaypostError('not-allowed', 'the edge refused this client')
+    }
+    return problemError(problem)
+  }
+
+  /** Runs the work under the call's limits, and rejects as soon as the document cannot sync. */
+  async #whileSyncable(
+    options: CallOptions,
+    work: (signal: AbortSignal) => Promise<void>,
+  ): Promise<void> {
+    const failed = new AbortController()
+    const check = () => this.#syncError && failed.abort(this.#syncError)
+    const stopChecking = this.on('status', check)
+    check()
+
+    const limits = limitsOf('sync', options, this.#host, this.#replica)
+    const closed = AbortSignal.any([failed.signal, this.#lifetime.signal])
+    await within('sync', { ...limits, closed }, work).finally(stopChecking)
+  }
+
   async delete(options?: CallOptions): Promise<void> {
     const { membership } = this.#replica
     this.isDeleting = true
@@ -220,7 +287,10 @@ export class SyncedDocument {
     await withDeadline(withdrawAll(), WITHDRAW_WAIT_MS, () => {})
   }
 
-  /** Calls `detached` at the moment from which edits are no longer saved. */
+  /**
+   * Calls `detached` at the moment from which edits are no longer saved. It never rejects, so read
+   * `lossError` afterwards.
+   */
   close(detached?: () => unknown): Promise<void> {
     this.#closing ??= this.#close(detached)
     return this.#closing
@@ -234,16 +304,43 @@ export class SyncedDocument {
   }
 
   async #close(detached?: () => unknown): Promise<void> {
-    const { log } = this.#replica
-    const flushed = log.sendDue(true).then(() => log.idle)
-    await withDeadline(flushed, CLOSE_FLUSH_MS, () => {})
+    const { log, device } = this.#replica
+    const mayBeReachable = log.isSynced || (this.hasHandles && log.cause === undefined)
+    await Promise.all([
+      mayBeReachable && this.#flush(CLOSE_FLUSH_MS),
+      withDeadline(device.commit(), CLOSE_FLUSH_MS, () => {}),
+    ])
+
+    // A client that was closed by an error, such as a sign-out, has lost its access to the edge.
+    const hasClientFailed = this.#host.signal.reason?.cause !== undefined
+    if (this.#hasOnlyCopy && !hasClientFailed) {
+      await this.#flush(CLOSE_RESCUE_MS)
+    }
+
     this.doc.once('update', () => {
       this.#hasLateEdit = true
     })
     detached?.()
     // If the device's storage hangs, `saved` stays `memory`.
-    await withDeadline(this.#replica.close(), DEFAULT_TIMEOUT_MS - CLOSE_FLUSH_MS, () => {})
+    await withDeadline(this.#replica.close(), CLOSE_STORAGE_MS, () => {})
+    this.#lifetime.abort(new WaypostError('closed', 'this document is closed'))
     this.#closed()
+  }
+
+  /** Tries to send what is pending, including the edits that the user makes in the meantime. */
+  async #flush(timeoutMs: number): Promise<void> {
+    const replica = this.#replica
+    if (replica.device.pending.size === 0 && replica.log.rosterTasks.size === 0) {
+      return
+    }
+
+    const sendAll = async (signal: AbortSignal) => {
+      do {
+        await replica.log.sync(signal)
+      } while (replica.hasUnsentEdits)
+    }
+    // After a failure, the edits either wait on the device or are reported by `lossError`.
+    await this.#whileSyncable({ timeoutMs }, sendAll).catch(() => {})
   }
 
   #list(): Member[] {
@@ -282,9 +379,7 @@ export class SyncedDocument {
       )
       this.#storedUserIds = JSON.stringify(userIds)
     }
-    this.#lookups = this.#lookups
-      .then(identify)
-      .catch(this.#host.reportFailure('looking up members'))
+    this.#lookups.run(identify).catch(this.#host.reportFailure('looking up members'))
   }
 
   async #find(what: string, who: Person): Promise<UserRecord | undefined> {

@@ -136,7 +136,9 @@ function closeSoon(opening: Promise<Pick<Handle, 'close'>>): void {
   const close = async (opened: Pick<Handle, 'close'>) => {
     const closed = sleep(0).then(() => opened.close())
     closing.add(closed)
-    await closed.finally(() => closing.delete(closed))
+    // biome-ignore lint/suspicious/noConsole: no component is left to show that edits were lost
+    await closed.catch((error) => console.error(error))
+    closing.delete(closed)
   }
   void opening.then(close, () => {}) // If it never opened, the component was given that error.
 }

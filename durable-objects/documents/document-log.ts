@@ -18,7 +18,6 @@ import {
   DOCUMENT_HEADERS,
   documentFrame,
   parseDocumentFrame,
-  parseRead,
 } from '../../protocol/documents/frames.ts'
 import {
   DOCUMENT_BYTES_MAX,
@@ -102,27 +101,6 @@ export class DocumentLog extends SocketObject<LogSettings> {
   /** Answers GET /health. */
   probe(): number {
     return this.#server.log.head.seq
-  }
-
-  /**
-   * Handles POST /v1/documents/sync. Resolves to false if a `read` with this payload would return
-   * nothing new.
-   */
-  async hasChanges(
-    payload: Uint8Array,
-    peer: Uint8Array,
-    isOpenEdge: boolean,
-    payer?: Payer,
-  ): Promise<boolean> {
-    const request = parseRead(payload)
-    const slot = await this.#server.slotOf(request.accessKey, peer)
-    if (typeof slot !== 'object') return true
-    const { log } = this.#server
-    this.#isOpenEdge = isOpenEdge
-    if (slot.invitation === undefined) this.#noteUse(payer)
-    return (
-      request.version !== log.roster.version || request.seq !== log.head.seq || !log.has(request)
-    )
   }
 
   mayShare(admin: Uint8Array, member: Uint8Array): boolean {

@@ -179,6 +179,8 @@ export class LogServer {
         return this.#read(client, parseRead(payload))
       case 'append':
         return respond(await this.#append(client, payload, number).catch(asQuotaResult))
+      case 'barrier':
+        return respond('ok')
       case 'upload':
         return respond(this.#upload(client, number, payload))
       case 'download': {

@@ -15,11 +15,6 @@ export const READ_SUBPROTOCOL_PREFIX = 'waypost.read.'
  * cannot take the id from the URL, because a URL can encode the same id in several ways.
  */
 export const DOCUMENT_HEADERS = { read: 'x-waypost-read', id: 'x-waypost-document' } as const
-/**
- * The size of one item in `POST /v1/documents/sync`: a document id followed by the payload of a
- * `read` frame.
- */
-export const SYNC_ITEM_BYTES = 3 * SIZES.hash + 10
 
 const TYPES = {
   // Client to edge. Each comment gives the frame's number field, followed by its payload.
@@ -29,6 +24,7 @@ const TYPES = {
   upload: 0x82, // The part's index; one part of the next entry's blob.
   download: 0x83, // The seq of a large edit, or 0 for the checkpoint; the part's index (4 bytes).
   sweep: 0x84, // 0; no payload. Makes the edge close unresponsive sockets.
+  barrier: 0x87, // 0; no payload. Its `result` follows the pages of all entries stored so far.
   // Sent in both directions.
   edit: 0x88, // The sender's address, or 0 when sent to the edge; an encrypted update.
   awareness: 0x89, // Same layout as `edit`.

@@ -1,6 +1,5 @@
 // Limits of shared documents, at the edge and in the client.
 
-import type { Rate } from '../core/base/token-bucket.ts'
 import { DAY_MS, KIB, MIB } from '../core/base/units.ts'
 import { integer } from '../core/edge/settings/setting-types.ts'
 
@@ -12,9 +11,14 @@ export const DOCUMENT_CHECKPOINT_ENTRIES = /* @__PURE__ */ integer(
   "Number of log entries after which the edge asks a document's members for a checkpoint",
   { default: 500, min: 2, max: 100_000 },
 )
+/**
+ * A device that is in use checks each of its closed documents at least this often. The edge's
+ * expiry is 180 days longer, so that a user can stay away for that long.
+ */
+export const DOCUMENT_KEEP_ALIVE_MS = 90 * DAY_MS
 export const DOCUMENT_IDLE_MS = /* @__PURE__ */ integer(
-  'Time in milliseconds after which an open edge deletes an unused document. Devices that still have it upload it again. 0 disables deletion',
-  { default: 180 * DAY_MS, min: 0, max: 3_650 * DAY_MS },
+  'Time in milliseconds after which an open edge deletes an unused document. Devices renew their closed documents at least every 90 days, and upload a deleted one again. 0 disables deletion',
+  { default: 270 * DAY_MS, min: 0, max: 3_650 * DAY_MS },
 )
 
 /**
@@ -43,16 +47,6 @@ export const CHUNK_BYTES = 128 * KIB
  * awareness states are not sent.
  */
 export const LIVE_BYTES_MAX = 64 * KIB
-/**
- * Maximum number of documents in one `POST /v1/documents/sync`, since each wakes a Durable Object.
- */
-export const SYNC_DOCUMENTS_MAX = 50
-/**
- * Rate limit for `POST /v1/documents/sync`, counted in documents. Each isolate applies it per
- * address or user. Documents over the limit are reported as changed without being checked, so the
- * caller has to make a separate request for each.
- */
-export const SYNC_RATE: Rate = { perSecond: 200 / 3_600, burst: 200 }
 
 /** The edge waits this long for a member's checkpoint before it asks another member. */
 export const VOTE_TIMEOUT_MS = 60_000

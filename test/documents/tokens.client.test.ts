@@ -9,13 +9,11 @@ import { openDocument } from '../../client/documents/index.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
 import { connect, type NodeOptions } from '../../client/node.ts'
 import { type Access, createToken } from '../../client/token.ts'
-import { concat } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
-import { parseDocumentFrame } from '../../protocol/documents/frames.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { TOKEN_SECRET, withAccess } from '../support/tokens.ts'
-import { accessOf, body, rawSocket, saved, shows, synced, text } from './helpers.ts'
+import { body, rawSocket, saved, shows, text } from './helpers.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {
@@ -87,25 +85,4 @@ it("admits a restricted user to their own catalogue, but not to another user's",
   )
   const stranger = await rawSocket(edge.url, access, { token: await restricted.token() })
   expect(await stranger.closed).toContain('not-allowed')
-})
-
-it('does not tell a revoked member on the sync route whether the document has changed', async () => {
-  let access: Access = {}
-  const ada = await client({ token: () => createToken(TOKEN_SECRET, access) })
-  const spec = await openDocument(ada, 'spec')
-  await synced(spec)
-  await spec.close()
-  const host = hostOf(ada, 'documents')
-  const keys = await accessOf(ada, spec.url)
-  const replica = await OpenDocuments.of(host).load(keys, { doc: new Y.Doc(), schema: 0 })
-  const item = concat([keys.id, parseDocumentFrame(replica.log.readFrame)?.payload as Uint8Array])
-  await replica.close()
-  const changes = async () => {
-    const other = hostOf(await client(withAccess(access)), 'documents')
-    return (await other.edge.fetch('v1/documents/sync', { method: 'POST', body: item })).json()
-  }
-  access = { documents: [spec.id] }
-  expect(await changes()).toEqual([false])
-  access = { documents: [] }
-  expect(await changes()).toEqual([true])
 })

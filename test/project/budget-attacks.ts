@@ -150,7 +150,7 @@ export const ATTACKS = {
     await expect
       .poll(() => document.saved === 'edge' || document.error?.code === 'quota')
       .toBe(true)
-    return document.saved === 'edge'
+    return (await codeOf(document.close())) === 'none'
   },
   agreements: async (url) => {
     await using waypost = await openClient(url)

@@ -7,7 +7,6 @@ import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
 import type { TestEdge } from '../../cli/test-edge.ts'
 import { untilTomorrowMs } from '../../protocol/core/edge/budget/machine.ts'
 import { signProvided } from '../../protocol/dht/crypto/provider-list.ts'
-import { SYNC_ITEM_BYTES } from '../../protocol/documents/frames.ts'
 import { encodePutBatch, type PutRequest } from '../../protocol/mail/frames.ts'
 import { contactPut, newOwner, publicationOf } from '../mail/participants.ts'
 import { ADMIN_TOKEN, startCloudEdge } from '../support/cloud-edge.ts'
@@ -88,21 +87,6 @@ it('lets the admin correct the stored total', async () => {
   expect(await response.json()).toEqual({ storedBytes: 1_000 })
   await edge.evict()
   expect((await ledger()).storedBytes).toBe(1_000)
-})
-
-it('limits how many objects a client can wake by polling many documents, and reports unchecked documents as changed', async () => {
-  const [url, peer] = [edge.url, await newOwner()]
-  await edge.resetMeters()
-  for (let round = 0; round < 10; round++) {
-    const answer = await request(
-      `${url}/v1/documents/sync`,
-      peer,
-      'POST',
-      random(50 * SYNC_ITEM_BYTES),
-    )
-    expect(answer.body).toEqual(Array(50).fill(true))
-  }
-  expect((await edge.meters()).objectRequests).toBeLessThan(220)
 })
 
 it('charges for a replayed list of provider records, because it wakes many shards', async () => {

@@ -75,7 +75,6 @@ const POLICY = {
   join: [
     'GET /v1/documents/:id',
     'POST /v1/documents/:id/lease',
-    'POST /v1/documents/sync',
     'PUT /v1/documents/:id/shares/:peer',
     'DELETE /v1/documents/:id/shares/:peer',
     'GET /v1/turn',

@@ -13,8 +13,13 @@ import { connect, type NodeOptions } from './relay-client.ts'
 const clients: Waypost[] = []
 
 afterEach(async () => {
-  await Promise.all(clients.splice(0).map((waypost) => waypost.close()))
+  await Promise.all(clients.splice(0).map((waypost) => closeDiscarding(waypost)))
 })
+
+/** Closes a client or a document in which a test may have left unsaved edits on purpose. */
+export async function closeDiscarding(opened: Pick<Waypost, 'close'>): Promise<void> {
+  expect(['none', 'unsent-work']).toContain(await codeOf(opened.close()))
+}
 
 export async function openClient(
   edge: string | readonly string[],

@@ -1,31 +1,21 @@
-// Routes for shared documents: opening the socket to a document's log, checking which documents
-// have changed, and telling a user about a document that they have been added to
-// (protocol/documents/shares.ts).
+// Routes for shared documents: opening the socket to a document's log, and telling a user about a
+// document that they have been added to (protocol/documents/shares.ts).
 
 import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
-import { PAYERS } from '../../protocol/core/edge/budget/limits.ts'
-import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
-import {
-  DOCUMENT_HEADERS,
-  READ_SUBPROTOCOL_PREFIX,
-  SYNC_ITEM_BYTES,
-} from '../../protocol/documents/frames.ts'
+import { DOCUMENT_HEADERS, READ_SUBPROTOCOL_PREFIX } from '../../protocol/documents/frames.ts'
 import {
   DOCUMENT_BYTES_MAX,
   DOCUMENT_CHECKPOINT_ENTRIES,
   DOCUMENT_IDLE_MS,
-  SYNC_DOCUMENTS_MAX,
-  SYNC_RATE,
 } from '../../protocol/documents/limits.ts'
 import { SHARE_BYTES_MAX, type Share } from '../../protocol/documents/shares.ts'
-import { allowedAccess, splitCredentials } from '../core/access/authorization.ts'
 import { hash } from '../core/admission-context.ts'
 import { payerOf } from '../core/budget.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub } from '../core/feature.ts'
@@ -34,12 +24,6 @@ import { socketRequest, socketRoute } from '../core/routes/socket.ts'
 import * as s from '../core/schema.ts'
 
 interface LogStub extends RoomStub {
-  hasChanges(
-    read: Uint8Array,
-    peer: Uint8Array,
-    isOpenEdge: boolean,
-    payer: Payer,
-  ): Promise<boolean>
   mayShare(admin: Uint8Array, member: Uint8Array): Promise<boolean>
   putShare(share: Share, payer: Payer): Promise<boolean>
   deleteShares(document: string, sender: string | true): Promise<void>
@@ -58,7 +42,6 @@ const share = {
   query,
   responses: { 200: s.json('Done', s.object({})) },
 }
-const syncBuckets = new BucketTable(PAYERS)
 
 export const documents: EdgeFeature = {
   name: 'documents',
@@ -75,20 +58,6 @@ export const documents: EdgeFeature = {
       handler: openLog,
       objectOf: logOf,
     }),
-    'POST /v1/documents/sync': {
-      summary: 'Find out which shared documents have changed',
-      priority: 'low',
-      access: { right: 'join' },
-      query,
-      body: s.bytes(
-        `For up to ${SYNC_DOCUMENTS_MAX} documents: the id, and the payload of a \`read\` frame`,
-      ),
-      bytesMax: SYNC_DOCUMENTS_MAX * SYNC_ITEM_BYTES,
-      responses: {
-        200: s.json('For each document: true if the caller should open its socket', s.list(s.flag)),
-      },
-      handler: findChanged,
-    },
     'PUT /v1/documents/:id/shares/:peer': {
       ...share,
       summary: "Put a document into a member's list, as an admin of the document",
@@ -120,38 +89,6 @@ async function scopeOf(c: EdgeContext, peer: Uint8Array): Promise<string | undef
   return c.req.param('id') === (await catalogueIdOf(peer))
     ? undefined
     : DOCUMENT_SCOPE + c.req.param('id')
-}
-
-/**
- * A document that the caller may not open is reported as changed, which reveals nothing about it.
- * The client then tries to open its socket, with a token that it has requested for that document.
- */
-async function findChanged(c: EdgeContext): Promise<Response> {
-  const body = c.get('bytes')
-  if (body.length % SYNC_ITEM_BYTES !== 0)
-    return refuse(
-      c,
-      400,
-      'malformed',
-      `the body must have ${SYNC_ITEM_BYTES} bytes for each document`,
-    )
-  const payer = await payerOf(c)
-  const lease = c.get('lease')
-  const { token } = splitCredentials(c.req.header('Authorization') ?? '')
-  const results = Array.from({ length: body.length / SYNC_ITEM_BYTES }, async (_, index) => {
-    if (payer !== undefined && !syncBuckets.take(`${payer}`, SYNC_RATE, Date.now()).ok) return true
-    const item = body.subarray(index * SYNC_ITEM_BYTES, (index + 1) * SYNC_ITEM_BYTES)
-    const document = toBase64url(item.subarray(0, SIZES.hash))
-    const need = { network: c.get('network'), document, right: 'join' } as const
-    if (lease && typeof (await allowedAccess(c, lease.peer, token, need)) === 'string') return true
-    return logOf(c, document).hasChanges(
-      item.slice(SIZES.hash),
-      c.get('pass').subject,
-      !lease,
-      payer,
-    )
-  })
-  return c.json(await Promise.all(results))
 }
 
 async function openLog(c: EdgeContext): Promise<Response> {

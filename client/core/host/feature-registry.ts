@@ -289,7 +289,10 @@ class FeatureRegistry implements ClientFeatures {
   }
 
   async close(): Promise<void> {
-    await Promise.all(this.#closeHandlers.map((save) => save()))
+    const saving = this.#closeHandlers.map((save) => save())
+    // Every feature gets to finish before a failure is reported.
+    await Promise.allSettled(saving)
+    await Promise.all(saving)
   }
 }
 

@@ -1,0 +1,72 @@
+// Starts the rounds of the background sync when protocol/documents/background-sync.ts asks for
+// them. The code of a round (catalogue.ts) is loaded on demand.
+
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import {
+  type BackgroundInput,
+  BackgroundSchedule,
+  type RoundOutcome,
+} from '../../protocol/documents/background-sync.ts'
+import { leaseClockMs, oncePer } from '../core/index.ts'
+import type { OpenDocuments } from './open-documents.ts'
+
+/** Timers stand still while the device sleeps, so we look at the clock at least this often. */
+const TIMER_MAX_MS = 300_000
+
+/** Starts the background sync of a persistent identity, unless it is already running. */
+export function syncInBackground(documents: OpenDocuments): void {
+  if (documents.host.isPersistent) {
+    backgroundSyncFor(documents).dispatch({ kind: 'used' })
+  }
+}
+
+const backgroundSyncFor = oncePer((documents: OpenDocuments) => new BackgroundSync(documents))
+
+class BackgroundSync {
+  readonly #documents: OpenDocuments
+  readonly #schedule = new BackgroundSchedule()
+  #timer: ReturnType<typeof setTimeout> | undefined
+
+  constructor(documents: OpenDocuments) {
+    const { host } = documents
+    this.#documents = documents
+
+    documents.noteListeners.add(() => this.dispatch({ kind: 'catalogueChanged' }))
+    documents.onClosedWithUnsentEdits = () => this.dispatch({ kind: 'closedWithUnsentEdits' })
+    host.edges.on('online', (isOnline) => isOnline && this.dispatch({ kind: 'online' }))
+    host.signal.addEventListener('abort', () => clearTimeout(this.#timer))
+    host.extend({
+      flush: () => Promise.all([documents.sendNow(), this.#runRound({ isRefresh: false })]),
+    })
+  }
+
+  dispatch(input: BackgroundInput): void {
+    if (this.#documents.host.signal.aborted) {
+      return
+    }
+
+    const nowMs = leaseClockMs()
+    for (const round of this.#schedule.receive(input, nowMs)) {
+      void this.#runRound(round).then((outcome) => this.dispatch({ kind: 'roundEnded', outcome }))
+    }
+
+    clearTimeout(this.#timer)
+    const { wakeAtMs } = this.#schedule
+    if (wakeAtMs !== undefined) {
+      const delayMs = Math.min(Math.max(0, wakeAtMs - nowMs), TIMER_MAX_MS)
+      this.#timer = setTimeout(() => this.dispatch({ kind: 'wake' }), delayMs)
+      // Unlike an alarm, this timer does not keep a Node process alive.
+      ;(this.#timer as { unref?: () => void }).unref?.()
+    }
+  }
+
+  async #runRound(round: { isRefresh: boolean }): Promise<RoundOutcome> {
+    try {
+      const { syncClosedDocuments } = await import('./catalogue.ts')
+      return await syncClosedDocuments(this.#documents, round)
+    } catch (error) {
+      this.#documents.host.reportFailure('syncing in the background')(error)
+      return error instanceof WaypostError && error.code === 'not-allowed' ? 'refused' : 'failed'
+    }
+  }
+}

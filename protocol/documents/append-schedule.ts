@@ -1,0 +1,156 @@
+// Decides when a writer appends to a document's log, and whose edits the entry contains. Every
+// entry costs a 3.3 kB signature and a row at the edge, however little it contains.
+//
+// A writer batches its own edits. It also keeps the live edits of other writers until it sees them
+// in the log, and appends them itself in two cases:
+//
+// - In a crowded document, each entry *carries* everybody's edits. The author of the newest entry
+//   is the leader, and goes on appending while it types. The others wait a little longer than its
+//   period, so they find their edits in the log and have nothing to append. If the leader stops or
+//   leaves them out, the first writer whose wait ends becomes the leader.
+// - If an edit stays out of the log, for example because its author has crashed, any writer
+//   *adopts* it, because its own edits may depend on it.
+//
+// A writer pays for its entries, while a live edit costs its author nothing, so both have a daily
+// allowance. Nothing here decides whether an edit is saved. Only reading it in the log does.
+
+import { DAY_MS, MIB, NEVER } from '../core/base/units.ts'
+import { ADOPT_BATCH_MS, ADOPT_DELAY_MS, ADOPTED_PER_DAY, DOCUMENT_RETRY_MS } from './limits.ts'
+
+/** A writer's edits within this period are batched into one entry. */
+const APPEND_PERIOD_MS = 5_000
+/** With fewer clients, sharing entries saves too little to justify the wait for a leader. */
+const CROWD_CLIENTS_MIN = 4
+/** How long an edit waits for the leader: its period, plus time for the network. */
+const LEADER_WAIT_MS = APPEND_PERIOD_MS + 2_000
+/** Writers wait up to this much longer, so that few of them replace a leader at the same time. */
+const LEADER_JITTER_MS = 4_000
+/** A writer that has carried this much in a day leaves the lead to the others. */
+const CARRIED_BYTES_PER_DAY = 4 * MIB
+
+/** An edit that is not in the log yet. */
+export interface WaitingEdit {
+  readonly update: Uint8Array
+  /** When the edit was sent or received live. It is 0 if no leader can be expected to have it. */
+  readonly sharedAtMs: number
+  /** When to adopt another writer's edit. It is 0 for the edits that our next entry contains. */
+  dueAtMs: number
+}
+
+export class AppendSchedule {
+  /** The number of other clients that are connected to the document. */
+  others = 0
+  readonly #edits: ReadonlyMap<string, WaitingEdit>
+  readonly #jitter: number
+  #today = newDay(0)
+  #isLeader = false
+  #busyUntilMs = 0
+  #pausedUntilMs = 0
+
+  /** `jitter` is a random number from 0 to 1, which keeps writers from acting at the same time. */
+  constructor(edits: ReadonlyMap<string, WaitingEdit>, jitter: number) {
+    this.#edits = edits
+    this.#jitter = jitter
+  }
+
+  /** Returns when the next entry is due, or `NEVER`. */
+  nextAppendAtMs(nowMs: number, { needsOwnEntry }: { needsOwnEntry: boolean }): number {
+    let oldestOwnAtMs = NEVER
+    let adoptAtMs = NEVER
+    for (const { dueAtMs, sharedAtMs } of this.#edits.values()) {
+      if (dueAtMs === 0) {
+        oldestOwnAtMs = Math.min(oldestOwnAtMs, sharedAtMs)
+      } else {
+        adoptAtMs = Math.min(adoptAtMs, dueAtMs)
+      }
+    }
+
+    const areOthersWriting = adoptAtMs !== NEVER || nowMs < this.#busyUntilMs
+    const isFollower = this.#isCrowded && areOthersWriting && !this.#isLeader && !needsOwnEntry
+    const jitter = this.#mayCarry ? this.#jitter : 1
+    const waitMs = isFollower ? LEADER_WAIT_MS + jitter * LEADER_JITTER_MS : 0
+
+    return Math.max(this.#pausedUntilMs, Math.min(oldestOwnAtMs + waitMs, adoptAtMs))
+  }
+
+  /** Marks the edits of other writers that belong in the entry that is about to be appended. */
+  fillEntry(nowMs: number, { isUrgent }: { isUrgent: boolean }): void {
+    const hasOwnEdits = [...this.#edits.values()].some(({ dueAtMs }) => dueAtMs === 0)
+    if (this.#isCrowded && this.#mayCarry && hasOwnEdits) {
+      this.#today.carriedBytes += this.adopt(NEVER)
+      return
+    }
+
+    const bytes = this.adopt(isUrgent ? NEVER : nowMs)
+    if (bytes > 0) {
+      this.#today.adoptedBytes += bytes
+      this.#today.adoptedEntries += 1
+    }
+  }
+
+  /** The log has a new entry. For our own, `appended` follows. */
+  logGrew(nowMs: number): void {
+    this.#isLeader = false
+    this.#busyUntilMs = nowMs + APPEND_PERIOD_MS
+  }
+
+  /** The edge has answered our append. */
+  appended(nowMs: number, { isRefused }: { isRefused: boolean }): void {
+    this.#isLeader = !isRefused && this.#mayCarry
+    this.#pausedUntilMs = nowMs + (isRefused ? DOCUMENT_RETRY_MS : APPEND_PERIOD_MS)
+  }
+
+  /** A checkpoint may have freed the space for an entry that the edge has refused. */
+  compacted(): void {
+    this.#pausedUntilMs = 0
+  }
+
+  /**
+   * Returns true if the allowance covers this live edit and all others that may still have to be
+   * adopted. Otherwise the client ignores the edit until it arrives through the log.
+   */
+  canAfford(update: Uint8Array, nowMs: number): boolean {
+    if (nowMs >= this.#today.sinceMs + DAY_MS) {
+      this.#today = newDay(nowMs)
+    }
+
+    let bytes = this.#today.adoptedBytes + update.length
+    for (const edit of this.#edits.values()) {
+      if (edit.dueAtMs > 0) {
+        bytes += edit.update.length
+      }
+    }
+    return bytes <= ADOPTED_PER_DAY.bytes
+  }
+
+  /** Returns when to adopt an edit that arrives now, which is after its author's longest wait. */
+  adoptAtMs(nowMs: number): number {
+    const periodMs = this.#today.adoptedEntries < ADOPTED_PER_DAY.entries ? 1 : ADOPT_BATCH_MS
+    const delayMs = ADOPT_DELAY_MS * (1 + this.#jitter) + (this.#isCrowded ? LEADER_JITTER_MS : 0)
+    return Math.ceil(nowMs / periodMs) * periodMs + delayMs
+  }
+
+  /** Includes the edits that are due by `dueByMs` in the next entry, and returns their size. */
+  adopt(dueByMs: number): number {
+    let bytes = 0
+    for (const edit of this.#edits.values()) {
+      if (edit.dueAtMs > 0 && edit.dueAtMs <= dueByMs) {
+        edit.dueAtMs = 0
+        bytes += edit.update.length
+      }
+    }
+    return bytes
+  }
+
+  get #isCrowded(): boolean {
+    return this.others + 1 >= CROWD_CLIENTS_MIN
+  }
+
+  get #mayCarry(): boolean {
+    return this.#today.carriedBytes < CARRIED_BYTES_PER_DAY
+  }
+}
+
+function newDay(sinceMs: number) {
+  return { sinceMs, adoptedBytes: 0, adoptedEntries: 0, carriedBytes: 0 }
+}

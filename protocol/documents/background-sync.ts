@@ -1,0 +1,177 @@
+// Decides when a device syncs its closed documents, and which ones.
+//
+// The work is done in rounds. Each syncs the catalogue, and then the documents that the device has
+// a reason to sync. The first round of a page, and one round an hour, also *refreshes* a fixed
+// number of documents, in case other members have changed them. The cost of an idle page therefore
+// does not depend on how many documents the user has.
+
+import { backoffMs } from '../core/base/backoff.ts'
+import type { Machine } from '../core/base/machine-interface.ts'
+import { DAY_MS, NEVER } from '../core/base/units.ts'
+import { DOCUMENT_KEEP_ALIVE_MS, DOCUMENT_RETRY_MS } from './limits.ts'
+
+/** How many days of usage history the catalogue keeps for each document. */
+export const HISTORY_DAYS = 90
+const RECENT_DAYS = 7
+const FREQUENT_DOCUMENTS = 50
+
+/** A refresh covers the documents opened last, and those that have gone unchecked the longest. */
+const REFRESHED = { newest: 3, stalest: 2 } as const
+const REFRESH_PERIOD_MS = 3_600_000
+/** A backlog is synced in batches, which leave the application most of its 100 sockets a minute. */
+const BATCH = { documents: 40, pauseMs: 60_000 } as const
+/** This delay keeps a round from competing with the documents that are being opened. */
+const START_DELAY_MS = 3_000
+/** The longest that a change of the catalogue, or the retry of a failed round, has to wait. */
+const WORK_DELAY_MAX_MS = 600_000
+
+export interface ClosedDocument {
+  readonly id: string
+  /** When the user last opened it on any device, and on which days since 1970. */
+  readonly openedAtMs: number
+  readonly days: readonly number[]
+  /** When the edge last answered this device about it. Undefined if it never has. */
+  readonly checkedAtMs: number | undefined
+  readonly hasUnsentEdits: boolean
+  /** True if another device has reported a deletion, which this one has yet to verify. */
+  readonly isReportedDeleted: boolean
+}
+
+export interface RoundOptions {
+  readonly dateMs: number
+  readonly isRefresh: boolean
+  /** In the browser's data saver mode, a new device skips the last phase. */
+  readonly savesData: boolean
+}
+
+/** Returns the documents that a round syncs, in order, and whether more are left for the next. */
+export function planRound(
+  documents: readonly ClosedDocument[],
+  { dateMs, isRefresh, savesData }: RoundOptions,
+): { ids: string[]; hasBacklog: boolean } {
+  // A date in the future comes from a clock that was wrong, and must not postpone the next check.
+  const ageMs = ({ checkedAtMs = 0 }: ClosedDocument) => Math.abs(dateMs - checkedAtMs)
+  const stalest = documents
+    .filter(({ checkedAtMs }) => checkedAtMs !== undefined)
+    .sort((a, b) => ageMs(b) - ageMs(a))
+  const expiring = stalest.filter((document) => ageMs(document) >= DOCUMENT_KEEP_ALIVE_MS)
+
+  const isOutdated = ({ checkedAtMs, openedAtMs }: ClosedDocument) =>
+    checkedAtMs === undefined || (checkedAtMs < openedAtMs && openedAtMs <= dateMs)
+  const { recent, frequent, rest } = splitIntoPhases(documents, dateMs)
+  const missing = [...recent, ...frequent, ...(savesData ? [] : rest)].filter(isOutdated)
+  const backlog = [...missing, ...expiring]
+
+  const refreshed = [
+    ...recent.slice(0, REFRESHED.newest),
+    ...stalest.slice(0, REFRESHED.stalest),
+    ...stalest.filter(({ isReportedDeleted }) => isReportedDeleted).slice(0, BATCH.documents),
+  ]
+  const chosen = new Set([
+    ...documents.filter(({ hasUnsentEdits }) => hasUnsentEdits),
+    ...(isRefresh ? refreshed : []),
+    ...backlog.slice(0, BATCH.documents),
+  ])
+  return { ids: [...chosen].map(({ id }) => id), hasBacklog: backlog.length > BATCH.documents }
+}
+
+/** The phases of a first sync: last week's documents, the most used ones, and the rest. */
+function splitIntoPhases(documents: readonly ClosedDocument[], dateMs: number) {
+  const daysUsed = ({ days }: ClosedDocument, span: number) =>
+    days.filter((day) => day >= dateMs / DAY_MS - span).length
+
+  const recent = documents
+    .filter((document) => daysUsed(document, RECENT_DAYS) > 0)
+    .sort((a, b) => b.openedAtMs - a.openedAtMs)
+  const older = documents
+    .filter((document) => daysUsed(document, RECENT_DAYS) === 0)
+    .sort((a, b) => daysUsed(b, HISTORY_DAYS) - daysUsed(a, HISTORY_DAYS))
+  const frequent = older
+    .filter((document) => daysUsed(document, HISTORY_DAYS) > 0)
+    .slice(0, FREQUENT_DOCUMENTS)
+
+  return { recent, frequent, rest: older.slice(frequent.length) }
+}
+
+/** After `refused`, no round starts until the application uses documents again. */
+export type RoundOutcome = 'done' | 'backlog' | 'failed' | 'refused'
+
+export type BackgroundInput =
+  | { readonly kind: 'wake' }
+  | { readonly kind: 'used' | 'catalogueChanged' | 'closedWithUnsentEdits' | 'online' }
+  | { readonly kind: 'roundEnded'; readonly outcome: RoundOutcome }
+
+export interface StartRound {
+  readonly kind: 'startRound'
+  readonly isRefresh: boolean
+}
+
+export class BackgroundSchedule implements Machine<BackgroundInput, StartRound> {
+  #state: 'stopped' | 'waiting' | 'syncing' | 'refreshing' = 'stopped'
+  #roundAtMs = NEVER
+  #refreshAtMs = 0
+  #failures = 0
+
+  get wakeAtMs(): number | undefined {
+    return this.#state === 'waiting' ? this.#roundAtMs : undefined
+  }
+
+  receive(input: BackgroundInput, nowMs: number): StartRound[] {
+    switch (input.kind) {
+      case 'wake':
+        return this.#wake(nowMs)
+      case 'used':
+        if (this.#state === 'stopped') {
+          this.#state = 'waiting'
+          this.#roundAtMs = nowMs + START_DELAY_MS
+        }
+        break
+      case 'catalogueChanged':
+        this.#startBy(nowMs + WORK_DELAY_MAX_MS)
+        break
+      case 'closedWithUnsentEdits':
+        this.#startBy(nowMs + START_DELAY_MS)
+        break
+      case 'online':
+        if (this.#failures > 0 && this.#state === 'waiting') {
+          this.#startBy(nowMs + START_DELAY_MS)
+        }
+        break
+      case 'roundEnded':
+        this.#roundEnded(input.outcome, nowMs)
+    }
+    return []
+  }
+
+  #wake(nowMs: number): StartRound[] {
+    if (this.#state !== 'waiting' || nowMs < this.#roundAtMs) {
+      return []
+    }
+
+    const isRefresh = nowMs >= this.#refreshAtMs
+    this.#state = isRefresh ? 'refreshing' : 'syncing'
+    this.#roundAtMs = NEVER
+    return [{ kind: 'startRound', isRefresh }]
+  }
+
+  #roundEnded(outcome: RoundOutcome, nowMs: number): void {
+    const wasRefresh = this.#state === 'refreshing'
+    this.#state = outcome === 'refused' ? 'stopped' : 'waiting'
+
+    if (outcome === 'failed' || outcome === 'refused') {
+      this.#startBy(nowMs + backoffMs(this.#failures, DOCUMENT_RETRY_MS, WORK_DELAY_MAX_MS))
+      this.#failures += 1
+      return
+    }
+
+    this.#failures = 0
+    if (wasRefresh) {
+      this.#refreshAtMs = nowMs + REFRESH_PERIOD_MS
+    }
+    this.#startBy(outcome === 'backlog' ? nowMs + BATCH.pauseMs : this.#refreshAtMs)
+  }
+
+  #startBy(atMs: number): void {
+    this.#roundAtMs = Math.min(this.#roundAtMs, atMs)
+  }
+}
