@@ -152,6 +152,7 @@ export class Connection {
   }
 
   toPage(arrive: () => void, bytes = 0): void {
+    this.page.stage.count('bytes downloaded', bytes)
     const queuedMs = this.page.downlink.transmit(bytes, this.page.stage.world.nowMs)
     this.#down.send(queuedMs + this.page.latencyMs(), () => {
       this.page.receivedAtMs = this.page.stage.world.nowMs

@@ -27,7 +27,7 @@ export interface Stage {
   readonly log: ((who: string, what: string) => void) | undefined
   /** Records that a guarantee is broken. */
   violation(rule: string, what: string): void
-  count(what: string): void
+  count(what: string, amount?: number): void
 }
 
 let current: Realm | undefined
@@ -129,6 +129,8 @@ export class Realm {
   isDead = false
   wakesAtMs = 0
   #sleptMs = 0
+  /** While the realm is suspended, this holds the events that wait for it. */
+  #suspended: (() => void)[] | undefined
   #monotonicOriginMs: number
   #saved: object[] = []
 
@@ -164,6 +166,10 @@ export class Realm {
    */
   run(code: () => void): void {
     if (this.isDead) return
+    if (this.#suspended !== undefined) {
+      this.#suspended.push(code)
+      return
+    }
     if (this.isAsleep) return void this.stage.world.at(this.wakesAtMs + 2, () => this.run(code))
     this.#enter()
     try {
@@ -183,6 +189,7 @@ export class Realm {
     this.isDead = true
     this.listeners = []
     this.#saved = []
+    this.#suspended = undefined
     for (const timer of this.timers) {
       timer.clear()
     }
@@ -221,6 +228,29 @@ export class Realm {
     for (const timer of this.timers) {
       timer.scheduled?.cancel()
       this.#arm(timer, (timer.scheduled?.atMs ?? 0) + ms)
+    }
+  }
+
+  /** Like `sleep`, but lasts until `resume` is called. The monotonic clock keeps running. */
+  suspend(): void {
+    this.#suspended ??= []
+    for (const timer of this.timers) {
+      timer.scheduled?.cancel()
+    }
+  }
+
+  resume(): void {
+    const events = this.#suspended
+    if (events === undefined) {
+      return
+    }
+
+    this.#suspended = undefined
+    for (const timer of this.timers) {
+      this.#arm(timer, timer.scheduled?.atMs ?? 0)
+    }
+    for (const event of events) {
+      this.after(0, event)
     }
   }
 

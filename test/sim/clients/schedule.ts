@@ -169,8 +169,8 @@ export class Schedule implements Stage {
     this.#violation ??= [rule, what]
   }
 
-  count(what: string): void {
-    this.#counts[what] = (this.#counts[what] ?? 0) + 1
+  count(what: string, amount = 1): void {
+    this.#counts[what] = (this.#counts[what] ?? 0) + amount
   }
 
   async play(): Promise<Outcome> {

@@ -205,6 +205,20 @@ export class Device extends Profile {
     }
   }
 
+  /** Like `sleep`, but lasts until `resume` is called. */
+  suspend(): void {
+    for (const page of this.pages) {
+      page.suspend()
+      page.breakConnections({ page: true, edge: true })
+    }
+  }
+
+  resume(): void {
+    for (const page of this.pages) {
+      page.resume()
+    }
+  }
+
   /** Ends all tabs without warning. */
   crash(): void {
     for (const page of this.pages) {
