@@ -89,7 +89,7 @@ const INTEGRATION = [
   'core/failover/failover.client',
   'dht/{content,dht}.client',
   'documents/life-cycle.client',
-  'mail/{devices,false-answers}.client',
+  'mail/{ageing,devices,false-answers,processes}.client',
   '{faults/short,mail/mailbox}.faults',
 
   // Pages, browser storage, calls and TURN.

@@ -139,6 +139,7 @@ export class SyncedDocument {
   get saved(): SharedDocument['saved'] {
     const { device, isDamaged, hasDiverged } = this.#replica
     if (this.#hasLateEdit || isDamaged || hasDiverged || this.isErased) return 'memory'
+    if (this.#eviction !== undefined) return 'memory'
     if (device.pending.size === 0) return 'edge'
     return this.#host.isPersistent && device.isStored ? 'device' : 'memory'
   }
@@ -216,6 +217,10 @@ export class SyncedDocument {
   async sync(options: CallOptions = {}): Promise<void> {
     checkOptions('sync', options, ['timeoutMs', 'signal'])
     await this.#whileSyncable(options, (signal) => this.#replica.log.sync(signal))
+
+    if (this.#eviction !== undefined) {
+      throw this.#eviction
+    }
   }
 
   /** The error for edits that closing the document has lost, or would lose now. */
@@ -224,12 +229,18 @@ export class SyncedDocument {
       return undefined
     }
 
-    const cause = this.error ?? this.#replica.log.cause
+    const cause = this.#eviction ?? this.error ?? this.#replica.log.cause
     const reason = cause instanceof Error ? cause.message : 'the edge did not confirm them in time'
     return new WaypostError('unsent-work', `a document was closed with unsaved edits: ${reason}`, {
       cause,
       hint: 'Its `doc` still has them. Before closing, wait for `sync()` or call `discardUnsent()`.',
     })
+  }
+
+  /** After an eviction even the edge's copy may be out of reach, because its keys were here. */
+  get #eviction(): WaypostError | undefined {
+    const cause = this.#host.signal.reason?.cause
+    return cause?.code === 'storage-evicted' ? cause : undefined
   }
 
   get #hasOnlyCopy(): boolean {
@@ -239,7 +250,7 @@ export class SyncedDocument {
       return false
     }
 
-    const isOnDevice = this.#host.isPersistent && device.isStored
+    const isOnDevice = this.#host.isPersistent && device.isStored && !this.#eviction
     return hasUnsavableEdits || (hasUnsentEdits && !isOnDevice)
   }
 

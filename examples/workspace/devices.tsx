@@ -28,6 +28,7 @@ export function Devices({ waypost }: { waypost: Waypost }) {
               <br />
               <small>
                 Added {timeOf(device.enrolledAt)} · last seen {timeOf(device.seenAt)}
+                {device.replacedAt && ' · gets no messages until it connects again'}
               </small>
             </span>
             {device.isCurrent ? (

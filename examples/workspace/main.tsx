@@ -31,16 +31,10 @@ function App() {
 }
 
 function SignedIn({ login, onSignedOut }: { login: Login; onSignedOut(): void }) {
-  const [replacesDevice, setReplacesDevice] = useState(false)
   const [waypost, { state, error, retry, signOut: deleteData }] = useWaypost('/edge', {
     token: () => fetch('/api/token'),
     identity: { name: login.userId, secret: () => fetch('/api/identity-secret') },
-    ...(replacesDevice && { replace: { device: true } }),
   })
-  const reconnect = (replaces: boolean) => {
-    setReplacesDevice(replaces)
-    retry()
-  }
   // The cookie is valid until the server ends the login, so the sign-in page must not appear before
   // that.
   const endLogin = () => api('POST', '/api/logout').then(onSignedOut)
@@ -57,7 +51,7 @@ function SignedIn({ login, onSignedOut }: { login: Login; onSignedOut(): void })
     await deleteData({ discardUnsent: true })
     // A device that was away during its removal hears of it only after the user has signed in
     // again.
-    if ((await fetch('/api/token')).ok) reconnect(false)
+    if ((await fetch('/api/token')).ok) retry()
     else await endLogin()
   })
   if (waypost && !hasLoginEnded)
@@ -73,9 +67,9 @@ function SignedIn({ login, onSignedOut }: { login: Login; onSignedOut(): void })
       {isRemoved && (
         <p className="muted">Signing in again deletes any changes that this device has not sent.</p>
       )}
-      {error?.code === 'too-many-devices' && (
-        <button type="button" onClick={() => reconnect(true)}>
-          Replace my least recently used device
+      {(error?.code === 'too-many-devices' || error?.code === 'storage-evicted') && (
+        <button type="button" onClick={() => retry()}>
+          Connect again
         </button>
       )}
       {isOver && (

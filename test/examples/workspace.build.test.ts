@@ -300,7 +300,6 @@ it("lets Cy's fifth device replace an earlier one", async () => {
   cy.setDefaultTimeout(60_000)
   await cy.goto(server.url)
   await cy.getByRole('button', { name: 'Continue as Cy' }).click()
-  await cy.getByRole('button', { name: 'Replace my least recently used device' }).click()
   await cy.getByRole('status').getByText('Online').waitFor()
 })
 

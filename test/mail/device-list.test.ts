@@ -1,44 +1,123 @@
 // Tests how devices are assigned to slots, and which devices receive mail.
 
 import { expect, it } from 'vitest'
+import { DAY_MS } from '../../protocol/core/base/units.ts'
 import { MAIL_DEVICE_IDLE_MS } from '../../protocol/mail/limits.ts'
-import { activeDevices, deviceName, slotFor } from '../../protocol/mail/mailbox/devices.ts'
+import {
+  admitDevice,
+  type DeviceRequest,
+  EMPTY_ROSTER,
+  REPLACEMENTS_MAX,
+  removableDevices,
+  removeDevice,
+  replacementsFor,
+} from '../../protocol/mail/mailbox/device-roster.ts'
+import { activeDevices, deviceName } from '../../protocol/mail/mailbox/devices.ts'
 
-const seenAt = (...times: number[]) => times.map((seenAtMs, i) => ({ id: `d${i}`, seenAtMs }))
+/** A user whose devices a, b, c and d enrolled in that order. They are offline by default. */
+class User {
+  roster = EMPTY_ROSTER
+  nowMs = 100 * DAY_MS
 
-it('a known device keeps its slot, and a fifth device evicts the least recently seen one', () => {
-  expect(slotFor(seenAt(5, 3), 'new', {}, 6)).toBe(2)
-  expect(slotFor(seenAt(5, 3, 4, 6), 'd3', {}, 6)).toBe(3)
-  expect(slotFor(seenAt(5, 3, 4, 6), 'new', {}, 6)).toBe(1)
+  constructor() {
+    for (const id of 'abcd') {
+      this.connect(id)
+    }
+  }
+
+  get ids(): string[] {
+    return this.roster.devices.map(({ id }) => id)
+  }
+
+  connect(id: string, overrides: Partial<DeviceRequest> = {}): string {
+    this.nowMs += 1
+    const request = { id, name: id, issuedAtMs: this.nowMs, offlineIds: this.ids, ...overrides }
+    const admission = admitDevice(this.roster, request, this.nowMs)
+    if (admission.kind === 'refused') {
+      return admission.reason
+    }
+
+    this.roster = admission.roster
+    return admission.kind
+  }
+
+  remove(id: string): void {
+    const removal = { id, issuedAtMs: this.nowMs, isSelf: false, isUser: true }
+    this.roster = removeDevice(this.roster, removal, this.nowMs)
+  }
+}
+
+it('replaces the least recently seen of the devices that are offline', () => {
+  const user = new User()
+
+  expect(user.connect('e', { offlineIds: [] })).toBe('too-many-devices')
+  expect(user.connect('e', { offlineIds: ['d', 'b'] })).toBe('replaced')
+  expect(user.ids).toEqual(['a', 'e', 'c', 'd'])
+})
+
+it('keeps a regular device through a month of private windows, and no longer', () => {
+  const user = new User()
+  user.nowMs += DAY_MS
+  user.connect('a')
+
+  const keptOnDay = Array.from({ length: 40 }, (_, day) => {
+    user.nowMs += DAY_MS
+    user.connect(`window ${day}`)
+    return user.ids.includes('a')
+  })
+
+  expect(keptOnDay[29]).toBe(true)
+  expect(keptOnDay[39]).toBe(false)
+  expect(user.roster.replacements).toHaveLength(REPLACEMENTS_MAX)
+})
+
+it('needs a fresh token for a new or replaced device, but not for a listed one', () => {
+  const user = new User()
+  user.connect('e')
+  const stale = { issuedAtMs: user.nowMs - 400_000 }
+
+  expect(user.connect('f', stale)).toBe('token-stale')
+  expect(user.connect('a', stale)).toBe('token-stale')
+  expect(user.connect('b', stale)).toBe('known')
+})
+
+it('gives the slot of a removed device only to a token from after the removal', () => {
+  const user = new User()
+  user.remove('c')
+
+  expect(user.connect('e', { issuedAtMs: user.nowMs - 1 })).toBe('token-stale')
+  expect(user.connect('e')).toBe('reused')
+  expect(user.ids).toEqual(['a', 'b', 'e', 'd'])
+})
+
+it('lists a replaced device once, until it is removed', () => {
+  const user = new User()
+  const listed = () => removableDevices(user.roster).map(({ id }) => id)
+  user.connect('e')
+  user.connect('a')
+  expect(listed()).toEqual(['e', 'a', 'c', 'd', 'b'])
+
+  user.remove('b')
+  user.remove('a')
+  user.connect('f')
+  expect(listed()).toEqual(['e', 'f', 'c', 'd'])
+})
+
+it('announces to a device only the replacements since it first enrolled', () => {
+  const user = new User()
+  const announcedTo = (id: string) =>
+    replacementsFor(user.roster, user.ids.indexOf(id)).map(({ device }) => device.id)
+  for (const id of 'efa') {
+    user.connect(id)
+  }
+
+  expect(announcedTo('f')).toEqual(['b', 'c'])
+  expect(announcedTo('a')).toEqual(['a', 'b', 'c'])
 })
 
 it('a device gets no mail if it was last seen more than 30 days before the most recently seen device', () => {
-  expect(activeDevices(seenAt(0, 1, MAIL_DEVICE_IDLE_MS + 1))).toEqual(['d1', 'd2'])
-})
-
-it("a user's fifth device takes only the slot of a removed device, or of one that has been idle for 30 days", () => {
-  const devices = seenAt(5, 3, 4, 6)
-  const slotAt = (nowMs: number, list = devices) =>
-    slotFor(list, 'new', { issuedAtMs: nowMs }, nowMs)
-  expect(slotAt(3 + MAIL_DEVICE_IDLE_MS)).toBe('too-many-devices')
-  expect(slotAt(4 + MAIL_DEVICE_IDLE_MS)).toBe(1)
-  expect(
-    slotAt(
-      7,
-      devices.map((device) => ({ ...device, isRemoved: device.id === 'd2' })),
-    ),
-  ).toBe(2)
-})
-
-it('a new device needs a token from after the last removal, even if the Worker has not heard of the removal yet', () => {
-  const removals = { ids: ['gone'], tokensFromMs: 100 }
-  const slotWith = (id: string, issuedAtMs: number) =>
-    slotFor(seenAt(5), id, { issuedAtMs }, 101, removals)
-  expect([slotWith('new', 99), slotWith('new', 100), slotWith('gone', 100)]).toEqual([
-    'token-stale',
-    1,
-    'device-removed',
-  ])
+  const devices = [0, 1, MAIL_DEVICE_IDLE_MS + 1].map((seenAtMs, i) => ({ id: `d${i}`, seenAtMs }))
+  expect(activeDevices(devices)).toEqual(['d1', 'd2'])
 })
 
 it.each([

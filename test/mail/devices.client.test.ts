@@ -160,16 +160,16 @@ it('each device gets messages in order even if the link to one of the devices cl
     await expect.poll(device.messages).toEqual(['a', 'b', 'c', 'd'])
 })
 
-it('a fifth device evicts the first, which gets mail again after it reconnects', {
+it('a fifth device replaces the first, which gets mail again after it reconnects', {
   timeout: 60_000,
 }, async () => {
   const [alice, phone] = [await open('alice'), await open('phone')]
   await alice.mail.send('before', { to: phone.id })
   await expect.poll(phone.messages).toEqual(['before'])
+  await expect.poll(() => phone.status()?.inbox).toBe(0)
+  await phone.waypost.close()
   for (const name of ['second', 'third', 'fourth']) await (await addDevice(name)).waypost.close()
   const fifth = await addDevice('fifth')
-  await expect.poll(() => phone.status()?.state).toBe('superseded')
-  await phone.waypost.close()
   const again = await open('phone')
   await alice.mail.send('hello', { to: phone.id })
   for (const device of [again, fifth]) await expect.poll(device.messages).toEqual(['hello'])

@@ -49,6 +49,11 @@ const FIELDS: Readonly<Record<MailFrameKind, Readonly<Record<string, fc.Arbitrar
   ack: { ids: fc.array(exactly(16), { maxLength: 5 }) },
   prekeysLeft: { left: u16 },
   signedPrekey: { publicKey: rest },
+  deviceReplaced: {
+    atMs: u32,
+    device: fc.record({ id: fc.string(), name: fc.string() }),
+    by: fc.record({ id: fc.string(), name: fc.string() }),
+  },
 }
 const KINDS = Object.keys(MAIL_FRAME) as MailFrameKind[]
 

@@ -85,6 +85,24 @@ it("the edge sends an offline owner a single empty push, which is signed with th
   expect(pushes('eve')).toEqual([])
 })
 
+it('a replaced device gets its subscription back when it returns', async () => {
+  const identity = { name: 'cy', secret: () => new Uint8Array(32).fill(3) }
+  for (const [visit, device] of [...'abcdea'].entries()) {
+    const cy = await openMailPeer(edge.url, { identity, directory: join(directory, device) })
+    await hasMailbox(cy)
+    if (visit === 0) {
+      await enablePush(cy.waypost, registration(`${service.url}/cy`))
+    }
+    await cy.waypost.close()
+
+    if (visit === 5) {
+      await (await person('ada')).mail.send('wake up', { to: cy.id })
+    }
+  }
+
+  await expect.poll(() => pushes('cy')).toHaveLength(1)
+}, 60_000)
+
 it('enablePush() refuses an unlisted push service, the mailbox of another peer, and a client without an identity', async () => {
   const [mallory, bob] = [await person('mallory'), await person('bob')]
   await expect(

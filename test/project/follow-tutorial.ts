@@ -161,24 +161,18 @@ async function seeLoggedOut(page: Page): Promise<void> {
 async function onFiveDevices(browser: Browser, listUrl: string): Promise<void> {
   const logIn = (page: Page) => submit(page, 'login', { user: 'Zoë Lee', password: 'zoe-password' })
   const pages: Page[] = []
-  for (let count = 0; count < 4; count++) {
+  for (let count = 0; count < 5; count++) {
     const page = await open(await browser.newContext(), listUrl)
     await logIn(page)
     await see(page, 'Buy milk')
     await page.goto('about:blank')
     pages.push(page)
   }
-  const fifth = await open(await browser.newContext(), listUrl)
-  // Playwright declines the question, which leads back to the form.
-  await Promise.all([fifth.waitForEvent('load'), logIn(fifth)])
-  await seeLoggedOut(fifth)
-  for (const page of [fifth, ...pages.slice(0, 1)]) {
-    page.on('dialog', (dialog) => dialog.accept())
-    if (page !== fifth) await page.goto(listUrl)
-    await logIn(page)
-    await see(page, 'Online: Zoë Lee (you)')
-    await see(page, 'Buy milk')
-  }
+
+  const replaced = pages[0] as Page
+  await replaced.goto(listUrl)
+  await see(replaced, 'Online: Zoë Lee (you)')
+  await see(replaced, 'Buy milk')
 }
 
 /** Rejects at the first step that does not work as the tutorial describes. */

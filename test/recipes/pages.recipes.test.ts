@@ -239,7 +239,7 @@ it('a Vue component waits for the login, follows a topic, and unsubscribes', asy
   await expect.poll(() => topic.size).toBe(1)
 })
 
-it('the Vue login accepts any user name, and recovers from a fifth device', async () => {
+it('the Vue login accepts any user name, and works on a fifth device', async () => {
   const secret = crypto.randomUUID()
   const closed = await LocalEdge.start({ vars: { TOKEN_SECRET: secret } })
   onTestFinished(() => closed.stop())
@@ -260,8 +260,6 @@ it('the Vue login accepts any user name, and recovers from a fifth device', asyn
     // The edge still lists the device.
     await page.evaluate("identities.forget(encodeURIComponent('Zoë Lee'))")
   }
-  expect(await logIn()).toBe('too-many-devices') // Playwright declines the question.
-  page.on('dialog', (dialog) => dialog.accept())
   expect(await logIn()).toBe('connected')
 })
 

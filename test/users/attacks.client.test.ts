@@ -5,7 +5,7 @@ import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
 import { clientOf } from '../../client/core/client.ts'
 import type { Waypost } from '../../client/index.ts'
 import { type Access, createToken } from '../../client/token.ts'
-import { findUser, removeDevice, replaceIdentity } from '../../client/users/api.ts'
+import { findUser, listDevices, removeDevice, replaceIdentity } from '../../client/users/api.ts'
 import { usersOf } from '../../client/users/index.ts'
 import { Users } from '../../client/users/users.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -71,11 +71,13 @@ it('sends no mail over the link of a removed device that is still in a room', as
   await expect.poll(() => received).toEqual([['secret', adaId]])
 })
 
-it('revokes the tokens of a device that a fifth one replaces', async () => {
+it('revokes the tokens of a replaced device when the user removes it', async () => {
   const adaId = newUser('ada')
   const stolen = await fixedToken(adaId)
   for (const device of [1, 2, 3, 4]) await (await openUser(edge.url, adaId, device)).close()
-  await openUser(edge.url, adaId, 5, { replace: { device: true } })
+  const fifth = await openUser(edge.url, adaId, 5)
+  const replaced = (await listDevices(fifth)).find(({ replacedAt }) => replacedAt)
+  await removeDevice(fifth, replaced?.id ?? '')
   expect(await codeOf((await openClient(edge.url, stolen)).join(newRoom()))).toBe('not-allowed')
 })
 

@@ -113,7 +113,7 @@ it('deletes the mail of a removed device, and stores no more for it', async () =
   const nextKey = crypto.getRandomValues(new Uint8Array(32))
   const device = peerIdText(new Uint8Array(await crypto.subtle.digest('SHA-256', nextKey)))
   const token = await createToken(TOKEN_SECRET, { userId: adaId })
-  await send(laptop.id, token, 'PUT', 'users/me', { device, replaces: [], replacesDevice: false })
+  await send(laptop.id, token, 'PUT', 'users/me', { device, replaces: [] })
   expect(await stored(`deviceKey=${toBase64url(nextKey)}`)).toBe(0)
 })
 
@@ -125,7 +125,7 @@ it("does not let a removed device's token enrol, remove or replace anything, nor
     await deviceOf(laptop),
   ]
   await removeDevice(laptop, await deviceOf(phone))
-  const enrolment = { device: randomId(), replaces: 'any', replacesDevice: true }
+  const enrolment = { device: randomId(), replaces: 'any' }
   const rules = { keys: [], strangers: true }
   for (const answer of [
     await send(laptop.id, stolen, 'PUT', 'users/me', enrolment),
@@ -161,31 +161,16 @@ it('needs a fresh token for a new device, but not for a listed one', async () =>
   await expect.poll(() => reportOf(known).mail?.state).toBe('open')
 })
 
-it('refuses a fifth device, unless it asks to replace the one seen least recently', async () => {
-  const adaId = newUser('ada')
-  const closed = closing(await withMailbox(adaId, 1))
-  for (const device of [2, 3, 4]) await withMailbox(adaId, device)
-  expect(await codeOf(openUser(edge.url, adaId, 5))).toBe('too-many-devices')
-  const fifth = await openUser(edge.url, adaId, 5, { replace: { device: true } })
-  expect((await closed)?.code).toBe('device-removed')
-  expect((await listDevices(fifth)).map(({ isCurrent }) => isCurrent)).toEqual([
-    true,
-    false,
-    false,
-    false,
-  ])
-})
-
 it('replaces a device that is offline rather than an older one that is connected', async () => {
   const adaId = newUser('ada')
   const first = await withMailbox(adaId, 1)
   const token = await createToken(TOKEN_SECRET, { userId: adaId })
   const offline = [randomId(), randomId(), randomId()]
   for (const device of offline)
-    await send(first.id, token, 'PUT', 'users/me', { device, replaces: [], replacesDevice: false })
+    await send(first.id, token, 'PUT', 'users/me', { device, replaces: [] })
   const kept = [await deviceOf(first), ...offline.slice(1)]
-  const fifth = await openUser(edge.url, adaId, 5, { replace: { device: true } })
-  const others = (await listDevices(fifth)).filter(({ isCurrent }) => !isCurrent)
+  const fifth = await openUser(edge.url, adaId, 5)
+  const others = (await listDevices(fifth)).filter(({ isCurrent, replacedAt }) => !isCurrent && !replacedAt)
   expect(others.map(({ id }) => id).sort()).toEqual(kept.sort())
 })
 

@@ -40,7 +40,7 @@ export const browserDevice: Device = {
     attempt('IndexedDB', async () => {
       const request = indexedDB.open(PREFIX + name)
       request.onupgradeneeded = () => {
-        request.result.createObjectStore(`uuid ${crypto.randomUUID()}`)
+        request.result.createObjectStore(`tag ${Math.random()}`)
         request.result
           .createObjectStore(STORE, { keyPath: 'rowKey' })
           .createIndex('fence', 'fence', { unique: true })

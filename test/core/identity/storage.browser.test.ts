@@ -72,6 +72,16 @@ const commits = (page: Page, changes: Record<string, number | null>, length = 10
 const lists = (page: Page) =>
   page.evaluate(async () => (await opened.storage.list('')).map(([key]) => key).sort())
 
+const closeBeforeNextTransaction = (page: Page) =>
+  page.evaluate(() => {
+    const { transaction } = IDBDatabase.prototype
+    IDBDatabase.prototype.transaction = function (...args) {
+      IDBDatabase.prototype.transaction = transaction
+      this.close()
+      return transaction.apply(this, args)
+    }
+  })
+
 describe('storage in IndexedDB', () => {
   it.each(Object.keys({ ...STORAGE_CHECKS, ...KEPT_CHECKS }))('%s', async (name) => {
     const tab = await page()
@@ -139,6 +149,30 @@ describe('storage in IndexedDB', () => {
     expect(await lists(tab)).toEqual([...Object.keys(many), 'a', 'b'].sort())
   })
 
+  it('reopens a connection that was closed without an event', async () => {
+    const tab = await page()
+    await opens(tab)
+    await closeBeforeNextTransaction(tab)
+
+    expect(await commits(tab, { a: 1 })).toBe('done')
+    expect(await lists(tab)).toEqual(['a'])
+  })
+
+  it('reports an eviction at once, and never writes into the database that follows', async () => {
+    const tab = await page()
+    await opens(tab)
+    const session = await tab.context().newCDPSession(tab)
+    const origin = new URL(browser.url).origin
+
+    await session.send('Storage.clearDataForOrigin', { origin, storageTypes: 'all' })
+    const code = await tab.evaluate('opened.lifecycle.ended.then(({ code }) => code)')
+    expect(code).toBe('storage-evicted')
+    expect(await tab.evaluate('indexedDB.databases()')).toEqual([])
+
+    await opens(await page(tab))
+    expect(await commits(tab, { a: 1 })).toBe('storage-evicted')
+  })
+
   it('lets the site’s data be cleared, and then fails commits until it is reopened', async () => {
     const tab = await page()
     await opens(tab)
@@ -151,7 +185,7 @@ describe('storage in IndexedDB', () => {
         }),
       DATABASE,
     )
-    expect(await commits(tab, { b: 1 })).toBe('storage-failed')
+    expect(await commits(tab, { b: 1 })).toBe('storage-evicted')
     await opens(tab)
     expect(await lists(tab)).toEqual([])
     expect(await commits(tab, { b: 1 })).toBe('done')

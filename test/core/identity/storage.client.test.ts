@@ -1,9 +1,10 @@
 // The storage of identities in memory and in Node’s SQLite. storage.browser.test.ts tests
 // IndexedDB, and storage.faults.test.ts tests killed processes.
 
-import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { DatabaseSync } from 'node:sqlite'
 import { describe, expect, it } from 'vitest'
+import { RECENT_CONNECTIONS_MAX, withDeviceSession } from '../../../client/core/identity/device-session.ts'
 import { newIdentity, openSuite } from '../../../client/core/identity/identity.ts'
 import { openPersistentIdentity } from '../../../client/core/identity/identity-manager.ts'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
@@ -91,6 +92,15 @@ describe('storage in SQLite', () => {
     await release()
   })
 
+  it('reports an eviction instead of committing to a file that has been deleted', async () => {
+    const { storage, lifecycle, release } = await open()
+    rmSync(path())
+
+    expect(await codeOf(storage.commit(changesOf({ a: bytesOf(1, 9) })))).toBe('storage-evicted')
+    expect((await lifecycle?.ended)?.code).toBe('storage-evicted')
+    await release()
+  })
+
   it('reports a damaged identity if the file is not a database', async () => {
     await create('alice')
     writeFileSync(path(), 'something else '.repeat(1_000))
@@ -113,4 +123,23 @@ it('storageBelow() shows only the keys under its prefix, with the prefix removed
     ['log/2', bytesOf(2, 1)],
   ])
   expect(await storage.get('dht/default/log/2')).toEqual(await part.get('log/2'))
+})
+
+it('a device forgets its old connection ids, except those that it was asked about', async () => {
+  const suite = await openSuite()
+  const { key, bytes: id } = (await newIdentity(suite)).identity
+  const storage = memoryStorage()
+  const loadPage = () => withDeviceSession(suite, { key, id }, false, storage)
+  const [named, unnamed] = [await loadPage(), await loadPage()]
+  expect(await unnamed.isOwnConnection?.(named.connectionId)).toBe(true)
+
+  let latest = unnamed
+  for (let count = 0; count < RECENT_CONNECTIONS_MAX + 20; count++) {
+    latest = await loadPage()
+    await new Promise(setImmediate)
+  }
+
+  expect(await latest.isOwnConnection?.(named.connectionId)).toBe(true)
+  expect(await latest.isOwnConnection?.(unnamed.connectionId)).toBe(false)
+  expect(await storage.list('')).toHaveLength(RECENT_CONNECTIONS_MAX + 2)
 })

@@ -286,7 +286,23 @@ describe('an owner of prekeys', () => {
     const last = NOW + 11 * 7 * DAY
     expect(forgetOldPrekeys(prekeys, last)).toBe(prekeys)
     expect(forgetOldPrekeys(prekeys, last + 37 * DAY).signed.length).toBe(1)
-    expect(forgetOldPrekeys(prekeys, last + 67 * DAY)).toEqual(NO_PREKEYS)
+    expect(forgetOldPrekeys(prekeys, last + MAIL_PREKEY_MS + 37 * DAY)).toEqual(NO_PREKEYS)
+  })
+
+  it('retains all one-time prekeys that an edge may hand out during a long absence', async () => {
+    const first = await makePrekeys(suite, bob.identity, NOW, NO_PREKEYS, 1)
+    const { prekeys } = await replenish(suite, bob.identity, NOW + DAY, first.prekeys, 1)
+
+    expect(forgetOldPrekeys(prekeys, NOW + 300 * DAY).oneTime).toHaveLength(2)
+  })
+
+  it('remembers a session for exactly as long as it retains the signed prekey', async () => {
+    const eraseHour = bob.prekeys.signed[0]?.eraseHour ?? 0
+    const before = { ...bob.prekeys, remembered: [{ session: new Uint8Array(16), eraseHour }] }
+
+    const { prekeys } = await makePrekeys(suite, bob.identity, NOW + 7 * DAY, before, 0)
+
+    expect(prekeys.remembered[0]?.eraseHour).toBe(prekeys.signed[1]?.eraseHour)
   })
 
   it('retains only a limited number of prekeys if it publishes too often', async () => {
@@ -309,7 +325,7 @@ describe('an owner of prekeys', () => {
     )
     expect(await judged(more.publication)).toEqual([undefined, 'bundle'])
     await expect(replenish(suite, bob.identity, NOW, NO_PREKEYS)).rejects.toThrow(TypeError)
-    await expect(replenish(suite, bob.identity, NOW + 30 * DAY, first.prekeys)).rejects.toThrow(
+    await expect(replenish(suite, bob.identity, NOW + MAIL_PREKEY_MS, first.prekeys)).rejects.toThrow(
       TypeError,
     )
     await expect(makePrekeys(suite, bob.identity, NOW, NO_PREKEYS, 65)).rejects.toThrow(RangeError)

@@ -40,6 +40,7 @@ const copyRow = (row: Row): Row => (row.bytes ? { ...row, bytes: row.bytes.slice
 const rowBytes = (row: Row) => row.rowKey.length + (row.bytes?.length ?? 0)
 
 class Table {
+  readonly storeNames: string[] = []
   /** Sorted by key. */
   rows: Row[] = []
 
@@ -175,7 +176,12 @@ class DatabaseConnection {
     disk.connections.add(this)
   }
 
-  createObjectStore() {
+  get objectStoreNames(): readonly string[] {
+    return this.table.storeNames
+  }
+
+  createObjectStore(name: string) {
+    this.table.storeNames.push(name)
     return { createIndex() {} }
   }
 
