@@ -143,17 +143,14 @@ export interface ConnectOptions extends Pick<CallOptions, 'signal'> {
    */
   token?(room?: string, document?: string): string | Response | Promise<string | Response>
   /**
-   * Lets this client take the place of something that the user has lost. Pass it only after the
+   * Lets this client take the place of an identity that the user has lost. Pass it only after the
    * user has agreed, and only once.
    *
    * After `identity-conflict`, `identity: true` makes this client's identity the user's, and the
-   * edge refuses the previous one from then on. After `too-many-devices`, `device: true` removes
-   * the least recently seen device, preferring offline ones. `note` is reserved for
-   * `replaceIdentity()`.
+   * edge refuses the previous one from then on. `note` is reserved for `replaceIdentity()`.
    */
   readonly replace?: {
     readonly identity?: boolean
-    readonly device?: boolean
     readonly note?: Uint8Array
   }
   /**
@@ -244,6 +241,15 @@ export interface Waypost extends Closable {
    * })
    */
   signOut(options?: SignOutOptions): Promise<void>
+  /**
+   * Closes the client with everything that it has open, after sending its last messages and edits.
+   *
+   * @throws {WaypostError} `unsent-work` if an edit to a document exists only in memory. The client
+   * is closed anyway.
+   * @example
+   * await waypost.close()
+   */
+  close(): Promise<void>
   /**
    * Returns a snapshot of the client's connection to the edge and of its links to other peers. The
    * `status` event reports changes.

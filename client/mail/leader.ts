@@ -2,7 +2,7 @@
 // links and applications of all tabs. A leader starts from what is in storage.
 
 import { type PeerId, parsePeerId } from '../../protocol/core/identity/peer-id.ts'
-import type { FeatureHost, Storage } from '../core/index.ts'
+import type { Storage } from '../core/index.ts'
 import type { Users } from '../users/index.ts'
 import { DeviceLinks } from './device-links.ts'
 import { DeviceDirectory } from './devices.ts'
@@ -76,6 +76,7 @@ export class Leader {
       denied: ({ code, message, hint }) =>
         this.outbox.dispatch({ kind: 'denied', failure: { code, message, hint } }),
       ended: (error) => account.closeIfFatal(error),
+      deviceReplaced: (replacement) => announce({ kind: 'deviceReplaced', replacement }),
       opened: () => this.retryNow(),
       received: (envelopes) => this.#reader.read(envelopes),
     })
@@ -123,6 +124,7 @@ export class Leader {
 
     switch (message.kind) {
       case 'send':
+        this.mailboxes.retryRefused()
         return this.outbox.add(message.message)
       case 'cancel':
         return this.outbox.dispatch(message)

@@ -25,7 +25,6 @@ import type { Storage } from '../core/index.ts'
 export const PLAINTEXT = 'plaintext/'
 export const OWN_PREKEYS = 'prekeys'
 export const ACCESS_KEY = 'accessKey'
-export const PUBLISHED = 'published/'
 
 export type Changes = Map<string, Uint8Array | undefined>
 

@@ -5,6 +5,7 @@ import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { LinkFrame } from '../../protocol/mail/envelope-content.ts'
 import type { Failure, NewMessage } from '../../protocol/mail/outbox/types.ts'
 import type { Via } from '../core/index.ts'
+import type { DeviceReplacement } from '../users/index.ts'
 import type { StoredReceipt } from './storage.ts'
 
 export interface OutgoingMessage extends Omit<NewMessage, 'bytes' | 'expiresAtMs'> {
@@ -73,6 +74,7 @@ export type FromLeader =
   /** The peer has no persistent identity, so messages to it take the link directly. */
   | { readonly kind: 'ephemeral'; readonly link: MailLink }
   | { readonly kind: 'linkSend'; readonly link: MailLink; readonly frames: readonly LinkFrame[] }
+  | { readonly kind: 'deviceReplaced'; readonly replacement: DeviceReplacement }
   | { readonly kind: 'flushed' }
 
 export type TabMessage =

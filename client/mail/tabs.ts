@@ -1,7 +1,7 @@
 // Connects the tabs of one identity and elects a leader among them. The leader owns the mailbox
 // connection, the outbox and the encryption keys. It sends messages on behalf of the other tabs,
-// and forwards received messages to them. In Node, the "tabs" are the clients within one process;
-// other processes have to wait until they are elected.
+// and forwards received messages to them. In Node, the "tabs" are the clients that share a
+// directory, in any number of processes (processes.ts).
 //
 // The leader is whoever holds a lock. A lock alone is not enough in a browser, where a tab can be
 // suspended at any moment and resume much later with stale keys in memory. So there are three
@@ -16,22 +16,62 @@
 //    rejects the commits of earlier leaders. Mail always commits before it sends or acknowledges an
 //    envelope, so a former leader can do no harm.
 
-import { type Alarm, nowMs, type Storage, setAlarm } from '../core/index.ts'
+import { type Alarm, type FeatureHost, nowMs, type Storage, setAlarm } from '../core/index.ts'
 import type { TabMessage } from './tab-messages.ts'
 
 export interface MailTabs {
   post(message: TabMessage): void
   /** Resolves when this tab has received everything that other tabs have posted so far. */
   drain(): Promise<void>
-  close(): void
+  close(): Promise<void>
+}
+
+/** Tells this Node process, or this worker thread, from the others. */
+const PROCESS_ID = String(Math.random())
+
+/** Opens the channel to this identity's other tabs, and in Node to its other processes. */
+export function connectTabs(
+  host: FeatureHost,
+  device: Promise<string>,
+  receive: (message: TabMessage) => void,
+): MailTabs {
+  const { self, network, storage } = host
+  if (storage.processes === undefined) {
+    return connectByBroadcast(`${self.id} ${network}`, device, receive)
+  }
+
+  let isClosed = false
+  const local = connectByBroadcast(`${self.id} ${network} ${PROCESS_ID}`, device, receive)
+  const failed = host.reportFailure('reaching other processes')
+  const remote = import('./processes.ts')
+    .then(
+      ({ ProcessChannel }) =>
+        new ProcessChannel({ storage, processId: PROCESS_ID, receive, failed }),
+    )
+    .catch(failed)
+
+  return {
+    post: (message) => {
+      if (!isClosed) {
+        local.post(message)
+        void remote.then((channel) => channel?.post(message))
+      }
+    },
+    drain: async () => {
+      await Promise.all([local.drain(), remote.then((channel) => channel?.drain())])
+    },
+    close: async () => {
+      isClosed = true
+      await Promise.all([local.close(), remote.then((channel) => channel?.close())])
+    },
+  }
 }
 
 /**
- * Opens the channel to this identity's other tabs. Messages are tagged with the device id, because
- * one Node process may open the same identity from two directories, which count as separate
- * devices.
+ * Messages are tagged with the device id, because one Node process may open the same identity from
+ * two directories, which count as separate devices.
  */
-export function connectTabs(
+function connectByBroadcast(
   name: string,
   device: Promise<string>,
   receive: (message: TabMessage) => void,
@@ -62,7 +102,7 @@ export function connectTabs(
         draining.push(resolve)
         echo.postMessage([echoId])
       }),
-    close: () => {
+    close: async () => {
       isClosed = true
       echo.close()
       for (const resolve of draining.splice(0)) resolve()
@@ -154,8 +194,7 @@ export class Election {
   #ping(): void {
     if (this.#unansweredPings++ === UNANSWERED_PINGS_MAX) return void this.#campaign(true)
     this.#listener.ping()
-    // In Node, the leader may be another process, which receives no pings and whose lock cannot be
-    // stolen.
+    // In Node, a lock cannot be stolen, so further pings would be of no use.
     if (typeof indexedDB !== 'undefined')
       this.#alarm = setAlarm(nowMs() + PING_INTERVAL_MS, () => this.#ping())
   }

@@ -224,7 +224,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   #arrived(arrival: Arrival, dateMs: number): void {
     const { from, via, part } = arrival
     const { number, oldest } = part.heading
-    const stream = this.#useStream(arrival, dateMs)
+    const stream = this.#touchStream(arrival, dateMs)
     stream.runs = forgetBefore(stream.runs, Math.min(oldest, lastNumber(stream.runs) + 1))
     const isNew = number > lastNumber(stream.runs)
 
@@ -401,7 +401,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
 
   // ---- streams ----------------------------------------------------------------------------------
 
-  #useStream({ from, device, accessKey, part }: Arrival, dateMs: number): InboxStream {
+  #touchStream({ from, device, accessKey, part }: Arrival, dateMs: number): InboxStream {
     const { stream: id, ackKey, number } = part.heading
     const key = streamKey(from, id)
     const replyTo = { device, accessKey, ackKey, newest: number }

@@ -19,6 +19,7 @@ export interface ModuleState {
 /** The state that is shared by all parts of one schedule. */
 export interface Stage {
   readonly world: World
+  readonly modules: ModuleVariables
   /**
    * Adds a line to the trace. Undefined unless tracing is enabled, so that `log?.(…)` costs
    * nothing.
@@ -26,25 +27,50 @@ export interface Stage {
   readonly log: ((who: string, what: string) => void) | undefined
   /** Records that a guarantee is broken. */
   violation(rule: string, what: string): void
-  count(what: string): void
+  count(what: string, amount?: number): void
 }
 
-const pageModules: ModuleState[] = []
-const edgeModules: ModuleState[] = []
 let current: Realm | undefined
-/** The realm whose values are currently loaded into the variables of `pageModules`. */
-let loaded: Realm | undefined
 let clockReadings = 0
 
 /** An event that reads the clock more often than this is assumed to be in an endless loop. */
 const CLOCK_READINGS_MAX = 1_000_000
 
-export function registerModuleState(state: ModuleState): void {
-  ;(state.isOfEdge ? edgeModules : pageModules).push(state)
-}
+/** The module-level variables of one copy of the product. */
+export class ModuleVariables {
+  readonly #pageModules: ModuleState[] = []
+  readonly #edgeModules: ModuleState[] = []
+  /** Where the values that are currently in the variables of `#pageModules` will be saved. */
+  #loaded: object[] = []
 
-export function resetEdgeModules(): void {
-  for (const state of edgeModules) state.reset()
+  register(state: ModuleState): void {
+    const modules = state.isOfEdge ? this.#edgeModules : this.#pageModules
+    modules.push(state)
+  }
+
+  resetEdge(): void {
+    for (const state of this.#edgeModules) {
+      state.reset()
+    }
+  }
+
+  /** Saves the values of the previous realm, and loads those of another. */
+  load(values: object[]): void {
+    if (values === this.#loaded) {
+      return
+    }
+
+    this.#pageModules.forEach((state, at) => {
+      this.#loaded[at] = state.save()
+      const saved = values[at]
+      if (saved === undefined) {
+        state.reset()
+      } else {
+        state.restore(saved)
+      }
+    })
+    this.#loaded = values
+  }
 }
 
 export function currentRealm(): Realm | undefined {
@@ -85,7 +111,7 @@ export class Realm {
   readonly stage: Stage
   readonly random: Random
   readonly timers = new Set<Timer>()
-  /** The listeners on the global object. They are only counted, and never called. */
+  /** The listeners on the global object. */
   listeners: {
     readonly event: string
     readonly listener: unknown
@@ -103,8 +129,10 @@ export class Realm {
   isDead = false
   wakesAtMs = 0
   #sleptMs = 0
+  /** While the realm is suspended, this holds the events that wait for it. */
+  #suspended: (() => void)[] | undefined
   #monotonicOriginMs: number
-  readonly #saved: object[] = []
+  #saved: object[] = []
 
   constructor(name: string, stage: Stage) {
     this.name = name
@@ -138,6 +166,10 @@ export class Realm {
    */
   run(code: () => void): void {
     if (this.isDead) return
+    if (this.#suspended !== undefined) {
+      this.#suspended.push(code)
+      return
+    }
     if (this.isAsleep) return void this.stage.world.at(this.wakesAtMs + 2, () => this.run(code))
     this.#enter()
     try {
@@ -150,6 +182,17 @@ export class Realm {
   /** Schedules code in this realm. Unlike a timer, this is invisible to the product. */
   after(ms: number, code: () => void): void {
     this.stage.world.after(ms, () => this.run(code))
+  }
+
+  /** Stops the realm for good, and lets go of the product's objects in it. */
+  kill(): void {
+    this.isDead = true
+    this.listeners = []
+    this.#saved = []
+    this.#suspended = undefined
+    for (const timer of this.timers) {
+      timer.clear()
+    }
   }
 
   uncaught(error: unknown): void {
@@ -188,6 +231,29 @@ export class Realm {
     }
   }
 
+  /** Like `sleep`, but lasts until `resume` is called. The monotonic clock keeps running. */
+  suspend(): void {
+    this.#suspended ??= []
+    for (const timer of this.timers) {
+      timer.scheduled?.cancel()
+    }
+  }
+
+  resume(): void {
+    const events = this.#suspended
+    if (events === undefined) {
+      return
+    }
+
+    this.#suspended = undefined
+    for (const timer of this.timers) {
+      this.#arm(timer, timer.scheduled?.atMs ?? 0)
+    }
+    for (const event of events) {
+      this.after(0, event)
+    }
+  }
+
   #arm(timer: Timer, atMs: number): void {
     timer.scheduled = this.stage.world.at(atMs, () => {
       if (this.isAsleep) return this.#arm(timer, this.wakesAtMs + 2)
@@ -200,15 +266,7 @@ export class Realm {
   #enter(): void {
     current = this
     clockReadings = 0
-    if (loaded === this) return
-    for (let at = 0; at < pageModules.length; at++) {
-      const state = pageModules[at] as ModuleState
-      if (loaded !== undefined) loaded.#saved[at] = state.save()
-      const saved = this.#saved[at]
-      if (saved === undefined) state.reset()
-      else state.restore(saved)
-    }
-    loaded = this
+    this.stage.modules.load(this.#saved)
   }
 
   #checkProgress(): void {
