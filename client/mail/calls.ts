@@ -73,7 +73,7 @@ export class Calls {
   }
 
   async send(routed: RoutedMessage, deadlineMs: number): Promise<Via> {
-    const { id, userId, connectionId } = addressOf(routed.to)
+    const { id, userId } = addressOf(routed.to)
     const opening = this.#open(routed, deadlineMs)
 
     // A user may turn out to be any peer, so a message to either waits for those to the other kind.
@@ -82,7 +82,7 @@ export class Calls {
     const earlier = otherKind.settled()
     const routing = sameKind.run(id ?? (userId as string), async () => {
       await earlier
-      await this.#route(await opening, connectionId)
+      await this.#route(await opening, routed.to)
     })
 
     const result = opening.then((call) => call.result.promise)
@@ -236,12 +236,11 @@ export class Calls {
 
   // ---- sending ----------------------------------------------------------------------------------
 
-  async #route(call: Call, connectionId: string | undefined): Promise<void> {
+  async #route(call: Call, to: RoutedMessage['to']): Promise<void> {
     const { port, links } = this.#context
     const { message } = call
-    const tab =
-      connectionId === undefined ? undefined : port.endpointOf({ id: message.to, connectionId })
-    const isForTab = tab !== undefined && tab.connectionId === connectionId
+    const tab = port.endpointOf(to)
+    const isForTab = tab !== undefined && tab.connectionId === addressOf(to).connectionId
     if (!isForTab) {
       await links.greet(message.to)
     }
@@ -395,7 +394,7 @@ export class Calls {
 /** Names the recipient as the application did. */
 function toError({ code, message, hint }: Failure, { to, userId }: Recipient): WaypostError {
   const problem = userId === undefined ? message : message.replace(to, () => `'${userId}'`)
-  return new WaypostError(code, problem, { hint })
+  return new WaypostError(code, problem, hint === undefined ? {} : { hint })
 }
 
 /**

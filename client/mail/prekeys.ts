@@ -21,7 +21,7 @@ import {
   MAIL_PREKEY_ROTATION_MS,
 } from '../../protocol/mail/limits.ts'
 import { MAILBOX_PREKEYS_LOW } from '../../protocol/mail/mailbox/limits.ts'
-import { nowMs, wallClockMs } from '../core/index.ts'
+import { nowMs } from '../core/index.ts'
 import type { MailboxApi } from './mailbox-api.ts'
 import type { MailState } from './state.ts'
 import type { Changes } from './storage.ts'
@@ -115,7 +115,7 @@ export class PrekeyPublisher {
 
   /** Returns what to publish, or undefined if the mailbox has enough fresh prekeys. */
   async #prepare(stock: MailboxStock): Promise<Publication | undefined> {
-    if (isRotationDue(this.#state.prekeys.signed[0], wallClockMs())) {
+    if (isRotationDue(this.#state.prekeys.signed[0]())) {
       return this.#generate(makePrekeys, MAIL_ONE_TIME_MAX)
     }
 
@@ -138,7 +138,7 @@ export class PrekeyPublisher {
 
   async #generate(make: typeof replenish, oneTimeCount: number): Promise<Publication> {
     const { suite, me, storage } = this.#state
-    const dateMs = wallClockMs()
+    const dateMs = this.#state.dateMs()
     const known = forgetOldPrekeys(this.#state.prekeys, dateMs)
     const { prekeys, publication } = await make(suite, me, dateMs, known, oneTimeCount)
 

@@ -1,0 +1,246 @@
+// Tests that every mail gets an outcome, with whole clients in virtual time: through absences, lost
+// storage, reloads and outages.
+
+import { expect, it } from 'vitest'
+import type { MailOptions, WaypostError } from '../../client/index.ts'
+import { DAY, type Device, HOUR, MINUTE, SECOND, startTeam, type Tab, type TabOptions } from '../sim/clients/team.ts'
+
+const READ = ['delivered', 'read']
+
+/** A device that records its messages and outcomes across page loads. */
+class Correspondent {
+  readonly device: Device
+  readonly received: unknown[] = []
+  /** By message: its receipts, or the code with which `send()` has failed for good. */
+  readonly outcomes = new Map<unknown, string[]>()
+  readonly #sent = new Map<string, string[]>()
+  tab!: Tab
+
+  constructor(device: Device) {
+    this.device = device
+  }
+
+  async open(options: TabOptions = {}, listenAfterMs = 0): Promise<this> {
+    this.tab = await this.device.open(options)
+    await this.device.team.advance(listenAfterMs)
+    await this.tab.run((waypost) => {
+      const mail = waypost.channel('mail')
+      mail.on('message', (message) => void this.received.push(message))
+      mail.on('receipt', ({ id, state }) => this.#sent.get(id)?.push(state))
+    })
+    await this.device.team.advance(10 * SECOND)
+    return this
+  }
+
+  /** Sends the messages at once, to Bob by default, and resolves to their paths or error codes. */
+  send(messages: readonly unknown[], options: MailOptions & { to?: string | { userId: string } } = {}) {
+    const sendOne = async (message: unknown) => {
+      const sending = this.tab.waypost.channel('mail').send(message, { to: { userId: 'bob' }, ...options })
+      const outcomes: string[] = []
+      this.#sent.set(sending.id, outcomes)
+      this.outcomes.set(message, outcomes)
+
+      try {
+        return (await sending).via
+      } catch (error) {
+        const { code, messageId } = error as WaypostError
+        outcomes.push(...(messageId === undefined ? [code] : []))
+        return code
+      }
+    }
+    return this.tab.run(() => Promise.all(messages.map(sendOne)))
+  }
+}
+
+/** Starts with two users who have written to each other. */
+async function start(vars = {}) {
+  const team = await startTeam({ vars })
+  const ada = await new Correspondent(team.device('ada')).open()
+  const bob = await new Correspondent(team.device('bob')).open()
+  await bob.send(['hello'], { to: { userId: 'ada' } })
+  await team.advance(5 * SECOND)
+  await ada.send(['hello'])
+  await team.advance(5 * SECOND)
+
+  expect([bob.received.pop(), ada.outcomes.get('hello')]).toEqual(['hello', READ])
+  ada.outcomes.clear()
+  return { team, ada, bob }
+}
+
+const numbers = (length: number) => Array.from({ length }, (_, index) => index)
+
+it('encrypts unconfirmed mail again for a browser that has lost its storage', async () => {
+  const { team, ada, bob } = await start()
+  await bob.tab.close()
+  bob.device.evict()
+  await ada.send([1, 2, 3])
+
+  await bob.open()
+  await team.advance(2 * MINUTE)
+
+  expect(bob.received).toEqual([1, 2, 3])
+  expect([...ada.outcomes.values()]).toEqual([READ, READ, READ])
+})
+
+it('reports expired mail, which holds up nothing even while its sender is offline', async () => {
+  const { team, ada, bob } = await start()
+  await bob.tab.close()
+  await ada.send(['before'])
+  await ada.send(['brief'], { ttlMs: HOUR })
+  await ada.send(['after'])
+  await ada.tab.close()
+
+  await team.advance(DAY)
+  await bob.open()
+  expect(bob.received).toEqual(['before', 'after'])
+
+  await ada.open()
+  expect([...ada.outcomes.values()]).toEqual([READ, ['expired'], READ])
+})
+
+it.for(['closed', 'asleep'])('a sender that was %s beyond the expiry first reads its acknowledgements', async (how) => {
+  const { team, ada, bob } = await start()
+  await bob.tab.close()
+  await ada.send(['news'])
+  await (how === 'closed' ? ada.tab.close() : ada.device.suspend())
+  await bob.open()
+  await bob.tab.close()
+
+  await team.advance(20 * DAY)
+  await (how === 'closed' ? ada.open() : ada.device.resume())
+  await team.advance(MINUTE)
+
+  expect(ada.outcomes.get('news')).toEqual(READ)
+})
+
+it('keeps receipts across page loads until there is a listener, and reports them once', async () => {
+  const { team, ada } = await start()
+  await ada.send(['news'])
+  ada.tab.crash()
+  const deaf = await ada.device.open()
+  await team.advance(10 * SECOND)
+  deaf.crash()
+
+  await ada.open({}, 10 * SECOND)
+  ada.tab.crash()
+  await ada.open()
+
+  expect(ada.outcomes.get('news')).toEqual(READ)
+})
+
+it('sends a copy to a device that has been idle for forty days', async () => {
+  const { team, ada, bob } = await start()
+  const phone = await new Correspondent(team.device('bob', 'phone')).open()
+  for (const { tab } of [ada, bob, phone]) {
+    await tab.close()
+  }
+  await team.advance(40 * DAY)
+
+  await bob.open()
+  await ada.open()
+  await ada.send(['news'])
+  await ada.tab.close()
+  await phone.open()
+
+  expect([bob.received, phone.received]).toEqual([['news'], ['news']])
+})
+
+it('keeps the order of mail to a user and to the id of that user', async () => {
+  const { team, bob } = await start()
+  const cyd = await team.device('cyd').open()
+
+  await cyd.run((waypost) => {
+    const recipients = [{ userId: 'bob' }, bob.tab.waypost.id, { userId: 'bob' }]
+    return Promise.all(recipients.map((to, index) => waypost.channel('mail').send(index, { to })))
+  })
+  await team.advance(5 * SECOND)
+
+  expect(bob.received).toEqual([0, 1, 2])
+})
+
+it("lets only unsent mail follow a user to a new identity, in order", async () => {
+  const { team, ada, bob } = await start()
+  await bob.tab.close()
+  await ada.send(['stored'], { ttlMs: 5 * MINUTE })
+  ada.device.goOffline()
+  await ada.send([1, 2], { timeoutMs: 5 * SECOND })
+
+  const secret = () => team.sdk.createIdentitySecret('another secret that is just as long as the first', { userId: 'bob' })
+  const successor = new Correspondent(team.device('bob', 'phone'))
+  await successor.open({ identity: { name: 'bob', secret }, replace: { identity: true } })
+  ada.device.goOnline()
+  await ada.send([3])
+  await team.advance(5 * MINUTE)
+
+  expect(successor.received).toEqual([1, 2, 3])
+  expect([...ada.outcomes.values()]).toEqual([['expired'], READ, READ, READ])
+})
+
+it('delivers over a direct link while the edge is down, and to the other device afterwards', async () => {
+  const team = await startTeam()
+  const ada = await new Correspondent(team.device('ada')).open({ relayOnly: false })
+  const bob = await new Correspondent(team.device('bob')).open({ relayOnly: false })
+  const phone = await new Correspondent(team.device('bob', 'phone')).open()
+  for (const { tab } of [ada, bob]) {
+    await tab.run((waypost) => waypost.join('office'))
+  }
+  await team.advance(10 * SECOND)
+
+  ada.device.goOffline()
+  bob.device.goOffline()
+  expect(await ada.send([1, 2])).toEqual(['direct', 'direct'])
+  await team.advance(5 * SECOND)
+  expect([bob.received, ...ada.outcomes.values()]).toEqual([[1, 2], READ, READ])
+
+  ada.device.goOnline()
+  await team.advance(MINUTE)
+  expect(phone.received).toEqual([1, 2])
+})
+
+it('rejects mail while the disk is full, and goes on afterwards', async () => {
+  const { team, ada, bob } = await start()
+  ada.device.disk.isFull = true
+  await ada.send([1])
+  ada.device.disk.isFull = false
+  await ada.send([2])
+  await team.advance(10 * SECOND)
+
+  expect([bob.received, ...ada.outcomes.values()]).toEqual([[2], ['storage-failed'], READ])
+})
+
+it('makes one request for a message, and one for the acknowledgement of several', async () => {
+  const { team, ada, bob } = await start()
+  const requests: string[] = []
+  for (const { tab, device } of [ada, bob]) {
+    tab.page.intercept = (request, forward) => {
+requests.push(`${device.userId} ${request.method}`)
+return forward()
+}
+  }
+
+  for (const message of numbers(3)) {
+    await ada.send([message])
+  }
+  await team.advance(30 * SECOND)
+
+  expect(requests).toEqual(['ada POST', 'ada POST', 'ada POST', 'bob POST'])
+})
+
+// Run it with MAIL_BACKLOG=10000 to fill a mailbox of the default size.
+it('gives an outcome to each message of a backlog that overflows the mailbox', { timeout: 300_000 }, async () => {
+  const count = Number(process.env.MAIL_BACKLOG ?? 400)
+  const capacity = count * 0.75
+  const { team, ada, bob } = await start({ MAILBOX_MESSAGES_MAX: String(count) })
+  const bytesBefore = ada.device.disk.bytes
+  await bob.tab.close()
+  await ada.send(numbers(count), { timeoutMs: 4 * MINUTE })
+  await ada.tab.close()
+
+  await bob.open()
+  await team.advance(2 * MINUTE)
+  await ada.open()
+
+  expect(bob.received).toEqual(numbers(capacity))
+  expect([...ada.outcomes.values()]).toEqual(numbers(count).map((index) => (index < capacity ? READ : ['mailbox-full'])))
+  expect(ada.device.disk.bytes).toBeLessThan(bytesBefore + 4_096)
+})
