@@ -183,7 +183,7 @@ function invalidPrekeys(peer: string, reason: PrekeyDrop): WaypostError {
     })
   if (reason === 'expired')
     return new WaypostError('not-allowed', `${problem} have expired according to ${clock}`, {
-      hint: 'If the clock is right, the peer has been offline for about a month, and must connect once to receive mail again.',
+      hint: 'If the clock is right, the peer has been offline for about a year, and must connect once to receive mail again.',
     })
   return new WaypostError('not-allowed', `${problem} are invalid (${reason})`, {
     hint: 'The edge returned damaged or forged keys.',

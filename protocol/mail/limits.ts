@@ -142,12 +142,6 @@ export const MAIL_CHAINS_MAX = 6
  */
 export const MAIL_DEVICES_MAX = 4
 /**
- * A device that has been idle for longer than this stops receiving mail, because its envelopes
- * would expire unread. Idle time is measured up to the last time that any of the identity's devices
- * was seen.
- */
-export const MAIL_DEVICE_IDLE_MS = 30 * 24 * 3_600_000
-/**
  * How long a peer's device list is cached for messages sent over a link. Fetching the list for
  * every message would cost more than sending the message.
  */

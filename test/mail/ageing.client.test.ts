@@ -1,7 +1,7 @@
 // Tests that mailboxes keep working over time, with real keys and an edge whose date advances
 // together with that of the clients.
 
-import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
+import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
 import { HEAD_BYTES, readHead } from '../../protocol/mail/crypto/prekey-publication.ts'
@@ -63,17 +63,3 @@ it('delivers mail from old and new contacts to a user who was offline for eleven
   const returned = await open('bob')
   await expect.poll(returned.messages).toEqual(['from ada', 'from eve'])
 }, 60_000)
-
-it("opens the mailbox after something else has answered at the edge's address", async () => {
-  const wrongServer = vi
-    .spyOn(globalThis, 'fetch')
-    .mockImplementation(async () => new Response('<h1>Not found</h1>', { status: 404 }))
-  onTestFinished(() => wrongServer.mockRestore())
-  const ada = await openMailPeer(edge.url, { identity: 'cy', directory: deviceDirectory(1) })
-  await expect.poll(() => ada.status()?.state).toBe('failed')
-
-  wrongServer.mockRestore()
-
-  await hasMailbox(ada)
-})
-

@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
-import { MAIL_DEVICE_IDLE_MS } from '../../protocol/mail/limits.ts'
+import { MAIL_PREKEY_MS } from '../../protocol/mail/limits.ts'
 import {
   admitDevice,
   type DeviceRequest,
@@ -115,8 +115,8 @@ it('announces to a device only the replacements since it first enrolled', () => 
   expect(announcedTo('a')).toEqual(['a', 'b', 'c'])
 })
 
-it('a device gets no mail if it was last seen more than 30 days before the most recently seen device', () => {
-  const devices = [0, 1, MAIL_DEVICE_IDLE_MS + 1].map((seenAtMs, i) => ({ id: `d${i}`, seenAtMs }))
+it('a device gets no mail if it was last seen more than a year before the most recently seen device', () => {
+  const devices = [0, 1, MAIL_PREKEY_MS + 1].map((seenAtMs, i) => ({ id: `d${i}`, seenAtMs }))
   expect(activeDevices(devices)).toEqual(['d1', 'd2'])
 })
 

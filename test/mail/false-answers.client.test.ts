@@ -83,7 +83,7 @@ describe('a sender that gets forged prekeys', () => {
 
   it.each<[string, (owner: MailOwner) => Promise<Uint8Array>]>([
     ["another peer's keys", async () => (await madeBy(await newOwner())).head],
-    ['expired ones', async (owner) => (await madeBy(owner, Date.now() - 31 * DAY_MS)).head],
+    ['expired ones', async (owner) => (await madeBy(owner, Date.now() - 366 * DAY_MS)).head],
     [
       'keys with an invalid signature',
       async (owner) => {

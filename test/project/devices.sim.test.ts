@@ -122,6 +122,7 @@ describe('a replaced device', () => {
     if (how === 'reloaded') {
       phone.crash()
       ada = await open(phone)
+      await ada.openNotes()
     }
     phone.goOnline()
 

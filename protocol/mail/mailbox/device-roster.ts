@@ -10,7 +10,7 @@
 
 import { DAY_MS } from '../../core/base/units.ts'
 import { isFresh } from '../../users/directory.ts'
-import { MAIL_DEVICE_IDLE_MS, MAIL_DEVICES_MAX } from '../limits.ts'
+import { MAIL_DEVICES_MAX } from '../limits.ts'
 import type { ListedDevice } from './devices.ts'
 
 /** How many replacements are remembered. Older ones are no longer announced or listed. */
@@ -18,6 +18,12 @@ export const REPLACEMENTS_MAX = 16
 
 /** A device's last-seen time is only rewritten after this long, to save row writes. */
 const SEEN_PRECISION_MS = 3_600_000
+
+/**
+ * For how long a regular device is expected back. Without this allowance, a few private windows
+ * would displace a phone that was used yesterday.
+ */
+const REGULAR_ALLOWANCE_MS = 30 * DAY_MS
 
 export interface Replacement {
   readonly atMs: number
@@ -124,12 +130,8 @@ export function admitDevice(
   return { kind: 'replaced', slot, replacement, roster: withDevice(next, slot, newcomer) }
 }
 
-/**
- * A regular device is expected back for as long as it gets mail. Without this allowance, a few
- * private windows would displace a phone that was used yesterday.
- */
 function expectedUntilMs({ seenAtMs, isRegular }: ListedDevice): number {
-  return isRegular ? seenAtMs + MAIL_DEVICE_IDLE_MS : seenAtMs
+  return isRegular ? seenAtMs + REGULAR_ALLOWANCE_MS : seenAtMs
 }
 
 function withDevice(roster: DeviceRoster, slot: number, device: ListedDevice): DeviceRoster {

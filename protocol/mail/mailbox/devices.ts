@@ -4,7 +4,7 @@
 
 import { isNetworkName } from '../../core/base/names.ts'
 import { isPeerId, type PeerId, parsePeerId, peerIdText } from '../../core/identity/peer-id.ts'
-import { MAIL_DEVICE_IDLE_MS } from '../limits.ts'
+import { MAIL_PREKEY_MS } from '../limits.ts'
 
 // The name of a mailbox object consists of the network and the owner's id, so the object can read
 // both from its own name. For every device but the first, the slot number is appended.
@@ -63,14 +63,13 @@ export interface DeviceList {
 type Seen = Pick<ListedDevice, 'id' | 'seenAtMs' | 'isRemoved'>
 
 /**
- * Returns the devices that should receive mail. The most recently seen device is always included.
+ * Returns the devices that should receive mail, which leaves out those whose prekeys have expired.
+ * The most recently seen device is always included.
  */
 export function activeDevices(all: readonly Seen[]): string[] {
   const devices = all.filter(({ isRemoved }) => !isRemoved)
   const latestMs = Math.max(...devices.map(({ seenAtMs }) => seenAtMs))
-  return devices
-    .filter(({ seenAtMs }) => latestMs - seenAtMs <= MAIL_DEVICE_IDLE_MS)
-    .map(({ id }) => id)
+  return devices.filter(({ seenAtMs }) => latestMs - seenAtMs <= MAIL_PREKEY_MS).map(({ id }) => id)
 }
 
 /**

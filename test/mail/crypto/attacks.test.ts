@@ -143,7 +143,7 @@ describe('when the edge is malicious', () => {
       expect(await bob.reads(envelope, NOW + 38 * DAY)).toBe(
         oneTime ? '(prekey-used)' : '(replayed)',
       )
-      expect(await bob.reads(envelope, NOW + 67 * DAY)).toBe('(not-for-us)')
+      expect(await bob.reads(envelope, NOW + (365 + 37) * DAY)).toBe('(not-for-us)')
     }
   })
 

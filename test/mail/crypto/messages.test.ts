@@ -289,7 +289,7 @@ describe('invalid arguments', () => {
       seal(suite, alice, newSessionRecord(bob.id, NOW), utf8('x'), { nowMs, bundle })
     await expect(sealing(undefined)).rejects.toThrow('needs a bundle')
     await expect(sealing(ofCarol)).rejects.toThrow('belongs to another peer')
-    await expect(sealing(ofBob, NOW + 30 * DAY)).rejects.toThrow('has expired')
+    await expect(sealing(ofBob, NOW + 365 * DAY)).rejects.toThrow('has expired')
     expect(await bob.reads((await sealing(ofBob)).envelope)).toBe('x')
     const me = { ...alice, identity: alice.identity, mailbox: new Uint8Array(31) }
     const wrong = seal(suite, me, newSessionRecord(bob.id, NOW), utf8('x'), {

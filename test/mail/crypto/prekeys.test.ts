@@ -172,8 +172,8 @@ describe('a prekey publication', () => {
     expect(await judged(publication, bob.id, endMs)).toEqual(['expired', 'expired'])
     expect(await judged(publication, bob.id, NOW - DAY)).toEqual([undefined, 'bundle'])
     expect(await judged(publication, bob.id, NOW - DAY - HOUR)).toEqual(['too-early', 'too-early'])
-    expect(await judged(await lasting(31 * DAY))).toEqual(['expired', 'expired'])
-    expect(await judged(await lasting(30 * DAY))).toEqual([undefined, 'bundle'])
+    expect(await judged(await lasting(MAIL_PREKEY_MS + DAY))).toEqual(['expired', 'expired'])
+    expect(await judged(await lasting(MAIL_PREKEY_MS))).toEqual([undefined, 'bundle'])
   })
 
   /** Returns a correctly signed publication that is valid for `forMs`. */
@@ -325,9 +325,9 @@ describe('an owner of prekeys', () => {
     )
     expect(await judged(more.publication)).toEqual([undefined, 'bundle'])
     await expect(replenish(suite, bob.identity, NOW, NO_PREKEYS)).rejects.toThrow(TypeError)
-    await expect(replenish(suite, bob.identity, NOW + MAIL_PREKEY_MS, first.prekeys)).rejects.toThrow(
-      TypeError,
-    )
+    await expect(
+      replenish(suite, bob.identity, NOW + MAIL_PREKEY_MS, first.prekeys),
+    ).rejects.toThrow(TypeError)
     await expect(makePrekeys(suite, bob.identity, NOW, NO_PREKEYS, 65)).rejects.toThrow(RangeError)
   })
 

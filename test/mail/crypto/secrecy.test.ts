@@ -113,7 +113,7 @@ describe('earlier messages', () => {
     thief.book = []
     thief.prekeys = { ...thief.prekeys, remembered: [] }
     expect(await canRead(thief, [envelope])).toEqual(['first'])
-    bob.prekeys = forgetOldPrekeys(bob.prekeys, NOW + 67 * DAY)
+    bob.prekeys = forgetOldPrekeys(bob.prekeys, NOW + (365 + 37) * DAY)
     expect(bob.prekeys.signed).toEqual([])
     expect(await canRead(bob.stolen(), [envelope])).toEqual([])
   })
