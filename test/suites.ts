@@ -13,11 +13,13 @@ import { root, withForwardSlashes } from '../scripts/paths.ts'
 
 const WITH_REAL_PARTS = ['**/*.{browser,build,client,edge,faults,recipes}']
 
-/** These need no edge, but start compilers and commands, or measure instead of checking logic. */
+/** These need no edge, but start compilers and commands, measure, or play long scenarios. */
 const EXPENSIVE = [
   'compat/y-websocket/memory',
   'core/load-balancing/strategies.sim',
   'dht/mesh/{mesh.sim,discovery/discovery}',
+  'documents/{identity-replacement,life-cycle}.sim',
+  'mail/bursts.sim',
   'private/attacks.sim',
   'project/{cli,docs-code}',
 ]
@@ -29,7 +31,7 @@ const STANDARD = [
   'core/rate-limit/{rate-limit,load-shedding}.edge',
   'project/route-access.edge',
   'project/{link-rights,socket-rights}.client',
-  'users/{attacks,directory,theft}.client',
+  'users/{attacks,theft}.client',
 
   // Rooms, links and messages.
   'core/signaling-room/{membership,refusals,stale-sockets}.edge',
@@ -88,7 +90,6 @@ const INTEGRATION = [
   'core/{api,identity}/*.client',
   'core/failover/failover.client',
   'dht/{content,dht}.client',
-  'documents/life-cycle.client',
   'mail/{ageing,devices,false-answers,processes}.client',
   '{faults/short,mail/mailbox}.faults',
 

@@ -4,8 +4,27 @@
 import { DatabaseSync, type SQLInputValue, type StatementSync } from 'node:sqlite'
 import { serialize } from 'node:v8'
 
-export const copyValue = (value: unknown) =>
-  value instanceof Uint8Array ? value.slice() : value && structuredClone(value)
+/** Like `structuredClone`, which is several times slower for the plain data that objects use. */
+export function copyValue(value: unknown): unknown {
+  if (typeof value !== 'object' || value === null) {
+    return value
+  }
+  if (value instanceof Uint8Array) {
+    return value.slice()
+  }
+  if (Array.isArray(value)) {
+    return value.map(copyValue)
+  }
+  if (value.constructor !== Object) {
+    return structuredClone(value)
+  }
+
+  const copy: Record<string, unknown> = { ...value }
+  for (const key in copy) {
+    copy[key] = copyValue(copy[key])
+  }
+  return copy
+}
 
 const cursor = <Row>(rows: Row[]) => Object.assign(rows.values(), { one: () => rows[0] })
 

@@ -9,7 +9,11 @@
 // Set SIM_TRACE=1 to print every request and socket.
 
 import type * as Documents from '../../../client/documents/index.ts'
-import type { ConnectOptions, connect, identities, Waypost } from '../../../client/index.ts'
+import type { ConnectOptions, connect, identities, Waypost, WaypostError } from '../../../client/index.ts'
+import type { hostOf } from '../../../client/core/index.ts'
+import type { usersOf } from '../../../client/users/index.ts'
+import type { OpenDocuments } from '../../../client/documents/open-documents.ts'
+import type { syncClosedDocuments } from '../../../client/documents/catalogue.ts'
 import type * as Tokens from '../../../client/token.ts'
 import type * as Users from '../../../client/users/api.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
@@ -37,6 +41,10 @@ const ENTRY = `
   export * from './client/documents/index.ts'
   export * from './client/token.ts'
   export * from './client/users/api.ts'
+  export { hostOf } from './client/core/index.ts'
+  export { usersOf } from './client/users/index.ts'
+  export { OpenDocuments } from './client/documents/open-documents.ts'
+  export { syncClosedDocuments } from './client/documents/catalogue.ts'
   export { worker }
   export const objects = Object.fromEntries(
     withCore(features)
@@ -45,10 +53,16 @@ const ENTRY = `
   )
 `
 
-/** The public functions of the simulated product. Those that a test imports run in real time. */
-export type Sdk = typeof Documents &
-  typeof Users &
-  typeof Tokens & { readonly connect: typeof connect; readonly identities: typeof identities }
+/** For scenarios that must inspect a client, or make it misbehave. */
+interface Internals {
+  readonly hostOf: typeof hostOf
+  readonly usersOf: typeof usersOf
+  readonly OpenDocuments: typeof OpenDocuments
+  readonly syncClosedDocuments: typeof syncClosedDocuments
+}
+
+/** The functions of the simulated product. Those that a test imports itself run in real time. */
+export type Sdk = typeof Documents & typeof Users & typeof Tokens & Internals & { readonly connect: typeof connect; readonly identities: typeof identities }
 
 export interface TeamOptions {
   readonly seed?: number
@@ -105,6 +119,16 @@ export class Team implements Stage {
     return device
   }
 
+  /** Issues a token as the application's server would. Call it in a page. */
+  token(access: Tokens.Access): Promise<string> {
+    return this.sdk.createToken(TOKEN_SECRET, access)
+  }
+
+  /** Derives a user's identity secret as the application's server would. Call it in a page. */
+  secret(userId: string, version = 1): Promise<string> {
+    return this.sdk.createIdentitySecret(IDENTITY_SECRET, { userId, version })
+  }
+
   /** Lets time pass. That costs almost nothing while all tabs are closed or asleep. */
   async advance(ms: number): Promise<void> {
     await this.#play(() => false, ms)
@@ -137,7 +161,13 @@ export class Team implements Stage {
   }
 }
 
-export interface TabOptions extends ConnectOptions {
+export interface TabOptions extends Omit<ConnectOptions, 'identity' | 'token'> {
+  /** Pass undefined for an ephemeral identity. */
+  readonly identity?: ConnectOptions['identity'] | undefined
+  /** Pass undefined on an open edge. */
+  readonly token?: ConnectOptions['token'] | undefined
+  /** The version of the user's identity secret. */
+  readonly version?: number
   /** Added to the user's tokens. */
   readonly access?: Tokens.Access
 }
@@ -163,21 +193,22 @@ export class Device extends Profile {
   async open(options: TabOptions = {}): Promise<Tab> {
     const { team, userId } = this
     const { sdk } = team
-    const { access, ...overrides } = options
+    const { access, version, ...overrides } = options
 
     const page = new BrowserPage(`${this.name} #${++this.#pageLoads}`, team.edge, this)
     page.address = this.#address
     page.refusedUntilMs = this.isOnline ? 0 : Number.POSITIVE_INFINITY
     this.pages.add(page)
 
-    const token = () => this.#askServer(() => sdk.createToken(TOKEN_SECRET, { userId, ...access }))
+    const token = () => this.#askServer(() => team.token({ userId, ...access }))
     const secret = () =>
-      this.#askServer(() => sdk.createIdentitySecret(IDENTITY_SECRET, { userId }))
+      this.#askServer(() => team.secret(userId, version))
     const defaults = { token, identity: { name: userId, secret }, relayOnly: true }
-    const waypost = await runInPage(team, page, () =>
-      sdk.connect('https://edge.test', { ...defaults, ...overrides }),
-    )
-    return new Tab(this, page, waypost, options)
+    const connectOptions = { ...defaults, ...overrides } as ConnectOptions
+    return runInPage(team, page, async () => {
+      const waypost = await sdk.connect('https://edge.test', connectOptions)
+      return new Tab(this, page, waypost, options)
+    })
   }
 
   /** Cuts the device off from the edge and the application's server, but not from direct links. */
@@ -242,12 +273,14 @@ export class Tab {
   readonly page: BrowserPage
   readonly waypost: Waypost
   readonly #options: TabOptions
+  readonly #closed: Promise<WaypostError | undefined>
 
   constructor(device: Device, page: BrowserPage, waypost: Waypost, options: TabOptions) {
     this.device = device
     this.page = page
     this.waypost = waypost
     this.#options = options
+    this.#closed = new Promise((resolve) => waypost.on('close', resolve))
   }
 
   /** Runs code in this tab, and lets time pass until its result has settled. */
@@ -260,6 +293,12 @@ export class Tab {
     this.page.after(afterMs, () => {
       Promise.resolve(code(this.waypost)).catch((error) => this.page.uncaught(error))
     })
+  }
+
+  /** Lets time pass until the client has closed, and resolves to the code of its error. */
+  async closeCode(): Promise<string | undefined> {
+    const error = await this.run(() => this.#closed)
+    return error?.code
   }
 
   /** Closes the client properly, and then the tab. */
@@ -279,6 +318,19 @@ export class Tab {
     await this.device.team.advance(0)
     this.crash()
     return this.device.open(this.#options)
+  }
+}
+
+/** Resolves to the code of the simulated product's error, or to 'none' if the call succeeds. */
+export async function errorCode(call: Promise<unknown>): Promise<string> {
+  try {
+    await call
+    return 'none'
+  } catch (error) {
+    if ((error as Error).name !== 'WaypostError') {
+      throw error
+    }
+    return (error as WaypostError).code
   }
 }
 

@@ -1,0 +1,65 @@
+// A document that is open in a simulated tab, with the steps that scenarios take most often.
+
+import { expect } from 'vitest'
+import type { DocumentOptions, SharedDocument } from '../../../client/documents/index.ts'
+import { SECOND, type Tab } from './team.ts'
+
+/** Long enough for an edit to be stored at the edge, and to reach the other members. */
+export const SETTLE_MS = 20 * SECOND
+
+export async function openCopy(tab: Tab, nameOrUrl: string, options?: DocumentOptions) {
+  const { sdk } = tab.device.team
+  return new DocumentCopy(tab, await tab.run((waypost) => sdk.openDocument(waypost, nameOrUrl, options)))
+}
+
+/** Resolves to the sorted names in the user's list of documents, once it has had time to sync. */
+export async function listNames(tab: Tab) {
+  const { team } = tab.device
+  await team.advance(SETTLE_MS)
+
+  const listed = await tab.run((waypost) => team.sdk.listDocuments(waypost))
+  return listed.map(({ name }) => name).sort()
+}
+
+export class DocumentCopy {
+  readonly tab: Tab
+  readonly document: SharedDocument
+  readonly url: string
+
+  constructor(tab: Tab, document: SharedDocument) {
+    this.tab = tab
+    this.document = document
+    this.url = document.url
+  }
+
+  get text(): string {
+    return this.document.doc.getText().toString()
+  }
+
+  run<Result>(code: (document: SharedDocument) => Result) {
+    return this.tab.run(() => code(this.document))
+  }
+
+  /** Appends text, and waits until it is saved in the given place. */
+  async append(text: string, place: SharedDocument['saved'] = 'edge'): Promise<void> {
+    await this.run(({ doc }) => doc.getText().insert(this.text.length, text))
+    await this.until(({ saved }) => saved === place)
+  }
+
+  close(): Promise<void> {
+    return this.run((document) => document.close())
+  }
+
+  until(condition: (document: SharedDocument) => boolean): Promise<void> {
+    return this.tab.device.team.until(() => condition(this.document), SETTLE_MS, `${condition}`)
+  }
+
+  async expectText(text: string): Promise<void> {
+    await this.until(() => this.text === text).finally(() => expect(this.text).toBe(text))
+  }
+
+  async expectClosed(code: string): Promise<void> {
+    await this.until(({ state }) => state === 'closed')
+    expect(this.document.error?.code).toBe(code)
+  }
+}
