@@ -80,6 +80,28 @@ export interface SharedDocument extends Handle {
    */
   delete(options?: CallOptions): Promise<void>
   /**
+   * Downloads the newest version that the edge still has from this date or earlier. It may be much
+   * older, so look at it before you restore it. Only admins can do this.
+   *
+   * @throws {WaypostError} `not-found` if no version is that old, `not-allowed` unless this client
+   * is an admin, or `timeout` without the edge.
+   * @example
+   * const version = await notes.versionAt(new Date('2027-03-01T09:00'))
+   * console.log(version.savedAt, version.doc.getText('body').toString())
+   */
+  versionAt(date: Date, options?: CallOptions): Promise<DocumentVersion>
+  /**
+   * Replaces the whole content with a copy of an earlier version, for all members, and resolves
+   * once the edge has stored it. Members and roles do not change. This is an edit like any other,
+   * so after a timeout it stays on the device and is sent later.
+   *
+   * @throws {WaypostError} `not-allowed` unless this client is an admin, or the document's `error`
+   * if it cannot be saved.
+   * @example
+   * await notes.restore(await notes.versionAt(new Date('2027-03-01T09:00')))
+   */
+  restore(version: DocumentVersion, options?: CallOptions): Promise<void>
+  /**
    * Drops the edits on this device that the edge has not stored. A `Y.Doc` cannot forget an edit,
    * so the document's handles close with the error `discarded`, in all tabs, and you open it again.
    * It also works after the member has been removed, until you call `close()`.
@@ -95,6 +117,14 @@ export interface SharedDocument extends Handle {
    * notes.on('status', ({ saved }) => console.log(saved === 'edge' ? 'Saved' : 'Saving …'))
    */
   readonly on: On<DocumentEvents>
+}
+
+/** An earlier version of a shared document, as returned by `versionAt()`. */
+export interface DocumentVersion {
+  /** A separate `Y.Doc` with the content of that time. It is not synced. */
+  readonly doc: Doc
+  /** When the edge stored this version. */
+  readonly savedAt: Date
 }
 
 /** The events of a shared document. */

@@ -20,8 +20,8 @@ import { Coverage, harmfulUpdates, mergeInHalves } from './updates.ts'
 export interface LogRow extends LogPosition {
   /** The log's digest before this entry. Undefined for a checkpoint. */
   readonly previous: Uint8Array | undefined
-  /** The entry that this row came from, or the two votes if the row is a checkpoint. */
-  readonly sources: readonly Pick<LogEntry, 'hash' | 'signer' | 'schema'>[]
+  /** The entry that this row came from. */
+  readonly source: Pick<LogEntry, 'hash' | 'signer' | 'schema'>
   /** The Yjs update. Empty if the entry is void or would damage a Y.Doc. */
   readonly update: Uint8Array
 }
@@ -222,7 +222,7 @@ export class DeviceLog {
 
   /**
    * Removes the updates that would damage a Y.Doc, so that the document is intact when it is next
-   * opened. A harmful log entry is emptied, and a harmful pending update is deleted.
+   * opened. A harmful entry or checkpoint is emptied, and a harmful pending update is deleted.
    */
   dropHarmful(): void {
     const harmful = harmfulUpdates(
@@ -231,7 +231,7 @@ export class DeviceLog {
     for (const [key, { update }] of this.pending)
       if (harmful.includes(update)) this.#dropPending(key)
     this.rows = this.rows.map((row) =>
-      row.previous && harmful.includes(row.update) ? this.#save({ ...row, update: NO_BYTES }) : row,
+      harmful.includes(row.update) ? this.#save({ ...row, update: NO_BYTES }) : row,
     )
     this.#coverage = undefined
   }

@@ -1,11 +1,12 @@
 // Verifies and decrypts the log pages that the edge sends. It also builds the signed entries and
-// checkpoint votes that we send to the edge.
+// checkpoints that we send to the edge.
 
 import { concat, equalBytes, Writer } from '../../protocol/core/base/bytes.ts'
+import { decode, encode, u64 } from '../../protocol/core/base/codec.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
 import {
-  type BlobName,
   blobBody,
   blobOf,
   encodeLogEntry,
@@ -18,15 +19,18 @@ import {
 import {
   type DocumentFrame,
   documentFrame,
+  ENTRY_LIST,
   type LogPage,
   RESULTS,
   type RequestResult,
+  VERSION_PAGE,
+  type VersionPage,
 } from '../../protocol/documents/frames.ts'
 import { BLOB_BYTES_MAX, CHUNK_BYTES } from '../../protocol/documents/limits.ts'
 import type { DeviceLog, LogRow } from './device-log.ts'
 import type { Membership } from './membership.ts'
 import type { DocumentProblem } from './problems.ts'
-import { Coverage, mergeLog } from './updates.ts'
+import { decodeUpdate, harmfulUpdates, mergeLog } from './updates.ts'
 
 /**
  * Thrown to end the current connection. If `problem` is undefined, the client reconnects after a
@@ -100,15 +104,36 @@ export class LogConnection {
     return append()
   }
 
-  /**
-   * Downloads the blob of a large edit, or the checkpoint if `seq` is 0. The caller must check the
-   * hash.
-   */
-  async download(seq: number, { length }: BlobName): Promise<Uint8Array> {
+  async appendRun(run: readonly LogEntry[]): Promise<RequestResult | undefined> {
+    const payload = encode(ENTRY_LIST, run.map(encodeLogEntry))
+    const { number } = await this.#request('appendRun', 0, payload)
+    return RESULTS[number]
+  }
+
+  async readVersion(dateMs: number, afterSeq: number): Promise<VersionPage> {
+    const { number, payload } = await this.#request('readVersion', afterSeq, encode(u64, dateMs))
+    if (RESULTS[number] !== 'ok') {
+      throw new WaypostError('not-allowed', 'only an admin can read earlier versions')
+    }
+    if (payload.length === 0) {
+      throw new WaypostError(
+        'not-found',
+        'the edge has no version of the document that is so old',
+        {
+          hint: 'Try a later date.',
+        },
+      )
+    }
+    return decode(VERSION_PAGE, payload)
+  }
+
+  /** Downloads the blob of a large edit or a checkpoint. The caller must check the hash. */
+  async download(seq: number, entry: LogEntry): Promise<Uint8Array> {
+    const { length } = blobOf(entry)
     const parts: Uint8Array[] = []
     while (parts.length * CHUNK_BYTES < Math.min(length, BLOB_BYTES_MAX)) {
       const { number, payload } = await this.#request(
-        'download',
+        entry.kind === 'checkpoint' ? 'downloadCheckpoint' : 'download',
         seq,
         new Writer().u32(parts.length).done(),
       )
@@ -131,14 +156,20 @@ export class LogConnection {
   }
 }
 
+/** The content of an earlier version, and when the edge stored the last part of it. */
+export interface StoredVersion {
+  readonly updates: Uint8Array[]
+  readonly savedAtMs: number
+}
+
 const sourceOf = ({ hash, signer, schema }: LogEntry) => ({ hash, signer, schema })
 
 export class LogContent {
   readonly #hash: Hash
   readonly #membership: Membership
   readonly #device: DeviceLog
-  /** This client's last large edit, cached so that it does not have to be downloaded again. */
-  #uploaded: Uint8Array | undefined
+  /** The blob that this client last uploaded, until its entry comes back in a page. */
+  #uploaded: { readonly entryHash: Uint8Array; readonly update: Uint8Array } | undefined
 
   constructor(hash: Hash, membership: Membership, device: DeviceLog) {
     this.#hash = hash
@@ -150,7 +181,7 @@ export class LogContent {
   get hasVoidRows(): boolean {
     const { roster } = this.#membership
     return this.#device.rows.some(
-      ({ update, sources }) => update.length > 0 && sources.some((source) => roster.isVoid(source)),
+      ({ update, source }) => update.length > 0 && roster.isVoid(source),
     )
   }
 
@@ -161,39 +192,33 @@ export class LogContent {
   get schema(): number {
     const { slots, version } = this.#membership.roster
     let highest = 0
-    for (const { sources } of this.#device.rows)
-      for (const { schema, signer } of sources)
-        if (
-          schema > highest &&
-          slots[signer]?.role !== 'read' &&
-          (slots[signer]?.until ?? 0) > version
-        )
-          highest = schema
+    for (const { source } of this.#device.rows) {
+      if ((slots[source.signer]?.until ?? 0) > version) {
+        highest = Math.max(highest, source.schema)
+      }
+    }
     return highest
   }
 
   /** Verifies a page, adds it to the device's log, and resolves to its updates. */
   async read(connection: LogConnection, page: LogPage): Promise<Uint8Array[]> {
-    const { signatures } = this.#membership
+    const { signatures, roster } = this.#membership
     const device = this.#device
     const checkpoint =
-      page.votes.length > 0 ? await this.#readCheckpoint(connection, page) : undefined
+      page.checkpoint.length > 0 ? await this.#readCheckpoint(connection, page) : undefined
     let position: LogPosition = page.isRestart ? (checkpoint ?? LOG_START) : device.position
     if (page.after !== position.seq) throw new SyncFailure()
-    const entries = await Promise.all(page.entries.map((bytes) => signatures.parse(bytes)))
-    if (!entries.every(isEdit) || !(await signatures.verify(entries)))
-      throw new SyncFailure('unverified')
+
     const rows: LogRow[] = []
-    for (const entry of entries) {
+    for (const entry of await this.#verifyEdits(page.entries)) {
       const previous = position.digest
       position = await signatures.advance(position, entry)
-      const update = await this.#open('edit', [entry], () =>
-        entry.kind === 'edit'
-          ? entry.body
-          : this.#blob(connection, position.seq, entry, this.#uploaded),
-      )
-      rows.push({ ...position, previous, sources: [sourceOf(entry)], update })
+      const update = roster.isVoid(entry)
+        ? NO_BYTES
+        : await this.#open(connection, position.seq, entry)
+      rows.push({ ...position, previous, source: sourceOf(entry), update })
     }
+
     connection.check()
     if (page.isRestart || checkpoint) device.restart(checkpoint, !page.isRestart)
     device.extend(rows)
@@ -210,88 +235,145 @@ export class LogContent {
     if (sealed === undefined || sealed.length > BLOB_BYTES_MAX) return 'over-quota'
     if (sealed.length <= CHUNK_BYTES)
       return connection.append(await membership.sign('edit', sealed, { schema }))
-    this.#uploaded = sealed
+
     const body = blobBody({ hash: await this.#hash.sha256(sealed), length: sealed.length })
-    return connection.append(await membership.sign('largeEdit', body, { schema }), sealed)
-  }
-
-  /** Computes the checkpoint that ends at this seq, and signs its hash. */
-  async vote(connection: LogConnection, seq: number): Promise<RequestResult | undefined> {
-    const position = this.#device.rows.find((row) => row.seq === seq)
-    const blob = position && (await this.#checkpointAt(seq, this.#membership.roster.version))
-    if (blob === undefined) return 'stale'
-    const body = blobBody({ hash: await this.#hash.sha256(blob), length: blob.length }, position)
-    return connection.append(
-      await this.#membership.sign('vote', body, { schema: this.schema }),
-      blob,
-    )
-  }
-
-  async #readCheckpoint(connection: LogConnection, page: LogPage): Promise<LogRow> {
-    const { signatures, roster } = this.#membership
-    const votes = await Promise.all(page.votes.map((bytes) => signatures.parse(bytes)))
-    const [first, second] = votes
-    if (!first || !second || !roster.confirms(first, second) || !(await signatures.verify(votes)))
-      throw new SyncFailure('unverified')
-    const { seq, digest } = positionOf(first)
-    if (
-      !page.isRestart &&
-      !this.#device.rows.some((row) => row.seq === seq && equalBytes(row.digest, digest))
-    )
-      throw new SyncFailure('unverified')
-    // A client that has all the entries can compute the checkpoint instead of downloading it.
-    const update = await this.#open('checkpoint', [first, second], async () => {
-      const own = page.isRestart ? undefined : await this.#checkpointAt(seq, first.version)
-      return this.#blob(connection, 0, first, own)
-    })
-    return {
-      seq,
-      digest: digest.slice(),
-      previous: undefined,
-      sources: [first, second].map(sourceOf),
-      update,
-    }
-  }
-
-  async #checkpointAt(seq: number, version: number): Promise<Uint8Array | undefined> {
-    const { epochs, roster } = this.#membership
-    const device = this.#device
-    const merge = () =>
-      mergeLog(device.rows.filter((row) => row.seq <= seq).map(({ update }) => update))
-    let state = merge()
-    if (state === undefined) device.dropHarmful()
-    state ??= merge()
-    return state && epochs[roster.epochAt(version)]?.sealCheckpoint(state)
-  }
-
-  async #blob(
-    connection: LogConnection,
-    seq: number,
-    entry: LogEntry,
-    known?: Uint8Array,
-  ): Promise<Uint8Array> {
-    const name = blobOf(entry)
-    const isNamed = async (blob: Uint8Array) => equalBytes(await this.#hash.sha256(blob), name.hash)
-    if (known !== undefined && (await isNamed(known))) return known
-    const blob = await connection.download(seq, name)
-    if (!(await isNamed(blob))) throw new SyncFailure()
-    return blob
+    const entry = await membership.sign('largeEdit', body, { schema })
+    this.#uploaded = { entryHash: entry.hash, update }
+    return connection.append(entry, sealed)
   }
 
   /**
-   * Decrypts an entry or a checkpoint. Every member treats content that cannot be decrypted or
+   * Merges the device's log into a checkpoint, and sends it to the edge. The open Y.Doc is not
+   * used, because it may hold edits that are not in the log, and deleted content that is kept for
+   * undo.
+   */
+  async appendCheckpoint(connection: LogConnection): Promise<RequestResult | undefined> {
+    const device = this.#device
+    const merge = () => mergeLog(device.rows.map((row) => row.update))
+    let update = merge()
+    if (update === undefined) {
+      device.dropHarmful()
+      update = merge()
+    }
+
+    const sealed = update && (await this.#membership.keys?.seal('checkpoint', update))
+    if (update === undefined || sealed === undefined) {
+      return undefined
+    }
+
+    const body = blobBody(
+      { hash: await this.#hash.sha256(sealed), length: sealed.length },
+      device.position,
+    )
+    const entry = await this.#membership.sign('checkpoint', body, { schema: this.schema })
+    const result = await connection.append(entry, sealed)
+    if (result === 'ok') {
+      this.#uploaded = { entryHash: entry.hash, update }
+    }
+    return result
+  }
+
+  /**
+   * Downloads the newest version that the edge had stored by this date. Entries of members who have
+   * been removed since then count, because a removal retains only entries of the current log.
+   */
+  async readVersion(connection: LogConnection, dateMs: number): Promise<StoredVersion> {
+    const updates: Uint8Array[] = []
+    let page = await connection.readVersion(dateMs, 0)
+    let seq = page.after
+
+    const { checkpoint } = page
+    if (checkpoint.length > 0) {
+      updates.push(await this.#open(connection, seq, await this.#verifyCheckpoint(checkpoint)))
+    }
+
+    while (page.entries.length > 0) {
+      for (const entry of await this.#verifyEdits(page.entries)) {
+        seq += 1
+        updates.push(await this.#open(connection, seq, entry))
+      }
+
+      page = await connection.readVersion(dateMs, seq)
+      const wasCompacted = !equalBytes(page.checkpoint, checkpoint)
+      if (wasCompacted) {
+        throw new SyncFailure()
+      }
+    }
+
+    const harmful = harmfulUpdates(updates)
+    return {
+      updates: updates.filter((update) => !harmful.includes(update)),
+      savedAtMs: page.savedAtMs,
+    }
+  }
+
+  async #readCheckpoint(connection: LogConnection, page: LogPage): Promise<LogRow> {
+    const { rows, pending } = this.#device
+    const entry = await this.#verifyCheckpoint(page.checkpoint)
+    const { seq, digest } = positionOf(entry)
+    if (!page.isRestart && !rows.some((row) => row.seq === seq && equalBytes(row.digest, digest))) {
+      throw new SyncFailure('unverified')
+    }
+
+    const row = { seq, digest: digest.slice(), previous: undefined, source: sourceOf(entry) }
+    if (this.#membership.roster.isVoid(entry)) {
+      return { ...row, update: NO_BYTES }
+    }
+
+    // The device is about to delete whatever the checkpoint contains. If that turned out to be
+    // harmful only afterwards, the device would have no copy left.
+    const ownUpdate = this.#uploaded?.update
+    const update = await this.#open(connection, seq, entry)
+    const needsTrial = update !== ownUpdate && rows.length + pending.size > 0
+    const isHarmful = needsTrial && mergeLog([update]) === undefined
+    return { ...row, update: isHarmful ? NO_BYTES : update }
+  }
+
+  async #verifyCheckpoint(bytes: Uint8Array): Promise<LogEntry> {
+    const { signatures } = this.#membership
+    const entry = await signatures.parse(bytes)
+    if (entry.kind !== 'checkpoint' || !(await signatures.verify([entry]))) {
+      throw new SyncFailure('unverified')
+    }
+    return entry
+  }
+
+  async #verifyEdits(encoded: readonly Uint8Array[]): Promise<LogEntry[]> {
+    const { signatures } = this.#membership
+    const entries = await Promise.all(encoded.map((bytes) => signatures.parse(bytes)))
+    if (!entries.every(isEdit) || !(await signatures.verify(entries))) {
+      throw new SyncFailure('unverified')
+    }
+    return entries
+  }
+
+  /**
+   * Decrypts an edit or a checkpoint. Every member treats content that cannot be decrypted or
    * decoded as empty, so such content cannot block the log.
    */
-  async #open(
-    use: 'edit' | 'checkpoint',
-    sources: readonly [LogEntry, ...LogEntry[]],
-    sealed: () => Uint8Array | Promise<Uint8Array>,
-  ): Promise<Uint8Array> {
+  async #open(connection: LogConnection, seq: number, entry: LogEntry): Promise<Uint8Array> {
+    const uploaded = this.#uploaded
+    if (uploaded !== undefined && equalBytes(uploaded.entryHash, entry.hash)) {
+      this.#uploaded = undefined
+      return uploaded.update
+    }
+
     const { epochs, roster } = this.#membership
-    if (sources.some((source) => roster.isVoid(source))) return NO_BYTES
-    const keys = epochs[roster.epochAt(sources[0].version)]
-    if (keys === undefined) throw new SyncFailure('unverified')
-    const update = await keys.open(use, await sealed())
-    return update && Coverage.of(update) ? update : NO_BYTES
+    const keys = epochs[roster.epochAt(entry.version)]
+    if (keys === undefined) {
+      throw new SyncFailure('unverified')
+    }
+
+    const sealed = entry.kind === 'edit' ? entry.body : await this.#download(connection, seq, entry)
+    const update = await keys.open(isEdit(entry) ? 'edit' : 'checkpoint', sealed)
+    return update && decodeUpdate(update) ? update : NO_BYTES
+  }
+
+  async #download(connection: LogConnection, seq: number, entry: LogEntry): Promise<Uint8Array> {
+    const blob = await connection.download(seq, entry)
+    if (!equalBytes(await this.#hash.sha256(blob), blobOf(entry).hash)) {
+      throw new SyncFailure()
+    }
+    return blob
   }
 }

@@ -2,15 +2,16 @@
 //
 // After connecting, the client reads pages until it has the whole log, and uploads any roster
 // entries that the edge lacks. From then on it appends pending updates in batches, carries out
-// membership changes, and votes for a checkpoint when the edge asks for one.
+// membership changes, and writes a checkpoint when the edge asks for one.
 //
 // Cryptography is asynchronous, so all of this runs as tasks in a single queue. A task that fails
 // ends the connection, and the next connection resumes from what the device has stored.
 
 import { equalBytes, WireError } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
-import { encodeLogEntry, type LogEntry } from '../../protocol/documents/entry.ts'
+import { encodeLogEntry, type LogEntry, splitIntoRuns } from '../../protocol/documents/entry.ts'
 import {
   DENIALS,
   type Denial,
@@ -24,7 +25,7 @@ import { DOCUMENT_RETRY_MS } from '../../protocol/documents/limits.ts'
 import type { Alarm, Time } from '../core/index.ts'
 import type { Adoption } from './adoption.ts'
 import type { DeviceLog } from './device-log.ts'
-import { LogConnection, LogContent, SyncFailure } from './log-content.ts'
+import { LogConnection, LogContent, type StoredVersion, SyncFailure } from './log-content.ts'
 import type { Membership } from './membership.ts'
 import { type DocumentProblem, problemError } from './problems.ts'
 
@@ -99,6 +100,11 @@ export interface RosterTask extends Pick<PromiseWithResolvers<void>, 'resolve' |
 }
 
 const RESTART_MS = 1_000
+/**
+ * How long a client waits after the edge has refused its checkpoint, because merging is expensive.
+ * Edits are stored meanwhile, and report the problem themselves once they no longer fit.
+ */
+const CHECKPOINT_RETRY_MS = 300_000
 const PROBLEMS: Partial<Record<RequestResult, DocumentProblem>> = {
   'over-quota': 'too-large',
   quota: 'quota',
@@ -119,7 +125,7 @@ export class LogSync {
   readonly rosterTasks = new Set<RosterTask>()
   readonly #options: LogSyncOptions
   readonly #content: LogContent
-  #tasks: Promise<void>
+  readonly #tasks = new SerialQueue()
   #socket: LogSocket | undefined
   #connection: LogConnection | undefined
   #alarm: Alarm | undefined
@@ -138,7 +144,7 @@ export class LogSync {
   #denials: (Denial | undefined)[] = []
   #readProblem: DocumentProblem | undefined
   #writeProblem: DocumentProblem | undefined
-  #isDisputed = false
+  #checkpointRetryAtMs = 0
   /**
    * Set when roster entries from a peer conflict with the edge's, and cleared once the edge's
    * roster has been read. Meanwhile we accept no entries from peers, who could otherwise repeat the
@@ -149,7 +155,7 @@ export class LogSync {
   constructor(options: LogSyncOptions) {
     this.#options = options
     this.#content = new LogContent(options.suite.hash, options.membership, options.device)
-    this.#tasks = options.membership.openKeys()
+    this.#tasks.run(() => options.membership.openKeys()).catch(options.failed)
   }
 
   get problem(): DocumentProblem | undefined {
@@ -157,8 +163,7 @@ export class LogSync {
     if (this.#hasNewerSchema) return 'version-mismatch'
     const { device, membership } = this.#options
     const problem = membership.isWriter ? this.#writeProblem : 'read-only'
-    if (device.pending.size > 0 && problem !== undefined) return problem
-    return this.#isDisputed ? 'checkpoint-mismatch' : undefined
+    return device.pending.size > 0 ? problem : undefined
   }
 
   /** Why the document is not connected, if that is known. */
@@ -168,11 +173,15 @@ export class LogSync {
 
   /** Resolves when all currently queued tasks have finished. */
   get idle(): Promise<void> {
-    return this.#tasks
+    return this.#tasks.settled()
   }
 
   /** The `read` frame that requests everything this device is missing. */
   get readFrame(): Uint8Array {
+    return this.#readFrom(this.#options.membership.roster.version)
+  }
+
+  #readFrom(version: number): Uint8Array {
     const { membership, device } = this.#options
     const { accessKey } =
       (this.#isGuest && membership.invitation) ||
@@ -180,7 +189,7 @@ export class LogSync {
     return readFrame({
       ...device.position,
       accessKey,
-      version: membership.roster.version,
+      version,
       base: device.base,
     })
   }
@@ -203,7 +212,7 @@ export class LogSync {
 
   /** Queues a task. If the task fails, its connection is closed and reopened. */
   enqueue(task: () => Promise<unknown>, connection?: LogConnection): Promise<void> {
-    this.#tasks = this.#tasks.then(async () => {
+    return this.#tasks.run(async () => {
       try {
         if (connection?.isOpen !== false) await task()
       } catch (error) {
@@ -213,7 +222,6 @@ export class LogSync {
       }
       this.#options.changed()
     })
-    return this.#tasks
   }
 
   /**
@@ -224,7 +232,31 @@ export class LogSync {
     const connection = this.#connection
     return connection
       ? this.enqueue(() => this.#sendDue(connection, isUrgent), connection)
-      : this.#tasks
+      : this.#tasks.settled()
+  }
+
+  /**
+   * Downloads the newest version that the edge had stored by this date. Resolves to undefined if
+   * the connection is lost first.
+   */
+  readVersion(dateMs: number): Promise<StoredVersion | undefined> {
+    return this.#tasks.run(async () => {
+      const connection = this.#connection
+      try {
+        return connection && this.isSynced
+          ? await this.#content.readVersion(connection, dateMs)
+          : undefined
+      } catch (error) {
+        const problem = problemOf(error)
+        if (problem !== undefined) {
+          throw problem === 'unverified' ? problemError(problem) : error
+        }
+        if (connection?.isOpen) {
+          this.#pause(undefined)
+        }
+        return undefined
+      }
+    })
   }
 
   /**
@@ -291,8 +323,8 @@ export class LogSync {
     else if (kind === 'page')
       void this.enqueue(() => this.#read(connection, parsePage(payload)), connection)
     else if (kind === 'denied') void this.enqueue(() => this.#denied(connection, frame), connection)
-    else if (kind === 'voteWanted')
-      void this.enqueue(() => this.#vote(connection, number), connection)
+    else if (kind === 'checkpointWanted')
+      void this.enqueue(() => this.#writeCheckpoint(connection, number), connection)
     else this.#options.live(frame)
   }
 
@@ -308,6 +340,14 @@ export class LogSync {
     membership.confirm(page.version)
     if (roster.isDeleted)
       return this.#pause('deleted', { error: problemError('deleted'), isPermanent: true })
+
+    if (page.version === roster.version && page.completeVersion > roster.completeVersion) {
+      return connection.send(this.#readFrom(roster.completeVersion))
+    }
+    if (membership.lacksEnvelope) {
+      return this.#pause('refused', missingKeysRefusal())
+    }
+
     if (this.#isGuest) return this.#join(connection, page)
     const takeOver = await membership.takeOver()
     if (takeOver !== undefined) return this.#takeOver(connection, page, takeOver)
@@ -319,13 +359,16 @@ export class LogSync {
     }
     const updates = await this.#content.read(connection, page)
     this.#readProblem = this.refusal = undefined
-    if (page.votes.length > 0) {
-      this.#isDisputed = false
+    if (page.checkpoint.length > 0) {
       this.#appendAtMs = 0 // The checkpoint may have freed space.
     }
     this.#options.apply(updates)
     if (!page.isLast) return connection.send(this.readFrame)
     if (page.version < roster.version) return this.#uploadRoster(connection, page.version)
+    if (page.completeVersion < roster.completeVersion) {
+      await connection.append(roster.entries[page.completeVersion] as LogEntry)
+    }
+
     connection.check()
     this.#isCurrent = true
     this.isSynced = true
@@ -381,8 +424,8 @@ export class LogSync {
    * the edge has lost data.
    */
   async #uploadRoster(connection: LogConnection, version: number): Promise<void> {
-    for (const entry of this.#options.membership.roster.entries.slice(version)) {
-      const result = await connection.append(entry)
+    for (const run of splitIntoRuns(this.#options.membership.roster.entries.slice(version))) {
+      const result = await connection.appendRun(run)
       if (result === 'stale') return
       if (result !== 'ok')
         throw this.#rosterFailure(
@@ -454,9 +497,18 @@ export class LogSync {
     return false
   }
 
-  async #vote(connection: LogConnection, seq: number): Promise<void> {
-    if (!this.#hasNewerSchema)
-      this.#isDisputed = (await this.#content.vote(connection, seq)) === 'differs'
+  /** `base` is the seq of the checkpoint that the edge wants to have replaced. */
+  async #writeCheckpoint(connection: LogConnection, base: number): Promise<void> {
+    const { device, time } = this.#options
+    const isStillWanted = this.#isCurrent && device.base === base && device.position.seq > base
+    if (!isStillWanted || !this.maySend || time.nowMs() < this.#checkpointRetryAtMs) {
+      return
+    }
+
+    const result = await this.#content.appendCheckpoint(connection)
+    if (result !== 'ok' && result !== 'stale') {
+      this.#checkpointRetryAtMs = time.nowMs() + CHECKPOINT_RETRY_MS
+    }
   }
 
   #lost(): void {
@@ -499,6 +551,17 @@ function problemOf(error: unknown): DocumentProblem | undefined {
   if (error instanceof SyncFailure) return error.problem
   if (!(error instanceof WireError)) return 'internal'
   return error.problem === 'unknown-type' ? 'version-mismatch' : 'unverified'
+}
+
+function missingKeysRefusal(): Refusal {
+  const error = new WaypostError(
+    'unverified',
+    "the edge sent the roster without this member's keys",
+    {
+      hint: 'They come back when a member who has them opens the document.',
+    },
+  )
+  return { error, isPermanent: false }
 }
 
 function replacedRefusal(): Refusal {

@@ -25,6 +25,7 @@ import {
   type LogEntry,
   type MemberRecord,
   ROLES,
+  splitIntoRuns,
   ZERO_HASH,
 } from '../../protocol/documents/entry.ts'
 import { DOCUMENT_MEMBERS_MAX, INVITATION_LIFETIME_MS } from '../../protocol/documents/limits.ts'
@@ -140,6 +141,15 @@ export class Membership {
     )
   }
 
+  /** True if an entry has arrived without the envelope that this client needs. */
+  get lacksEnvelope(): boolean {
+    const { roster, self, invitation, former } = this
+    const [slot] = [self, invitation, ...former].flatMap(
+      (keys) => (keys && roster.find(keys.id)) ?? [],
+    )
+    return slot?.envelope !== undefined && roster.envelopeAt(slot.envelope) === undefined
+  }
+
   get #lastHash(): Uint8Array {
     return this.roster.hashAt(this.roster.version)
   }
@@ -177,18 +187,34 @@ export class Membership {
     const { roster, signatures } = this
     const before = roster.version
     try {
-      for (const bytes of entries) {
-        const entry = await signatures.parse(bytes)
-        if (equalBytes(entry.hash, roster.hashAt(entry.version + 1))) continue
-        const change = await signatures.verifyChange(entry)
-        if (change === undefined || isAllowed?.(entry) === false) return false
-        roster.apply(entry, change)
-        this.#device.saveRosterEntry(entry.version, bytes.slice())
+      const parsed = await Promise.all(entries.map((bytes) => signatures.parse(bytes)))
+      const isKnown = ({ hash, version }: LogEntry) => equalBytes(hash, roster.hashAt(version + 1))
+
+      for (const entry of parsed.filter(isKnown)) {
+        if (await signatures.bringsEnvelopes(entry)) {
+          this.#save([roster.setEnvelopes(entry.version, entry.envelopes)])
+        }
+      }
+
+      for (const run of splitIntoRuns(parsed.filter((entry) => !isKnown(entry)))) {
+        for (const entry of run) {
+          const change = await signatures.verifyChange(entry, run)
+          if (change === undefined || isAllowed?.(entry) === false) {
+            return false
+          }
+          this.#save(roster.apply(entry, change))
+        }
       }
       return true
     } finally {
       await this.openKeys()
       if (roster.version > before) this.onChange()
+    }
+  }
+
+  #save(entries: readonly LogEntry[]): void {
+    for (const entry of entries) {
+      this.#device.saveRosterEntry(entry.version, encodeLogEntry(entry).slice())
     }
   }
 
@@ -210,7 +236,7 @@ export class Membership {
   async openKeys(): Promise<void> {
     const slot = this.roster.slots.findLast(({ id }) => equalBytes(id, this.self.id))
     const name = `${slot?.number} ${slot?.envelope?.epoch}`
-    if (slot === undefined || name === this.#opened) return
+    if (slot === undefined || name === this.#opened || this.lacksEnvelope) return
     this.epochs = await openEpochs(this.#suite, this.roster, slot, this.self)
     this.#opened = name
   }
@@ -221,18 +247,19 @@ export class Membership {
   async sign(
     kind: EntryKind,
     body: Uint8Array,
-    { schema = 0, signer = this.self } = {},
+    { schema = 0, signer = this.self, envelopes = [] as readonly Uint8Array[] } = {},
   ): Promise<LogEntry> {
     const { roster } = this
     const isEdit = kind === 'edit' || kind === 'largeEdit'
-    const entry = await this.signatures.sign(signer.key, {
+    const fields = {
       kind,
       schema,
       version: roster.version,
       signer: roster.find(signer.id)?.number ?? 0,
       previous: isEdit ? this.#lastEdit : this.#lastHash,
       body,
-    })
+    }
+    const entry = await this.signatures.sign(signer.key, fields, envelopes)
     if (isEdit) this.#lastEdit = entry.hash
     return entry
   }
@@ -250,10 +277,9 @@ export class Membership {
     this.#checkCapacity()
     const record = await memberRecord(this.#suite, guest)
     const to = new Writer().u8(ROLES.indexOf(role)).bytes(encodeMemberRecord(record))
-    to.u32(Math.floor(nowMs / 1_000)).bytes(
-      await keys.envelopeFor({ ...record, role }, this.#lastHash),
-    )
-    return this.sign('invite', to.done())
+    const envelope = await keys.envelopeFor({ ...record, role }, this.#lastHash)
+    to.u32(Math.floor(nowMs / 1_000)).bytes(await this.#suite.hash.sha256(envelope))
+    return this.sign('invite', to.done(), { envelopes: [envelope] })
   }
 
   /**
@@ -287,10 +313,10 @@ export class Membership {
     const record = before ?? { ...identity, accessHash: this.#suite.random(SIZES.hash) }
     const envelope = await keys.envelopeFor({ ...record, role }, this.#lastHash)
     const proof = before ? NO_BYTES : (identity.signature ?? NO_BYTES)
-    return this.sign(
-      'add',
-      concat([Uint8Array.of(ROLES.indexOf(role)), encodeMemberRecord(record), envelope, proof]),
-    )
+
+    const to = new Writer().u8(ROLES.indexOf(role)).bytes(encodeMemberRecord(record))
+    to.bytes(await this.#suite.hash.sha256(envelope)).bytes(proof)
+    return this.sign('add', to.done(), { envelopes: [envelope] })
   }
 
   async join(): Promise<LogEntry | undefined> {
@@ -331,13 +357,8 @@ export class Membership {
     if (keys === undefined) return undefined
     const record = await memberRecord(this.#suite, self)
     const envelope = await keys.envelopeFor({ ...record, role: slot.role }, this.#lastHash)
-    return this.sign(
-      kind,
-      await signatures.joinBody(self.key, kind, slot.number, record, envelope),
-      {
-        signer,
-      },
-    )
+    const body = await signatures.joinBody(self.key, kind, slot.number, record, envelope)
+    return this.sign(kind, body, { signer, envelopes: [envelope] })
   }
 
   async leave(): Promise<LogEntry | undefined> {
@@ -381,7 +402,7 @@ export class Membership {
     // that join later ignore them too.
     this.#device.dropHarmful()
     const retained = this.#device.rows
-      .flatMap(({ sources, update }) => (update.length > 0 ? sources : []))
+      .flatMap(({ source, update }) => (update.length > 0 ? [source] : []))
       .filter((source) => !members.includes(source.signer) && !roster.isVoid(source))
       .slice(0, RETAINED_ENTRIES_MAX)
     const keys = await EpochKeys.from(this.#suite, this.#suite.random(2 * SIZES.aeadKey), true)
@@ -389,10 +410,12 @@ export class Membership {
     for (const { number } of ended) to.u16(number)
     to.u16(retained.length).bytes(concat(retained.map(({ hash }) => hash)))
     to.bytes(await keys.seal('previous key', old.readKey))
-    to.bytes(
-      concat(await Promise.all(staying.map((slot) => keys.envelopeFor(slot, this.#lastHash)))),
+
+    const envelopes = await Promise.all(
+      staying.map((slot) => keys.envelopeFor(slot, this.#lastHash)),
     )
-    return this.sign('remove', to.done())
+    to.bytes(await this.#suite.hash.sha256(concat(envelopes)))
+    return this.sign('remove', to.done(), { envelopes })
   }
 
   #checkCapacity(): void {

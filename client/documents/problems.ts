@@ -36,10 +36,6 @@ const PROBLEMS = {
   ],
   damaged: ['an edit has damaged the open copy of the document', 'Open the document again.'],
   internal: ['syncing failed because of a bug', 'Please report the error in the console.'],
-  'checkpoint-mismatch': [
-    'members disagree about a compaction',
-    'Nothing is lost. A third member decides.',
-  ],
 } satisfies Partial<Record<ErrorCode, [message: string, hint?: string]>>
 
 /** After `refused`, the application gets the error of the edge or of `token()`. */

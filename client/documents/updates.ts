@@ -24,9 +24,6 @@ export function applyUpdates(doc: Y.Doc, updates: readonly Uint8Array[], origin?
 /**
  * Merges a log into the content of a checkpoint, or returns undefined if the updates would damage a
  * Y.Doc.
- *
- * The same updates must produce the same bytes on every platform. That requires a single
- * transaction, because Yjs versions differ in how they clean up formatting between transactions.
  */
 export function mergeLog(updates: readonly Uint8Array[]): Uint8Array | undefined {
   const doc = new Y.Doc({ guid: '' })
@@ -80,6 +77,15 @@ export function mergeInHalves(updates: Uint8Array[]): Uint8Array {
   return Y.mergeUpdates([mergeInHalves(updates.slice(0, half)), mergeInHalves(updates.slice(half))])
 }
 
+/**
+ * Returns undefined if Yjs cannot decode the update, or if it has an empty struct, which would
+ * damage a Y.Doc.
+ */
+export function decodeUpdate(update: Uint8Array): ReturnType<typeof Y.decodeUpdate> | undefined {
+  const decoded = unlessThrown(() => Y.decodeUpdate(update))
+  return decoded?.structs.every(({ length }) => length > 0) ? decoded : undefined
+}
+
 /** Sorted ranges that neither overlap nor touch. */
 type Ranges = [from: number, to: number][]
 
@@ -91,14 +97,13 @@ export class Coverage {
   /** Ranges by Yjs client id. A client's deletions are stored under `-id - 1`. */
   readonly #ranges = new Map<number, Ranges>()
 
-  /**
-   * Returns undefined if Yjs cannot decode the update, or if it has an empty struct, which would
-   * damage a Y.Doc.
-   */
+  /** Returns undefined if the update is malformed. */
   static of(update: Uint8Array): Coverage | undefined {
-    const decoded = unlessThrown(() => Y.decodeUpdate(update))
-    if (decoded === undefined || decoded.structs.some(({ length }) => length === 0))
+    const decoded = decodeUpdate(update)
+    if (decoded === undefined) {
       return undefined
+    }
+
     const coverage = new Coverage()
     for (const struct of decoded.structs)
       if (!(struct instanceof Y.Skip))

@@ -227,7 +227,6 @@ export class DocumentLog extends SocketObject<LogSettings> {
       bytesMax: settings.DOCUMENT_BYTES_MAX,
       checkpointEntries: settings.DOCUMENT_CHECKPOINT_ENTRIES,
       nowMs: () => Date.now(),
-      random: Math.random,
       welcome: (client) => {
         for (const share of this.#shares()) client.send(shareFrame(share))
       },
@@ -279,7 +278,8 @@ export class DocumentLog extends SocketObject<LogSettings> {
     const frame = parseDocumentFrame(bytes)
     if (frame === undefined) return void this.sockets.close(socket, 'malformed')
     const isLive = frame.kind === 'edit' || frame.kind === 'awareness'
-    const cost = DOCUMENT_COST[isLive ? 'live' : frame.kind === 'append' ? 'append' : 'request']
+    const isAppend = frame.kind === 'append' || frame.kind === 'appendRun'
+    const cost = DOCUMENT_COST[isLive ? 'live' : isAppend ? 'append' : 'request']
     if (
       !this.sockets.spendOrClose(socket, DOCUMENT_RATE, cost + bytes.length * DOCUMENT_COST.perByte)
     )

@@ -1,20 +1,22 @@
 // The edge's side of one document. It uses no platform APIs, so it also runs in the simulator.
 //
 // The server cannot decrypt anything. It serves the log in pages, checks each new entry's signature
-// and its author's role, relays live frames between members, and asks members for a checkpoint when
-// the log grows long. protocol/documents/README.md specifies the frames and the rules.
+// and its author's role, relays live frames between members, and asks a writer for a checkpoint
+// when the log grows long. protocol/documents/README.md specifies the frames and the rules.
 
 import { equalBytes, Reader, WireError } from '../../protocol/core/base/bytes.ts'
+import { decode, encode, u64 } from '../../protocol/core/base/codec.ts'
+import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { PlatformSuite } from '../../protocol/core/crypto/platform-suite.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { type Amount, NOTHING } from '../../protocol/core/edge/budget/machine.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
 import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
+import { isCheckpointDue } from '../../protocol/documents/compaction.ts'
 import { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
 import {
   blobOf,
-  encodeLogEntry,
   isEdit,
   type LogEntry,
   needsSendRight,
@@ -25,12 +27,14 @@ import {
   type Denial,
   type DocumentFrame,
   documentFrame,
+  ENTRY_LIST,
   type LogPage,
   pageFrame,
   parseRead,
   RESULTS,
   type ReadRequest,
   type RequestResult,
+  VERSION_PAGE,
 } from '../../protocol/documents/frames.ts'
 import {
   BLOB_BYTES_MAX,
@@ -39,9 +43,8 @@ import {
   LIVE_BYTES_MAX,
   REMOVAL_PAUSE_MS,
 } from '../../protocol/documents/limits.ts'
-import type { RosterSlot } from '../../protocol/documents/roster.ts'
-import { Ballot, type Voter } from './ballot.ts'
-import { LogStore, type Rows, sizeOfEntry } from './log-store.ts'
+import type { RosterChange, RosterSlot } from '../../protocol/documents/roster.ts'
+import { type BlobKind, LogStore, type Rows, storedBytes } from './log-store.ts'
 
 /**
  * The extra cost of creating a document: its tables, its expiry and alarm, and its entry in the
@@ -50,7 +53,8 @@ import { LogStore, type Rows, sizeOfEntry } from './log-store.ts'
 export const NEW_DOCUMENT_COST = { rows: 14, bytes: 24_576 } as const
 
 /** The state of a socket that survives hibernation. */
-export interface SocketRecord extends Voter {
+export interface SocketRecord {
+  readonly address: number
   /** The document's id. */
   readonly id: Uint8Array
   /** The socket's slot in the roster, after a valid `read`. */
@@ -75,7 +79,9 @@ export interface LogClient {
   payer?(): Payer
   /** The peer id that the socket's pass proves. */
   peer?(): Uint8Array | undefined
-  /** Credits the storage budget with the bytes that a checkpoint or a deletion has freed. */
+  /**
+   * Credits the storage budget with the bytes that a checkpoint, a removal or a deletion has freed.
+   */
   release?(bytes: number): void
 }
 
@@ -85,7 +91,6 @@ export interface LogServerOptions {
   readonly bytesMax: number
   readonly checkpointEntries: number
   nowMs(): number
-  random(): number
   /** Called whenever a member reads or changes the document. */
   used(client: LogClient): void
   /** Called before a member's socket receives its first last page. */
@@ -111,42 +116,45 @@ export class LogServer {
   readonly clients = new Set<LogClient>()
   readonly log: LogStore
   readonly #options: LogServerOptions
-  readonly #ballot: Ballot
-  #requests = Promise.resolve()
+  readonly #requests = new SerialQueue()
   /**
    * Edits are rejected until this time, so that a writer cannot block its own removal by appending
    * constantly.
    */
   #pausedUntilMs = 0
+  /**
+   * Writers' checkpoints are rejected until this time. An admin must read the whole log to remove a
+   * writer, who could otherwise keep replacing the checkpoint that the admin is downloading.
+   */
+  #adminReadsUntilMs = 0
 
   constructor(options: LogServerOptions) {
     this.#options = options
     this.log = new LogStore(options.rows)
-    this.#ballot = new Ballot(options.rows, this.log)
   }
 
   /**
    * Relays live frames immediately. Requests are queued, because verifying them is asynchronous.
    */
   receive(client: LogClient, frame: DocumentFrame): Promise<void> | undefined {
-    if (frame.kind === 'edit' || frame.kind === 'awareness') return void this.#relay(client, frame)
-    const done = this.#requests.then(async () => {
+    if (frame.kind === 'edit' || frame.kind === 'awareness') {
+      this.#relay(client, frame)
+      return undefined
+    }
+
+    return this.#requests.run(async () => {
       try {
         if (this.clients.has(client)) await this.#request(client, frame)
       } catch (error) {
         if (!(error instanceof WireError)) throw error
         client.close('malformed')
       }
-      this.#requestVote()
     })
-    this.#requests = done.catch(() => {})
-    return done
   }
 
   remove(client: LogClient): void {
     this.clients.delete(client)
     uploads.delete(client)
-    this.#ballot.left(client.record)
     this.#endPresence(client)
   }
 
@@ -181,13 +189,40 @@ export class LogServer {
         return respond(await this.#append(client, payload, number).catch(asQuotaResult))
       case 'upload':
         return respond(this.#upload(client, number, payload))
-      case 'download': {
-        const part = this.#memberOf(client) && this.log.blobPart(number, new Reader(payload).u32())
+      case 'appendRun':
+        return respond(await this.#appendRun(client, payload).catch(asQuotaResult))
+      case 'download':
+      case 'downloadCheckpoint': {
+        const blobKind = kind === 'download' ? 'largeEdit' : 'checkpoint'
+        const part = this.#download(client, blobKind, number, new Reader(payload).u32())
         return respond(part ? 'ok' : 'stale', part)
+      }
+      case 'readVersion': {
+        if (!this.#isAdmin(client)) {
+          return respond('not-allowed')
+        }
+
+        const page = this.log.versionPage(decode(u64, payload), number)
+        return respond('ok', page && encode(VERSION_PAGE, page))
       }
       default:
         return client.close('unexpected')
     }
+  }
+
+  #download(client: LogClient, kind: BlobKind, seq: number, index: number): Uint8Array | undefined {
+    const { log } = this
+    if (this.#isAdmin(client)) {
+      this.#holdCheckpoint()
+      return log.blobPart(kind, seq, index)
+    }
+
+    const isCurrent = kind === 'checkpoint' ? seq === log.checkpoint.seq : seq > log.checkpoint.seq
+    return isCurrent && this.#memberOf(client) ? log.blobPart(kind, seq, index) : undefined
+  }
+
+  #holdCheckpoint(): void {
+    this.#adminReadsUntilMs = this.#options.nowMs() + REMOVAL_PAUSE_MS
   }
 
   #relay(client: LogClient, { kind, payload }: DocumentFrame): void {
@@ -216,9 +251,17 @@ export class LogServer {
       record.isPresent = true
       const present = [...this.clients].filter((other) => other.record.isPresent)
       this.#broadcast(documentFrame('joined', present.length - 1))
+      this.#requestCheckpointIfDue(client)
     }
     client.save()
     if (isMember) this.#options.used(client)
+
+    if (this.#isAdmin(client)) {
+      this.log.noteAdminVisit(this.#options.nowMs())
+      if (page.checkpoint.length > 0 || !page.isLast) {
+        this.#holdCheckpoint()
+      }
+    }
   }
 
   /**
@@ -227,21 +270,19 @@ export class LogServer {
    */
   #page(request: ReadRequest, slot: RosterSlot): LogPage {
     const { log } = this
-    const roster: Uint8Array[] = []
-    let bytes = 0
-    for (const entry of log.roster.entries.slice(request.version)) {
-      if (bytes >= CHUNK_BYTES) return this.#pageWith({ roster, after: request.seq })
-      roster.push(encodeLogEntry(entry))
-      bytes += sizeOfEntry(entry)
+    const roster = log.rosterAfter(request.version)
+    const hasMoreRoster = request.version + roster.length < log.roster.version
+    if (hasMoreRoster || !this.#hasContentFor(slot)) {
+      return this.#pageWith({ roster, after: request.seq })
     }
-    if (!this.#hasContentFor(slot)) return this.#pageWith({ roster, after: request.seq })
-    const { checkpoint } = log
-    const isRestart = request.base > checkpoint.seq || !log.has(request)
-    const after = isRestart ? checkpoint.seq : request.seq
-    const votes = isRestart || request.base < checkpoint.seq ? checkpoint.votes : []
+
+    const base = log.checkpoint.seq
+    const isRestart = request.base > base || !log.has(request)
+    const after = isRestart ? base : request.seq
+    const checkpoint = isRestart || request.base < base ? log.checkpoint.entry : NO_BYTES
     const entries = log.entriesAfter(after)
     const isLast = after + entries.length === log.head.seq
-    return this.#pageWith({ roster, votes, entries, after, isRestart, isLast })
+    return this.#pageWith({ roster, checkpoint, entries, after, isRestart, isLast })
   }
 
   #pageWith(fields: Partial<LogPage>): LogPage {
@@ -250,7 +291,7 @@ export class LogServer {
       isLast: false,
       isRestart: false,
       roster: [],
-      votes: [],
+      checkpoint: NO_BYTES,
       entries: [],
       after: head.seq,
     }
@@ -258,6 +299,7 @@ export class LogServer {
       ...empty,
       version: roster.version,
       rosterHash: roster.hashAt(roster.version),
+      completeVersion: roster.completeVersion,
       ...fields,
     }
   }
@@ -267,49 +309,76 @@ export class LogServer {
     const parts = uploads.get(client) ?? []
     uploads.delete(client)
     const entry = await signatures.parse(bytes)
-    if (entry.version !== this.log.roster.version) return 'stale'
-    if (!isEdit(entry) && entry.kind !== 'vote')
-      return this.#changeRoster(client, entry, signatures, unreadSeq)
-    if (entry.signer !== client.record.slot || !(await signatures.verify([entry])))
-      return 'not-allowed'
-    if (entry.kind === 'vote') return this.#vote(client, entry, parts)
-    if (!this.#mayWrite(client) || entry.body.length > CHUNK_BYTES) return 'not-allowed'
+    if (!isEdit(entry) && entry.kind !== 'checkpoint') {
+      return this.#changeRoster(client, [entry], signatures, unreadSeq)
+    }
+
     const { log } = this
     const { bytesMax, nowMs } = this.#options
-    if (nowMs() < this.#pausedUntilMs) return 'stale'
-    if (log.bytes + sizeOfEntry(entry) > bytesMax) {
-      // We request a checkpoint only if it would free enough space to be worth uploading.
-      if (log.tailBytes > bytesMax / 16) this.#ballot.open(nowMs())
+    if (entry.version !== log.roster.version) {
+      return 'stale'
+    }
+
+    const isOwn = entry.signer === client.record.slot && (await signatures.verify([entry]))
+    if (!isOwn || !this.#mayWrite(client) || entry.body.length > CHUNK_BYTES) {
+      return 'not-allowed'
+    }
+    if (nowMs() < this.#pausedUntilMs) {
+      return 'stale'
+    }
+    if (entry.kind === 'checkpoint') {
+      return this.#compact(client, entry, parts)
+    }
+    if (log.bytes + storedBytes([entry]) > bytesMax) {
+      this.#requestCheckpoint(client)
       return 'over-quota'
     }
+
     const isLarge = entry.kind === 'largeEdit'
     if (isLarge && !(await this.#isBlobOf(entry, parts))) return 'needs-blob'
-    await client.pay?.(costOf(entry, isLarge ? parts : []))
+    await client.pay?.(storageCost([entry], isLarge ? parts : []))
+
     const frame = pageFrame(this.#pageWith({ isLast: true, entries: [bytes] }))
-    log.append(entry, await signatures.advance(log.head, entry), isLarge ? parts : [])
+    log.append(entry, await signatures.advance(log.head, entry), isLarge ? parts : [], nowMs())
     for (const other of this.clients) if (other.record.isCurrent) other.send(frame)
+    this.#requestCheckpointIfDue(client)
     this.#options.used(client)
     return 'ok'
   }
 
+  async #appendRun(client: LogClient, payload: Uint8Array): Promise<RequestResult> {
+    const signatures = new EntrySignatures(this.#options.suite, client.record.id, this.log.roster)
+    const run = await Promise.all(
+      decode(ENTRY_LIST, payload).map((bytes) => signatures.parse(bytes)),
+    )
+    return this.#changeRoster(client, run, signatures, 0)
+  }
+
   /**
-   * Appends a roster entry. Any socket may upload a validly signed entry, because an edge that has
-   * lost its data does not know who the members are.
+   * Appends a run of roster entries. Any socket may upload a validly signed run, because an edge
+   * that has lost its data does not know who the members are.
    */
   async #changeRoster(
     client: LogClient,
-    entry: LogEntry,
+    run: readonly LogEntry[],
     signatures: EntrySignatures,
     unreadSeq: number,
   ): Promise<RequestResult> {
     const { log } = this
+    const [entry, ...following] = run
+    if (entry === undefined) {
+      return 'not-allowed'
+    }
+    if (entry.version !== log.roster.version) {
+      return this.#addEnvelopes(client, entry, signatures)
+    }
+
     const { kind } = entry
-    const member = this.#memberOf(client)
-    const change = await signatures.verifyChange(entry)
+    const change = await signatures.verifyChange(entry, run)
     // Admins are exempt from the expiry check, because after a restore from backup they may have to
     // upload a join whose invitation has since expired.
     const isLate =
-      kind === 'join' && member?.role !== 'admin' && this.#hasExpired(log.roster.signerOf(entry))
+      kind === 'join' && !this.#isAdmin(client) && this.#hasExpired(log.roster.signerOf(entry))
     if (change === undefined || isLate) return 'not-allowed'
     if (needsSendRight(entry) && client.denied() & DENIED.send) return 'not-allowed'
     const { bytesMax, nowMs } = this.#options
@@ -326,17 +395,50 @@ export class LogServer {
     // Only `create`, `invite` and `add` entries are refused when the log is full, so a writer
     // cannot block its own removal by filling the log.
     const isOptional = kind === 'create' || kind === 'invite' || kind === 'add'
-    if ((isOptional ? log.bytes : log.rosterBytes / 2) + sizeOfEntry(entry) > bytesMax)
+    if ((isOptional ? log.bytes : log.rosterBytes / 2) + storedBytes(run) > bytesMax)
       return 'over-quota'
+
     // A deletion that frees storage must work even when the budget is used up.
-    const freedBytes = kind === 'delete' ? log.bytes - log.rosterBytes - sizeOfEntry(entry) : 0
-    if (freedBytes > 0) client.release?.(freedBytes)
-    else await client.pay?.(costOf(entry, [], kind === 'create' ? NEW_DOCUMENT_COST : NOTHING))
-    log.changeRoster(entry, change, nowMs())
-    if (kind === 'delete') {
-      log.compact(log.head.seq, [], [])
-      this.#ballot.close()
+    if (kind !== 'delete' || log.head.seq === 0) {
+      await client.pay?.(storageCost(run, [], kind === 'create' ? NEW_DOCUMENT_COST : NOTHING))
     }
+
+    this.#applyChange(client, entry, change)
+    for (const next of following) {
+      const nextChange = await signatures.verifyChange(next, run)
+      if (nextChange === undefined) {
+        return 'not-allowed'
+      }
+      this.#applyChange(client, next, nextChange)
+    }
+    return 'ok'
+  }
+
+  async #addEnvelopes(
+    client: LogClient,
+    entry: LogEntry,
+    signatures: EntrySignatures,
+  ): Promise<RequestResult> {
+    if (!(await signatures.bringsEnvelopes(entry))) {
+      return 'stale'
+    }
+
+    await client.pay?.(storageCost([entry], []))
+    this.log.addEnvelopes(entry, this.#options.nowMs())
+    this.#announceChange()
+    return 'ok'
+  }
+
+  #applyChange(client: LogClient, entry: LogEntry, change: RosterChange): void {
+    const { log } = this
+    let freedBytes = log.changeRoster(entry, change, this.#options.nowMs())
+    if (entry.kind === 'delete') {
+      freedBytes += log.deleteContent() - storedBytes([entry])
+    }
+    if (freedBytes > 0) {
+      client.release?.(freedBytes)
+    }
+
     this.#pausedUntilMs = 0
     for (const other of this.clients) {
       const ended = change.ended?.find(({ number }) => number === other.record.slot)
@@ -348,65 +450,59 @@ export class LogServer {
     }
     this.#announceChange()
     this.#options.used(client)
-    return 'ok'
   }
 
-  async #vote(
+  async #compact(
     client: LogClient,
-    vote: LogEntry,
+    entry: LogEntry,
     parts: readonly Uint8Array[],
   ): Promise<RequestResult> {
-    const position = positionOf(vote)
-    // Requiring the digest proves that the voter has actually read the log.
-    if (
-      !this.#ballot.mayVote(client.record) ||
-      position.seq !== this.#ballot.seq ||
-      !this.log.has(position)
-    )
+    const { log } = this
+    const position = positionOf(entry)
+    if (!this.#mayCompact(client) || position.seq <= log.checkpoint.seq || !log.has(position)) {
       return 'stale'
-    if (blobOf(vote).length > Math.min(BLOB_BYTES_MAX, this.#options.bytesMax)) return 'over-quota'
-    const first = this.#ballot.confirmedBy(
-      vote,
-      this.#memberOf(client) as RosterSlot,
-      this.#options.nowMs(),
-    )
-    if (first === undefined) {
-      await client.pay?.(costOf(vote, []))
-      const isAgreed = this.#ballot.add(client.record, vote)
-      client.save()
-      return isAgreed ? 'ok' : 'differs'
     }
-    if (!(await this.#isBlobOf(vote, parts))) return 'needs-blob'
-    await client.pay?.(costOf(vote, parts))
-    const replacedBytes = this.log.bytes + blobOf(vote).length
-    this.log.compact(position.seq, [first, vote], parts)
-    client.release?.(replacedBytes - this.log.bytes)
-    this.#ballot.close()
+    if (blobOf(entry).length > Math.min(BLOB_BYTES_MAX, this.#options.bytesMax)) {
+      return 'over-quota'
+    }
+    if (!(await this.#isBlobOf(entry, parts))) {
+      return 'needs-blob'
+    }
+
+    await client.pay?.(storageCost([entry], parts))
+    const freedBytes = log.compact(entry, parts, this.#options.nowMs())
+    if (freedBytes > 0) {
+      client.release?.(freedBytes)
+    }
+
     this.#announceChange()
+    this.#options.used(client)
     return 'ok'
   }
 
-  #requestVote(): void {
-    const { log } = this
-    const nowMs = this.#options.nowMs()
-    const isLong = log.head.seq - log.checkpoint.seq >= this.#options.checkpointEntries
-    if (isLong && log.tailBytes >= log.checkpoint.length / 4) this.#ballot.open(nowMs)
-    const { seq } = this.#ballot
-    if (seq === undefined || this.#ballot.isWaiting(nowMs)) return
-    const candidates = [...this.clients].filter((client) => {
-      const slot =
-        client.record.isCurrent && !(client.denied() & DENIED.send) && this.#memberOf(client)
-      return slot && this.#ballot.mayRequestVote(client.record, slot, nowMs)
-    })
-    const chosen = candidates[Math.floor(this.#options.random() * candidates.length)]
-    if (chosen === undefined) return
-    this.#ballot.noteRequested(chosen.record, nowMs)
-    chosen.save()
-    chosen.send(documentFrame('voteWanted', seq))
+  /**
+   * Every writer that connects or appends is asked until one has answered, so a writer that ignores
+   * the request delays nothing.
+   */
+  #requestCheckpointIfDue(client: LogClient): void {
+    if (isCheckpointDue(this.log.size, this.#options.checkpointEntries)) {
+      this.#requestCheckpoint(client)
+    }
+  }
+
+  #requestCheckpoint(client: LogClient): void {
+    if (this.log.size.tailEntries > 0 && this.#mayCompact(client)) {
+      client.send(documentFrame('checkpointWanted', this.log.checkpoint.seq))
+    }
+  }
+
+  #mayCompact(client: LogClient): boolean {
+    const isAdminReading = this.#options.nowMs() < this.#adminReadsUntilMs
+    return this.#mayWrite(client) && (this.#isAdmin(client) || !isAdminReading)
   }
 
   #upload(client: LogClient, index: number, part: Uint8Array): RequestResult {
-    if (!this.#mayWrite(client) && !this.#ballot.mayVote(client.record)) return 'not-allowed'
+    if (!this.#mayWrite(client)) return 'not-allowed'
     const parts = index === 0 ? [] : (uploads.get(client) ?? [])
     uploads.delete(client)
     const isNext = index === parts.length && parts.every(({ length }) => length === CHUNK_BYTES)
@@ -472,6 +568,10 @@ export class LogServer {
     return invitation === undefined && !this.log.roster.isDeleted
   }
 
+  #isAdmin(client: LogClient): boolean {
+    return this.#memberOf(client)?.role === 'admin'
+  }
+
   #mayWrite(client: LogClient): boolean {
     return (this.#memberOf(client)?.role ?? 'read') !== 'read' && !(client.denied() & DENIED.send)
   }
@@ -483,15 +583,18 @@ export class LogServer {
 }
 
 /**
- * The entry and each part of its blob take one row apiece. Each row costs two writes: one to insert
- * the row and one to delete it later.
+ * Each entry and each part of a blob takes one row. Each row costs two writes: one to insert it,
+ * and one to delete it or its envelopes later.
  */
-function costOf(entry: LogEntry, parts: readonly Uint8Array[], extra: Amount = NOTHING): Amount {
-  const bytes = [entry.content, entry.signature, ...parts].reduce(
-    (sum, { length }) => sum + length,
-    0,
-  )
-  return { rows: 2 * (1 + parts.length) + extra.rows, bytes: bytes + extra.bytes }
+function storageCost(
+  entries: readonly LogEntry[],
+  parts: readonly Uint8Array[],
+  extra: Amount = NOTHING,
+): Amount {
+  return {
+    rows: 2 * (entries.length + parts.length) + extra.rows,
+    bytes: storedBytes(entries) + extra.bytes,
+  }
 }
 
 function asQuotaResult(error: unknown): RequestResult {

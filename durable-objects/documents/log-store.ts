@@ -1,16 +1,29 @@
-// Storage for one document: its roster, its checkpoint, and the entries after the checkpoint.
-// An append writes one row, and reading a document writes nothing.
+// Storage for one document: its roster, its checkpoint, the entries after the checkpoint, and its
+// backups. An append writes one row. A backup is a replaced log whose rows have not been deleted,
+// so keeping one copies nothing and cannot fail.
 
+import { firstIndex } from '../../protocol/core/base/binary-search.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import {
+  afterAdminVisit,
+  afterCheckpoint,
+  type Backups,
+  type LogSize,
+} from '../../protocol/documents/compaction.ts'
+import {
   blobOf,
+  encodedSize,
   encodeLogEntry,
+  isCoveredBy,
   LOG_START,
   type LogEntry,
   type LogPosition,
   parseLogEntry,
+  positionOf,
+  splitIntoRuns,
 } from '../../protocol/documents/entry.ts'
+import type { VersionPage } from '../../protocol/documents/frames.ts'
 import { CHUNK_BYTES } from '../../protocol/documents/limits.ts'
 import { DocumentRoster, type RosterChange } from '../../protocol/documents/roster.ts'
 
@@ -22,7 +35,9 @@ export interface Rows {
   list<T>(options: { prefix: string; reverse: true; limit: 1 }): Iterable<[string, T]>
 }
 
-export interface StoredEntry {
+interface StoredEntry {
+  /** When the edge stored the entry. */
+  readonly atMs: number
   readonly bytes: Uint8Array
   readonly hash: Uint8Array
 }
@@ -36,61 +51,83 @@ interface Head extends LogPosition {
 }
 
 interface Checkpoint extends Head {
-  readonly votes: readonly Uint8Array[]
+  /** The signed entry. It is empty until the log is first compacted. */
+  readonly entry: Uint8Array
+  /** The size of the blob. */
   readonly length: number
+  readonly atMs: number
 }
 
-type RosterRow = StoredEntry & { readonly atMs: number }
+/** A checkpoint, and the entries after it up to `lastSeq`. */
+interface Log {
+  readonly checkpoint: Checkpoint
+  readonly lastSeq: number
+}
 
-export const storedForm = (entry: LogEntry): StoredEntry => ({
+/** Blobs are identified by the kind and the seq of their entry. */
+export type BlobKind = 'largeEdit' | 'checkpoint'
+
+const NO_CHECKPOINT: Checkpoint = { ...LOG_START, total: 0, entry: NO_BYTES, length: 0, atMs: 0 }
+
+const storedForm = (entry: LogEntry, atMs: number): StoredEntry => ({
   bytes: encodeLogEntry(entry).slice(),
   hash: entry.hash,
+  atMs,
 })
-export const entryFrom = ({ bytes, hash }: StoredEntry): LogEntry => ({
-  ...parseLogEntry(bytes),
-  hash,
-})
+const entryFrom = ({ bytes, hash }: StoredEntry): LogEntry => ({ ...parseLogEntry(bytes), hash })
 
 const entryKey = (seq: number) => `entry/${String(seq).padStart(10, '0')}`
+const partKey = (kind: BlobKind, seq: number, index: number) => `${kind}/${seq}/${index}`
 
-/** Returns how many bytes an entry counts towards the quota. */
-export function sizeOfEntry(entry: LogEntry): number {
-  return (
-    entry.content.length +
-    entry.signature.length +
-    (entry.kind === 'largeEdit' ? blobOf(entry).length : 0)
-  )
+/** Returns how many bytes the entries and their blobs count towards the quota. */
+export function storedBytes(entries: readonly LogEntry[]): number {
+  return entries.reduce((sum, entry) => {
+    const hasBlob = entry.kind === 'largeEdit' || entry.kind === 'checkpoint'
+    return sum + encodedSize(entry) + (hasBlob ? blobOf(entry).length : 0)
+  }, 0)
 }
 
 export class LogStore {
   readonly roster = new DocumentRoster()
   head: Head
   checkpoint: Checkpoint
-  rosterBytes = 0
+  rosterBytes: number
   readonly #rows: Rows
+  #backups: Backups<Log>
 
   constructor(rows: Rows) {
     this.#rows = rows
-    this.checkpoint = rows.get('checkpoint') ?? { ...LOG_START, total: 0, votes: [], length: 0 }
-    const [last] = rows.list<Head>({ prefix: 'entry/', reverse: true, limit: 1 })
-    this.head = last?.[1] ?? this.checkpoint
-    for (
-      let row = this.#rosterRow(0);
-      row !== undefined;
-      row = this.#rosterRow(this.roster.version)
-    ) {
+    this.checkpoint = rows.get('checkpoint') ?? NO_CHECKPOINT
+    this.#backups = rows.get('backups') ?? { logs: [] }
+
+    this.head = this.checkpoint
+    for (const [, last] of rows.list<Head>({ prefix: 'entry/', reverse: true, limit: 1 })) {
+      // The last entry may belong to a backup.
+      if (last.seq > this.checkpoint.seq) {
+        this.head = last
+      }
+    }
+
+    for (let row = this.#rosterRow(0); row; row = this.#rosterRow(this.roster.version)) {
       const entry = entryFrom(row)
-      this.#apply(entry, this.roster.check(entry) ?? {})
+      this.roster.apply(entry, this.roster.check(entry) ?? {})
+    }
+    this.rosterBytes = storedBytes(this.roster.entries)
+  }
+
+  get size(): LogSize {
+    const { head, checkpoint } = this
+    return {
+      checkpointBytes: checkpoint.length,
+      tailBytes: head.total - checkpoint.total,
+      tailEntries: head.seq - checkpoint.seq,
     }
   }
 
-  /** The bytes of the entries after the checkpoint. */
-  get tailBytes(): number {
-    return this.head.total - this.checkpoint.total
-  }
-
+  /** The size that DOCUMENT_BYTES_MAX limits. Backups do not count, since nobody can free them. */
   get bytes(): number {
-    return this.rosterBytes + this.checkpoint.length + this.tailBytes
+    const { checkpointBytes, tailBytes } = this.size
+    return this.rosterBytes + checkpointBytes + tailBytes
   }
 
   /** Returns when the edge stored the entry that created this version of the roster. */
@@ -98,32 +135,68 @@ export class LogStore {
     return this.#rosterRow(version - 1)?.atMs ?? 0
   }
 
-  changeRoster(entry: LogEntry, change: RosterChange, atMs: number): void {
-    this.#rows.put<RosterRow>(`roster/${this.roster.version}`, { ...storedForm(entry), atMs })
-    this.#apply(entry, change)
+  /** Returns the number of bytes freed by dropping obsolete envelopes. */
+  changeRoster(entry: LogEntry, change: RosterChange, nowMs: number): number {
+    const bytesWithEntry = this.rosterBytes + storedBytes([entry])
+    this.#saveRoster(this.roster.apply(entry, change), nowMs)
+    return bytesWithEntry - this.rosterBytes
   }
 
-  append(entry: LogEntry, position: LogPosition, parts: readonly Uint8Array[]): void {
-    const row = { ...position, total: this.head.total + sizeOfEntry(entry), ...storedForm(entry) }
-    this.#putBlob(position.seq, parts)
+  addEnvelopes({ version, envelopes }: LogEntry, nowMs: number): void {
+    this.#saveRoster([this.roster.setEnvelopes(version, envelopes)], nowMs)
+  }
+
+  /**
+   * Returns one page of the roster. Among the entries of earlier epochs, consecutive changes by one
+   * admin need only the last signature.
+   */
+  rosterAfter(version: number): Uint8Array[] {
+    const entries: LogEntry[] = []
+    for (const run of splitIntoRuns(this.roster.entries.slice(version))) {
+      if (storedBytes(entries) >= CHUNK_BYTES) {
+        break
+      }
+      entries.push(...run)
+    }
+
+    return entries.map((entry, index) => {
+      const next = entries[index + 1]
+      const isCovered = next?.envelopes.length === 0 && isCoveredBy(entry, next)
+      return encodeLogEntry(isCovered ? { ...entry, signature: NO_BYTES } : entry)
+    })
+  }
+
+  append(
+    entry: LogEntry,
+    position: LogPosition,
+    parts: readonly Uint8Array[],
+    nowMs: number,
+  ): void {
+    const total = this.head.total + storedBytes([entry])
+    const row = { ...position, total, ...storedForm(entry, nowMs) }
+    this.#putBlob('largeEdit', position.seq, parts)
     this.#rows.put(entryKey(position.seq), row)
     this.head = row
   }
 
   has({ seq, digest }: LogPosition): boolean {
-    const found = this.#headAt(seq)
-    return found !== undefined && equalBytes(found.digest, digest)
+    if (seq < this.checkpoint.seq || seq > this.head.seq) {
+      return false
+    }
+
+    const found = seq === this.checkpoint.seq ? this.checkpoint : this.#entryRow(seq)
+    return equalBytes(found.digest, digest)
   }
 
   /**
    * Returns one page of entries. An entry's signature is omitted if the same signer's signature on
    * a later entry also covers it.
    */
-  entriesAfter(seq: number): Uint8Array[] {
+  entriesAfter(seq: number, lastSeq = this.head.seq): Uint8Array[] {
     const entries: LogEntry[] = []
     const uncovered = new Map<string, number>()
-    for (let bytes = 0; seq + entries.length < this.head.seq && bytes < CHUNK_BYTES; ) {
-      const entry = entryFrom(this.#rows.get(entryKey(seq + entries.length + 1)) as StoredEntry)
+    for (let bytes = 0; seq + entries.length < lastSeq && bytes < CHUNK_BYTES; ) {
+      const entry = entryFrom(this.#entryRow(seq + entries.length + 1))
       const index = uncovered.get(`${entry.signer} ${entry.previous}`)
       const covered = entries[index ?? -1]
       if (index !== undefined && covered !== undefined)
@@ -134,52 +207,146 @@ export class LogStore {
     return entries.map(encodeLogEntry)
   }
 
-  /** Returns part of a large edit's blob, or of the checkpoint if `seq` is 0. */
-  blobPart(seq: number, index: number): Uint8Array | undefined {
-    return this.#rows.get(`blob/${seq}/${index}`)
+  /** Returns a page of the newest version that was stored by this date, if one is left. */
+  versionPage(dateMs: number, afterSeq: number): VersionPage | undefined {
+    const log = this.#logs.findLast(({ checkpoint }) => checkpoint.atMs <= dateMs)
+    if (log === undefined) {
+      return undefined
+    }
+
+    const { checkpoint } = log
+    const isTooNew = (index: number) => this.#entryRow(checkpoint.seq + index + 1).atMs > dateMs
+    const lastSeq = checkpoint.seq + firstIndex(log.lastSeq - checkpoint.seq, isTooNew)
+    if (lastSeq === 0) {
+      return undefined
+    }
+
+    const after = Math.min(Math.max(afterSeq, checkpoint.seq), lastSeq)
+    const { atMs } = after === checkpoint.seq ? checkpoint : this.#entryRow(after)
+    const entries = this.entriesAfter(after, lastSeq)
+    return { checkpoint: checkpoint.entry, after, savedAtMs: Math.floor(atMs), entries }
+  }
+
+  blobPart(kind: BlobKind, seq: number, index: number): Uint8Array | undefined {
+    return this.#rows.get(partKey(kind, seq, index))
+  }
+
+  noteAdminVisit(nowMs: number): void {
+    this.#saveBackups(afterAdminVisit(this.#backups, nowMs))
   }
 
   /**
-   * Replaces the entries up to `seq` with a checkpoint. Cloudflare commits all writes of one event
-   * atomically.
+   * Replaces the start of the log with a checkpoint, and returns the number of bytes freed.
+   * Cloudflare commits all writes of one event atomically.
    */
-  compact(seq: number, votes: readonly LogEntry[], parts: readonly Uint8Array[]): void {
-    const { digest, total } = this.#headAt(seq) as Head
-    for (let old = this.checkpoint.seq + 1; old <= seq; old++) {
-      this.#rows.delete(entryKey(old))
-      this.#deleteBlob(old)
+  compact(entry: LogEntry, parts: readonly Uint8Array[], nowMs: number): number {
+    const logsBefore = this.#logs
+
+    // A document with a single slot is private or has a password, so it has no admin who needs
+    // protection from a writer.
+    if (this.roster.slots.length > 1) {
+      this.#saveBackups(afterCheckpoint(this.#backups, this.#currentLog, nowMs))
     }
-    this.#deleteBlob(0)
-    this.#putBlob(0, parts)
-    const length = parts.reduce((sum, part) => sum + part.length, 0)
+
+    const { seq, digest, total } = this.#entryRow(positionOf(entry).seq)
+    const { length } = blobOf(entry)
     this.checkpoint = {
       seq,
       digest,
       total,
       length,
-      votes: votes.map((vote) => storedForm(vote).bytes),
+      entry: encodeLogEntry(entry).slice(),
+      atMs: nowMs,
     }
     this.#rows.put('checkpoint', this.checkpoint)
+    this.#putBlob('checkpoint', seq, parts)
+
+    return this.#deleteUnused(logsBefore)
   }
 
-  #headAt(seq: number): Head | undefined {
-    return seq === this.checkpoint.seq ? this.checkpoint : this.#rows.get(entryKey(seq))
+  /** Deletes everything but the roster, and returns the number of bytes freed. */
+  deleteContent(): number {
+    const logsBefore = this.#logs
+
+    this.head = NO_CHECKPOINT
+    this.checkpoint = NO_CHECKPOINT
+    this.#backups = { logs: [] }
+    this.#rows.delete('checkpoint')
+    this.#rows.delete('backups')
+
+    return this.#deleteUnused(logsBefore)
   }
 
-  #rosterRow(index: number): RosterRow | undefined {
+  get #currentLog(): Log {
+    return { checkpoint: this.checkpoint, lastSeq: this.head.seq }
+  }
+
+  /** Oldest first. Logs share entries if a checkpoint ended before the last entry. */
+  get #logs(): Log[] {
+    return [...this.#backups.logs, this.#currentLog]
+  }
+
+  /** Deletes the rows of these logs that no remaining log needs, and returns their size. */
+  #deleteUnused(logsBefore: readonly Log[]): number {
+    const remaining = this.#logs
+    const dropped = logsBefore.filter((log) =>
+      remaining.every(({ checkpoint }) => checkpoint.seq !== log.checkpoint.seq),
+    )
+    let freedBytes = 0
+
+    for (const { checkpoint } of dropped) {
+      freedBytes += checkpoint.entry.length + checkpoint.length
+      this.#deleteBlob('checkpoint', checkpoint.seq)
+    }
+
+    const needed = new Set(remaining.flatMap(entrySeqs))
+    for (const seq of new Set(logsBefore.flatMap(entrySeqs))) {
+      if (!needed.has(seq)) {
+        freedBytes += storedBytes([entryFrom(this.#entryRow(seq))])
+        this.#rows.delete(entryKey(seq))
+        this.#deleteBlob('largeEdit', seq)
+      }
+    }
+    return freedBytes
+  }
+
+  #entryRow(seq: number): StoredEntry & Head {
+    return this.#rows.get(entryKey(seq)) as StoredEntry & Head
+  }
+
+  #rosterRow(index: number): StoredEntry | undefined {
     return this.#rows.get(`roster/${index}`)
   }
 
-  #apply(entry: LogEntry, change: RosterChange): void {
-    this.roster.apply(entry, change)
-    this.rosterBytes += sizeOfEntry(entry)
+  #saveRoster(entries: readonly LogEntry[], nowMs: number): void {
+    for (const entry of entries) {
+      const atMs = this.#rosterRow(entry.version)?.atMs ?? nowMs
+      this.#rows.put(`roster/${entry.version}`, storedForm(entry, atMs))
+    }
+    this.rosterBytes = storedBytes(this.roster.entries)
   }
 
-  #putBlob(seq: number, parts: readonly Uint8Array[]): void {
-    for (const [index, part] of parts.entries()) this.#rows.put(`blob/${seq}/${index}`, part)
+  #saveBackups(backups: Backups<Log>): void {
+    if (backups !== this.#backups) {
+      this.#backups = backups
+      this.#rows.put('backups', backups)
+    }
   }
 
-  #deleteBlob(seq: number): void {
-    for (let index = 0; this.#rows.delete(`blob/${seq}/${index}`); ) index++
+  #putBlob(kind: BlobKind, seq: number, parts: readonly Uint8Array[]): void {
+    for (const [index, part] of parts.entries()) {
+      this.#rows.put(partKey(kind, seq, index), part)
+    }
   }
+
+  #deleteBlob(kind: BlobKind, seq: number): void {
+    let index = 0
+    while (this.#rows.delete(partKey(kind, seq, index))) {
+      index++
+    }
+  }
+}
+
+function entrySeqs({ checkpoint, lastSeq }: Log): number[] {
+  return Array.from({ length: lastSeq - checkpoint.seq }, (_, index) => checkpoint.seq + index + 1)
 }

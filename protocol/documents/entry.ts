@@ -1,6 +1,6 @@
 // The layout of entries. README.md in this folder describes each field.
 
-import { WireError } from '../core/base/bytes.ts'
+import { equalBytes, WireError } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
 import { SIZES } from '../core/crypto/suite.ts'
 
@@ -9,7 +9,7 @@ const FORMAT = 1
 const KINDS = [
   'edit',
   'largeEdit',
-  'vote',
+  'checkpoint',
   'create',
   'invite',
   'join',
@@ -24,6 +24,9 @@ export const ROLES = ['read', 'write', 'admin'] as const
  * The digest of an empty log. It is also the `previous` field of an entry that has no predecessor.
  */
 export const ZERO_HASH: Uint8Array = new Uint8Array(SIZES.hash)
+
+/** Size of a key envelope, which holds an epoch's two keys encrypted for one member. */
+export const KEY_ENVELOPE_BYTES = SIZES.kemCiphertext + 2 * SIZES.aeadKey + SIZES.tag
 
 export type EntryKind = (typeof KINDS)[number]
 export type DocumentRole = (typeof ROLES)[number]
@@ -51,19 +54,61 @@ export interface LogEntry extends EntryFields {
   readonly content: Uint8Array
   /** Empty if the signature of a later entry in the same page covers this entry. */
   readonly signature: Uint8Array
+  /**
+   * The key envelopes of a roster entry. Only their hash is signed, so that they can be dropped
+   * once a removal has replaced the keys.
+   */
+  readonly envelopes: readonly Uint8Array[]
   readonly hash: Uint8Array
 }
 
 export const isEdit = ({ kind }: EntryFields) => kind === 'edit' || kind === 'largeEdit'
 
-const SIGNED = t.record({ signature: t.sized(t.rest), content: t.rest })
+const SIGNED = t.record({
+  signature: t.sized(t.rest),
+  envelopes: t.list(t.bytes(KEY_ENVELOPE_BYTES), { count: t.u16 }),
+  content: t.rest,
+})
 
 export function entryContent(fields: EntryFields): Uint8Array {
   return t.encode(CONTENT, fields, 40 + fields.body.length)
 }
 
-export function encodeLogEntry(entry: Pick<LogEntry, 'signature' | 'content'>): Uint8Array {
-  return t.encode(SIGNED, entry, 2 + entry.signature.length + entry.content.length)
+export function encodeLogEntry(
+  entry: Pick<LogEntry, 'signature' | 'envelopes' | 'content'>,
+): Uint8Array {
+  return t.encode(SIGNED, entry, encodedSize(entry))
+}
+
+export function encodedSize(entry: Pick<LogEntry, 'signature' | 'envelopes' | 'content'>): number {
+  const { signature, envelopes, content } = entry
+  return 4 + signature.length + envelopes.length * KEY_ENVELOPE_BYTES + content.length
+}
+
+/**
+ * True if a signature on the roster entry `next` also proves the entry before it, because the same
+ * admin made both, and `next` contains the other's hash.
+ */
+export function isCoveredBy(entry: LogEntry, next: LogEntry): boolean {
+  const areByAdmin = [entry, next].every(({ kind }) => ['invite', 'add', 'remove'].includes(kind))
+  return areByAdmin && next.signer === entry.signer && equalBytes(next.previous, entry.hash)
+}
+
+/**
+ * Splits roster entries into runs. A run ends with the first entry that has a signature, and can
+ * only be verified as a whole.
+ */
+export function splitIntoRuns(entries: readonly LogEntry[]): LogEntry[][] {
+  const runs: LogEntry[][] = []
+  let start = 0
+
+  for (const [index, { signature }] of entries.entries()) {
+    if (signature.length > 0 || index === entries.length - 1) {
+      runs.push(entries.slice(start, index + 1))
+      start = index + 1
+    }
+  }
+  return runs
 }
 
 /**
@@ -74,7 +119,11 @@ export function parseLogEntry(bytes: Uint8Array): Omit<LogEntry, 'hash'> {
   const signed = t.decode(SIGNED, bytes)
   const [format = FORMAT, kind = 0] = signed.content
   if (format !== FORMAT || kind >= KINDS.length) throw new WireError('unknown-type')
-  return { ...t.decode(CONTENT, signed.content), ...signed }
+
+  // A view would keep the envelopes in memory after they have been dropped.
+  const detach = (view: Uint8Array) => (signed.envelopes.length > 0 ? view.slice() : view)
+  const content = detach(signed.content)
+  return { ...t.decode(CONTENT, content), ...signed, content, signature: detach(signed.signature) }
 }
 
 const hash = t.bytes(SIZES.hash)
@@ -86,20 +135,26 @@ export type LogPosition = t.Infer<typeof POSITION>
 export const LOG_START: LogPosition = { seq: 0, digest: ZERO_HASH }
 
 const BLOB_NAME = t.record({ hash, length: t.u32 })
-const VOTE = t.record({ blob: BLOB_NAME, position: POSITION })
+const CHECKPOINT = t.record({ blob: BLOB_NAME, position: POSITION })
 
 /** Identifies a blob, which holds data that is too large for an entry. */
 export type BlobName = t.Infer<typeof BLOB_NAME>
 
-/** Encodes the body of a vote if a position is given, and the body of a large edit if it is not. */
+/**
+ * Encodes the body of a checkpoint if a position is given, and the body of a large edit if it is
+ * not.
+ */
 export function blobBody(blob: BlobName, position?: LogPosition): Uint8Array {
-  return position === undefined ? t.encode(BLOB_NAME, blob) : t.encode(VOTE, { blob, position })
+  return position === undefined
+    ? t.encode(BLOB_NAME, blob)
+    : t.encode(CHECKPOINT, { blob, position })
 }
 
 export const blobOf = ({ body }: EntryFields): BlobName => t.decode(t.extensible(BLOB_NAME), body)
 
-/** Returns the log position at which a vote's checkpoint ends. */
-export const positionOf = ({ body }: EntryFields): LogPosition => t.decode(VOTE, body).position
+/** Returns the log position at which a checkpoint ends. */
+export const positionOf = ({ body }: EntryFields): LogPosition =>
+  t.decode(CHECKPOINT, body).position
 
 const MEMBER_RECORD = t.record({
   id: hash,

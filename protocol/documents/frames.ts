@@ -27,8 +27,12 @@ const TYPES = {
   // 0 or the first unread seq; an entry. The edge responds to this and the next two with `result`.
   append: 0x81,
   upload: 0x82, // The part's index; one part of the next entry's blob.
-  download: 0x83, // The seq of a large edit, or 0 for the checkpoint; the part's index (4 bytes).
+  download: 0x83, // The seq of a large edit; the part's index (4 bytes).
   sweep: 0x84, // 0; no payload. Makes the edge close unresponsive sockets.
+  // The edge responds to these three with `result` too.
+  downloadCheckpoint: 0x85, // The checkpoint's seq; the part's index (4 bytes).
+  appendRun: 0x86, // 0; a list of roster entries, of which only the last is signed.
+  readVersion: 0x87, // The last seq received, or 0; a date (8 bytes). The result has a VersionPage.
   // Sent in both directions.
   edit: 0x88, // The sender's address, or 0 when sent to the edge; an encrypted update.
   awareness: 0x89, // Same layout as `edit`.
@@ -40,7 +44,7 @@ const TYPES = {
   result: 0x92, // An index into RESULTS; the requested part, if the request was a download.
   joined: 0x93, // The number of other sockets. The new socket receives this frame too.
   left: 0x94, // The address of the socket that closed.
-  voteWanted: 0x95, // The seq at which the requested checkpoint ends.
+  checkpointWanted: 0x95, // The seq of the checkpoint to replace, or 0.
   // 0; a Share. Sent only on a catalogue's socket: all shares before the first last page, and then
   // each change.
   share: 0x96,
@@ -61,8 +65,6 @@ export const RESULTS = [
   'needs-blob',
   'over-quota',
   'not-allowed',
-  /** The vote was stored, but it disagrees with an earlier vote. */
-  'differs',
   /** The edge has exhausted one of its storage budgets. */
   'quota',
 ] as const
@@ -95,23 +97,24 @@ export type ReadRequest = t.Infer<typeof READ>
 export const readFrame = (request: ReadRequest) => documentFrame('read', 0, t.encode(READ, request))
 export const parseRead = (payload: Uint8Array) => t.decode(READ, payload)
 
-const entries = t.list(t.sized(t.rest, t.u32), { count: t.u16 })
+const ENTRY = t.sized(t.rest, t.u32)
+export const ENTRY_LIST = t.list(ENTRY, { count: t.u16 })
+
 const PAGE = t.extensible(
   t.record({
     flags: t.u8,
     /** The version of the edge's roster. `rosterHash` is the hash of its last entry. */
     version: t.u16,
     rosterHash: hash,
+    /** The `completeVersion` of the edge's roster. */
+    completeVersion: t.u16,
     /** The sequence number that precedes the first of `entries`. */
     after: t.u32,
     /** Roster entries that the client lacks. */
-    roster: entries,
-    /**
-     * The two votes that confirm the checkpoint. They are sent only if the client does not have
-     * that checkpoint.
-     */
-    votes: entries,
-    entries,
+    roster: ENTRY_LIST,
+    /** The checkpoint's entry. It is empty if there is none, or if the client has it. */
+    checkpoint: ENTRY,
+    entries: ENTRY_LIST,
   }),
 )
 
@@ -131,3 +134,15 @@ export function parsePage(payload: Uint8Array): LogPage {
   const { flags, ...page } = t.decode(PAGE, payload)
   return { ...page, isLast: (flags & 1) !== 0, isRestart: (flags & 2) !== 0 }
 }
+
+/** A part of an earlier version. The last page has no entries. */
+export const VERSION_PAGE = t.record({
+  /** The entry of the checkpoint on which the version builds. It is empty if there is none. */
+  checkpoint: ENTRY,
+  /** The sequence number that precedes the first of `entries`. */
+  after: t.u32,
+  /** When the edge stored the entry or checkpoint at `after`. */
+  savedAtMs: t.u64,
+  entries: ENTRY_LIST,
+})
+export type VersionPage = t.Infer<typeof VERSION_PAGE>

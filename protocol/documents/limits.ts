@@ -5,11 +5,11 @@ import { DAY_MS, KIB, MIB } from '../core/base/units.ts'
 import { integer } from '../core/edge/settings/setting-types.ts'
 
 export const DOCUMENT_BYTES_MAX = /* @__PURE__ */ integer(
-  'Maximum size of a shared document in bytes, including its roster and checkpoint. Further edits stay on their devices with the problem `over-quota`. 0 disables document storage',
+  'Maximum size of a shared document in bytes, including its roster and checkpoint but not its two backups. Further edits stay on their devices with the problem `over-quota`. 0 disables document storage',
   { default: 64 * MIB, min: 0, max: 1024 * MIB },
 )
 export const DOCUMENT_CHECKPOINT_ENTRIES = /* @__PURE__ */ integer(
-  "Number of log entries after which the edge asks a document's members for a checkpoint",
+  "Number of log entries after which the edge asks a writer for a checkpoint. It asks sooner if they take 64 KiB plus a quarter of the last checkpoint's size",
   { default: 500, min: 2, max: 100_000 },
 )
 export const DOCUMENT_IDLE_MS = /* @__PURE__ */ integer(
@@ -53,9 +53,6 @@ export const SYNC_DOCUMENTS_MAX = 50
  * caller has to make a separate request for each.
  */
 export const SYNC_RATE: Rate = { perSecond: 200 / 3_600, burst: 200 }
-
-/** The edge waits this long for a member's checkpoint before it asks another member. */
-export const VOTE_TIMEOUT_MS = 60_000
 
 /**
  * If another client's live edit does not appear in the log, a writer appends the edit on that

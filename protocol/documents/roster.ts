@@ -33,8 +33,6 @@ const INVITATIONS_MAX = 10_000
  */
 export const REPLACEMENTS_MAX = 8
 
-/** Size of a key envelope, which holds an epoch's two keys encrypted for one member. */
-export const KEY_ENVELOPE_BYTES = SIZES.kemCiphertext + 2 * SIZES.aeadKey + SIZES.tag
 const PREVIOUS_KEY_BYTES = SIZES.nonce + SIZES.aeadKey + SIZES.tag
 
 export interface RosterSlot extends MemberRecord {
@@ -61,11 +59,20 @@ export interface RosterSlot extends MemberRecord {
    */
   readonly replaces?: { readonly slot: number; readonly count: number }
   /**
-   * The latest keys encrypted for this slot. The creator has none at first, because it derives the
-   * initial keys. `previous` is the hash of the roster entry before the one that holds the
-   * envelope.
+   * Where to find the latest keys encrypted for this slot. The creator has none at first, because
+   * it derives the initial keys.
    */
-  envelope?: { readonly epoch: number; readonly previous: Uint8Array; readonly bytes: Uint8Array }
+  envelope?: EnvelopeLocation
+}
+
+export interface EnvelopeLocation {
+  readonly epoch: number
+  /** The version of the entry that carries the envelope. */
+  readonly version: number
+  /** The position among that entry's envelopes. */
+  readonly index: number
+  /** The signed hash of all of that entry's envelopes. */
+  readonly hash: Uint8Array
 }
 
 interface Epoch {
@@ -85,7 +92,7 @@ export interface RosterChange {
   readonly proof?: Uint8Array
   readonly rotation?: {
     readonly previousKey: Uint8Array
-    readonly envelopes: ReadonlyMap<RosterSlot, Uint8Array>
+    readonly envelopes: ReadonlyMap<RosterSlot, EnvelopeLocation>
     readonly retained: readonly Uint8Array[]
   }
 }
@@ -134,6 +141,32 @@ export class DocumentRoster {
     return isExposed || this.entries.slice(since).some(({ kind }) => kind === 'leave')
   }
 
+  /**
+   * The version up to which no envelope of the current epoch is missing. An entry is valid without
+   * its envelopes, so whoever passes it on can leave them out. Devices and the edge compare this
+   * number to fill each other's gaps.
+   */
+  get completeVersion(): number {
+    return Math.min(this.version, ...this.missingEnvelopes.map(({ version }) => version))
+  }
+
+  get missingEnvelopes(): EnvelopeLocation[] {
+    return this.slots
+      .flatMap(({ envelope }) => (envelope?.epoch === this.epoch ? [envelope] : []))
+      .filter((location) => this.envelopeAt(location) === undefined)
+  }
+
+  envelopeAt({ version, index }: EnvelopeLocation): Uint8Array | undefined {
+    return this.entries[version]?.envelopes[index]
+  }
+
+  /** Replaces the envelopes of an entry in the roster, and returns the entry to store. */
+  setEnvelopes(version: number, envelopes: readonly Uint8Array[]): LogEntry {
+    const entry = { ...(this.entries[version] as LogEntry), envelopes }
+    this.entries[version] = entry
+    return entry
+  }
+
   hashAt(version: number): Uint8Array {
     return this.entries[version - 1]?.hash ?? ZERO_HASH
   }
@@ -172,14 +205,11 @@ export class DocumentRoster {
       : undefined
   }
 
-  /**
-   * Returns true if the signer's role allows this entry. Writers and admins may sign edits, and all
-   * members may sign votes.
-   */
+  /** Returns true if this is an edit or a checkpoint, and its signer is a writer or an admin. */
   allows(entry: EntryFields): boolean {
     const slot = this.signerOf(entry)
     if (slot === undefined || slot.invitation !== undefined) return false
-    return entry.kind === 'vote' || (isEdit(entry) && slot.role !== 'read')
+    return (isEdit(entry) || entry.kind === 'checkpoint') && slot.role !== 'read'
   }
 
   /**
@@ -189,20 +219,6 @@ export class DocumentRoster {
   isVoid({ signer, hash }: Pick<LogEntry, 'signer' | 'hash'>): boolean {
     const until = this.slots[signer]?.until ?? Number.POSITIVE_INFINITY
     return until <= (this.epochs.at(-1)?.since ?? 0) && !this.#retained.has(toBase64url(hash))
-  }
-
-  /**
-   * Returns true if two votes confirm a checkpoint. If two members cast them, at least one must be
-   * a writer or an admin. A single member may cast both if it is an admin, or if the roster has
-   * only ever had one slot.
-   */
-  confirms(first: EntryFields, second: EntryFields): boolean {
-    const votes = [first, second]
-    if (!votes.every((vote) => vote.kind === 'vote' && this.allows(vote))) return false
-    if (first.version !== second.version || !equalBytes(first.body, second.body)) return false
-    const roles = votes.map((vote) => this.signerOf(vote)?.role)
-    if (first.signer !== second.signer) return roles.some((role) => role !== 'read')
-    return roles[0] === 'admin' || this.slots.length === 1
   }
 
   /**
@@ -224,7 +240,11 @@ export class DocumentRoster {
     return this.slots.some(isCopy) ? undefined : change
   }
 
-  apply(entry: LogEntry, { added, ended = [], rotation }: RosterChange): void {
+  /**
+   * Appends an entry, and returns the entries to store. After a removal, they include the earlier
+   * entries whose envelopes it has made obsolete.
+   */
+  apply(entry: LogEntry, { added, ended = [], rotation }: RosterChange): LogEntry[] {
     const since = this.entries.push(entry)
     for (const slot of ended) slot.until = since
     if (added)
@@ -234,19 +254,32 @@ export class DocumentRoster {
         since,
         until: Number.POSITIVE_INFINITY,
       })
-    if (rotation === undefined) return
+    if (rotation === undefined) {
+      return [entry]
+    }
+
     this.epochs.push({ since, previousKey: rotation.previousKey })
-    for (const [slot, bytes] of rotation.envelopes)
-      slot.envelope = { epoch: this.epoch, previous: entry.previous, bytes }
-    for (const hash of rotation.retained) this.#retained.add(toBase64url(hash))
+    for (const [slot, location] of rotation.envelopes) {
+      slot.envelope = location
+    }
+    for (const hash of rotation.retained) {
+      this.#retained.add(toBase64url(hash))
+    }
+
+    const obsolete = this.entries.filter((each) => each !== entry && each.envelopes.length > 0)
+    return [...obsolete.map(({ version }) => this.setEnvelopes(version, [])), entry]
   }
 
   /**
-   * Discards the entries after this version, but never the creation entry or a removal. Returns
-   * true if any were discarded.
+   * Discards the entries after this version, but never the creation entry, a removal, or an entry
+   * whose signature covers one that stays. Returns true if any were discarded.
    */
   rewind(version: number): boolean {
-    const length = Math.max(version, 1, this.epochs.at(-1)?.since ?? 0)
+    let length = Math.max(version, 1, this.epochs.at(-1)?.since ?? 0)
+    while (this.entries[length - 1]?.signature.length === 0) {
+      length++
+    }
+
     if (length >= this.version) return false
     this.entries.length = length
     this.slots.length = this.slots.findLastIndex(({ since }) => since <= length) + 1
@@ -347,15 +380,12 @@ export class DocumentRoster {
     const retained = Array.from({ length: from.u16() }, () => from.bytes(SIZES.hash))
     const previousKey = from.bytes(PREVIOUS_KEY_BYTES)
     const staying = this.active.filter((slot) => !ended.includes(slot))
-    const envelopes = new Map(staying.map((slot) => [slot, from.bytes(KEY_ENVELOPE_BYTES)]))
+    const location = { ...this.#envelope(from), epoch: this.epoch + 1 }
+    const envelopes = new Map(staying.map((slot, index) => [slot, { ...location, index }]))
     return { ended, rotation: { previousKey, envelopes, retained } }
   }
 
-  #envelope(from: Reader) {
-    return {
-      epoch: this.epoch,
-      previous: this.hashAt(this.version),
-      bytes: from.bytes(KEY_ENVELOPE_BYTES),
-    }
+  #envelope(from: Reader): EnvelopeLocation {
+    return { epoch: this.epoch, version: this.version, index: 0, hash: from.bytes(SIZES.hash) }
   }
 }

@@ -42,7 +42,6 @@ type DocumentCode =
   | 'invalid-url'
   | 'read-only'
   | 'damaged'
-  | 'checkpoint-mismatch'
   | 'internal'
 type LazyCode =
   | 'reset'

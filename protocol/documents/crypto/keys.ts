@@ -22,8 +22,8 @@ import {
   type Suite,
 } from '../../core/crypto/suite.ts'
 import { identityFromSeed } from '../../core/identity/keys.ts'
-import { type MemberRecord, ROLES } from '../entry.ts'
-import { type DocumentRoster, KEY_ENVELOPE_BYTES, type RosterSlot } from '../roster.ts'
+import { KEY_ENVELOPE_BYTES, type MemberRecord, ROLES } from '../entry.ts'
+import type { DocumentRoster, RosterSlot } from '../roster.ts'
 
 const KEY_BYTES = SIZES.aeadKey
 
@@ -173,19 +173,6 @@ export class EpochKeys {
   }
 
   /**
-   * Derives the nonce from the content, so that all members produce the same ciphertext and can
-   * vote on its hash.
-   */
-  async sealCheckpoint(state: Uint8Array): Promise<Uint8Array> {
-    const key = await deriveDocumentKey(this.#suite, this.readKey, 'checkpoint nonce')
-    return this.seal(
-      'checkpoint',
-      state,
-      (await this.#suite.hash.hmac(key, state)).slice(0, SIZES.nonce),
-    )
-  }
-
-  /**
    * Encrypts a live edit, and adds a MAC for writers and, if `hasReaders` is set, a signature for
    * readers. The signature covers the ciphertext, so that it tells the edge nothing about the edit.
    */
@@ -248,7 +235,7 @@ export async function openEpochs(
 ): Promise<EpochKeys[]> {
   const epochs: EpochKeys[] = []
   const newest = slot.envelope?.epoch ?? 0
-  let secret = await openSecret(suite, slot, member)
+  let secret = await openSecret(suite, roster, slot, member)
   for (let epoch = newest; secret !== undefined; epoch--) {
     const keys = await EpochKeys.from(suite, secret, epoch === newest && slot.role !== 'read')
     epochs[epoch] = keys
@@ -258,13 +245,26 @@ export async function openEpochs(
 }
 
 /** Opens the slot's envelope. The creator has none at first, and derives the keys instead. */
-async function openSecret(suite: Suite, slot: RosterSlot, member: MemberKeys) {
+async function openSecret(
+  suite: Suite,
+  roster: DocumentRoster,
+  slot: RosterSlot,
+  member: MemberKeys,
+) {
   const { envelope, sealingKey } = slot
   if (envelope === undefined)
     return concat(
       await Promise.all(['read', 'write'].map((use) => deriveDocumentKey(suite, member.seed, use))),
     )
+
+  const sealed = roster.envelopeAt(envelope)
+  if (sealed === undefined) {
+    return undefined
+  }
+
   const own = await sealingKeys(suite, member)
   const keys = equalBytes(own.publicKey, sealingKey) ? own : await member.published?.()
-  return keys && hpke.open(suite, keys, envelope.bytes, envelopeContext(slot, envelope.previous))
+  return (
+    keys && hpke.open(suite, keys, sealed, envelopeContext(slot, roster.hashAt(envelope.version)))
+  )
 }

@@ -12,12 +12,13 @@ import {
   type EntryKind,
   encodeMemberRecord,
   entryContent,
+  isCoveredBy,
   type LogEntry,
   type LogPosition,
   type MemberRecord,
   parseLogEntry,
 } from '../entry.ts'
-import type { DocumentRoster, RosterChange } from '../roster.ts'
+import type { DocumentRoster, EnvelopeLocation, RosterChange } from '../roster.ts'
 
 const ENTRY_CONTEXT = utf8('waypost/1 document entry')
 const proofContext = (kind: EntryKind) => utf8(`waypost/1 document ${kind}`)
@@ -57,10 +58,14 @@ export class EntrySignatures {
     return { ...entry, hash: await this.#suite.hash.sha256(this.#id, entry.content) }
   }
 
-  async sign(key: SigningKey, fields: EntryFields): Promise<LogEntry> {
+  async sign(
+    key: SigningKey,
+    fields: EntryFields,
+    envelopes: readonly Uint8Array[] = [],
+  ): Promise<LogEntry> {
     const content = entryContent(fields)
     const hash = await this.#suite.hash.sha256(this.#id, content)
-    return { ...fields, content, hash, signature: await key.sign(ENTRY_CONTEXT, hash) }
+    return { ...fields, content, envelopes, hash, signature: await key.sign(ENTRY_CONTEXT, hash) }
   }
 
   /**
@@ -75,7 +80,7 @@ export class EntrySignatures {
     record: MemberRecord,
     envelope: Uint8Array,
   ): Promise<Uint8Array> {
-    const claim = concat([encodeMemberRecord(record), envelope])
+    const claim = concat([encodeMemberRecord(record), await this.#suite.hash.sha256(envelope)])
     const previous = this.#roster.hashAt(this.#roster.version)
     return concat([
       claim,
@@ -88,8 +93,8 @@ export class EntrySignatures {
   }
 
   /**
-   * Checks the roles and signatures of edits or votes. An entry needs no signature if its hash is
-   * the `previous` field of a later entry by the same signer.
+   * Checks the roles and signatures of edits or checkpoints. An entry needs no signature if its
+   * hash is the `previous` field of a later entry by the same signer.
    */
   async verify(entries: readonly LogEntry[]): Promise<boolean> {
     const covered = new Set<string>()
@@ -97,18 +102,70 @@ export class EntrySignatures {
       const slot = this.#roster.signerOf(entry)
       const isCovered = covered.has(`${entry.signer} ${toBase64url(entry.hash)}`)
       covered.add(`${entry.signer} ${toBase64url(entry.previous)}`)
-      return slot && this.#roster.allows(entry) && (isCovered || this.#isSignedBy(slot, entry))
+      const isAllowed = this.#roster.allows(entry) && entry.envelopes.length === 0
+      return slot && isAllowed && (isCovered || this.#isSignedBy(slot, entry))
     })
     return (await Promise.all(checks)).every(Boolean)
   }
 
-  /** Resolves to undefined if the entry is forged, or if the roster does not allow it. */
-  async verifyChange(entry: LogEntry): Promise<RosterChange | undefined> {
+  /** Resolves to true if the signature of the run's last entry proves all of its entries. */
+  async #isSignedRun(run: readonly LogEntry[]): Promise<boolean> {
+    const first = run[0]
+    const last = run.at(-1)
+    if (first === undefined || last === undefined) {
+      return false
+    }
+
+    const isChain = run.slice(1).every((next, index) => {
+      const entry = run[index] as LogEntry
+      return entry.signature.length === 0 && isCoveredBy(entry, next)
+    })
+    const signer =
+      first.kind === 'create' ? this.#roster.check(first)?.added : this.#roster.signerOf(first)
+    return isChain && signer !== undefined && this.#isSignedBy(signer, last)
+  }
+
+  /**
+   * Resolves to true if the roster has this entry without its envelopes, and this copy has them.
+   */
+  bringsEnvelopes(entry: LogEntry): Promise<boolean> {
+    const missing = this.#roster.missingEnvelopes.filter(({ version }) => version === entry.version)
+    return this.#hasEnvelopes(entry, missing)
+  }
+
+  async #hasEnvelopes(
+    { envelopes }: LogEntry,
+    locations: readonly EnvelopeLocation[],
+  ): Promise<boolean> {
+    const [first] = locations
+    if (first === undefined || envelopes.length !== locations.length) {
+      return false
+    }
+    return equalBytes(await this.#suite.hash.sha256(concat(envelopes)), first.hash)
+  }
+
+  /**
+   * Resolves to undefined if the entry is forged, or if the roster does not allow it. `run` is the
+   * run that the entry belongs to. Its signature is checked with its first entry, so the caller
+   * must go through it in order, and stop at the first failure.
+   */
+  async verifyChange(
+    entry: LogEntry,
+    run: readonly LogEntry[] = [entry],
+  ): Promise<RosterChange | undefined> {
     const { hash, signatures } = this.#suite
     const change = this.#roster.check(entry)
-    const signer = entry.kind === 'create' ? change?.added : this.#roster.signerOf(entry)
-    if (change === undefined || signer === undefined || !(await this.#isSignedBy(signer, entry)))
-      return
+    if (change === undefined || (entry === run[0] && !(await this.#isSignedRun(run)))) {
+      return undefined
+    }
+
+    const locations = change.added?.envelope
+      ? [change.added.envelope]
+      : [...(change.rotation?.envelopes.values() ?? [])]
+    if (entry.envelopes.length > 0 && !(await this.#hasEnvelopes(entry, locations))) {
+      return undefined
+    }
+
     const { added, proof = NO_BYTES } = change
     if (added === undefined) return change
     if (!(await isKeyOf(hash, added.id, added.signingKey))) return undefined

@@ -160,7 +160,6 @@ export class SimulatedEdge {
       rows: this.rows,
       suite: this.#suite,
       nowMs: () => this.#world.nowMs,
-      random: () => this.#random.unit(),
       used: () => {},
     })
   }

@@ -1,4 +1,4 @@
-// A writer that breaks the rules: it ignores requests for votes or votes for false checkpoints, and
+// A writer that breaks the rules: it ignores requests for checkpoints or writes false ones, and
 // appends garbage or an edit that breaks Yjs.
 
 import * as Y from 'yjs'
@@ -6,7 +6,7 @@ import { LogConnection } from '../../../client/documents/log-content.ts'
 import type { LogSocket, SocketListener } from '../../../client/documents/log-sync.ts'
 import type { DocumentAccess } from '../../../client/documents/membership.ts'
 import type { Replica } from '../../../client/documents/replica.ts'
-import { blobBody, type LogEntry, ZERO_HASH } from '../../../protocol/documents/entry.ts'
+import { blobBody, type LogEntry } from '../../../protocol/documents/entry.ts'
 import { type Setting, SimulatedDevice, type SimulatedTab } from './device.ts'
 
 /** This marker must never appear in an honest member's document. */
@@ -77,28 +77,28 @@ export class HostileDevice extends SimulatedDevice {
         listener.lost(refusal)
       },
       received: (frame) => {
-        if (frame.kind === 'voteWanted') this.#voteFalsely(tab.replica, frame.number)
-        else if (frame.kind === 'result' && this.#connection?.isOpen)
+        if (frame.kind === 'checkpointWanted') return
+        if (frame.kind === 'result' && this.#connection?.isOpen)
           this.#connection.receiveResult(frame)
         else listener.received(frame)
       },
     })
   }
 
-  /**
-   * Votes for a false checkpoint. Its content is always the same, so votes from two sockets of this
-   * device match.
-   */
-  #voteFalsely(replica: Replica, seq: number): void {
-    const { random, suite } = this.#setting
+  /** Replaces the log with this content, by default up to its last entry. */
+  appendCheckpoint(
+    replica: Replica,
+    content: Uint8Array,
+    { isSealed = true, row = -1 } = {},
+  ): void {
     const { membership, device } = replica
-    if (random.chance(0.3)) return
-    const digest =
-      (random.chance(0.8) && device.rows.find((row) => row.seq === seq)?.digest) || ZERO_HASH
+
     this.#append(replica, async () => {
-      const blob = (await membership.keys?.sealCheckpoint(forbiddenUpdate())) ?? ZERO_HASH
-      const name = { hash: await suite.hash.sha256(blob), length: blob.length }
-      return [await membership.sign('vote', blobBody(name, { seq, digest })), blob]
+      const sealed = isSealed ? await membership.keys?.seal('checkpoint', content) : undefined
+      const blob = sealed ?? content
+      const name = { hash: await this.#setting.suite.hash.sha256(blob), length: blob.length }
+      const body = blobBody(name, device.rows.at(row) ?? device.position)
+      return [await membership.sign('checkpoint', body), blob]
     })
   }
 

@@ -234,6 +234,7 @@ class Schedule {
           entry,
         ),
         [],
+        this.#document.world.nowMs,
       )
       this.#counts.backdated++
       edge.cut()

@@ -1,0 +1,66 @@
+// Builds the edit that gives a document the content of an earlier version.
+//
+// A Y.Doc cannot go back, so the edit deletes everything and inserts a copy of the earlier content.
+// Undoing only the difference would not be enough, because a false checkpoint can give devices
+// different content under the same Yjs ids. The copy is made from Yjs's items, since an update does
+// not say whether a top-level type is a text, an array or a map.
+
+import * as Y from 'yjs'
+import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
+import { applyUpdates, mergeLog } from './updates.ts'
+
+type SharedType = Y.ContentType['type']
+
+/** Returns undefined if the content is nested too deeply for Yjs to delete it. */
+export function restoringUpdate(current: Y.Doc, earlier: Y.Doc): Uint8Array | undefined {
+  const currentState = Y.encodeStateAsUpdate(current)
+
+  const update = unlessThrown(() => {
+    // Earlier content that a checkpoint has left out is deleted too. Otherwise it would appear
+    // twice as soon as a device that still has it uploads it again.
+    const draft = new Y.Doc()
+    applyUpdates(draft, [currentState, Y.encodeStateAsUpdate(earlier)])
+
+    draft.transact((transaction) => {
+      for (const item of [...draft.share.values()].flatMap(visibleItems)) {
+        item.delete(transaction)
+      }
+      for (const [name, type] of earlier.share) {
+        copyItems(transaction, type, draft.get(name))
+      }
+    })
+    return Y.encodeStateAsUpdate(draft, Y.encodeStateVector(current))
+  })
+
+  const isHarmless = update !== undefined && mergeLog([currentState, update]) !== undefined
+  return isHarmless ? update : undefined
+}
+
+/** Returns a type's keyed items, followed by its sequence. */
+function visibleItems(type: SharedType): Y.Item[] {
+  const items = [...type._map.values()]
+  for (let item = type._start; item !== null; item = item.right) {
+    items.push(item)
+  }
+  return items.filter(({ deleted }) => !deleted)
+}
+
+function copyItems(transaction: Y.Transaction, source: SharedType, target: SharedType): void {
+  const { clientID, store } = transaction.doc
+  let lastInSequence: Y.Item | null = null
+
+  for (const { parentSub: key, content } of visibleItems(source)) {
+    const id = Y.createID(clientID, Y.getState(store, clientID))
+    const left: Y.Item | null = key === null ? lastInSequence : (target._map.get(key) ?? null)
+    const origin: Y.ID | null = left?.lastId ?? null
+    const copy: Y.Item = new Y.Item(id, left, origin, null, null, target, key, content.copy())
+    copy.integrate(transaction, 0)
+
+    if (key === null) {
+      lastInSequence = copy
+    }
+    if (content instanceof Y.ContentType && copy.content instanceof Y.ContentType) {
+      copyItems(transaction, content.type, copy.content.type)
+    }
+  }
+}

@@ -1,0 +1,63 @@
+// Decides when a document's log is compacted, and which replaced logs the edge keeps as backups.
+//
+// Any writer can replace the log with a checkpoint, and the edge cannot tell whether that is true
+// to the log. Even an admin's checkpoint may contain damage that the admin has not noticed yet. So
+// these rules ignore who signs checkpoints, and how many there are. They depend only on the edge's
+// clock and on the visits of admins, neither of which a writer controls.
+//
+// Invariant: whenever a shared document is damaged, the edge has a log that began before the
+// damage, until RESTORE_WINDOW_MS after an admin's device first reads the damaged document.
+
+import { DAY_MS, KIB } from '../core/base/units.ts'
+
+/**
+ * How long an admin has to notice damage. It is also the shortest interval at which backups are
+ * replaced, so a longer window would make them older.
+ */
+export const RESTORE_WINDOW_MS = 7 * DAY_MS
+
+/**
+ * The entries after a checkpoint may take this many bytes, plus a share of the checkpoint's size.
+ * The log and its two backups then stay below four times the content plus 256 kB.
+ */
+const TAIL_BYTES = 64 * KIB
+const TAIL_SHARE = 1 / 4
+
+export interface LogSize {
+  readonly checkpointBytes: number
+  readonly tailBytes: number
+  readonly tailEntries: number
+}
+
+export function isCheckpointDue(size: LogSize, entriesMax: number): boolean {
+  const tailBytesMax = TAIL_BYTES + size.checkpointBytes * TAIL_SHARE
+  return size.tailEntries >= entriesMax || size.tailBytes >= tailBytesMax
+}
+
+export interface Backups<Log> {
+  /** At most two logs, the older one first. */
+  readonly logs: readonly Log[]
+  /** When an admin first read the document after the second log was kept. */
+  readonly visitedAtMs?: number
+}
+
+/** Returns the same object if the visit changes nothing. */
+export function afterAdminVisit<Log>(backups: Backups<Log>, nowMs: number): Backups<Log> {
+  const startsWindow = backups.logs.length === 2 && backups.visitedAtMs === undefined
+  return startsWindow ? { ...backups, visitedAtMs: nowMs } : backups
+}
+
+/** Returns the backups to keep once a checkpoint has replaced a log. */
+export function afterCheckpoint<Log>(
+  backups: Backups<Log>,
+  replaced: Log,
+  nowMs: number,
+): Backups<Log> {
+  const { logs, visitedAtMs } = backups
+  if (logs.length < 2) {
+    return { logs: [...logs, replaced] }
+  }
+
+  const hasWindowEnded = visitedAtMs !== undefined && nowMs >= visitedAtMs + RESTORE_WINDOW_MS
+  return hasWindowEnded ? { logs: [...logs.slice(1), replaced] } : backups
+}
