@@ -42,6 +42,7 @@ type DocumentCode =
   | 'invalid-url'
   | 'read-only'
   | 'damaged'
+  | 'checkpoint-mismatch'
   | 'internal'
 type LazyCode =
   | 'reset'
