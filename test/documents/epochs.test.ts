@@ -25,9 +25,12 @@ async function writerWith(keys: EpochKeys, epoch: number, sealingKey?: Uint8Arra
   const member = await memberKeys(suite, suite.random(32))
   const own = await memberRecord(suite, member)
   const record = { ...own, sealingKey: sealingKey ?? own.sealingKey, role: 'write' as const }
-  const envelope = { epoch, previous: ZERO_HASH, bytes: await keys.envelopeFor(record, ZERO_HASH) }
+  const roster = new DocumentRoster()
+  roster.setEnvelopes(0, [await keys.envelopeFor(record, ZERO_HASH)])
+
+  const envelope = { epoch, version: 0, index: 0, hash: ZERO_HASH }
   const slot: RosterSlot = { ...record, number: 1, since: 1, until: Infinity, envelope }
-  return { member, slot }
+  return { member, slot, roster }
 }
 
 it("salts a document's password with the network and the name", async () => {
@@ -37,9 +40,8 @@ it("salts a document's password with the network and the name", async () => {
 
 it('a new writer can read earlier epochs, but accepts no live edits in them', async () => {
   const [old, current] = [await newKeys(), await newKeys()]
-  const roster = new DocumentRoster()
+  const { member, slot, roster } = await writerWith(current, 1)
   roster.epochs.push({ since: 1, previousKey: await current.seal('previous key', old.readKey) })
-  const { member, slot } = await writerWith(current, 1)
   const epochs = await openEpochs(suite, roster, slot, member)
   expect(epochs.map(({ readKey }) => readKey)).toEqual([old.readKey, current.readKey])
   // Anyone who has the old read key can make this frame, because its write key is empty.
@@ -49,8 +51,7 @@ it('a new writer can read earlier epochs, but accepts no live edits in them', as
 
 it("a member who was added directly needs its identity's published key", async () => {
   const [keys, published] = [await newKeys(), await suite.kem.keyPair(suite.random(32))]
-  const { member, slot } = await writerWith(keys, 0, published.publicKey)
-  const roster = new DocumentRoster()
+  const { member, slot, roster } = await writerWith(keys, 0, published.publicKey)
   expect(await openEpochs(suite, roster, slot, member)).toEqual([])
   expect(
     await openEpochs(suite, roster, slot, { ...member, published: async () => published }),

@@ -21,12 +21,12 @@ await members.publish(await ada.remove(undefined, 0))
 
 const keys = ada.keys as EpochKeys
 const update = utf8('an update')
-const checkpoint = await keys.sealCheckpoint(update)
+const checkpoint = await keys.seal('checkpoint', update)
 const name = { hash: await members.suite.hash.sha256(checkpoint), length: checkpoint.length }
 const contents = {
   edit: encodeLogEntry(await ada.sign('edit', await keys.seal('edit', update))),
   checkpoint,
-  vote: encodeLogEntry(await successor.sign('vote', blobBody(name, LOG_START))),
+  checkpointEntry: encodeLogEntry(await ada.sign('checkpoint', blobBody(name, LOG_START))),
   liveForWriters: await keys.sealLive(update, false),
   liveForReaders: await keys.sealLive(update, true),
 }

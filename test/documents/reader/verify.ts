@@ -15,7 +15,7 @@ import {
 export const KIND = {
   edit: 0,
   largeEdit: 1,
-  vote: 2,
+  checkpoint: 2,
   create: 3,
   invite: 4,
   join: 5,
@@ -30,12 +30,15 @@ const ENVELOPE_BYTES = 1200
 
 export function parseEntry(id: Buffer, bytes: Buffer) {
   const outer = fieldsOf(bytes)
-  const [signature, content] = [outer.take(outer.number(2)), outer.take()]
+  const signature = outer.take(outer.number(2))
+  const envelopes = outer.list(() => outer.take(ENVELOPE_BYTES))
+  const content = outer.take()
   const { number, take } = fieldsOf(content)
   const [format, kind, , version, signer] = [number(1), number(1), number(2), number(2), number(2)]
   check(format === 1 && kind <= KIND.replace, 'an entry has an unknown format or kind')
   return {
     signature,
+    envelopes,
     hash: sha256(id, content),
     kind,
     version,
@@ -50,7 +53,7 @@ export type Entry = ReturnType<typeof parseEntry>
 export interface StoredDocument {
   readonly id: Buffer
   readonly roster: Entry[]
-  votes: Entry[]
+  checkpoint?: Entry
   log: Entry[]
   /** The blobs, keyed by their hex-encoded hash. */
   readonly blobs: Map<string, Buffer>
@@ -81,6 +84,9 @@ function check(condition: unknown, problem: string): asserts condition {
 const hasSigned = ({ key }: Slot, { hash, signature }: Entry) =>
   isSigned(key, 'waypost/1 document entry', hash, signature)
 
+const needsAdmin = ({ kind }: Pick<Entry, 'kind'>) =>
+  [KIND.invite, KIND.remove, KIND.add].includes(kind)
+
 export class Roster {
   readonly slots: Slot[] = []
   readonly removals: {
@@ -104,7 +110,14 @@ export class Roster {
       )
       if (index === 0) this.#create(id, entry)
       const signer = this.signerOf({ ...entry, version: index || 1 })
-      check(hasSigned(signer, entry), `roster entry ${index} has a wrong signature`)
+
+      // The next round of this loop checks the entry that covers this one.
+      const next = roster[index + 1]
+      const isCovered =
+        entry.signature.length === 0 &&
+        next?.signer === entry.signer &&
+        [entry, next].every(needsAdmin)
+      check(isCovered || hasSigned(signer, entry), `roster entry ${index} has a wrong signature`)
       if (index > 0) this.#change(entry, signer)
     }
   }
@@ -141,26 +154,32 @@ export class Roster {
     return slot
   }
 
-  #change({ kind, version: index, previous, body }: Entry, signer: Slot): void {
+  #change({ kind, version: index, previous, body, envelopes }: Entry, signer: Slot): void {
     const proven = join(previous, uint(2, this.slots.indexOf(signer)), body.subarray(0, -3309))
     const { number, take, list } = fieldsOf(body)
     const present = () => this.slots.filter(({ until }) => until > index)
-    const needsAdmin = kind === KIND.invite || kind === KIND.remove || kind === KIND.add
+    const signedEnvelopes = () => {
+      const isSignedHash = take(32).equals(sha256(...envelopes))
+      check(envelopes.length === 0 || isSignedHash, 'the envelopes have a wrong hash')
+      return envelopes
+    }
     const isAllowed =
-      signer.isInvitation === (kind === KIND.join) && (!needsAdmin || signer.role === ROLE.admin)
+      signer.isInvitation === (kind === KIND.join) &&
+      (!needsAdmin({ kind }) || signer.role === ROLE.admin)
     check(
       kind > KIND.create && isAllowed,
       `slot ${this.slots.indexOf(signer)} may not sign kind ${kind}`,
     )
     if (kind === KIND.invite) {
       const invitation = this.#add(index, number(1), take(RECORD_BYTES), true)
-      invitation.envelope = take().subarray(4)
+      take(4)
+      invitation.envelope = signedEnvelopes()[0]
     } else if (kind === KIND.join) {
       const record = take(RECORD_BYTES)
       for (const slot of present())
         if (slot === signer || slot.id.equals(record.subarray(0, 32))) slot.until = index
       const member = Object.assign(this.#add(index, signer.role, record), {
-        envelope: take(ENVELOPE_BYTES),
+        envelope: signedEnvelopes()[0],
       })
       check(
         isSigned(member.key, 'waypost/1 document join', proven, take()),
@@ -174,7 +193,7 @@ export class Roster {
       )
       signer.until = index
       const member = Object.assign(this.#add(index, signer.role, record), {
-        envelope: take(ENVELOPE_BYTES),
+        envelope: signedEnvelopes()[0],
       })
       check(
         isSigned(member.key, 'waypost/1 document replace', proven, take()),
@@ -183,30 +202,24 @@ export class Roster {
     } else if (kind === KIND.add) {
       const [role, record] = [number(1), take(RECORD_BYTES)]
       for (const slot of present()) if (slot.id.equals(record.subarray(0, 32))) slot.until = index
-      this.#add(index, role, record).envelope = take(ENVELOPE_BYTES)
+      this.#add(index, role, record).envelope = signedEnvelopes()[0]
     } else if (kind === KIND.remove) {
       const ended = list(() => this.slots[number(2)])
       for (const slot of present()) if (ended.includes(slot)) slot.until = index
       this.removals.push({ index, kept: list(() => take(32)), previousKey: take(60) })
-      for (const slot of present()) slot.envelope = take(ENVELOPE_BYTES)
+      const issued = signedEnvelopes()
+      for (const [at, slot] of present().entries()) {
+        slot.envelope = issued[at]
+      }
     } else signer.until = index
   }
 }
 
-function checkVotes(roster: Roster, [one, other]: Entry[]): void {
-  if (one === undefined) return
-  check(other?.version === one.version && other.body.equals(one.body), 'the votes differ')
-  for (const vote of [one, other]) {
-    const voter = roster.signerOf(vote)
-    check(vote.kind === KIND.vote && !voter.isInvitation && !roster.isVoid(vote), 'a vote is void')
-    check(hasSigned(voter, vote), 'a vote has a wrong signature')
-  }
-  const [first, second] = [roster.signerOf(one), roster.signerOf(other)]
-  check(first.role !== ROLE.read || second.role !== ROLE.read, 'both votes were cast by readers')
-  check(
-    first !== second || first.role === ROLE.admin || roster.slots.length === 1,
-    'one writer cast both votes',
-  )
+function checkCheckpoint(roster: Roster, entry: Entry): void {
+  const signer = roster.signerOf(entry)
+  const isByWriter = signer.role !== ROLE.read && !signer.isInvitation
+  check(entry.kind === KIND.checkpoint && isByWriter, 'the checkpoint was not signed by a writer')
+  check(hasSigned(signer, entry), 'the checkpoint has a wrong signature')
 }
 
 /**
@@ -238,12 +251,15 @@ function checkLog(roster: Roster, log: Entry[]): void {
  */
 export function verifiedUpdates(stored: StoredDocument, readKey: Uint8Array): Uint8Array[] {
   const roster = new Roster(stored)
-  checkVotes(roster, stored.votes)
+  const { checkpoint } = stored
+  if (checkpoint !== undefined) {
+    checkCheckpoint(roster, checkpoint)
+  }
   checkLog(roster, stored.log)
   const keys = [readKey]
   for (const { previousKey } of roster.removals.toReversed())
     keys.unshift(unseal(keys[0] as Uint8Array, 'previous key', previousKey))
-  return [...stored.votes.slice(0, 1), ...stored.log].flatMap((entry) => {
+  return [...(checkpoint ? [checkpoint] : []), ...stored.log].flatMap((entry) => {
     const sealed =
       entry.kind === KIND.edit ? entry.body : stored.blobs.get(entry.body.toString('hex', 0, 32))
     const isIntact =
@@ -254,7 +270,7 @@ export function verifiedUpdates(stored: StoredDocument, readKey: Uint8Array): Ui
       return [
         unseal(
           keys[roster.epochOf(entry)] as Uint8Array,
-          entry.kind === KIND.vote ? 'checkpoint' : 'edit',
+          entry.kind === KIND.checkpoint ? 'checkpoint' : 'edit',
           sealed,
         ),
       ]

@@ -1,0 +1,78 @@
+// Tests restoring an earlier version: the edit itself, and the public API in a simulated team.
+
+import { expect, it } from 'vitest'
+import * as Y from 'yjs'
+import { restoringUpdate } from '../../client/documents/restore.ts'
+import { MINUTE, startTeam } from '../sim/clients/team.ts'
+
+function copy(source: Y.Doc): Y.Doc {
+  const doc = new Y.Doc()
+  Y.applyUpdate(doc, Y.encodeStateAsUpdate(source))
+  return doc
+}
+
+const content = (doc: Y.Doc) => ({
+  text: doc.getText('text').toDelta(),
+  map: doc.getMap('map').toJSON(),
+  xml: doc.getXmlFragment('xml').toString(),
+  spam: doc.getArray('spam').toJSON(),
+})
+
+it.each(['edited', 'left out'])('restores nested and formatted content that was %s', (damage) => {
+  const good = new Y.Doc()
+  good.getText('text').insert(0, 'plain and bold')
+  good.getText('text').format(10, 4, { bold: true })
+  good.getMap('map').set('list', Y.Array.from([1, new Y.Map([['done', true]])]))
+  const heading = new Y.XmlElement('h1')
+  heading.setAttribute('id', 'top')
+  heading.insert(0, [new Y.XmlText('Title')])
+  good.getXmlFragment('xml').insert(0, [heading])
+  const expected = content(good)
+
+  const damaged = damage === 'edited' ? copy(good) : new Y.Doc()
+  damaged.getText('text').insert(0, 'spam', { italic: true })
+  damaged.getMap('map').set('list', 'spam')
+  damaged.getXmlFragment('xml').delete(0, damaged.getXmlFragment('xml').length)
+  damaged.getArray('spam').push([1])
+
+  Y.applyUpdate(damaged, restoringUpdate(damaged, copy(good)) as Uint8Array)
+  Y.applyUpdate(good, Y.encodeStateAsUpdate(damaged))
+
+  expect(content(damaged)).toEqual(expected)
+  expect(content(good)).toEqual(expected)
+})
+
+it('an admin previews and restores a version from before a writer erased it', async () => {
+  const team = await startTeam({ vars: { DOCUMENT_CHECKPOINT_ENTRIES: 2 } })
+  const ada = await team.device('ada').open()
+  const bob = await team.device('bob').open()
+  const notes = await ada.run((waypost) => team.sdk.openDocument(waypost, 'notes'))
+  const url = await ada.run(() => notes.members.invite('write'))
+  const bobsNotes = await bob.run((waypost) => team.sdk.openDocument(waypost, url))
+
+  await ada.run(async () => notes.doc.getText().insert(0, 'The plan'))
+  await team.advance(MINUTE)
+  const beforeDamage = new Date(team.world.nowMs)
+
+  for (let round = 0; round < 8; round++) {
+    await bob.run(async () => {
+      const text = bobsNotes.doc.getText()
+      text.delete(0, text.length)
+      text.insert(0, 'spam')
+    })
+    await team.advance(MINUTE / 4)
+  }
+
+  const version = await ada.run(() => notes.versionAt(beforeDamage))
+  expect(`${version.doc.getText()}`).toBe('The plan')
+  expect(version.savedAt.getTime()).toBeLessThan(beforeDamage.getTime())
+  expect(`${notes.doc.getText()}`).toBe('spam')
+  await expect(bob.run(() => bobsNotes.restore(version))).rejects.toMatchObject({
+    code: 'not-allowed',
+  })
+
+  await ada.run(() => notes.restore(version))
+  expect(notes.saved).toBe('edge')
+  await team.until(() => `${bobsNotes.doc.getText()}` === 'The plan')
+  expect(notes.members.list().map(({ role }) => role)).toEqual(['admin', 'write'])
+})
