@@ -129,7 +129,13 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
       channel: (name, options?: ChannelOptions<never>) =>
         this.channels.open(name, options) as never,
       block: (peer, isBlocked = true) => block(this, peer, isBlocked),
-      signOut: (options) => parts.lifecycle?.signOut(this, options) ?? close(),
+      signOut: (options) =>
+        parts.lifecycle?.signOut(this, options) ??
+        close().catch((error) => {
+          if (!options?.discardUnsent) {
+            throw error
+          }
+        }),
       status: () => statusOf(this),
       on: (event, listener) => this.listeners.add(event, listener),
       close,

@@ -81,6 +81,7 @@ export class Replica {
   /** Where the updates being applied came from. Undefined outside of `#apply`. */
   #origin: SyncPeer | 'edge' | undefined
   #sweepAlarm: Alarm | undefined
+  #isClosing = false
   #isClosed = false
   #isDiscarded = false
 
@@ -138,7 +139,7 @@ export class Replica {
         this.isDamaged || this.hasDiverged
           ? undefined
           : unlessThrown(() => Y.encodeStateAsUpdate(doc, device.coverage.stateVector)),
-      apply: (logged) => this.#apply(logged, 'edge'),
+      apply: (logged) => this.#applyLogged(logged),
       live: (frame) => this.#enqueue('in', () => this.#receiveLive(frame)),
       lost: () => this.#enqueue('in', async () => this.#lost()),
       conflictChanged: (hasConflict) => this.peers.setSuspended(hasConflict),
@@ -218,6 +219,7 @@ export class Replica {
    * everything.
    */
   async close(): Promise<void> {
+    this.#isClosing = true
     this.doc.off('update', this.#updated)
     this.doc.off('afterTransaction', this.#detectReaderEdit)
     this.doc.off('beforeTransaction', this.#detectDamageSoon)
@@ -245,6 +247,17 @@ export class Replica {
     this.#apply(updates, 'edge')
     doc.off('beforeObserverCalls', listenIfLocal)
     doc.on('update', this.#updated) // Yjs ignores a listener that it already has.
+  }
+
+  /** A new device's first page is as large as stored content, so it takes the same shortcut. */
+  #applyLogged(updates: readonly Uint8Array[]): void {
+    if (this.doc.store.clients.size > 0 || this.peers.isActive || this.#isClosing) {
+      this.#apply(updates, 'edge')
+      return
+    }
+
+    this.doc.off('update', this.#updated)
+    this.#restore(updates)
   }
 
   #addOwnContent(update: Uint8Array): void {

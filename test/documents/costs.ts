@@ -1,8 +1,8 @@
 // Measures what documents cost at the edge, with real clients in the production-like mode. The
 // meters cover everything that the clients cause, including logins, mailboxes and monitoring.
 //
-//   npm run test:long -- documents --costs idle 500
-//   npm run test:long -- documents --costs typists 30
+//   npx node test/documents/costs.ts idle 500
+//   npx node test/documents/costs.ts typists 30
 
 import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -84,7 +84,7 @@ async function idle(count: number): Promise<void> {
     await pass(60)
     return waypost
   })
-  await measure('An idle hour', () => pass(3_600, 4_000))
+  await measure('An idle hour', () => pass(3_600, 2_000))
   await tab.close()
 }
 
