@@ -4,11 +4,11 @@ import { DAY_MS, KIB, MIB } from '../core/base/units.ts'
 import { integer } from '../core/edge/settings/setting-types.ts'
 
 export const DOCUMENT_BYTES_MAX = /* @__PURE__ */ integer(
-  'Maximum size of a shared document in bytes, including its roster and checkpoint. Further edits stay on their devices with the problem `over-quota`. 0 disables document storage',
+  'Maximum size of a shared document in bytes, including its roster and checkpoint but not its two backups. Further edits stay on their devices with the problem `over-quota`. 0 disables document storage',
   { default: 64 * MIB, min: 0, max: 1024 * MIB },
 )
 export const DOCUMENT_CHECKPOINT_ENTRIES = /* @__PURE__ */ integer(
-  "Number of log entries after which the edge asks a document's members for a checkpoint",
+  "Number of log entries after which the edge asks a writer for a checkpoint. It asks sooner if they take 64 KiB plus a quarter of the last checkpoint's size",
   { default: 500, min: 2, max: 100_000 },
 )
 /**
@@ -47,9 +47,6 @@ export const CHUNK_BYTES = 128 * KIB
  * awareness states are not sent.
  */
 export const LIVE_BYTES_MAX = 64 * KIB
-
-/** The edge waits this long for a member's checkpoint before it asks another member. */
-export const VOTE_TIMEOUT_MS = 60_000
 
 /**
  * If another client's live edit does not appear in the log, a writer appends the edit on that
