@@ -33,7 +33,11 @@ class BackgroundSync {
 
     documents.noteListeners.add(() => this.dispatch({ kind: 'catalogueChanged' }))
     documents.onClosedWithUnsentEdits = () => this.dispatch({ kind: 'closedWithUnsentEdits' })
-    host.edges.on('online', (isOnline) => isOnline && this.dispatch({ kind: 'online' }))
+    host.edges.on('online', (isOnline, hadFailed) => {
+      if (isOnline && hadFailed) {
+        this.dispatch({ kind: 'online' })
+      }
+    })
     host.signal.addEventListener('abort', () => clearTimeout(this.#timer))
     host.extend({
       flush: () => Promise.all([documents.sendNow(), this.#runRound({ isRefresh: false })]),

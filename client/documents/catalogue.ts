@@ -177,7 +177,14 @@ export function syncClosedDocuments(
     let outcome: RoundOutcome = hasBacklog ? 'backlog' : 'done'
     for (const id of ids) {
       documents.host.signal.throwIfAborted()
-      if (!documents.isOpen(id) && !(await syncDocument(documents, id, items.get(id)))) {
+      if (documents.isOpen(id)) {
+        continue
+      }
+
+      const isDone = await syncDocument(documents, id, items.get(id)).catch(
+        documents.host.reportFailure('syncing in the background'),
+      )
+      if (!isDone) {
         outcome = 'failed'
       }
     }

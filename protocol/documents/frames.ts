@@ -24,11 +24,11 @@ const TYPES = {
   upload: 0x82, // The part's index; one part of the next entry's blob.
   download: 0x83, // The seq of a large edit; the part's index (4 bytes).
   sweep: 0x84, // 0; no payload. Makes the edge close unresponsive sockets.
-  // The edge responds to these four with `result` too.
+  barrier: 0x8a, // 0; no payload. Its `result` follows the pages of all entries stored so far.
+  // The edge responds to these three with `result` too.
   downloadCheckpoint: 0x85, // The checkpoint's seq; the part's index (4 bytes).
   appendRun: 0x86, // 0; a list of roster entries, of which only the last is signed.
-  readVersion: 0x8a, // The last seq received, or 0; a date (8 bytes). The result has a VersionPage.
-  barrier: 0x87, // 0; no payload. Its `result` follows the pages of all entries stored so far.
+  readVersion: 0x87, // The last seq received, or 0; a date (8 bytes). The result has a VersionPage.
   // Sent in both directions.
   edit: 0x88, // The sender's address, or 0 when sent to the edge; an encrypted update.
   awareness: 0x89, // Same layout as `edit`.

@@ -273,7 +273,7 @@ it('a client with an older version becomes read-only', async () => {
   body(ada).insert(0, 'new')
   await expect.poll(() => [text(bob), bob.error?.code]).toEqual(['new', 'version-mismatch'])
   body(bob).insert(0, 'old')
-  await bob.close()
+  expect(await codeOf(bob.close())).toBe('unsent-work')
   expect([text(ada), bob.saved]).toEqual(['new', 'memory'])
 })
 

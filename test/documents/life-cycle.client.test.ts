@@ -55,7 +55,7 @@ it("a reader's edit is not stored, and cannot come back through its Y.Doc after 
   const { bob, board, copy } = await share('read')
   body(copy).delete(0, 4)
   expect([copy.error?.code, copy.saved]).toEqual(['read-only', 'memory'])
-  await copy.close()
+  expect(await codeOf(copy.close())).toBe('unsent-work')
   await board.members.add(bob.id, 'write')
   expect(await codeOf(openDocument(bob, board.url, { doc: copy.doc }))).toBe('discarded')
   const again = await openDocument(bob, board.url)
