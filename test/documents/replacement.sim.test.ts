@@ -69,7 +69,7 @@ it.each(['read', 'write', 'admin'] as const)(
     expect(
       opened,
       'the old key has no keys for the new epoch, even with help from the edge',
-    ).toHaveLength(1)
+    ).toEqual([])
     expect(
       replicaOf(await replace(document, bob)).membership.slot,
       'a thief comes too late',

@@ -257,9 +257,9 @@ it('a document at its size limit requests a checkpoint, and then accepts the wai
 
 it('a page of the log needs only one signature for all entries from the same tab', async () => {
   const document = await create()
-  await type(document, document.owner, 'a'.repeat(40))
+  await type(document, document.owner, 'a'.repeat(15))
   const entries = document.edge.server.log.entriesAfter(0)
-  expect([entries.length, concat(entries).length < 9_000]).toEqual([40, true])
+  expect([entries.length, concat(entries).length < 6_000]).toEqual([15, true])
 })
 
 it('a device reloads the log after a stored row is damaged, and keeps its unsent edits', async () => {

@@ -76,4 +76,3 @@ it("opens the mailbox after something else has answered at the edge's address", 
 
   await hasMailbox(ada)
 })
-

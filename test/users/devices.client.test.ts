@@ -170,7 +170,9 @@ it('replaces a device that is offline rather than an older one that is connected
     await send(first.id, token, 'PUT', 'users/me', { device, replaces: [] })
   const kept = [await deviceOf(first), ...offline.slice(1)]
   const fifth = await openUser(edge.url, adaId, 5)
-  const others = (await listDevices(fifth)).filter(({ isCurrent, replacedAt }) => !isCurrent && !replacedAt)
+  const others = (await listDevices(fifth)).filter(
+    ({ isCurrent, replacedAt }) => !isCurrent && !replacedAt,
+  )
   expect(others.map(({ id }) => id).sort()).toEqual(kept.sort())
 })
 

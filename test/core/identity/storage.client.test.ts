@@ -4,7 +4,10 @@
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { DatabaseSync } from 'node:sqlite'
 import { describe, expect, it } from 'vitest'
-import { RECENT_CONNECTIONS_MAX, withDeviceSession } from '../../../client/core/identity/device-session.ts'
+import {
+  RECENT_CONNECTIONS_MAX,
+  withDeviceSession,
+} from '../../../client/core/identity/device-session.ts'
 import { newIdentity, openSuite } from '../../../client/core/identity/identity.ts'
 import { openPersistentIdentity } from '../../../client/core/identity/identity-manager.ts'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'

@@ -325,9 +325,9 @@ describe('an owner of prekeys', () => {
     )
     expect(await judged(more.publication)).toEqual([undefined, 'bundle'])
     await expect(replenish(suite, bob.identity, NOW, NO_PREKEYS)).rejects.toThrow(TypeError)
-    await expect(replenish(suite, bob.identity, NOW + MAIL_PREKEY_MS, first.prekeys)).rejects.toThrow(
-      TypeError,
-    )
+    await expect(
+      replenish(suite, bob.identity, NOW + MAIL_PREKEY_MS, first.prekeys),
+    ).rejects.toThrow(TypeError)
     await expect(makePrekeys(suite, bob.identity, NOW, NO_PREKEYS, 65)).rejects.toThrow(RangeError)
   })
 

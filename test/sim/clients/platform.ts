@@ -51,9 +51,13 @@ export function toyCrypto(sizes = KEY_SIZES): Suite {
         }
       },
     },
-    signatures: { ...signatures, verify(...what) {
-realm().stage.count('signatures verified')
-return delayed(signatures.verify(...what))} },
+    signatures: {
+      ...signatures,
+      verify(...what) {
+        realm().stage.count('signatures verified')
+        return delayed(signatures.verify(...what))
+      },
+    },
   }
 }
 
