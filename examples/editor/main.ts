@@ -58,3 +58,10 @@ notes.on('state', render)
 notes.on('status', render)
 notes.awareness.on('change', render)
 render()
+
+// The browser asks before it closes a page that has the only copy of an edit.
+addEventListener('beforeunload', (event) => {
+  if (notes.saved === 'memory') {
+    event.preventDefault()
+  }
+})

@@ -5,7 +5,7 @@ import { concat, utf8 } from '../../protocol/core/base/bytes.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { EpochKeys, memberRecord, openEpochs } from '../../protocol/documents/crypto/keys.ts'
 import type { LogEntry } from '../../protocol/documents/entry.ts'
-import { KEY_ENVELOPE_BYTES, type RosterSlot } from '../../protocol/documents/roster.ts'
+import type { RosterSlot } from '../../protocol/documents/roster.ts'
 import { Members } from './members.ts'
 
 const members = new Members('document keys')
@@ -19,7 +19,8 @@ it('opens an envelope only for the member, the role and the place in the roster 
   const slot = bob.slot as Required<RosterSlot>
   const opens = async (changes: Partial<RosterSlot>) =>
     (await openEpochs(suite, bob.roster, { ...slot, ...changes }, bob.self)).length > 0
-  const elsewhere = { ...slot.envelope, previous: bob.roster.hashAt(1) }
+  const elsewhere = { ...slot.envelope, version: 1 }
+  bob.roster.setEnvelopes(1, [bob.roster.envelopeAt(slot.envelope) as Uint8Array])
   const results = [
     {},
     { role: 'write' as const },
@@ -40,17 +41,18 @@ it('refuses a replacement in which another member has exchanged the envelope, or
   )
   const proof = entry.body.subarray(-SIZES.signature)
   const exchanged = concat([
-    entry.body.subarray(0, -KEY_ENVELOPE_BYTES - proof.length),
-    envelope,
+    entry.body.subarray(0, -SIZES.hash - proof.length),
+    await suite.hash.sha256(envelope),
     proof,
   ])
   const entries = [
     entry,
     await bob.sign('replace', exchanged),
     await eve.sign('replace', entry.body),
+    { ...entry, envelopes: [envelope] },
   ]
   const changes = await Promise.all(entries.map((each) => ada.signatures.verifyChange(each)))
-  expect(changes.map(Boolean)).toEqual([true, false, false])
+  expect(changes.map(Boolean)).toEqual([true, false, false, false])
 })
 
 it("a reader opens a writer's signed live edit, and nobody opens one from a reader", async () => {

@@ -16,7 +16,6 @@ import {
 import { DOCUMENT_MEMBERS_MAX } from '../../protocol/documents/limits.ts'
 import {
   DocumentRoster,
-  KEY_ENVELOPE_BYTES,
   REPLACEMENTS_MAX,
   type RosterSlot,
 } from '../../protocol/documents/roster.ts'
@@ -29,7 +28,7 @@ const [signingKey, sealingKey] = [
 const record = (member: number, access = member) =>
   encodeMemberRecord({ id: idOf(member), signingKey, sealingKey, accessHash: idOf(access) })
 const roleByte = (role: DocumentRole) => Uint8Array.of(ROLES.indexOf(role))
-const ENVELOPE = new Uint8Array(KEY_ENVELOPE_BYTES)
+const ENVELOPES_HASH = new Uint8Array(SIZES.hash)
 const PROOF = new Uint8Array(SIZES.signature)
 const PREVIOUS_KEY = new Uint8Array(SIZES.nonce + SIZES.aeadKey + SIZES.tag)
 
@@ -40,17 +39,17 @@ const add = (member: number, role: DocumentRole): Draft => [
   'add',
   roleByte(role),
   record(member),
-  ENVELOPE,
+  ENVELOPES_HASH,
 ]
 const invite = (member: number, role: DocumentRole): Draft => [
   'invite',
   roleByte(role),
   record(member),
   Uint8Array.of(0, 0, 0, 9),
-  ENVELOPE,
+  ENVELOPES_HASH,
 ]
-const join = (member: number): Draft => ['join', record(member), ENVELOPE, PROOF]
-const replace = (member: number): Draft => ['replace', record(member), ENVELOPE, PROOF]
+const join = (member: number): Draft => ['join', record(member), ENVELOPES_HASH, PROOF]
+const replace = (member: number): Draft => ['replace', record(member), ENVELOPES_HASH, PROOF]
 const LEAVE: Draft = ['leave']
 
 class Roster extends DocumentRoster {
@@ -63,7 +62,13 @@ class Roster extends DocumentRoster {
       previous: this.hashAt(version),
       body: concat(body),
     }
-    return { ...fields, content: NO_BYTES, signature: NO_BYTES, hash: idOf(1_000 + version) }
+    return {
+      ...fields,
+      content: NO_BYTES,
+      signature: PROOF,
+      envelopes: [],
+      hash: idOf(1_000 + version),
+    }
   }
 
   accepts(signer: number, draft: Draft): boolean {
@@ -81,10 +86,7 @@ class Roster extends DocumentRoster {
   removal(slots: readonly number[], retained: readonly Uint8Array[] = []): Draft {
     const writer = new Writer().u16(slots.length)
     for (const slot of slots) writer.u16(slot)
-    const envelopes = this.active
-      .filter(({ number }) => !slots.includes(number))
-      .map(() => ENVELOPE)
-    return ['remove', writer.u16(retained.length).done(), ...retained, PREVIOUS_KEY, ...envelopes]
+    return ['remove', writer.u16(retained.length).done(), ...retained, PREVIOUS_KEY, ENVELOPES_HASH]
   }
 
   rotate(...removed: number[]): this {
@@ -112,6 +114,7 @@ describe('who may change the roster', () => {
     replace(9),
     LEAVE,
     ['edit'],
+    ['checkpoint'],
   ]
   const allowed = (roster: Roster, signer: number) =>
     drafts(roster).flatMap((draft) => (roster.accepts(signer, draft) ? [draft[0]] : []))
@@ -145,7 +148,9 @@ describe('who may change the roster', () => {
   })
 
   it("a new member cannot copy another member's access hash", () => {
-    expect(team().accepts(INVITATION, ['join', record(9, READER), ENVELOPE, PROOF])).toBe(false)
+    expect(team().accepts(INVITATION, ['join', record(9, READER), ENVELOPES_HASH, PROOF])).toBe(
+      false,
+    )
   })
 })
 
@@ -156,7 +161,7 @@ describe('invitations and additions', () => {
     expect(numbers(roster.members)).toEqual([0, 1, 2])
     roster.append(INVITATION, join(9))
     expect(numbers(roster.active)).toEqual([0, 1, 2, 4])
-    const envelope = { epoch: 0, previous: roster.hashAt(4), bytes: ENVELOPE }
+    const envelope = { epoch: 0, version: 4, index: 0, hash: ENVELOPES_HASH }
     expect(roster.find(idOf(9))).toMatchObject({ role: 'write', since: 5, envelope })
     expect(roster.accepts(INVITATION, join(10))).toBe(false)
   })
@@ -252,7 +257,7 @@ describe('removals', () => {
       1, 0, 0, 1, 1,
     ])
     expect(roster.slots.map(({ envelope }) => envelope?.epoch)).toEqual([1, 0, 1, 1])
-    expect(roster.slots[READER]?.envelope?.previous).toEqual(roster.hashAt(4))
+    expect(roster.slots[READER]?.envelope).toMatchObject({ version: 4, index: 1 })
     expect(numbers(roster.active)).toEqual([0, 2, 3])
   })
 
@@ -286,13 +291,13 @@ describe('removals', () => {
   })
 })
 
-describe('edits and votes', () => {
-  it('writers and admins may edit, and all members may vote', () => {
+describe('edits and checkpoints', () => {
+  it('only writers and admins may sign them', () => {
     const roster = team()
     const signers = (kind: EntryKind) =>
       [0, 1, 2, 3, 4].filter((slot) => roster.allows(roster.entry(slot, [kind])))
-    const kinds = ['edit', 'largeEdit', 'vote', 'leave'] as const
-    expect(kinds.map(signers)).toEqual([[0, 1], [0, 1], [0, 1, 2], []])
+    const kinds = ['edit', 'largeEdit', 'checkpoint', 'leave'] as const
+    expect(kinds.map(signers)).toEqual([[0, 1], [0, 1], [0, 1], []])
   })
 
   it('an entry counts only at a version that exists and includes its signer', () => {
@@ -302,32 +307,6 @@ describe('edits and votes', () => {
     expect(versions(WRITER)).toEqual([2, 3, 4])
     expect(versions(ADMIN)).toEqual([1, 2, 3, 4, 5])
   })
-
-  it('a checkpoint needs an admin, or a writer and another member, or the only slot', () => {
-    const roster = team().append(ADMIN, add(4, 'read'))
-    const confirm = (slots: number[], of = roster) =>
-      of.confirms(of.entry(slots[0]!, ['vote']), of.entry(slots[1]!, ['vote']))
-    for (const slots of [
-      [ADMIN, ADMIN],
-      [WRITER, READER],
-      [READER, WRITER],
-    ])
-      expect(confirm(slots)).toBe(true)
-    for (const slots of [
-      [WRITER, WRITER],
-      [READER, 4],
-      [WRITER, INVITATION],
-    ])
-      expect(confirm(slots)).toBe(false)
-    expect(confirm([0, 0], new Roster().append(0, create('write')))).toBe(true)
-  })
-
-  it('both must be votes, for the same checkpoint and at the same version', () => {
-    const roster = team()
-    const vote = roster.entry(ADMIN, ['vote'])
-    for (const change of [{ kind: 'edit' as const }, { version: 3 }, { body: ZERO_HASH }])
-      expect(roster.confirms(vote, { ...vote, ...change })).toBe(false)
-  })
 })
 
 describe('rewinding', () => {
@@ -336,6 +315,14 @@ describe('rewinding', () => {
     const roster = earlier().append(INVITATION, join(9))
     expect([roster.rewind(6), roster.rewind(6)]).toEqual([true, false])
     expect(roster).toEqual(earlier())
+  })
+
+  it('keeps the entry whose signature covers the last removal', () => {
+    const roster = team().rotate(READER).append(ADMIN, add(9, 'read')).append(WRITER, LEAVE)
+    Object.assign(roster.entries[4] as LogEntry, { signature: NO_BYTES })
+
+    roster.rewind(0)
+    expect(roster.version).toBe(6)
   })
 
   it('stops at the creation or at the last removal', () => {

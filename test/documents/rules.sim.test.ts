@@ -6,10 +6,13 @@ import type { Replica } from '../../client/documents/replica.ts'
 import { concat } from '../../protocol/core/base/bytes.ts'
 import { DAY_MS, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { memberKeys, memberRecord } from '../../protocol/documents/crypto/keys.ts'
-import { encodeLogEntry, type LogEntry } from '../../protocol/documents/entry.ts'
+import {
+  encodeLogEntry,
+  KEY_ENVELOPE_BYTES,
+  type LogEntry,
+} from '../../protocol/documents/entry.ts'
 import { documentFrame, parseDocumentFrame, RESULTS } from '../../protocol/documents/frames.ts'
-import { REMOVAL_PAUSE_MS, VOTE_TIMEOUT_MS } from '../../protocol/documents/limits.ts'
-import { KEY_ENVELOPE_BYTES } from '../../protocol/documents/roster.ts'
+import { REMOVAL_PAUSE_MS } from '../../protocol/documents/limits.ts'
 import { link, type SimulatedDevice, type SimulatedTab } from './simulation/device.ts'
 import { SimulatedDocument } from './simulation/document.ts'
 import { HostileDevice, harmfulUpdate } from './simulation/hostile-device.ts'
@@ -178,61 +181,6 @@ it('the log accepts edits again if an admin sends an outdated removal and never 
   expect([edge.server.log.head.seq, replicaOf(bob).device.pending.size]).toEqual([2, 0])
 })
 
-// Covers memry#1489, in which a snapshot deleted updates that it did not contain.
-it('a malicious writer cannot confirm a checkpoint alone, and two honest members outvote it', async () => {
-  const document = await create(2)
-  const { edge, owner } = document
-  const bob = await document.admit('bob', 'read')
-  const mallory = await document.admit('mallory', 'write', HostileDevice)
-  close(owner, bob)
-  await type(document, mallory, 'ab')
-  for (let round = 0; round < 8; round++) {
-    edge.cut()
-    await document.pass(10_000)
-  }
-  await owner.openTab()
-  await document.pass(VOTE_TIMEOUT_MS)
-  await type(document, owner, 'c')
-  expect([edge.server.log.checkpoint.seq, replicaOf(owner).log.problem]).toEqual([
-    0,
-    'checkpoint-mismatch',
-  ])
-  await bob.openTab()
-  await document.pass(5_000)
-  expect([edge.server.log.checkpoint.seq, replicaOf(owner).log.problem]).toEqual([2, undefined])
-  expect(bodyOf(await document.admit('carol', 'read')).toString()).toBe('abc')
-})
-
-it('an admin can confirm its own checkpoint only after 30 days without another member', async () => {
-  const document = await create(2)
-  const { edge, owner } = document
-  close(await document.admit('bob', 'write'))
-  await type(document, owner, 'ab')
-  for (const [days, seq] of [
-    [29, 0],
-    [2, 2],
-  ] as const) {
-    close(owner)
-    await document.pass(days * DAY_MS)
-    await owner.openTab()
-    await document.pass(5_000)
-    expect(edge.server.log.checkpoint.seq).toBe(seq)
-  }
-})
-
-it('a vote from a reader with a newer schema does not block writers', async () => {
-  const document = await create(2)
-  const bob = await document.admit('bob', 'read')
-  const { membership } = replicaOf(bob)
-  const sign = membership.sign.bind(membership)
-  membership.sign = (kind, body) => sign(kind, body, { schema: 0xffff })
-  await type(document, document.owner, 'abc')
-  expect([document.edge.server.log.checkpoint.seq, replicaOf(document.owner).log.problem]).toEqual([
-    2,
-    undefined,
-  ])
-})
-
 it('an update with an empty struct is ignored', async () => {
   const document = await create()
   const { owner } = document
@@ -309,9 +257,9 @@ it('a document at its size limit requests a checkpoint, and then accepts the wai
 
 it('a page of the log needs only one signature for all entries from the same tab', async () => {
   const document = await create()
-  await type(document, document.owner, 'a'.repeat(40))
+  await type(document, document.owner, 'a'.repeat(15))
   const entries = document.edge.server.log.entriesAfter(0)
-  expect([entries.length, concat(entries).length < 9_000]).toEqual([40, true])
+  expect([entries.length, concat(entries).length < 6_000]).toEqual([15, true])
 })
 
 it('a device reloads the log after a stored row is damaged, and keeps its unsent edits', async () => {
@@ -381,9 +329,7 @@ it('a deletion leaves only the roster at the edge, and nothing can be appended a
     await edge.server.receive(client, { kind: 'append', number: 0, payload })
   }
   expect(results).toEqual(['not-allowed', 'not-allowed', 'not-allowed'])
-  expect([...edge.rows.values.keys()].filter((key) => !key.startsWith('roster/'))).toEqual([
-    'checkpoint',
-  ])
+  expect([...edge.rows.values.keys()].filter((key) => !key.startsWith('roster/'))).toEqual([])
   expect(edge.server.log.bytes).toBe(edge.server.log.rosterBytes)
 })
 

@@ -11,6 +11,7 @@ import { connect, type NodeOptions } from '../../client/node.ts'
 import { type Access, createToken } from '../../client/token.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
+import { closeDiscarding } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { TOKEN_SECRET, withAccess } from '../support/tokens.ts'
 import { body, rawSocket, saved, shows, text } from './helpers.ts'
@@ -23,7 +24,7 @@ afterAll(() => edge.stop())
 
 async function client(options: NodeOptions) {
   const waypost = await connect(edge.url, { relayOnly: true, ...options })
-  onTestFinished(() => waypost.close())
+  onTestFinished(() => closeDiscarding(waypost))
   return waypost
 }
 

@@ -34,7 +34,8 @@ export async function downloadByUrl(edge: string, link: string) {
   const issuedIn = before.roster[Math.max(from, removals.at(-1)?.index ?? 0)]
   const keys = invitation.openEnvelope(envelope as Buffer, issuedIn?.previous as Buffer, role)
   const previous = before.roster.at(-1)?.hash as Buffer
-  const claim = join(member.record, member.envelopeOf(keys, previous, role))
+  const ownEnvelope = member.envelopeOf(keys, previous, role)
+  const claim = join(member.record, sha256(ownEnvelope))
   const proof = member.sign('waypost/1 document join', join(previous, uint(2, slot), claim))
   const header = join(
     Uint8Array.of(1, KIND.join),
@@ -45,7 +46,7 @@ export async function downloadByUrl(edge: string, link: string) {
   )
   const content = join(header, claim, proof)
   const signature = invitation.sign('waypost/1 document entry', sha256(id, content))
-  await invited.append(join(uint(2, signature.length), signature, content))
+  await invited.append(join(uint(2, signature.length), signature, uint(2, 1), ownEnvelope, content))
   using socket = await openSocket(edge, id, member)
   return { stored: await socket.readAll(), readKey: keys.subarray(0, 32) }
 }
@@ -57,9 +58,14 @@ if (import.meta.main) {
     : downloadByPassword(edge, nameOrUrl, password))
   const doc = new Y.Doc()
   for (const update of verifiedUpdates(stored, readKey)) Y.applyUpdate(doc, update)
-  const { roster, votes, log } = stored
+  const { roster, checkpoint, log } = stored
   const body = doc.getText('body').toString()
   console.log(
-    JSON.stringify({ roster: roster.length, votes: votes.length, edits: log.length, body }),
+    JSON.stringify({
+      roster: roster.length,
+      hasCheckpoint: checkpoint !== undefined,
+      edits: log.length,
+      body,
+    }),
   )
 }
