@@ -32,7 +32,7 @@ async function startCrowd(size: number) {
 
 it('eight typists append little more than one would, even if their leader crashes', async () => {
   const { document, writers, type, readLog } = await startCrowd(8)
-  const [leader, ...others] = writers as [SimulatedDevice, ...SimulatedDevice[]]
+  const [leader, ...others] = writers.toReversed() as [SimulatedDevice, ...SimulatedDevice[]]
 
   await type([leader], 1)
   await type(writers, 20)

@@ -288,7 +288,12 @@ export class Workload {
 
   async close(): Promise<void> {
     this.pause()
-    await this.#waypost.close()
+    // A guest that closes during an outage loses edits, none of which was reported as saved.
+    await this.#waypost.close().catch((error) => {
+      if (error.code !== 'unsent-work') {
+        throw error
+      }
+    })
   }
 
   #uses(...activities: readonly Activity[]): boolean {
