@@ -96,6 +96,10 @@ export function apiOf(
       return document.saved
     },
     members: handle.guard({ ...document.members }, { add: 2, invite: 1, remove: 1 }),
+    ...handle.guard(
+      { versionAt: document.versionAt.bind(document), restore: document.restore.bind(document) },
+      { versionAt: 1, restore: 1 },
+    ),
     // This is not guarded, so that it shares the time that `close()` gives the last edits.
     async sync(options) {
       handle.signal.throwIfAborted()

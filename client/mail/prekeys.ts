@@ -115,7 +115,7 @@ export class PrekeyPublisher {
 
   /** Returns what to publish, or undefined if the mailbox has enough fresh prekeys. */
   async #prepare(stock: MailboxStock): Promise<Publication | undefined> {
-    if (isRotationDue(this.#state.prekeys.signed[0]())) {
+    if (isRotationDue(this.#state.prekeys.signed[0], this.#state.dateMs())) {
       return this.#generate(makePrekeys, MAIL_ONE_TIME_MAX)
     }
 

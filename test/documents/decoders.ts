@@ -12,7 +12,13 @@ import {
   readMemberRecord,
   readRole,
 } from '../../protocol/documents/entry.ts'
-import { parseDocumentFrame, parsePage, parseRead } from '../../protocol/documents/frames.ts'
+import {
+  ENTRY_LIST,
+  parseDocumentFrame,
+  parsePage,
+  parseRead,
+  VERSION_PAGE,
+} from '../../protocol/documents/frames.ts'
 import { DocumentRoster } from '../../protocol/documents/roster.ts'
 import { SHARE } from '../../protocol/documents/shares.ts'
 import { type Decoders, ofCodec, ofText, rejectingWith, unlessEmpty } from '../support/decoder.ts'
@@ -42,6 +48,7 @@ function rosterAfter(bytes: Uint8Array) {
       version,
       previous: roster.hashAt(version),
       body,
+      envelopes: [] as readonly Uint8Array[],
       hash: new Uint8Array(32).fill(version),
     } as LogEntry
     const change = roster.check(entry)
@@ -60,7 +67,13 @@ export const decoders: Decoders = {
       return [readRole(from), readMemberRecord(from)]
     },
   },
-  'protocol/documents/frames.ts': { parseDocumentFrame, parseRead, parsePage },
+  'protocol/documents/frames.ts': {
+    parseDocumentFrame,
+    parseRead,
+    parsePage,
+    entryList: ofCodec(ENTRY_LIST),
+    versionPage: ofCodec(VERSION_PAGE),
+  },
   'protocol/documents/roster.ts': { roster: rosterAfter },
   'protocol/documents/shares.ts': { share: ofCodec(SHARE) },
   'client/documents/document-access.ts': {

@@ -21,12 +21,12 @@ await members.publish(await ada.remove(undefined, 0))
 
 const keys = ada.keys as EpochKeys
 const update = utf8('an update')
-const checkpoint = await keys.sealCheckpoint(update)
+const checkpoint = await keys.seal('checkpoint', update)
 const name = { hash: await members.suite.hash.sha256(checkpoint), length: checkpoint.length }
 const contents = {
   edit: encodeLogEntry(await ada.sign('edit', await keys.seal('edit', update))),
   checkpoint,
-  vote: encodeLogEntry(await successor.sign('vote', blobBody(name, LOG_START))),
+  checkpointEntry: encodeLogEntry(await ada.sign('checkpoint', blobBody(name, LOG_START))),
   liveForWriters: await keys.sealLive(update, false),
   liveForReaders: await keys.sealLive(update, true),
 }
@@ -41,14 +41,14 @@ it('matches the golden bytes of the roster', () => {
     ada.roster.entries.map((entry) => `${entry.kind} ${digest(encodeLogEntry(entry))}`),
   ).toMatchInlineSnapshot(`
     [
-      "create 6616 a2ccfb92926928f7c78c743091f486cf289c98c8055e722248ab6f038fe5d9ed 0ced62fd643559234faa255d3bd269ae..320c1c1a5bb04511",
-      "invite 7788 9d95e2a271044fdad114ae3eeeec339b6662246cfa91b7b3f10ca1ecc1b1259c 0cedcddb8f89b4e697a77a2db14b4092..57ad1b09ee0fcec3",
-      "join 11092 f3b19e28a3081f8cf1c2434e89bfb41d433ac3f9af44e35531734d333ccde9f5 0cedb1bf16e7543b835784c5f11e9d4c..0000040a0c151821",
-      "add 7784 5a45f45347db182965d2f61eb9dcbebdefa4b7e5915d3d47c6f4f02eca956456 0ced5bad23621d6b3593d72adbd262bd..c168f59acc1e318a",
-      "replace 11092 cfb813c4afa1d4c7dfa4e0adf2342fd6502879d628b2a6ed44568244107f06f3 0cedc6fc2d4670f56b37e1e4dc99bb36..00000a1015171f23",
-      "remove 5815 361a848dab4179ab382ed19be478e3aefa610a97e934439affbdb06a644843c8 0ced0085a7e4f922ad6be87bf13f9ee7..8da03ecf573f825e",
-      "leave 3351 cd1372e85d61be46db50920f4a725ba447352366aff9663c826da94024b5f56d 0cedddd2eead2987c0aed8e02091a015..59bd354f3e1e8a01",
-      "add 11093 d2ee0998e7cf2571a2ce08c54b4003152766d14e7ff63bb9705ece0047d0e690 0ced91127651bb5e11ab6cec2a6ab510..0000060d161b2229",
+      "create 6618 00d931fca5cedc8e14783086cb95b01563683a14794e63216e32e12f68b29562 0ced62fd643559234faa255d3bd269ae..320c1c1a5bb04511",
+      "invite 6622 a9522e7a6171a050496008e05b2f949173f86b0270a5027d59028e6742de9331 0ced579bdd9048d5f1dc2a891b62cad7..9d4b1830cb473f90",
+      "join 9926 e07d634ae53d263fd06fd7d202251495ee3047bd038fa36996038aae1b19350f 0ced85e8ca0dd7fcfbcaf5b75d48ca7b..000003080d131b23",
+      "add 6618 4d2676b3ec9c4f02b0c504337a71350b95476a071e1bb6a4e8185233046c1fac 0ced07a08580912d501a3bfcf9c96770..3824aed9cf4bf631",
+      "replace 9926 aa1edb1337690734cb83c93f5e83b9cbe7531118d8c20aca88a1968613289c12 0ced0df11285a9674d34de01f3069177..0000050b10171e27",
+      "remove 5849 3f23fcbb68af92b333d093fa82f267100b3112430b83ac5076468bcbdb097333 0cedf38253ffa4a6862e29b9ac5bfed9..b22f4b9c37e8a610",
+      "leave 3353 448881fa35b261e0d940de6dc1106512ffbbd09818920b71d0cec5206a5991b7 0ced28305d0e2baa006193712aac68fe..4ce6631495301293",
+      "add 11127 05c10ccf70eaedf35181ba8213d5e5fab9ef2f428cac668a51323baa6e8da50e 0ced0cfa3cef9dd5e0c68d90d3a674c8..0000090e14181f24",
     ]
   `)
 })
@@ -58,11 +58,11 @@ it('matches the golden bytes of the content', () => {
     Object.entries(contents).map(([what, bytes]) => `${what} ${digest(bytes)}`),
   ).toMatchInlineSnapshot(`
     [
-      "edit 3388 23e5c7b5464ef0331fe21aeb5942dd0ee97c82d07d28bfac5b23b83a0c5fcea8 0ced59adb3020145c68be19c87547293..882a332db7596d79",
-      "checkpoint 37 7516d90600be931f4dcbf4570c75537773f07ef43b4c37ec5eae2b54845e472e 28a62eb9bdbb427f9c76a5731502f1ec..f6893ce0515c49fa",
-      "vote 3423 485d920d7b957546ee86dc7e951022ec10b252260cc43dafd7391bdf15a3264c 0ced0caa41974f089781adfcaaa81214..0000000000000000",
-      "liveForWriters 54 109da6c8efd53984b22dabcd741d2b6822855bffa9b79771f5c1e51542c68060 00b8a9df17159b02cbe2205d2c6860f1..89f127d94e28446b",
-      "liveForReaders 118 8c3722036282bb7f28ed98b4d54a40d30390c81a02c62e817b331d87697f72ad 40a5da58cfd40cc2f9a237fed34aaf4f..95d98448143c3b58",
+      "edit 3390 6a8dbbd4711663301afbf70f660652faf97c883f4ac3458d6ec8e5fb6c694b2c 0ced248b39c7b47ebdd3bdba44be9c86..f7283b5e5b05b27d",
+      "checkpoint 37 3cc3b8dd3ebe95a96a6aa7f19df095d1d20ef710d570583c47d1a4308d7fa423 6581b7fc03594406a3374b2a92fac66b..4ae2ca16a371b901",
+      "checkpointEntry 3425 a213d35ca2af78cb88e21d0e2938d56c1b62026f24d6063569e848fd363c9f05 0cedf53dc17e09a2c4dc821ded057633..0000000000000000",
+      "liveForWriters 54 6a7d1ccf50c1ff8056d0c82415a9292f0ceb70770dc7758ac68918fc49439fbe 004c9c9db2d43404e5880546a8ecce17..95d98448143c3b58",
+      "liveForReaders 118 5e92f1b3aba8c773dae1a2a7d54ababce55ea0a4ab1a6c76844a68ae635cd7a1 401185b38ba06f95e03512225585968c..f79d5260d5441f2a",
     ]
   `)
 })

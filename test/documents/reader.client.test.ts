@@ -5,10 +5,11 @@ import { execFile } from 'node:child_process'
 import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { afterAll, beforeAll, expect, it } from 'vitest'
+import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import * as Y from 'yjs'
 import { hostOf } from '../../client/core/index.ts'
 import { openDocument, type SharedDocument } from '../../client/documents/index.ts'
+import { LogContent } from '../../client/documents/log-content.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
 import { openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -52,7 +53,7 @@ it('the independent reader can read the checkpoint of a password-protected docum
   await append(bob, ' two')
   await expect
     .poll(() => runReader('plän', 'ﬁve'))
-    .toMatchObject({ roster: 1, votes: 2, body: 'one two' })
+    .toMatchObject({ roster: 1, hasCheckpoint: true, body: 'one two' })
 })
 
 it('the independent reader joins by invitation, reads across a key rotation, and rejects forged data', async () => {
@@ -67,8 +68,15 @@ it('the independent reader joins by invitation, reads across a key rotation, and
   await ada.members.add(guest.id, 'admin')
   await ada.members.remove(guest.id)
   await append(ada, ', by Ada')
+  // Without a checkpoint, the large edit stays in the log.
+  using _ = vi.spyOn(LogContent.prototype, 'appendCheckpoint').mockResolvedValue('stale')
   await append(ada, '.'.repeat(200_000))
-  expect(await runReader(link)).toEqual({ roster: 7, votes: 0, edits: 3, body: text(ada) })
+  expect(await runReader(link)).toEqual({
+    roster: 7,
+    hasCheckpoint: false,
+    edits: 3,
+    body: text(ada),
+  })
 
   const { stored, readKey } = await downloadByUrl(edge.url, await ada.members.invite('read'))
   const reading = (changes: Partial<StoredDocument>) => () =>

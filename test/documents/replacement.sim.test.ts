@@ -14,15 +14,13 @@ import {
 import {
   type DocumentRole,
   encodeMemberRecord,
+  KEY_ENVELOPE_BYTES,
   type LogEntry,
   parseLogEntry,
+  ZERO_HASH,
 } from '../../protocol/documents/entry.ts'
 import { documentFrame, RESULTS } from '../../protocol/documents/frames.ts'
-import {
-  KEY_ENVELOPE_BYTES,
-  REPLACEMENTS_MAX,
-  type RosterSlot,
-} from '../../protocol/documents/roster.ts'
+import { REPLACEMENTS_MAX, type RosterSlot } from '../../protocol/documents/roster.ts'
 import { link, SimulatedDevice, type SimulatedTab } from './simulation/device.ts'
 import { SimulatedDocument } from './simulation/document.ts'
 
@@ -71,7 +69,7 @@ it.each(['read', 'write', 'admin'] as const)(
     expect(
       opened,
       'the old key has no keys for the new epoch, even with help from the edge',
-    ).toHaveLength(1)
+    ).toEqual([])
     expect(
       replicaOf(await replace(document, bob)).membership.slot,
       'a thief comes too late',
@@ -141,7 +139,7 @@ it("the thief of an admin's key cannot outlast the replacement by putting its ow
   const { sealingKey } = await memberRecord(document.suite, thief)
   const cysSlot = () => roster.find(cy.access.self.id) as RosterSlot
   const record = encodeMemberRecord({ ...cysSlot(), sealingKey })
-  const body = concat([Uint8Array.of(0), record, new Uint8Array(KEY_ENVELOPE_BYTES)])
+  const body = concat([Uint8Array.of(0), record, ZERO_HASH])
   const entries = [await stolen.membership.sign('add', body)]
   document.changeRoster(stolen, async () => entries.pop())
   await document.pass(10_000)
@@ -161,7 +159,7 @@ it('a reader who replaces its key learns no write key, and can remove nobody', a
   ada.kill(...ada.tabs)
   const { membership } = replicaOf(await replace(document, bob))
   expect([roster.epoch, roster.needsNewKeys, membership.slot?.role]).toEqual([0, true, 'read'])
-  const rotation = concat([new Uint8Array(64), new Uint8Array(2 * KEY_ENVELOPE_BYTES)])
+  const rotation = concat([new Uint8Array(64), ZERO_HASH])
   expect(roster.check(await membership.sign('remove', rotation))).toBeUndefined()
   await ada.openTab()
   await document.pass(10_000)

@@ -10,12 +10,13 @@ import {
   type EntryKind,
   encodeLogEntry,
   encodeMemberRecord,
+  KEY_ENVELOPE_BYTES,
   LOG_START,
   type LogEntry,
   type MemberRecord,
   ZERO_HASH,
 } from '../../protocol/documents/entry.ts'
-import { DocumentRoster, KEY_ENVELOPE_BYTES } from '../../protocol/documents/roster.ts'
+import { DocumentRoster } from '../../protocol/documents/roster.ts'
 import { SEALING_KEY_CONTEXT } from '../../protocol/users/directory.ts'
 import { suiteOf } from '../core/crypto/suites.ts'
 
@@ -28,6 +29,7 @@ const member = async () => {
 const [ada, bob, eve] = [await member(), await member(), await member()]
 const SALT = suite.random(32)
 const ENVELOPE = new Uint8Array(KEY_ENVELOPE_BYTES)
+const ENVELOPE_HASH = await suite.hash.sha256(ENVELOPE)
 const [READ, WRITE, ADMIN] = [Uint8Array.of(0), Uint8Array.of(1), Uint8Array.of(2)]
 const id = await documentId(suite.hash, ada.id, SALT)
 
@@ -55,7 +57,7 @@ const creation = (record: MemberRecord, salt = SALT) => [ADMIN, encodeMemberReco
 const addition = (role: Uint8Array, record: MemberRecord, proof: Uint8Array = NO_BYTES) => [
   role,
   encodeMemberRecord(record),
-  ENVELOPE,
+  ENVELOPE_HASH,
   proof,
 ]
 const invitation = (record: MemberRecord) =>
@@ -108,7 +110,7 @@ it("does not take a cancelled invitation as evidence of an identity's sealing ke
   await append(await sign(ada, 0, 'create', creation(ada.record)))
   await append(await sign(ada, 0, 'invite', invitation(forged)))
   await append(
-    await sign(ada, 0, 'remove', [Uint8Array.of(0, 1, 0, 1, 0, 0), previousKey, ENVELOPE]),
+    await sign(ada, 0, 'remove', [Uint8Array.of(0, 1, 0, 1, 0, 0), previousKey, ENVELOPE_HASH]),
   )
   expect(await accepts(await sign(ada, 0, 'add', addition(READ, forged)))).toBe(false)
   expect(await accepts(await sign(ada, 0, 'add', addition(READ, bob.record, bob.proof)))).toBe(true)
@@ -154,6 +156,43 @@ it('lets a signature cover only the earlier entries of the same signer', async (
   expect(
     await signatures.verify([unsigned, { ...next, signature: new Uint8Array(SIZES.signature) }]),
   ).toBe(false)
+})
+
+it("accepts an unsigned change only if the same admin's next change covers it", async () => {
+  const { sign, signatures } = team
+  const signed = await sign(ada, 0, 'invite', invitation(newcomer.record))
+  const unsigned = { ...signed, signature: NO_BYTES }
+  const acceptsWith = async (...rest: LogEntry[]) =>
+    (await signatures.verifyChange(unsigned, [unsigned, ...rest])) !== undefined
+
+  const next = await sign(ada, 0, 'remove', [], signed.hash)
+  expect(await acceptsWith(next)).toBe(true)
+  expect(await acceptsWith()).toBe(false)
+
+  for (const other of [
+    { ...next, signature: NO_BYTES },
+    await sign(ada, 0, 'remove', [], ZERO_HASH),
+    await sign(ada, 0, 'checkpoint', [], signed.hash),
+    await sign(ada, 1, 'remove', [], signed.hash),
+    await sign(bob, 0, 'remove', [], signed.hash),
+    await sign(bob, 1, 'remove', [], signed.hash),
+  ]) {
+    expect(await acceptsWith(other)).toBe(false)
+  }
+})
+
+it('accepts only the envelopes that were signed, and one for each recipient', async () => {
+  const { sign, accepts, signatures } = team
+  const body = invitation(newcomer.record)
+  const entry = await sign(ada, 0, 'invite', body)
+  expect(await accepts({ ...entry, envelopes: [ENVELOPE] })).toBe(true)
+  expect(await accepts({ ...entry, envelopes: [ENVELOPE.with(0, 1)] })).toBe(false)
+
+  const envelopes = [ENVELOPE, ENVELOPE]
+  const padded = await sign(ada, 0, 'invite', body.with(3, await suite.hash.sha256(...envelopes)))
+  expect(await accepts({ ...padded, envelopes })).toBe(false)
+  expect(await accepts({ ...(await sign(bob, 1, 'leave')), envelopes })).toBe(false)
+  expect(await signatures.verify([{ ...(await sign(bob, 1, 'edit')), envelopes }])).toBe(false)
 })
 
 it("chains each entry's hash into the log's digest", async () => {

@@ -7,7 +7,15 @@ import { fieldsOf, join, type Member, sha256, uint, zeros } from './crypto.ts'
 import { type Entry, KIND, parseEntry, type StoredDocument } from './verify.ts'
 
 export const NETWORK = 'default'
-const FRAME = { read: 0x80, append: 0x81, download: 0x83, page: 0x90, denied: 0x91, result: 0x92 }
+const FRAME = {
+  read: 0x80,
+  append: 0x81,
+  download: 0x83,
+  downloadCheckpoint: 0x85,
+  page: 0x90,
+  denied: 0x91,
+  result: 0x92,
+}
 const FLAG = { last: 1, restart: 2 }
 
 /** Requests a pass as a first-time visitor does, without a proof of work. */
@@ -57,7 +65,7 @@ function subprotocolsOf(pass: string, firstRead: Buffer): string[] {
 }
 
 export async function openSocket(edge: string, id: Buffer, member: Member) {
-  const stored: StoredDocument = { id, roster: [], votes: [], log: [], blobs: new Map() }
+  const stored: StoredDocument = { id, roster: [], log: [], blobs: new Map() }
   let [base, seq, digest]: [number, number, Buffer] = [0, 0, zeros(32)]
   const frame = (type: number, number: number, ...payload: Buffer[]) =>
     join(uint(1, type), uint(4, number), ...payload)
@@ -78,14 +86,17 @@ export async function openSocket(edge: string, id: Buffer, member: Member) {
     const page = await next(FRAME.page)
     const flags = page.number(1)
     const version = page.number(2)
-    page.take(32)
+    page.take(32 + 2)
     const after = page.number(4)
     const entries = () => page.list(() => parseEntry(id, page.take(page.number(4))))
-    const [roster, votes, log] = [entries(), entries(), entries()]
-    stored.roster.push(...roster)
-    if (votes[0] !== undefined) {
-      Object.assign(stored, { votes, log: [] })
-      ;[base, digest] = [votes[0].body.readUInt32BE(36), votes[0].body.subarray(40)]
+    stored.roster.push(...entries())
+    const encodedCheckpoint = page.take(page.number(4))
+    const log = entries()
+    if (encodedCheckpoint.length > 0) {
+      const checkpoint = parseEntry(id, encodedCheckpoint)
+      Object.assign(stored, { checkpoint, log: [] })
+      base = checkpoint.body.readUInt32BE(36)
+      digest = checkpoint.body.subarray(40)
       seq = base
     } else if (flags & FLAG.restart)
       throw new Error('the order of entries at the edge changed during the download')
@@ -96,10 +107,11 @@ export async function openSocket(edge: string, id: Buffer, member: Member) {
     return { isLast: (flags & FLAG.last) !== 0, hasRoster: stored.roster.length >= version }
   }
 
-  async function download(number: number, { body }: Entry): Promise<void> {
+  async function download(number: number, { kind, body }: Entry): Promise<void> {
+    const type = kind === KIND.checkpoint ? FRAME.downloadCheckpoint : FRAME.download
     const parts: Buffer[] = []
     while (parts.length * 128 * 1024 < body.readUInt32BE(32)) {
-      socket.send(frame(FRAME.download, number, uint(4, parts.length)))
+      socket.send(frame(type, number, uint(4, parts.length)))
       parts.push((await next(FRAME.result)).take())
     }
     stored.blobs.set(body.toString('hex', 0, 32), Buffer.concat(parts))
@@ -115,7 +127,7 @@ export async function openSocket(edge: string, id: Buffer, member: Member) {
       // One more read makes the edge compare our digest of the log with its own.
       do socket.send(read())
       while (!(await readPage()).isLast)
-      if (stored.votes[0] !== undefined) await download(0, stored.votes[0])
+      if (stored.checkpoint !== undefined) await download(base, stored.checkpoint)
       for (const [index, entry] of stored.log.entries())
         if (entry.kind === KIND.largeEdit) await download(base + index + 1, entry)
       return stored
