@@ -92,7 +92,10 @@ it('moves shared documents with their roles', async () => {
 
     await ours.expectText(expected)
     await theirs.expectText(expected)
-    expect(await theirs.run(({ members }) => members.list())).toMatchObject([{ id: bob.waypost.id }, { id, role }])
+    expect(await theirs.run(({ members }) => members.list())).toMatchObject([
+      { id: bob.waypost.id },
+      { id, role },
+    ])
   }
 
   const namesake = await openCopy(phone, 'added')

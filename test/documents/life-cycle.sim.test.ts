@@ -14,8 +14,10 @@ beforeEach(async () => {
 })
 
 const open = (userId: string, device?: string) => team.device(userId, device).open()
-const internals = (waypost: Waypost) => team.sdk.OpenDocuments.of(team.sdk.hostOf(waypost, 'documents'))
-const syncClosed = (tab: Tab) => tab.run((waypost) => team.sdk.syncClosedDocuments(internals(waypost)))
+const internals = (waypost: Waypost) =>
+  team.sdk.OpenDocuments.of(team.sdk.hostOf(waypost, 'documents'))
+const syncClosed = (tab: Tab) =>
+  tab.run((waypost) => team.sdk.syncClosedDocuments(internals(waypost)))
 
 /** Any device of a user can write this to the user's catalogue, without being an admin. */
 function claimDeletion(tab: Tab, { url }: DocumentCopy) {
@@ -26,7 +28,9 @@ function claimDeletion(tab: Tab, { url }: DocumentCopy) {
 async function storedKeys(tab: Tab, { document }: DocumentCopy) {
   await team.advance(SETTLE_MS)
   const entries = await tab.run((waypost) => team.sdk.hostOf(waypost, 'documents').storage.list(''))
-  return entries.map(([key]) => key).filter((key) => key.includes(document.id) && !/^(deleted|opened)/.test(key))
+  return entries
+    .map(([key]) => key)
+    .filter((key) => key.includes(document.id) && !/^(deleted|opened)/.test(key))
 }
 
 async function share(role: Role) {
@@ -69,31 +73,38 @@ it("the content of a reader's own Y.Doc is refused too", async () => {
   expect((await openCopy(bob, board.url)).text).toBe('plan')
 })
 
-it.each(['read-only', 'removed'])('a writer that finds itself %s keeps its work until it discards it, in all tabs', async (code) => {
-  const { bob, board, copy } = await share('write')
-  const { id } = bob.waypost
-  bob.device.goOffline()
-  await board.run(({ members }) => (code === 'removed' ? members.remove(id) : members.add(id, 'read')))
-  await copy.append(' B', 'device')
+it.each(['read-only', 'removed'])(
+  'a writer that finds itself %s keeps its work until it discards it, in all tabs',
+  async (code) => {
+    const { bob, board, copy } = await share('write')
+    const { id } = bob.waypost
+    bob.device.goOffline()
+    await board.run(({ members }) =>
+      code === 'removed' ? members.remove(id) : members.add(id, 'read'),
+    )
+    await copy.append(' B', 'device')
 
-  bob.device.goOnline()
-  await copy.until(({ error, saved }) => error?.code === code && saved === 'device')
-  const second = await openCopy(await open('bob'), board.url)
-  await second.until(({ error }) => error?.code === code)
-  expect(second.text).toBe('plan B')
+    bob.device.goOnline()
+    await copy.until(({ error, saved }) => error?.code === code && saved === 'device')
+    const second = await openCopy(await open('bob'), board.url)
+    await second.until(({ error }) => error?.code === code)
+    expect(second.text).toBe('plan B')
 
-  await copy.run((document) => document.discardUnsent())
-  await second.until(({ saved }) => saved === 'memory')
-  for (const each of [copy, second]) {
-    await each.expectClosed(code === 'removed' ? code : 'discarded')
-  }
-  expect((await openCopy(bob, board.url)).text).toBe('plan')
-  await bob.run((waypost) => waypost.signOut())
-})
+    await copy.run((document) => document.discardUnsent())
+    await second.until(({ saved }) => saved === 'memory')
+    for (const each of [copy, second]) {
+      await each.expectClosed(code === 'removed' ? code : 'discarded')
+    }
+    expect((await openCopy(bob, board.url)).text).toBe('plan')
+    await bob.run((waypost) => waypost.signOut())
+  },
+)
 
 it('only an admin whose token may write can delete a document, and its only member cannot leave it', async () => {
   const { ada, board, copy } = await share('write')
-  const phone = await team.device('ada', 'phone').open({ access: { readOnly: [board.document.id] } })
+  const phone = await team
+    .device('ada', 'phone')
+    .open({ access: { readOnly: [board.document.id] } })
   for (const each of [copy, await openCopy(phone, board.url)]) {
     expect(await errorCode(each.run((document) => document.delete()))).toBe('not-allowed')
   }
@@ -122,7 +133,11 @@ it('a deletion reaches open and closed copies, shares and invitations, and the n
   await board.run((document) => document.delete())
   await board.expectClosed('deleted')
   await copy.expectClosed('deleted')
-  expect([copy.text, copy.document.role, copy.document.members.list()]).toEqual(['plan B', undefined, []])
+  expect([copy.text, copy.document.role, copy.document.members.list()]).toEqual([
+    'plan B',
+    undefined,
+    [],
+  ])
 
   for (const tab of [ada, bob, cy, dee, phone]) {
     await syncClosed(tab)
@@ -196,27 +211,30 @@ it("another device's report of a deletion does not unlist, erase or rename a cop
   expect(await listNames(deceived)).toEqual(['board'])
 })
 
-it.each([false, true])('unsent edits are erased only if the edge proves a deletion that the catalogue claims (deleted: %s)', async (isDeleted) => {
-  const { bob, board, copy } = await share('write')
-  bob.device.goOffline()
-  await copy.append(' B', 'device')
-  await copy.close()
-  if (isDeleted) {
-    await board.run((document) => document.delete())
-  }
+it.each([false, true])(
+  'unsent edits are erased only if the edge proves a deletion that the catalogue claims (deleted: %s)',
+  async (isDeleted) => {
+    const { bob, board, copy } = await share('write')
+    bob.device.goOffline()
+    await copy.append(' B', 'device')
+    await copy.close()
+    if (isDeleted) {
+      await board.run((document) => document.delete())
+    }
 
-  await claimDeletion(bob, board)
-  expect(await listNames(bob)).toEqual(['board'])
-  expect(await storedKeys(bob, board)).not.toEqual([])
+    await claimDeletion(bob, board)
+    expect(await listNames(bob)).toEqual(['board'])
+    expect(await storedKeys(bob, board)).not.toEqual([])
 
-  bob.device.goOnline()
-  await syncClosed(bob)
-  if (isDeleted) {
-    expect(await storedKeys(bob, board)).toEqual([])
-  } else {
-    await board.expectText('plan B')
-  }
-})
+    bob.device.goOnline()
+    await syncClosed(bob)
+    if (isDeleted) {
+      expect(await storedKeys(bob, board)).toEqual([])
+    } else {
+      await board.expectText('plan B')
+    }
+  },
+)
 
 it("an invitation brings the document's name, and other URLs fail with their real cause", async () => {
   const { bob, board, copy } = await share('admin')
@@ -240,7 +258,10 @@ it('members have their user ids as soon as a document is opened again', async ()
   await team.advance(SETTLE_MS)
 
   const again = await openCopy(await bob.reload(), copy.url)
-  expect(await again.run(({ members }) => members.list())).toMatchObject([{ userId: 'ada' }, { userId: 'bob' }])
+  expect(await again.run(({ members }) => members.list())).toMatchObject([
+    { userId: 'ada' },
+    { userId: 'bob' },
+  ])
 })
 
 it('a reply to another tab does not throw if the document has closed meanwhile', async () => {

@@ -95,6 +95,7 @@ it.each<[string, string, Step[]]>([
     [started('phone', 'ada'), ...TO_USER, ...receipts('delivered', 'read')],
   ],
   ['lost-receipt', 'mail that is never reported as read', [...TO_USER, ...receipts('delivered')]],
+  ['receipt-order', 'a second outcome', receipts('delivered', 'expired')],
   ['receipt-order', 'a repeated receipt', receipts('delivered', 'delivered')],
   ['receipt-order', '`read` without `delivered`', receipts('read')],
   [

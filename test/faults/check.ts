@@ -50,9 +50,8 @@ function* lostMail(timeline: Timeline) {
     const endsSoon = (client: ClientName, ms: number) =>
       timeline.endMsOf(client) > call.atMs && timeline.endMsOf(client) < call.outcome.atMs + ms
     const isByLink = call.outcome.via !== 'mailbox'
-    // A link delivers to one running client. The sender then mails copies to the other devices,
-    // provided that it keeps running for long enough.
-    if (isByLink && recipients.some(({ client }) => endsSoon(client, SLACK_MS))) continue
+    // A link's acknowledgement can come before the other devices' mailboxes have their copies,
+    // which then wait in the sender's outbox.
     if (isByLink && call.deliveries.length > 0 && endsSoon(call.client, RECOVERY_MS)) continue
     for (const [device, tabs] of Map.groupBy(recipients, ({ device }) => device))
       if (!tabs.some(({ client }) => hasReached(call, client)))
@@ -84,19 +83,11 @@ function* lostCopy(timeline: Timeline) {
 const receiptsByMessage = (timeline: Timeline) =>
   Map.groupBy(timeline.all('receipt'), ({ client, id }) => `${client} ${id}`)
 
-/**
- * A sender that is still running must learn that its mail to a user was read, unless a link
- * delivered it to a client that then ended.
- */
+/** A sender that is still running must learn that its mail to a user was read, on every path. */
 function* lostReceipt(timeline: Timeline) {
   const receipts = receiptsByMessage(timeline)
   for (const call of timeline.successes('mail')) {
-    if (
-      !call.isToUser ||
-      call.outcome.via !== 'mailbox' ||
-      timeline.endOf(call.client) !== undefined
-    )
-      continue
+    if (!call.isToUser || timeline.endOf(call.client) !== undefined) continue
     if (!receipts.get(`${call.client} ${call.outcome.id}`)?.some(({ state }) => state === 'read'))
       yield `${timeline.describe(call)} got no 'read' receipt`
   }
@@ -105,7 +96,8 @@ function* lostReceipt(timeline: Timeline) {
 function* receiptOrder(timeline: Timeline) {
   for (const [message, receipts] of receiptsByMessage(timeline)) {
     const states = receipts.map(({ state }) => state).join()
-    if (!/^(delivered(,read)?|failed)$/.test(states)) yield `${message} got the receipts ${states}`
+    if (!/^(delivered(,read)?|failed|expired)$/.test(states))
+      yield `${message} got the receipts ${states}`
   }
 }
 

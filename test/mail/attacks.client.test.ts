@@ -12,10 +12,7 @@ import { joinBundle } from '../../protocol/mail/crypto/prekey-publication.ts'
 import {
   MAIL_ENVELOPE_BYTES_MAX,
   MAIL_INBOX_BYTES_MAX,
-  MAIL_PARTIALS_OF_PEER_MAX,
-  MAIL_PARTS_MAX,
   MAIL_PEERS_MAX,
-  MAIL_RECEIPT_DELAY_MS,
 } from '../../protocol/mail/limits.ts'
 import { DEFAULT_WINDOW } from '../../protocol/mail/mailbox/limits.ts'
 import { MAILBOX_HELD_WINDOWS } from '../../protocol/mail/mailbox-client.ts'
@@ -28,7 +25,7 @@ import {
   type MailboxSocket,
   storedEnvelopeOf,
 } from './hostile-edge.ts'
-import { attacker, encodedMessage, idOf, said } from './hostile-peer.ts'
+import { attacker, idOf, said } from './hostile-peer.ts'
 import { anIdentity, edge, opens } from './hostile-setup.ts'
 import { newEnvelope, newOwner } from './participants.ts'
 
@@ -77,7 +74,7 @@ describe('a client with a malicious mailbox', () => {
     expect(bob.messages()).toEqual(['one', 'two', 'three', 'four'])
   })
 
-  it('delivers each message once when envelopes arrive in reverse order', async () => {
+  it('delivers each message once and in order when envelopes arrive in reverse order', async () => {
     const [alice, bob] = [await opens(), await opens()]
     await alice.mail.send('first', { to: bob.id })
     await expect.poll(bob.messages).toEqual(['first'])
@@ -89,7 +86,7 @@ describe('a client with a malicious mailbox', () => {
     bob.box.envelopes = envelopes.toReversed()
     bob.box.ownerSocket?.drop()
     await expect.poll(() => bob.messages().length).toBe(5)
-    expect(bob.messages().toSorted()).toEqual(['a', 'b', 'c', 'd', 'first'])
+    expect(bob.messages()).toEqual(['first', 'a', 'b', 'c', 'd'])
   })
 
   it('drops an envelope meant for another peer', async () => {
@@ -120,16 +117,14 @@ describe('a client with a malicious mailbox', () => {
     expect(Object.values(dropsOf(bob)).reduce((sum, n) => sum + n, 0)).toBe(4)
   })
 
-  it('gets no receipt for a message that the mailbox confirms but does not store', async () => {
+  it('repeats a message that the mailbox confirms but does not store', async () => {
     const [alice, bob] = [await opens(), await opens()]
     edge.lies.forgets = true
     const lost = await alice.mail.send('lost', { to: bob.id })
     expect(lost.via).toBe('mailbox')
     edge.lies = {}
-    const kept = await alice.mail.send('kept', { to: bob.id })
-    await expect.poll(() => alice.receipts.filter(({ state }) => state === 'read')).toHaveLength(1)
-    expect(bob.messages()).toEqual(['kept'])
-    expect(new Set(alice.receipts.map(({ id }) => id))).toEqual(new Set([kept.id]))
+    await alice.mail.send('kept', { to: bob.id })
+    await expect.poll(bob.messages).toEqual(['lost', 'kept'])
   })
 
   it('loses only the second message when two senders are given the same one-time prekey', async () => {
@@ -233,30 +228,6 @@ describe('a client with a malicious mailbox', () => {
 })
 
 describe('a client that gets mail from a malicious peer', () => {
-  it('uses limited memory for multi-part messages that are never completed', async () => {
-    const bob = await opens()
-    const seals = await attacker(bob)
-    const piece = (
-      n: number,
-      index: number,
-      count: number,
-      bytes = 20,
-    ): Promise<HostileEnvelope> => {
-      const message = encodedMessage(n, 'x'.repeat(2 * bytes))
-      const half = message.length / 2
-      const part = index === 0 ? message.subarray(0, half) : message.subarray(half)
-      return seals({ part: { id: idOf(n), sentAtMs: 1, index, count, bytes: part } })
-    }
-    const envelopes = [await piece(99, 0, 65_535), await piece(98, 0, MAIL_PARTS_MAX + 1)]
-    for (let i = 0; i < 4; i++) envelopes.push(await piece(97, i, 5, 240 * KIB))
-    for (let n = 0; n <= MAIL_PARTIALS_OF_PEER_MAX; n++) envelopes.push(await piece(n, 0, 2))
-    // The first incomplete message was evicted, but the last one can still be completed.
-    envelopes.push(await piece(0, 1, 2), await piece(MAIL_PARTIALS_OF_PEER_MAX, 1, 2))
-    pushesInWindow(bob.box, envelopes)
-    await expect.poll(() => bob.received.length).toBe(1)
-    expect(dropsOf(bob)).toEqual({ 'too-large': 3, 'too-much-held': 2 })
-  })
-
   it('shares its access key with a sender only when it writes back to that sender', async () => {
     const [alice, bob] = [await opens(), await opens()]
     const kinds: string[] = []
@@ -272,17 +243,6 @@ describe('a client that gets mail from a malicious peer', () => {
     await alice.mail.send('three', { to: bob.id })
     expect(kinds.slice(0, 2)).toEqual(['proofOfWork', 'proofOfWork'])
     expect(kinds.at(-1)).toBe('access')
-  })
-
-  it('queues only one envelope of receipts for a peer whose mailbox keeps refusing them', async () => {
-    const [alice, bob] = [await opens(), await opens()]
-    edge.lies.put = (mailbox) => (mailbox === alice.id ? { status: 500 } : undefined)
-    for (let i = 0; i < 3; i++) {
-      await alice.mail.send(i, { to: bob.id })
-      await expect.poll(() => bob.received).toHaveLength(i + 1)
-      await new Promise((resolve) => setTimeout(resolve, MAIL_RECEIPT_DELAY_MS + 200))
-    }
-    await expect.poll(() => bob.status()?.outbox).toBe(1)
   })
 })
 
@@ -321,15 +281,13 @@ describe('a client with ten thousand unknown senders', () => {
     const state = await MailState.open(suite, { id, key }, storage, suite.random(32))
     const friend = peerIdText(suite.random(32))
     const changes: Changes = new Map()
-    state.setPeer(friend, { ...state.peer(friend), hasOurKey: true }, changes)
+    state.setPeer(friend, { ...state.peer(friend), isContact: true }, changes)
     for (let n = 0; n < MAIL_PEERS_MAX + 10; n++) {
       const stranger = peerIdText(suite.random(32))
       expect(state.makeRoom(changes)).toBe(true)
       state.setPeer(stranger, state.peer(stranger), changes)
-      state.addReceipt(stranger, { id: idOf(1), state: 'delivered' }, changes)
     }
     expect([state.sessionRecords.length, state.has(friend)]).toEqual([MAIL_PEERS_MAX, true])
-    expect(state.peersWithReceipts).toHaveLength(MAIL_PEERS_MAX - 1)
   })
 })
 

@@ -19,14 +19,18 @@ async function startPair({ isContact = true, vars = {} } = {}) {
   }
 
   const sendAll = (messages: readonly unknown[]) =>
-    ada.tab.run(() => Promise.all(messages.map((each) => errorCode(ada.channel.send(each, { to: bob.id })))))
+    ada.tab.run(() =>
+      Promise.all(messages.map((each) => errorCode(ada.channel.send(each, { to: bob.id })))),
+    )
   return { team, ada, bob, sendAll }
 }
 
 it('sends a burst in batches, and fails only the messages that do not fit into the mailbox', async () => {
   // Messages of normal priority can fill three quarters of a mailbox.
   const capacity = 120
-  const { team, bob, sendAll } = await startPair({ vars: { MAILBOX_MESSAGES_MAX: capacity / 0.75 } })
+  const { team, bob, sendAll } = await startPair({
+    vars: { MAILBOX_MESSAGES_MAX: capacity / 0.75 },
+  })
   await bob.tab.close()
 
   const requestsBefore = team.edge.requests
@@ -71,25 +75,28 @@ it('mails a message that fits into a mailbox only after compression, in order wi
 it.for([
   { limit: "the mailbox's rate limit for strangers", isContact: false, delayMs: 0 },
   { limit: 'a slow network', isContact: true, delayMs: 100 },
-])('a steady sender returns to the link, in order, when its mail is held up by $limit', async ({ isContact, delayMs }) => {
-  const { team, ada, bob } = await startPair({ isContact })
-  await ada.tab.run((waypost) => waypost.join('lobby'))
-  ada.tab.page.extraLatencyMs = delayMs
-  bob.tab.page.extraLatencyMs = 4 * delayMs
+])(
+  'a steady sender returns to the link, in order, when its mail is held up by $limit',
+  async ({ isContact, delayMs }) => {
+    const { team, ada, bob } = await startPair({ isContact })
+    await ada.tab.run((waypost) => waypost.join('lobby'))
+    ada.tab.page.extraLatencyMs = delayMs
+    bob.tab.page.extraLatencyMs = 4 * delayMs
 
-  const messages = numbers(200)
-  const results: Receipt[] = []
-  for (const number of messages) {
-    ada.tab.start(async () => {
-      results[number] = await ada.channel.send(number, { to: bob.id })
-    }, number * 100)
-  }
-  bob.tab.start((waypost) => waypost.join('lobby'), 7 * SECOND)
-  await team.advance(MINUTE)
+    const messages = numbers(200)
+    const results: Receipt[] = []
+    for (const number of messages) {
+      ada.tab.start(async () => {
+        results[number] = await ada.channel.send(number, { to: bob.id })
+      }, number * 100)
+    }
+    bob.tab.start((waypost) => waypost.join('lobby'), 7 * SECOND)
+    await team.advance(MINUTE)
 
-  expect([results[0]?.via, results.at(-1)?.via]).toEqual(['mailbox', 'relay'])
-  expect(bob.messages).toEqual(messages)
+    expect([results[0]?.via, results.at(-1)?.via]).toEqual(['mailbox', 'relay'])
+    expect(bob.messages).toEqual(messages)
 
-  const readIds = ada.receipts.filter(({ state }) => state === 'read').map(({ id }) => id)
-  expect(readIds.sort()).toEqual(results.map(({ id }) => id).sort())
-})
+    const readIds = ada.receipts.filter(({ state }) => state === 'read').map(({ id }) => id)
+    expect(readIds.sort()).toEqual(results.map(({ id }) => id).sort())
+  },
+)

@@ -3,14 +3,22 @@
 import { beforeEach, expect, it } from 'vitest'
 import { openCorrespondent } from '../sim/clients/correspondent.ts'
 import { FakeRequest, FakeResponse } from '../sim/clients/http.ts'
-import { errorCode, HOUR, MINUTE, startTeam, type TabOptions, type Team } from '../sim/clients/team.ts'
+import {
+  errorCode,
+  HOUR,
+  MINUTE,
+  startTeam,
+  type TabOptions,
+  type Team,
+} from '../sim/clients/team.ts'
 
 let team: Team
 beforeEach(async () => {
   team = await startTeam()
 })
 
-const open = (userId: string, options?: TabOptions) => openCorrespondent(team.device(userId), options)
+const open = (userId: string, options?: TabOptions) =>
+  openCorrespondent(team.device(userId), options)
 const expiresIn = (ms: number) => ({ expiresAt: new Date(team.world.nowMs + ms) })
 
 it('accepts mail only from users whose token grants the mail right', async () => {

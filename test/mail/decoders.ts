@@ -1,6 +1,7 @@
 // The decoders of this folder's code that read bytes from a peer or the network.
 // `npm run test:long -- fuzz` fuzzes them.
 
+import { ACKNOWLEDGEMENT } from '../../protocol/mail/acknowledgement.ts'
 import {
   ADDRESS,
   HEADER,
@@ -8,8 +9,11 @@ import {
   readOutside,
 } from '../../protocol/mail/crypto/envelope.ts'
 import { readHead, splitPublication } from '../../protocol/mail/crypto/prekey-publication.ts'
-import { ACKNOWLEDGEMENT } from '../../protocol/mail/acknowledgement.ts'
-import { OWN_COPY, tryDecodeContent, tryDecodeLinkFrame } from '../../protocol/mail/envelope-content.ts'
+import {
+  OWN_COPY,
+  tryDecodeContent,
+  tryDecodeLinkFrame,
+} from '../../protocol/mail/envelope-content.ts'
 import { tryDecodeMail, tryDecodePutRequest, trySplitPutBatch } from '../../protocol/mail/frames.ts'
 import { CURSOR } from '../../protocol/mail/mailbox/cursor.ts'
 import { parseMailboxName } from '../../protocol/mail/mailbox/devices.ts'
@@ -23,7 +27,11 @@ export const decoders: Decoders = {
     initialMessage: ofCodec(INITIAL_MESSAGE),
   },
   'protocol/mail/crypto/prekey-publication.ts': { readHead, splitPublication },
-  'protocol/mail/envelope-content.ts': { tryDecodeContent, tryDecodeLinkFrame, ownCopy: ofCodec(OWN_COPY) },
+  'protocol/mail/envelope-content.ts': {
+    tryDecodeContent,
+    tryDecodeLinkFrame,
+    ownCopy: ofCodec(OWN_COPY),
+  },
   'protocol/mail/acknowledgement.ts': { acknowledgement: ofCodec(ACKNOWLEDGEMENT) },
   'protocol/mail/frames.ts': { tryDecodeMail, tryDecodePutRequest, trySplitPutBatch },
   'protocol/mail/mailbox/cursor.ts': { cursor: ofCodec(CURSOR) },

@@ -91,10 +91,10 @@ it('the full mailbox of an abandoned device does not block mail to the other dev
   await expect.poll(desk.messages).toEqual(['hello'])
 })
 
-it('a message reaches each device once through the mailbox, even if the peer is connected on one device', async () => {
+it('a message reaches each device once, over the link to one and through the mailbox of another', async () => {
   const [alice, phone, desk] = [await open('alice'), await open('phone'), await addDevice('desk')]
   await link(alice, phone)
-  expect((await alice.mail.send('by link', { to: phone.id })).via).toBe('mailbox')
+  expect((await alice.mail.send('by link', { to: phone.id })).via).toBe('relay')
   await expect.poll(() => desk.received).toMatchObject([{ message: 'by link', via: 'mailbox' }])
   await (await open('carol')).mail.send('the last', { to: phone.id })
   for (const device of [phone, desk])
@@ -111,17 +111,14 @@ it('a reply by mail needs no proof of work if the recipient has written over a l
     await link(from, to)
     expect((await from.mail.send('hi', { to: to.id })).via).toBe('relay')
   }
-  // Each access key is sent after the first message on its link, so it has arrived once a second
-  // message has.
-  for (const { mail } of [phone, deskTab]) await mail.send('bye', { to: alice.id })
-  await expect.poll(() => leader.received.length).toBe(4)
+  await expect.poll(() => leader.received.length).toBe(2)
   await Promise.all([alice.waypost.close(), leader.waypost.close()])
   const reloaded = await open('alice')
   const put = vi.spyOn(MailboxApi.prototype, 'put')
   onTestFinished(() => put.mockRestore())
   await reloaded.mail.send('answer', { to: phone.id })
   for (const device of [phone, desk]) await expect.poll(device.messages).toEqual(['answer'])
-  const answers = put.mock.calls.filter(([mailbox]) => mailbox.startsWith(phone.id))
+  const answers = put.mock.calls.filter(([, [first]]) => first?.priority === 'normal')
   expect(answers.map(([, [first]]) => first?.proof.kind)).toEqual(['access', 'access'])
 })
 

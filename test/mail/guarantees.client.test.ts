@@ -6,8 +6,6 @@ import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, v
 import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { PeerLink } from '../../client/core/link/peer-link.ts'
 import { EnvelopeReader } from '../../client/mail/envelope-reader.ts'
-import { OUT } from '../../client/mail/storage.ts'
-import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { MAIL_LINK_STALL_MS } from '../../protocol/mail/limits.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -53,7 +51,7 @@ describe('mail and links', () => {
       lane,
       ...rest
     ) {
-      if (lane === 'control') await promise
+      if (lane === 'control' || lane === 'service') await promise
       return send.call(this, lane, ...rest)
     })
     onTestFinished(() => resolve())
@@ -81,13 +79,10 @@ describe('mail and links', () => {
         alice = await open(identity)
       }
       await meet(alice, bob)
-      const second = alice.mail.send('second', { to: bob.id })
-      // A message with another priority is not held back. Its round trip gives the second message a
-      // chance to overtake the first.
-      await alice.mail.send('low', { to: bob.id, priority: 'low' })
+      expect((await alice.mail.send('second', { to: bob.id })).via).toBe('relay')
       arrive()
-      await second
-      await expect.poll(bob.messages).toEqual(['low', 'first', 'second'])
+      await alice.mail.send('third', { to: bob.id })
+      await expect.poll(bob.messages).toEqual(['first', 'second', 'third'])
     },
   )
 
@@ -96,6 +91,8 @@ describe('mail and links', () => {
     const crashed = await openMailPeer(realEdge.url, identity)
     await hasMailbox(crashed)
     await meet(alice, crashed)
+    await alice.mail.send('greeting', { to: crashed.id })
+    await expect.poll(() => alice.receipts.at(-1)?.state).toBe('read')
     // The link to a crashed tab stays open for the grace period, but delivers nothing.
     const dead = Promise.withResolvers<void>()
     const { send } = PeerLink.prototype
@@ -104,7 +101,7 @@ describe('mail and links', () => {
       lane,
       ...rest
     ) {
-      if (lane !== 'control' || this.id !== crashed.id) return send.call(this, lane, ...rest)
+      if (lane !== 'service' || this.id !== crashed.id) return send.call(this, lane, ...rest)
       dead.resolve()
       return new Promise(() => {})
     })
@@ -120,60 +117,21 @@ describe('mail and links', () => {
   it('a message that a stalled link does not deliver goes to the mailbox, and arrives once', async () => {
     const [alice, bob] = [await open(), await open()]
     await meet(alice, bob)
+    await alice.mail.send('greeting', { to: bob.id })
     const resume = stallLinks()
     expect((await alice.mail.send('stalled', { to: bob.id })).via).toBe('mailbox')
     resume()
     await alice.mail.send('next', { to: bob.id })
-    await expect.poll(bob.messages).toEqual(['stalled', 'next'])
+    await expect.poll(bob.messages).toEqual(['greeting', 'stalled', 'next'])
   })
 
-  it('a new tab does not get the mailed copy of a message that a follower tab has handled', async () => {
-    const [alice, identity] = [await open(), anIdentity()]
-    const leader = await open(identity)
-    const follower = await openMailPeer(realEdge.url, identity)
-    await meet(alice, follower)
-    // The link delivers the message, but loses its acknowledgement. The mailed copy is slow.
-    const { promise: isLost, resolve: lose } = Promise.withResolvers<void>()
-    const { send } = PeerLink.prototype
-    vi.spyOn(PeerLink.prototype, 'send').mockImplementation(async function (
-      this: PeerLink,
-      lane,
-      ...rest
-    ) {
-      const via = await send.call(this, lane, ...rest)
-      if (lane !== 'control') return via
-      await isLost
-      throw new WaypostError('peer-unreachable', 'the peer left')
-    })
-    const sending = alice.mail.send('once', { to: leader.id })
-    await expect.poll(leader.messages).toEqual(['once'])
-    const newTab = await openMailPeer(realEdge.url, identity)
-    await expect.poll(() => newTab.status()?.state).toBe('waiting')
-    lose()
-    await sending
-    await (await open()).mail.send('next', { to: leader.id })
-    await expect.poll(newTab.messages).toContain('next')
-    expect(newTab.messages()).toEqual(['next'])
-  })
-
-  it('unhandled mail survives a restart even if a copy of it also arrived over a link', async () => {
+  it('unhandled mail survives a restart even if it arrived over a link', async () => {
     const [alice, identity] = [await open(), anIdentity()]
     const bob = await openMailPeer(realEdge.url, identity)
     bob.stopListening()
     await hasMailbox(bob)
     await meet(alice, bob)
-    // The link delivers the message, but its acknowledgement is lost.
-    const { send } = PeerLink.prototype
-    vi.spyOn(PeerLink.prototype, 'send').mockImplementation(async function (
-      this: PeerLink,
-      lane,
-      ...rest
-    ) {
-      const via = await send.call(this, lane, ...rest)
-      if (lane === 'control') throw new WaypostError('peer-unreachable', 'the peer left')
-      return via
-    })
-    expect((await alice.mail.send('important', { to: bob.id })).via).toBe('mailbox')
+    expect((await alice.mail.send('important', { to: bob.id })).via).toBe('relay')
     await expect.poll(() => bob.status()?.inbox).toBe(1)
     await bob.waypost.close()
     await expect.poll((await openMailPeer(realEdge.url, identity)).messages).toEqual(['important'])
@@ -236,6 +194,7 @@ describe('wrong clocks', () => {
     await hasMailbox(bob)
     await bob.waypost.close()
     const correctClock = shiftClock(3 * DAY_MS)
+    await hostOf(alice.waypost, 'mail').clock.synchronize()
     await alice.mail.send('from the future', { to: bob.id })
     correctClock()
     await expect
@@ -246,8 +205,9 @@ describe('wrong clocks', () => {
   it.each([-3, 40])(
     'a clock that is off by %i days makes send() fail with an error that mentions the clock',
     async (days) => {
-      const [alice, bob] = [await opens(), await opens()]
+      const bob = await opens()
       shiftClock(days * DAY_MS)
+      const alice = await openMailPeer(edge.url, anIdentity())
       await expect(alice.mail.send('hello', { to: bob.id })).rejects.toThrow(/this device's clock/)
     },
   )
@@ -282,7 +242,7 @@ describe('a tab that was replaced as the leader without noticing', () => {
     // send() resolves before the outbox has deleted its entry. Fencing the storage any earlier
     // would leave the entry behind, and the reloaded outbox would rightly send it again.
     const { storage } = hostOf(alice.waypost, 'mail')
-    await expect.poll(() => storage.list(OUT)).toEqual([])
+    await expect.poll(() => storage.list('out/')).toEqual([])
 
     const { ownerSocket } = alice.box
     await storage.fence('tab', () => {})

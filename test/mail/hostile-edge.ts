@@ -148,7 +148,7 @@ export class HostileEdge {
     if (method === 'POST' && rest === 'messages') return this.#putBatch(box, body)
     if (method === 'PUT' && rest === 'prekeys') return this.lies.publish?.(id) ?? publish(box, body)
     if (method === 'PUT') return { status: 204 }
-    if (rest === 'devices') return { status: 200, body: { devices: box.devices } }
+    if (rest === 'devices') return { status: 200, body: { devices: box.devices, version: 'first' } }
     return this.#draw(box, url.searchParams)
   }
 

@@ -2,10 +2,11 @@
 
 import { openSuite } from '../../client/core/identity/identity.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { readBundle } from '../../protocol/mail/crypto/prekey-publication.ts'
 import { newSessionRecord, seal } from '../../protocol/mail/crypto/session-record.ts'
-import { type Content, encodeContent } from '../../protocol/mail/envelope-content.ts'
+import { type Content, encodeContent, type Heading } from '../../protocol/mail/envelope-content.ts'
 import { type HostileEnvelope, storedEnvelopeOf } from './hostile-edge.ts'
 import { type MailOwner, newOwner } from './participants.ts'
 
@@ -38,11 +39,25 @@ export async function attacker(
 export const idOf = (n: number) => new Uint8Array(16).fill(n)
 
 /** Returns a message for the channel 'mail', encoded as an honest client would encode it. */
-export function encodedMessage(n: number, message: unknown): Uint8Array {
+function encodedMessage(n: number, message: unknown): Uint8Array {
   return encodeCbor(['', 'mail', idOf(n), message], 'message')
 }
 
 export const said = (n: number, bytes = 0): Content => {
   const data = encodedMessage(n, bytes === 0 ? `said ${n}` : new Uint8Array(bytes))
-  return { message: { id: idOf(n), sentAtMs: 1, data } }
+  const heading: Heading = {
+    id: toBase64url(idOf(n)),
+    stream: toBase64url(idOf(0)),
+    priority: 'normal',
+    number: n + 1,
+    oldest: 1,
+    expiresAtMs: Date.now() + 60_000,
+    after: [],
+    ackKey: toBase64url(new Uint8Array(32)),
+  }
+  return {
+    accessKey: undefined,
+    proof: undefined,
+    part: { heading, index: 0, count: 1, bytes: data },
+  }
 }

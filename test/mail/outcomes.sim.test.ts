@@ -3,7 +3,16 @@
 
 import { expect, it } from 'vitest'
 import type { MailOptions, WaypostError } from '../../client/index.ts'
-import { DAY, type Device, HOUR, MINUTE, SECOND, startTeam, type Tab, type TabOptions } from '../sim/clients/team.ts'
+import {
+  DAY,
+  type Device,
+  HOUR,
+  MINUTE,
+  SECOND,
+  startTeam,
+  type Tab,
+  type TabOptions,
+} from '../sim/clients/team.ts'
 
 const READ = ['delivered', 'read']
 
@@ -33,9 +42,14 @@ class Correspondent {
   }
 
   /** Sends the messages at once, to Bob by default, and resolves to their paths or error codes. */
-  send(messages: readonly unknown[], options: MailOptions & { to?: string | { userId: string } } = {}) {
+  send(
+    messages: readonly unknown[],
+    options: MailOptions & { to?: string | { userId: string } } = {},
+  ) {
     const sendOne = async (message: unknown) => {
-      const sending = this.tab.waypost.channel('mail').send(message, { to: { userId: 'bob' }, ...options })
+      const sending = this.tab.waypost
+        .channel('mail')
+        .send(message, { to: { userId: 'bob' }, ...options })
       const outcomes: string[] = []
       this.#sent.set(sending.id, outcomes)
       this.outcomes.set(message, outcomes)
@@ -98,20 +112,23 @@ it('reports expired mail, which holds up nothing even while its sender is offlin
   expect([...ada.outcomes.values()]).toEqual([READ, ['expired'], READ])
 })
 
-it.for(['closed', 'asleep'])('a sender that was %s beyond the expiry first reads its acknowledgements', async (how) => {
-  const { team, ada, bob } = await start()
-  await bob.tab.close()
-  await ada.send(['news'])
-  await (how === 'closed' ? ada.tab.close() : ada.device.suspend())
-  await bob.open()
-  await bob.tab.close()
+it.for(['closed', 'asleep'])(
+  'a sender that was %s beyond the expiry first reads its acknowledgements',
+  async (how) => {
+    const { team, ada, bob } = await start()
+    await bob.tab.close()
+    await ada.send(['news'])
+    await (how === 'closed' ? ada.tab.close() : ada.device.suspend())
+    await bob.open()
+    await bob.tab.close()
 
-  await team.advance(20 * DAY)
-  await (how === 'closed' ? ada.open() : ada.device.resume())
-  await team.advance(MINUTE)
+    await team.advance(20 * DAY)
+    await (how === 'closed' ? ada.open() : ada.device.resume())
+    await team.advance(MINUTE)
 
-  expect(ada.outcomes.get('news')).toEqual(READ)
-})
+    expect(ada.outcomes.get('news')).toEqual(READ)
+  },
+)
 
 it('keeps receipts across page loads until there is a listener, and reports them once', async () => {
   const { team, ada } = await start()
@@ -158,14 +175,17 @@ it('keeps the order of mail to a user and to the id of that user', async () => {
   expect(bob.received).toEqual([0, 1, 2])
 })
 
-it("lets only unsent mail follow a user to a new identity, in order", async () => {
+it('lets only unsent mail follow a user to a new identity, in order', async () => {
   const { team, ada, bob } = await start()
   await bob.tab.close()
   await ada.send(['stored'], { ttlMs: 5 * MINUTE })
   ada.device.goOffline()
   await ada.send([1, 2], { timeoutMs: 5 * SECOND })
 
-  const secret = () => team.sdk.createIdentitySecret('another secret that is just as long as the first', { userId: 'bob' })
+  const secret = () =>
+    team.sdk.createIdentitySecret('another secret that is just as long as the first', {
+      userId: 'bob',
+    })
   const successor = new Correspondent(team.device('bob', 'phone'))
   await successor.open({ identity: { name: 'bob', secret }, replace: { identity: true } })
   ada.device.goOnline()
@@ -213,9 +233,9 @@ it('makes one request for a message, and one for the acknowledgement of several'
   const requests: string[] = []
   for (const { tab, device } of [ada, bob]) {
     tab.page.intercept = (request, forward) => {
-requests.push(`${device.userId} ${request.method}`)
-return forward()
-}
+      requests.push(`${device.userId} ${request.method}`)
+      return forward()
+    }
   }
 
   for (const message of numbers(3)) {
@@ -227,7 +247,9 @@ return forward()
 })
 
 // Run it with MAIL_BACKLOG=10000 to fill a mailbox of the default size.
-it('gives an outcome to each message of a backlog that overflows the mailbox', { timeout: 300_000 }, async () => {
+it('gives an outcome to each message of a backlog that overflows the mailbox', {
+  timeout: 300_000,
+}, async () => {
   const count = Number(process.env.MAIL_BACKLOG ?? 400)
   const capacity = count * 0.75
   const { team, ada, bob } = await start({ MAILBOX_MESSAGES_MAX: String(count) })
@@ -241,6 +263,8 @@ it('gives an outcome to each message of a backlog that overflows the mailbox', {
   await ada.open()
 
   expect(bob.received).toEqual(numbers(capacity))
-  expect([...ada.outcomes.values()]).toEqual(numbers(count).map((index) => (index < capacity ? READ : ['mailbox-full'])))
+  expect([...ada.outcomes.values()]).toEqual(
+    numbers(count).map((index) => (index < capacity ? READ : ['mailbox-full'])),
+  )
   expect(ada.device.disk.bytes).toBeLessThan(bytesBefore + 4_096)
 })

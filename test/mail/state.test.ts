@@ -43,3 +43,29 @@ it('erases expired prekeys and the keys of missing messages, even if the peer ne
   expect(await storedKeysAfter(31)).toEqual({ signed: 1, skipped: 0 })
   expect(await storedKeysAfter(68)).toEqual({ signed: 0, skipped: 0 })
 })
+
+it('erases the sessions of a device a month after it has left the list', async () => {
+  const suite = await openSuite()
+  const { alice, bob } = await acquainted(suite)
+  let dateMs = NOW
+  const state = await MailState.open(
+    suite,
+    bob.identity,
+    memoryStorage(),
+    bob.mailbox,
+    () => dateMs,
+  )
+  const peer = peerIdText(alice.id)
+  await state.update((changes) => {
+    state.setPeer(peer, { sessionRecord: bob.with(alice) as SessionRecord }, changes)
+    state.applyList(peer, { devices: [] }, changes)
+  })
+
+  const counts: number[] = []
+  for (const days of [29, 31]) {
+    dateMs = NOW + days * DAY
+    await state.eraseExpiredKeys()
+    counts.push((await state.storage.list('peer/')).length)
+  }
+  expect(counts).toEqual([1, 0])
+})

@@ -1,4 +1,4 @@
-// Steals everything that a sender has on its disk after the edge has acknowledged its mail, while
+// Steals everything that a sender has on its disk after its mail has expired unanswered, while
 // the client is still running.
 
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
@@ -6,9 +6,11 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { StatementSync } from 'node:sqlite'
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
+import { hostOf } from '../../client/core/index.ts'
 import { MailboxApi } from '../../client/mail/mailbox-api.ts'
 import { MailState } from '../../client/mail/state.ts'
-import { OUT } from '../../client/mail/storage.ts'
+import { PLAINTEXT } from '../../client/mail/storage.ts'
+import { DAY_MS } from '../../protocol/core/base/units.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { hasMailbox, openMailPeer } from './clients.ts'
 import { Thief } from './crypto/thief.ts'
@@ -43,7 +45,7 @@ function remnants(statements: readonly (readonly unknown[])[]): Uint8Array[] {
   })
 }
 
-it("a thief of the sender's files reads none of its unanswered mail, from any tab", async () => {
+it("a thief of the sender's files reads none of its expired, unanswered mail, from any tab", async () => {
   const offline = await open('bob')
   await hasMailbox(offline)
   await offline.waypost.close()
@@ -62,10 +64,20 @@ it("a thief of the sender's files reads none of its unanswered mail, from any ta
   const statements = vi.spyOn(StatementSync.prototype, 'run')
   const texts = ['the first secret', 'the second secret', 'a long secret'.repeat(2_000)]
   for (const [i, text] of texts.entries())
-    await (i === 1 ? follower : leader).mail.send(text, { to: offline.id })
+    await (i === 1 ? follower : leader).mail.send(text, { to: offline.id, ttlMs: 600_000 })
 
   const { thief, state } = watched!
-  await expect.poll(() => state.storage.list(OUT)).toEqual([])
+  expect(await state.storage.list(PLAINTEXT)).toHaveLength(texts.length)
+
+  // The edge's clock cannot correct a jump of three days, so the mail expires at the sender.
+  const { clock } = hostOf(leader.waypost, 'mail')
+  const realNow = Date.now
+  const jump = vi.spyOn(Date, 'now').mockImplementation(() => realNow() + 3 * DAY_MS)
+  await clock.synchronize()
+  jump.mockRestore()
+  await clock.synchronize()
+
+  await expect.poll(() => state.storage.list(PLAINTEXT)).toEqual([])
   const stolen = (await state.storage.list('')).map(([, bytes]) => bytes)
   expect(Buffer.concat(stolen).includes('secret')).toBe(false)
   // The key to the rows is in the same file, so a deleted row would give away an old chain key or

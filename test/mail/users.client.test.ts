@@ -265,17 +265,6 @@ it('rooms, requests and streams find the connected peers of a user, even without
   await expect(chat.send('Hi', { to: { userId: undefined as never } })).rejects.toThrow(TypeError)
 })
 
-it('the id of a message from a link is stored by the time that its `read` receipt arrives', async () => {
-  const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
-  await meet(ada, bob)
-  const { id, via } = await ada.dm.send('Hi', { to: bob.user })
-  await expect.poll(() => ada.states(id), { interval: 5 }).toContain('read')
-  expect([via, (await hostOf(bob.waypost, 'mail').storage.list('ids/')).length]).toEqual([
-    'relay',
-    1,
-  ])
-})
-
 it('a first message gets no 401 from a closed edge', async () => {
   const spy = vi.spyOn(globalThis, 'fetch')
   const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])

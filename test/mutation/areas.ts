@@ -119,7 +119,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
     skip: [
       'arbitrary',
       'cannot fill the list',
-      'can skip 1,000',
+      'can skip 10,000',
       'a peer that lost its state',
       'from both sides at once',
       'do not reveal',

@@ -1,7 +1,14 @@
 // Tests the user directory of a closed edge: enrolment, lookups and replaced identities.
 
 import { beforeEach, expect, it } from 'vitest'
-import { errorCode, MINUTE, startTeam, type Tab, type TabOptions, type Team } from '../sim/clients/team.ts'
+import {
+  errorCode,
+  MINUTE,
+  startTeam,
+  type Tab,
+  type TabOptions,
+  type Team,
+} from '../sim/clients/team.ts'
 
 const REPLACE = { version: 2, replace: { identity: true } }
 const EPHEMERAL = { identity: undefined }
@@ -11,9 +18,11 @@ beforeEach(async () => {
   team = await startTeam()
 })
 
-const open = (userId: string, device?: string, options?: TabOptions) => team.device(userId, device).open(options)
+const open = (userId: string, device?: string, options?: TabOptions) =>
+  team.device(userId, device).open(options)
 const find = (tab: Tab, userId: string) => tab.run((waypost) => team.sdk.findUser(waypost, userId))
-const identify = (tab: Tab, peer: Tab) => tab.run((waypost) => team.sdk.usersOf(waypost).userIdOf(peer.waypost.id))
+const identify = (tab: Tab, peer: Tab) =>
+  tab.run((waypost) => team.sdk.usersOf(waypost).userIdOf(peer.waypost.id))
 const joinLobby = (tab: Tab) => tab.run((waypost) => waypost.join('lobby'))
 const issuedAgo = (ms: number) => ({ issuedAt: new Date(team.world.nowMs - ms) })
 
@@ -78,7 +87,9 @@ it("refuses a user's key together with anyone else's token", async () => {
   const asGuest = { token: () => team.token({}) }
 
   for (const options of [{}, REPLACE, asGuest]) {
-    expect(await errorCode(open('eve', 'laptop', { identity, ...options }))).toBe('identity-conflict')
+    expect(await errorCode(open('eve', 'laptop', { identity, ...options }))).toBe(
+      'identity-conflict',
+    )
   }
 
   const visitor = await open('guest', 'laptop', { ...EPHEMERAL, ...asGuest })
@@ -120,8 +131,12 @@ it('lets a user who has only a login replace the identity, and then refuses the 
   const enrolment = await phone.run((waypost) => team.sdk.usersOf(waypost).enrolment())
   expect(enrolment).toMatchObject({ previousIds: [previousId], note })
 
-  expect(await errorCode(open('ada', 'tablet', { ...REPLACE, version: 1 }))).toBe('identity-replaced')
-  expect(await errorCode(open('ada', 'thief', { ...stolen, ...REPLACE, version: 3 }))).toBe('not-allowed')
+  expect(await errorCode(open('ada', 'tablet', { ...REPLACE, version: 1 }))).toBe(
+    'identity-replaced',
+  )
+  expect(await errorCode(open('ada', 'thief', { ...stolen, ...REPLACE, version: 3 }))).toBe(
+    'not-allowed',
+  )
   const thief = await open('ada', 'thief', { ...stolen, ...EPHEMERAL })
   expect(await errorCode(joinLobby(thief))).toBe('not-allowed')
 })

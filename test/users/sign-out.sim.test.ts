@@ -3,7 +3,10 @@
 import { beforeEach, expect, it } from 'vitest'
 import { type Device, errorCode, startTeam, type Tab, type Team } from '../sim/clients/team.ts'
 
-const STORED_IDENTITY = { name: 'ada', secret: () => Promise.reject(new Error('must not be called')) }
+const STORED_IDENTITY = {
+  name: 'ada',
+  secret: () => Promise.reject(new Error('must not be called')),
+}
 
 let team: Team
 let laptop: Device

@@ -167,7 +167,7 @@ it("refuses the owner's requests without the key of the mailbox's device", async
   expect([await read(own), await read(own.replace(`${device}&`, ''))]).toEqual([404, 403])
 })
 
-it('reports mail that a restored device cannot decrypt as failed, and delivers the next message', async () => {
+it('encrypts mail again that a restored device cannot decrypt', async () => {
   const [adaId, bobId] = [newUser('ada'), newUser('bob')]
   const [directory, backup] = [deviceDirectory(7), deviceDirectory(8)]
   await (await open(bobId, 7)).waypost.close()
@@ -183,7 +183,8 @@ it('reports mail that a restored device cannot decrypt as failed, and delivers t
   await expect.poll(() => reportOf(bob.waypost).drops).toEqual({ 'not-for-us': 1 })
   // The report reaches the edge a moment after the drop is counted.
   await expect.poll(() => ada.send('next', bobId).then(() => bob.inbox)).toContain('next')
-  expect([ada.receipts.get(read), ada.receipts.get(lost)]).toEqual(['read', 'failed'])
+  expect(bob.inbox[0]).toBe('lost')
+  await expect.poll(() => ada.receipts.get(lost)).toBe('read')
 })
 
 it('sends no message to a removed device that is still in a room, whoever sends it and however it is addressed', async () => {

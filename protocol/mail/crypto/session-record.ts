@@ -170,7 +170,7 @@ export interface Sealing {
 }
 
 export interface Sealed {
-  /** The updated record. Commit it together with the envelope before sending the envelope. */
+  /** The updated record. Commit it before sending the envelope. */
   readonly sessionRecord: SessionRecord
   readonly envelope: Uint8Array
 }

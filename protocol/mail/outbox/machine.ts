@@ -34,7 +34,7 @@ import type {
 const OUTBOX_MESSAGES_MAX = 50_000
 export const OUTBOX_BYTES_MAX = 256 * MIB
 /** Maximum number of requests in flight, which leaves some connections free for the page. */
-export const OUTBOX_REQUESTS_MAX = 4
+const OUTBOX_REQUESTS_MAX = 4
 /** More messages than a client can send in a millisecond. */
 const NUMBERS_PER_MS = 1_000
 

@@ -92,8 +92,7 @@ export interface Batch {
 /** Inputs that concern one stream. */
 export type StreamInput = {
   readonly stream: string
-} & /** Answers `list`. There is no listing if the edge could not be reached. */
-(
+} /** Answers `list`. There is no listing if the edge could not be reached. */ & (
   | { readonly kind: 'listed'; readonly listing: Listing | undefined }
   | { readonly kind: 'putEnded'; readonly device: PeerId; readonly outcome: PutOutcome }
   | ({

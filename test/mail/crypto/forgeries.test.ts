@@ -11,9 +11,9 @@ import { makePrekeys, NO_PREKEYS } from '../../../protocol/mail/crypto/prekeys.t
 import type { SendingPhase, Session } from '../../../protocol/mail/crypto/session.ts'
 import { newSessionRecord, seal } from '../../../protocol/mail/crypto/session-record.ts'
 import {
+  MAIL_GAP_MAX,
   MAIL_REMEMBERED_MAX,
   MAIL_REMEMBERED_OF_PEER_MAX,
-  MAIL_SKIPPED_MAX,
 } from '../../../protocol/mail/limits.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
 import { acquainted, Correspondent, DAY, HOUR, NOW, pairOf } from './correspondents.ts'
@@ -237,10 +237,10 @@ describe('an unknown sender', () => {
 })
 
 describe('a peer with an established session', () => {
-  it('can skip 1,000 messages but no more', async () => {
+  it('can skip 10,000 messages but no more', async () => {
     for (const [ahead, answer] of [
-      [MAIL_SKIPPED_MAX, '(unopened)'],
-      [MAIL_SKIPPED_MAX + 1, '(too-far)'],
+      [MAIL_GAP_MAX, '(unopened)'],
+      [MAIL_GAP_MAX + 1, '(too-far)'],
     ] as const) {
       const { alice, bob } = await acquainted(suite)
       await alice.writes(bob, 'begins a turn')
@@ -256,7 +256,7 @@ describe('a peer with an established session', () => {
     await bob.reads(await alice.writes(bob, 'a turn of one'))
     await alice.reads(await bob.writes(alice, 'an answer'))
     await alice.writes(bob, 'a turn')
-    cheats(alice, () => ({ before: MAIL_SKIPPED_MAX + 2 }))
+    cheats(alice, () => ({ before: MAIL_GAP_MAX + 2 }))
     expect(await bob.reads(await alice.writes(bob, 'x'))).toBe('(too-far)')
     cheats(alice, () => ({ before: 1 }))
     expect(await bob.reads(await alice.writes(bob, 'x'))).toBe('x')

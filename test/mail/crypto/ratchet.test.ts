@@ -5,7 +5,7 @@ import { expect, it } from 'vitest'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
 import { closeChain, receivingKey } from '../../../protocol/mail/crypto/ratchet.ts'
 import type { ReceivingChain } from '../../../protocol/mail/crypto/session.ts'
-import { MAIL_LATE_MS, MAIL_SKIPPED_MAX } from '../../../protocol/mail/limits.ts'
+import { MAIL_GAP_MAX, MAIL_LATE_MS, MAIL_SKIPPED_MAX } from '../../../protocol/mail/limits.ts'
 
 const hash = { expand: async (key: Uint8Array) => Uint8Array.of(key[0]! + 1) } as unknown as Hash
 const chain: ReceivingChain = {
@@ -18,8 +18,8 @@ const chain: ReceivingChain = {
 const closedAt = async (length: number, from = chain) =>
   (await closeChain(hash, from, length, 0)) as ReceivingChain
 
-it('a chain skips at most MAIL_SKIPPED_MAX messages, whether it advances or closes', async () => {
-  const last = chain.next + MAIL_SKIPPED_MAX
+it('a chain skips at most MAIL_GAP_MAX messages, whether it advances or closes', async () => {
+  const last = chain.next + MAIL_GAP_MAX
   expect(await receivingKey(hash, chain, last, 0)).toMatchObject({ chain: { next: last + 1 } })
   expect(await receivingKey(hash, chain, last + 1, 0)).toBe('too-far')
   expect((await closedAt(last)).skipped).toHaveLength(MAIL_SKIPPED_MAX)

@@ -9,7 +9,10 @@ export const SETTLE_MS = 20 * SECOND
 
 export async function openCopy(tab: Tab, nameOrUrl: string, options?: DocumentOptions) {
   const { sdk } = tab.device.team
-  return new DocumentCopy(tab, await tab.run((waypost) => sdk.openDocument(waypost, nameOrUrl, options)))
+  return new DocumentCopy(
+    tab,
+    await tab.run((waypost) => sdk.openDocument(waypost, nameOrUrl, options)),
+  )
 }
 
 /** Resolves to the sorted names in the user's list of documents, once it has had time to sync. */

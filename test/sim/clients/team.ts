@@ -8,14 +8,20 @@
 //
 // Set SIM_TRACE=1 to print every request and socket.
 
-import type * as Documents from '../../../client/documents/index.ts'
-import type { ConnectOptions, connect, identities, Waypost, WaypostError } from '../../../client/index.ts'
 import type { hostOf } from '../../../client/core/index.ts'
-import type { usersOf } from '../../../client/users/index.ts'
-import type { OpenDocuments } from '../../../client/documents/open-documents.ts'
 import type { syncClosedDocuments } from '../../../client/documents/catalogue.ts'
+import type * as Documents from '../../../client/documents/index.ts'
+import type { OpenDocuments } from '../../../client/documents/open-documents.ts'
+import type {
+  ConnectOptions,
+  connect,
+  identities,
+  Waypost,
+  WaypostError,
+} from '../../../client/index.ts'
 import type * as Tokens from '../../../client/token.ts'
 import type * as Users from '../../../client/users/api.ts'
+import type { usersOf } from '../../../client/users/index.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { TOKEN_SECRET } from '../../support/tokens.ts'
 import { flushPromises, World } from '../simulator.ts'
@@ -62,7 +68,10 @@ interface Internals {
 }
 
 /** The functions of the simulated product. Those that a test imports itself run in real time. */
-export type Sdk = typeof Documents & typeof Users & typeof Tokens & Internals & { readonly connect: typeof connect; readonly identities: typeof identities }
+export type Sdk = typeof Documents &
+  typeof Users &
+  typeof Tokens &
+  Internals & { readonly connect: typeof connect; readonly identities: typeof identities }
 
 export interface TeamOptions {
   readonly seed?: number
@@ -201,8 +210,7 @@ export class Device extends Profile {
     this.pages.add(page)
 
     const token = () => this.#askServer(() => team.token({ userId, ...access }))
-    const secret = () =>
-      this.#askServer(() => team.secret(userId, version))
+    const secret = () => this.#askServer(() => team.secret(userId, version))
     const defaults = { token, identity: { name: userId, secret }, relayOnly: true }
     const connectOptions = { ...defaults, ...overrides } as ConnectOptions
     return runInPage(team, page, async () => {
