@@ -104,6 +104,10 @@ export class Calls {
   receipt(receipt: ChannelReceipt, failure: Failure | undefined): void {
     const call = this.#calls.get(receipt.id)
     if (call === undefined || failure === undefined) {
+      // This tab may have missed the end of its call, and must not hand the message over again.
+      if (receipt.state === 'delivered') {
+        this.sent(receipt.id, 'mailbox')
+      }
       this.#deliveries.report(receipt)
       return
     }

@@ -127,7 +127,9 @@ export class Deliveries {
     void this.#receipts.run(to, async () => {
       const [userId] = await ready
       this.#queuedReceipts.delete(key)
-      if (isListening()) {
+      if (this.#recentReceipts.has(`${id} read`)) {
+        this.dismiss(receipt) // A stored `delivered` was replayed too late.
+      } else if (isListening()) {
         this.dismiss(receipt)
         port.emitReceipt({ id, to, userId, state }, channel)
       }

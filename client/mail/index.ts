@@ -33,7 +33,12 @@ export async function openMail(waypost: Waypost): Promise<void> {
     const users = usersOf(waypost)
     // A device that the edge refuses to enrol must not open a mailbox.
     const [{ Mail, describeUnsentMail }] = await Promise.all([import('./mail.ts'), users.ready])
-    const mail = new Mail(host, router.port, users, (await users.deviceId()) as PeerId)
+    const device = (await users.deviceId()) as PeerId
+    if (host.signal.aborted) {
+      return
+    }
+
+    const mail = new Mail(host, router.port, users, device)
     router.mail = mail
     host.extend({
       describeUnsent: (storageOf) => describeUnsentMail(storageOf('mail')),

@@ -83,11 +83,11 @@ function* lostCopy(timeline: Timeline) {
 const receiptsByMessage = (timeline: Timeline) =>
   Map.groupBy(timeline.all('receipt'), ({ client, id }) => `${client} ${id}`)
 
-/** A sender that is still running must learn that its mail to a user was read, on every path. */
+/** A sender that is still running must learn that its mail was read, on every path. */
 function* lostReceipt(timeline: Timeline) {
   const receipts = receiptsByMessage(timeline)
   for (const call of timeline.successes('mail')) {
-    if (!call.isToUser || timeline.endOf(call.client) !== undefined) continue
+    if (call.outcome.id === undefined || timeline.endOf(call.client) !== undefined) continue
     if (!receipts.get(`${call.client} ${call.outcome.id}`)?.some(({ state }) => state === 'read'))
       yield `${timeline.describe(call)} got no 'read' receipt`
   }

@@ -72,7 +72,7 @@ export class Device {
     if (through > this.cursor.acknowledged) {
       this.cursor.acknowledged = through
       this.stallAtMs = through < this.linkedThrough ? nowMs + MAIL_LINK_STALL_MS : Infinity
-      this.forgetRefusal()
+      this.retryIfRefused()
     }
   }
 
@@ -95,9 +95,8 @@ export class Device {
     }
   }
 
-  forgetRefusal(): void {
+  retryIfRefused(): void {
     if (this.refusal !== undefined) {
-      this.refusal = undefined
       this.retryAtMs = 0
     }
   }

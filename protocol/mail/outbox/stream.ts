@@ -39,7 +39,7 @@ const NEW_MAILBOX_POLL_MS = 1_000
  * While mail is unacknowledged, we look for new devices and broken sessions. Each pause is this
  * many times as long as the stream has been quiet, up to the maximum.
  */
-const LIST_PAUSE_FACTOR = 7
+const LIST_PAUSE_FACTOR = 30
 const LIST_PAUSE_MAX_MS = 6 * HOUR_MS
 /** How long after its expiry a delivered message can still be reported as read. */
 const READ_WAIT_MS = MAIL_TTL_MS
@@ -71,6 +71,7 @@ export class OutboxStream {
   readonly #context: StreamContext
   readonly #devices = new Map<PeerId, Device>()
   #nextDeadlineMs = Infinity
+  #confirmedThrough = 0
   #isListStale = false
   /** While a lookup is in flight, the newest message that it covers. */
   #listingThrough: number | undefined
@@ -104,7 +105,7 @@ export class OutboxStream {
     this.record.usedAtMs = this.#context.dateMs(nowMs)
     this.#isListStale ||= this.record.listVersion === '' && this.#listingThrough === undefined
     for (const device of this.#devices.values()) {
-      device.forgetRefusal()
+      device.retryIfRefused()
     }
 
     this.#context.emit({ kind: 'saveMessage', message })
@@ -165,6 +166,7 @@ export class OutboxStream {
     const completeThrough = Math.min(this.record.listedThrough, ...acknowledged)
     const transmittedThrough = Math.max(0, ...this.record.keys.map(({ through }) => through))
     this.#nextDeadlineMs = Infinity
+    this.#confirmedThrough = Math.max(0, ...acknowledged)
     this.needsCatchUp = false
 
     for (const message of this.messages.values()) {
@@ -240,7 +242,12 @@ export class OutboxStream {
       return Infinity
     }
 
-    const { listedAtMs, usedAtMs } = this.record
+    const { listedAtMs, listedThrough, usedAtMs } = this.record
+    const lacksOnlyCopies = Math.min(this.#confirmedThrough, listedThrough) >= this.record.lastNumber
+    if (lacksOnlyCopies) {
+      return listedAtMs + LIST_PAUSE_MAX_MS
+    }
+
     const pauseMs = Math.min(LIST_PAUSE_FACTOR * (listedAtMs - usedAtMs), LIST_PAUSE_MAX_MS)
     return listedAtMs + Math.max(MAIL_DEVICE_CACHE_MS, pauseMs)
   }
