@@ -252,6 +252,10 @@ export class Calls {
       return
     }
 
+    // Lookups finish in any order, but a new leader must get the calls in the order of their routing.
+    this.#calls.delete(message.id)
+    this.#calls.set(message.id, call)
+
     const endpoint = isForTab ? tab : this.#findEndpoint(message)
     const canBeMailed =
       message.data.length <= MAIL_MESSAGE_BYTES_MAX && this.#storageFailure === undefined

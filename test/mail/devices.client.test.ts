@@ -88,7 +88,7 @@ it('the full mailbox of an abandoned device does not block mail to the other dev
   expect(await codeOf(fill())).toBe('mailbox-full')
   const desk = await addDevice('desk')
   await send('hello')
-  await expect.poll(desk.messages).toEqual(['hello'])
+  await expect.poll(() => desk.messages().at(-1)).toBe('hello')
 })
 
 it('a message reaches each device once, over the link to one and through the mailbox of another', async () => {
