@@ -3,6 +3,7 @@
 
 import { describe, expect, it } from 'vitest'
 import type { DeviceReplacement } from '../../client/users/api.ts'
+import { FakeResponse } from '../sim/clients/http.ts'
 import {
   DAY,
   type Device,
@@ -169,7 +170,7 @@ describe('a refused mailbox', () => {
       login.calls++
       return login.isValid
         ? team.sdk.createToken(TOKEN_SECRET, { userId: 'ada' })
-        : new Response('', { status: 401 })
+        : (new FakeResponse('', { status: 401 }) as unknown as Response)
     }
     const ada = await open(team.device('ada'), { token })
     expect(ada.mailState()).toBe('failed')
@@ -188,6 +189,18 @@ describe('a refused mailbox', () => {
     }
 
     await team.until(() => ada.mailState() === 'open', 2 * SECOND)
+  })
+
+  it("reopens after something else has answered at the edge's address", async () => {
+    const team = await startTeam()
+    const ada = await open(team.device('ada'))
+    ada.tab.page.intercept = async () => new FakeResponse('<h1>Not found</h1>', { status: 404 })
+    ada.tab.device.sleep(2 * HOUR)
+    await team.until(() => ada.mailState() === 'failed', 3 * HOUR)
+
+    ada.tab.page.intercept = undefined
+
+    await team.until(() => ada.mailState() === 'open', 3 * MINUTE)
   })
 
   it('reopens by itself, and rarely calls token() until then', async () => {
