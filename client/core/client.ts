@@ -129,7 +129,13 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
       channel: (name, options?: ChannelOptions<never>) =>
         this.channels.open(name, options) as never,
       block: (peer, isBlocked = true) => block(this, peer, isBlocked),
-      signOut: (options) => parts.lifecycle?.signOut(this, options) ?? close(),
+      signOut: (options) =>
+        parts.lifecycle?.signOut(this, options) ??
+        close().catch((error) => {
+          if (!options?.discardUnsent) {
+            throw error
+          }
+        }),
       status: () => statusOf(this),
       on: (event, listener) => this.listeners.add(event, listener),
       close,
@@ -254,7 +260,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     const [, id] = message.values
     const router = this.features?.extensions.messageRouter
     if (router === undefined || !(id instanceof Uint8Array)) deliver(handling)
-    else router.receive({ from: sender, id, data: bytes, via, handling }, deliver)
+    else router.receive({ ...message, from: sender, id, data: bytes }, deliver)
   }
 
   /** Returns undefined if the message is rejected. */

@@ -41,6 +41,7 @@ export type {
   DocumentEvents,
   DocumentMembers,
   DocumentOptions,
+  DocumentVersion,
   FieldsOptions,
   ListedDocument,
   ListListener,

@@ -2,7 +2,7 @@
 // background sync uses it directly.
 
 import type { Awareness } from 'y-protocols/awareness'
-import type { Doc } from 'yjs'
+import { applyUpdate, Doc } from 'yjs'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue, withDeadline } from '../../protocol/core/base/promises.ts'
@@ -27,13 +27,15 @@ import {
   wallClockMs,
   within,
 } from '../core/index.ts'
-import type { DocumentMembers, Member, Role, SharedDocument } from './api.ts'
+import type { DocumentMembers, DocumentVersion, Member, Role, SharedDocument } from './api.ts'
 import { FOLDERS } from './device-log.ts'
 import { formatUrl, parseUrl } from './document-access.ts'
 import type { RosterTask } from './log-sync.ts'
 import type { PublishedIdentity } from './membership.ts'
 import { type DocumentProblem, problemError } from './problems.ts'
 import type { Replica } from './replica.ts'
+import { restoringUpdate } from './restore.ts'
+import { applyUpdates } from './updates.ts'
 
 /** How long `close()` waits for the edge to store edits that are safe on this device. */
 const CLOSE_FLUSH_MS = 1_000
@@ -283,6 +285,57 @@ export class SyncedDocument {
     await within('sync', { ...limits, closed }, work).finally(stopChecking)
   }
 
+  async versionAt(date: Date, options?: CallOptions): Promise<DocumentVersion> {
+    const dateMs = date?.getTime?.()
+    if (!(dateMs >= 0)) {
+      throw new TypeError('versionAt: expected a valid Date')
+    }
+
+    const download = async (limits: CallOptions) => {
+      for (;;) {
+        await this.until('versionAt', () => this.synced, limits)
+        const stored = await this.#replica.log.readVersion(dateMs)
+        if (stored !== undefined) {
+          return stored
+        }
+      }
+    }
+    const { updates, savedAtMs } = await this.#within('versionAt', download, options)
+
+    const doc = new Doc()
+    applyUpdates(doc, updates)
+    return { doc, savedAt: new Date(savedAtMs) }
+  }
+
+  async restore(version: DocumentVersion, options?: CallOptions): Promise<void> {
+    if (!(version?.doc instanceof Doc)) {
+      throw new TypeError('restore: expected a version from `versionAt()`')
+    }
+
+    const replaceContent = async (limits: CallOptions) => {
+      // The edit can delete only the content that this client has read.
+      await this.sync(limits)
+      if (this.role !== 'admin') {
+        throw new WaypostError('not-allowed', 'only an admin can restore an earlier version')
+      }
+
+      const update = restoringUpdate(this.doc, version.doc)
+      if (update === undefined) {
+        throw new WaypostError(
+          'too-large',
+          'restore: the content is nested too deeply to replace',
+          {
+            hint: 'Pass `version.doc` as the `doc` of a new document.',
+          },
+        )
+      }
+
+      applyUpdate(this.doc, update)
+      await this.sync(limits)
+    }
+    await this.#within('restore', replaceContent, options)
+  }
+
   async delete(options?: CallOptions): Promise<void> {
     const { membership } = this.#replica
     this.isDeleting = true
@@ -506,11 +559,11 @@ export class SyncedDocument {
    * Runs the work under the call's limits. The work passes the limits that it is given on to its
    * own steps.
    */
-  async #within(
+  async #within<Result>(
     what: string,
-    work: (limits: CallOptions) => Promise<void>,
+    work: (limits: CallOptions) => Promise<Result>,
     options: CallOptions = {},
-  ): Promise<void> {
+  ): Promise<Result> {
     checkOptions(what, options, ['timeoutMs', 'signal'])
     const limits = limitsOf(what, options, this.#host, this.#replica)
     return within(what, limits, (signal) => work({ ...options, signal }))

@@ -188,7 +188,7 @@ it('a large edit survives an edge crash, and a member uploads it again if the ed
   await shows(await openDocument(await client(), links[1]), long)
 })
 
-it('the edge compacts the log after two members have voted, and a new member loads the checkpoint', async () => {
+it('one writer compacts the log, and a new member loads the checkpoint', async () => {
   const [owner, guest] = await Promise.all([client(), client()])
   const ada = await openDocument(owner, name)
   const links = [await ada.members.invite('read'), await ada.members.invite('read')] as const
@@ -196,13 +196,13 @@ it('the edge compacts the log after two members have voted, and a new member loa
   for (const letter of 'abcd') await appendEntry(owner, ada.url, letter)
   const stored = async () => {
     const reader = await raw(owner, ada.url)
-    const { votes, entries } = await reader.firstPage()
+    const { checkpoint, entries } = await reader.firstPage()
     reader.socket.close()
-    return [votes.length, entries.length]
+    return { hasCheckpoint: checkpoint.length > 0, entries: entries.length }
   }
-  expect(await stored()).toEqual([0, 4])
-  await openDocument(guest, ada.url)
-  await expect.poll(stored).toEqual([2, 0])
+  await ada.close()
+  await openDocument(owner, name)
+  await expect.poll(stored).toEqual({ hasCheckpoint: true, entries: 0 })
   await shows(await openDocument(await client(), links[1]), 'abcd')
 })
 
@@ -273,7 +273,7 @@ it('a client with an older version becomes read-only', async () => {
   body(ada).insert(0, 'new')
   await expect.poll(() => [text(bob), bob.error?.code]).toEqual(['new', 'version-mismatch'])
   body(bob).insert(0, 'old')
-  await bob.close()
+  expect(await codeOf(bob.close())).toBe('unsent-work')
   expect([text(ada), bob.saved]).toEqual(['new', 'memory'])
 })
 

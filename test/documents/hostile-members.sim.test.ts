@@ -10,9 +10,12 @@ import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { DAY_MS, MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { memberKeys, memberRecord } from '../../protocol/documents/crypto/keys.ts'
-import { encodeLogEntry, type LogEntry } from '../../protocol/documents/entry.ts'
+import {
+  encodeLogEntry,
+  KEY_ENVELOPE_BYTES,
+  type LogEntry,
+} from '../../protocol/documents/entry.ts'
 import { documentFrame, parseDocumentFrame } from '../../protocol/documents/frames.ts'
-import { KEY_ENVELOPE_BYTES } from '../../protocol/documents/roster.ts'
 import type { SimulatedDevice } from './simulation/device.ts'
 import { SimulatedDocument } from './simulation/document.ts'
 

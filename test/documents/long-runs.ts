@@ -1,12 +1,16 @@
 // The long runs for shared documents. docs/measurements.md has their results.
 
 import type { LongRuns } from '../support/long-run.ts'
-import { checkpointBytes } from './checkpoint-bytes.ts'
+import { opening, roster, trace } from './history-cost.ts'
 import { kills } from './kills.ts'
 import { schedules } from './simulation/schedules.ts'
+import { typists } from './typists.ts'
 
 export const runs: LongRuns = {
-  checkpoints: checkpointBytes,
   kills,
+  opening,
+  roster,
   schedules,
+  typists,
+  trace,
 }

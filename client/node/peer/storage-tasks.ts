@@ -5,7 +5,7 @@ import { CID } from 'multiformats/cid'
 import { encodeStateAsUpdate } from 'yjs'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
-import { type FeatureHost, leaseClockMs, type Waypost } from '../../core/index.ts'
+import { type FeatureHost, hostOf, leaseClockMs, type Waypost } from '../../core/index.ts'
 import { dhtOf, extendDht } from '../../dht/index.ts'
 import { openDocument } from '../../documents/index.ts'
 import type { KeepRequest } from './api.ts'
@@ -102,8 +102,11 @@ export class StorageTasks {
   async #keepDocument(inviteUrl: string, name: string): Promise<RunningTask> {
     this.#checkSpace(name, this.#documentBytes.get(name) ?? 1)
     const document = await openDocument(this.#waypost, inviteUrl)
+    // This peer makes no edits. Any that a full disk has left unsaved are copies of the members'.
+    const close = () =>
+      document.close().catch(hostOf(this.#waypost, 'documents').reportFailure('closing a document'))
     if (document.error?.code === 'removed') {
-      await document.close()
+      await close()
       throw new Error('an admin of the document has removed this peer')
     }
     let hasChanged = true
@@ -121,11 +124,11 @@ export class StorageTasks {
         isOver ||=
           ['removed', 'deleted'].includes(document.error?.code ?? '') ||
           this.#usedBesides(name) + bytes() > this.#bytesMax
-        if (isOver) void document.close()
+        if (isOver) void close()
         return isOver
       },
       bytes,
-      stop: () => document.close(),
+      stop: close,
     }
   }
 

@@ -42,12 +42,12 @@ type DocumentCode =
   | 'invalid-url'
   | 'read-only'
   | 'damaged'
-  | 'checkpoint-mismatch'
   | 'internal'
 type LazyCode =
   | 'reset'
   | 'too-few-peers'
   | 'rejected'
+  | 'checkpoint-mismatch'
   | 'mailbox-full'
   | 'identity-conflict'
   | 'not-found'
