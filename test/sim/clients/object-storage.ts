@@ -26,6 +26,15 @@ export function copyValue(value: unknown): unknown {
   return copy
 }
 
+interface Listing {
+  readonly prefix?: string
+  readonly start?: string
+  readonly startAfter?: string
+  readonly end?: string
+  readonly reverse?: boolean
+  readonly limit?: number
+}
+
 const cursor = <Row>(rows: Row[]) => Object.assign(rows.values(), { one: () => rows[0] })
 
 export class ObjectStorage {
@@ -45,12 +54,13 @@ export class ObjectStorage {
       this.rowsWritten += Number(this.#values.has(key))
       return this.#values.delete(key)
     },
-    list: ({ prefix = '', start = '', startAfter = '', end = '\uffff', limit = Infinity } = {}) =>
-      [...this.#values.keys()]
+    list: ({ prefix = '', start = '', startAfter = '', end = '\uffff', ...page }: Listing = {}) => {
+      const keys = [...this.#values.keys()]
         .filter((key) => key.startsWith(prefix) && key >= start && key > startAfter && key < end)
         .sort()
-        .slice(0, limit)
-        .map((key) => [key, this.kv.get(key)]),
+      const ordered = page.reverse ? keys.reverse() : keys
+      return ordered.slice(0, page.limit).map((key) => [key, this.kv.get(key)])
+    },
   }
 
   readonly sql = {
