@@ -252,7 +252,8 @@ export class Calls {
       return
     }
 
-    // Lookups finish in any order, but a new leader must get the calls in the order of their routing.
+    // Lookups finish in any order, but a new leader must get the calls in the order of their
+    // routing.
     this.#calls.delete(message.id)
     this.#calls.set(message.id, call)
 

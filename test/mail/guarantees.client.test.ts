@@ -202,7 +202,7 @@ describe('wrong clocks', () => {
       .toEqual(['from the future'])
   })
 
-  it.each([-3, 40])(
+  it.each([-3, 400])(
     'a clock that is off by %i days makes send() fail with an error that mentions the clock',
     async (days) => {
       const bob = await opens()

@@ -217,6 +217,20 @@ it('delivers over a direct link while the edge is down, and to the other device 
   expect(phone.received).toEqual([1, 2])
 })
 
+it("goes by the edge's clock when the sender's is wrong", async () => {
+  const { team, ada, bob } = await start()
+  const phone = await new Correspondent(team.device('bob', 'phone')).open()
+  await bob.tab.close()
+  ada.tab.page.dateErrorMs = -36 * HOUR
+  await team.advance(MINUTE)
+
+  // By the device's own clock, the phone's prekeys would come from the future.
+  await ada.send(['news'])
+  await team.advance(MINUTE)
+
+  expect([phone.received, ada.outcomes.get('news')]).toEqual([['news'], READ])
+})
+
 it('rejects mail while the disk is full, and goes on afterwards', async () => {
   const { team, ada, bob } = await start()
   ada.device.disk.isFull = true

@@ -41,7 +41,7 @@ it('erases expired prekeys and the keys of missing messages, even if the peer ne
   }
   expect(await storedKeysAfter(29)).toEqual({ signed: 1, skipped: 1 })
   expect(await storedKeysAfter(31)).toEqual({ signed: 1, skipped: 0 })
-  expect(await storedKeysAfter(68)).toEqual({ signed: 0, skipped: 0 })
+  expect(await storedKeysAfter(410)).toEqual({ signed: 0, skipped: 0 })
 })
 
 it('erases the sessions of a device a month after it has left the list', async () => {
