@@ -1,7 +1,6 @@
 // Tests joining a document, refused and discarded edits, and deletion.
 
 import { beforeEach, expect, it } from 'vitest'
-import type { Doc } from 'yjs'
 import { type DocumentUrl, parseUrl } from '../../client/documents/document-access.ts'
 import type { Role } from '../../client/documents/index.ts'
 import type { Waypost } from '../../client/index.ts'
@@ -63,8 +62,7 @@ it("the content of a reader's own Y.Doc is refused too", async () => {
   const { bob, board, copy } = await share('read')
   await copy.close()
 
-  const SimulatedDoc = copy.document.doc.constructor as typeof Doc
-  const doc = new SimulatedDoc()
+  const doc = await bob.run(() => new team.sdk.Y.Doc())
   doc.getText().insert(0, 'mine')
   const own = await openCopy(bob, board.url, { doc })
 

@@ -19,6 +19,7 @@ import type {
   Waypost,
   WaypostError,
 } from '../../../client/index.ts'
+import type * as Y from 'yjs'
 import type * as Tokens from '../../../client/token.ts'
 import type * as Users from '../../../client/users/api.ts'
 import type { usersOf } from '../../../client/users/index.ts'
@@ -51,6 +52,7 @@ const ENTRY = `
   export { usersOf } from './client/users/index.ts'
   export { OpenDocuments } from './client/documents/open-documents.ts'
   export { syncClosedDocuments } from './client/documents/catalogue.ts'
+  export * as Y from 'yjs'
   export { worker }
   export const objects = Object.fromEntries(
     withCore(features)
@@ -61,6 +63,7 @@ const ENTRY = `
 
 /** For scenarios that must inspect a client, or make it misbehave. */
 interface Internals {
+  readonly Y: typeof Y
   readonly hostOf: typeof hostOf
   readonly usersOf: typeof usersOf
   readonly OpenDocuments: typeof OpenDocuments
