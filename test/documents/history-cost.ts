@@ -17,6 +17,7 @@ import { Random } from '../sim/random.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import type { LongRun } from '../support/long-run.ts'
 import { connect } from '../support/relay-client.ts'
+import { downloadByUrl } from './reader/main.ts'
 
 type Patch = readonly [index: number, deleted: number, inserted: string]
 
@@ -165,6 +166,7 @@ export const opening: LongRun = {
       await notes.sync()
     }
 
+    const { stored } = await downloadByUrl(edge.url, await notes.members.invite('read'))
     const state = Y.encodeStateAsUpdate(notes.doc)
     const plainMs: number[] = []
     const openingMs: number[] = []
@@ -176,7 +178,8 @@ export const opening: LongRun = {
       await admin.close()
 
       // The user joins on one device, and opens the document on a second one.
-      const identity = { name: 'bob', secret: crypto.getRandomValues(new Uint8Array(32)) }
+      const secret = crypto.getRandomValues(new Uint8Array(32))
+      const identity = { name: 'bob', secret: () => secret }
       const login = (name: string) =>
         connect(edge.url, { identity, directory: join(folder.path, `${name}${device}`) })
       const laptop = await login('laptop')
@@ -193,7 +196,13 @@ export const opening: LongRun = {
     const ratio = median(openingMs) / median(plainMs)
     return {
       faults: ratio <= 4 ? [] : ['opening took more than four times as long as in plain Yjs'],
-      counts: { stateBytes: state.length, tailEntries, plainMs, openingMs, ratio },
+      counts: {
+        stateBytes: state.length,
+        tailEntries: stored.log.length,
+        plainMs,
+        openingMs,
+        ratio,
+      },
     }
   },
 }

@@ -34,6 +34,7 @@ const STEP_KINDS = Object.entries(WEIGHTS).flatMap(([kind, weight]) =>
 )
 const EDGE_KINDS = ['honest', 'lying', 'forgetful'] as const
 const LONG_SHARE = 0.05
+const FALSE_CHECKPOINT_SHARE = 0.3
 /**
  * The fraction of attacks that break Yjs. Such attacks are rare because each takes as long to run
  * as 30 ordinary schedules.
@@ -41,7 +42,7 @@ const LONG_SHARE = 0.05
 const HARMFUL_SHARE = 0.005
 
 export type ScheduleCounts = Record<
-  'steps' | 'edits' | 'checkpoints' | 'removals' | 'backdated' | 'harmful',
+  'steps' | 'edits' | 'checkpoints' | 'removals' | 'backdated' | 'harmful' | 'falseCheckpoints',
   number
 >
 
@@ -113,6 +114,7 @@ class Schedule {
     removals: 0,
     backdated: 0,
     harmful: 0,
+    falseCheckpoints: 0,
   }
   #backup: Map<string, unknown>
   /** The highest roster version that the edge has had. */
@@ -241,6 +243,12 @@ class Schedule {
     } else if (hostile !== undefined) {
       const replica = hostile.replica ?? (await hostile.openTab()).replica
       await this.#document.pass(replica.log.isSynced ? 0 : 500)
+      if (random.chance(FALSE_CHECKPOINT_SHARE)) {
+        this.#counts.falseCheckpoints++
+        return hostile.appendCheckpoint(replica, Uint8Array.of(0, 0), {
+          isSealed: random.chance(0.5),
+        })
+      }
       if (!random.chance(HARMFUL_SHARE)) return hostile.appendGarbage(replica)
       hostile.appendEdit(replica, harmfulUpdate())
       this.#counts.harmful++
@@ -275,13 +283,13 @@ class Schedule {
     const honest = friendly.filter((each) => !this.#leaving.has(each))
     // A lying edge can hide a checkpoint from the admin, who then invalidates the checkpoint by
     // removing a member (seed 894). Such an edge could also simply delete the checkpoint. In both
-    // cases, writers upload the content again.
+    // cases, writers upload the content again, as they do after a false checkpoint.
     const { checkpoint, roster } = edge.server.log
     const mayHaveHidden = this.#edgeKind === 'lying' && checkpoint.seq > 0 && roster.epoch > 0
     // In all other cases, a new member can load every acknowledged edit from the edge, without help
     // from other members.
     let newcomer =
-      this.#edgeKind === 'forgetful' || mayHaveHidden
+      this.#edgeKind === 'forgetful' || mayHaveHidden || this.#counts.falseCheckpoints > 0
         ? undefined
         : await document.admit('dave', invitation)
     if (newcomer?.replica?.isDamaged) await this.#openAgain(newcomer)
