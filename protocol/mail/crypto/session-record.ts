@@ -198,7 +198,24 @@ export async function seal(
     introduction === undefined
       ? await sealLater(suite, sessionRecord.createdAtMs, sent, content, size)
       : await sealFirst(suite, sessionRecord.peer, introduction, sent, content, size)
-  return { sessionRecord: withSession(sessionRecord, sent.session, nowMs), envelope }
+
+  const sessions = sessionRecord.sessions.map((each) => withoutExpiredIntroduction(each, nowMs))
+  return {
+    sessionRecord: withSession({ ...sessionRecord, sessions }, sent.session, nowMs),
+    envelope,
+  }
+}
+
+/**
+ * A device that never answers gets a new session every week. The earlier ones only wait for a late
+ * reply, which does not need the introduction that makes up most of their size.
+ */
+function withoutExpiredIntroduction(session: Session, nowMs: number): Session {
+  const { phase } = session
+  if (phase.kind !== 'sending' || nowMs < (phase.introduction?.untilMs ?? Infinity)) {
+    return session
+  }
+  return { ...session, phase: { ...phase, introduction: undefined } }
 }
 
 function begin(

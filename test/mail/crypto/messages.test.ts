@@ -86,6 +86,18 @@ describe('a first message', () => {
     ])
   })
 
+  it('can still be answered after the sender has dropped its expired introduction', async () => {
+    const { alice, bob } = await pairOf(suite)
+    const nowMs = NOW + MAIL_REPEAT_MS
+    const first = await alice.writes(bob, 'first')
+    await alice.writes(bob, 'lost', { nowMs })
+    expect(alice.with(bob)?.sessions[1]?.phase).toMatchObject({ introduction: undefined })
+
+    expect(await bob.reads(first, nowMs)).toBe('first')
+    expect(await alice.reads(await bob.writes(alice, 'reply', { nowMs }), nowMs)).toBe('reply')
+    expect(await bob.reads(await alice.writes(bob, 'next', { nowMs }), nowMs)).toBe('next')
+  })
+
   it('can be read thirty days late, after its prekey was replaced four times', async () => {
     const { alice, bob } = await pairOf(suite)
     const envelope = await alice.writes(bob, 'hello', { nowMs: NOW + 7 * DAY - HOUR })
