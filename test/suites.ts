@@ -22,6 +22,7 @@ const EXPENSIVE = [
   'mail/bursts.sim',
   'private/attacks.sim',
   'project/{cli,docs-code}',
+  'sim/clients/year/year.sim',
 ]
 
 const STANDARD = [

@@ -1,0 +1,98 @@
+// Measures what a month of the team's work costs.
+
+import { getHeapSpaceStatistics, setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
+import { flushPromises } from '../../simulator.ts'
+import { HOUR, type Team } from '../team.ts'
+import type { Workplace } from './workplace.ts'
+
+export type Costs = Record<string, number>
+
+setFlagsFromString('--expose-gc')
+const collectGarbage = runInNewContext('gc')
+
+const sum = (numbers: readonly number[]) => numbers.reduce((total, each) => total + each, 0)
+
+export class CostMeter {
+  readonly #team: Team
+  readonly #workplaces: readonly Workplace[]
+  readonly #before: Costs
+  readonly #peaks: Record<string, number[]> = {}
+
+  constructor(team: Team, workplaces: readonly Workplace[]) {
+    this.#team = team
+    this.#workplaces = workplaces
+    this.#before = this.#readCounters()
+  }
+
+  /**
+   * Call this after each day. A log grows until it is compacted, so we count each object and each
+   * device with its largest size in the month.
+   */
+  sampleStorage(): void {
+    const objects = [...this.#team.edge.objects]
+    const sizes = (binding: RegExp) =>
+      objects.filter(([key]) => binding.test(key)).map(([, { storage }]) => storage.bytes)
+    const samples = {
+      'bytes in logs': sizes(/^DOCUMENT_LOGS/),
+      'bytes in mailboxes': sizes(/^MAILBOXES/),
+      'bytes in other objects': sizes(/^(?!DOCUMENT_LOGS|MAILBOXES)/),
+      'bytes on devices': this.#workplaces.map(({ device }) => device.disk.bytes),
+    }
+
+    for (const [name, sample] of Object.entries(samples)) {
+      this.#peaks[name] = sample.map((bytes, at) => Math.max(bytes, this.#peaks[name]?.[at] ?? 0))
+    }
+  }
+
+  finish(): Costs {
+    const costs: Costs = {}
+    for (const [name, count] of Object.entries(this.#readCounters())) {
+      costs[name] = count - (this.#before[name] ?? 0)
+    }
+    for (const [name, peaks] of Object.entries(this.#peaks)) {
+      costs[name] = sum(peaks)
+    }
+    return costs
+  }
+
+  #readCounters(): Costs {
+    const { edge, counts } = this.#team
+    return {
+      'Worker requests': edge.requests,
+      'object requests': edge.total('requests'),
+      'socket messages': edge.total('socketMessages'),
+      'rows written': edge.total('rowsWritten'),
+      'opening ms': counts['opening ms'] ?? 0,
+      'signatures verified': counts['signatures verified'] ?? 0,
+      'bytes downloaded': counts['bytes downloaded'] ?? 0,
+      'bytes read from disk': sum(this.#workplaces.map(({ device }) => device.disk.bytesRead)),
+    }
+  }
+}
+
+/** Closes the tabs of sleeping devices, and resolves to the memory that this has freed. */
+export async function measureMemory(team: Team, workplaces: readonly Workplace[]): Promise<number> {
+  // The simulator's pending events refer to the tabs, and would keep them in memory.
+  await team.advance(HOUR)
+  const before = await liveBytes()
+
+  for (const workplace of workplaces) {
+    workplace.close()
+  }
+  team.modules.load([])
+  return before - (await liveBytes())
+}
+
+async function liveBytes(): Promise<number> {
+  // Finalizers run between collections, and release further objects.
+  for (let round = 0; round < 8; round++) {
+    await flushPromises()
+    collectGarbage()
+  }
+
+  const dataSpaces = getHeapSpaceStatistics().filter(
+    (space) => !/code|trusted/.test(space.space_name),
+  )
+  return sum(dataSpaces.map((space) => space.space_used_size)) + process.memoryUsage().arrayBuffers
+}

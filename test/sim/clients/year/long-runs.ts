@@ -1,0 +1,13 @@
+// A year in a team of twenty: `npm run test:long -- year`.
+
+import type { LongRuns } from '../../../support/long-run.ts'
+
+export const runs: LongRuns = {
+  months: {
+    size: 12,
+    async run(months, options) {
+      const { playYear } = await import('./year.ts')
+      return playYear({ people: 20, months, ...options })
+    },
+  },
+}
