@@ -62,6 +62,12 @@ class ChannelRouter implements MessageRouter {
     checkDuration('send: ttlMs', ttlMs, MAIL_TTL_MAX_MS)
     const deadlineMs = nowMs() + timeoutMs
 
+    // The user may have signed in since `token()` refused, and looking up the recipient needs it.
+    const { problem } = this.#host.edge
+    if (problem instanceof WaypostError && problem.code === 'not-allowed') {
+      this.#host.edges.forgetRefusal()
+    }
+
     // If mail has failed to load, this tries again.
     const limits = {
       timeoutMs: Math.max(timeoutMs, LOAD_WAIT_MIN_MS),

@@ -193,10 +193,12 @@ describe('a refused mailbox', () => {
 
   it("reopens after something else has answered at the edge's address", async () => {
     const team = await startTeam()
-    const ada = await open(team.device('ada'))
+    const laptop = team.device('ada')
+    laptop.goOffline()
+    const ada = await open(laptop, { identity: 'ada' })
     ada.tab.page.intercept = async () => new FakeResponse('<h1>Not found</h1>', { status: 404 })
-    ada.tab.device.sleep(2 * HOUR)
-    await team.until(() => ada.mailState() === 'failed', 3 * HOUR)
+    laptop.goOnline()
+    await team.until(() => ada.mailState() === 'failed')
 
     ada.tab.page.intercept = undefined
 

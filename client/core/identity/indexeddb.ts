@@ -9,6 +9,7 @@
 // has an empty store with a random name.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { sleep } from '../../../protocol/core/base/promises.ts'
 import { PEER_ID_BYTES } from '../../../protocol/core/identity/peer-id.ts'
 import {
   attempt,
@@ -28,6 +29,13 @@ const STORE = 'rows'
 
 /** The errors with which browsers report a closed or broken connection. */
 const CONNECTION_ERRORS = ['InvalidStateError', 'UnknownError', 'AbortError']
+
+/** Chromium refuses to open a database while it is deleting the site's data (December 2026). */
+const REOPEN_RETRIES = 8
+const REOPEN_RETRY_MS = 250
+
+/** Signing out also deletes the database. This delay lets its announcement arrive first. */
+const EVICTION_CHECK_DELAY_MS = 250
 
 export const browserDevice: Device = {
   where: 'in this browser',
@@ -136,14 +144,20 @@ class IndexedDb implements Database {
   #adopt(connection: IDBDatabase): void {
     const lost = () => {
       this.#discard(connection)
-      // Reopening reveals an eviction now, rather than at the user's next edit. After any other
-      // failure, the next transaction tries again and reports the error.
-      this.#reopen().catch(() => {})
+      setTimeout(() => this.#checkForEviction(), EVICTION_CHECK_DELAY_MS)
     }
 
     connection.onclose = lost
     connection.onversionchange = lost
     this.#connection = connection
+  }
+
+  /** Reopening reveals an eviction now, rather than at the user's next edit. */
+  #checkForEviction(): void {
+    if (!this.#isClosed) {
+      // After any other failure, the next transaction tries again and reports the error.
+      this.#reopen().catch(() => {})
+    }
   }
 
   #discard(connection: IDBDatabase): void {
@@ -236,7 +250,10 @@ function transact<Result>(
 }
 
 /** Resolves to undefined, and creates nothing, if there is no such database. */
-async function openExisting(name: string): Promise<IDBDatabase | undefined> {
+async function openExisting(
+  name: string,
+  retriesLeft = REOPEN_RETRIES,
+): Promise<IDBDatabase | undefined> {
   const request = indexedDB.open(name)
   let isMissing = false
   request.onupgradeneeded = () => {
@@ -250,8 +267,13 @@ async function openExisting(name: string): Promise<IDBDatabase | undefined> {
     if (isMissing) {
       return undefined
     }
-    throw problem
+    if (retriesLeft === 0) {
+      throw problem
+    }
   }
+
+  await sleep(REOPEN_RETRY_MS)
+  return openExisting(name, retriesLeft - 1)
 }
 
 function listStores(connection: IDBDatabase): string {

@@ -243,7 +243,8 @@ export class OutboxStream {
     }
 
     const { listedAtMs, listedThrough, usedAtMs } = this.record
-    const lacksOnlyCopies = Math.min(this.#confirmedThrough, listedThrough) >= this.record.lastNumber
+    const lacksOnlyCopies =
+      Math.min(this.#confirmedThrough, listedThrough) >= this.record.lastNumber
     if (lacksOnlyCopies) {
       return listedAtMs + LIST_PAUSE_MAX_MS
     }
