@@ -16,8 +16,13 @@ import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { peerIdOf } from '../../protocol/core/identity/keys.ts'
+import { messagesOf } from '../../protocol/core/wire/batch.ts'
 import { SUBPROTOCOL, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
-import { joinBundle, splitPublication } from '../../protocol/mail/crypto/prekey-publication.ts'
+import {
+  joinBundle,
+  readHead,
+  splitPublication,
+} from '../../protocol/mail/crypto/prekey-publication.ts'
 import {
   CURSOR_BYTES,
   encodeMail,
@@ -230,7 +235,11 @@ export class HostileEdge {
     box.ownerSocket = ownerSocket
     box.devices = url.searchParams.getAll('device')
     if (this.lies.ownerSocket?.(ownerSocket, box) === true) return
-    ownerSocket.ready(box.envelopes.length, box.oneTime.length)
+    ownerSocket.ready(
+      box.envelopes.length,
+      box.oneTime.length,
+      box.head && readHead(box.head)?.publicKey,
+    )
     ownerSocket.envelopes(box.envelopes)
   }
 }
@@ -269,8 +278,23 @@ export class MailboxSocket {
     socket.on('error', () => {}) // Handling the close event that follows is enough.
   }
 
-  ready(stored: number, oneTimeLeft: number): void {
-    this.says({ kind: 'ready', version: WIRE_VERSION, keepAliveMs: 25_000, stored, oneTimeLeft })
+  ready(stored: number, oneTimeLeft: number, signedPrekey?: Uint8Array): void {
+    const frames = [
+      encodeMail({
+        kind: 'ready',
+        version: WIRE_VERSION,
+        keepAliveMs: 25_000,
+        stored,
+        oneTimeLeft,
+      }),
+    ]
+    if (signedPrekey !== undefined) {
+      frames.push(encodeMail({ kind: 'signedPrekey', publicKey: signedPrekey }))
+    }
+
+    for (const message of messagesOf(frames)) {
+      this.sends(message)
+    }
   }
 
   envelopes(envelopes: readonly HostileEnvelope[]): void {

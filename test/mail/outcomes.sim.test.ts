@@ -266,7 +266,10 @@ it('gives an outcome to each message of a backlog that overflows the mailbox', {
 }, async () => {
   const count = Number(process.env.MAIL_BACKLOG ?? 400)
   const capacity = count * 0.75
-  const { team, ada, bob } = await start({ MAILBOX_MESSAGES_MAX: String(count) })
+  const { team, ada, bob } = await start({
+    MAILBOX_MESSAGES_MAX: String(count),
+    BUDGET_SCALE: '20',
+  })
   const bytesBefore = ada.device.disk.bytes
   await bob.tab.close()
   await ada.send(numbers(count), { timeoutMs: 4 * MINUTE })
