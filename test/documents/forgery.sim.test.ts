@@ -73,7 +73,7 @@ it.each(['demoted', 'removed'])(
     for (const keys of [old, keysOf(eve)]) await relay(await keys.sealLive(forbiddenUpdate(), true))
     const { log } = edge.server
     const signatures = new EntrySignatures(document.suite, ada.access.id, log.roster)
-    log.append(backdated, await signatures.advance(log.head, backdated), [])
+    log.append(backdated, await signatures.advance(log.head, backdated), [], 0)
     edge.cut()
     await document.settle([ada, bob])
     expect([ada, bob].map(isFooled)).toEqual([false, false])
