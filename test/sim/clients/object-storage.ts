@@ -4,8 +4,36 @@
 import { DatabaseSync, type SQLInputValue, type StatementSync } from 'node:sqlite'
 import { serialize } from 'node:v8'
 
-export const copyValue = (value: unknown) =>
-  value instanceof Uint8Array ? value.slice() : value && structuredClone(value)
+/** Like `structuredClone`, which is several times slower for the plain data that objects use. */
+export function copyValue(value: unknown): unknown {
+  if (typeof value !== 'object' || value === null) {
+    return value
+  }
+  if (value instanceof Uint8Array) {
+    return value.slice()
+  }
+  if (Array.isArray(value)) {
+    return value.map(copyValue)
+  }
+  if (value.constructor !== Object) {
+    return structuredClone(value)
+  }
+
+  const copy: Record<string, unknown> = { ...value }
+  for (const key in copy) {
+    copy[key] = copyValue(copy[key])
+  }
+  return copy
+}
+
+interface Listing {
+  readonly prefix?: string
+  readonly start?: string
+  readonly startAfter?: string
+  readonly end?: string
+  readonly reverse?: boolean
+  readonly limit?: number
+}
 
 const cursor = <Row>(rows: Row[]) => Object.assign(rows.values(), { one: () => rows[0] })
 
@@ -26,12 +54,13 @@ export class ObjectStorage {
       this.rowsWritten += Number(this.#values.has(key))
       return this.#values.delete(key)
     },
-    list: ({ prefix = '', start = '', startAfter = '', end = '\uffff', limit = Infinity } = {}) =>
-      [...this.#values.keys()]
+    list: ({ prefix = '', start = '', startAfter = '', end = '\uffff', ...page }: Listing = {}) => {
+      const keys = [...this.#values.keys()]
         .filter((key) => key.startsWith(prefix) && key >= start && key > startAfter && key < end)
         .sort()
-        .slice(0, limit)
-        .map((key) => [key, this.kv.get(key)]),
+      const ordered = page.reverse ? keys.reverse() : keys
+      return ordered.slice(0, page.limit).map((key) => [key, this.kv.get(key)])
+    },
   }
 
   readonly sql = {
