@@ -84,7 +84,7 @@ async function idle(count: number): Promise<void> {
     await pass(60)
     return waypost
   })
-  await measure('An idle hour', () => pass(3_600, 2_000))
+  await measure('An idle hour', () => pass(3_600, 4_000))
   await tab.close()
 }
 

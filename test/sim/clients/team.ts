@@ -8,6 +8,7 @@
 //
 // Set SIM_TRACE=1 to print every request and socket.
 
+import type * as Y from 'yjs'
 import type { hostOf } from '../../../client/core/index.ts'
 import type { syncClosedDocuments } from '../../../client/documents/catalogue.ts'
 import type * as Documents from '../../../client/documents/index.ts'
@@ -19,7 +20,6 @@ import type {
   Waypost,
   WaypostError,
 } from '../../../client/index.ts'
-import type * as Y from 'yjs'
 import type * as Tokens from '../../../client/token.ts'
 import type * as Users from '../../../client/users/api.ts'
 import type { usersOf } from '../../../client/users/index.ts'
