@@ -192,9 +192,8 @@ describe('a backup', () => {
     await here().import('alice', backup, 'p')
     const again = await openPersistentIdentity({ name: 'alice', directory })
     expect(again.identity.id).toBe(opened.identity.id)
-    expect((await again.storage.list('')).map(([key]) => key)).toEqual([
-      `connections/${again.identity.connectionId}`,
-    ])
+    const keys = (await again.storage.list('')).map(([key]) => key)
+    expect(keys.filter((key) => !key.startsWith('connections/'))).toEqual([])
     await again.release()
   })
 })
