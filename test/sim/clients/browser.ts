@@ -1,6 +1,7 @@
 // The browser APIs that persistent identities need, in addition to those of platform.ts. The pages
 // of one profile share their databases, locks and broadcast channels.
 
+import { getEventListeners } from 'node:events'
 import { deflateRawSync, inflateRawSync } from 'node:zlib'
 import { Disk, KeyRange } from './indexeddb.ts'
 import { Page } from './network.ts'
@@ -104,6 +105,8 @@ export class Profile {
 
 export class BrowserPage extends Page {
   readonly profile: Profile
+  /** Node retains a combined signal that has listeners, and so would never free a killed page. */
+  signals: WeakRef<AbortSignal>[] = []
 
   constructor(name: string, edge: Edge, profile: Profile) {
     super(name, edge.stage, edge)
@@ -125,6 +128,12 @@ export class BrowserPage extends Page {
   override kill(): void {
     super.kill()
     this.breakConnections({ page: false, edge: true })
+
+    for (const signal of this.signals.flatMap((each) => each.deref() ?? [])) {
+      for (const listener of getEventListeners(signal, 'abort')) {
+        signal.removeEventListener('abort', listener as EventListener)
+      }
+    }
 
     const { locks, channels, disk } = this.profile
     locks.release(({ page }) => page === this)
@@ -152,9 +161,21 @@ function synchronousStream(convert: (input: Uint8Array) => Uint8Array) {
   }
 }
 
+function anySignal(sources: AbortSignal[]): AbortSignal {
+  const signal = AbortSignal.any(sources)
+  const page = currentRealm()
+  if (page instanceof BrowserPage) {
+    page.signals = page.signals.filter((each) => each.deref()?.aborted === false)
+    page.signals.push(new WeakRef(signal))
+  }
+  return signal
+}
+
 const GLOBALS = {
   ...PLATFORM,
-  AbortSignal,
+  AbortSignal: new Proxy(AbortSignal, {
+    get: (real, name) => (name === 'any' ? anySignal : Reflect.get(real, name)),
+  }),
   Date: new Proxy(Date, {
     construct: (_, values) =>
       Reflect.construct(Date, values.length ? values : [PLATFORM.dateNow()]),

@@ -40,8 +40,8 @@ export function compareMonths(early: Month, late: Month, workplaces: readonly Wo
     const before = early.costs[name] ?? 0
     const limit = Math.round(before * (1 + TOLERANCE) + (allowances[name] ?? 0))
     return {
-      // A cost of zero would mean that its meter is broken.
-      isExplained: cost > 0 && cost <= limit,
+      // A cost that has halved would mean that its meter is broken.
+      isExplained: cost > before / 2 && cost <= limit,
       summary: `${name}: ${before} → ${cost}, at most ${limit}`,
     }
   })

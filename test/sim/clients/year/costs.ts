@@ -73,8 +73,9 @@ export class CostMeter {
 
 /** Closes the tabs of sleeping devices, and resolves to the memory that this has freed. */
 export async function measureMemory(team: Team, workplaces: readonly Workplace[]): Promise<number> {
-  // The simulator's pending events refer to the tabs, and would keep them in memory.
+  // Pending events and the objects' old sockets refer to the tabs, and would keep them in memory.
   await team.advance(HOUR)
+  team.edge.hibernate()
   const before = await liveBytes()
 
   for (const workplace of workplaces) {

@@ -2,7 +2,7 @@
 // arrives once and in order at every device that could get it, and its sender learns the truth.
 
 import type { Waypost, WaypostError } from '../../../../client/index.ts'
-import { MAIL_TTL_MAX_MS } from '../../../../protocol/mail/limits.ts'
+import { MAIL_ACK_DELAY_MS, MAIL_TTL_MAX_MS } from '../../../../protocol/mail/limits.ts'
 import { NEVER } from '../application.ts'
 import { DAY, MINUTE, SECOND, type Team } from '../team.ts'
 import type { Installation } from './installation.ts'
@@ -11,6 +11,8 @@ const CHANNEL = 'mail'
 const TEXT = 'Could you have a look at the board before we meet? '.repeat(4)
 /** A message is handled again if its tab crashes before it has recorded that it was handled. */
 const RECORDING_MS = SECOND
+/** A receiver collects its acknowledgements briefly, and then needs a few requests to send them. */
+const ACKNOWLEDGING_MS = MAIL_ACK_DELAY_MS + SECOND
 /** Either outcome is truthful for a message that arrives this close to its deadline. */
 const DEADLINE_MARGIN_MS = MINUTE
 
@@ -103,9 +105,10 @@ export class MailLedger {
       this.#broken('misdelivered', mail, `arrived at ${here.name} from ${sender}`)
     }
 
+    this.#team.log?.(here.name, `receives #${number}`)
     const earlierAtMs = mail.arrivals.get(here)
     if (earlierAtMs !== undefined) {
-      if (!wasInterruptedAfter(here, earlierAtMs)) {
+      if (!wasInterruptedAfter(here, earlierAtMs, RECORDING_MS)) {
         this.#broken('duplicate', mail, `arrived at ${here.name} again`)
       }
       return
@@ -121,6 +124,7 @@ export class MailLedger {
   }
 
   #gotReceipt(mail: Mail, state: string): void {
+    this.#team.log?.(mail.from.name, `#${mail.number} is ${state}`)
     mail.receipts.push(state)
     this.#team.count(`mail ${state}`)
 
@@ -160,7 +164,7 @@ export class MailLedger {
     const mayBeUnconfirmed = [...arrivals].every(
       ([reader, atMs]) =>
         atMs < expiresAtMs + DEADLINE_MARGIN_MS &&
-        (atMs > expiresAtMs - DEADLINE_MARGIN_MS || wasInterruptedAfter(reader, atMs)),
+        (atMs > expiresAtMs - DEADLINE_MARGIN_MS || wasInterruptedAfter(reader, atMs, ACKNOWLEDGING_MS)),
     )
     // Like any envelope, an acknowledgement waits in the sender's mailbox for at most 30 days.
     const wasSenderAway = [...arrivals.values()].every(
@@ -189,6 +193,6 @@ export class MailLedger {
 
 const dayNumber = (ms: number) => (ms / DAY).toFixed(2)
 
-function wasInterruptedAfter({ interruptionsAtMs }: Installation, atMs: number): boolean {
-  return interruptionsAtMs.some((endMs) => endMs >= atMs && endMs <= atMs + RECORDING_MS)
+function wasInterruptedAfter({ interruptionsAtMs }: Installation, atMs: number, withinMs: number): boolean {
+  return interruptionsAtMs.some((endMs) => endMs >= atMs && endMs <= atMs + withinMs)
 }
