@@ -64,11 +64,12 @@ function subprotocolsOf(pass: string, firstRead: Buffer): string[] {
   return ['waypost.1', `waypost.pass.${pass}`, `waypost.read.${firstRead.toString('base64url')}`]
 }
 
+const frame = (type: number, number: number, ...payload: Buffer[]) =>
+  join(uint(1, type), uint(4, number), ...payload)
+
 export async function openSocket(edge: string, id: Buffer, member: Member) {
   const stored: StoredDocument = { id, roster: [], log: [], blobs: new Map() }
   let [base, seq, digest]: [number, number, Buffer] = [0, 0, zeros(32)]
-  const frame = (type: number, number: number, ...payload: Buffer[]) =>
-    join(uint(1, type), uint(4, number), ...payload)
   const read = () =>
     frame(
       FRAME.read,
