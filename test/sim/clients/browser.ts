@@ -137,10 +137,10 @@ export class BrowserPage extends Page {
 
     const { locks, channels, disk } = this.profile
     locks.release(({ page }) => page === this)
-    for (const channel of channels.values().filter(({ page }) => page === this)) {
+    for (const channel of [...channels].filter(({ page }) => page === this)) {
       channel.close()
     }
-    for (const connection of disk.connections.values().filter(({ realm }) => realm === this)) {
+    for (const connection of [...disk.connections].filter(({ realm }) => realm === this)) {
       connection.close()
     }
   }

@@ -1,6 +1,6 @@
 // A simulated user who sends mail, and records the messages and receipts that arrive.
 
-import type { MailOptions, MailReceipt } from '../../../client/core/api.ts'
+import type { MailOptions, MailReceipt, To } from '../../../client/core/api.ts'
 import type { ClientReport } from '../../../client/core/base/types.ts'
 import { type Device, SECOND, type TabOptions } from './team.ts'
 
@@ -26,7 +26,8 @@ export async function openCorrespondent(device: Device, options?: TabOptions) {
     channel,
     messages,
     receipts,
-    send: (message: unknown, how: MailOptions) => tab.run(() => channel.send(message, how)),
+    send: (message: unknown, how: MailOptions & { readonly to: To }) =>
+      tab.run(() => channel.send(message, how)),
     status: () => tab.run((waypost) => (waypost.status().report as ClientReport).mail),
   }
 }

@@ -164,7 +164,8 @@ export class MailLedger {
     const mayBeUnconfirmed = [...arrivals].every(
       ([reader, atMs]) =>
         atMs < expiresAtMs + DEADLINE_MARGIN_MS &&
-        (atMs > expiresAtMs - DEADLINE_MARGIN_MS || wasInterruptedAfter(reader, atMs, ACKNOWLEDGING_MS)),
+        (atMs > expiresAtMs - DEADLINE_MARGIN_MS ||
+          wasInterruptedAfter(reader, atMs, ACKNOWLEDGING_MS)),
     )
     // Like any envelope, an acknowledgement waits in the sender's mailbox for at most 30 days.
     const wasSenderAway = [...arrivals.values()].every(
@@ -193,6 +194,10 @@ export class MailLedger {
 
 const dayNumber = (ms: number) => (ms / DAY).toFixed(2)
 
-function wasInterruptedAfter({ interruptionsAtMs }: Installation, atMs: number, withinMs: number): boolean {
+function wasInterruptedAfter(
+  { interruptionsAtMs }: Installation,
+  atMs: number,
+  withinMs: number,
+): boolean {
   return interruptionsAtMs.some((endMs) => endMs >= atMs && endMs <= atMs + withinMs)
 }

@@ -133,7 +133,7 @@ export class Office {
       this.#leave(laptop)
     }
 
-    const totalBytes = sizes.values().reduce((total, bytes) => total + bytes)
+    const totalBytes = [...sizes.values()].reduce((total, bytes) => total + bytes)
     return { documents: sizes.size, bytesPerDocument: totalBytes / sizes.size, listedDevices }
   }
 
