@@ -138,8 +138,14 @@ export class Coverage {
 
   #add(client: number, from: number, length: number): void {
     if (length <= 0) return
-    const ranges = this.#ranges.get(client) ?? []
-    this.#ranges.set(client, ranges)
+
+    // Most clients keep a single range, and an array that starts empty would reserve room for 17.
+    const ranges = this.#ranges.get(client)
+    if (ranges === undefined) {
+      this.#ranges.set(client, [[from, from + length]])
+      return
+    }
+
     const first = firstReaching(ranges, from)
     const merged: Ranges[number] = [from, from + length]
     let end = first

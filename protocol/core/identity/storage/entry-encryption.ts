@@ -34,7 +34,8 @@ export interface EntryEncryption {
 const PART_BYTES = 16
 /** Larger numbers lose precision in JavaScript, so they are treated as text. */
 const NUMBER = /^(0|[1-9]\d{0,14})$/
-const CACHED_FOLDERS_MAX = 1_000
+/** Each mail has a short-lived folder, so a larger cache would mostly hold deleted ones. */
+const CACHED_FOLDERS_MAX = 64
 
 export async function entryEncryption(
   { subtle, suite }: StorageCrypto,
