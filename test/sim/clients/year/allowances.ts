@@ -9,13 +9,16 @@ import { MAIL_PER_SESSION, type Workplace } from './workplace.ts'
 
 /** Latencies are random, and logs are compacted on different days of the two months. */
 const TOLERANCE = 0.05
+/** Memory is the only cost that also varies between runs with the same seed. */
+const MEMORY_TOLERANCE = 0.1
 
 const SESSIONS_PER_MONTH = 4
-const DOCUMENTS_PER_DEVICE = 2
 /** A log has its checkpoint and two backups, and its entries repeat the document's deletions. */
 const COPIES_AT_EDGE = 4
-/** Yjs needs about 500 bytes of objects for an edit that it encodes in 25. */
-const MEMORY_PER_ENCODED_BYTE = 20
+/** From heap snapshots: Yjs's objects take 29 times their encoded size, and our index of them 7. */
+const MEMORY_PER_ENCODED_BYTE = 36
+/** A session consists of many short arrays, and each has about 200 bytes of overhead. */
+const MEMORY_PER_KEY_BYTE = 2
 
 /** A device's published prekeys, and the part of them that a sender fetches. */
 const PREKEYS_BYTES = 90_000
@@ -38,7 +41,8 @@ export function compareMonths(early: Month, late: Month, workplaces: readonly Wo
 
   return Object.entries(late.costs).map(([name, cost]) => {
     const before = early.costs[name] ?? 0
-    const limit = Math.round(before * (1 + TOLERANCE) + (allowances[name] ?? 0))
+    const tolerance = name === 'bytes of memory' ? MEMORY_TOLERANCE : TOLERANCE
+    const limit = Math.round(before * (1 + tolerance) + (allowances[name] ?? 0))
     return {
       // A cost that has halved would mean that its meter is broken.
       isExplained: cost > before / 2 && cost <= limit,
@@ -58,8 +62,8 @@ function explainedGrowth(
   const pageLoads =
     SESSIONS_PER_MONTH * workplaces.filter(({ habits }) => habits.afterwards !== 'sleeps').length
 
-  const bytesPerDocument = late.bytesPerDocument - early.bytesPerDocument
-  const contentPerDevice = DOCUMENTS_PER_DEVICE * bytesPerDocument
+  const content = late.contentBytes - early.contentBytes
+  const contentPerDevice = late.contentBytesPerUser - early.contentBytesPerUser
 
   const addedDevices = Math.max(0, late.listedDevices - early.listedDevices)
   const envelopes = addedDevices * devicesPerUser * SESSIONS_PER_MONTH * MAIL_PER_SESSION
@@ -74,9 +78,9 @@ function explainedGrowth(
     'signatures verified': envelopes,
     'bytes downloaded': devices * SESSIONS_PER_MONTH * contentPerDevice + envelopes * BUNDLE_BYTES,
     'bytes read from disk': pageLoads * (contentPerDevice + keysPerDevice),
-    'bytes in logs': late.documents * COPIES_AT_EDGE * bytesPerDocument,
+    'bytes in logs': COPIES_AT_EDGE * content,
     'bytes in mailboxes': addedDevices * PREKEYS_BYTES + envelopes * WAITING_SHARE * ENVELOPE_BYTES,
     'bytes on devices': devices * (contentPerDevice + keysPerDevice),
-    'bytes of memory': veterans * (MEMORY_PER_ENCODED_BYTE * contentPerDevice + keysPerDevice),
+    'bytes of memory': veterans * (MEMORY_PER_ENCODED_BYTE * contentPerDevice + MEMORY_PER_KEY_BYTE * keysPerDevice),
   }
 }

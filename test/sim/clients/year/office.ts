@@ -36,9 +36,9 @@ export interface DayPlan {
 }
 
 export interface Inventory {
-  readonly documents: number
-  /** The average size of a document's Yjs state. */
-  readonly bytesPerDocument: number
+  /** The size of the Yjs states of all documents, and of those that an average user has. */
+  readonly contentBytes: number
+  readonly contentBytesPerUser: number
   /** The devices that get mail. This includes wiped ones that nobody has removed or replaced. */
   readonly listedDevices: number
 }
@@ -115,6 +115,7 @@ export class Office {
   async takeInventory(): Promise<Inventory> {
     const { sdk } = this.#team
     const sizes = new Map<string, number>()
+    let bytesOfAllCopies = 0
     let listedDevices = 0
 
     await this.#arrive(this.#laptops)
@@ -124,7 +125,9 @@ export class Office {
       listedDevices += devices.filter(({ replacedAt }) => replacedAt === undefined).length
 
       for (const { id, doc } of laptop.documents) {
-        sizes.set(id, sdk.Y.encodeStateAsUpdate(doc).length)
+        const { length } = sdk.Y.encodeStateAsUpdate(doc)
+        sizes.set(id, length)
+        bytesOfAllCopies += length
       }
     }
 
@@ -133,8 +136,8 @@ export class Office {
       this.#leave(laptop)
     }
 
-    const totalBytes = [...sizes.values()].reduce((total, bytes) => total + bytes)
-    return { documents: sizes.size, bytesPerDocument: totalBytes / sizes.size, listedDevices }
+    return {
+contentBytes: [...sizes.values()].reduce((total, bytes) => total + bytes), contentBytesPerUser: Math.round(bytesOfAllCopies / this.#laptops.length), listedDevices }
   }
 
   async #share(name: string, members: readonly Workplace[], role: 'read' | 'write') {
