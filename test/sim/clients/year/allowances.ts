@@ -81,6 +81,7 @@ function explainedGrowth(
     'bytes in logs': COPIES_AT_EDGE * content,
     'bytes in mailboxes': addedDevices * PREKEYS_BYTES + envelopes * WAITING_SHARE * ENVELOPE_BYTES,
     'bytes on devices': devices * (contentPerDevice + keysPerDevice),
-    'bytes of memory': veterans * (MEMORY_PER_ENCODED_BYTE * contentPerDevice + MEMORY_PER_KEY_BYTE * keysPerDevice),
+    'bytes of memory':
+      veterans * (MEMORY_PER_ENCODED_BYTE * contentPerDevice + MEMORY_PER_KEY_BYTE * keysPerDevice),
   }
 }

@@ -137,7 +137,10 @@ export class Office {
     }
 
     return {
-contentBytes: [...sizes.values()].reduce((total, bytes) => total + bytes), contentBytesPerUser: Math.round(bytesOfAllCopies / this.#laptops.length), listedDevices }
+      contentBytes: [...sizes.values()].reduce((total, bytes) => total + bytes),
+      contentBytesPerUser: Math.round(bytesOfAllCopies / this.#laptops.length),
+      listedDevices,
+    }
   }
 
   async #share(name: string, members: readonly Workplace[], role: 'read' | 'write') {
