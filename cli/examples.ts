@@ -12,6 +12,9 @@ export const EXAMPLES = readdirSync(EXAMPLES_FOLDER, { withFileTypes: true })
   .filter((entry) => entry.isDirectory() && !['shared', 'node_modules'].includes(entry.name))
   .map(({ name }) => name)
 
+/** Shared files that every example needs, although its own files do not name them. */
+const ALWAYS_COPIED = ['tsconfig.json', 'palette.css']
+
 /**
  * Returns the text of each file of a standalone app: the example's own files, and beside them those
  * that it uses from examples/shared.
@@ -23,7 +26,7 @@ export function filesOf(example: string): ReadonlyMap<string, string> {
     )
   const own = read(example)
   const isUsed = (name: string) =>
-    name === 'tsconfig.json' || own.join().includes(`../shared/${name}`)
+    ALWAYS_COPIED.includes(name) || own.join().includes(`../shared/${name}`)
   const files = [...own, ...read('shared').filter(([name]) => isUsed(name))]
   const hasServer = own.some(([name]) => name === 'tsconfig.worker.json')
   const standalone = (text: string) => {

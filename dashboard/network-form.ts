@@ -3,7 +3,7 @@
 
 import { DEFAULT_NETWORK, isNetworkName } from '../protocol/core/base/names.ts'
 import { make, onSubmit, setText, VERBATIM } from './dom.ts'
-import { addressOf, type PageName } from './router.ts'
+import { type PageName, pageAddress } from './router.ts'
 
 export class NetworkForm {
   readonly element: HTMLFormElement
@@ -34,7 +34,7 @@ export class NetworkForm {
     this.element = onSubmit(form, () => {
       const name = this.#input.value.trim()
       if (!isNetworkName(name)) return this.#showInvalid()
-      const address = addressOf(onPage, name)
+      const address = pageAddress(onPage, name)
       if (address === location.hash) this.#input.blur()
       else location.hash = address
     })

@@ -2,14 +2,12 @@
 
 import { unlessThrown } from '../protocol/core/base/unless-thrown.ts'
 
-export interface Page {
-  /**
-   * Called when the page is shown. `rest` is the decoded part of the URL fragment that follows the
-   * page's name.
-   */
-  show(rest: string): void
-  /** Called when the user switches to another page. The page should stop polling. */
-  hide(): void
+/** What the shell passes to the `Page` component of each page. */
+export interface PageProps {
+  /** The decoded part of the URL fragment that follows the page's name. */
+  readonly rest: string
+  /** A page stays mounted while another one is shown. It should not poll during that time. */
+  readonly isVisible: boolean
 }
 
 export const PAGE_NAMES = ['try', 'network', 'operations', 'admin', 'doctor'] as const
@@ -21,17 +19,17 @@ export interface Route {
 }
 
 /**
- * `#network` and `#network/name` are pages. Any other fragment is the name of a room on the Try it
- * page. A room that has the same name as a page is addressed as `#try/network`, for example.
+ * `#network` and `#network/name` are pages. Any other fragment is the name of a room in the
+ * playground. A room that has the same name as a page is addressed as `#try/network`, for example.
  */
-export function routeOf(hash: string): Route {
+export function parseRoute(hash: string): Route {
   const [, name, rest] = /^#([a-z]+)(?:\/(.*))?$/s.exec(hash) ?? []
   const page = PAGE_NAMES.find((each) => each === name)
   if (page !== undefined) return { page, rest: decoded(rest ?? '') }
   return { page: 'try', rest: decoded(hash.slice(1)) }
 }
 
-export const addressOf = (page: PageName, rest: string): string =>
+export const pageAddress = (page: PageName, rest: string): string =>
   rest === '' ? `#${page}` : `#${page}/${encodeURIComponent(rest)}`
 
 function decoded(text: string): string {

@@ -51,7 +51,7 @@ export async function dashboardFiles(
   const pages = names.filter((name) => /^[^/\\]+\.(html|svg)$/.test(name))
   // Each page of the dashboard loads its stylesheet together with its code.
   const entries = names.filter((name) =>
-    /^(main\.ts|style\.css)$|-worker\.ts$|[/\\].*\.css$/.test(name),
+    /^(main\.tsx|style\.css)$|-worker\.ts$|[/\\].*\.css$/.test(name),
   )
   const { outputFiles } = await build({
     ...browserBundle,

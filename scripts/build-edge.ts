@@ -137,7 +137,7 @@ async function singleFile(entry: string, format: 'cjs' | 'esm'): Promise<string>
 }
 
 async function dashboardSources(): Promise<readonly string[]> {
-  const entryPoints = ['dashboard/main.ts', 'client/index.ts']
+  const entryPoints = ['dashboard/main.tsx', 'client/index.ts']
   const { metafile } = await build({
     ...browserBundle,
     entryPoints,

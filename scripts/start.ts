@@ -24,7 +24,7 @@ const CHANGE_DELAY_MS = 100
 
 const STATE_FOLDER = '.wrangler/state'
 const SOURCE_FOLDERS = ['client', 'dashboard', 'durable-objects', 'protocol', 'workers']
-const SOURCE_FILE = /\.(css|html|js|json|sql|svg|ts)$/
+const SOURCE_FILE = /\.(css|html|js|json|sql|svg|tsx?)$/
 const SETTINGS_FILES = ['wrangler.toml', DEV_VARS]
 
 /** The edge with every feature, mounted at the root together with its dashboard. */

@@ -1,6 +1,7 @@
 // Polls /health while the page is visible, to show whether the edge is up.
 
 import { quotaProblemOfResponse } from '../../protocol/core/edge/budget/quota.ts'
+import { Store } from '../ui/store.ts'
 
 /**
  * `degraded` means that the edge responds but cannot reach all of its objects. `quota` means that a
@@ -9,19 +10,19 @@ import { quotaProblemOfResponse } from '../../protocol/core/edge/budget/quota.ts
 export type Health =
   | { readonly kind: 'up'; readonly roundTripMs: number }
   | { readonly kind: 'quota'; readonly reason: string }
-  | { readonly kind: 'degraded' | 'down' }
+  | { readonly kind: 'checking' | 'degraded' | 'down' }
 
 /** A healthy edge is polled rarely, because each check may cost a Durable Object request. */
 const EVERY_MS = 60_000
 const EVERY_WHILE_NOT_UP_MS = 2_000
 const TIMEOUT_MS = 6_000
 
-let listener: (health: Health) => void = () => {}
+export const edgeHealth = new Store<Health>({ kind: 'checking' })
+
 let timer: ReturnType<typeof setTimeout> | undefined
 let isPolling = false
 
-export function watchHealth(changed: (health: Health) => void): void {
-  listener = changed
+export function watchHealth(): void {
   document.addEventListener('visibilitychange', checkHealth)
   window.addEventListener('online', checkHealth)
   window.addEventListener('offline', checkHealth)
@@ -43,7 +44,7 @@ async function poll(): Promise<void> {
   isPolling = true
   const health = await readHealth()
   isPolling = false
-  listener(health)
+  edgeHealth.set(health)
   schedule(health.kind === 'up' || health.kind === 'quota' ? EVERY_MS : EVERY_WHILE_NOT_UP_MS)
 }
 

@@ -29,7 +29,7 @@ function pathsNamedIn(path: string): readonly string[] {
         .map(([, comment]) => comment)
         .join('\n')
   const names = prose.matchAll(
-    /(?<![\w:/.*<@-])(?:[\w-][\w./-]*\.(?:ts|mjs|md|toml)\b|(?:bench|client|durable-objects|protocol|test|workers)\/[\w/-]*\/(?!\w))/g,
+    /(?<![\w:/.*<@-])(?:[\w-][\w./-]*\.(?:tsx?|mjs|md|toml)\b|(?:bench|client|durable-objects|protocol|test|workers)\/[\w/-]*\/(?!\w))/g,
   )
   return [...names].map(([name]) => name)
 }
@@ -62,7 +62,7 @@ describe('documents', () => {
     const paths = files.map((path) => `/${path}\n`).join('')
     const exists = (name: string) => paths.includes(name.endsWith('/') ? `/${name}` : `/${name}\n`)
     const prose = files.filter(
-      (path) => /\.(ts|mjs|md|toml)$/.test(path) && path !== 'CHANGELOG.md',
+      (path) => /\.(tsx?|mjs|md|toml)$/.test(path) && path !== 'CHANGELOG.md',
     )
     const missing = prose.flatMap((path) =>
       pathsNamedIn(path).flatMap((name) => (exists(name) ? [] : [`${path}: ${name}`])),

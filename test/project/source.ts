@@ -34,6 +34,7 @@ export interface FunctionSpan {
 }
 
 const COMPILER_OPTIONS = {
+  jsx: 'preserve',
   noLib: true,
   noResolve: true,
   types: [],

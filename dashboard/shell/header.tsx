@@ -1,0 +1,56 @@
+// The dashboard's header: the tabs of its pages, further links, and the edge's status.
+
+import { edgeHealth, type Health } from '../edge/health.ts'
+import { latency } from '../format.ts'
+import { PAGE_NAMES, type PageName, pageAddress } from '../router.ts'
+import type { Label } from '../ui/pill.tsx'
+import { useStore } from '../ui/store.ts'
+import { PAGES } from './pages.ts'
+
+export interface Navigation {
+  readonly current: PageName | undefined
+  /** The pages that have been opened, each with the rest of the address that it last showed. */
+  readonly visited: ReadonlyMap<PageName, string>
+}
+
+export function Header({ current, visited }: Navigation) {
+  const { tone, text } = describeHealth(useStore(edgeHealth))
+
+  return (
+    <header class="top">
+      <h1>
+        <img src="icon.svg" alt="" width="28" height="28" />
+        Waypost
+      </h1>
+      <nav class="page-tabs" aria-label="Pages">
+        {PAGE_NAMES.map((name) => (
+          <a
+            href={pageAddress(name, visited.get(name) ?? '')}
+            data-page={name}
+            aria-current={name === current ? 'page' : undefined}
+          >
+            {PAGES[name].title}
+          </a>
+        ))}
+      </nav>
+      <a class="pill" id="edge-pill" href="health" data-tone={tone}>
+        {text}
+      </a>
+    </header>
+  )
+}
+
+function describeHealth(health: Health): Label {
+  switch (health.kind) {
+    case 'checking':
+      return { tone: 'quiet', text: 'Checking…' }
+    case 'up':
+      return { tone: 'good', text: `Edge up · ${latency(health.roundTripMs)}` }
+    case 'degraded':
+      return { tone: 'warning', text: 'Edge degraded' }
+    case 'quota':
+      return { tone: 'bad', text: 'Quota exceeded' }
+    case 'down':
+      return { tone: 'bad', text: 'Edge unreachable' }
+  }
+}

@@ -1,0 +1,51 @@
+// The dashboard's pages. The code and the stylesheet of each are loaded when it is first shown.
+
+import type { FC } from 'hono/jsx/dom'
+import type { PageName, PageProps } from '../router.ts'
+
+export interface PageModule {
+  readonly Page: FC<PageProps>
+}
+
+interface PageEntry {
+  readonly title: string
+  /** The file name of the page's stylesheet in the build output. */
+  readonly style: string
+  load(): Promise<PageModule>
+}
+
+export const PAGES: Readonly<Record<PageName, PageEntry>> = {
+  try: {
+    title: 'Playground',
+    style: 'playground.css',
+    load: () => import('../doctor/page.ts'),
+  },
+  network: {
+    title: 'Network',
+    style: 'network.css',
+    load: () => import('../monitoring/page.ts'),
+  },
+  operations: {
+    title: 'Operations',
+    style: 'operations.css',
+    load: () => import('../operations/page.ts'),
+  },
+  admin: { title: 'Admin', style: 'admin.css', load: () => import('../admin/page.ts') },
+  doctor: { title: 'Doctor', style: 'doctor.css', load: () => import('../doctor/page.ts') },
+}
+
+export async function loadPage(name: PageName): Promise<PageModule> {
+  const { load, style } = PAGES[name]
+  const [module] = await Promise.all([load(), loadStylesheet(style)])
+  return module
+}
+
+function loadStylesheet(href: string): Promise<void> {
+  const link = Object.assign(document.createElement('link'), { rel: 'stylesheet', href })
+  document.head.append(link)
+
+  return new Promise((resolve, reject) => {
+    link.addEventListener('load', () => resolve())
+    link.addEventListener('error', () => reject(new Error(`${href} could not be fetched`)))
+  })
+}
