@@ -1,4 +1,4 @@
 // The panels that features add to the Network page.
 
-export { PrivatePanel } from './private/panel.ts'
-export { TopicsPanel } from './topics/panel.ts'
+export { PrivatePanel } from './private/panel.tsx'
+export { TopicsPanel } from './topics/panel.tsx'

@@ -9,9 +9,13 @@ export function milliseconds(ms: number): string {
 
 export function duration(ms: number): string {
   const seconds = Math.max(0, Math.round(ms / 1_000))
-  if (seconds < 60) return `${seconds} s`
+  if (seconds < 60) {
+    return `${seconds} s`
+  }
   const minutes = Math.floor(seconds / 60)
-  if (minutes < 60) return `${minutes} min ${seconds % 60} s`.replace(' 0 s', '')
+  if (minutes < 60) {
+    return `${minutes} min ${seconds % 60} s`.replace(' 0 s', '')
+  }
   const hours = Math.floor(minutes / 60)
   return hours < 48
     ? `${hours} h ${minutes % 60} min`.replace(' 0 min', '')

@@ -25,7 +25,9 @@ export interface Route {
 export function parseRoute(hash: string): Route {
   const [, name, rest] = /^#([a-z]+)(?:\/(.*))?$/s.exec(hash) ?? []
   const page = PAGE_NAMES.find((each) => each === name)
-  if (page !== undefined) return { page, rest: decoded(rest ?? '') }
+  if (page !== undefined) {
+    return { page, rest: decoded(rest ?? '') }
+  }
   return { page: 'try', rest: decoded(hash.slice(1)) }
 }
 

@@ -10,7 +10,9 @@ const VISIBLE = /[\p{L}\p{N}\p{P}\p{S}]/u
 export function sanitize(text: string, charsMax: number): string {
   const some = text.slice(0, charsMax * 4).toWellFormed()
   const clean = some.replace(INVISIBLE, (found) => (found === '\n' || found === '\t' ? ' ' : ''))
-  if (!VISIBLE.test(clean)) return ''
+  if (!VISIBLE.test(clean)) {
+    return ''
+  }
   const chars = [...clean.trim()]
   return chars.length <= charsMax && some.length === text.length
     ? chars.join('')

@@ -1,6 +1,6 @@
-// `npm run demo` starts an edge and 24 real peers, opens the dashboard, and narrates a tour in
-// which each step checks its own result. The network keeps running afterwards, until Ctrl-C. The
-// steps are in demo/tour.ts, and the peers in demo/network.ts.
+// `npm run demo` starts an edge and 24 real peers, opens the dashboard, and narrates a tour, there
+// and in the terminal, in which each step checks its own result. The network keeps running
+// afterwards, until Ctrl-C. The steps are in demo/tour.ts, and the peers in demo/network.ts.
 
 import { spawn } from 'node:child_process'
 import { inspect, parseArgs } from 'node:util'
@@ -8,6 +8,7 @@ import { buildEdge } from './build-edge.ts'
 import { Narrator } from './demo/narrator.ts'
 import { Network } from './demo/network.ts'
 import { TOUR } from './demo/tour.ts'
+import { startTourServer } from './demo/tour-server.ts'
 import { isFree } from './ports.ts'
 
 const USAGE = 'usage: npm run demo -- [--port <number>] [--no-open] [--no-pauses]'
@@ -33,11 +34,20 @@ function readOptions() {
   }
 }
 
+async function findFreePort(ports: readonly number[]): Promise<number> {
+  for (const port of ports) {
+    if (await isFree(port)) {
+      return port
+    }
+  }
+  return fail(`no free port from ${ports[0]} to ${ports.at(-1)}`)
+}
+
 async function choosePort(requested: string | undefined): Promise<number> {
   if (requested === undefined) {
-    for (const port of PORTS) if (await isFree(port)) return port
-    return fail(`no free port from ${PORTS[0]} to ${PORTS.at(-1)}`)
+    return findFreePort(PORTS)
   }
+
   const port = Number(requested)
   if (!Number.isInteger(port) || port < 1 || port > 65_535)
     fail(`"${requested}" is not a port\n${USAGE}`)
@@ -60,8 +70,9 @@ process.removeAllListeners('warning')
 process.on('warning', (warning) => warning.name === 'ExperimentalWarning' || console.warn(warning))
 
 const options = readOptions()
-const network = new Network(await choosePort(options.port))
-const narrator = new Narrator(TOUR.length, options.pauses)
+const port = await choosePort(options.port)
+const network = new Network(await findFreePort(PORTS.filter((other) => other !== port)))
+const narrator = new Narrator(TOUR, options.pauses)
 
 let isStopping = false
 async function stop(code: number): Promise<void> {
@@ -82,13 +93,17 @@ try {
   console.log('Building and starting the edge …')
   await buildEdge()
   await network.startEdge()
-  const dashboard = `${network.url}/#network`
+  const { url: dashboard } = await startTourServer({
+    port,
+    edgePort: network.port,
+    state: () => ({ steps: narrator.steps, peers: network.names }),
+  })
   console.log(`\n  dashboard    ${dashboard}\n  admin token  ${network.adminToken}\n`)
   console.log(
     'The edge runs in workerd. All peers run in this process, each with its own keys and sockets.',
   )
   if (options.open) openInBrowser(dashboard)
-  for (const step of TOUR) await narrator.tell(step, () => step.run(network, narrator))
+  for (const step of TOUR) await narrator.tell(() => step.run(network, narrator))
   console.log(`\nAll ${TOUR.length} steps passed in ${narrator.seconds} s.`)
   console.log('docs/original-designs.md shows where to find each system of the original designs.')
   console.log(`The peers keep running at ${dashboard}. Stop with Ctrl-C.`)

@@ -1,4 +1,4 @@
-// `npm run screenshots` retakes the dashboard's pictures in docs/operations.md. It runs the tour of
+// `npm run screenshots` retakes the dashboard's pictures in the docs. It runs the tour of
 // `npm run demo`, and keeps that network running until the charts have some history. The pictures
 // show real measurements, so take them on an idle machine.
 //
@@ -15,6 +15,7 @@ import { buildEdge } from './build-edge.ts'
 import { Narrator } from './demo/narrator.ts'
 import { Network } from './demo/network.ts'
 import { TOUR } from './demo/tour.ts'
+import { startTourServer } from './demo/tour-server.ts'
 import { root } from './paths.ts'
 
 const { minutes, folder } = parseArgs({
@@ -29,9 +30,14 @@ const save = (name: string, picture: Buffer) =>
   sharp(picture).png({ palette: true }).toFile(join(folder, name))
 
 async function takePictures(page: Page, { url, adminToken }: Network): Promise<void> {
+  await page.goto(tour.url)
+  await page.getByRole('button', { name: 'Mail reaches a peer' }).click()
+  await page.locator('canvas.graph[data-settled="true"]').waitFor()
+  await save('tour.png', await page.screenshot())
+
   await page.goto(`${url}/#network`)
   await page.locator('canvas.graph[data-settled="true"]').waitFor()
-  await page.locator('.peer-options li', { hasText: 'library' }).first().click()
+  await page.locator('.peer-option', { hasText: 'library' }).first().click()
   await page.getByText('Not banned.').waitFor()
   await save('network.png', await page.screenshot())
   await save('history.png', await page.locator('.charts-panel').screenshot())
@@ -46,10 +52,16 @@ async function takePictures(page: Page, { url, adminToken }: Network): Promise<v
 await buildEdge()
 const browser = await startChromium()
 const network = new Network(await freePort())
+const narrator = new Narrator(TOUR, false)
+const tour = await startTourServer({
+  port: await freePort(),
+  edgePort: network.port,
+  state: () => ({ steps: narrator.steps, peers: network.names }),
+})
+
 try {
   await network.startEdge()
-  const narrator = new Narrator(TOUR.length, false)
-  for (const step of TOUR) await narrator.tell(step, () => step.run(network, narrator))
+  for (const step of TOUR) await narrator.tell(() => step.run(network, narrator))
   network.keepTalking()
   console.log(`\nWaiting until ${network.url} has ${minutes} minutes of history …`)
   await sleep(Math.max(0, Number(minutes) * 60 - narrator.seconds) * 1_000)
@@ -59,5 +71,6 @@ try {
   )
   console.log(`The pictures are in ${folder}`)
 } finally {
+  tour.close()
   await Promise.all([browser.close(), network.close()])
 }

@@ -8,7 +8,9 @@ export function cryptoFinding(status: Suite['status']): Finding {
   const missing = Object.entries(status).flatMap(([name, backend]) =>
     backend === 'native' ? [] : name,
   )
-  if (missing.length === 0) return ok('Supported natively.')
+  if (missing.length === 0) {
+    return ok('Supported natively.')
+  }
   return warn(
     `Works, using JavaScript implementations of ${missing.join(', ')}. Connecting takes a few tens of milliseconds longer.`,
     globalThis.isSecureContext
@@ -69,7 +71,9 @@ export async function policyFinding(): Promise<Finding> {
     !(await workersWork()) &&
       'Web Workers are blocked. Joining takes longer, and a hidden tab may lose its connection.',
   ].filter(Boolean)
-  if (problems.length === 0) return ok('The page has all the permissions that it needs.')
+  if (problems.length === 0) {
+    return ok('The page has all the permissions that it needs.')
+  }
   return warn(
     problems.join(' '),
     'These restrictions come from the page’s server or from a browser extension.',

@@ -50,7 +50,9 @@ const decodeChallenge = (challenge: string) =>
 export async function fetchEdgeInfo(network: string): Promise<Result<EdgeInfo>> {
   const startedAtMs = performance.now()
   const result = await requestJson<Bootstrap>('v1/bootstrap', { network })
-  if ('failure' in result) return result
+  if ('failure' in result) {
+    return result
+  }
   const roundTripMs = performance.now() - startedAtMs
   const challenge = decodeChallenge(result.value.challenge)
   const aheadMs = challenge && Date.now() - roundTripMs / 2 - challenge.timeMs
@@ -59,13 +61,16 @@ export async function fetchEdgeInfo(network: string): Promise<Result<EdgeInfo>> 
 
 export function edgeFinding(result: Result<EdgeInfo>): Finding {
   const { ok, bad } = check('edge', 'Edge')
-  if ('value' in result) return ok(`Responded in ${latency(result.value.roundTripMs)}.`)
+  if ('value' in result) {
+    return ok(`Responded in ${latency(result.value.roundTripMs)}.`)
+  }
   const { code, message } = result.failure
-  if (code !== 'no-answer')
+  if (code !== 'no-answer') {
     return bad(
       message,
       'The problem is not in this browser. If it persists, tell the operator of the edge.',
     )
+  }
   return bad(
     navigator.onLine ? message : `${message} The browser is offline.`,
     'Check whether other sites load, and try again.',
@@ -74,10 +79,13 @@ export function edgeFinding(result: Result<EdgeInfo>): Finding {
 
 export function clockFinding(aheadMs: number | undefined): Finding {
   const { ok, warn, bad } = check('clock', 'Clock')
-  if (aheadMs === undefined)
+  if (aheadMs === undefined) {
     return warn('Cannot be checked, because the edge did not send its time.')
+  }
   const skewMs = Math.abs(aheadMs)
-  if (skewMs < CLOCK_WARN_MS) return ok('In sync with the edge.')
+  if (skewMs < CLOCK_WARN_MS) {
+    return ok('In sync with the edge.')
+  }
   const skew = `This device is ${duration(skewMs)} ${aheadMs > 0 ? 'ahead of' : 'behind'} the edge.`
   const advice = 'Turn on automatic date and time in the device’s settings.'
   return skewMs < CLOCK_BAD_MS
@@ -119,11 +127,12 @@ export async function socketFinding(
       times.roundTripMs === undefined ? '' : `, with a round trip of ${latency(times.roundTripMs)}`
     return ok(`Opened in ${latency(times.openMs)}${roundTrip}.`)
   }
-  if (await hasTunnel(path, subprotocols))
+  if (await hasTunnel(path, subprotocols)) {
     return warn(
       'Blocked. Rooms, mail and the relay use HTTP instead, which is slower.',
       'A proxy or firewall blocks WebSockets. Its administrator can allow them for this address.',
     )
+  }
   return bad(
     'Blocked, and the HTTP fallback fails too, so rooms and mail do not work.',
     'A proxy or firewall may be the cause. Try without a VPN, or on another network.',
@@ -156,7 +165,9 @@ function pingThrough(path: string, subprotocols: string[]): Promise<SocketTimes 
   url.protocol = url.protocol === 'https:' ? 'wss:' : 'ws:'
   return new Promise((resolve) => {
     const socket = unlessThrown(() => new WebSocket(url, subprotocols))
-    if (socket === undefined) return resolve(undefined)
+    if (socket === undefined) {
+      return resolve(undefined)
+    }
     const startedAtMs = performance.now()
     let openMs = 0
     let pingedAtMs = 0
@@ -176,10 +187,15 @@ function pingThrough(path: string, subprotocols: string[]): Promise<SocketTimes 
       ping()
     }
     socket.onmessage = ({ data }) => {
-      if (data !== KEEP_ALIVE_PONG) return
+      if (data !== KEEP_ALIVE_PONG) {
+        return
+      }
       // Time the second ping, because the first may have waited for the room's object to start.
-      if (++pongs < 2) ping()
-      else end({ openMs, roundTripMs: performance.now() - pingedAtMs })
+      if (++pongs < 2) {
+        ping()
+      } else {
+        end({ openMs, roundTripMs: performance.now() - pingedAtMs })
+      }
     }
     socket.onclose = ({ code }) => end(code >= CLOSE_CODE_BASE ? { openMs } : undefined)
   })
@@ -227,12 +243,14 @@ export async function tokenFinding(
   const credentials = token === '' ? pass : `${pass}.${toBase64url(utf8(token))}`
   const result = await requestJson('v1/turn', { network, token: credentials })
   // A failure of the TURN service comes after the access check, and has its own finding.
-  if ('value' in result || result.failure.code.startsWith('turn-'))
+  if ('value' in result || result.failure.code.startsWith('turn-')) {
     return { finding: ok('The edge is closed, and lets this user in.'), credentials }
-  if (token !== '' || result.failure.code !== 'not-allowed')
+  }
+  if (token !== '' || result.failure.code !== 'not-allowed') {
     return {
       finding: bad(result.failure.message, 'Get a new token from your application, and try again.'),
     }
+  }
   const advice = 'To check a user’s access and TURN as well, enter a token above.'
   return {
     finding: warn(

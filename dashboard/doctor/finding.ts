@@ -23,23 +23,36 @@ export function verdictOf(findings: readonly Finding[]): string {
   const bad = findings.filter(({ state }) => state === 'bad')
   const warned = findings.filter(({ state }) => state === 'warn').length
   const doesSocketWork = findings.some(({ id, state }) => id === 'socket' && state !== 'bad')
-  if (doesSocketWork && bad.some(({ id }) => id === 'edge'))
+  if (doesSocketWork && bad.some(({ id }) => id === 'edge')) {
     return 'This browser cannot connect, because the edge refuses it.'
-  if (bad.some(({ id }) => id === 'edge' || id === 'socket' || id === 'pass'))
+  }
+  if (bad.some(({ id }) => id === 'edge' || id === 'socket' || id === 'pass')) {
     return 'This browser cannot connect, because it cannot reach the edge.'
-  if (bad.some(({ id }) => id === 'token'))
+  }
+  if (bad.some(({ id }) => id === 'token')) {
     return 'This browser reaches the edge, but the edge refuses the token.'
-  if (bad.length > 0) return 'This browser connects, but has problems. See the details below.'
-  if (warned > 0) return 'This browser connects. See the warnings below.'
+  }
+  if (bad.length > 0) {
+    return 'This browser connects, but has problems. See the details below.'
+  }
+  if (warned > 0) {
+    return 'This browser connects. See the warnings below.'
+  }
   return 'This browser connects, and everything works.'
 }
 
 /** Keeps enough of an address to distinguish networks, but not to identify the user. */
 export function shortAddress(address: string): string {
-  if (address.endsWith('.local')) return 'hidden'
+  if (address.endsWith('.local')) {
+    return 'hidden'
+  }
   const parts = address.split('.')
-  if (parts.length === 4) return `${parts[0]}.${parts[1]}.x.x`
-  if (!address.includes(':')) return address
+  if (parts.length === 4) {
+    return `${parts[0]}.${parts[1]}.x.x`
+  }
+  if (!address.includes(':')) {
+    return address
+  }
   // The first half of an IPv6 address identifies a household, so we show only the first two groups.
   return `${address.split(':').slice(0, 2).join(':')}:…`
 }

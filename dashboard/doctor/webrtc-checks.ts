@@ -28,16 +28,18 @@ export function webrtcFinding(): Finding {
 
 export function udpFinding(nat: NatType, { candidates, servers }: Gathered): Finding {
   const { ok, warn, bad } = check('udp', 'UDP')
-  if (servers === 0)
+  if (servers === 0) {
     return warn(
       'This edge has no STUN server, so direct connections only work within one local network.',
       'The operator of the edge can set ICE_SERVERS.',
     )
-  if (nat === 'udp-blocked')
+  }
+  if (nat === 'udp-blocked') {
     return bad(
       `No STUN server responded, so this network probably blocks UDP. ${RELAYED}`,
       'A firewall or VPN may be the cause. Try another network, or add a TURN server on port 443.',
     )
+  }
   const address = candidates.find(({ type }) => type === 'srflx')?.address
   return ok(
     `A STUN server responded, so UDP works.${address ? ` Your public address is ${shortAddress(address)}.` : ''}`,
@@ -75,21 +77,29 @@ export async function turnFinding(
   nat: NatType | undefined,
 ): Promise<Finding> {
   const { ok, warn, bad } = check('turn', 'TURN')
-  if (!hasTurn && (nat === 'symmetric' || nat === 'udp-blocked'))
+  if (!hasTurn && (nat === 'symmetric' || nat === 'udp-blocked')) {
     return warn(
       `This edge has no TURN server, but this network needs one for WebRTC. ${RELAYED}`,
       'The operator of the edge can add one. See docs/operations.md.',
     )
-  if (!hasTurn) return ok(`This edge has no TURN server. ${RELAYED}`)
-  if (pass === undefined) return warn('Cannot be checked without access to the edge.')
+  }
+  if (!hasTurn) {
+    return ok(`This edge has no TURN server. ${RELAYED}`)
+  }
+  if (pass === undefined) {
+    return warn('Cannot be checked without access to the edge.')
+  }
   const result = await requestJson<{ iceServers: IceServer[] }>('v1/turn', { network, token: pass })
-  if ('failure' in result)
+  if ('failure' in result) {
     return bad(
       `Could not get credentials. ${result.failure.message} ${RELAYED}`,
       'The operator of the edge should check its TURN settings.',
     )
+  }
   const ms = await loopback(result.value.iceServers)
-  if (ms !== undefined) return ok(`Works. A message through it took ${latency(ms)}.`)
+  if (ms !== undefined) {
+    return ok(`Works. A message through it took ${latency(ms)}.`)
+  }
   return bad(
     `The TURN server does not relay data. ${RELAYED}`,
     'Either this network blocks it, in which case TURN over TLS on port 443 would help, or the edge has the wrong TURN secret.',
@@ -125,14 +135,20 @@ async function loopback(servers: readonly IceServer[]): Promise<number | undefin
       }
     })
     await a.setLocalDescription(await a.createOffer())
-    if (a.localDescription !== null) await b.setRemoteDescription(a.localDescription)
+    if (a.localDescription !== null) {
+      await b.setRemoteDescription(a.localDescription)
+    }
     await b.setLocalDescription(await b.createAnswer())
-    if (b.localDescription !== null) await a.setRemoteDescription(b.localDescription)
+    if (b.localDescription !== null) {
+      await a.setRemoteDescription(b.localDescription)
+    }
     return (await echoed) ? performance.now() - startedAtMs : undefined
   } catch {
     return undefined
   } finally {
-    for (const end of ends) end.close()
+    for (const end of ends) {
+      end.close()
+    }
   }
 }
 
@@ -144,11 +160,20 @@ function forwardCandidates(from: RTCPeerConnection, to: RTCPeerConnection): void
   const early: RTCIceCandidate[] = []
   const add = (candidate: RTCIceCandidate) => void to.addIceCandidate(candidate).catch(() => {})
   from.onicecandidate = ({ candidate }) => {
-    if (candidate === null) return
-    if (to.remoteDescription === null) early.push(candidate)
-    else add(candidate)
+    if (candidate === null) {
+      return
+    }
+    if (to.remoteDescription === null) {
+      early.push(candidate)
+    } else {
+      add(candidate)
+    }
   }
   to.addEventListener('signalingstatechange', () => {
-    if (to.remoteDescription !== null) for (const candidate of early.splice(0)) add(candidate)
+    if (to.remoteDescription !== null) {
+      for (const candidate of early.splice(0)) {
+        add(candidate)
+      }
+    }
   })
 }

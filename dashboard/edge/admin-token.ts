@@ -2,6 +2,7 @@
 // The token travels only in a header, never in a URL.
 
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
+import { Store } from '../ui/store.ts'
 
 const STORAGE_KEY = 'waypost-admin-token'
 
@@ -11,39 +12,26 @@ const STORAGE_KEY = 'waypost-admin-token'
  */
 export const HAS_OWN_ORIGIN = new URL('.', location.href).pathname === '/'
 
-let current = stored()
-const listeners: (() => void)[] = []
+export const adminToken = new Store(storedAdminToken())
 
-export const adminToken = {
-  get value(): string | undefined {
-    return current
-  },
-
-  get isStored(): boolean {
-    return stored() !== undefined
-  },
-
-  /**
-   * Sets or clears the token for all later requests. With `remember`, it survives a reload of this
-   * tab.
-   */
-  set(token: string | undefined, remember = false): void {
-    current = token
-    try {
-      if (token !== undefined && remember && HAS_OWN_ORIGIN)
-        sessionStorage.setItem(STORAGE_KEY, token)
-      else sessionStorage.removeItem(STORAGE_KEY)
-    } catch {
-      // The browser blocks storage, so the token stays in memory only.
+/**
+ * Sets or clears the token for all later requests. With `remember`, it survives a reload of this
+ * tab.
+ */
+export function setAdminToken(token: string | undefined, { remember = false } = {}): void {
+  try {
+    if (token !== undefined && remember && HAS_OWN_ORIGIN) {
+      sessionStorage.setItem(STORAGE_KEY, token)
+    } else {
+      sessionStorage.removeItem(STORAGE_KEY)
     }
-    for (const listener of listeners) listener()
-  },
+  } catch {
+    // The browser blocks storage, so the token stays in memory only.
+  }
 
-  onChange(listener: () => void): void {
-    listeners.push(listener)
-  },
+  adminToken.set(token)
 }
 
-function stored(): string | undefined {
+export function storedAdminToken(): string | undefined {
   return (HAS_OWN_ORIGIN && unlessThrown(() => sessionStorage.getItem(STORAGE_KEY))) || undefined
 }

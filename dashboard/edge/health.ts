@@ -36,11 +36,15 @@ export function checkHealth(): void {
 
 function schedule(inMs: number): void {
   clearTimeout(timer)
-  if (!document.hidden) timer = setTimeout(() => void poll(), inMs)
+  if (!document.hidden) {
+    timer = setTimeout(() => void poll(), inMs)
+  }
 }
 
 async function poll(): Promise<void> {
-  if (isPolling) return
+  if (isPolling) {
+    return
+  }
   isPolling = true
   const health = await readHealth()
   isPolling = false
@@ -57,10 +61,16 @@ async function readHealth(): Promise<Health> {
     })
     const body = await response.text()
     const limit = quotaProblemOfResponse(response.status, body)
-    if (limit !== undefined) return { kind: 'quota', reason: limit }
+    if (limit !== undefined) {
+      return { kind: 'quota', reason: limit }
+    }
     const { status, reason } = JSON.parse(body) as { status?: unknown; reason?: unknown }
-    if (status === 'ok') return { kind: 'up', roundTripMs: performance.now() - startedAtMs }
-    if (status === 'quota') return { kind: status, reason: String(reason) }
+    if (status === 'ok') {
+      return { kind: 'up', roundTripMs: performance.now() - startedAtMs }
+    }
+    if (status === 'quota') {
+      return { kind: status, reason: String(reason) }
+    }
     return { kind: typeof status === 'string' ? 'degraded' : 'down' }
   } catch {
     return { kind: 'down' }

@@ -15,12 +15,17 @@ export interface Failure {
   readonly message: string
 }
 
+/** Whether the edge refused a request for want of the right admin token. */
+export function isUnauthorized(failure: Failure | undefined): boolean {
+  return failure?.code.startsWith('admin-') ?? false
+}
+
 export type Result<T> = { readonly value: T } | { readonly failure: Failure }
 
 interface RequestOptions {
   readonly method?: 'GET' | 'POST' | 'DELETE'
   /** Added to the URL as the `network` parameter. */
-  readonly network?: string
+  readonly network?: string | undefined
   readonly body?: object
   readonly signal?: AbortSignal
   /** The bearer token. It defaults to the admin token, if one has been entered. */
@@ -34,7 +39,9 @@ export async function requestJson<T>(
 ): Promise<Result<T>> {
   const { method = 'GET', network, body, signal, token = adminToken.value } = options
   const url = new URL(path, location.href)
-  if (network !== undefined) url.searchParams.set('network', network)
+  if (network !== undefined) {
+    url.searchParams.set('network', network)
+  }
   try {
     const response = await fetch(url, {
       method,
@@ -47,7 +54,9 @@ export async function requestJson<T>(
       ...(body && { body: JSON.stringify(body) }),
     })
     const json = response.status === 204 ? {} : await response.json().catch(() => undefined)
-    if (!response.ok) return { failure: failureOf(response.status, json?.error ?? {}) }
+    if (!response.ok) {
+      return { failure: failureOf(response.status, json?.error ?? {}) }
+    }
     // A proxy or captive portal may respond in place of the edge.
     return json
       ? { value: json }

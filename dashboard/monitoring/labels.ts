@@ -1,15 +1,44 @@
-// The names under which the Network page shows peers and rooms.
+// The words with which the Network page describes peers, rooms and links.
 
 import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
-import { shortId } from '../format.ts'
+import { count, shortId } from '../format.ts'
+import { REGION_ORDER, regionName } from '../regions.ts'
 import { sanitize } from '../untrusted-text.ts'
-import type { TopologyPeer } from './responses.ts'
+import type { TopologyLink, TopologyPeer } from './responses.ts'
 
-const USER_CHARS_MAX = 24
+const NAME_CHARS_MAX = 24
+
+const TIER_LABELS: Readonly<Record<string, string>> = {
+  server: 'Servers',
+  desktop: 'Desktops',
+  phone: 'Phones',
+}
+
+/** The groups of peers, in the order of the legend. Each has a colour in network.css. */
+export const GROUPS = [...Object.keys(TIER_LABELS), ...REGION_ORDER]
+
+export const peerGroup = (peer: TopologyPeer | undefined): string =>
+  peer?.tier ?? peer?.region ?? 'unknown'
+
+export const groupLabel = (group: string): string => TIER_LABELS[group] ?? regionName(group)
 
 export const peerLabel = (peer: TopologyPeer | undefined): string =>
-  sanitize(peer?.userId ?? '', USER_CHARS_MAX) || shortId(peer?.id ?? '')
+  sanitize(peer?.name ?? peer?.userId ?? '', NAME_CHARS_MAX) || shortId(peer?.id ?? '')
 
 /** The name of a topic's group is a hash, so only its last characters are shown. */
 export const roomLabel = (name: string, charsMax: number): string =>
   sanitize(name.startsWith(GROUP_PREFIX) ? `topic mesh ${shortId(name)}` : name, charsMax)
+
+/**
+ * Like the Status panel, this counts a link as direct or relayed only once both ends have reported
+ * it.
+ */
+export function describePaths(links: readonly TopologyLink[]): string {
+  const {
+    direct = [],
+    relay = [],
+    oneSided,
+  } = Object.groupBy(links, (link) => (link.oneSided ? 'oneSided' : link.path))
+  const rest = oneSided ? `, ${count(oneSided.length)} reported by only one end` : ''
+  return `${count(direct.length)} direct, ${count(relay.length)} relayed${rest}`
+}

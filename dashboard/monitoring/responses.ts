@@ -4,6 +4,7 @@
 import type { NetworkHealth as Health } from '../../protocol/monitoring/health.ts'
 import type { Topology as Graph } from '../../protocol/monitoring/topology.ts'
 import type { Listing } from '../admin/blacklist/requests.ts'
+import type { KnownPeer } from './known-peers.ts'
 
 export type { HealthStatus, HistoryPoint, QueueStats } from '../../protocol/monitoring/health.ts'
 export type { DeploymentView } from '../../protocol/monitoring/view.ts'
@@ -13,11 +14,12 @@ export type NetworkHealth = Health & { readonly refreshMs: number }
  * The flags are set if the edge withheld the peers, or their user ids, because the request had no
  * admin token.
  */
-export type Topology = Graph & {
+export type Topology = Omit<Graph, 'peers'> & {
+  readonly peers: readonly TopologyPeer[]
   readonly atMs: number
   readonly restricted?: true
   readonly userIdsHidden?: true
 }
-export type TopologyPeer = Graph['peers'][number]
+export type TopologyPeer = Graph['peers'][number] & Partial<KnownPeer>
 export type TopologyLink = Graph['links'][number]
 export type PeerInfo = { readonly seenAtMs: number | null; readonly blacklisted: Listing | null }

@@ -7,6 +7,9 @@ import type { Label } from '../ui/pill.tsx'
 import { useStore } from '../ui/store.ts'
 import { PAGES } from './pages.ts'
 
+/** Only `npm start` serves the examples and the docs. */
+const IS_CHECKOUT = document.documentElement.hasAttribute('data-checkout')
+
 export interface Navigation {
   readonly current: PageName | undefined
   /** The pages that have been opened, each with the rest of the address that it last showed. */
@@ -25,6 +28,7 @@ export function Header({ current, visited }: Navigation) {
       <nav class="page-tabs" aria-label="Pages">
         {PAGE_NAMES.map((name) => (
           <a
+            key={name}
             href={pageAddress(name, visited.get(name) ?? '')}
             data-page={name}
             aria-current={name === current ? 'page' : undefined}
@@ -32,6 +36,11 @@ export function Header({ current, visited }: Navigation) {
             {PAGES[name].title}
           </a>
         ))}
+      </nav>
+      <nav class="resources" aria-label="Resources">
+        {IS_CHECKOUT && <a href="examples/">Examples</a>}
+        {IS_CHECKOUT && <a href="docs/">Docs</a>}
+        <a href="api.html">HTTP API</a>
       </nav>
       <a class="pill" id="edge-pill" href="health" data-tone={tone}>
         {text}

@@ -18,20 +18,20 @@ export const PAGES: Readonly<Record<PageName, PageEntry>> = {
   try: {
     title: 'Playground',
     style: 'playground.css',
-    load: () => import('../doctor/page.ts'),
+    load: () => import('../doctor/page.tsx'),
   },
   network: {
     title: 'Network',
     style: 'network.css',
-    load: () => import('../monitoring/page.ts'),
+    load: () => import('../monitoring/page.tsx'),
   },
   operations: {
     title: 'Operations',
     style: 'operations.css',
-    load: () => import('../operations/page.ts'),
+    load: () => import('../operations/page.tsx'),
   },
-  admin: { title: 'Admin', style: 'admin.css', load: () => import('../admin/page.ts') },
-  doctor: { title: 'Doctor', style: 'doctor.css', load: () => import('../doctor/page.ts') },
+  admin: { title: 'Admin', style: 'admin.css', load: () => import('../admin/page.tsx') },
+  doctor: { title: 'Doctor', style: 'doctor.css', load: () => import('../doctor/page.tsx') },
 }
 
 export async function loadPage(name: PageName): Promise<PageModule> {

@@ -1,9 +1,10 @@
-// Prints the tour, and waits for the outcomes that its steps check. A check polls until it holds,
-// so a slow machine only makes the tour longer. The deadline counts from the last progress, and
-// exists to report a step that will never finish.
+// Prints the tour, records it for the browser, and waits for the outcomes that its steps check. A
+// check polls until it holds, so a slow machine only makes the tour longer. The deadline counts
+// from the last progress, and exists to report a step that will never finish.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { styleText } from 'node:util'
+import type { TourStep } from '../../dashboard/tour/state.ts'
 
 export const DEADLINE_MS = 180_000
 const POLL_MS = 100
@@ -14,14 +15,20 @@ const PAUSE_MS = 4_000
 const BAR_WIDTH = 24
 
 export class Narrator {
-  readonly #steps: number
+  readonly steps: readonly TourStep[]
   readonly #pauseMs: number
   readonly #closed = new AbortController()
   readonly #startMs = performance.now()
-  #step = 0
+  #index = -1
 
-  constructor(steps: number, hasPauses: boolean) {
-    this.#steps = steps
+  constructor(steps: readonly { title: string; story: string }[], hasPauses: boolean) {
+    this.steps = steps.map(({ title, story }) => ({
+      title,
+      story,
+      state: 'waiting',
+      checks: [],
+      highlighted: [],
+    }))
     this.#pauseMs = hasPauses ? PAUSE_MS : 0
   }
 
@@ -29,21 +36,38 @@ export class Narrator {
     return Math.round((performance.now() - this.#startMs) / 1_000)
   }
 
-  /** Introduces a step, and runs it. */
-  async tell(
-    { title, story }: { title: string; story: string },
-    run: () => Promise<void>,
-  ): Promise<void> {
-    this.#print(styleText('bold', `\n[${++this.#step}/${this.#steps}] ${title}`))
-    this.#print(story.replace(/\s*(.{1,90})(?:\s|$)/g, '  $1\n'))
+  get #step(): TourStep {
+    return this.steps[this.#index] as TourStep
+  }
+
+  /** Introduces the next step, and runs it. */
+  async tell(run: () => Promise<void>): Promise<void> {
+    this.#index++
+    const step = this.#step
+    step.state = 'running'
+
+    this.#print(styleText('bold', `\n[${this.#index + 1}/${this.steps.length}] ${step.title}`))
+    this.#print(step.story.replace(/\s*(.{1,90})(?:\s|$)/g, '  $1\n'))
     await this.#wait(this.#pauseMs)
+
     await run()
+    step.state = 'passed'
     await this.#wait(this.#pauseMs)
+  }
+
+  /** Marks the peers that this step is about in the dashboard's graph. */
+  highlight(peers: readonly { name: string }[]): void {
+    this.#step.highlighted = peers.map(({ name }) => name)
   }
 
   /** Prints a statement if it is true, and fails the tour otherwise. */
   check(isTrue: boolean, statement: string): void {
-    if (!isTrue) throw new Error(`this check did not hold: ${statement}`)
+    if (!isTrue) {
+      throw new Error(`this check did not hold: ${statement}`)
+    }
+
+    this.#step.checks.push(statement)
+    delete this.#step.pending
     this.#print(
       `  ${styleText('green', '✓')} ${statement} ${styleText('dim', `(${this.seconds} s)`)}`,
     )
@@ -59,14 +83,20 @@ export class Narrator {
     let best = { done: 0, atMs: loggedMs }
     for (let done = await count(); done < total; done = await count()) {
       const nowMs = performance.now()
-      if (done > best.done) best = { done, atMs: nowMs }
-      if (nowMs - best.atMs > DEADLINE_MS)
+      if (done > best.done) {
+        best = { done, atMs: nowMs }
+      }
+      if (nowMs - best.atMs > DEADLINE_MS) {
         throw new Error(
           `no progress for ${DEADLINE_MS / 1_000} s, at ${done} of ${total}: ${statement}`,
         )
+      }
+
+      this.#step.pending = { statement, done, total }
       const bar = '█'.repeat(Math.floor((BAR_WIDTH * done) / total)).padEnd(BAR_WIDTH, '░')
-      if (process.stdout.isTTY) this.#print(`  ${bar} ${done}/${total}`, '')
-      else if (nowMs - loggedMs > LOG_EVERY_MS) {
+      if (process.stdout.isTTY) {
+        this.#print(`  ${bar} ${done}/${total}`, '')
+      } else if (nowMs - loggedMs > LOG_EVERY_MS) {
         this.#print(`  ${bar} ${done}/${total}`)
         loggedMs = nowMs
       }
@@ -95,6 +125,8 @@ export class Narrator {
 
   #print(text: string, end = '\n'): void {
     const erase = process.stdout.isTTY ? '\r\u001b[K' : ''
-    if (!this.#closed.signal.aborted) process.stdout.write(`${erase}${text}${end}`)
+    if (!this.#closed.signal.aborted) {
+      process.stdout.write(`${erase}${text}${end}`)
+    }
   }
 }

@@ -13,6 +13,7 @@ import { type ConnectionSettings, configure } from '../../client/connections/ind
 import type { Waypost } from '../../client/index.ts'
 import { connect, type NodeOptions, nodeStatus } from '../../client/node.ts'
 import { openTopic, type Topic } from '../../client/topics/index.ts'
+import type { Tier, TourPeer } from '../../dashboard/tour/state.ts'
 import { root } from '../paths.ts'
 import { DEADLINE_MS } from './narrator.ts'
 
@@ -27,8 +28,7 @@ export const TIERS = {
   server: { count: 4, settings: {} },
   desktop: { count: 4, settings: {} },
   phone: { count: 16, settings: { mode: 'light', serverLinksMin: 2, serverLinksMax: 3 } },
-} as const satisfies Record<string, { count: number; settings: Partial<ConnectionSettings> }>
-export type Tier = keyof typeof TIERS
+} as const satisfies Record<Tier, { count: number; settings: Partial<ConnectionSettings> }>
 
 /**
  * All peers share one thread here, which adds to the round trips that they measure. So a cluster
@@ -66,7 +66,9 @@ export class Network {
   readonly adminToken = newSecret()
   /** The peers that are online. */
   readonly peers: DemoPeer[] = []
-  readonly #port: number
+  /** The name of every client that has connected. The edge knows only their ids. */
+  readonly names: TourPeer[] = []
+  readonly port: number
   readonly #passSecret = newSecret()
   readonly #folder = mkdtempSync(join(tmpdir(), 'waypost-demo-'))
   readonly #clients: Waypost[] = []
@@ -74,7 +76,7 @@ export class Network {
   #talking: NodeJS.Timeout | undefined
 
   constructor(port: number) {
-    this.#port = port
+    this.port = port
     this.url = `http://localhost:${port}`
   }
 
@@ -99,7 +101,7 @@ export class Network {
     }
     this.#edge = await startLocalEdge({
       project: root,
-      port: this.#port,
+      port: this.port,
       stateFolder,
       name: 'demo',
       vars,
@@ -123,10 +125,11 @@ export class Network {
   }
 
   /** Connects a client that is closed when the demo stops. */
-  async connect(options: NodeOptions = {}): Promise<Waypost> {
+  async connect(label: Omit<TourPeer, 'id'>, options: NodeOptions = {}): Promise<Waypost> {
     const directory = join(this.#folder, 'identities')
     const waypost = await connect(this.url, { directory, joinTimeoutMs: DEADLINE_MS, ...options })
     this.#clients.push(waypost)
+    this.names.push({ id: waypost.id, ...label })
     return waypost
   }
 
@@ -138,7 +141,7 @@ export class Network {
    */
   async withListeners(action: () => Promise<void>): Promise<void> {
     const listeners = await Promise.all(
-      Array.from({ length: 10 }, () => this.connect({ relayOnly: true })),
+      Array.from({ length: 10 }, () => this.connect({ name: 'listener' }, { relayOnly: true })),
     )
     await Promise.all(listeners.map((each) => openTopic(each, 'news', PATIENT)))
     await action()
@@ -149,10 +152,13 @@ export class Network {
   async start(tier: Tier, name: string): Promise<DemoPeer> {
     // WebRTC is an optional dependency in Node. Where it is missing, all tiers use TCP.
     const tcp = tier === 'server' || nodeStatus(this.first('server').waypost).webrtc !== 'on'
-    const waypost = await this.connect({
-      tcp,
-      ...(CORRESPONDENTS.includes(name) && { identity: name }),
-    })
+    const waypost = await this.connect(
+      { name, tier },
+      {
+        tcp,
+        ...(CORRESPONDENTS.includes(name) && { identity: name }),
+      },
+    )
     await configure(waypost, { ...SHARED_SETTINGS, ...TIERS[tier].settings })
     const news = await openTopic<string>(waypost, 'news', PATIENT)
     const peer: DemoPeer = { name, tier, waypost, news, received: new Map() }

@@ -7,6 +7,7 @@ import { openCompute } from '../../client/compute/index.ts'
 import { type NetworkState, openNetworkState, verifyVertex } from '../../client/dag/index.ts'
 import { openDht } from '../../client/dht/index.ts'
 import type { WaypostError } from '../../client/index.ts'
+import type { Tier } from '../../dashboard/tour/state.ts'
 import type { Narrator } from './narrator.ts'
 import {
   CORRESPONDENTS,
@@ -18,7 +19,6 @@ import {
   PATIENT,
   reportOf,
   TIERS,
-  type Tier,
 } from './network.ts'
 
 interface Step {
@@ -63,7 +63,7 @@ const mesh: Step = {
   story:
     'Peers of three tiers subscribe to one topic. The 4 servers accept TCP and WebRTC. The 4 desktops use only WebRTC, as ' +
     'browsers do. The 16 phones are light peers, which keep few links and forward nothing. They meet at the edge, and ' +
-    'secure each link with ML-KEM and ML-DSA. Watch the graph grow in the dashboard.',
+    'secure each link with ML-KEM and ML-DSA. Watch the graph grow.',
   async run(network, narrator) {
     await network.withListeners(() => startTiers(network, narrator))
     await narrator.untilAll(
@@ -90,6 +90,8 @@ const gossip: Step = {
     'the mesh gossip about it to fill any gaps.',
   async run(network, narrator) {
     const sender = network.first('phone')
+    narrator.highlight([sender])
+
     const others = network.peers.filter((peer) => peer !== sender)
     const text = 'The doors open at eight.'
     await sender.news.send(text, PATIENT)
@@ -106,6 +108,8 @@ const content: Step = {
     'that server searches for the capability, resolves a signed name, and downloads the blocks from their provider.',
   async run(network, narrator) {
     const [owner, reader] = [network.first('server'), network.first('desktop')]
+    narrator.highlight([owner, reader])
+
     const [ownerDht, dht] = await Promise.all([openDht(owner.waypost), openDht(reader.waypost)])
     const bytes = randomBytes(600_000)
     await owner.waypost.join('library')
@@ -137,6 +141,8 @@ const mail: Step = {
       DemoPeer,
       DemoPeer,
     ]
+    narrator.highlight([sender, phone])
+
     const hasMailbox = (peer: DemoPeer) => reportOf(peer).mail?.state === 'open'
     await narrator.untilAll('both peers have a mailbox', [sender, phone], hasMailbox)
     await network.stop(phone)
@@ -170,6 +176,8 @@ const dag: Step = {
     'exchange vertices without waiting, and one vote on the tips makes a whole batch final.',
   async run(network, narrator) {
     const servers = network.all('server')
+    narrator.highlight(servers)
+
     const members = servers.map(({ waypost }) => waypost.id)
     const agreements = await Promise.all(
       servers.map(async ({ waypost }) =>
@@ -243,6 +251,8 @@ const training: Step = {
     'none can learn the model alone. After each round of training, they average their weights with an all-reduce.',
   async run(network, narrator) {
     const trainers = [...network.all('server'), ...network.all('desktop')]
+    narrator.highlight(trainers)
+
     const computes = await Promise.all(
       trainers.map(async ({ waypost }) => openCompute(await waypost.join('training'), PATIENT)),
     )
@@ -282,7 +292,8 @@ const ban: Step = {
     const lobby = await network.first('server').waypost.join('lobby')
     const senders: string[] = []
     lobby.channel('chat').on('message', (_, { from }) => void senders.push(from.id))
-    const abuser = await network.connect()
+    const abuser = await network.connect({ name: 'stranger' })
+    narrator.highlight([network.first('server'), { name: 'stranger' }])
     const room = await abuser.join('lobby')
     await Promise.all(
       Array.from({ length: 50 }, () => room.channel('chat').send('Buy now!', PATIENT)),
@@ -326,6 +337,8 @@ const clusters: Step = {
       (peer) => hubs().length > 0 && hubsOf(peer).join() === hubs().join(),
     )
     const chosen = peers.filter(({ waypost }) => hubs().includes(waypost.id))
+    narrator.highlight(chosen)
+
     const names = chosen.map(({ name }) => name).join(' and ')
     narrator.check(
       chosen.every(({ tier }) => tier !== 'phone'),
@@ -360,6 +373,8 @@ const outage: Step = {
     )
 
     const sender = network.first('phone')
+    narrator.highlight([sender])
+
     const others = peers.filter((peer) => peer !== sender)
     const text = 'We are still here.'
     let sends = 0

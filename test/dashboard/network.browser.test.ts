@@ -123,7 +123,7 @@ describe('network page', () => {
     await tab.signIn(ADMIN_TOKEN)
     await tab.find('nav a[href^="#network"]').click()
     await tab.find('#peer-search').fill('ada@')
-    await tab.shows('.peer-options li', 'ada@example.org')
+    await tab.shows('.peer-option', 'ada@example.org')
     await tab.find('#peer-search').press('Enter')
     await tab.shows('.details', userId)
     expect(await tab.find('main img, main script').count()).toBe(0)
@@ -358,7 +358,7 @@ describe('dashboard: every page', () => {
     const tab = await open('#network', small.url)
     await tab.page.emulateMedia({ reducedMotion: 'reduce' })
     await tab.settled()
-    await tab.find('.peer-options li').first().click()
+    await tab.find('.peer-option').first().click()
     await tab.find('summary').getByText('Show as a table').click()
     await expectAccessible(tab, '#network')
     for (const address of ['#admin', '#doctor', '#try/axe']) {

@@ -1,31 +1,22 @@
-// Requests that add a peer to the blacklist or remove it.
+// Requests that add a peer to the blacklist or remove it. Each announces its success to screen
+// readers, and resolves to the failure if there is one.
 
-import { DAY_MS, HOUR_MS } from '../../../protocol/core/base/units.ts'
-import { make } from '../../dom.ts'
-import { requestJson } from '../../edge/request.ts'
+import { type Failure, type Result, requestJson } from '../../edge/request.ts'
+import { shortId } from '../../format.ts'
+import { announce } from '../../ui/announce.ts'
 
 export type { Listing } from '../../../protocol/admin/blacklist/machine.ts'
 
-const DURATIONS = {
-  '1 hour': HOUR_MS,
-  '1 day': DAY_MS,
-  '1 week': 7 * DAY_MS,
-  '30 days': 30 * DAY_MS,
-  Permanent: 0,
+interface Ban {
+  readonly network: string
+  readonly id: string
+  /** Zero makes the ban permanent. */
+  readonly forMs: number
+  readonly reason?: string
+  readonly note?: string
 }
 
-/**
- * Returns a select whose value is the duration of a ban in milliseconds, or 0 for a permanent ban.
- */
-export function durationSelect(id: string): HTMLSelectElement {
-  return make(
-    'select',
-    { id },
-    ...Object.entries(DURATIONS).map(([label, ms]) => new Option(label, `${ms}`)),
-  )
-}
-
-export function banPeer(network: string, id: string, forMs: number, reason = 'admin', note = '') {
+export async function banPeer({ network, id, forMs, reason = 'admin', note }: Ban) {
   const body = {
     network,
     id,
@@ -33,9 +24,22 @@ export function banPeer(network: string, id: string, forMs: number, reason = 'ad
     ...(forMs > 0 && { untilMs: Date.now() + forMs }),
     ...(note && { note }),
   }
-  return requestJson('network/blacklist', { method: 'POST', body })
+
+  const result = await requestJson('network/blacklist', { method: 'POST', body })
+  return report(result, `Added ${shortId(id)} to the blacklist`)
 }
 
-export function unbanPeer(network: string, id: string) {
-  return requestJson(`network/blacklist/${encodeURIComponent(id)}`, { method: 'DELETE', network })
+export async function unbanPeer(network: string, id: string) {
+  const path = `network/blacklist/${encodeURIComponent(id)}`
+  const result = await requestJson(path, { method: 'DELETE', network })
+  return report(result, `Removed ${shortId(id)} from the blacklist`)
+}
+
+function report(result: Result<unknown>, success: string): Failure | undefined {
+  if ('failure' in result) {
+    return result.failure
+  }
+
+  announce(success)
+  return undefined
 }

@@ -2,28 +2,28 @@
 // a thousand peers with six thousand links can be drawn within one animation frame.
 
 import { polygonHull } from 'd3-polygon'
-import { REGION_ORDER } from '../../regions.ts'
-import { peerLabel, roomLabel } from '../labels.ts'
+import { resolveColor } from '../../ui/canvas-colors.ts'
+import { GROUPS, peerGroup, peerLabel, roomLabel } from '../labels.ts'
 import type { Topology, TopologyLink } from '../responses.ts'
 
-export type Palette = ReturnType<typeof paletteOf>
+export type Palette = ReturnType<typeof readPalette>
 
 /** Reads the graph's colours from network.css, because a canvas cannot use CSS variables. */
-export function paletteOf(element: Element) {
+export function readPalette(element: Element) {
   const style = getComputedStyle(element)
-  const of = (name: string) => style.getPropertyValue(`--${name}`).trim()
-  const regions = new Map(REGION_ORDER.map((name) => [name, of(`region-${name}`)]))
-  const unknown = of('region-unknown')
+  const groups = new Map(GROUPS.map((name) => [name, resolveColor(`group-${name}`)]))
+  const unknown = resolveColor('group-unknown')
   return {
-    background: of('panel'),
-    ink: of('ink'),
-    muted: of('muted'),
-    direct: of('link-direct'),
-    relay: of('link-relay'),
-    hull: of('hull'),
-    hullLine: of('hull-line'),
+    background: resolveColor('surface'),
+    ink: resolveColor('text'),
+    muted: resolveColor('muted'),
+    direct: resolveColor('good'),
+    relay: resolveColor('link-relay'),
+    hull: resolveColor('accent-text', 0.04),
+    hullLine: resolveColor('accent-text', 0.25),
+    halo: resolveColor('accent-text', 0.3),
     font: `12px ${style.fontFamily}`,
-    region: (name: string) => regions.get(name) ?? unknown,
+    group: (name: string) => groups.get(name) ?? unknown,
   }
 }
 
@@ -42,15 +42,15 @@ export interface Scene {
   readonly positions: Float32Array
   readonly hulls: readonly Hull[]
   readonly links: readonly LinkGroup[]
-  /** The indexes of each region's peers. */
-  readonly regions: ReadonlyMap<string, readonly number[]>
+  /** The indexes of each group's peers. */
+  readonly groups: ReadonlyMap<string, readonly number[]>
   readonly neighbours: readonly (readonly TopologyLink[])[]
 }
 
-/** The highlighted part: a peer and the peers that it has links with, or a whole region. */
+/** The highlighted part: a peer and the peers that it has links with, or a whole group. */
 export interface Emphasis {
   readonly peer: number | undefined
-  readonly region: string | undefined
+  readonly group: string | undefined
 }
 
 export interface Hull {
@@ -74,6 +74,7 @@ const pointOf = (positions: Float32Array, peer: number): [x: number, y: number] 
 ]
 
 const NODE_RADIUS = 5.5
+const HALO_RADII = 3.6
 /**
  * These thresholds divide links into three latency classes, which are drawn in different styles.
  */
@@ -115,10 +116,15 @@ export function linkGroups(links: readonly TopologyLink[]): LinkGroup[] {
 /** Returns the convex hull of each room's members, largest first. */
 export function hullsOf({ peers, rooms }: Topology, positions: Float32Array): Hull[] {
   const members: [number, number][][] = rooms.map(() => [])
-  for (const [at, peer] of peers.entries())
-    for (const room of peer.rooms) members[room]?.push(pointOf(positions, at))
+  for (const [at, peer] of peers.entries()) {
+    for (const room of peer.rooms) {
+      members[room]?.push(pointOf(positions, at))
+    }
+  }
   const hulls = members.flatMap((points, at) => {
-    if (points.length === 0) return []
+    if (points.length === 0) {
+      return []
+    }
     const [x, top] = points.reduce((highest, point) => (point[1] < highest[1] ? point : highest))
     return [
       {
@@ -153,11 +159,14 @@ export function draw(
   context.save()
   context.translate(view.x, view.y)
   context.scale(view.scale, view.scale)
-  const isFaded = emphasis.peer !== undefined || emphasis.region !== undefined
+  const isFaded = emphasis.peer !== undefined || emphasis.group !== undefined
   drawHulls(context, scene.hulls, palette)
   drawLinks(context, scene, view, isFaded ? FADED : 1, palette)
+  drawHalos(context, scene, view, palette)
   drawPeers(context, scene, view, emphasis, palette)
-  if (emphasis.peer !== undefined) drawEmphasis(context, scene, view, emphasis.peer, palette)
+  if (emphasis.peer !== undefined) {
+    drawEmphasis(context, scene, view, emphasis.peer, palette)
+  }
   context.restore()
   drawLabels(context, scene, view, emphasis, palette)
 }
@@ -172,7 +181,9 @@ function drawHulls(
   context.lineWidth = 1
   for (const { points } of hulls) {
     context.beginPath()
-    for (const [x, y] of points) context.lineTo(x, y)
+    for (const [x, y] of points) {
+      context.lineTo(x, y)
+    }
     context.closePath()
     context.fill()
     context.stroke()
@@ -202,8 +213,12 @@ function drawLinks(
         const [fromX, fromY] = pointOf(positions, a)
         const [toX, toY] = pointOf(positions, b)
         // Skip lines that are off screen, because they cost as much to draw as visible ones.
-        if ((fromX < left && toX < left) || (fromX > right && toX > right)) continue
-        if ((fromY < top && toY < top) || (fromY > bottom && toY > bottom)) continue
+        if ((fromX < left && toX < left) || (fromX > right && toX > right)) {
+          continue
+        }
+        if ((fromY < top && toY < top) || (fromY > bottom && toY > bottom)) {
+          continue
+        }
         context.moveTo(fromX, fromY)
         context.lineTo(toX, toY)
       }
@@ -214,24 +229,64 @@ function drawLinks(
   context.globalAlpha = 1
 }
 
+/** The outlines of the tiers, in multiples of a peer's radius. Other peers are circles. */
+const TIER_SHAPES: Readonly<Record<string, { width: number; height: number }>> = {
+  server: { width: 3.4, height: 3.4 },
+  desktop: { width: 3.4, height: 2.2 },
+  phone: { width: 1.5, height: 2.5 },
+}
+
+function tracePeer(
+  context: CanvasRenderingContext2D,
+  group: string,
+  [x, y]: [x: number, y: number],
+  radius: number,
+): void {
+  const shape = TIER_SHAPES[group]
+  if (shape === undefined) {
+    context.moveTo(x + radius, y)
+    context.arc(x, y, radius, 0, 2 * Math.PI)
+    return
+  }
+
+  const width = shape.width * radius
+  const height = shape.height * radius
+  context.roundRect(x - width / 2, y - height / 2, width, height, radius / 2)
+}
+
+function drawHalos(
+  context: CanvasRenderingContext2D,
+  { topology, positions }: Scene,
+  { scale }: View,
+  palette: Palette,
+): void {
+  context.fillStyle = palette.halo
+
+  for (const [index, peer] of topology.peers.entries()) {
+    if (peer.isHighlighted) {
+      context.beginPath()
+      context.arc(...pointOf(positions, index), HALO_RADII * radiusAt(scale), 0, 2 * Math.PI)
+      context.fill()
+    }
+  }
+}
+
 function drawPeers(
   context: CanvasRenderingContext2D,
-  { positions, regions }: Scene,
+  { positions, groups }: Scene,
   { scale }: View,
   emphasis: Emphasis,
   palette: Palette,
 ): void {
   const radius = radiusAt(scale)
-  for (const [region, peers] of regions) {
+  for (const [group, peers] of groups) {
     const isHighlighted =
-      emphasis.region === undefined ? emphasis.peer === undefined : emphasis.region === region
+      emphasis.group === undefined ? emphasis.peer === undefined : emphasis.group === group
     context.globalAlpha = isHighlighted ? 1 : 0.5
-    context.fillStyle = palette.region(region)
+    context.fillStyle = palette.group(group)
     context.beginPath()
     for (const peer of peers) {
-      const [x, y] = pointOf(positions, peer)
-      context.moveTo(x + radius, y)
-      context.arc(x, y, radius, 0, 2 * Math.PI)
+      tracePeer(context, group, pointOf(positions, peer), radius)
     }
     context.fill()
   }
@@ -248,9 +303,9 @@ function drawEmphasis(
   const radius = radiusAt(scale)
 
   const dot = (at: number, size: number) => {
-    context.fillStyle = palette.region(topology.peers[at]?.region ?? 'unknown')
+    context.fillStyle = palette.group(peerGroup(topology.peers[at]))
     context.beginPath()
-    context.arc(...pointOf(positions, at), size, 0, 2 * Math.PI)
+    tracePeer(context, peerGroup(topology.peers[at]), pointOf(positions, at), size)
     context.fill()
   }
   for (const { a, b, path } of neighbours[peer] ?? []) {
@@ -263,7 +318,9 @@ function drawEmphasis(
     context.stroke()
   }
   context.setLineDash([])
-  for (const { a, b } of neighbours[peer] ?? []) dot(a === peer ? b : a, radius)
+  for (const { a, b } of neighbours[peer] ?? []) {
+    dot(a === peer ? b : a, radius)
+  }
   dot(peer, radius * 1.4)
   context.strokeStyle = palette.ink
   context.lineWidth = 2 / scale
@@ -294,13 +351,17 @@ function drawLabels(
   ) => {
     const [x, y] = [graphX * view.scale + view.x, graphY * view.scale + view.y + below]
     const isOnScreen = x > -40 && y > -20 && x < view.width + 40 && y < view.height + 20
-    if (!isOnScreen || written.length >= LABELS_MAX) return
+    if (!isOnScreen || written.length >= LABELS_MAX) {
+      return
+    }
     const half = text.length * LABEL_CHAR_HALF
     const isCovered = written.some(
       ([otherX, otherY, otherHalf]) =>
         Math.abs(otherX - x) < half + otherHalf && Math.abs(otherY - y) < 15,
     )
-    if (isCovered) return // An overlapping label is hidden until the user zooms in.
+    if (isCovered) {
+      return // An overlapping label is hidden until the user zooms in.
+    }
     written.push([x, y, half])
     context.strokeText(text, x, y)
     context.fillStyle = color
@@ -313,9 +374,22 @@ function drawLabels(
       radiusAt(view.scale) * view.scale + 18,
       palette.ink,
     )
-  if (emphasis.peer !== undefined) writePeer(emphasis.peer)
-  for (const { label, x, top } of hulls) write(label, [x, top - HULL_PADDING], -6, palette.muted)
-  if (view.scale >= LABEL_SCALE_MIN) for (const at of topology.peers.keys()) writePeer(at)
+  if (emphasis.peer !== undefined) {
+    writePeer(emphasis.peer)
+  }
+  for (const [at, { name }] of topology.peers.entries()) {
+    if (name !== undefined) {
+      writePeer(at)
+    }
+  }
+  for (const { label, x, top } of hulls) {
+    write(label, [x, top - HULL_PADDING], -6, palette.muted)
+  }
+  if (view.scale >= LABEL_SCALE_MIN) {
+    for (const at of topology.peers.keys()) {
+      writePeer(at)
+    }
+  }
 }
 
 /** Returns a radius in graph units that keeps a peer clickable at every zoom level. */

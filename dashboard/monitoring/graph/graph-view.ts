@@ -4,7 +4,8 @@
 
 import { select } from 'd3-selection'
 import { type ZoomBehavior, type ZoomTransform, zoom, zoomIdentity } from 'd3-zoom'
-import { make } from '../../dom.ts'
+import { watchColorScheme } from '../../ui/canvas-colors.ts'
+import { peerGroup } from '../labels.ts'
 import type { Topology, TopologyLink } from '../responses.ts'
 import {
   draw,
@@ -12,8 +13,8 @@ import {
   hullsOf,
   linkGroups,
   type Palette,
-  paletteOf,
   radiusAt,
+  readPalette,
   type Scene,
 } from './canvas-renderer.ts'
 import type { LayoutTask, LayoutUpdate } from './layout-worker.ts'
@@ -29,7 +30,12 @@ const KEY_STEP = 60
 const KEY_ZOOM = 1.3
 
 export class GraphView {
-  readonly canvas = make('canvas', { class: 'graph', tabindex: '0', role: 'img' })
+  readonly #canvas: HTMLCanvasElement
+  readonly #sizes = new ResizeObserver(() => this.#resize())
+  readonly #stopWatchingColors = watchColorScheme(() => {
+    this.#palette = undefined
+    this.#drawSoon()
+  })
   readonly #onSelect: OnSelect
   readonly #context: CanvasRenderingContext2D
   readonly #worker = new Worker(new URL('./layout-worker.js', import.meta.url), { type: 'module' })
@@ -41,17 +47,20 @@ export class GraphView {
   #topology: Topology | undefined
   #selected: string | undefined
   #hovered: string | undefined
-  #region: string | undefined
+  #group: string | undefined
   #tasks = 0
   #frame: number | undefined
   #hullsAtMs = 0
   /** The view fits the whole graph until the visitor pans or zooms. */
   #isFitted = true
 
-  constructor(onSelect: OnSelect) {
+  constructor(canvas: HTMLCanvasElement, onSelect: OnSelect) {
+    this.#canvas = canvas
     this.#onSelect = onSelect
-    const context = this.canvas.getContext('2d')
-    if (context === null) throw new Error('this browser does not support canvas')
+    const context = this.#canvas.getContext('2d')
+    if (context === null) {
+      throw new Error('this browser does not support canvas')
+    }
     this.#context = context
     this.#zoom = zoom<HTMLCanvasElement, unknown>()
       .scaleExtent([SCALE_MIN, SCALE_MAX])
@@ -60,33 +69,38 @@ export class GraphView {
         'zoom',
         ({ transform, sourceEvent }: { transform: ZoomTransform; sourceEvent: unknown }) => {
           this.#transform = transform
-          if (sourceEvent) this.#isFitted = false
+          if (sourceEvent) {
+            this.#isFitted = false
+          }
           this.#drawSoon()
         },
       )
-    select(this.canvas).call(this.#zoom)
+    select(this.#canvas).call(this.#zoom)
     this.#worker.addEventListener('message', ({ data }: MessageEvent<LayoutUpdate>) =>
       this.#moved(data),
     )
-    this.canvas.addEventListener('pointermove', (event) => this.#onPointer(this.#peerAt(event)))
-    this.canvas.addEventListener('pointerleave', () => this.#onPointer(undefined))
-    this.canvas.addEventListener('click', (event) => onSelect(this.#peerAt(event)))
-    this.canvas.addEventListener('keydown', (event) => this.#key(event))
-    new ResizeObserver(() => this.#resize()).observe(this.canvas)
-    matchMedia('(prefers-color-scheme: dark)').addEventListener('change', () => {
-      this.#palette = undefined
-      this.#drawSoon()
-    })
+    this.#canvas.addEventListener('pointermove', (event) => this.#onPointer(this.#peerAt(event)))
+    this.#canvas.addEventListener('pointerleave', () => this.#onPointer(undefined))
+    this.#canvas.addEventListener('click', (event) => onSelect(this.#peerAt(event)))
+    this.#canvas.addEventListener('keydown', (event) => this.#key(event))
+    this.#sizes.observe(canvas)
   }
 
   show(topology: Topology): void {
-    const isSame = this.#topology !== undefined && shapeOf(this.#topology) === shapeOf(topology)
+    const previous = this.#topology
+    const isSame = previous !== undefined && shapeOf(previous) === shapeOf(topology)
     const before = this.#scene
     this.#topology = topology
-    if (isSame && before !== undefined) {
-      this.#scene = { ...sceneOf(topology, before.positions), hulls: before.hulls }
-      return this.#drawSoon()
+
+    if (isSame) {
+      // Until the worker has answered, the scene's positions belong to an earlier graph.
+      if (before !== undefined && before.topology === previous) {
+        this.#scene = { ...sceneOf(topology, before.positions), hulls: before.hulls }
+        this.#drawSoon()
+      }
+      return
     }
+
     this.#tasks++
     const { peers, rooms, links } = topology
     const task: LayoutTask = {
@@ -94,7 +108,7 @@ export class GraphView {
       rooms: peers.map((peer) => peer.rooms),
       roomIds: rooms.map(({ name }) => name),
       links: Uint32Array.from(links.flatMap(({ a, b }) => [a, b])),
-      stretch: Math.max(1, this.canvas.clientWidth / this.canvas.clientHeight || 1),
+      stretch: Math.max(1, this.#canvas.clientWidth / this.#canvas.clientHeight || 1),
       skipAnimation: this.#reducedMotion.matches,
     }
     this.#worker.postMessage(task)
@@ -102,6 +116,8 @@ export class GraphView {
 
   dispose(): void {
     this.#worker.terminate()
+    this.#sizes.disconnect()
+    this.#stopWatchingColors()
   }
 
   select(peer: string | undefined): void {
@@ -114,20 +130,22 @@ export class GraphView {
     this.#drawSoon()
   }
 
-  emphasizeRegion(region: string | undefined): void {
-    this.#region = region
+  emphasizeGroup(group: string | undefined): void {
+    this.#group = group
     this.#drawSoon()
   }
 
   zoomBy(factor: number): void {
     this.#isFitted = false
-    this.#zoom.scaleBy(select(this.canvas), factor)
+    this.#zoom.scaleBy(select(this.#canvas), factor)
   }
 
   fit(): void {
     this.#isFitted = true
     const { positions } = this.#scene ?? {}
-    if (positions === undefined || positions.length === 0) return
+    if (positions === undefined || positions.length === 0) {
+      return
+    }
     const [xs, ys] = [
       positions.filter((_, at) => at % 2 === 0),
       positions.filter((_, at) => at % 2 === 1),
@@ -138,7 +156,7 @@ export class GraphView {
       Math.min(...ys),
       Math.max(...ys),
     ]
-    const { clientWidth, clientHeight } = this.canvas
+    const { clientWidth, clientHeight } = this.#canvas
     const fits = Math.min(
       (clientWidth - 2 * FIT_MARGIN) / Math.max(1, right - left),
       (clientHeight - 2 * FIT_MARGIN) / Math.max(1, bottom - top),
@@ -148,33 +166,41 @@ export class GraphView {
       .translate(clientWidth / 2, clientHeight / 2)
       .scale(scale)
       .translate(-(left + right) / 2, -(top + bottom) / 2)
-    select(this.canvas).call(this.#zoom.transform, transform)
+    select(this.#canvas).call(this.#zoom.transform, transform)
   }
 
   #moved({ task, positions, settled }: LayoutUpdate): void {
     const topology = this.#topology
-    if (task !== this.#tasks || topology === undefined) return
+    if (task !== this.#tasks || topology === undefined) {
+      return
+    }
     const before = this.#scene
     const isNew = before?.topology !== topology
     const nowMs = performance.now()
     // Room outlines are expensive, so they are updated less often while peers are moving.
     const redoHulls = isNew || settled || nowMs - this.#hullsAtMs > 100
-    if (redoHulls) this.#hullsAtMs = nowMs
+    if (redoHulls) {
+      this.#hullsAtMs = nowMs
+    }
     const hulls = redoHulls ? hullsOf(topology, positions) : before.hulls
     this.#scene = isNew
       ? { ...sceneOf(topology, positions), hulls }
       : { ...before, positions, hulls }
-    this.canvas.dataset.settled = String(settled)
-    if (this.#isFitted) this.fit()
+    this.#canvas.dataset.settled = String(settled && positions.length > 0)
+    if (this.#isFitted) {
+      this.fit()
+    }
     this.#drawSoon()
   }
 
   #resize(): void {
-    const { clientWidth, clientHeight } = this.canvas
+    const { clientWidth, clientHeight } = this.#canvas
     const pixelRatio = Math.min(2, devicePixelRatio)
-    this.canvas.width = Math.round(clientWidth * pixelRatio)
-    this.canvas.height = Math.round(clientHeight * pixelRatio)
-    if (this.#isFitted) this.fit()
+    this.#canvas.width = Math.round(clientWidth * pixelRatio)
+    this.#canvas.height = Math.round(clientHeight * pixelRatio)
+    if (this.#isFitted) {
+      this.fit()
+    }
     // Resizing clears the canvas, so draw immediately to avoid a blank frame.
     this.#draw()
   }
@@ -187,9 +213,11 @@ export class GraphView {
   }
 
   #draw(): void {
-    const { width: pixels, clientWidth: width, clientHeight: height } = this.canvas
-    if (this.#scene === undefined || width === 0) return
-    this.#palette ??= paletteOf(this.canvas)
+    const { width: pixels, clientWidth: width, clientHeight: height } = this.#canvas
+    if (this.#scene === undefined || width === 0) {
+      return
+    }
+    this.#palette ??= readPalette(this.#canvas)
     const { x, y, k: scale } = this.#transform
     this.#context.setTransform(pixels / width, 0, 0, pixels / width, 0, 0)
     draw(
@@ -207,18 +235,22 @@ export class GraphView {
       named === undefined
         ? -1
         : (this.#scene?.topology.peers.findIndex(({ id }) => id === named) ?? -1)
-    return { peer: peer < 0 ? undefined : peer, region: this.#region }
+    return { peer: peer < 0 ? undefined : peer, group: this.#group }
   }
 
   #peerAt(event: MouseEvent): string | undefined {
-    if (this.#scene === undefined) return undefined
+    if (this.#scene === undefined) {
+      return undefined
+    }
     const { topology, positions } = this.#scene
     const [x, y] = this.#transform.invert([event.offsetX, event.offsetY])
     let nearest: string | undefined
     let within = Math.max(HIT_PIXELS / this.#transform.k, radiusAt(this.#transform.k)) ** 2
     for (const [at, { id }] of topology.peers.entries()) {
       const distance = ((positions[at * 2] ?? 0) - x) ** 2 + ((positions[at * 2 + 1] ?? 0) - y) ** 2
-      if (distance > within) continue
+      if (distance > within) {
+        continue
+      }
       within = distance
       nearest = id
     }
@@ -226,10 +258,12 @@ export class GraphView {
   }
 
   #onPointer(peer: string | undefined): void {
-    if (peer === this.#hovered) return
-    this.canvas.style.cursor = peer === undefined ? '' : 'pointer'
+    if (peer === this.#hovered) {
+      return
+    }
+    this.#canvas.style.cursor = peer === undefined ? '' : 'pointer'
     this.hover(peer)
-    this.canvas.title = peer ?? ''
+    this.#canvas.title = peer ?? ''
   }
 
   #key(event: KeyboardEvent): void {
@@ -245,7 +279,9 @@ export class GraphView {
       Escape: () => this.#onSelect(undefined),
     }
     const step = steps[event.key]
-    if (step === undefined || event.ctrlKey || event.metaKey || event.altKey) return
+    if (step === undefined || event.ctrlKey || event.metaKey || event.altKey) {
+      return
+    }
     event.preventDefault()
     step()
   }
@@ -253,7 +289,7 @@ export class GraphView {
   #pan(x: number, y: number): void {
     this.#isFitted = false
     const { k: scale } = this.#transform
-    this.#zoom.translateBy(select(this.canvas), x / scale, y / scale)
+    this.#zoom.translateBy(select(this.#canvas), x / scale, y / scale)
   }
 }
 
@@ -262,21 +298,20 @@ export class GraphView {
  * graph.
  */
 function isGraphGesture(event: MouseEvent | TouchEvent): boolean {
-  if ('touches' in event) return event.touches.length > 1
+  if ('touches' in event) {
+    return event.touches.length > 1
+  }
   return event.type !== 'dblclick' && event.button === 0
 }
 
 function sceneOf(topology: Topology, positions: Float32Array): Scene {
-  const regions = Map.groupBy(
-    topology.peers.keys(),
-    (index) => topology.peers[index]?.region ?? 'unknown',
-  )
+  const groups = Map.groupBy(topology.peers.keys(), (index) => peerGroup(topology.peers[index]))
   const neighbours: TopologyLink[][] = topology.peers.map(() => [])
   for (const link of topology.links) {
     neighbours[link.a]?.push(link)
     neighbours[link.b]?.push(link)
   }
-  return { topology, positions, hulls: [], links: linkGroups(topology.links), regions, neighbours }
+  return { topology, positions, hulls: [], links: linkGroups(topology.links), groups, neighbours }
 }
 
 /**

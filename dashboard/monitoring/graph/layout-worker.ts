@@ -79,8 +79,12 @@ function begin(graph: LayoutTask): void {
   const bodies = [...peers, ...rooms]
   known = new Map(bodies.map((body) => [body.key, body]))
   const simulation = forcesOn(bodies, pullsOf(graph, rooms))
-  if (!isNew) simulation.alpha(WARM)
-  while (graph.skipAnimation && simulation.alpha() >= COLD) simulation.tick()
+  if (!isNew) {
+    simulation.alpha(WARM)
+  }
+  while (graph.skipAnimation && simulation.alpha() >= COLD) {
+    simulation.tick()
+  }
   step(simulation)
 }
 
@@ -93,7 +97,9 @@ function positionNewPeers(graph: LayoutTask, rooms: readonly Body[]): void {
   for (const [at, peer] of peers.entries()) {
     const [first] = graph.rooms[at] ?? []
     const room = first === undefined ? undefined : rooms[first]
-    if (peer.x !== undefined || room?.x === undefined || room.y === undefined) continue
+    if (peer.x !== undefined || room?.x === undefined || room.y === undefined) {
+      continue
+    }
     const angle = at * 2.4 // The golden angle spreads the new peers evenly.
     peer.x = room.x + Math.cos(angle) * LINK_LENGTH
     peer.y = room.y + Math.sin(angle) * LINK_LENGTH
@@ -104,12 +110,16 @@ function pullsOf(graph: LayoutTask, rooms: readonly Body[]): Pull[] {
   const pulls: Pull[] = []
   for (let at = 0; at + 1 < graph.links.length; at += 2) {
     const [source, target] = [peers[graph.links[at] ?? 0], peers[graph.links[at + 1] ?? 0]]
-    if (source !== undefined && target !== undefined) pulls.push({ source, target, ofRoom: false })
+    if (source !== undefined && target !== undefined) {
+      pulls.push({ source, target, ofRoom: false })
+    }
   }
   for (const [at, within] of graph.rooms.entries()) {
     for (const room of within) {
       const [source, target] = [peers[at], rooms[room]]
-      if (source !== undefined && target !== undefined) pulls.push({ source, target, ofRoom: true })
+      if (source !== undefined && target !== undefined) {
+        pulls.push({ source, target, ofRoom: true })
+      }
     }
   }
   return pulls
@@ -142,7 +152,9 @@ function forcesOn(bodies: Body[], pulls: Pull[]): Simulation<Body, Pull> {
 
 function step(forces: Simulation<Body, Pull>): void {
   const began = performance.now()
-  while (forces.alpha() >= COLD && performance.now() - began < SHOW_EVERY_MS / 2) forces.tick()
+  while (forces.alpha() >= COLD && performance.now() - began < SHOW_EVERY_MS / 2) {
+    forces.tick()
+  }
   const settled = forces.alpha() < COLD
   postPositions(settled)
   if (!settled) {

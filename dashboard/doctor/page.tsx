@@ -1,0 +1,139 @@
+// The Doctor page, which explains why this browser can or cannot connect. It runs its checks when
+// it opens, and again on request.
+
+import { useCallback, useLayoutEffect, useRef, useState } from 'hono/jsx/dom'
+import { announce } from '../ui/announce.ts'
+import { handleSubmit, VERBATIM } from '../ui/form.tsx'
+import { Panel } from '../ui/panel.tsx'
+import { type Label, Pill } from '../ui/pill.tsx'
+import { runChecks } from './checks.ts'
+import type { Finding, State } from './finding.ts'
+
+const LABELS: Readonly<Record<State, Label>> = {
+  ok: { tone: 'good', text: 'OK' },
+  warn: { tone: 'warning', text: 'Warning' },
+  bad: { tone: 'bad', text: 'Failed' },
+}
+
+const COPIED_FOR_MS = 2_000
+
+export function Page() {
+  const { findings, conclusion, needsToken, run } = useChecks()
+  const token = useRef<HTMLInputElement>(null)
+  const details = useRef<HTMLDetailsElement>(null)
+  const isBusy = conclusion === undefined
+
+  function runAgain() {
+    void run(token.current?.value.trim() ?? '')
+  }
+
+  function selectReport() {
+    if (details.current?.lastChild) {
+      details.current.open = true
+      getSelection()?.selectAllChildren(details.current.lastChild)
+    }
+  }
+
+  return (
+    <Panel id="doctor-panel" title="Doctor" class="doctor">
+      <p class="doctor-verdict" id="verdict" role="status">
+        {conclusion?.verdict ?? 'Running checks…'}
+      </p>
+      <div class="doctor-actions">
+        <button type="button" class="primary" disabled={isBusy} onClick={runAgain}>
+          Run again
+        </button>
+        <CopyButton report={conclusion?.report} onNoClipboard={selectReport} />
+      </div>
+      <form class="field" hidden={!needsToken} onSubmit={handleSubmit(runAgain)}>
+        <label for="doctor-token">A user’s token (optional)</label>
+        <span class="joined-input">
+          <input ref={token} id="doctor-token" type="password" {...VERBATIM} />
+          <button type="submit" disabled={isBusy}>
+            Check
+          </button>
+        </span>
+      </form>
+      <ul class="findings" id="findings" aria-label="Results" aria-busy={isBusy ? 'true' : 'false'}>
+        {findings.map((finding) => (
+          <FindingItem key={finding.id} {...finding} />
+        ))}
+      </ul>
+      <details ref={details} id="report-details">
+        <summary>Text report (no secrets or full IP addresses)</summary>
+        <pre id="report">{conclusion?.report}</pre>
+      </details>
+    </Panel>
+  )
+}
+
+interface Conclusion {
+  readonly verdict: string
+  readonly report?: string
+}
+
+function useChecks() {
+  const [findings, setFindings] = useState<readonly Finding[]>([])
+  const [conclusion, setConclusion] = useState<Conclusion | undefined>(undefined)
+  const [needsToken, setNeedsToken] = useState(false)
+
+  const run = useCallback(async (token: string) => {
+    setFindings([])
+    setConclusion(undefined)
+
+    function add(finding: Finding) {
+      setFindings((earlier) => [...earlier, finding])
+      if (finding.id === 'token') {
+        setNeedsToken(true)
+      }
+    }
+
+    try {
+      setConclusion(await runChecks(token, add))
+    } catch (error) {
+      setConclusion({ verdict: `The checks could not finish: ${(error as Error).message}` })
+    }
+  }, [])
+
+  useLayoutEffect(() => {
+    void run('')
+  }, [run])
+
+  return { findings, conclusion, needsToken, run }
+}
+
+function FindingItem({ id, state, title, what, advice }: Finding) {
+  const { tone, text } = LABELS[state]
+
+  return (
+    <li class="finding" data-id={id} data-state={state}>
+      <h3 class="title">{title}</h3>
+      <Pill tone={tone}>{text}</Pill>
+      <p class="what">{what}</p>
+      {advice && <p class="advice">{advice}</p>}
+    </li>
+  )
+}
+
+function CopyButton(props: { report: string | undefined; onNoClipboard(): void }) {
+  const [isCopied, setCopied] = useState(false)
+
+  async function copy() {
+    try {
+      await navigator.clipboard.writeText(props.report ?? '')
+    } catch {
+      props.onNoClipboard()
+      return
+    }
+
+    setCopied(true)
+    announce('Report copied')
+    setTimeout(() => setCopied(false), COPIED_FOR_MS)
+  }
+
+  return (
+    <button type="button" disabled={props.report === undefined} onClick={copy}>
+      {isCopied ? 'Copied' : 'Copy report'}
+    </button>
+  )
+}

@@ -1,0 +1,66 @@
+// The charts of a network's recent history.
+
+import { bytes, count, duration, latency, rounded } from '../format.ts'
+import { ChartPanel, lineChart } from '../ui/charts.tsx'
+import type { ChartSpec } from '../ui/plot.ts'
+import type { HistoryPoint, NetworkHealth } from './responses.ts'
+
+const TABLE_ROWS = 12
+
+const MESSAGES = 'Relayed messages per minute'
+const DATA = 'Relayed data per minute'
+const REFUSED = 'Refusals by rooms per minute'
+
+const directPercent = ({ direct, relay }: HistoryPoint) =>
+  direct + relay === 0 ? null : (100 * direct) / (direct + relay)
+
+/** Each point of the history covers one minute. */
+const CHARTS: readonly ChartSpec<HistoryPoint>[] = [
+  {
+    title: 'Peers and rooms',
+    format: count,
+    lines: [
+      { label: 'Peers', color: 'accent-text', value: ({ peers }) => peers },
+      { label: 'Rooms', color: 'warning', value: ({ rooms }) => rooms },
+    ],
+  },
+  lineChart(MESSAGES, count, ({ messages }) => messages),
+  lineChart(
+    DATA,
+    (size) => `${rounded(size)} KiB`,
+    (point) => point.bytes / 1_024,
+  ),
+  lineChart(REFUSED, count, ({ refused }) => refused, 'bad'),
+  lineChart('Median latency', latency, ({ medianRttMs }) => medianRttMs),
+  {
+    ...lineChart('Direct links', (value) => `${Math.round(value)} %`, directPercent, 'good'),
+    max: 100,
+  },
+]
+
+export function HistoryPanel({ history, traffic }: NetworkHealth) {
+  const note =
+    history.length === 0
+      ? 'No history yet. It is recorded while the network has peers.'
+      : 'One point per minute. The last point is incomplete.'
+
+  // The current minute has only a part of its traffic, so these charts are headed by the same
+  // totals as the Status panel shows.
+  const period = `in the last ${duration(traffic.windowMs)}`
+  const totals = {
+    [MESSAGES]: `${count(traffic.messages)} ${period}`,
+    [DATA]: `${bytes(traffic.bytes)} ${period}`,
+    [REFUSED]: `${count(traffic.refused)} ${period}`,
+  }
+
+  return (
+    <ChartPanel
+      id="network-history"
+      note={note}
+      charts={CHARTS}
+      points={history}
+      listed={history.slice(-TABLE_ROWS)}
+      totals={totals}
+    />
+  )
+}

@@ -1,0 +1,74 @@
+// The Network page: a network's status, topology and history. It polls while it is visible, and
+// sends no requests while it is hidden.
+//
+// Every request wakes a Durable Object, so only the health is polled often: every 30 s by default.
+// The topology is reloaded when the health shows a change, and all data is reloaded on every fourth
+// poll. That adds up to at most 330 requests an hour.
+
+import type { FC } from 'hono/jsx/dom'
+import { type PollingProps, usePolling, useResource } from '../edge/resource.ts'
+import * as featurePanels from '../features.ts'
+import type { PageProps } from '../router.ts'
+import { HAS_TOUR, TourPanel } from '../tour/panel.tsx'
+import { NetworkForm, parseNetwork } from '../ui/network-form.tsx'
+import { QueuePanel, RefusalsPanel } from './bar-panels.tsx'
+import { GraphPanel } from './graph-panel.tsx'
+import { HistoryPanel } from './history-panel.tsx'
+import type { NetworkHealth } from './responses.ts'
+import { StatusPanel } from './status-panel.tsx'
+
+const POLL_MS_MIN = 1_000
+/** The polling interval until the edge has told us how often its data changes. */
+const INITIAL_POLL_MS = 10_000
+const FULL_REFRESH_POLLS = 4
+
+export function Page({ rest, isVisible }: PageProps) {
+  const network = parseNetwork(rest)
+
+  return (
+    <div class="page">
+      {HAS_TOUR ? (
+        <TourPanel />
+      ) : (
+        <div class="page-head">
+          <h2>Network</h2>
+          <NetworkForm page="network" rest={rest} />
+        </div>
+      )}
+      {network && <NetworkPanels key={network} network={network} isActive={isVisible} />}
+    </div>
+  )
+}
+
+function NetworkPanels({ network, isActive }: { network: string; isActive: boolean }) {
+  const health = useResource<NetworkHealth>('network/health', { network, isActive })
+  const { value, failure } = health
+  const everyMs = value ? Math.max(POLL_MS_MIN, 2 * value.refreshMs) : INITIAL_POLL_MS
+  usePolling(health, everyMs)
+
+  // The other panels wait for the first response, which would make the topology load twice.
+  const hasResponse = value !== undefined || failure !== undefined
+  const polling = {
+    network,
+    isActive: isActive && hasResponse,
+    everyMs: FULL_REFRESH_POLLS * everyMs,
+  }
+
+  return (
+    <div class="network-panels">
+      <StatusPanel health={health} everyMs={everyMs} />
+      <GraphPanel {...polling} revision={failure?.code ?? (value && fingerprint(value))} />
+      {value && <HistoryPanel {...value} />}
+      {Object.entries<FC<PollingProps>>(featurePanels).map(([name, FeaturePanel]) => (
+        <FeaturePanel key={name} {...polling} />
+      ))}
+      <QueuePanel {...polling} />
+      {value && <RefusalsPanel {...value} />}
+    </div>
+  )
+}
+
+/** Summarises a network's totals. When they change, the topology has probably changed too. */
+function fingerprint({ peers, peerStatus, rooms, links }: NetworkHealth): string {
+  return [peers, peerStatus.degraded, rooms, links.direct, links.relay, links.oneSided].join()
+}

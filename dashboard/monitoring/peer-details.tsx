@@ -1,0 +1,168 @@
+// Shows the details of the selected peer, and lets an administrator add it to the blacklist or
+// remove it.
+
+import { USER_BYTES_MAX } from '../../protocol/core/access/access.ts'
+import { BanControls } from '../admin/blacklist/ban-controls.tsx'
+import { adminToken } from '../edge/admin-token.ts'
+import { useResource } from '../edge/resource.ts'
+import {
+  bytes,
+  clock,
+  count,
+  dateTime,
+  duration,
+  latency,
+  percent,
+  plural,
+  rounded,
+  shortId,
+} from '../format.ts'
+import { regionName } from '../regions.ts'
+import { Note } from '../ui/panel.tsx'
+import { useStore } from '../ui/store.ts'
+import { sanitize } from '../untrusted-text.ts'
+import { describePaths, peerLabel, roomLabel } from './labels.ts'
+import type { PeerInfo, Topology, TopologyLink, TopologyPeer } from './responses.ts'
+
+const LINKS_SHOWN_MAX = 12
+const ROOM_CHARS_MAX = 60
+const HINT = 'Select a peer in the graph or in the list to see its details.'
+
+interface PeerDetailsProps {
+  readonly network: string
+  readonly topology: Topology
+  readonly selected: string | undefined
+}
+
+export function PeerDetails({ network, topology, selected }: PeerDetailsProps) {
+  const peer = topology.peers.find(({ id }) => id === selected)
+
+  return (
+    <section class="details" tabindex={0} aria-labelledby="details-title">
+      <h3 id="details-title">
+        {selected ? `Peer ${peer?.name ?? shortId(selected)}` : 'No peer selected'}
+      </h3>
+      {peer ? (
+        <Facts topology={topology} peer={peer} />
+      ) : (
+        <Note>{selected ? 'This peer has left.' : HINT}</Note>
+      )}
+      {selected && <BanStatus key={selected} network={network} id={selected} />}
+      {peer && <Links topology={topology} peer={peer} />}
+    </section>
+  )
+}
+
+interface PeerProps {
+  readonly topology: Topology
+  readonly peer: TopologyPeer
+}
+
+function Facts({ topology, peer }: PeerProps) {
+  const { traffic, userId, tier } = peer
+  const rooms = peer.rooms
+    .flatMap((room) => topology.rooms[room] ?? [])
+    .map(({ name, members }) => `${roomLabel(name, ROOM_CHARS_MAX)} (${count(members)})`)
+
+  return (
+    <dl>
+      {userId && <Fact term="User" value={sanitize(userId, USER_BYTES_MAX)} />}
+      {tier && <Fact term="Tier" value={tier} />}
+      <Fact term="Peer ID" value={peer.id} />
+      <Fact term="Status" value={peer.status ?? 'unknown'} />
+      {traffic && (
+        <Fact term="Sent" value={describeTraffic(traffic.delivered, traffic.sentBytes)} />
+      )}
+      {traffic && (
+        <Fact term="Received" value={describeTraffic(traffic.received, traffic.receivedBytes)} />
+      )}
+      <Fact term="Region" value={regionName(peer.region)} />
+      <Fact term="Rooms" value={rooms.join(', ')} />
+      <Fact term="Links" value={describePaths(findLinks({ topology, peer }))} />
+      <Fact term="Online for" value={duration(topology.atMs - peer.sinceMs)} />
+    </dl>
+  )
+}
+
+function Fact({ term, value }: { term: string; value: string }) {
+  return (
+    <div>
+      <dt>{term}</dt>
+      <dd>{value}</dd>
+    </div>
+  )
+}
+
+function Links(props: PeerProps) {
+  const links = findLinks(props)
+
+  return (
+    <ul class="peer-links">
+      {links.slice(0, LINKS_SHOWN_MAX).map((link) => (
+        <li key={link.neighbour?.id}>{describeLink(peerLabel(link.neighbour), link)}</li>
+      ))}
+      {links.length > LINKS_SHOWN_MAX && <li>and {count(links.length - LINKS_SHOWN_MAX)} more</li>}
+    </ul>
+  )
+}
+
+function BanStatus({ network, id }: { network: string; id: string }) {
+  const path = `network/peer/${encodeURIComponent(id)}`
+  const { value, failure, reload } = useResource<PeerInfo>(path, { network })
+  const isAdmin = useStore(adminToken) !== undefined
+
+  // A peer that has just left is unknown to the edge, but can still be banned.
+  const canChange = failure ? failure.code === 'no-such-peer' : value !== undefined
+  const isBanned = !failure && Boolean(value?.blacklisted)
+
+  return (
+    <div>
+      <Note>{failure?.message ?? (value && describeListing(value))}</Note>
+      {isAdmin && canChange && (
+        <BanControls network={network} id={id} isBanned={isBanned} onChanged={reload} />
+      )}
+    </div>
+  )
+}
+
+/** Returns a peer's links, fastest first, each with the peer at its other end. */
+function findLinks({ topology: { peers, links }, peer }: PeerProps) {
+  const index = peers.indexOf(peer)
+
+  return links
+    .filter(({ a, b }) => a === index || b === index)
+    .map((link) => ({ ...link, neighbour: peers[link.a === index ? link.b : link.a] }))
+    .sort((one, other) => (one.rttMs ?? Infinity) - (other.rttMs ?? Infinity))
+}
+
+function describeTraffic(messages = 0, size = 0): string {
+  return `${plural(messages, 'message')}, ${bytes(size)}`
+}
+
+/** Leaves out what has not been measured. Lines can break only between the measurements. */
+function describeLink(peer: string, link: TopologyLink): string {
+  const parts = [peer, link.path, latency(link.rttMs)]
+  if (link.jitterMs !== undefined) {
+    parts.push(`jitter ${latency(link.jitterMs)}`)
+  }
+  if (link.loss !== undefined) {
+    parts.push(`loss ${percent(link.loss)}`)
+  }
+  if (link.reliability !== undefined) {
+    parts.push(`reliability ${percent(link.reliability)}`)
+  }
+  if (link.bandwidthKbps !== undefined) {
+    parts.push(`${rounded(link.bandwidthKbps / 1_000)} Mbit/s`)
+  }
+  return parts.map((part) => part.replaceAll(' ', '\u00a0')).join(' · ')
+}
+
+function describeListing({ seenAtMs, blacklisted }: PeerInfo): string {
+  const seen = seenAtMs === null ? '' : `Last seen at ${clock(seenAtMs)}. `
+  if (blacklisted === null) {
+    return `${seen}Not banned.`
+  }
+  const until =
+    blacklisted.untilMs === null ? 'permanently' : `until ${dateTime(blacklisted.untilMs)}`
+  return `${seen}Banned ${until} (${blacklisted.reason}).`
+}

@@ -1,0 +1,62 @@
+// The charts of the whole deployment's history.
+
+import { HOUR_MS } from '../../protocol/core/base/units.ts'
+import { count, rounded } from '../format.ts'
+import type { DeploymentView } from '../monitoring/responses.ts'
+import { ChartPanel, lineChart } from '../ui/charts.tsx'
+
+type Point = DeploymentView['points'][number]
+
+const inPercent = (fraction: number | null) => (fraction === null ? null : 100 * fraction)
+const percentage = (value: number) => `${count(Math.round(value * 100) / 100)} %`
+
+const inMs = (value: number) => `${rounded(value)} ms`
+
+const CHARTS = [
+  lineChart<Point>('Requests', rounded, ({ requests }) => requests),
+  lineChart<Point>('Error rate', percentage, ({ errors }) => inPercent(errors), 'bad'),
+  lineChart<Point>('Refusals', rounded, ({ refused }) => refused, 'bad'),
+  lineChart<Point>('Clients in rooms', rounded, ({ clients }) => clients),
+  lineChart<Point>('New sockets', rounded, ({ joins }) => joins),
+  lineChart<Point>(
+    'Downtime',
+    percentage,
+    ({ availability: up }) => inPercent(up === null ? null : 1 - up),
+    'bad',
+  ),
+  lineChart<Point>('Edge latency (p95)', inMs, ({ edgeRttMs }) => edgeRttMs),
+  lineChart<Point>('Link latency (p95)', inMs, ({ linkRttMs }) => linkRttMs),
+  lineChart<Point>('Message loss', percentage, ({ loss }) => inPercent(loss), 'bad'),
+]
+
+export function HistoryPanel({ points, stepMs }: DeploymentView) {
+  // The last point has only a part of its counts, so these charts are headed by their totals,
+  // which the tables add up to.
+  const total = (kind: 'requests' | 'refused' | 'joins') =>
+    `${count(points.reduce((sum, point) => sum + point[kind], 0))} in total`
+  const totals = {
+    Requests: total('requests'),
+    Refusals: total('refused'),
+    'New sockets': total('joins'),
+    'Clients in rooms': `${count(points.at(-1)?.clients ?? 0)} now`,
+  }
+
+  return (
+    <ChartPanel
+      id="operations-history"
+      note={`One point per ${stepName(stepMs)}. The last point is incomplete.`}
+      charts={CHARTS}
+      points={points}
+      listed={points.filter(({ requests, clients }) => requests + clients > 0)}
+      totals={totals}
+      isSparse
+    />
+  )
+}
+
+function stepName(stepMs: number): string {
+  if (stepMs < HOUR_MS) {
+    return 'minute'
+  }
+  return stepMs === HOUR_MS ? 'hour' : 'day (UTC)'
+}

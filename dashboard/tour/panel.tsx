@@ -1,0 +1,109 @@
+// The captions of `npm run demo`, above the Network page's graph. The demo's own process sends them
+// (scripts/demo/tour-server.ts), so they continue while the tour kills the edge.
+
+import { useLayoutEffect, useState } from 'hono/jsx/dom'
+import { describePeers } from '../monitoring/known-peers.ts'
+import { type Label, Pill } from '../ui/pill.tsx'
+import type { TourState, TourStep } from './state.ts'
+
+export const HAS_TOUR = new URLSearchParams(location.search).has('tour')
+
+export function TourPanel() {
+  const { steps, peers, isConnected } = useTour()
+  // The caption follows the tour, unless the visitor has chosen another step.
+  const [chosen, setChosen] = useState<number | undefined>(undefined)
+
+  const latest = Math.max(
+    0,
+    steps.findLastIndex(({ state }) => state !== 'waiting'),
+  )
+  const step = steps[chosen ?? latest]
+  const { tone, text } = describeProgress(steps, isConnected)
+
+  useLayoutEffect(() => {
+    const described = peers.map((peer) => [
+      peer.id,
+      { ...peer, isHighlighted: step?.highlighted.includes(peer.name) },
+    ])
+    describePeers(Object.fromEntries(described))
+  }, [peers, step])
+
+  return (
+    <section class="panel tour" aria-label="Tour">
+      <div class="tour-head">
+        <ol class="tour-steps">
+          {steps.map((each, index) => (
+            <li key={each.title}>
+              <button
+                type="button"
+                title={each.title}
+                aria-label={`Step ${index + 1}: ${each.title}`}
+                aria-current={each === step ? 'step' : undefined}
+                data-state={each.state}
+                onClick={() => setChosen(index === latest ? undefined : index)}
+              >
+                {index + 1}
+              </button>
+            </li>
+          ))}
+        </ol>
+        <Pill tone={tone}>{text}</Pill>
+      </div>
+      <div class="tour-caption" aria-live="polite">
+        <h2>{step?.title ?? 'A tour of the network'}</h2>
+        <p>{step?.story}</p>
+      </div>
+      {step && <Checks {...step} />}
+    </section>
+  )
+}
+
+function useTour() {
+  const [tour, setTour] = useState<TourState & { isConnected: boolean }>({
+    steps: [],
+    peers: [],
+    isConnected: true,
+  })
+
+  useLayoutEffect(() => {
+    const events = new EventSource('tour')
+    events.onmessage = ({ data }) => setTour({ ...JSON.parse(data), isConnected: true })
+    events.onerror = () => setTour((last) => ({ ...last, isConnected: false }))
+    return () => events.close()
+  }, [])
+
+  return tour
+}
+
+function describeProgress(steps: readonly TourStep[], isConnected: boolean): Label {
+  if (!isConnected) {
+    return { tone: 'warning', text: 'The demo has stopped. See its terminal.' }
+  }
+  if (steps.length === 0) {
+    return { tone: 'quiet', text: 'Connecting…' }
+  }
+
+  const passed = steps.filter(({ state }) => state === 'passed').length
+  return {
+    tone: passed === steps.length ? 'good' : 'quiet',
+    text: `${passed} of ${steps.length} steps passed`,
+  }
+}
+
+function Checks({ checks, pending }: TourStep) {
+  return (
+    <div class="tour-checks">
+      <ul aria-label="Checked results">
+        {checks.map((statement) => (
+          <li key={statement}>{statement}</li>
+        ))}
+      </ul>
+      {pending && (
+        <label>
+          <progress value={pending.done} max={pending.total} />
+          Waiting until {pending.statement}
+        </label>
+      )}
+    </div>
+  )
+}

@@ -1,0 +1,103 @@
+// The History panel of the Network and Operations pages: time-series charts, and the same data as a
+// table for screen readers.
+
+import { useLayoutEffect, useRef } from 'hono/jsx/dom'
+import { dateTime, UNKNOWN } from '../format.ts'
+import { Panel } from './panel.tsx'
+import { type ChartSpec, type Line, Plot } from './plot.ts'
+import { type Column, Table } from './table.tsx'
+
+/** Describes a chart with a single line. */
+export function lineChart<Point>(
+  title: string,
+  format: ChartSpec<Point>['format'],
+  value: Line<Point>['value'],
+  color: Line<Point>['color'] = 'accent-text',
+): ChartSpec<Point> {
+  return { title, format, lines: [{ label: title, color, value }] }
+}
+
+interface Timed {
+  readonly atMs: number
+}
+
+interface ChartPanelProps<Point> {
+  readonly id: string
+  readonly note: string
+  readonly charts: readonly ChartSpec<Point>[]
+  readonly points: readonly Point[]
+  /** The points to include in the table. */
+  readonly listed: readonly Point[]
+  /** Texts that replace the latest value above a chart, by the chart's title. */
+  readonly totals: Readonly<Record<string, string>>
+  /** Draws each measured value as a dot, and skips gaps when it looks for the latest value. */
+  readonly isSparse?: boolean
+}
+
+export function ChartPanel<Point extends Timed>(props: ChartPanelProps<Point>) {
+  const { id, note, charts, points, listed, totals, isSparse = false } = props
+
+  return (
+    <Panel id={id} title="History" class="charts-panel" beside={<p class="empty">{note}</p>}>
+      <div class="charts">
+        {charts.map((spec) => (
+          <figure key={spec.title} class="chart">
+            <figcaption>{spec.title}</figcaption>
+            <p class="chart-now">
+              {totals[spec.title] ?? describeLatest({ spec, points, isSparse })}
+            </p>
+            <Chart spec={spec} points={points} isSparse={isSparse} />
+          </figure>
+        ))}
+      </div>
+      <details>
+        <summary>Show as a table</summary>
+        <Table label="Chart data" columns={tableColumns(charts)} rows={listed.toReversed()} />
+      </details>
+    </Panel>
+  )
+}
+
+interface ChartProps<Point> {
+  readonly spec: ChartSpec<Point>
+  readonly points: readonly Point[]
+  readonly isSparse: boolean
+}
+
+function Chart<Point extends Timed>({ spec, points, isSparse }: ChartProps<Point>) {
+  const container = useRef<HTMLDivElement>(null)
+  const plot = useRef<Plot<Point>>(null)
+
+  useLayoutEffect(() => {
+    plot.current = new Plot(container.current as HTMLElement, spec, isSparse)
+    return () => plot.current?.dispose()
+  }, [spec, isSparse])
+
+  useLayoutEffect(() => plot.current?.show(points), [points])
+
+  return <div ref={container} class="chart-place" aria-hidden="true" />
+}
+
+function describeLatest<Point>({ spec, points, isSparse }: ChartProps<Point>): string {
+  const texts = spec.lines.map(({ label, value }) => {
+    const latest = points.map(value).findLast((each) => each !== null || !isSparse)
+    const text = formatted(latest ?? null, spec.format)
+    return spec.lines.length > 1 ? `${text} ${label.toLowerCase()}` : text
+  })
+
+  return `${isSparse ? 'Latest: ' : ''}${texts.join(', ')}`
+}
+
+function tableColumns<Point extends Timed>(charts: readonly ChartSpec<Point>[]): Column<Point>[] {
+  const values = charts.flatMap(({ lines, format }) =>
+    lines.map(({ label, value }) => ({
+      heading: label,
+      cell: (point: Point) => formatted(value(point), format),
+    })),
+  )
+
+  return [{ heading: 'Time', cell: ({ atMs }) => dateTime(atMs) }, ...values]
+}
+
+const formatted = (value: number | null, format: (value: number) => string) =>
+  value === null ? UNKNOWN : format(value)

@@ -1,0 +1,72 @@
+// Forms, their fields, and a button that asks for confirmation.
+
+import { type Child, useState } from 'hono/jsx/dom'
+
+/** Attributes for inputs that take ids, names or tokens, which the browser must not correct. */
+export const VERBATIM = {
+  autocomplete: 'off',
+  autocapitalize: 'none',
+  // hono omits an attribute whose value is `false`, but its type for `spellcheck` allows no string.
+  spellCheck: 'false',
+} as const
+
+/** Returns a submit handler that stays on the page. */
+export function handleSubmit(submit: (form: HTMLFormElement) => void) {
+  return (event: Event) => {
+    event.preventDefault()
+    submit(event.currentTarget as HTMLFormElement)
+  }
+}
+
+/** Returns a field's trimmed value. That of an unchecked box is empty. */
+export function readField(form: HTMLFormElement, name: string): string {
+  return String(new FormData(form).get(name) ?? '').trim()
+}
+
+export function Field(props: { for: string; label: string; children: Child }) {
+  return (
+    <div class="field">
+      <label for={props.for}>{props.label}</label>
+      {props.children}
+    </div>
+  )
+}
+
+/** An error message. It takes no space while it is empty. */
+export function Problem({ id, children }: { id?: string; children?: Child }) {
+  return (
+    <p id={id} class="problem" role="alert">
+      {children}
+    </p>
+  )
+}
+
+interface ConfirmButtonProps {
+  readonly text: string
+  /** What the button acts on, for screen readers. */
+  readonly target: string
+  onConfirm(): void
+}
+
+/** Asks for confirmation on the first click, and acts on the second. */
+export function ConfirmButton({ text, target, onConfirm }: ConfirmButtonProps) {
+  const [isArmed, setArmed] = useState(false)
+
+  function click() {
+    if (isArmed) {
+      onConfirm()
+    }
+    setArmed(!isArmed)
+  }
+
+  return (
+    <button
+      type="button"
+      aria-label={`${isArmed ? 'Confirm: ' : ''}${text} ${target}`}
+      onClick={click}
+      onBlur={() => setArmed(false)}
+    >
+      {isArmed ? 'Confirm' : text}
+    </button>
+  )
+}
