@@ -141,6 +141,14 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
     run: async ([folder], values) =>
       (await import('./serve.ts')).serve(new Project('.'), folder, values),
   }),
+  assets: command({
+    summary: "Copy the dashboard into your own Worker's static assets",
+    args: '<folder>',
+    details:
+      'You need this only if you run wrangler yourself. dev, deploy and serve do it for you.',
+    options: {},
+    run: async ([folder]) => (await import('./assets.ts')).assets(folder),
+  }),
   doctor: command({
     summary: 'Diagnose why peers do not connect',
     args: '[url]',

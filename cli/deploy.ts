@@ -14,7 +14,7 @@ import {
   refuseAccidentalOpening,
 } from './dev-vars.ts'
 import type { Project } from './project.ts'
-import { readConfig, type Settings, writeWorker } from './worker-config.ts'
+import { addDashboardToOwnWorker, readConfig, type Settings, writeWorker } from './worker-config.ts'
 
 /**
  * These numbers come from https://developers.cloudflare.com/durable-objects/platform/pricing/ in
@@ -46,7 +46,7 @@ export async function deploy(
   folder: string | undefined,
   { isDryRun, isTemporary }: DeployOptions,
 ): Promise<void> {
-  const site = folder === undefined ? await project.buildSite() : project.site(folder)
+  const site = await siteToDeploy(project, folder)
   const worker = project.hasWorker
     ? undefined
     : await writeWorker(project, project.workFolder('deploy'), site)
@@ -102,6 +102,24 @@ export async function deploy(
         `store mail and documents on it, and use up its daily budgets. To close it: ${commandToSet('TOKEN_SECRET')}\n` +
         'Then deploy again, which disconnects everyone who is still inside.',
     )
+}
+
+/** Builds the site, unless it is already in `folder`. An own Worker gets its dashboard here. */
+async function siteToDeploy(
+  project: Project,
+  folder: string | undefined,
+): Promise<string | undefined> {
+  // With Cloudflare's plugin, the dashboard is an input of the build. Other builds would delete it.
+  if (project.hasWorker && project.hasWorkerPlugin && folder === undefined) {
+    await addDashboardToOwnWorker(project)
+    return project.buildSite()
+  }
+
+  const site = folder === undefined ? await project.buildSite() : project.site(folder)
+  if (project.hasWorker) {
+    await addDashboardToOwnWorker(project, folder)
+  }
+  return site
 }
 
 function warnOfInvocationLogs({ observability }: Settings): void {

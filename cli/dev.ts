@@ -14,7 +14,7 @@ import { type LocalEdge, startLocalEdge } from './local-edge.ts'
 import { startMiniflareEdge } from './miniflare-edge.ts'
 import type { Project } from './project.ts'
 import { onParentExit } from './tools.ts'
-import { readSettings, writeWorker } from './worker-config.ts'
+import { addDashboardToOwnWorker, readSettings, writeWorker } from './worker-config.ts'
 
 type Middleware = (incoming: IncomingMessage, response: ServerResponse, next: () => void) => void
 
@@ -84,8 +84,7 @@ export async function dev(project: Project, chosen: DevOptions): Promise<void> {
   const { folder, port, isShared, isCloud } = chosen
   const site = folder && project.site(folder)
   const usesVite = site === undefined && project.hasPage
-  // Bare workerd starts much faster than wrangler, but cannot serve static files or provide other
-  // bindings.
+  // Bare workerd starts much faster than wrangler, but our launcher knows only the edge's bindings.
   const isBare = (site ?? project.functions ?? project.wranglerConfig) === undefined
   if (isCloud && (project.hasWorker || (site ?? project.functions) !== undefined))
     throw new CommandError(
@@ -96,6 +95,10 @@ export async function dev(project: Project, chosen: DevOptions): Promise<void> {
     process.stdout.write(
       `The secrets of the local edge are in ${DEV_VARS}, which .gitignore keeps out of git.\n`,
     )
+  if (project.hasWorker) {
+    await addDashboardToOwnWorker(project, site)
+  }
+
   const stopped = stopSignal()
   if (project.hasWorker && site === undefined && (project.hasWorkerPlugin || !project.hasPage)) {
     const options = port === undefined ? [] : ['--port', `${port}`]

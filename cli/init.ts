@@ -78,6 +78,7 @@ export function writeWorkerConfig(
   if (worker === undefined) return
   const assets = {
     directory: 'dist',
+    binding: 'ASSETS',
     run_worker_first: ['/edge', '/edge/*', '/api/*', '/parties/*'],
   }
   const edge = JSON.parse(readFileSync(join(BUILT_EDGE, 'wrangler.json'), 'utf8'))
@@ -85,7 +86,7 @@ export function writeWorkerConfig(
     edge.durable_objects.bindings.push({ name: own, class_name: own })
     edge.exports[own] = { type: 'durable-object', storage: 'sqlite' }
   }
-  const config = { name, main: 'worker.ts', assets, ...edge }
+  const config = { name, main: 'worker.ts', ...edge, assets }
   writeFileSync(join(folder, 'wrangler.json'), `${JSON.stringify(config, null, 2)}\n`)
 }
 

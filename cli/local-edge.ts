@@ -7,6 +7,8 @@ import { OWN_PACKAGE } from './tools.ts'
 import { launchWorker, type WorkerConfig, type Workerd, type WorkerOptions } from './workerd.ts'
 
 export const BUILT_EDGE = join(OWN_PACKAGE, 'dist', 'edge')
+/** Static assets that contain only the dashboard. */
+export const BUILT_ASSETS = join(OWN_PACKAGE, 'dist', 'assets')
 
 export interface EdgeConfig extends ClassConfig {
   readonly compatibility_date: string
@@ -45,6 +47,7 @@ export async function startLocalEdge({
   const { listening, ended, stop } = launchWorker({
     ...options,
     config: { ...defaults, name, vars: { ...defaults.vars, ...vars } },
+    assetsFolder: BUILT_ASSETS,
     modules: { ...sources, 'worker.js': read('worker.js') },
   })
 

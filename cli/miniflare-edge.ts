@@ -19,7 +19,7 @@ import {
 } from '../protocol/testing/controls.ts'
 import { CommandError } from './command-error.ts'
 import { Gateway } from './gateway.ts'
-import { BUILT_EDGE, type EdgeConfig, edgeConfig } from './local-edge.ts'
+import { BUILT_ASSETS, BUILT_EDGE, type EdgeConfig, edgeConfig } from './local-edge.ts'
 
 const CLOUD: Required<CloudOptions> = {
   isolates: 3,
@@ -46,6 +46,8 @@ export interface EdgeBuild {
   readonly edge: string
   /** workers/testing/platform.ts, bundled as an ES module. */
   readonly platform: string
+  /** The static assets with the dashboard, if the build has one. */
+  readonly assetsFolder?: string
 }
 
 /** The options of `startEdge()` that configure the edge and observe its logs. */
@@ -165,7 +167,12 @@ async function importMiniflare(): Promise<typeof import('miniflare')> {
 
 function packagedBuild(): EdgeBuild {
   const read = (name: string) => readFileSync(join(BUILT_EDGE, name), 'utf8')
-  return { config: edgeConfig(), edge: read('test-edge.cjs'), platform: read('test-platform.mjs') }
+  return {
+    config: edgeConfig(),
+    edge: read('test-edge.cjs'),
+    platform: read('test-platform.mjs'),
+    assetsFolder: BUILT_ASSETS,
+  }
 }
 
 function miniflareOptions(options: LaunchOptions): MiniflareOptions {
@@ -188,7 +195,9 @@ function miniflareOptions(options: LaunchOptions): MiniflareOptions {
     compatibilityDate,
     compatibilityFlags: [...compatibility_flags, 'unsafe_module'],
     manifest: manifest(mainModule(build, cloud)),
+    ...(build.assetsFolder && { assets: { directory: build.assetsFolder, hasUserWorker: true } }),
     env: Object.fromEntries([
+      ...(build.assetsFolder ? [['ASSETS', { type: 'assets' }]] : []),
       ...Object.entries({ ...build.config.vars, ...vars }).map(([name, value]) => [
         name,
         { type: 'text', value: `${value}` },

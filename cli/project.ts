@@ -41,6 +41,8 @@ export interface Vite {
     command: string,
   ): Promise<{
     readonly root: string
+    /** Empty if the application has switched it off. */
+    readonly publicDir: string
     readonly server: { readonly fs: { readonly deny: readonly string[] } }
     readonly build: { readonly outDir: string }
   }>
@@ -153,6 +155,13 @@ export class Project {
   async builtFolder(command: 'build' | 'serve'): Promise<string> {
     const { build } = await (await this.vite()).resolveConfig({ root: this.folder }, command)
     return resolve(this.folder, build.outDir)
+  }
+
+  /** Returns the folder whose files Vite serves as they are, and copies into the built site. */
+  async publicFolder(): Promise<string | undefined> {
+    const vite = await this.vite()
+    const { publicDir } = await vite.resolveConfig({ root: this.folder }, 'build')
+    return publicDir || undefined
   }
 
   /** Returns the path of a folder that the developer has built. */

@@ -20,6 +20,7 @@ import {
   accessSync,
   appendFileSync,
   constants,
+  cpSync,
   existsSync,
   globSync,
   mkdirSync,
@@ -33,6 +34,7 @@ import { dirname, join, resolve } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseEnv } from 'node:util'
+import { copyDashboard } from './assets.ts'
 import { CommandError } from './command-error.ts'
 import { closingSetting, newSecret, refuseAccidentalOpening } from './dev-vars.ts'
 import { removeEmptyDatabases } from './empty-databases.ts'
@@ -44,6 +46,7 @@ import {
   importFrom,
   readConfig,
   readSettings,
+  type Settings,
   writeWorker,
 } from './worker-config.ts'
 import { spawnWorkerd } from './workerd.ts'
@@ -316,7 +319,11 @@ export * ${main}
 export default selfHosted(worker, ${JSON.stringify(proxy)})
 `,
   )
-  const files = (project.hasWorker && site) || config.assets?.directory
+
+  const assets = project.hasWorker
+    ? ownWorkerAssets(project, own, site, work)
+    : { ...config.assets, directory: join(work, 'site') }
+
   // Loopback addresses are limited too. Otherwise an undeclared proxy on this machine would switch
   // off all limits.
   const vars: Vars = { RATE_LIMIT_LOCAL: 'on', ...config.vars, ...overrides, SELF_HOSTED: 'true' }
@@ -325,9 +332,29 @@ export default selfHosted(worker, ${JSON.stringify(proxy)})
     name: WORKER_NAME,
     main: 'main.js',
     durable_objects: { bindings: config.durable_objects?.bindings },
-    assets: files ? { ...config.assets, directory: resolve(base, files) } : undefined,
+    assets,
     vars,
   }
+}
+
+/** Adds the dashboard to a copy of the Worker's assets, because the original may be read-only. */
+function ownWorkerAssets(
+  project: Project,
+  { assets }: Settings,
+  site: string | undefined,
+  work: string,
+): Settings['assets'] {
+  const original = site ?? assets?.directory
+  if (original === undefined) {
+    return undefined
+  }
+
+  const directory = join(work, 'site')
+  rmSync(directory, { recursive: true, force: true })
+  cpSync(project.site(original), directory, { recursive: true, dereference: true })
+  copyDashboard(directory)
+
+  return { ...assets, directory }
 }
 
 /**

@@ -1,9 +1,10 @@
 // Generates a Worker and a wrangler configuration for an application that has no Worker of its own.
 // `deploy` uploads them, and `dev` and `serve` run them.
 
-import { writeFileSync } from 'node:fs'
-import { join, relative, sep } from 'node:path'
+import { rmSync, writeFileSync } from 'node:fs'
+import { join, relative, resolve, sep } from 'node:path'
 import { pathToFileURL } from 'node:url'
+import { copyDashboard } from './assets.ts'
 import { CommandError } from './command-error.ts'
 import { withoutClasses } from './edge-classes.ts'
 import { BUILT_EDGE, edgeConfig } from './local-edge.ts'
@@ -25,6 +26,7 @@ export interface Settings {
   readonly exports?: Readonly<Record<string, { readonly state?: string }>>
   readonly assets?: {
     readonly directory?: string
+    readonly binding?: string
     readonly run_worker_first?: boolean | readonly string[]
   }
 }
@@ -54,7 +56,15 @@ export async function writeWorker(
   const edge = withoutClasses(whole, disabledClasses)
   const dormantClasses = disabledClasses.filter((name) => own.exports?.[name]?.state !== 'deleted')
 
-  if (site !== undefined) prepareSite(site, join(folder, 'site'))
+  const assetsFolder = join(folder, 'site')
+  if (site === undefined) {
+    rmSync(assetsFolder, { recursive: true, force: true })
+  } else {
+    prepareSite(site, assetsFolder)
+  }
+  // This comes last, so that the site's service worker does not store the dashboard.
+  copyDashboard(assetsFolder)
+
   writeFileSync(
     join(folder, 'worker.js'),
     workerSource(folder, features, project.functions, site !== undefined) +
@@ -85,11 +95,33 @@ export async function writeWorker(
       ...own.observability,
       logs: { invocation_logs: false, ...own.observability?.logs },
     },
-    assets: site ? assets : undefined,
+    assets: site ? assets : { directory: 'site', binding: 'ASSETS' },
   }
   const path = join(folder, 'wrangler.json')
   writeFileSync(path, `${JSON.stringify(config, null, 2)}\n`)
   return { path, name: config.name, config }
+}
+
+/**
+ * Adds the dashboard to the static assets of an application's own Worker. `site` replaces the
+ * folder that its configuration names.
+ */
+export async function addDashboardToOwnWorker(project: Project, site?: string): Promise<void> {
+  const settings = await readConfig(project, project.wranglerConfig)
+  const assets = settings.env?.[process.env.CLOUDFLARE_ENV ?? '']?.assets ?? settings.assets
+
+  // Cloudflare's Vite plugin ignores the configured folder, and takes the assets from Vite.
+  const folder =
+    site ?? (project.hasWorkerPlugin ? await project.publicFolder() : assets?.directory)
+  if (folder === undefined || assets?.binding !== 'ASSETS') {
+    process.stdout.write(
+      'This edge has no dashboard, because its Worker has no folder of assets bound as ASSETS.\n' +
+        'To add one, see node_modules/waypost/docs/guides/own-worker.md.\n',
+    )
+    return
+  }
+
+  copyDashboard(resolve(project.folder, folder))
 }
 
 /** Returns the `from` clause with which a module in `folder` imports the file at `path`. */

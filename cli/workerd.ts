@@ -46,6 +46,8 @@ export interface WorkerOptions extends ProcessOptions {
   readonly port: number
   /** Where Durable Objects are stored. */
   readonly stateFolder: string
+  /** Static assets, which the Worker reads through its binding ASSETS. */
+  readonly assetsFolder?: string | undefined
   /** A request header whose JSON becomes `request.cf`, so that a test can choose its location. */
   readonly cfHeader?: string
   /** Additional isolates of the Worker. Each has its own port, and all share the same objects. */
@@ -203,7 +205,7 @@ const quote = (text: string) => JSON.stringify(text)
 
 /** Returns the configuration in workerd's own format, which is Cap'n Proto text. */
 function workerdConfig(options: WorkerOptions, sockets: readonly Socket[]): string {
-  const { config, stateFolder, cfHeader } = options
+  const { config, stateFolder, assetsFolder, cfHeader } = options
   const worker = workerFields(options)
 
   const namespaces = config.durable_objects.bindings.map(({ class_name: name }) => {
@@ -213,6 +215,11 @@ function workerdConfig(options: WorkerOptions, sockets: readonly Socket[]): stri
   const spares = sockets
     .filter(({ service }) => service !== 'edge')
     .map(({ service }) => `(name = "${service}", worker = (${worker}))`)
+
+  const date = `compatibilityDate = ${quote(config.compatibility_date)}`
+  const assets = assetsFolder
+    ? [`(name = "assets", assets = (path = ${quote(assetsFolder)}, config = "{}", ${date}))`]
+    : []
 
   const http = cfHeader === undefined ? '' : `cfBlobHeader = ${quote(cfHeader)}`
   const listeners = sockets.map(
@@ -234,7 +241,7 @@ const config :Workerd.Config = (
       allow = ["public", "private", "local"],
       tlsOptions = (trustBrowserCas = true),
     )),
-    ${spares}
+    ${[...assets, ...spares]}
   ],
   sockets = [${listeners}],
 );
@@ -242,7 +249,7 @@ const config :Workerd.Config = (
 }
 
 /** Returns the part of the configuration that all isolates of the Worker have in common. */
-function workerFields({ config, modules }: WorkerOptions): string {
+function workerFields({ config, modules, assetsFolder }: WorkerOptions): string {
   // workerd takes the first module as the entry point.
   const names = new Set(['worker.js', ...Object.keys(modules)])
   const files = [...names].map((name) => `(name = ${quote(name)}, esModule = embed ${quote(name)})`)
@@ -255,9 +262,12 @@ function workerFields({ config, modules }: WorkerOptions): string {
     const text = typeof value === 'object' ? JSON.stringify(value) : String(value)
     return `(name = ${quote(name)}, text = ${quote(text)})`
   })
+  const assets = assetsFolder
+    ? ['(name = "ASSETS", service = (name = "assets", entrypoint = "AssetWorker"))']
+    : []
 
   return `modules = [${files}],
       compatibilityDate = ${quote(config.compatibility_date)},
       compatibilityFlags = [${config.compatibility_flags.map(quote)}],
-      bindings = [${[...objects, ...vars]}]`
+      bindings = [${[...objects, ...vars, ...assets]}]`
 }

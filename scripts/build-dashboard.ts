@@ -1,6 +1,5 @@
 // Builds the files that an edge serves: the dashboard, and the client for pages without a bundler.
 
-import { hash } from 'node:crypto'
 import {
   existsSync,
   mkdirSync,
@@ -13,24 +12,14 @@ import {
 import { basename, join, parse } from 'node:path'
 import { build, type Plugin } from 'esbuild'
 import type { Plugin as ClientPlugin } from 'rolldown'
+import {
+  DASHBOARD_FOLDER,
+  DASHBOARD_HEADERS,
+  storedName,
+} from '../protocol/core/edge/dashboard-assets.ts'
 import { browserBundle } from './bundle.ts'
 import { bundlePageClient } from './client-bundle.ts'
 import { dist, root } from './paths.ts'
-
-/**
- * The dashboard loads nothing from other origins, and no page may frame it. Pages of other origins
- * may load the client.
- */
-export const DASHBOARD_HEADERS: Readonly<Record<string, string>> = {
-  'Access-Control-Allow-Origin': '*',
-  'Content-Security-Policy':
-    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; " +
-    "worker-src 'self' blob:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
-  'X-Content-Type-Options': 'nosniff',
-  'Referrer-Policy': 'no-referrer',
-  'Cross-Origin-Opener-Policy': 'same-origin',
-  'Permissions-Policy': 'camera=(), microphone=(), geolocation=()',
-}
 
 /**
  * Makes the dashboard import the client from `waypost.js`, like any other page, instead of bundling
@@ -51,7 +40,7 @@ export async function dashboardFiles(
   const pages = names.filter((name) => /^[^/\\]+\.(html|svg)$/.test(name))
   // Each page of the dashboard loads its stylesheet together with its code.
   const entries = names.filter((name) =>
-    /^(main\.tsx|style\.css)$|-worker\.ts$|[/\\].*\.css$/.test(name),
+    /^(main\.tsx|api\.tsx|style\.css)$|-worker\.ts$|[/\\].*\.css$/.test(name),
   )
   const { outputFiles } = await build({
     ...browserBundle,
@@ -69,22 +58,16 @@ export async function dashboardFiles(
   ])
 }
 
-/**
- * Returns the dashboard's files and headers in the format that `edgeWith` (workers/mounted-edge.ts)
- * expects.
- */
-export async function packedDashboard(plugins?: readonly ClientPlugin[]) {
-  const files = [...(await dashboardFiles(plugins))].map(([name, content]) => [
-    name,
-    {
-      text: new TextDecoder().decode(content),
-      etag: `"${hash('sha256', content, 'base64url').slice(0, 22)}"`,
-    },
-  ])
-  return { headers: DASHBOARD_HEADERS, files: Object.fromEntries(files) }
+/** Writes the dashboard's files into the static assets of a mounted edge. */
+export function writeDashboardAssets(folder: string, files: ReadonlyMap<string, Uint8Array>): void {
+  const stored = new Map([...files].map(([name, contents]) => [storedName(name), contents]))
+  replaceFolder(join(folder, DASHBOARD_FOLDER), stored)
 }
 
-/** Writes the dashboard to dist/dashboard, where wrangler looks for it. */
+/**
+ * Writes the dashboard to dist/dashboard for this repository's wrangler.toml. That edge shares its
+ * assets with no application, so Cloudflare serves them without the Worker.
+ */
 export async function buildDashboard(): Promise<void> {
   const headers = Object.entries(DASHBOARD_HEADERS).map(([name, value]) => `  ${name}: ${value}\n`)
   const files = new Map(await dashboardFiles())

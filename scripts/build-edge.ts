@@ -1,5 +1,5 @@
-// Builds `waypost/edge` into dist/edge: the Worker, its Durable Object classes, the dashboard's
-// files, and the wrangler.json configuration that is needed to deploy them.
+// Builds `waypost/edge` into dist/edge: the Worker, its Durable Object classes, and the
+// wrangler.json configuration that is needed to deploy them. Its static assets go to dist/assets.
 //
 // The repository's export lists include every feature and class. An application should get only the
 // default features from the main entry point, and each optional feature from a separate entry
@@ -11,11 +11,10 @@ import { type BuildOptions, build, type Plugin } from 'esbuild'
 import { unstable_readConfig } from 'wrangler'
 import { withoutClasses } from '../cli/edge-classes.ts'
 import { OPTIONAL_FEATURES } from '../workers/core/optional-features.ts'
-import { packedDashboard, replaceFolder } from './build-dashboard.ts'
+import { dashboardFiles, replaceFolder, writeDashboardAssets } from './build-dashboard.ts'
 import { browserBundle } from './bundle.ts'
 import { dist, root } from './paths.ts'
 
-const DASHBOARD = 'waypost:dashboard'
 const CLASSES = 'workers/index.ts'
 const WORKER_FEATURES = 'workers/features.ts'
 const OBJECT_FEATURES = 'durable-objects/features.ts'
@@ -52,7 +51,7 @@ for (const feature of Object.values(features)) exportedFeatures[feature.name] = 
 const edgeSource = (features: string) => `import { edgeWith } from './workers/mounted-edge.ts'
 import { EdgeObject } from './durable-objects/core/edge-object.ts'
 import * as features from '${features}'
-const edge = edgeWith(() => import('${DASHBOARD}'), features, EdgeObject.features)`
+const edge = edgeWith(features, EdgeObject.features)`
 
 /** The source of each file of dist/edge. */
 const ENTRIES: Readonly<Record<string, string>> = {
@@ -94,7 +93,7 @@ export async function buildEdge(): Promise<void> {
   const folder = join(dist, 'edge')
   const { outputFiles, metafile } = await build({
     ...options,
-    plugins: [entries, dashboardFiles],
+    plugins: [entries],
     entryPoints: Object.keys(ENTRIES).map((name) => ({ in: `entry:${name}`, out: name })),
     outdir: folder,
     metafile: true,
@@ -115,6 +114,7 @@ export async function buildEdge(): Promise<void> {
   const { FEATURES: _, ...ownVars } = vars
   addJson('wrangler.json', {
     ...withoutClasses(whole, Object.values(optional).flat()),
+    assets: { directory: 'node_modules/waypost/dist/assets', binding: 'ASSETS' },
     vars: ownVars,
   })
   add('index.d.ts', declarations(classesOf('default')))
@@ -122,6 +122,8 @@ export async function buildEdge(): Promise<void> {
   for (const name of OPTIONAL) add(`feature-${name}.d.ts`, objectDeclarations(classesOf(name)))
   add('LICENSES.txt', licensesOf([...Object.keys(metafile.inputs), ...(await dashboardSources())]))
   replaceFolder(folder, files)
+
+  writeDashboardAssets(join(dist, 'assets'), await dashboardFiles())
 }
 
 /** Bundles a part of `waypost/test`. cli/miniflare-edge.ts puts the parts together. */
@@ -130,7 +132,7 @@ async function singleFile(entry: string, format: 'cjs' | 'esm'): Promise<string>
     entryPoints: [entry],
     splitting: false,
     format,
-    plugins: [entries, dashboardFiles],
+    plugins: [entries],
   }
   const { outputFiles } = await build({ ...options, ...single, write: false })
   return outputFiles.map(({ text }) => text).join('')
@@ -178,26 +180,6 @@ const entries: Plugin = {
     onLoad({ filter: /./, namespace: 'part' }, ({ path }) => {
       const [, part = '', list = ''] = path.split(':')
       return { contents: exportsOf(part, list), resolveDir: dirname(join(root, list)) }
-    })
-  },
-}
-
-/**
- * Embeds the built dashboard as a module, so that it does not depend on the application's static
- * assets.
- */
-const dashboardFiles: Plugin = {
-  name: 'dashboard',
-  setup({ onResolve, onLoad }) {
-    onResolve({ filter: new RegExp(`^${DASHBOARD}$`) }, ({ path }) => ({
-      path,
-      namespace: 'dashboard',
-    }))
-    onLoad({ filter: /./, namespace: 'dashboard' }, async () => {
-      const { files, headers } = await packedDashboard()
-      const contents = `export const files = ${JSON.stringify(files)}
-export const headers = ${JSON.stringify(headers)}`
-      return { contents }
     })
   },
 }

@@ -1,6 +1,7 @@
 // `npm start` runs the whole edge from its sources, with the launcher of `waypost dev` and with
 // state that persists between runs. It prints the address once /health responds, and restarts the
-// edge when a source file or a setting changes.
+// edge when a source file or a setting changes. The same address serves the examples and the
+// documentation, which start/page-server.ts builds on their first visit.
 
 import { type FSWatcher, readdirSync, watch } from 'node:fs'
 import { join } from 'node:path'
@@ -9,9 +10,11 @@ import { build } from 'esbuild'
 import { DEV_VARS, ensureDevVars, readDevVars } from '../cli/dev-vars.ts'
 import { onParentExit } from '../cli/tools.ts'
 import { launchWorker, type Modules, type Workerd } from '../cli/workerd.ts'
-import { root } from './paths.ts'
+import { SerialQueue } from '../protocol/core/base/promises.ts'
+import { dist, root } from './paths.ts'
 import { isFree } from './ports.ts'
 import { sourceConfig, workerBundle } from './source-edge.ts'
+import { startPageServer } from './start/page-server.ts'
 
 const PORT_DEFAULT = 8787
 const PORTS_TRIED_MAX = 20
@@ -23,15 +26,17 @@ const HEALTH_TIMEOUT_MS = 30_000
 const CHANGE_DELAY_MS = 100
 
 const STATE_FOLDER = '.wrangler/state'
+const ASSETS_FOLDER = join(dist, 'start')
 const SOURCE_FOLDERS = ['client', 'dashboard', 'durable-objects', 'protocol', 'workers']
 const SOURCE_FILE = /\.(css|html|js|json|sql|svg|tsx?)$/
 const SETTINGS_FILES = ['wrangler.toml', DEV_VARS]
 
-/** The edge with every feature, mounted at the root together with its dashboard. */
+/** The edge with every feature. It answers at the root, and at /edge for the examples. */
 const ENTRY = `export * from './workers/index.ts'
 import * as features from './workers/features.ts'
 import { edgeWith } from './workers/mounted-edge.ts'
-export default edgeWith(() => import('./dashboard.js'), features)({ path: '/' })`
+import { withPages } from './scripts/start/worker.ts'
+export default withPages(edgeWith(features)())`
 
 function fail(problem: string): never {
   process.stderr.write(`${problem}\n`)
@@ -80,27 +85,31 @@ async function choosePort(): Promise<number> {
   return fail(`no free port from ${PORT_DEFAULT} to ${PORT_DEFAULT + PORTS_TRIED_MAX - 1}`)
 }
 
-async function buildModules(): Promise<Modules> {
-  const [worker, dashboard] = await Promise.all([
-    build({
-      ...workerBundle,
-      stdin: { contents: ENTRY, resolveDir: root },
-      external: [...workerBundle.external, './dashboard.js'],
-      write: false,
-    }),
-    // esbuild is already working while we load the dashboard's bundler.
-    import('./build-dashboard.ts').then(({ packedDashboard }) => packedDashboard()),
-  ])
+async function buildWorker(): Promise<Modules> {
+  const { outputFiles } = await build({
+    ...workerBundle,
+    stdin: { contents: ENTRY, resolveDir: root },
+    write: false,
+  })
 
-  return {
-    'worker.js': worker.outputFiles.map(({ text }) => text).join(''),
-    'dashboard.js': `export const { files, headers } = ${JSON.stringify(dashboard)}`,
-  }
+  return { 'worker.js': outputFiles.map(({ text }) => text).join('') }
+}
+
+async function buildAssets(): Promise<void> {
+  // esbuild is already working on the Worker while we load the dashboard's bundler.
+  const { dashboardFiles, writeDashboardAssets } = await import('./build-dashboard.ts')
+  const files = new Map(await dashboardFiles())
+
+  // The dashboard links to the examples and the documentation only if it finds this attribute.
+  const page = new TextDecoder().decode(files.get('index.html'))
+  files.set('index.html', Buffer.from(page.replace('<html', '<html data-checkout')))
+
+  writeDashboardAssets(ASSETS_FOLDER, files)
 }
 
 /** Builds the edge and replaces the running one, which keeps running if the build fails. */
 async function startEdge(): Promise<void> {
-  const modules = await buildModules()
+  const [modules] = await Promise.all([buildWorker(), buildAssets()])
   const config = sourceConfig()
 
   // wrangler.toml holds the safe production defaults, so the permissive local values are set here.
@@ -110,8 +119,9 @@ async function startEdge(): Promise<void> {
   await stopEdge()
   const workerd = launchWorker({
     project: root,
-    config: { ...config, vars },
+    config: { ...config, vars: { ...vars, PAGE_SERVER: pageServer } },
     modules,
+    assetsFolder: ASSETS_FOLDER,
     port,
     // `wrangler dev` keeps its objects in the same place.
     stateFolder: join(root, STATE_FOLDER, 'v3', 'do'),
@@ -157,16 +167,13 @@ async function checkHealth(): Promise<void> {
 }
 
 /** Restarts the edge after each change. A restart waits for the previous start to finish. */
-function restartOnChanges(firstStart: Promise<void>): void {
-  let previous = firstStart
+function restartOnChanges(): void {
   let timer: NodeJS.Timeout | undefined
   let watchers = watchSources(onChange)
 
   function onChange(): void {
     clearTimeout(timer)
-    timer = setTimeout(() => {
-      previous = previous.then(restart)
-    }, CHANGE_DELAY_MS)
+    timer = setTimeout(() => starts.run(restart), CHANGE_DELAY_MS)
   }
 
   async function restart(): Promise<void> {
@@ -217,6 +224,8 @@ function exit(): never {
 
 const port = await choosePort()
 const address = `http://localhost:${port}`
+const pageServer = await startPageServer(ASSETS_FOLDER)
+const starts = new SerialQueue()
 let running: Workerd | undefined
 
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
@@ -227,13 +236,15 @@ onParentExit(exit)
 process.stdout.write('Starting Waypost …\n')
 // Create the file before we watch it, or its creation would cause a restart.
 ensureDevVars(root)
-const started = startEdge().catch((error) => fail(`Waypost cannot start: ${error.message}`))
-restartOnChanges(started)
-await started
+restartOnChanges()
+await starts.run(startEdge).catch((error) => fail(`Waypost cannot start: ${error.message}`))
 
 process.stdout.write(
   `Waypost is running at ${address}\n\n` +
     `  dashboard   ${address}/\n` +
+    `  examples    ${address}/examples/\n` +
+    `  docs        ${address}/docs/\n` +
+    `  HTTP API    ${address}/api.html\n` +
     `  health      ${address}/health\n` +
     `  clients     connect('${address}')\n` +
     `  state       ${STATE_FOLDER} (delete it to begin anew)\n` +

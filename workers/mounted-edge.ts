@@ -6,6 +6,7 @@ import type { Authorize, EdgeFeature } from './core/feature.ts'
 import { withCore } from './core/index.ts'
 import { exportedFeatures, exportLine } from './core/middleware/enabled.ts'
 import { OPTIONAL_FEATURES } from './core/optional-features.ts'
+import { serveDashboard } from './dashboard.ts'
 
 export interface EdgeOptions {
   /**
@@ -23,29 +24,12 @@ interface Configurable {
   configure?(option: unknown): unknown
 }
 
-/**
- * The built dashboard. Its files are stored uncompressed, because decompressing a file takes most
- * of the CPU time that a request may use on the Free plan.
- */
-export interface DashboardFiles {
-  readonly headers: Readonly<Record<string, string>>
-  readonly files: Readonly<Record<string, { readonly text: string; readonly etag: string }>>
-}
-
 interface Mounted {
   fetch(request: Request, env: never, context: ExecutionContext): Promise<Response>
 }
 
-const TYPES: Readonly<Record<string, string>> = {
-  css: 'text/css; charset=utf-8',
-  html: 'text/html; charset=utf-8',
-  js: 'text/javascript; charset=utf-8',
-  svg: 'image/svg+xml',
-}
-
-/** Returns `edge()`. The dashboard is loaded when one of its files is first requested. */
+/** Returns `edge()` for a set of features. */
 export function edgeWith(
-  loadDashboard: () => Promise<DashboardFiles>,
   features: Readonly<Record<string, EdgeFeature>>,
   objectFeatures: readonly Configurable[] = [],
 ) {
@@ -58,12 +42,9 @@ export function edgeWith(
         if (url.pathname === base && base !== '')
           return Response.redirect(`${url.origin}${base}/${url.search}`, 308)
         if (url.pathname.startsWith(`${base}/`)) url.pathname = url.pathname.slice(base.length)
-        const file = /^\/([\w.-]*)$/.exec(url.pathname)?.[1]
-        if (file !== undefined && request.method === 'GET') {
-          const found = fileOf(await loadDashboard(), file || 'index.html', request)
-          if (found !== undefined) return found
-        }
-        return worker.fetch(new Request(url, request), env, context)
+
+        const file = await serveDashboard(request, url.pathname, env)
+        return file ?? worker.fetch(new Request(url, request), env, context)
       },
     }
   }
@@ -97,20 +78,4 @@ function configured(
     all[name] = configure(option)
   }
   return all
-}
-
-function fileOf(
-  { files, headers }: DashboardFiles,
-  name: string,
-  request: Request,
-): Response | undefined {
-  const file = Object.hasOwn(files, name) ? files[name] : undefined
-  if (file === undefined) return undefined
-  const type = TYPES[name.slice(name.lastIndexOf('.') + 1)] ?? 'application/octet-stream'
-  // The browser sends the ETag back with the prefix W/ if Cloudflare has compressed the file.
-  const isUnchanged = request.headers.get('If-None-Match')?.includes(file.etag)
-  return new Response(isUnchanged ? null : file.text, {
-    status: isUnchanged ? 304 : 200,
-    headers: { ...headers, 'Content-Type': type, 'Cache-Control': 'no-cache', ETag: file.etag },
-  })
 }

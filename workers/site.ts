@@ -7,8 +7,7 @@ interface Handler {
 }
 
 interface SiteEnv {
-  /** Absent if the application has only functions and no static files. */
-  readonly ASSETS?: { fetch(request: Request): Promise<Response> }
+  readonly ASSETS: { fetch(request: Request): Promise<Response> }
 }
 
 const EDGE_PATH = /^\/edge(\/|$)/
@@ -47,7 +46,7 @@ const isHtml = ({ headers }: Response) =>
  */
 async function fallbackOf(request: Request, { ASSETS }: SiteEnv): Promise<Response | undefined> {
   const { method, url, headers } = request
-  if (ASSETS === undefined || (method !== 'GET' && method !== 'HEAD')) return undefined
+  if (method !== 'GET' && method !== 'HEAD') return undefined
   // With `run_worker_first`, requests for existing files reach the Worker too.
   const file = await ASSETS.fetch(request)
   if (file.status !== 404) return file

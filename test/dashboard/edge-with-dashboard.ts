@@ -1,10 +1,19 @@
 // An edge that also serves the dashboard.
 
-import { packedDashboard } from '../../scripts/build-dashboard.ts'
+import { dashboardFiles, writeDashboardAssets } from '../../scripts/build-dashboard.ts'
 import { cheapNodeIds } from '../support/cheap-node-ids.ts'
-import { type EdgeVars, LocalEdge } from '../support/local-edge.ts'
+import { type EdgeOptions, type EdgeVars, LocalEdge } from '../support/local-edge.ts'
 
-export async function startEdgeWithDashboard(vars: EdgeVars = {}): Promise<LocalEdge> {
-  const DASHBOARD = JSON.stringify(await packedDashboard([cheapNodeIds]))
-  return LocalEdge.start({ entry: 'test/dashboard/worker.edge.ts', vars: { ...vars, DASHBOARD } })
+export async function startEdgeWithDashboard(
+  vars: EdgeVars = {},
+  options: EdgeOptions = {},
+): Promise<LocalEdge> {
+  const files = await dashboardFiles([cheapNodeIds])
+
+  return LocalEdge.start({
+    entry: 'test/dashboard/worker.edge.ts',
+    vars,
+    writeAssets: (folder) => writeDashboardAssets(folder, files),
+    ...options,
+  })
 }

@@ -4,7 +4,8 @@
 
 import { createServer, type Server, type ServerResponse } from 'node:http'
 import { extname } from 'node:path'
-import { DASHBOARD_HEADERS, dashboardFiles } from '../../scripts/build-dashboard.ts'
+import { DASHBOARD_HEADERS } from '../../protocol/core/edge/dashboard-assets.ts'
+import { dashboardFiles } from '../../scripts/build-dashboard.ts'
 import { seeded } from '../support/seeded-random.ts'
 
 const REGIONS = ['weur', 'enam', 'wnam', 'apac', 'eeur', 'sam', 'oc', 'me', 'afr', 'unknown']

@@ -2,11 +2,11 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { packedDashboard } from '../../scripts/build-dashboard.ts'
 import { seriousFindings } from '../dashboard/axe.ts'
+import { startEdgeWithDashboard } from '../dashboard/edge-with-dashboard.ts'
 import { TestBrowser } from '../support/browser.ts'
 import { ADMIN_TOKEN } from '../support/cli.ts'
-import { LocalEdge } from '../support/local-edge.ts'
+import type { LocalEdge } from '../support/local-edge.ts'
 import { Webhook } from '../support/webhook.ts'
 
 const EUROPE = { 'Test-CF': JSON.stringify({ continent: 'EU', longitude: 2 }) }
@@ -21,11 +21,9 @@ beforeAll(async () => {
   const vars = {
     ADMIN_TOKEN,
     ALERT_URL: webhook.url,
-    DASHBOARD: JSON.stringify(await packedDashboard([])),
   }
-  edge = await LocalEdge.start({
+  edge = await startEdgeWithDashboard(vars, {
     entry: 'test/monitoring/planted-fault.edge.ts',
-    vars,
     onLog: () => {},
   })
 })

@@ -85,6 +85,7 @@ describe('the package', () => {
       /^dist\/(?:chunks|client)\/.*\.js$/,
       /^dist\/cli\/[\w/-]+\.(?:js|d\.ts)$/,
       /^dist\/edge\/(?:[\w-]+\.(?:[cm]?js|d\.ts)|all-features\.json|wrangler\.json|LICENSES\.txt)$/,
+      /^dist\/assets\/_waypost\/[\w.-]+\.(?:css|html\.txt|js|svg)$/,
       /^examples\/[\w./-]+$/,
       /^cli\/(?:Containerfile|waypost\.service)$/,
       /^client\/node\/peer\/(?:Containerfile|waypost-peer\.service)$/,

@@ -52,6 +52,8 @@ export interface EdgeOptions {
   readonly entry?: string
   /** Additional Durable Object classes exported by `entry`. Each is bound under its class name. */
   readonly classes?: readonly string[]
+  /** Fills a temporary folder, which becomes the Worker's static assets. */
+  readonly writeAssets?: (folder: string) => void
   /** Receives the edge's log output, which otherwise goes to `console.log`. */
   readonly onLog?: (text: string) => void
   /**
@@ -67,6 +69,7 @@ export class LocalEdge {
   readonly objects = mkdtempSync(join(tmpdir(), 'waypost-edge-'))
   readonly #config: WorkerConfig
   readonly #onLog: (text: string) => void
+  readonly #assetsFolder: string | undefined
   #modules: Modules
   #vars: EdgeVars
   #workerd: Workerd | undefined
@@ -77,13 +80,18 @@ export class LocalEdge {
   private constructor(
     port: number,
     worker: BuiltWorker,
-    { vars = {}, onLog = logText }: EdgeOptions,
+    { vars = {}, onLog = logText, writeAssets }: EdgeOptions,
   ) {
     this.port = port
     this.#config = worker.config
     this.#modules = worker.modules
     this.#vars = vars
     this.#onLog = onLog
+
+    if (writeAssets !== undefined) {
+      this.#assetsFolder = mkdtempSync(join(tmpdir(), 'waypost-assets-'))
+      writeAssets(this.#assetsFolder)
+    }
   }
 
   static async start(options: EdgeOptions = {}): Promise<LocalEdge> {
@@ -129,6 +137,7 @@ export class LocalEdge {
       modules: this.#modules,
       port: this.port,
       stateFolder: this.objects,
+      assetsFolder: this.#assetsFolder,
       cfHeader: 'Test-CF',
       onLog: this.#onLog,
     })
@@ -163,6 +172,9 @@ export class LocalEdge {
     this.#ticker = undefined
     await this.kill()
     rmSync(this.objects, { recursive: true, force: true })
+    if (this.#assetsFolder !== undefined) {
+      rmSync(this.#assetsFolder, { recursive: true, force: true })
+    }
   }
 
   #startTicking(): void {

@@ -60,6 +60,7 @@ export class Platform implements Controls, Housekeeping {
   readonly #load: () => EdgeModule
   readonly #options: PlatformOptions
   readonly #namespaces: Namespaces
+  readonly #assets: unknown
   #vars: Map<string, string | number>
   #workerIsolates: (Isolate | undefined)[] = []
   #objectIsolate: Isolate | undefined
@@ -75,6 +76,7 @@ export class Platform implements Controls, Housekeeping {
   constructor(load: () => EdgeModule, env: object, options: PlatformOptions) {
     this.#load = load
     this.#namespaces = env as Namespaces
+    this.#assets = 'ASSETS' in env ? env.ASSETS : undefined
     this.#options = options
     this.#vars = new Map(Object.entries(env).filter(([, value]) => typeof value === 'string'))
     this.#randomIsolate = seeded(options.seed)
@@ -211,7 +213,7 @@ export class Platform implements Controls, Housekeeping {
     const vars = Object.fromEntries(Array.from(this.#vars, ([name, value]) => [name, `${value}`]))
     return {
       module: this.#load(),
-      env: { ...vars, ...meteredNamespaces(this.#namespaces, this.#options) },
+      env: { ...vars, ASSETS: this.#assets, ...meteredNamespaces(this.#namespaces, this.#options) },
       requests: 0,
     }
   }

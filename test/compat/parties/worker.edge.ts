@@ -33,10 +33,6 @@ export class GameRoom extends Server {
   }
 }
 
-const edge = edgeWith(
-  async () => ({ files: {}, headers: {} }),
-  features,
-  Object.values(objectFeatures),
-)
+const edge = edgeWith(features, Object.values(objectFeatures))
 
 export default edge({ parties: { Chat, GameRoom } })

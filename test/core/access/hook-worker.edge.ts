@@ -6,10 +6,7 @@ import * as features from '../../../workers/features.ts'
 import { edgeWith } from '../../../workers/mounted-edge.ts'
 
 const users = new Map<string | undefined, Access | false>()
-const edge = edgeWith(
-  async () => ({ files: {}, headers: {} }),
-  features,
-)({
+const edge = edgeWith(features)({
   authorize: ({ peer, token, room }) =>
     users.get(peer) ?? users.get(`${token}@${room}`) ?? users.get(token ?? 'anonymous') ?? false,
 })

@@ -7,7 +7,7 @@ const edge = JSON.parse(readFileSync('node_modules/waypost/dist/edge/wrangler.js
 const config = {
   name: 'existing-worker',
   main: 'worker.js',
-  assets: { run_worker_first: ['/api/*', '/edge', '/edge/*'] },
+  assets: { binding: 'ASSETS', run_worker_first: ['/api/*', '/edge', '/edge/*'] },
   compatibility_date: edge.compatibility_date,
   compatibility_flags: ['nodejs_compat', ...edge.compatibility_flags],
   durable_objects: {

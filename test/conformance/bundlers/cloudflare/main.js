@@ -9,6 +9,12 @@ async function run() {
   // If the IPFS routes are in the Worker, they reject this malformed CID with 422.
   const { status } = await fetch('/edge/routing/v1/providers/malformed')
   if (status !== 422) throw new Error(`The IPFS routes answered with status ${status}`)
+
+  const dashboard = await fetch('/edge/')
+  if (!dashboard.ok) {
+    throw new Error(await dashboard.text())
+  }
+
   return exercise('/edge')
 }
 

@@ -1,0 +1,119 @@
+// Lists the edge's routes by feature. A route opens to show its parameters, body and responses.
+
+import { type Api, type Body, type Operation, typeText } from './openapi.ts'
+
+interface Route extends Operation {
+  readonly method: string
+  readonly path: string
+}
+
+export function Reference({ api }: { api: Api }) {
+  const routes = Object.entries(api.paths).flatMap(([path, operations]) =>
+    Object.entries(operations).map(([method, operation]) => ({ ...operation, method, path })),
+  )
+  const features = [...new Set(routes.flatMap(({ tags }) => tags))]
+
+  return (
+    <>
+      <Prose text={api.info.description} />
+      <p>
+        Paths are relative to <code>{new URL('.', location.href).href}</code>. Routes with one of
+        these labels take a credential in <code>Authorization: Bearer …</code>.
+      </p>
+      <dl>
+        {Object.entries(api.components.securitySchemes).map(([name, { description }]) => (
+          <div key={name}>
+            <dt>{name}</dt>
+            <dd>
+              <Prose text={description} />
+            </dd>
+          </div>
+        ))}
+      </dl>
+
+      <nav aria-label="Features">
+        {features.map((feature) => (
+          <a key={feature} href={`#${feature}`}>
+            {feature}
+          </a>
+        ))}
+      </nav>
+
+      {features.map((feature) => (
+        <section key={feature} id={feature}>
+          <h3>{feature}</h3>
+          {routes
+            .filter(({ tags }) => tags.includes(feature))
+            .map((route) => (
+              <RouteDetails key={route.method + route.path} route={route} api={api} />
+            ))}
+        </section>
+      ))}
+    </>
+  )
+}
+
+function RouteDetails({ route, api }: { route: Route; api: Api }) {
+  const credentials = route.security.map((choice) => Object.keys(choice).join() || 'none')
+
+  return (
+    <details>
+      <summary>
+        <b data-method={route.method}>{route.method.toUpperCase()}</b> <code>{route.path}</code>{' '}
+        <small>{credentials.join(' or ')}</small> <span>{route.summary}</span>
+      </summary>
+      <Prose text={route.description} />
+
+      {(route.parameters ?? route.requestBody) && <h4>Request</h4>}
+      <dl>
+        {route.parameters?.map((parameter) => (
+          <div key={parameter.name}>
+            <dt>{parameter.in}</dt>
+            <dd>
+              <code>
+                {parameter.name}: {typeText(parameter.schema, api)}
+              </code>
+              <Prose text={parameter.description} />
+            </dd>
+          </div>
+        ))}
+        {route.requestBody && <BodyRow label="body" body={route.requestBody} api={api} />}
+      </dl>
+
+      <h4>Responses</h4>
+      <dl>
+        {Object.entries(route.responses).map(([status, response]) => {
+          // The introduction shows the body that all errors have.
+          const body = Number(status) < 400 ? response : { description: response.description }
+          return <BodyRow key={status} label={status} body={body} api={api} />
+        })}
+      </dl>
+    </details>
+  )
+}
+
+function BodyRow({ label, body, api }: { label: string; body: Body; api: Api }) {
+  return (
+    <div>
+      <dt>{label}</dt>
+      <dd>
+        <Prose text={body.description} />
+        {Object.entries(body.content ?? {}).map(([contentType, { schema }]) => (
+          <pre key={contentType}>
+            <small>{contentType}</small>
+            {schema && typeText(schema, api)}
+          </pre>
+        ))}
+      </dd>
+    </div>
+  )
+}
+
+/** Descriptions are Markdown, of which ours use only code spans. */
+function Prose({ text }: { text: string | undefined }) {
+  if (text === undefined) {
+    return null
+  }
+
+  return <p>{text.split('`').map((span, index) => (index % 2 ? <code>{span}</code> : span))}</p>
+}

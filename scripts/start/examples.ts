@@ -1,0 +1,25 @@
+// The examples that `npm start` offers, in the order of its gallery.
+
+export interface Example {
+  readonly name: string
+  readonly summary: string
+  /** An example with server code needs its own Worker, so it runs on another port. */
+  readonly hasServer?: boolean
+}
+
+export const GALLERY: readonly Example[] = [
+  {
+    name: 'workspace',
+    summary: 'A team app with logins, chat, documents and files.',
+    hasServer: true,
+  },
+  { name: 'chat', summary: 'Messages, reactions and typing indicators in a room.' },
+  { name: 'cursors', summary: 'Live pointers that agree on a desktop and on a phone.' },
+  { name: 'editor', summary: 'An encrypted document that accepts edits offline.' },
+  { name: 'video-call', summary: 'Audio and video between browsers.' },
+  { name: 'file-drop', summary: 'File transfers to everyone who has the link.' },
+  { name: 'chat-react', summary: 'A chat built from the React hooks.' },
+  { name: 'functions', summary: 'Your own server routes beside the edge.', hasServer: true },
+  { name: 'own-worker', summary: 'The edge inside a Worker that you write.', hasServer: true },
+  { name: 'partykit', summary: 'An auction that a PartyKit server decides.', hasServer: true },
+]

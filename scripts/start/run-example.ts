@@ -1,0 +1,33 @@
+// Runs an example that has server code as a standalone app, in a temporary folder and with an edge
+// of its own. It sends the app's URL to its parent (job.ts), and ends together with it.
+
+import { ensureDevVars } from '../../cli/dev-vars.ts'
+import { SECRETS } from '../../cli/init.ts'
+import { ExampleApp } from '../../test/examples/example-app.ts'
+import { buildEdge } from '../build-edge.ts'
+import { writePackageScripts } from '../package-scripts.ts'
+import { dist } from '../paths.ts'
+
+const [name = ''] = process.argv.slice(2)
+
+// `waypost dev` stops by itself once this process is gone.
+for (const event of ['SIGINT', 'SIGTERM', 'SIGHUP', 'disconnect']) {
+  process.once(event, () => process.exit(1))
+}
+
+console.log('Building the package …')
+await Promise.all([writePackageScripts(dist), buildEdge()])
+
+const app = new ExampleApp(name)
+process.once('exit', () => app.remove())
+ensureDevVars(app.folder, SECRETS[name])
+
+console.log('Building the page …')
+await app.run('vite', 'build')
+
+console.log('Starting its server …')
+const { url } = await app.dev('dist')
+process.send?.(url)
+
+// From here on only the server keeps this process alive, so our parent notices if it crashes.
+process.channel?.unref()
