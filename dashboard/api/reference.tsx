@@ -115,5 +115,9 @@ function Prose({ text }: { text: string | undefined }) {
     return null
   }
 
-  return <p>{text.split('`').map((span, index) => (index % 2 ? <code>{span}</code> : span))}</p>
+  return (
+    <p>
+      {text.split('`').map((span, index) => (index % 2 ? <code key={span}>{span}</code> : span))}
+    </p>
+  )
 }

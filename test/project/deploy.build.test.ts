@@ -60,6 +60,8 @@ it('prints the admin token even if the deploy fails after the upload, and keeps 
 
   const [plain, full] = api.uploads as [Upload, Upload]
   expect(featuresIn(plain)).toEqual([])
+  expect(api.assets).toContain('/_waypost/waypost.js')
+  expect(plain.script).not.toContain('<!doctype html>')
   const boundClasses = plain.bindings.flatMap(({ class_name: name }) => name ?? [])
   expect(boundClasses).toEqual(Object.keys(readJson('dist/edge/wrangler.json').exports))
   expect(boundClasses.length).toBeLessThanOrEqual(7)
@@ -140,6 +142,17 @@ it('deploys an app that is closed in development only once the Worker has a TOKE
   const { ok, output } = await deploy()
   expect(ok, output).toBe(true)
   expect(output).not.toContain('this edge is open')
+})
+
+it("adds the dashboard to the site of an application's own Worker", async () => {
+  using api = new CloudflareApi()
+  const app = new ExampleApp('own-worker')
+  onTestFinished(() => app.remove())
+
+  const { ok, output } = await app.runWith(await api.listen(), 'deploy')
+
+  expect(ok, output).toBe(true)
+  expect(api.assets).toEqual(expect.arrayContaining(['/index.html', '/_waypost/waypost.js']))
 })
 
 it('deploys without a login to a temporary account', async () => {

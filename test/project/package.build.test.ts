@@ -8,6 +8,7 @@ import { join } from 'node:path'
 import { rolldown } from 'rolldown'
 import { afterAll, beforeAll, describe, expect, inject, it, onTestFinished } from 'vitest'
 import { createTestHarness } from 'wrangler'
+import { DASHBOARD_HEADERS } from '../../protocol/core/edge/dashboard-assets.ts'
 import { root } from '../../scripts/paths.ts'
 import { ExampleApp } from '../examples/example-app.ts'
 import { TEST_SECRET } from '../support/passes.ts'
@@ -231,6 +232,42 @@ export default {
       )
     } finally {
       await harness.close()
+    }
+  })
+
+  it('explains how to add the dashboard to a single-page app, and then serves it with its own headers', async () => {
+    const app = new ExampleApp('own-worker')
+    onTestFinished(() => app.remove())
+    mkdirSync(join(app.folder, 'dist'))
+    app.write('dist/index.html', '<title>My app</title>')
+    app.write('dist/_headers', '/*\n  Content-Security-Policy: default-src *\n')
+
+    const configPath = join(app.folder, 'wrangler.json')
+    const config = JSON.parse(readFileSync(configPath, 'utf8'))
+    const singlePage = { ...config.assets, not_found_handling: 'single-page-application' }
+
+    async function openDashboard(assets: object | undefined) {
+      app.write('wrangler.json', JSON.stringify({ ...config, assets }))
+      const harness = createTestHarness({ workers: [{ configPath }] })
+      try {
+        await harness.listen()
+        const response = await harness.fetch('/edge/')
+        return { text: await response.text(), headers: response.headers }
+      } finally {
+        await harness.close()
+      }
+    }
+
+    expect((await openDashboard(undefined)).text).toContain('no static assets bound as ASSETS')
+    expect((await openDashboard(singlePage)).text).toContain('npx waypost assets')
+
+    await app.run('waypost', 'assets', 'dist')
+    const { text, headers } = await openDashboard(singlePage)
+
+    expect(text).toContain('<title>Waypost</title>')
+    expect(text).not.toContain('data-checkout')
+    for (const [name, value] of Object.entries(DASHBOARD_HEADERS)) {
+      expect(headers.get(name)).toBe(value)
     }
   })
 

@@ -286,6 +286,7 @@ it('builds the site, and starts an app that is closed in development only with a
 
   await using edge = await serve([], { TOKEN_SECRET: TEST_SECRET }, closed)
   expect(await (await fetch(edge.origin)).text()).toMatch(/src="\/assets\/.*\.js"/)
+  expect(await (await fetch(`${edge.url}/`)).text()).toContain('<title>Waypost</title>')
 })
 
 /** Returns a code block in this language on a page of the documentation. */

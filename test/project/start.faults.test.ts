@@ -1,50 +1,10 @@
 // Runs the script of `npm start` in a copy of the sources, which the test edits.
 
-import { spawn } from 'node:child_process'
-import { once } from 'node:events'
-import {
-  cpSync,
-  mkdtempSync,
-  readFileSync,
-  renameSync,
-  rmSync,
-  symlinkSync,
-  writeFileSync,
-} from 'node:fs'
-import { tmpdir } from 'node:os'
+import { readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { expect, it, onTestFinished } from 'vitest'
-import { root } from '../../scripts/paths.ts'
-import { freePort } from '../support/local-edge.ts'
-
-const FOLDERS = ['cli', 'client', 'dashboard', 'durable-objects', 'protocol', 'scripts', 'workers']
-
-async function startCopy(devVars = '') {
-  const folder = mkdtempSync(join(tmpdir(), 'waypost-start-'))
-  for (const name of [...FOLDERS, 'package.json', 'tsconfig.json', 'wrangler.toml']) {
-    cpSync(join(root, name), join(folder, name), { recursive: true })
-  }
-  symlinkSync(join(root, 'node_modules'), join(folder, 'node_modules'), 'junction')
-  writeFileSync(join(folder, '.dev.vars'), devVars)
-
-  const port = await freePort()
-  const child = spawn(process.execPath, ['scripts/start.ts', '--port', `${port}`], { cwd: folder })
-  const exitCode = once(child, 'close').then(([code]) => code)
-  onTestFinished(async () => {
-    child.kill()
-    await exitCode
-    rmSync(folder, { recursive: true })
-  })
-
-  let output = ''
-  for (const stream of [child.stdout, child.stderr]) {
-    stream.on('data', (text) => {
-      output += text
-    })
-  }
-
-  return { folder, url: `http://localhost:${port}`, child, exitCode, output: () => output }
-}
+import { expect, it } from 'vitest'
+import { EXAMPLES } from '../../cli/examples.ts'
+import { startCopy } from './start-copy.ts'
 
 /** Replaces the file by renaming another one, as many editors do. */
 function save(path: string, text: string): void {
@@ -72,8 +32,33 @@ it('serves the dashboard, survives a broken edit, applies the next one, and stop
   await expect(fetch(url)).rejects.toThrow()
 })
 
+it('builds an example on its first visit and after an edit, and can retry a failed build', async () => {
+  const { folder, url, output } = await startCopy()
+  await expect.poll(output).toContain(`${url}/examples/`)
+  const read = async (path: string) => (await fetch(url + path)).text()
+  const readChat = () => read('/examples/chat/')
+
+  const gallery = await read('/examples/')
+  for (const name of EXAMPLES) {
+    expect(gallery).toContain(`href="/examples/${name}/"`)
+  }
+  expect((await fetch(`${url}/examples/unknown/`)).status).toBe(404)
+
+  expect(await readChat()).toContain('Preparing the chat example')
+  await expect.poll(readChat).toContain('<title>Chat</title>')
+
+  const path = join(folder, 'examples', 'chat', 'main.ts')
+  const source = readFileSync(path, 'utf8')
+  save(path, `import './missing.ts'\n${source}`)
+  await expect.poll(readChat).toMatch(/Could not open the chat example.*missing\.ts/s)
+
+  save(path, source)
+  await fetch(`${url}/examples/chat/`, { method: 'POST' })
+  await expect.poll(readChat).toContain('<title>Chat</title>')
+})
+
 it('names an invalid setting and exits', async () => {
-  const { exitCode, output } = await startCopy('ROOM_PEERS_MAX=many\n')
+  const { exitCode, output } = await startCopy({ devVars: 'ROOM_PEERS_MAX=many\n' })
 
   expect(await exitCode).toBe(1)
   expect(output()).toMatch(/Waypost cannot start: .*ROOM_PEERS_MAX/)
