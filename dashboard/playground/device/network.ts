@@ -1,0 +1,134 @@
+// The network of one device. It wraps the browser's networking APIs in this frame, to cut their
+// connections and to show their traffic. The client knows nothing about it, and reacts as it would
+// to any other outage.
+
+/** What a device can reach. */
+export interface Reach {
+  readonly edge: boolean
+  readonly peers: boolean
+}
+
+/** A binary WebSocket message between this device and the edge. */
+export interface Frame {
+  readonly direction: 'sent' | 'received'
+  readonly url: string
+  readonly bytes: Uint8Array
+}
+
+/** The close code with which browsers report a broken connection (RFC 6455, section 7.4.1). */
+const ABNORMAL_CLOSURE = 1006
+/** A connection that may only use TURN servers, and has none, finds no route. */
+const NO_ROUTE: RTCConfiguration = { iceTransportPolicy: 'relay', iceServers: [] }
+
+export class Network {
+  onFrame: ((frame: Frame) => void) | undefined
+  #toEdge = new AbortController()
+  #toPeers = new AbortController()
+
+  constructor() {
+    const toEdge = () => this.#toEdge.signal
+
+    tapFetch(toEdge)
+    tapWebSockets(toEdge, (frame) => this.onFrame?.(frame))
+    tapPeerConnections(() => this.#toPeers.signal)
+
+    // A client that believes it has a network would report the outage in the edge's metrics.
+    Object.defineProperty(navigator, 'onLine', {
+      get: () => parent.navigator.onLine && !toEdge().aborted,
+    })
+  }
+
+  setReach({ edge, peers }: Reach): void {
+    const isRestored =
+      (edge && this.#toEdge.signal.aborted) || (peers && this.#toPeers.signal.aborted)
+
+    this.#toEdge = switchRoute(this.#toEdge, edge)
+    this.#toPeers = switchRoute(this.#toPeers, peers)
+
+    if (isRestored) {
+      dispatchEvent(new Event('online'))
+    }
+  }
+}
+
+/** A route's signal is aborted for as long as the route is cut. */
+function switchRoute(route: AbortController, isOpen: boolean): AbortController {
+  if (!isOpen) {
+    route.abort(new TypeError('the playground has cut this connection'))
+    return route
+  }
+
+  return route.signal.aborted ? new AbortController() : route
+}
+
+function tapFetch(route: () => AbortSignal): void {
+  const browserFetch = fetch
+
+  window.fetch = (input, init) => {
+    const signal = init?.signal ? AbortSignal.any([init.signal, route()]) : route()
+    return browserFetch(input, { ...init, signal })
+  }
+}
+
+function tapWebSockets(route: () => AbortSignal, onFrame: (frame: Frame) => void): void {
+  window.WebSocket = class extends WebSocket {
+    constructor(url: string | URL, protocols?: string | string[]) {
+      const signal = route()
+      signal.throwIfAborted()
+      super(url, protocols)
+
+      // A script can only close a socket cleanly, so we replace the browser's event with the one
+      // that a broken connection causes.
+      const cut = () => {
+        this.close()
+        this.dispatchEvent(new CloseEvent('close', { code: ABNORMAL_CLOSURE }))
+      }
+      signal.addEventListener('abort', cut)
+      this.addEventListener('close', (event) => {
+        signal.removeEventListener('abort', cut)
+        if (signal.aborted && event.isTrusted) {
+          event.stopImmediatePropagation()
+        }
+      })
+
+      this.addEventListener('message', ({ data }) => this.#record('received', data))
+    }
+
+    override send(data: Parameters<WebSocket['send']>[0]): void {
+      super.send(data)
+      this.#record('sent', data)
+    }
+
+    #record(direction: Frame['direction'], data: unknown): void {
+      if (data instanceof ArrayBuffer || data instanceof Uint8Array) {
+        onFrame({ direction, url: this.url, bytes: new Uint8Array(data.slice(0)) })
+      }
+    }
+  }
+}
+
+function tapPeerConnections(route: () => AbortSignal): void {
+  if (typeof RTCPeerConnection !== 'function') {
+    return
+  }
+
+  window.RTCPeerConnection = class extends RTCPeerConnection {
+    readonly #route = route()
+
+    constructor(configuration?: RTCConfiguration) {
+      super(route().aborted ? NO_ROUTE : configuration)
+      this.#route.addEventListener('abort', this.#cut)
+    }
+
+    override close(): void {
+      this.#route.removeEventListener('abort', this.#cut)
+      super.close()
+    }
+
+    readonly #cut = () => {
+      this.close()
+      // Browsers fire no event when a script closes the connection.
+      this.dispatchEvent(new Event('connectionstatechange'))
+    }
+  }
+}

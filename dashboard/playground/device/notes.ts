@@ -1,0 +1,147 @@
+// The shared notes: a Yjs text that records who wrote what, and where each user's caret is.
+
+import * as Y from 'yjs'
+import type { SharedDocument } from '../../../client/documents/index.ts'
+
+/** A piece of text by one author. The initial text has none. */
+export interface Run {
+  readonly text: string
+  readonly author: string | undefined
+}
+
+/** Returning visitors have this text already, so rename the document if you change it. */
+const INITIAL_TEXT = `Saturday’s hike
+Meet at the old signpost at nine.
+Ada brings: a map
+Bob brings: coffee`
+
+export function fillNotes(doc: Y.Doc): void {
+  doc.getText('notes').insert(0, INITIAL_TEXT)
+}
+
+export class Notes {
+  readonly shared: SharedDocument
+  readonly #text: Y.Text
+  readonly #author: string
+
+  constructor(shared: SharedDocument, author: string, onChange: () => void) {
+    this.shared = shared
+    this.#text = shared.doc.getText('notes')
+    this.#author = author
+
+    this.#text.observe(onChange)
+    shared.awareness.on('change', onChange)
+    shared.on('status', onChange)
+  }
+
+  get text(): string {
+    return this.#text.toString()
+  }
+
+  get runs(): Run[] {
+    const delta: { insert: string; attributes?: { author?: string } }[] = this.#text.toDelta()
+    return delta.map(({ insert, attributes }) => ({ text: insert, author: attributes?.author }))
+  }
+
+  findCaret(author: string): number | undefined {
+    const states = [...this.shared.awareness.getStates().values()]
+    const caret = states.findLast((state) => state.author === author)?.caret
+    return caret && this.#resolve(Y.createRelativePositionFromJSON(caret))
+  }
+
+  moveCaret(index: number): void {
+    const caret = Y.relativePositionToJSON(this.#anchor(index))
+    this.shared.awareness.setLocalState({ author: this.#author, caret })
+  }
+
+  /** Moves the caret to the end of the line that begins with the author's name, or of the text. */
+  moveToOwnLine(): void {
+    const line = new RegExp(`^${this.#author}.*`, 'm').exec(this.text)
+    this.moveCaret(line === null ? this.#text.length : line.index + line[0].length)
+  }
+
+  insertAtCaret(text: string): void {
+    this.#replace(this.findCaret(this.#author) ?? this.#text.length, 0, text)
+  }
+
+  remove(text: string): void {
+    const index = this.text.indexOf(text)
+    if (index >= 0) {
+      this.#replace(index, text.length, '')
+    }
+  }
+
+  /** Keeps a text area and the notes equal, until the returned function is called. */
+  bind(field: HTMLTextAreaElement): () => void {
+    const { doc } = this.shared
+    const anchorSelection = () => ({
+      start: this.#anchor(field.selectionStart),
+      end: this.#anchor(field.selectionEnd),
+    })
+
+    let selection = anchorSelection()
+    const beforeChange = () => {
+      selection = anchorSelection()
+    }
+    const afterChange = () => {
+      if (field.value === this.text) {
+        return
+      }
+
+      field.value = this.text
+      if (field.matches(':focus')) {
+        const { start, end } = selection
+        field.setSelectionRange(this.#resolve(start) ?? 0, this.#resolve(end) ?? 0)
+      }
+    }
+
+    field.value = this.text
+    field.oninput = () => this.#applyInput(field)
+    doc.on('beforeAllTransactions', beforeChange)
+    this.#text.observe(afterChange)
+
+    return () => {
+      field.oninput = null
+      doc.off('beforeAllTransactions', beforeChange)
+      this.#text.unobserve(afterChange)
+    }
+  }
+
+  /** Compares whole code points, because Yjs cannot store half of an emoji. */
+  #applyInput({ value, selectionEnd }: HTMLTextAreaElement): void {
+    const before = [...this.text]
+    const after = [...value]
+
+    // An edit ends at the caret, which tells us where a repeated letter was typed.
+    let unchanged = [...value.slice(selectionEnd)].length
+    while (unchanged-- > 0 && before.at(-1) === after.at(-1)) {
+      before.pop()
+      after.pop()
+    }
+
+    let start = 0
+    while (start < before.length && before[start] === after[start]) {
+      start++
+    }
+
+    const index = before.slice(0, start).join('').length
+    this.#replace(index, before.slice(start).join('').length, after.slice(start).join(''))
+  }
+
+  #replace(index: number, length: number, text: string): void {
+    this.shared.doc.transact(() => {
+      this.#text.delete(index, length)
+      this.#text.insert(index, text, { author: this.#author })
+    })
+    this.moveCaret(index + text.length)
+  }
+
+  /** Returns a position that stays behind the same character while the text changes. */
+  #anchor(index: number): Y.RelativePosition {
+    return Y.createRelativePositionFromTypeIndex(this.#text, index, -1)
+  }
+
+  #resolve(position: Y.RelativePosition): number | undefined {
+    return Y.createAbsolutePositionFromRelativePosition(position, this.shared.doc)?.index
+  }
+}

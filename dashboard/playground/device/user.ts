@@ -1,0 +1,215 @@
+// The small application that Ada and Bob run: a room with a chat and cursors, shared notes, mail
+// and the DHT. It uses only Waypost's public API.
+
+import { openDht } from '../../../client/dht/index.ts'
+import { openDocument } from '../../../client/documents/index.ts'
+import { connect, type Peer, type Room, type Via, type Waypost } from '../../../client/index.ts'
+import { sanitize } from '../../untrusted-text.ts'
+import type { Visit } from '../visit.ts'
+import { fillNotes, Notes } from './notes.ts'
+
+/** A position within a user's window, in fractions of its size. */
+export interface Point {
+  readonly x: number
+  readonly y: number
+}
+
+interface Presence {
+  name: string
+  pointer: Point | null
+}
+
+export interface ChatMessage {
+  readonly key: number
+  readonly author: string
+  readonly isOwn: boolean
+  readonly text: string
+  /** Undefined until somebody has the message. */
+  via?: Via
+  error?: string
+  /** The data URL of the picture that `text` is the hash of, once it has been fetched. */
+  picture?: string
+}
+
+interface UserOptions {
+  readonly name: string
+  readonly visit: Visit
+  onChange(): void
+}
+
+/** The chat drops its oldest messages beyond this number. */
+const MESSAGES_MAX = 100
+const MESSAGE_CHARS_MAX = 500
+const NAME_CHARS_MAX = 16
+/** How long the edge keeps a visitor's mail and files, and how long a message may be pending. */
+const LIFETIME_MS = 3_600_000
+/**
+ * All of the playground's peers are on one computer. They need no STUN or TURN server, and this way
+ * their blocked attempts stay out of the edge's statistics about which networks can connect.
+ */
+const ON_ONE_COMPUTER = { iceServers: [] }
+
+export class User {
+  readonly name: string
+  readonly waypost: Waypost
+  readonly room: Room<Presence>
+  readonly notes: Notes
+  readonly messages: ChatMessage[] = []
+  /** The ids of our messages that are waiting in the friend's mailbox. */
+  readonly waitingMail = new Set<string>()
+  readonly #onChange: () => void
+  #friendId = ''
+  #nextKey = 0
+
+  static async open(options: UserOptions): Promise<User> {
+    const { name, visit, onChange } = options
+    const waypost = await connect(visit.edge, {
+      ...ON_ONE_COMPUTER,
+      // Plain HTTP has no persistent identities. Everything but mail works without one.
+      ...(isSecureContext && { identity: `waypost-playground-${name.toLowerCase()}` }),
+    })
+
+    const [room, shared] = await Promise.all([
+      waypost.join<Presence>(visit.room, { presence: { name } }),
+      openDocument(waypost, 'playground', {
+        password: visit.password,
+        initial: fillNotes,
+        listed: false,
+      }),
+    ])
+
+    return new User(options, waypost, room, new Notes(shared, name, onChange))
+  }
+
+  private constructor(options: UserOptions, waypost: Waypost, room: Room<Presence>, notes: Notes) {
+    this.name = options.name
+    this.waypost = waypost
+    this.room = room
+    this.notes = notes
+    this.#onChange = options.onChange
+
+    waypost.on('status', this.#onChange)
+    for (const event of ['join', 'leave', 'update', 'state'] as const) {
+      room.on(event, this.#onChange)
+    }
+
+    room.channel('chat').on('message', (text, { from, via }) => {
+      this.#receive(displayName(from), text, via)
+    })
+  }
+
+  /** Introduces the other user, to whom we can then write even while one of us is offline. */
+  befriend(id: string, name: string): void {
+    this.#friendId = id
+
+    const mail = this.waypost.channel('mail')
+    mail.on('message', (text, { from, via }) => {
+      if (from.id === id) {
+        this.#receive(name, text, via)
+      }
+    })
+    mail.on('receipt', (receipt) => {
+      this.waitingMail.delete(receipt.id)
+      this.#onChange()
+    })
+  }
+
+  /** The other user, while we can reach them through the room. */
+  get friend(): Peer<Presence> | undefined {
+    return this.room.peers.findLast(({ id, via }) => id === this.#friendId && via !== undefined)
+  }
+
+  get roundTripMs(): number | undefined {
+    const { links } = this.waypost.status()
+    return links.find((link) => link.connectionId === this.friend?.connectionId)?.roundTripMs
+  }
+
+  /** Everyone in the room besides the two users. */
+  get guests() {
+    return this.room.peers
+      .filter(({ id }) => id !== this.#friendId && id !== this.waypost.id)
+      .map((peer) => ({ key: peer.connectionId, name: displayName(peer), via: peer.via }))
+  }
+
+  point(at: Point | null): void {
+    if (this.room.state !== 'closed') {
+      this.room.updatePresence({ pointer: at && { x: at.x, y: at.y } })
+    }
+  }
+
+  /** Resolves to the message once it has either a `via` or an `error`. */
+  async say(text: string): Promise<ChatMessage> {
+    const message = this.#add({ author: this.name, isOwn: true, text })
+
+    try {
+      message.via = await this.#send(text)
+    } catch (error) {
+      message.error = (error as Error).message
+    }
+
+    this.#onChange()
+    return message
+  }
+
+  /** Resolves to the hash of the file. */
+  async publish(content: string): Promise<string> {
+    const dht = await openDht(this.waypost)
+    const bytes = new TextEncoder().encode(content)
+    return dht.put(bytes, { ttlMs: LIFETIME_MS }).finally(() => dht.close())
+  }
+
+  /** Fetches the SVG picture whose hash is in the message, and resolves to its size in bytes. */
+  async fetchPicture(message: ChatMessage): Promise<number> {
+    const dht = await openDht(this.waypost)
+    const bytes = await dht.get(message.text).finally(() => dht.close())
+
+    message.picture = `data:image/svg+xml,${encodeURIComponent(new TextDecoder().decode(bytes))}`
+    this.#onChange()
+    return bytes.length
+  }
+
+  async #send(text: string): Promise<Via> {
+    if (this.friend !== undefined) {
+      const { via } = await this.room.channel('chat').send(text)
+      return via
+    }
+
+    const options = { to: this.#friendId, ttlMs: LIFETIME_MS, timeoutMs: LIFETIME_MS }
+    const { id, via } = await this.waypost.channel('mail').send(text, options)
+    if (via === 'mailbox') {
+      this.waitingMail.add(id)
+    }
+    return via
+  }
+
+  /** Anyone who knows the room's name can write to it, so messages are not trusted. */
+  #receive(author: string, text: unknown, via: Via): void {
+    if (typeof text === 'string') {
+      this.#add({ author, isOwn: false, text: sanitize(text, MESSAGE_CHARS_MAX), via })
+    }
+  }
+
+  #add(content: Omit<ChatMessage, 'key'>): ChatMessage {
+    const message = { ...content, key: this.#nextKey++ }
+    this.messages.push(message)
+    if (this.messages.length > MESSAGES_MAX) {
+      this.messages.shift()
+    }
+
+    this.#onChange()
+    return message
+  }
+}
+
+/** Adds a client to the room. It stores nothing, and leaves when its device is removed. */
+export async function joinAsGuest(name: string, visit: Visit): Promise<void> {
+  const waypost = await connect(visit.edge, ON_ONE_COMPUTER)
+  const room = await waypost.join(visit.room, { presence: { name } })
+
+  // Without a listener, the chat's messages would queue up.
+  room.channel('chat').on('message', () => {})
+}
+
+function displayName({ presence: { name } }: Peer<Presence>): string {
+  return (typeof name === 'string' && sanitize(name, NAME_CHARS_MAX)) || 'Unnamed'
+}

@@ -1,0 +1,307 @@
+// The things that a visitor can try, each with its explanation, its code and its script.
+
+import { sleep } from '../../protocol/core/base/promises.ts'
+import { requestJson } from '../edge/request.ts'
+import { bytes, plural } from '../format.ts'
+import { drawPostcard } from './postcard.ts'
+import { GUESTS, type Outage, type Stage } from './stage.ts'
+import type { Story } from './story.ts'
+import type { Visit } from './visit.ts'
+
+/** Resolves to a suggestion of what to try next. */
+export type Script = (stage: Stage, story: Story) => Promise<string>
+
+export interface Experiment {
+  readonly title: string
+  /** The part of Waypost that it shows. */
+  readonly topic: string
+  readonly explanation: string
+  /** What is cut while its switch is on. */
+  readonly outage?: Outage
+  code(visit: Visit): string
+  readonly start: Script
+  /** Runs when its switch is turned off. Without it, the experiment has a button instead. */
+  readonly stop?: Script
+}
+
+const PATHS = { direct: 'directly', relay: 'through the relay', mailbox: 'from his mailbox' }
+const HEALTH_POLL_MS = 3_000
+/** Rooms on a deployed edge report every three minutes by default, so we wait for five. */
+const HEALTH_POLLS_MAX = 100
+
+export const WELCOME: Experiment = {
+  title: 'Two real clients in one room',
+  topic: 'Rooms',
+  explanation:
+    'A room is where people who are online find each other, to share messages and cursors.',
+  code: ({ edge, room }) => `// Paste this into your browser’s console to join them.
+const { connect } = await import('${edge}/waypost.js')
+const waypost = await connect('${edge}')
+const room = await waypost.join('${room}', { presence: { name: 'You' } })
+await room.channel('chat').send('Hello from the console')`,
+
+  async start(stage, story) {
+    const { ada, bob } = stage
+
+    await story.step('Saying hello', async () => {
+      ada.notes.moveToOwnLine()
+      bob.notes.moveToOwnLine()
+      await story.deliver(ada, bob, 'Hi Bob! Ready for Saturday?')
+      await story.deliver(bob, ada, 'Almost. Let’s finish the list.')
+      return 'Ada and Bob met in a room at your edge, and said hello.'
+    })
+    await connectDirectly(stage, story)
+
+    return 'Type in either window, or flip a switch to break something.'
+  },
+}
+
+const BLOCK_DIRECT: Experiment = {
+  title: 'Block the direct connection',
+  topic: 'Relay',
+  explanation:
+    'When a firewall keeps two people apart, their room relays the messages, and none is lost.',
+  outage: 'direct',
+  code: () => `// Your code is the same on either path.
+const chat = room.channel('chat')
+chat.on('message', (text) => show(text))
+
+const { via } = await chat.send('Still there?') // 'direct' or 'relay'`,
+
+  async start(stage, story) {
+    const { ada, bob } = stage
+
+    await story.step('Sending a message while the connection breaks', async () => {
+      const delivery = story.deliver(ada, bob, 'Still there?')
+      stage.setOutage('direct')
+      const { via = 'relay' } = await delivery
+      return `Ada wrote just as the connection broke, and Bob got it ${PATHS[via]}.`
+    })
+    await story.step('Answering', async () => {
+      const { via = 'relay' } = await story.deliver(bob, ada, 'Didn’t miss a word.')
+      return `His answer came back ${PATHS[via]}.`
+    })
+
+    return 'Write a message yourself, or turn the switch off again.'
+  },
+
+  async stop(stage, story) {
+    await connectDirectly(stage, story)
+    return 'Next, see how they do without the edge.'
+  },
+}
+
+const CUT_EDGE: Experiment = {
+  title: 'Cut off the edge',
+  topic: 'Documents',
+  explanation:
+    'People keep editing over their direct connection while your server is down, and the document is saved when it returns.',
+  outage: 'edge',
+  code: () => `const notes = await openDocument(waypost, 'notes', { password })
+notes.doc.getText('notes').insert(0, 'a compass')
+
+// 'device' during the outage, and 'edge' after it
+notes.on('status', ({ saved }) => show(saved))`,
+
+  async start(stage, story) {
+    const { ada, bob } = stage
+
+    await story.step('Waiting for a direct connection', async () => {
+      await story.until(() => isDirect(stage))
+      stage.setOutage('edge')
+      await story.until(() => ada.room.state !== 'connected' && bob.room.state !== 'connected')
+      return 'Neither Ada nor Bob can reach the edge.'
+    })
+    await story.step('Editing without a server', async () => {
+      await Promise.all([story.type(ada, 'a compass'), story.type(bob, 'sandwiches')])
+      await story.until(() => ada.notes.text === bob.notes.text)
+      return 'Both kept typing, and each has the other’s edits.'
+    })
+
+    return 'Edit the notes yourself, then turn the switch off to save them.'
+  },
+
+  async stop({ ada, bob }, story) {
+    await story.step('Saving the notes', async () => {
+      await story.until(() => [ada, bob].every(({ notes }) => notes.shared.saved === 'edge'))
+      return 'The edge is back, and has saved every edit from the outage.'
+    })
+
+    return 'They will still be there if you reload this page.'
+  },
+}
+
+const TAKE_OFFLINE: Experiment = {
+  title: 'Take Bob offline',
+  topic: 'Mailboxes',
+  explanation:
+    'A mailbox at the edge keeps encrypted messages for someone who is offline, until they come back.',
+  outage: 'bob',
+  code: () => `// A client with a persistent identity has a mailbox.
+const waypost = await connect(edge, { identity: 'ada' })
+const mail = waypost.channel('mail')
+mail.on('message', (text) => show(text))
+
+await mail.send('The bus leaves at 8:15.', { to: bobId })`,
+
+  async start(stage, story) {
+    const { ada, bob } = stage
+    stage.setOutage('bob')
+
+    await story.step('Writing to Bob', async () => {
+      if (!isSecureContext) {
+        throw new Error('mailboxes need a page on HTTPS or localhost')
+      }
+
+      await story.until(() => ada.friend === undefined)
+      await story.send(ada, 'The bus leaves at 8:15.')
+      return 'Ada’s message is waiting in Bob’s mailbox.'
+    })
+    await story.step('Editing apart', async () => {
+      await Promise.all([story.type(ada, 'apples'), story.type(bob, 'a camera')])
+      return 'Each of them edited their own copy of the notes.'
+    })
+
+    return 'Turn the switch off to bring Bob back.'
+  },
+
+  async stop({ ada, bob }, story) {
+    await story.step('Fetching Bob’s mail', async () => {
+      await story.until(() => ada.waitingMail.size === 0)
+      return 'Bob is back, and has collected his mail.'
+    })
+    await story.step('Merging the notes', async () => {
+      await story.until(() => ada.notes.text === bob.notes.text)
+      return 'The two copies of the notes have merged, with everyone’s edits.'
+    })
+
+    return 'Could the edge read that mail? See what it sees.'
+  },
+}
+
+export const WIRETAP: Experiment = {
+  title: 'See what the edge sees',
+  topic: 'Encryption',
+  explanation:
+    'The edge sees who talks to whom and how much, but only Ada and Bob have the keys to what they write.',
+  code: () => `// There is nothing to turn on. All of this is encrypted end to end.
+await chat.send('a secret cake')
+await mail.send('a secret cake', { to: bobId })
+notes.doc.getText('notes').insert(0, 'a secret cake')`,
+
+  async start({ ada, frames }, story) {
+    const secret = 'a secret cake'
+    const earlier = new Set(frames)
+
+    await story.step('Typing a secret, and saving it at the edge', async () => {
+      await story.type(ada, secret)
+      await story.until(() => ada.notes.shared.saved === 'edge')
+      return `Ada typed “${secret}”, and the edge saved it.`
+    })
+    await story.step('Searching the frames', async () => {
+      const recent = frames.filter((frame) => !earlier.has(frame))
+      const leaks = recent.filter((frame) => new TextDecoder().decode(frame.bytes).includes(secret))
+      return `${plural(recent.length, 'frame')} crossed the sockets, and ${leaks.length || 'none'} contained those words.`
+    })
+
+    return 'Type a secret of your own, and watch the frames.'
+  },
+
+  stop: async () => 'Turn the switch on to see the frames again.',
+}
+
+const PUBLISH_FILE: Experiment = {
+  title: 'Publish a file to the DHT',
+  topic: 'Public files',
+  explanation:
+    'The DHT (distributed hash table) holds public files, which anyone can fetch and verify if they know the hash.',
+  code: () => `const dht = await openDht(waypost)
+const hash = await dht.put(postcard)
+
+// On any other peer, in any room or in none:
+const bytes = await dht.get(hash)`,
+
+  async start({ ada, bob, files }, story) {
+    let hash = ''
+
+    await story.step('Publishing a postcard', async () => {
+      hash = await ada.publish(drawPostcard(ada.waypost.id))
+      files.add(hash)
+      return `Ada published a postcard. Its hash ends in ${hash.slice(-8)}.`
+    })
+    await story.step('Fetching it as Bob', async () => {
+      const size = await bob.fetchPicture(await story.deliver(ada, bob, hash))
+      return `She sent Bob only the hash, and he fetched the ${bytes(size)} from the DHT.`
+    })
+
+    return 'Unlike messages and documents, these files are not encrypted.'
+  },
+}
+
+export const ADD_PEERS: Experiment = {
+  title: 'Add more peers',
+  topic: 'Rooms',
+  explanation:
+    'Everyone who joins a room by its name sees who else is there, and gets connected to them.',
+  code: ({ room }) => `const waypost = await connect(edge)
+const room = await waypost.join('${room}', { presence: { name: 'Cleo' } })
+
+show(room.peers)
+room.on('join', (peer) => show(peer.presence.name))`,
+
+  async start(stage, story) {
+    await story.step('Starting more clients', async () => {
+      await stage.addGuests()
+      await story.until(() => countGuests(stage) >= GUESTS.length)
+      return `${new Intl.ListFormat('en-GB').format(GUESTS)} joined the room.`
+    })
+    await story.step('Waiting for the room’s next report to /network/health', async () => {
+      const peers = await waitForPeersInHealth(GUESTS.length + 2, story.signal)
+      return `/network/health counts ${plural(peers, 'peer')} on this edge.`
+    })
+
+    return 'The Network page shows the whole edge.'
+  },
+
+  async stop(stage, story) {
+    await story.step('Closing their clients', async () => {
+      await story.until(() => countGuests(stage) === 0)
+      return 'Ada saw the others leave the room.'
+    })
+
+    return 'Turn the switch on to invite them again.'
+  },
+}
+
+export const EXPERIMENTS = [BLOCK_DIRECT, CUT_EDGE, TAKE_OFFLINE, WIRETAP, PUBLISH_FILE, ADD_PEERS]
+
+function isDirect({ ada, bob }: Stage): boolean {
+  return ada.friend?.via === 'direct' && bob.friend?.via === 'direct'
+}
+
+function connectDirectly(stage: Stage, story: Story): Promise<void> {
+  return story.step('Opening a direct connection', async () => {
+    await story.until(() => isDirect(stage))
+    return 'They connected directly, so their chat now bypasses the edge.'
+  })
+}
+
+function countGuests({ ada }: Stage): number {
+  return ada.guests.filter(({ name, via }) => GUESTS.includes(name) && via !== undefined).length
+}
+
+async function waitForPeersInHealth(peersMin: number, signal: AbortSignal): Promise<number> {
+  for (let poll = 0; poll < HEALTH_POLLS_MAX; poll++) {
+    const result = await requestJson<{ peers: number }>('network/health', { signal })
+    if ('failure' in result) {
+      throw new Error(result.failure.message.replace(/\.$/, ''))
+    }
+    if (result.value.peers >= peersMin) {
+      return result.value.peers
+    }
+
+    await sleep(HEALTH_POLL_MS, signal)
+  }
+
+  throw new Error('the new peers have not been counted yet')
+}

@@ -1,0 +1,124 @@
+// The playground's devices, the users on them, and the state of the network between them.
+
+import { orAborted } from '../../protocol/core/base/promises.ts'
+import type { Device } from './device/main.ts'
+import type { Frame } from './device/network.ts'
+import type { User } from './device/user.ts'
+import { loadVisit, type Visit } from './visit.ts'
+
+/** What is cut: all direct connections, all connections to the edge, or all of Bob's. */
+export type Outage = 'direct' | 'edge' | 'bob'
+
+export interface TappedFrame extends Frame {
+  readonly key: number
+  readonly user: string
+}
+
+export const GUESTS = ['Cleo', 'Dev', 'Emi', 'Finn']
+/** The wiretap forgets its oldest frames beyond this number. */
+const FRAMES_MAX = 500
+
+export class Stage {
+  ada!: User
+  bob!: User
+  readonly visit: Visit
+  outage: Outage | undefined
+  /** The latest frames between the two users and the edge, oldest first. */
+  readonly frames: TappedFrame[] = []
+  /** The hashes of the files that Ada has put into the DHT. */
+  readonly files = new Set<string>()
+  readonly #devices = new Map<string, Device>()
+  readonly #signal: AbortSignal
+  readonly #onChange: () => void
+  #guests: AbortController | undefined
+
+  /** Resolves once both users are in the room. The signal removes all devices. */
+  static async open(signal: AbortSignal, onChange: () => void): Promise<Stage> {
+    const stage = new Stage(signal, onChange)
+    const [ada, bob] = await Promise.all([stage.#openUser('Ada'), stage.#openUser('Bob')])
+
+    ada.befriend(bob.waypost.id, bob.name)
+    bob.befriend(ada.waypost.id, ada.name)
+    return Object.assign(stage, { ada, bob })
+  }
+
+  private constructor(signal: AbortSignal, onChange: () => void) {
+    this.visit = loadVisit()
+    this.#signal = signal
+    this.#onChange = onChange
+  }
+
+  setOutage(outage: Outage | undefined): void {
+    this.outage = outage
+
+    for (const [name, { network }] of this.#devices) {
+      const isOffline = outage === 'bob' && name === 'Bob'
+      network.setReach({
+        edge: outage !== 'edge' && !isOffline,
+        peers: outage !== 'direct' && !isOffline,
+      })
+    }
+    this.#onChange()
+  }
+
+  get hasGuests(): boolean {
+    return this.#guests !== undefined
+  }
+
+  /** The guests are separate clients, but share one device. */
+  async addGuests(): Promise<void> {
+    this.#guests = new AbortController()
+    const signal = AbortSignal.any([this.#signal, this.#guests.signal])
+    const device = await this.#addDevice('guests', signal)
+
+    for (const name of GUESTS) {
+      await orAborted(device.joinAsGuest(name, this.visit), signal)
+    }
+  }
+
+  removeGuests(): void {
+    this.#guests?.abort()
+    this.#guests = undefined
+  }
+
+  async #openUser(name: string): Promise<User> {
+    const device = await this.#addDevice(name, this.#signal)
+
+    device.network.onFrame = (frame) => {
+      this.frames.push({ ...frame, user: name, key: (this.frames.at(-1)?.key ?? 0) + 1 })
+      if (this.frames.length > FRAMES_MAX) {
+        this.frames.shift()
+      }
+      this.#onChange()
+    }
+
+    return device.openUser({ name, visit: this.visit, onChange: this.#onChange })
+  }
+
+  /** To the clients in a frame, its removal is the same as a tab that is closed. */
+  async #addDevice(name: string, signal: AbortSignal): Promise<Device> {
+    signal.throwIfAborted()
+
+    const frame = document.createElement('iframe')
+    frame.name = name
+    frame.hidden = true
+    frame.srcdoc = '<script type="module" src="playground-device.js"></script>'
+    const loaded = new Promise((resolve) => frame.addEventListener('load', resolve))
+
+    document.body.append(frame)
+    signal.addEventListener('abort', () => {
+      this.#devices.delete(name)
+      frame.remove()
+    })
+    await orAborted(loaded, signal)
+
+    const { device } = frame.contentWindow as { device?: Device }
+    if (device === undefined) {
+      throw new Error('the script playground-device.js could not be loaded')
+    }
+
+    this.#devices.set(name, device)
+    this.setOutage(this.outage)
+    return device
+  }
+}
