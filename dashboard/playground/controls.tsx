@@ -1,0 +1,66 @@
+// The switches, and the panel that explains the one that was used last.
+
+import { EXPERIMENTS } from './experiments.ts'
+import type { Playground } from './playground.ts'
+
+interface Props {
+  readonly playground: Playground
+}
+
+const TOKEN =
+  /(?<string>'.*?')|(?<comment>\/\/.*)|(?<keyword>\b(?:const|await|import)\b)|\w+|[^\w'/]+|./g
+
+export function Switches({ playground }: Props) {
+  return (
+    <div class="switches">
+      {EXPERIMENTS.map((experiment) => {
+        const isOn = playground.switchedOn.has(experiment)
+        const asSwitch = { role: 'switch', 'aria-checked': String(isOn) }
+
+        return (
+          <button
+            key={experiment.title}
+            type="button"
+            class={experiment === playground.experiment ? 'current' : ''}
+            disabled={playground.state.phase !== 'ready'}
+            onClick={() => playground.toggle(experiment)}
+            {...(experiment.stop && asSwitch)}
+          >
+            <small>{experiment.topic}</small>
+            <span>{experiment.title}</span>
+            <i aria-hidden="true" />
+          </button>
+        )
+      })}
+    </div>
+  )
+}
+
+export function Explanation({ playground }: Props) {
+  const { experiment, story, state } = playground
+
+  return (
+    <section class="explanation" aria-label="What happened">
+      <div aria-live="polite">
+        <h3>{experiment.explanation}</h3>
+        <ol class="steps">
+          {state.phase === 'starting' && <li data-state="running">Starting two clients</li>}
+          {story?.steps.map(({ text, state }) => (
+            <li key={text} data-state={state}>{text}</li>
+          ))}
+          {story?.suggestion && <li key="next" data-state="next">{story.suggestion}</li>}
+        </ol>
+      </div>
+      <pre key={experiment.title}>
+        {state.phase === 'ready' && highlight(experiment.code(state.stage.visit))}
+      </pre>
+    </section>
+  )
+}
+
+function highlight(code: string) {
+  return [...code.matchAll(TOKEN)].map((token) => {
+    const kind = ['string', 'comment', 'keyword'].find((name) => token.groups?.[name])
+    return <span data-token={kind}>{token[0]}</span>
+  })
+}

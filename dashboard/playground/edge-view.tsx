@@ -1,0 +1,155 @@
+// The edge between the two users: what it holds for them, and the path that their messages take.
+// Everything here is what the clients report, and not what the switches ask for.
+
+import { latency, plural } from '../format.ts'
+import type { User } from './device/user.ts'
+import type { Stage, TappedFrame } from './stage.ts'
+
+interface StageProps {
+  readonly stage: Stage | undefined
+}
+
+const FRAMES_SHOWN = 30
+const FRAME_BYTES_SHOWN = 64
+/** The places in the diagram. Guests beyond these are only counted. */
+const ADA = { x: 30, y: 72 }
+const BOB = { x: 310, y: 72 }
+const GUEST_PLACES = [
+  { x: 142, y: 140 },
+  { x: 198, y: 140 },
+  { x: 86, y: 132 },
+  { x: 254, y: 132 },
+  { x: 30, y: 140 },
+  { x: 310, y: 140 },
+]
+
+const reachesEdge = (user: User | undefined) => user?.room.state === 'connected'
+
+export function EdgeView({ stage, isTapped }: StageProps & { isTapped: boolean }) {
+  const isCutOff = stage !== undefined && !reachesEdge(stage.ada) && !reachesEdge(stage.bob)
+
+  return (
+    <section class="between" aria-label="The edge">
+      <div class={isCutOff ? 'edge-card cut-off' : 'edge-card'}>
+        <header>
+          <img src="icon.svg" alt="" width="26" height="26" />
+          <h3>Your edge</h3>
+          {isCutOff ? (
+            <span class="pill" data-tone="bad">Unreachable</span>
+          ) : (
+            <small>{isTapped ? 'Live socket frames' : 'The only server'}</small>
+          )}
+        </header>
+        {isTapped && stage ? <Frames frames={stage.frames} /> : <Services stage={stage} />}
+      </div>
+      <Topology stage={stage} />
+    </section>
+  )
+}
+
+function Services({ stage }: StageProps) {
+  const peers = stage && reachesEdge(stage.ada) ? stage.ada.room.peers.length + 1 : 0
+  const waiting = stage ? stage.ada.waitingMail.size + stage.bob.waitingMail.size : 0
+  const files = stage?.files.size ?? 0
+
+  const services = [
+    { name: 'Room', purpose: 'Connects people who are online', count: peers, noun: 'peer' },
+    { name: 'Mailboxes', purpose: 'Keep messages for offline people', count: waiting, noun: 'message' },
+    { name: 'DHT', purpose: 'Finds public files by their hash', count: files, noun: 'file' },
+  ]
+
+  return (
+    <ul class="services">
+      {services.map(({ name, purpose, count, noun }) => (
+        <li key={name}>
+          <b>{name}</b>
+          <small>{purpose}</small>
+          <span class={count > 0 ? 'amount in-use' : 'amount'}>{plural(count, noun)}</span>
+        </li>
+      ))}
+    </ul>
+  )
+}
+
+function Frames({ frames }: { frames: readonly TappedFrame[] }) {
+  const newestFirst = frames.slice(-FRAMES_SHOWN).reverse()
+
+  return (
+    <ol class="frames" tabIndex={0} aria-label="Frames, newest first">
+      {newestFirst.map(({ key, user, direction, url, bytes }) => (
+        <li key={key} data-user={user}>
+          <b>{direction === 'sent' ? `${user} → edge` : `edge → ${user}`}</b>
+          <span>{`${/\/v\d+\/\w+/.exec(url)?.[0]} · ${plural(bytes.length, 'byte')}`}</span>
+          <code>{printBytes(bytes)}</code>
+        </li>
+      ))}
+    </ol>
+  )
+}
+
+/** Prints bytes as a hex dump's text column does, so that anything unencrypted would be legible. */
+function printBytes(bytes: Uint8Array): string {
+  return String.fromCharCode(...bytes.subarray(0, FRAME_BYTES_SHOWN)).replace(/[^ -~]/g, '·')
+}
+
+function Topology({ stage }: StageProps) {
+  const { path, label } = describePath(stage)
+  const toEdge = (user: User | undefined) => {
+    if (!reachesEdge(user)) {
+      return 'cut'
+    }
+    return path === 'direct' ? 'idle' : 'relay'
+  }
+
+  const guests = GUEST_PLACES.flatMap((place, index) => {
+    const guest = stage?.ada.guests[index]
+    const viaBob = stage?.bob.guests.find(({ key }) => key === guest?.key)?.via
+    return guest === undefined ? [] : [{ ...guest, ...place, viaBob }]
+  })
+
+  return (
+    <svg class="topology" data-path={path} viewBox="0 0 340 176" role="img" aria-label={label}>
+      <g class="guest-wires">
+        {guests.map(({ key, x, y, via, viaBob }) => (
+          <g key={key}>
+            <path data-wire={via ?? 'cut'} d={`M${ADA.x} ${ADA.y} L${x} ${y}`} />
+            <path data-wire={viaBob ?? 'cut'} d={`M${BOB.x} ${BOB.y} L${x} ${y}`} />
+          </g>
+        ))}
+      </g>
+      <path data-wire={toEdge(stage?.ada)} d={`M${ADA.x} ${ADA.y} C40 10 140 50 140 0`} />
+      <path data-wire={toEdge(stage?.bob)} d={`M200 0 C200 50 300 10 ${BOB.x} ${BOB.y}`} />
+      <path data-wire={path === 'direct' ? 'direct' : 'cut'} d={`M${ADA.x} ${ADA.y} H${BOB.x}`} />
+
+      <g class="path-label">
+        <rect x="100" y="58" width="140" height="28" rx="14" />
+        <text x="170" y="72">{label}</text>
+      </g>
+      {[{ name: 'Ada', ...ADA }, { name: 'Bob', ...BOB }].map(({ name, x, y }) => (
+        <g key={name} data-user={name}>
+          <circle cx={x} cy={y} r="22" />
+          <text x={x} y={y}>{name}</text>
+        </g>
+      ))}
+      {guests.map(({ key, name, x, y }) => (
+        <g key={key} class="guest">
+          <circle cx={x} cy={y} r="9" />
+          <text x={x} y={y + 21}>{name}</text>
+        </g>
+      ))}
+    </svg>
+  )
+}
+
+function describePath(stage: Stage | undefined) {
+  const via = stage?.ada.friend?.via
+  if (via === undefined) {
+    return reachesEdge(stage?.ada)
+      ? { path: 'mailbox', label: 'To Bob’s mailbox' }
+      : { path: 'none', label: 'No connection' }
+  }
+
+  const name = via === 'direct' ? 'Direct' : 'Relayed'
+  const roundTripMs = stage?.ada.roundTripMs
+  return { path: via, label: roundTripMs === undefined ? name : `${name} · ${latency(roundTripMs)}` }
+}

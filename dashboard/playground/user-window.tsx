@@ -1,0 +1,163 @@
+// What one user sees: the notes, the chat, and the other user's caret and pointer.
+
+import { useEffect, useLayoutEffect, useRef } from 'hono/jsx/dom'
+import type { Run } from './device/notes.ts'
+import type { ChatMessage, User } from './device/user.ts'
+
+interface WindowProps {
+  readonly name: string
+  readonly friendName: string
+  /** Undefined until the user has connected. */
+  readonly user: User | undefined
+}
+
+const SAVED = { edge: 'Saved at the edge', device: 'Saved on this device', memory: 'Saving…' }
+
+export function UserWindow({ name, friendName, user }: WindowProps) {
+  const { tone, label } = describeConnection(user)
+  const pointer = user?.friend?.presence.pointer
+
+  const point = ({ currentTarget, x, y }: PointerEvent) => {
+    const box = (currentTarget as Element).getBoundingClientRect()
+    user?.point({ x: (x - box.x) / box.width, y: (y - box.y) / box.height })
+  }
+
+  return (
+    <section
+      class="user"
+      data-user={name}
+      aria-label={`${name}’s window`}
+      onPointerMove={point}
+      onPointerLeave={() => user?.point(null)}
+    >
+      <header>
+        <span class="avatar" aria-hidden="true">{name[0]}</span>
+        <h3>{name}</h3>
+        <span class="pill" data-tone={tone}>{label}</span>
+      </header>
+      {user && <Editor user={user} friendName={friendName} />}
+      {user && <Chat user={user} />}
+      {pointer && (
+        <span
+          class="pointer"
+          data-user={friendName}
+          aria-hidden="true"
+          style={{ left: `${pointer.x * 100}%`, top: `${pointer.y * 100}%` }}
+        />
+      )}
+    </section>
+  )
+}
+
+function describeConnection(user: User | undefined) {
+  if (user === undefined) {
+    return { tone: 'quiet', label: 'Not connected' }
+  }
+  if (user.room.state === 'connected') {
+    return { tone: 'good', label: 'Online' }
+  }
+
+  return user.friend?.via === 'direct'
+    ? { tone: 'relay', label: 'Direct only' }
+    : { tone: 'bad', label: 'Offline' }
+}
+
+/** A text area cannot colour its text, so a copy behind it shows the authors and the caret. */
+function Editor({ user, friendName }: { user: User; friendName: string }) {
+  const { notes } = user
+  const { saved, error } = notes.shared
+  const caret = user.friend && notes.findCaret(friendName)
+
+  const field = useRef<HTMLTextAreaElement>(null)
+  useEffect(() => notes.bind(field.current as HTMLTextAreaElement), [notes])
+  const shareCaret = () => notes.moveCaret(field.current?.selectionEnd ?? 0)
+
+  return (
+    <div class="notes">
+      <p class="caption">
+        <b>Shared document</b>
+        <span data-saved={error ? 'error' : saved}>{error?.message ?? SAVED[saved]}</span>
+      </p>
+      <div class="editor">
+        <div aria-hidden="true">{notes.runs.map(highlight)} </div>
+        {caret !== undefined && (
+          <div aria-hidden="true">
+            <span>{notes.text.slice(0, caret)}</span>
+            <span class="caret" data-user={friendName} />
+            <span>{notes.text.slice(caret)}</span>
+          </div>
+        )}
+        <textarea
+          ref={field}
+          aria-label={`${user.name}’s notes`}
+          maxLength={5_000}
+          spellcheck={false}
+          onKeyUp={shareCaret}
+          onClick={shareCaret}
+        />
+      </div>
+    </div>
+  )
+}
+
+function highlight({ text, author }: Run) {
+  return author === undefined ? <span>{text}</span> : <mark data-user={author}>{text}</mark>
+}
+
+function Chat({ user }: { user: User }) {
+  const log = useRef<HTMLDivElement>(null)
+  const field = useRef<HTMLInputElement>(null)
+
+  const last = user.messages.at(-1)
+  useLayoutEffect(() => {
+    // The log is laid out from the bottom, so this is where its newest message is.
+    log.current?.scrollTo(0, 0)
+  }, [last])
+
+  const send = (event: Event) => {
+    event.preventDefault()
+    const text = field.current?.value.trim()
+    if (text) {
+      field.current?.form?.reset()
+      void user.say(text)
+    }
+  }
+
+  return (
+    <div class="conversation">
+      <div ref={log} role="log" tabIndex={0} aria-label={`${user.name}’s chat`}>
+        <ol>
+          {user.messages.map((message) => (
+            <Bubble key={message.key} message={message} />
+          ))}
+        </ol>
+      </div>
+      <form onSubmit={send}>
+        <input
+          ref={field}
+          aria-label={`Message from ${user.name}`}
+          placeholder={`Chat as ${user.name}`}
+          maxLength={500}
+          autocomplete="off"
+          enterkeyhint="send"
+        />
+        <button type="submit" aria-label={`Send as ${user.name}`}>↑</button>
+      </form>
+    </div>
+  )
+}
+
+function Bubble({ message }: { message: ChatMessage }) {
+  const { author, isOwn, text, via, error, picture } = message
+
+  return (
+    <li class={isOwn ? 'bubble own' : 'bubble'}>
+      <p dir="auto">
+        {!isOwn && <bdi>{author}</bdi>}
+        <span>{text}</span>
+        {picture && <img src={picture} alt="A postcard of mountains" width="220" height="70" />}
+      </p>
+      <small data-via={error ? 'error' : via}>{error ?? via ?? 'sending…'}</small>
+    </li>
+  )
+}
