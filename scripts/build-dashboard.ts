@@ -13,6 +13,7 @@ import {
 import { basename, join, parse } from 'node:path'
 import { build, type Plugin } from 'esbuild'
 import type { Plugin as ClientPlugin } from 'rolldown'
+import { bundlePlaygroundDevice } from './build-playground.ts'
 import { browserBundle } from './bundle.ts'
 import { bundlePageClient } from './client-bundle.ts'
 import { dist, root } from './paths.ts'
@@ -61,6 +62,7 @@ export async function dashboardFiles(
     write: false,
   })
   return new Map([
+    ['playground-device.js', await bundlePlaygroundDevice(plugins)],
     ...pages.map((name) => [name, readFileSync(join(source, name))] as const),
     ...outputFiles.map(({ path, contents }) => [basename(path), contents] as const),
     ...(await bundlePageClient(plugins)).map(

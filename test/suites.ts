@@ -96,7 +96,7 @@ const INTEGRATION = [
   'core/identity/storage.browser',
   'core/page/page-size.browser',
   'core/webrtc/{relay,turn}.browser',
-  'dashboard/dashboard.browser',
+  'dashboard/playground.browser',
   'documents/documents.browser',
   'media/calls.browser',
   'project/readme.browser',

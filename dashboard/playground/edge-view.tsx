@@ -2,6 +2,7 @@
 // Everything here is what the clients report, and not what the switches ask for.
 
 import { latency, plural } from '../format.ts'
+import { Pill } from '../ui/pill.tsx'
 import type { User } from './device/user.ts'
 import type { Stage, TappedFrame } from './stage.ts'
 
@@ -35,7 +36,7 @@ export function EdgeView({ stage, isTapped }: StageProps & { isTapped: boolean }
           <img src="icon.svg" alt="" width="26" height="26" />
           <h3>Your edge</h3>
           {isCutOff ? (
-            <span class="pill" data-tone="bad">Unreachable</span>
+            <Pill tone="bad">Unreachable</Pill>
           ) : (
             <small>{isTapped ? 'Live socket frames' : 'The only server'}</small>
           )}

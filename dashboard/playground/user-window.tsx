@@ -1,6 +1,7 @@
 // What one user sees: the notes, the chat, and the other user's caret and pointer.
 
-import { useEffect, useLayoutEffect, useRef } from 'hono/jsx/dom'
+import { useLayoutEffect, useRef } from 'hono/jsx/dom'
+import { type Label, Pill } from '../ui/pill.tsx'
 import type { Run } from './device/notes.ts'
 import type { ChatMessage, User } from './device/user.ts'
 
@@ -14,7 +15,7 @@ interface WindowProps {
 const SAVED = { edge: 'Saved at the edge', device: 'Saved on this device', memory: 'Saving…' }
 
 export function UserWindow({ name, friendName, user }: WindowProps) {
-  const { tone, label } = describeConnection(user)
+  const { tone, text } = describeConnection(user)
   const pointer = user?.friend?.presence.pointer
 
   const point = ({ currentTarget, x, y }: PointerEvent) => {
@@ -33,7 +34,7 @@ export function UserWindow({ name, friendName, user }: WindowProps) {
       <header>
         <span class="avatar" aria-hidden="true">{name[0]}</span>
         <h3>{name}</h3>
-        <span class="pill" data-tone={tone}>{label}</span>
+        <Pill tone={tone}>{text}</Pill>
       </header>
       {user && <Editor user={user} friendName={friendName} />}
       {user && <Chat user={user} />}
@@ -49,17 +50,17 @@ export function UserWindow({ name, friendName, user }: WindowProps) {
   )
 }
 
-function describeConnection(user: User | undefined) {
+function describeConnection(user: User | undefined): Label {
   if (user === undefined) {
-    return { tone: 'quiet', label: 'Not connected' }
+    return { tone: 'quiet', text: 'Not connected' }
   }
   if (user.room.state === 'connected') {
-    return { tone: 'good', label: 'Online' }
+    return { tone: 'good', text: 'Online' }
   }
 
   return user.friend?.via === 'direct'
-    ? { tone: 'relay', label: 'Direct only' }
-    : { tone: 'bad', label: 'Offline' }
+    ? { tone: 'warning', text: 'Direct only' }
+    : { tone: 'bad', text: 'Offline' }
 }
 
 /** A text area cannot colour its text, so a copy behind it shows the authors and the caret. */
@@ -69,7 +70,7 @@ function Editor({ user, friendName }: { user: User; friendName: string }) {
   const caret = user.friend && notes.findCaret(friendName)
 
   const field = useRef<HTMLTextAreaElement>(null)
-  useEffect(() => notes.bind(field.current as HTMLTextAreaElement), [notes])
+  useLayoutEffect(() => notes.bind(field.current as HTMLTextAreaElement), [notes])
   const shareCaret = () => notes.moveCaret(field.current?.selectionEnd ?? 0)
 
   return (

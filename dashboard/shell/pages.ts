@@ -18,7 +18,7 @@ export const PAGES: Readonly<Record<PageName, PageEntry>> = {
   try: {
     title: 'Playground',
     style: 'playground.css',
-    load: () => import('../doctor/page.ts'),
+    load: () => import('../playground/page.tsx'),
   },
   network: {
     title: 'Network',

@@ -31,7 +31,7 @@ export class PlaygroundPage {
 
   /** Clicks a switch, and resolves to the page's account of what happened. */
   async flip(title: string): Promise<string> {
-    await this.control(title).click()
+    await this.control(title).locator('i').click()
     await this.page.evaluate(() => new Promise(requestAnimationFrame))
     return this.finishStory()
   }

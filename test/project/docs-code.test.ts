@@ -59,7 +59,11 @@ const pages = [
 
 /** Returns the code blocks of a page, each named after the page and its starting line. */
 function codeOf(page: string): [name: string, code: string][] {
-  const text = readFileSync(join(root, page), 'utf8')
+  // The script that an edge serves has the same exports as the package.
+  const text = readFileSync(join(root, page), 'utf8').replaceAll(
+    'http://localhost:8787/waypost.js',
+    'waypost',
+  )
   return [...text.matchAll(/^```(?:jsx?|tsx?)\n([\s\S]*?)^```$/gm)].map(
     ({ 1: code = '', index }) => {
       const line = text.slice(0, index).split('\n').length

@@ -70,7 +70,7 @@ it(
       )
       const dashboard = await newPage()
       await dashboard.goto(`${url}edge/`)
-      await dashboard.locator('#room-pill', { hasText: 'Joined' }).waitFor()
+      await dashboard.locator('.playground[data-phase=ready]').waitFor()
       // A page without a bundler loads the client from the edge. The code is a string, because
       // vitest would rewrite the import.
       const joined = `import('/edge/waypost.js').then(async ({ connect }) => {

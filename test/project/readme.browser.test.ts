@@ -1,5 +1,5 @@
-// Runs examples from the README and the guides in real browsers. Only the address of the edge is
-// changed.
+// Runs examples from the guides in real browsers. Only the address of the edge is changed. The
+// README's sample is run by test/dashboard/playground.browser.test.ts.
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -68,15 +68,6 @@ async function run(page: Page, code: string): Promise<string[]> {
 
 const logs = (lines: string[], line: string) =>
   expect.poll(() => lines, { timeout: 20_000 }).toContain(line)
-
-it("the README's chat example lets two pages exchange messages", async () => {
-  const first = await run(await openPage(), example('README.md', 'A chat'))
-  await logs(first, 'the end')
-  const second = await run(await openPage(), example('README.md', 'A chat'))
-  await logs(second, 'the end')
-  await logs(first, 'Ada is here')
-  await logs(first, 'Ada says Hello, everyone')
-})
 
 it.each([
   ['peerjs', 'Replace connections with a room', 'Hello', 'Welcome'],

@@ -1,0 +1,72 @@
+// The first page: two users side by side, the edge between them, and switches that break things.
+
+import { useLayoutEffect, useState } from 'hono/jsx/dom'
+import { checkHealth } from '../edge/health.ts'
+import type { PageProps } from '../router.ts'
+import { Explanation, Switches } from './controls.tsx'
+import { EdgeView } from './edge-view.tsx'
+import { WIRETAP } from './experiments.ts'
+import { Playground } from './playground.ts'
+import { UserWindow } from './user-window.tsx'
+
+/** Round-trip times change without an event, so the page also renders at this interval. */
+const REFRESH_MS = 1_000
+
+export function Page({ isVisible }: PageProps) {
+  const playground = usePlayground(isVisible)
+  const { state } = playground
+  const stage = state.phase === 'ready' ? state.stage : undefined
+
+  // Ada notices a real outage long before the header's next poll would.
+  useLayoutEffect(checkHealth, [stage?.ada.room.state === 'reconnecting'])
+
+  return (
+    <div class="playground" data-phase={state.phase}>
+      <div class="introduction">
+        <h2>Ada and Bob are planning a hike. Try to stop them.</h2>
+        <p>They are two real clients, and the switches really cut their connections.</p>
+      </div>
+      <div class="stage">
+        <UserWindow name="Ada" friendName="Bob" user={stage?.ada} />
+        <EdgeView stage={stage} isTapped={playground.switchedOn.has(WIRETAP)} />
+        <UserWindow name="Bob" friendName="Ada" user={stage?.bob} />
+        {state.phase === 'stopped' && (
+          <div class="stopped" role="alert">
+            <p>{state.reason}</p>
+            <button type="button" class="primary" onClick={() => playground.start()}>
+              Start again
+            </button>
+          </div>
+        )}
+      </div>
+      <Switches playground={playground} />
+      <Explanation playground={playground} />
+    </div>
+  )
+}
+
+/** Starts the playground, and renders its changes at most once per animation frame. */
+function usePlayground(isVisible: boolean): Playground {
+  const [, setRenderedAt] = useState(0)
+  const [playground] = useState(() => {
+    let request = 0
+
+    return new Playground(() => {
+      cancelAnimationFrame(request)
+      request = requestAnimationFrame(setRenderedAt)
+    })
+  })
+
+  useLayoutEffect(() => {
+    void playground.start()
+    return () => playground.stop('The playground was closed.')
+  }, [playground])
+
+  useLayoutEffect(() => {
+    const refresh = () => setRenderedAt(performance.now())
+    const timer = isVisible ? setInterval(refresh, REFRESH_MS) : undefined
+    return () => clearInterval(timer)
+  }, [isVisible])
+
+  return playground
+}
