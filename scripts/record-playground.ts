@@ -14,7 +14,12 @@ const TARGET = join(root, 'docs', 'images', 'playground.gif')
 const VIEWPORT = { width: 1_280, height: 860 }
 const FRAME_MS = 100
 const READING_MS = 2_200
-const CLICKS = ['Cut off the edge', 'Take Bob offline', 'Take Bob offline', 'See what the edge sees']
+const CLICKS = [
+  'Cut off the edge',
+  'Take Bob offline',
+  'Take Bob offline',
+  'See what the edge sees',
+]
 
 interface Frame {
   readonly picture: Buffer
@@ -86,7 +91,12 @@ await sleep(READING_MS)
 const frames = await record(page, () => perform(playground))
 const pictures = frames.map(({ picture }) => picture)
 const { size } = await sharp(pictures, { join: { animated: true }, limitInputPixels: false })
-  .gif({ delay: frames.map(({ durationMs }) => durationMs), dither: 0, effort: 4, interFrameMaxError: 4 })
+  .gif({
+    delay: frames.map(({ durationMs }) => durationMs),
+    dither: 0,
+    effort: 4,
+    interFrameMaxError: 4,
+  })
   .toFile(TARGET)
 
 console.log(`Saved ${frames.length} frames to ${TARGET} (${Math.round(size / 1_000)} kB)`)

@@ -46,9 +46,15 @@ export function Explanation({ playground }: Props) {
         <ol class="steps">
           {state.phase === 'starting' && <li data-state="running">Starting two clients</li>}
           {story?.steps.map(({ text, state }) => (
-            <li key={text} data-state={state}>{text}</li>
+            <li key={text} data-state={state}>
+              {text}
+            </li>
           ))}
-          {story?.suggestion && <li key="next" data-state="next">{story.suggestion}</li>}
+          {story?.suggestion && (
+            <li key="next" data-state="next">
+              {story.suggestion}
+            </li>
+          )}
         </ol>
       </div>
       <pre key={experiment.title}>

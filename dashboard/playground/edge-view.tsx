@@ -55,7 +55,12 @@ function Services({ stage }: StageProps) {
 
   const services = [
     { name: 'Room', purpose: 'Connects people who are online', count: peers, noun: 'peer' },
-    { name: 'Mailboxes', purpose: 'Keep messages for offline people', count: waiting, noun: 'message' },
+    {
+      name: 'Mailboxes',
+      purpose: 'Keep messages for offline people',
+      count: waiting,
+      noun: 'message',
+    },
     { name: 'DHT', purpose: 'Finds public files by their hash', count: files, noun: 'file' },
   ]
 
@@ -124,18 +129,27 @@ function Topology({ stage }: StageProps) {
 
       <g class="path-label">
         <rect x="100" y="58" width="140" height="28" rx="14" />
-        <text x="170" y="72">{label}</text>
+        <text x="170" y="72">
+          {label}
+        </text>
       </g>
-      {[{ name: 'Ada', ...ADA }, { name: 'Bob', ...BOB }].map(({ name, x, y }) => (
+      {[
+        { name: 'Ada', ...ADA },
+        { name: 'Bob', ...BOB },
+      ].map(({ name, x, y }) => (
         <g key={name} data-user={name}>
           <circle cx={x} cy={y} r="22" />
-          <text x={x} y={y}>{name}</text>
+          <text x={x} y={y}>
+            {name}
+          </text>
         </g>
       ))}
       {guests.map(({ key, name, x, y }) => (
         <g key={key} class="guest">
           <circle cx={x} cy={y} r="9" />
-          <text x={x} y={y + 21}>{name}</text>
+          <text x={x} y={y + 21}>
+            {name}
+          </text>
         </g>
       ))}
     </svg>
@@ -152,5 +166,8 @@ function describePath(stage: Stage | undefined) {
 
   const name = via === 'direct' ? 'Direct' : 'Relayed'
   const roundTripMs = stage?.ada.roundTripMs
-  return { path: via, label: roundTripMs === undefined ? name : `${name} · ${latency(roundTripMs)}` }
+  return {
+    path: via,
+    label: roundTripMs === undefined ? name : `${name} · ${latency(roundTripMs)}`,
+  }
 }

@@ -32,7 +32,9 @@ export function UserWindow({ name, friendName, user }: WindowProps) {
       onPointerLeave={() => user?.point(null)}
     >
       <header>
-        <span class="avatar" aria-hidden="true">{name[0]}</span>
+        <span class="avatar" aria-hidden="true">
+          {name[0]}
+        </span>
         <h3>{name}</h3>
         <Pill tone={tone}>{text}</Pill>
       </header>
@@ -142,7 +144,9 @@ function Chat({ user }: { user: User }) {
           autocomplete="off"
           enterkeyhint="send"
         />
-        <button type="submit" aria-label={`Send as ${user.name}`}>↑</button>
+        <button type="submit" aria-label={`Send as ${user.name}`}>
+          ↑
+        </button>
       </form>
     </div>
   )
