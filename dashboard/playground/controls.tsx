@@ -1,6 +1,7 @@
 // The switches, and the panel that explains the one that was used last.
 
-import { EXPERIMENTS } from './experiments.ts'
+import { useLayoutEffect, useRef } from 'hono/jsx/dom'
+import { EXPERIMENTS, WELCOME } from './experiments.ts'
 import type { Playground } from './playground.ts'
 
 interface Props {
@@ -39,9 +40,17 @@ export function Switches({ playground }: Props) {
 export function Explanation({ playground }: Props) {
   const { experiment, story, state } = playground
 
+  // On a phone, the account of what a click did would otherwise be below the screen.
+  const account = useRef<HTMLDivElement>(null)
+  useLayoutEffect(() => {
+    if (experiment !== WELCOME) {
+      account.current?.scrollIntoView({ block: 'nearest' })
+    }
+  }, [story])
+
   return (
     <section class="explanation" aria-label="What happened">
-      <div aria-live="polite">
+      <div ref={account} aria-live="polite">
         <h3>{experiment.explanation}</h3>
         <ol class="steps">
           {state.phase === 'starting' && <li data-state="running">Starting two clients</li>}
@@ -67,6 +76,10 @@ export function Explanation({ playground }: Props) {
 function highlight(code: string) {
   return [...code.matchAll(TOKEN)].map((token) => {
     const kind = ['string', 'comment', 'keyword'].find((name) => token.groups?.[name])
-    return <span data-token={kind}>{token[0]}</span>
+    return (
+      <span key={token.index} data-token={kind}>
+        {token[0]}
+      </span>
+    )
   })
 }

@@ -81,6 +81,7 @@ function Frames({ frames }: { frames: readonly TappedFrame[] }) {
   const newestFirst = frames.slice(-FRAMES_SHOWN).reverse()
 
   return (
+    // biome-ignore lint/a11y/noNoninteractiveTabindex: a keyboard must be able to scroll it
     <ol class="frames" tabIndex={0} aria-label="Frames, newest first">
       {newestFirst.map(({ key, user, direction, url, bytes }) => (
         <li key={key} data-user={user}>
@@ -123,8 +124,8 @@ function Topology({ stage }: StageProps) {
           </g>
         ))}
       </g>
-      <path data-wire={toEdge(stage?.ada)} d={`M${ADA.x} ${ADA.y} C40 10 140 50 140 0`} />
-      <path data-wire={toEdge(stage?.bob)} d={`M200 0 C200 50 300 10 ${BOB.x} ${BOB.y}`} />
+      <path data-wire={toEdge(stage?.ada)} d={`M${ADA.x} ${ADA.y} C30 20 85 40 85 0`} />
+      <path data-wire={toEdge(stage?.bob)} d={`M255 0 C255 40 310 20 ${BOB.x} ${BOB.y}`} />
       <path data-wire={path === 'direct' ? 'direct' : 'cut'} d={`M${ADA.x} ${ADA.y} H${BOB.x}`} />
 
       <g class="path-label">

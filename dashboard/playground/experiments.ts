@@ -48,6 +48,7 @@ await room.channel('chat').send('Hello from the console')`,
       bob.notes.moveToOwnLine()
       await story.deliver(ada, bob, 'Hi Bob! Ready for Saturday?')
       await story.deliver(bob, ada, 'Almost. Let’s finish the list.')
+      await story.deliver(ada, bob, 'I’m in the document now.')
       return 'Ada and Bob met in a room at your edge, and said hello.'
     })
     await connectDirectly(stage, story)
@@ -183,7 +184,7 @@ export const WIRETAP: Experiment = {
   title: 'See what the edge sees',
   topic: 'Encryption',
   explanation:
-    'The edge sees who talks to whom and how much, but only Ada and Bob have the keys to what they write.',
+    'The edge sees who talks to whom and how much, but it has no keys to read what they write.',
   code: () => `// There is nothing to turn on. All of this is encrypted end to end.
 await chat.send('a secret cake')
 await mail.send('a secret cake', { to: bobId })
@@ -194,7 +195,8 @@ notes.doc.getText('notes').insert(0, 'a secret cake')`,
     const earlier = new Set(frames)
 
     await story.step('Typing a secret, and saving it at the edge', async () => {
-      await story.type(ada, secret)
+      // No frame could contain the words if they were sent letter by letter.
+      await story.type(ada, secret, { isPasted: true })
       await story.until(() => ada.notes.shared.saved === 'edge')
       return `Ada typed “${secret}”, and the edge saved it.`
     })
@@ -214,7 +216,7 @@ const PUBLISH_FILE: Experiment = {
   title: 'Publish a file to the DHT',
   topic: 'Public files',
   explanation:
-    'The DHT (distributed hash table) holds public files, which anyone can fetch and verify if they know the hash.',
+    'The DHT (distributed hash table) holds public files such as avatars, which anyone can fetch and verify by their hash.',
   code: () => `const dht = await openDht(waypost)
 const hash = await dht.put(postcard)
 

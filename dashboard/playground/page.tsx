@@ -23,7 +23,9 @@ export function Page({ isVisible }: PageProps) {
   return (
     <div class="playground" data-phase={state.phase}>
       <div class="introduction">
-        <h2>Ada and Bob are planning a hike. Try to stop them.</h2>
+        <h2>
+          Ada and Bob are planning a hike. <span>Try to stop them.</span>
+        </h2>
         <p>They are two real clients, and the switches really cut their connections.</p>
       </div>
       <div class="stage">

@@ -64,13 +64,13 @@ export class Story {
   }
 
   /** Adds an item to the user's line in the notes. Doing it again does not make the notes grow. */
-  async type({ notes }: User, item: string): Promise<void> {
+  async type({ notes }: User, item: string, { isPasted = false } = {}): Promise<void> {
     const text = `, ${item}`
     notes.remove(text)
     notes.moveToOwnLine()
 
-    for (const letter of text) {
-      notes.insertAtCaret(letter)
+    for (const input of isPasted ? [text] : text) {
+      notes.insertAtCaret(input)
       // An interrupted story finishes its word at once.
       if (!this.signal.aborted) {
         await sleep(KEYSTROKE_MS)

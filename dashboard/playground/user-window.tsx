@@ -27,6 +27,7 @@ export function UserWindow({ name, friendName, user }: WindowProps) {
     <section
       class="user"
       data-user={name}
+      data-connection={tone}
       aria-label={`${name}’s window`}
       onPointerMove={point}
       onPointerLeave={() => user?.point(null)}
@@ -128,6 +129,10 @@ function Chat({ user }: { user: User }) {
 
   return (
     <div class="conversation">
+      <p class="caption">
+        <b>Chat</b>
+      </p>
+      {/* biome-ignore lint/a11y/noNoninteractiveTabindex: a keyboard must be able to scroll it */}
       <div ref={log} role="log" tabIndex={0} aria-label={`${user.name}’s chat`}>
         <ol>
           {user.messages.map((message) => (

@@ -13,10 +13,7 @@ export class PlaygroundPage {
     this.page = page
     page.on('pageerror', (error) => this.errors.push(error.message))
     page.on('console', (message) => {
-      if (
-        message.type() === 'error' &&
-        !/ERR_CONNECTION|WebSocket connection/.test(message.text())
-      ) {
+      if (message.type() === 'error' && !/net::ERR_|WebSocket connection/.test(message.text())) {
         this.errors.push(`${message.text()} ${message.location().url}`)
       }
     })

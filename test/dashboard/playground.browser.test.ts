@@ -178,6 +178,17 @@ describe('the playground on a local edge', () => {
     expect(await seriousFindings(page)).toEqual([])
     expect(await page.evaluate(() => document.documentElement.scrollWidth)).toBe(360)
   })
+
+  it('goes on when the edge really dies', async () => {
+    await edge.kill()
+    await page.locator('#edge-pill').getByText('Edge unreachable').waitFor()
+
+    await tab.append('Bob', ' killed')
+    await expect.poll(() => tab.notes('Ada').inputValue()).toContain('killed')
+
+    await edge.up()
+    await page.locator('#edge-pill').getByText('Edge up').waitFor()
+  })
 })
 
 describe('the playground on a deployed edge', () => {

@@ -11,7 +11,7 @@ export interface Run {
 
 /** Returning visitors have this text already, so rename the document if you change it. */
 const INITIAL_TEXT = `Saturday’s hike
-Meet at the old signpost at nine.
+Meet at the old signpost.
 Ada brings: a map
 Bob brings: coffee`
 
