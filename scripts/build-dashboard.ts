@@ -17,6 +17,7 @@ import {
   DASHBOARD_HEADERS,
   storedName,
 } from '../protocol/core/edge/dashboard-assets.ts'
+import { bundlePlaygroundDevice } from './build-playground.ts'
 import { browserBundle } from './bundle.ts'
 import { bundlePageClient } from './client-bundle.ts'
 import { dist, root } from './paths.ts'
@@ -50,6 +51,7 @@ export async function dashboardFiles(
     write: false,
   })
   return new Map([
+    ['playground-device.js', await bundlePlaygroundDevice(plugins)],
     ...pages.map((name) => [name, readFileSync(join(source, name))] as const),
     ...outputFiles.map(({ path, contents }) => [basename(path), contents] as const),
     ...(await bundlePageClient(plugins)).map(

@@ -40,10 +40,15 @@ export async function controlsOf(page: Page): Promise<Control[]> {
 export function faintTexts(page: Page, contrastMin: number): Promise<string[]> {
   return page.evaluate((contrastMin) => {
     type Rgba = readonly [red: number, green: number, blue: number, alpha: number]
+    // Painting a pixel converts a colour of any notation, such as a mix in Oklab, to sRGB.
+    const pixel = new OffscreenCanvas(1, 1).getContext('2d', { willReadFrequently: true })!
     const parse = (color: string): Rgba => {
-      const found = /^rgba?\((\d+), (\d+), (\d+)(?:, ([\d.]+))?\)$/.exec(color)
-      if (found === null) throw new Error(`cannot read the colour ${color}`)
-      return [Number(found[1]), Number(found[2]), Number(found[3]), Number(found[4] ?? 1)]
+      pixel.reset()
+      pixel.fillStyle = color
+      pixel.fillRect(0, 0, 1, 1)
+
+      const [red = 0, green = 0, blue = 0, alpha = 0] = pixel.getImageData(0, 0, 1, 1).data
+      return [red, green, blue, alpha / 255]
     }
     const luminance = (color: Rgba) => {
       const [red = 0, green = 0, blue = 0] = color.slice(0, 3).map((channel) => {
