@@ -250,6 +250,7 @@ it("runs an application's own Worker, with a data folder behind a symbolic link 
   await using edge = await serve([join(app.folder, 'site'), '--data', 'data'], {}, own)
   expect(await (await fetch(`${edge.origin}/api/room`)).json()).toEqual({ name: 'visitors-all' })
   expect(await (await fetch(edge.origin)).text()).toBe('<h1>Hello</h1>')
+  expect(await (await fetch(`${edge.url}/`)).text()).toContain('<title>Waypost</title>')
   await openRoom(edge.url, [{}, {}])
 })
 
