@@ -150,10 +150,6 @@ await mail.send('The bus leaves at 8:15.', { to: bobId })`,
     stage.setOutage('bob')
 
     await story.step('Writing to Bob', async () => {
-      if (!isSecureContext) {
-        throw new Error('mailboxes need a page on HTTPS or localhost')
-      }
-
       await story.until(() => ada.friend === undefined)
       await story.send(ada, 'The bus leaves at 8:15.')
       return 'Ada’s message is waiting in Bob’s mailbox.'

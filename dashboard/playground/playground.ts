@@ -1,5 +1,6 @@
 // The state of the page: whether it has started, which switches are on, and the current story.
 
+import { describePeers } from '../monitoring/known-peers.ts'
 import { ADD_PEERS, EXPERIMENTS, type Experiment, type Script, WELCOME } from './experiments.ts'
 import { Stage } from './stage.ts'
 import { Story } from './story.ts'
@@ -24,6 +25,11 @@ export class Playground {
   }
 
   async start(): Promise<void> {
+    if (!isSecureContext) {
+      this.stop('Open this page over HTTPS or on localhost. Mail and documents need a secure page.')
+      return
+    }
+
     this.#running = new AbortController()
     const { signal } = this.#running
     this.state = { phase: 'starting' }
@@ -35,7 +41,8 @@ export class Playground {
       const stage = await Stage.open(signal, this.#onChange)
       signal.throwIfAborted()
 
-      for (const { name, room } of [stage.ada, stage.bob]) {
+      for (const { name, room, waypost } of [stage.ada, stage.bob]) {
+        describePeers({ [waypost.id]: { name } })
         room.on('state', (state, error) => {
           if (state === 'closed' && error !== undefined && !signal.aborted) {
             this.stop(`${name} was disconnected: ${error.message}`)

@@ -1,6 +1,7 @@
 // The playground's devices, the users on them, and the state of the network between them.
 
 import { orAborted } from '../../protocol/core/base/promises.ts'
+import { describePeers } from '../monitoring/known-peers.ts'
 import type { Device } from './device/main.ts'
 import type { Frame } from './device/network.ts'
 import type { User } from './device/user.ts'
@@ -72,7 +73,8 @@ export class Stage {
     const device = await this.#addDevice('guests', signal)
 
     for (const name of GUESTS) {
-      await orAborted(device.joinAsGuest(name, this.visit), signal)
+      const id = await orAborted(device.joinAsGuest(name, this.visit), signal)
+      describePeers({ [id]: { name } })
     }
   }
 

@@ -65,8 +65,7 @@ export class User {
     const { name, visit, onChange } = options
     const waypost = await connect(visit.edge, {
       ...ON_ONE_COMPUTER,
-      // Plain HTTP has no persistent identities. Everything but mail works without one.
-      ...(isSecureContext && { identity: `waypost-playground-${name.toLowerCase()}` }),
+      identity: `waypost-playground-${name.toLowerCase()}`,
     })
 
     const [room, shared] = await Promise.all([
@@ -201,13 +200,14 @@ export class User {
   }
 }
 
-/** Adds a client to the room. It stores nothing, and leaves when its device is removed. */
-export async function joinAsGuest(name: string, visit: Visit): Promise<void> {
+/** Adds a client that stores nothing to the room, and resolves to its id. */
+export async function joinAsGuest(name: string, visit: Visit): Promise<string> {
   const waypost = await connect(visit.edge, ON_ONE_COMPUTER)
   const room = await waypost.join(visit.room, { presence: { name } })
 
   // Without a listener, the chat's messages would queue up.
   room.channel('chat').on('message', () => {})
+  return waypost.id
 }
 
 function displayName({ presence: { name } }: Peer<Presence>): string {
