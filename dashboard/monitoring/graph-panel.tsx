@@ -73,7 +73,7 @@ export function GraphPanel(props: GraphPanelProps) {
             onSelect={setSelected}
             onHover={(peer) => view?.hover(peer)}
           />
-          <PeerDetails network={props.network} topology={topology} selected={selected} />
+          <PeerDetails {...props} topology={topology} selected={selected} />
         </div>
       </div>
       <Legends peers={topology.peers} onEmphasize={(group) => view?.emphasizeGroup(group)} />

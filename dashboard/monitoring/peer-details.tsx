@@ -30,11 +30,12 @@ const HINT = 'Select a peer in the graph or in the list to see its details.'
 
 interface PeerDetailsProps {
   readonly network: string
+  readonly isActive: boolean
   readonly topology: Topology
   readonly selected: string | undefined
 }
 
-export function PeerDetails({ network, topology, selected }: PeerDetailsProps) {
+export function PeerDetails({ network, isActive, topology, selected }: PeerDetailsProps) {
   const peer = topology.peers.find(({ id }) => id === selected)
 
   return (
@@ -47,7 +48,7 @@ export function PeerDetails({ network, topology, selected }: PeerDetailsProps) {
       ) : (
         <Note>{selected ? 'This peer has left.' : HINT}</Note>
       )}
-      {selected && <BanStatus key={selected} network={network} id={selected} />}
+      {selected && <BanStatus key={selected} network={network} id={selected} isActive={isActive} />}
       {peer && <Links topology={topology} peer={peer} />}
     </section>
   )
@@ -106,9 +107,9 @@ function Links(props: PeerProps) {
   )
 }
 
-function BanStatus({ network, id }: { network: string; id: string }) {
+function BanStatus({ network, id, isActive }: { network: string; id: string; isActive: boolean }) {
   const path = `network/peer/${encodeURIComponent(id)}`
-  const { value, failure, reload } = useResource<PeerInfo>(path, { network })
+  const { value, failure, reload } = useResource<PeerInfo>(path, { network, isActive })
   const isAdmin = useStore(adminToken) !== undefined
 
   // A peer that has just left is unknown to the edge, but can still be banned.

@@ -7,7 +7,7 @@ import { edgeHealth } from '../edge/health.ts'
 import { type PageName, parseRoute } from '../router.ts'
 import { announce } from '../ui/announce.ts'
 import { useStore } from '../ui/store.ts'
-import { Header, type Navigation } from './header.tsx'
+import { Header, type Navigation, Resources } from './header.tsx'
 import { LazyPage } from './lazy-page.tsx'
 import { PAGES } from './pages.ts'
 
@@ -45,7 +45,10 @@ export function App() {
           ),
         )}
       </main>
-      <footer>{access && <p id="access">{ACCESS_NOTICES[access]}</p>}</footer>
+      <footer class="bottom">
+        <Resources />
+        {access && <p id="access">{ACCESS_NOTICES[access]}</p>}
+      </footer>
     </div>
   )
 }

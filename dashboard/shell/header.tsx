@@ -37,15 +37,22 @@ export function Header({ current, visited }: Navigation) {
           </a>
         ))}
       </nav>
-      <nav class="resources" aria-label="Resources">
-        {IS_CHECKOUT && <a href="examples/">Examples</a>}
-        {IS_CHECKOUT && <a href="docs/">Docs</a>}
-        <a href="api.html">HTTP API</a>
-      </nav>
+      <Resources />
       <a class="pill" id="edge-pill" href="health" data-tone={tone}>
         {text}
       </a>
     </header>
+  )
+}
+
+/** These links are in the header, or in the footer on a phone. */
+export function Resources() {
+  return (
+    <nav class="resources" aria-label="Resources">
+      {IS_CHECKOUT && <a href="examples/">Examples</a>}
+      {IS_CHECKOUT && <a href="docs/">Docs</a>}
+      <a href="api.html">HTTP API</a>
+    </nav>
   )
 }
 

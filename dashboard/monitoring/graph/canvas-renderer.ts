@@ -21,7 +21,7 @@ export function readPalette(element: Element) {
     relay: resolveColor('link-relay'),
     hull: resolveColor('accent-text', 0.04),
     hullLine: resolveColor('accent-text', 0.25),
-    halo: resolveColor('accent-text', 0.3),
+    halo: resolveColor('halo', 0.55),
     font: `12px ${style.fontFamily}`,
     group: (name: string) => groups.get(name) ?? unknown,
   }

@@ -25,6 +25,8 @@ const SCALE_MIN = 0.05
 const SCALE_MAX = 8
 const FIT_MARGIN = 52
 const FIT_SCALE_MAX = 1.6
+/** If the canvas changes its shape by more, as when a phone is turned, the layout is redone. */
+const ASPECT_CHANGE_MAX = 0.25
 const HIT_PIXELS = 12
 const KEY_STEP = 60
 const KEY_ZOOM = 1.3
@@ -49,6 +51,8 @@ export class GraphView {
   #hovered: string | undefined
   #group: string | undefined
   #tasks = 0
+  /** The aspect ratio of the canvas when the layout was last computed. */
+  #stretch = 1
   #frame: number | undefined
   #hullsAtMs = 0
   /** The view fits the whole graph until the visitor pans or zooms. */
@@ -101,14 +105,23 @@ export class GraphView {
       return
     }
 
+    this.#layOut(topology)
+  }
+
+  get #aspectRatio(): number {
+    return this.#canvas.clientWidth / this.#canvas.clientHeight || this.#stretch
+  }
+
+  #layOut({ peers, rooms, links }: Topology): void {
     this.#tasks++
-    const { peers, rooms, links } = topology
+    this.#stretch = this.#aspectRatio
+
     const task: LayoutTask = {
       ids: peers.map(({ id }) => id),
       rooms: peers.map((peer) => peer.rooms),
       roomIds: rooms.map(({ name }) => name),
       links: Uint32Array.from(links.flatMap(({ a, b }) => [a, b])),
-      stretch: Math.max(1, this.#canvas.clientWidth / this.#canvas.clientHeight || 1),
+      stretch: this.#stretch,
       skipAnimation: this.#reducedMotion.matches,
     }
     this.#worker.postMessage(task)
@@ -203,6 +216,11 @@ export class GraphView {
     }
     // Resizing clears the canvas, so draw immediately to avoid a blank frame.
     this.#draw()
+
+    const change = Math.abs(this.#aspectRatio / this.#stretch - 1)
+    if (this.#topology !== undefined && change > ASPECT_CHANGE_MAX) {
+      this.#layOut(this.#topology)
+    }
   }
 
   #drawSoon(): void {

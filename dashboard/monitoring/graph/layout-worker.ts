@@ -25,7 +25,7 @@ export interface LayoutTask {
   readonly roomIds: readonly string[]
   /** A flat list of pairs of peer indexes. */
   readonly links: Uint32Array
-  /** The factor by which the layout is widened, so that it fills a wide canvas. */
+  /** The factor by which the layout is widened or narrowed, so that it fills the canvas. */
   readonly stretch: number
   /** Skips the animation, and sends only the final positions. */
   readonly skipAnimation: boolean
