@@ -19,8 +19,7 @@ export interface Route {
 }
 
 /**
- * `#network` and `#network/name` are pages. Any other fragment is the name of a room in the
- * playground. A room that has the same name as a page is addressed as `#try/network`, for example.
+ * `#network` and `#network/name` are pages. Any other fragment opens the playground.
  */
 export function parseRoute(hash: string): Route {
   const [, name, rest] = /^#([a-z]+)(?:\/(.*))?$/s.exec(hash) ?? []
@@ -28,7 +27,7 @@ export function parseRoute(hash: string): Route {
   if (page !== undefined) {
     return { page, rest: decoded(rest ?? '') }
   }
-  return { page: 'try', rest: decoded(hash.slice(1)) }
+  return { page: 'try', rest: '' }
 }
 
 export const pageAddress = (page: PageName, rest: string): string =>

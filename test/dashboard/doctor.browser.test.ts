@@ -305,7 +305,7 @@ describe('doctor: accessibility', () => {
     const overflow = () => page.evaluate(() => document.documentElement.scrollWidth - innerWidth)
     expect(await overflow()).toBeLessThanOrEqual(0)
     await page.getByRole('link', { name: 'Try it' }).click()
-    await page.locator('#room-pill').waitFor()
+    await page.locator('.playground').waitFor()
     expect(await overflow()).toBeLessThanOrEqual(0)
     await page.getByRole('link', { name: 'Doctor', exact: true }).click()
     await page.locator('#findings').waitFor()

@@ -148,15 +148,6 @@ describe('network page', () => {
     expect(y + height).toBeLessThan(768)
   })
 
-  it("lists the dashboard's test room apart from the application's room of the same name", async () => {
-    await peerIn('default', 'lobby')
-    const tab = await open('#try/lobby')
-    await tab.shows('#room-pill', 'Joined')
-    expect(await tab.find('#people-count').textContent()).toBe('0')
-    await tab.find('nav a[href^="#network"]').click()
-    await tab.shows('.graph-summary', /^2 peers in 2 rooms/)
-  })
-
   it('rejects an invalid network name, and can then open another network', async () => {
     const tab = await open(`#network/${encodeURIComponent(MARKUP)}`)
     await tab.shows('.problem', 'A name must start with')
@@ -361,7 +352,7 @@ describe('dashboard: every page', () => {
     await tab.find('.peer-option').first().click()
     await tab.find('summary').getByText('Show as a table').click()
     await expectAccessible(tab, '#network')
-    for (const address of ['#admin', '#doctor', '#try/axe']) {
+    for (const address of ['#admin', '#doctor']) {
       await tab.page.goto(`${edge.url}/${address}`)
       await tab
         .find(`#page-${address.slice(1).split('/')[0]} h2`)

@@ -16,7 +16,7 @@ let edge: LocalEdge
 let browser: TestBrowser
 
 beforeAll(async () => {
-  edge = await startEdgeWithDashboard({ REPORT_EVERY_MS: 5_000 })
+  edge = await startEdgeWithDashboard({ REPORT_EVERY_MS: 5_000, NETWORK_VIEW: 'open' })
   browser = await TestBrowser.launch()
 })
 
@@ -148,6 +148,10 @@ describe('the playground on a local edge', () => {
 
     const health = await fetch(`${edge.url}/network/health`)
     expect(await health.json()).toMatchObject({ peers: 6 })
+
+    await page.getByRole('link', { name: 'Network' }).click()
+    await page.locator('.peer-options').getByText('Cleo').waitFor()
+    await page.getByRole('link', { name: 'Playground' }).click()
 
     await tab.flip('Add more peers')
     await expect.poll(() => page.locator('.topology .guest').count()).toBe(0)
