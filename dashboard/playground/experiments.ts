@@ -197,6 +197,10 @@ notes.doc.getText('notes').insert(0, 'a secret cake')`,
       return `Ada typed “${secret}”, and the edge saved it.`
     })
     await story.step('Searching the frames', async () => {
+      if (ada.waypost.status().transport !== 'websocket') {
+        throw new Error('your network blocks WebSockets, so the clients use HTTP requests instead')
+      }
+
       const recent = frames.filter((frame) => !earlier.has(frame))
       const leaks = recent.filter((frame) => new TextDecoder().decode(frame.bytes).includes(secret))
       return `${plural(recent.length, 'frame')} crossed the sockets, and ${leaks.length || 'none'} contained those words.`

@@ -104,23 +104,41 @@ export class Stage {
     const frame = document.createElement('iframe')
     frame.name = name
     frame.hidden = true
-    frame.srcdoc = '<script type="module" src="playground-device.js"></script>'
-    const loaded = new Promise((resolve) => frame.addEventListener('load', resolve))
-
-    document.body.append(frame)
     signal.addEventListener('abort', () => {
       this.#devices.delete(name)
       frame.remove()
     })
-    await orAborted(loaded, signal)
 
-    const { device } = frame.contentWindow as { device?: Device }
-    if (device === undefined) {
-      throw new Error('the script playground-device.js could not be loaded')
-    }
-
+    const device = await orAborted(startDevice(frame), signal)
     this.#devices.set(name, device)
     this.setOutage(this.outage)
     return device
   }
+}
+
+/**
+ * Adds a blank frame to the page, and runs the device's script in it. `srcdoc` would be shorter,
+ * but in such a frame Firefox ESR 153 does not count WebSockets as `connect-src 'self'`
+ * (2026-12-28).
+ */
+async function startDevice(frame: HTMLIFrameElement): Promise<Device> {
+  await new Promise((resolve) => {
+    frame.onload = resolve
+    document.body.append(frame)
+  })
+
+  const frameWindow = frame.contentWindow as Window & { device?: Device }
+  const script = frameWindow.document.createElement('script')
+  script.type = 'module'
+  script.src = new URL('playground-device.js', location.href).href
+  await new Promise((resolve) => {
+    script.onload = resolve
+    script.onerror = resolve
+    frameWindow.document.head.append(script)
+  })
+
+  if (frameWindow.device === undefined) {
+    throw new Error(`${script.src} could not be loaded`)
+  }
+  return frameWindow.device
 }
