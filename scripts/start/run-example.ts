@@ -10,9 +10,17 @@ import { dist } from '../paths.ts'
 
 const [name = ''] = process.argv.slice(2)
 
-// `waypost dev` stops by itself once this process is gone.
+let server: ReturnType<ExampleApp['dev']> | undefined
+
+/** The server must stop while it still has its folder and its pipes, or it leaves workerd behind. */
+async function stop(): Promise<void> {
+  const running = await server
+  await running?.stop()
+  process.exit(1)
+}
+
 for (const event of ['SIGINT', 'SIGTERM', 'SIGHUP', 'disconnect']) {
-  process.once(event, () => process.exit(1))
+  process.on(event, stop)
 }
 
 console.log('Building the package …')
@@ -26,7 +34,8 @@ console.log('Building the page …')
 await app.run('vite', 'build')
 
 console.log('Starting its server …')
-const { url } = await app.dev('dist')
+server = app.dev('dist')
+const { url } = await server
 process.send?.(url)
 
 // From here on only the server keeps this process alive, so our parent notices if it crashes.
