@@ -22,6 +22,7 @@ interface Part {
   readonly path: string
   readonly title: string
   readonly command: JobCommand
+  readonly hasServer?: boolean
   /** Patterns for the files that it is built from. */
   readonly sources: readonly string[]
 }
@@ -57,7 +58,7 @@ class Site {
   readonly #parts: readonly Part[]
   /** The jobs that are working, serving or have failed. */
   readonly #jobs = new Map<Part, Job>()
-  /** Jobs share the built package, and would compete for the processor. */
+  /** Examples with a server all build the package into dist/, so they take turns. */
   readonly #queue = new SerialQueue()
 
   constructor(folder: string) {
@@ -117,14 +118,15 @@ class Site {
     const version = sourceVersion(part)
     this.#jobs.set(part, job)
 
-    void this.#queue.run(async () => {
+    const prepare = async () => {
       await job.run(part.command)
 
       if (job.state.kind === 'built') {
         writeFileSync(marker, version)
         this.#jobs.delete(part)
       }
-    })
+    }
+    void (part.hasServer ? this.#queue.run(prepare) : prepare())
 
     return job
   }
@@ -160,12 +162,13 @@ function docsPart(folder: string): Part {
   }
 }
 
-function examplePart({ name, hasServer }: Example, folder: string): Part {
+function examplePart({ name, hasServer = false }: Example, folder: string): Part {
   const path = `/examples/${name}/`
 
   return {
     path,
     title: `the ${name} example`,
+    hasServer,
     command: hasServer
       ? { script: 'start/run-example.ts', args: [name] }
       : { script: 'start/build-example.ts', args: [name, join(folder, path)] },

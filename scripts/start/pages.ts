@@ -67,7 +67,7 @@ export function progressPage(title: string, job: Job): string {
     `Preparing ${title}`,
     html`<p>It is built on your first visit, and opens here as soon as it is ready.</p>
       <progress aria-label="Building"></progress>
-      <pre class="panel" id="progress">${job.output}${seconds} s</pre>
+      <pre class="panel" id="progress">${job.output}Working for ${seconds} s …</pre>
       <script type="module">${raw(FOLLOW_PROGRESS)}</script>`,
   )
 }

@@ -12,7 +12,9 @@ const [name = ''] = process.argv.slice(2)
 
 let server: ReturnType<ExampleApp['dev']> | undefined
 
-/** The server must stop while it still has its folder and its pipes, or it leaves workerd behind. */
+/**
+ * The server must stop while it still has its folder and its pipes, or it leaves workerd behind.
+ */
 async function stop(): Promise<void> {
   const running = await server
   await running?.stop()
