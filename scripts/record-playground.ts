@@ -1,17 +1,18 @@
 // `npm run record` records docs/images/playground.gif for the README. It uses the playground in
 // real time, and shows real round-trip times, so run it on an idle machine with the font Inter.
 
+import { spawn } from 'node:child_process'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Page } from 'playwright-core'
 import sharp from 'sharp'
-import { startEdgeWithDashboard } from '../test/dashboard/edge-with-dashboard.ts'
 import { PlaygroundPage } from '../test/dashboard/playground-page.ts'
 import { startChromium } from '../test/support/browser.ts'
+import { freePort } from '../test/support/local-edge.ts'
 import { root } from './paths.ts'
 
 const TARGET = join(root, 'docs', 'images', 'playground.gif')
-const VIEWPORT = { width: 1_280, height: 860 }
+const VIEWPORT = { width: 1_280, height: 880 }
 const FRAME_MS = 100
 const READING_MS = 2_200
 const CLICKS = [
@@ -78,12 +79,31 @@ async function record(page: Page, action: () => Promise<void>): Promise<Frame[]>
   return frames
 }
 
+/** Runs the script of `npm start`, and resolves to its address. */
+async function startEdge(cleanup: AsyncDisposableStack): Promise<string> {
+  const port = await freePort()
+  const child = spawn(process.execPath, ['scripts/start.ts', '--port', `${port}`], {
+    cwd: root,
+    stdio: ['ignore', 'pipe', 'inherit'],
+  })
+  cleanup.use(child)
+
+  return new Promise((resolve, reject) => {
+    child.on('exit', (code) => reject(new Error(`npm start ended with the code ${code}`)))
+    child.stdout.on('data', (output) => {
+      if (output.includes('Waypost is running')) {
+        resolve(`http://localhost:${port}`)
+      }
+    })
+  })
+}
+
 await using cleanup = new AsyncDisposableStack()
-const edge = cleanup.adopt(await startEdgeWithDashboard(), (started) => started.stop())
+const url = await startEdge(cleanup)
 const browser = cleanup.use(await startChromium())
 
 const page = await browser.newPage({ viewport: VIEWPORT })
-const playground = await new PlaygroundPage(page).open(`http://localhost:${edge.port}`)
+const playground = await new PlaygroundPage(page).open(url)
 await page.evaluate(preparePage)
 await playground.notes('Ada').hover({ position: { x: 300, y: 80 } })
 await sleep(READING_MS)

@@ -1,7 +1,6 @@
 // The switches, and the panel that explains the one that was used last.
 
-import { useLayoutEffect, useRef } from 'hono/jsx/dom'
-import { EXPERIMENTS, WELCOME } from './experiments.ts'
+import { EXPERIMENTS } from './experiments.ts'
 import type { Playground } from './playground.ts'
 
 interface Props {
@@ -40,17 +39,9 @@ export function Switches({ playground }: Props) {
 export function Explanation({ playground }: Props) {
   const { experiment, story, state } = playground
 
-  // On a phone, the account of what a click did would otherwise be below the screen.
-  const account = useRef<HTMLDivElement>(null)
-  useLayoutEffect(() => {
-    if (experiment !== WELCOME) {
-      account.current?.scrollIntoView({ block: 'nearest' })
-    }
-  }, [story])
-
   return (
     <section class="explanation" aria-label="What happened">
-      <div ref={account} aria-live="polite">
+      <div class="account" aria-live="polite">
         <h3>{experiment.explanation}</h3>
         <ol class="steps">
           {state.phase === 'starting' && <li data-state="running">Starting two clients</li>}

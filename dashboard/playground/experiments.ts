@@ -278,6 +278,10 @@ room.on('join', (peer) => show(peer.presence.name))`,
 export const EXPERIMENTS = [BLOCK_DIRECT, CUT_EDGE, TAKE_OFFLINE, WIRETAP, PUBLISH_FILE, ADD_PEERS]
 
 function isDirect({ ada, bob }: Stage): boolean {
+  if (typeof RTCPeerConnection !== 'function') {
+    throw new Error('this browser has no WebRTC, so everything goes through the relay')
+  }
+
   return ada.friend?.via === 'direct' && bob.friend?.via === 'direct'
 }
 

@@ -5,7 +5,7 @@ import { checkHealth } from '../edge/health.ts'
 import type { PageProps } from '../router.ts'
 import { Explanation, Switches } from './controls.tsx'
 import { EdgeView } from './edge-view.tsx'
-import { WIRETAP } from './experiments.ts'
+import { ADD_PEERS, WELCOME, WIRETAP } from './experiments.ts'
 import { Playground } from './playground.ts'
 import { UserWindow } from './user-window.tsx'
 
@@ -14,11 +14,19 @@ const REFRESH_MS = 1_000
 
 export function Page({ isVisible }: PageProps) {
   const playground = usePlayground(isVisible)
-  const { state } = playground
+  const { state, experiment, story } = playground
   const stage = state.phase === 'ready' ? state.stage : undefined
 
   // Ada notices a real outage long before the header's next poll would.
   useLayoutEffect(checkHealth, [stage?.ada.room.state === 'reconnecting'])
+
+  // A phone cannot show everything at once, so each click scrolls to its effect.
+  useLayoutEffect(() => {
+    if (experiment !== WELCOME) {
+      const part = experiment === WIRETAP || experiment === ADD_PEERS ? '.between' : '.account'
+      document.querySelector(`.playground ${part}`)?.scrollIntoView({ block: 'nearest' })
+    }
+  }, [story])
 
   return (
     <div class="playground" data-phase={state.phase}>

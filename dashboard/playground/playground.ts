@@ -51,7 +51,7 @@ export class Playground {
       }
 
       this.state = { phase: 'ready', stage }
-      this.#play(stage, WELCOME, WELCOME.start)
+      void this.#play(stage, WELCOME, WELCOME.start)
     } catch (error) {
       if (!signal.aborted) {
         this.stop(`Ada and Bob could not connect: ${(error as Error).message}`)
@@ -78,7 +78,7 @@ export class Playground {
 
     if (experiment.stop !== undefined && this.switchedOn.has(experiment)) {
       this.#switchOff(stage, experiment)
-      this.#play(stage, experiment, experiment.stop)
+      void this.#play(stage, experiment, experiment.stop)
       return
     }
 
@@ -90,7 +90,7 @@ export class Playground {
     if (experiment.stop !== undefined) {
       this.switchedOn.add(experiment)
     }
-    this.#play(stage, experiment, experiment.start)
+    void this.#play(stage, experiment, experiment.start)
   }
 
   #switchOff(stage: Stage, experiment: Experiment): void {
@@ -103,27 +103,37 @@ export class Playground {
     }
   }
 
-  #play(stage: Stage, experiment: Experiment, script: Script): void {
+  async #play(stage: Stage, experiment: Experiment, script: Script): Promise<void> {
     this.#playing.abort()
     this.#playing = new AbortController()
 
-    // The previous story may have been interrupted before its switch took effect.
-    const previous = this.experiment
-    if (previous !== experiment && !isInEffect(stage, previous)) {
-      this.switchedOn.delete(previous)
+    if (this.experiment !== experiment) {
+      this.#correctSwitch(stage)
     }
 
     const story = new Story(this.#playing.signal, this.#onChange)
     this.experiment = experiment
     this.story = story
 
-    void story.play(async () => {
+    await story.play(async () => {
       await story.step('Connecting', async () => {
         await story.until(() => stage.outage !== undefined || isConnected(stage))
         return undefined
       })
       return script(stage, story)
     })
+
+    if (this.story === story) {
+      this.#correctSwitch(stage)
+    }
+  }
+
+  /** A story can fail, or be interrupted, before its switch has taken effect. */
+  #correctSwitch(stage: Stage): void {
+    if (!isInEffect(stage, this.experiment)) {
+      this.switchedOn.delete(this.experiment)
+      this.#onChange()
+    }
   }
 }
 
