@@ -31,9 +31,9 @@ interface Props {
   signingOut: ActionState
 }
 
-export function Workspace({ waypost, login, signOut, signingOut }: Props) {
+export function Workspace(props: Props) {
+  const { waypost, login, signOut, signingOut } = props
   const { view, target } = useRoute()
-  const [isMenuOpen, setMenuOpen] = useState(false)
   const [room, { state, error, retry }] = useRoom<Presence>(waypost, 'team', {
     presence: { device },
   })
@@ -45,6 +45,62 @@ export function Workspace({ waypost, login, signOut, signingOut }: Props) {
   const messages = useDirectMessages(waypost, login.userId)
   const [transfers, sendFile] = useTransfers(room?.channel('files'))
   const offers = transfers.filter(({ from, state }) => from && state === 'offered').length
+
+  return (
+    <div className="workspace">
+      <Navigation
+        {...props}
+        room={room}
+        state={state}
+        documents={documents}
+        messages={messages}
+        offers={offers}
+      />
+      <main>
+        <Problem error={signingOut.error}>
+          <button type="button" className="danger" onClick={() => signOut(true)}>
+            Sign out anyway
+          </button>
+        </Problem>
+        <Problem error={state === 'closed' ? error : undefined}>
+          <button type="button" onClick={retry}>
+            Try again
+          </button>
+        </Problem>
+        {view === 'chat' && <Chat room={room} chat={chat} status={chatStatus} me={login.userId} />}
+        {view === 'document' && (
+          <DocumentView
+            key={target}
+            waypost={waypost}
+            nameOrUrl={target}
+            title={documents.titleOf(target)}
+            me={login.userId}
+          />
+        )}
+        {view === 'messages' && <Conversation key={target} messages={messages} userId={target} />}
+        {view === 'files' && <Files room={room} transfers={transfers} sendFile={sendFile} />}
+        {view === 'devices' && <Devices waypost={waypost} />}
+      </main>
+      <Cursors room={room} />
+    </div>
+  )
+}
+
+interface NavigationProps extends Props {
+  room: Room<Presence> | undefined
+  state: HandleState
+  documents: ReturnType<typeof usePages>
+  messages: ReturnType<typeof useDirectMessages>
+  /** The number of files that wait to be accepted. */
+  offers: number
+}
+
+/** The top bar and the sidebar, which is a menu on a phone. */
+function Navigation(props: NavigationProps) {
+  const { waypost, login, signOut, signingOut, room, state, documents, messages, offers } = props
+  const { view, target } = useRoute()
+  const [isMenuOpen, setMenuOpen] = useState(false)
+
   const link = (label: ReactNode, to: View, toTarget = '', count = 0) => (
     <a
       key={to + toTarget}
@@ -58,8 +114,9 @@ export function Workspace({ waypost, login, signOut, signingOut }: Props) {
       {count > 0 && <span className="badge">{count} new</span>}
     </a>
   )
+
   return (
-    <div className="workspace">
+    <>
       <header className="bar">
         <button
           type="button"
@@ -102,33 +159,7 @@ export function Workspace({ waypost, login, signOut, signingOut }: Props) {
           </button>
         </footer>
       </nav>
-      <main>
-        <Problem error={signingOut.error}>
-          <button type="button" className="danger" onClick={() => signOut(true)}>
-            Sign out anyway
-          </button>
-        </Problem>
-        <Problem error={state === 'closed' ? error : undefined}>
-          <button type="button" onClick={retry}>
-            Try again
-          </button>
-        </Problem>
-        {view === 'chat' && <Chat room={room} chat={chat} status={chatStatus} me={login.userId} />}
-        {view === 'document' && (
-          <DocumentView
-            key={target}
-            waypost={waypost}
-            nameOrUrl={target}
-            title={documents.titleOf(target)}
-            me={login.userId}
-          />
-        )}
-        {view === 'messages' && <Conversation key={target} messages={messages} userId={target} />}
-        {view === 'files' && <Files room={room} transfers={transfers} sendFile={sendFile} />}
-        {view === 'devices' && <Devices waypost={waypost} />}
-      </main>
-      <Cursors room={room} />
-    </div>
+    </>
   )
 }
 
