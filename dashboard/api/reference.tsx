@@ -18,7 +18,7 @@ export function Reference({ api }: { api: Api }) {
       <Prose text={api.info.description} />
       <p>
         Paths are relative to <code>{new URL('.', location.href).href}</code>. Routes with one of
-        these labels take a credential in <code>Authorization: Bearer …</code>.
+        these labels take a bearer token.
       </p>
       <dl>
         {Object.entries(api.components.securitySchemes).map(([name, { description }]) => (
