@@ -10,6 +10,8 @@ interface StageProps {
   readonly stage: Stage | undefined
 }
 
+/** Pings and acknowledgements would push the frames with content out of view. */
+const TINY_FRAME_BYTES = 8
 const FRAMES_SHOWN = 30
 const FRAME_BYTES_SHOWN = 64
 /** The places in the diagram. Guests beyond these are only counted. */
@@ -38,7 +40,9 @@ export function EdgeView({ stage, isTapped }: StageProps & { isTapped: boolean }
           {isCutOff ? (
             <Pill tone="bad">Unreachable</Pill>
           ) : (
-            <small>{isTapped ? 'Live socket frames' : 'The only server'}</small>
+            <small>
+              {isTapped ? `Socket frames over ${TINY_FRAME_BYTES} bytes` : 'The only server'}
+            </small>
           )}
         </header>
         {isTapped && stage ? <Frames frames={stage.frames} /> : <Services stage={stage} />}
@@ -78,7 +82,10 @@ function Services({ stage }: StageProps) {
 }
 
 function Frames({ frames }: { frames: readonly TappedFrame[] }) {
-  const newestFirst = frames.slice(-FRAMES_SHOWN).reverse()
+  const newestFirst = frames
+    .filter(({ bytes }) => bytes.length > TINY_FRAME_BYTES)
+    .slice(-FRAMES_SHOWN)
+    .reverse()
 
   return (
     // biome-ignore lint/a11y/noNoninteractiveTabindex: a keyboard must be able to scroll it
