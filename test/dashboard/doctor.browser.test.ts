@@ -304,7 +304,7 @@ describe('doctor: accessibility', () => {
     await page.setViewportSize({ width: 360, height: 740 })
     const overflow = () => page.evaluate(() => document.documentElement.scrollWidth - innerWidth)
     expect(await overflow()).toBeLessThanOrEqual(0)
-    await page.getByRole('link', { name: 'Try it' }).click()
+    await page.getByRole('link', { name: 'Playground' }).click()
     await page.locator('.playground').waitFor()
     expect(await overflow()).toBeLessThanOrEqual(0)
     await page.getByRole('link', { name: 'Doctor', exact: true }).click()
