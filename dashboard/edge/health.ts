@@ -1,6 +1,7 @@
 // Polls /health while the page is visible, to show whether the edge is up.
 
 import { quotaProblemOfResponse } from '../../protocol/core/edge/budget/quota.ts'
+import { Store } from '../ui/store.ts'
 
 /**
  * `degraded` means that the edge responds but cannot reach all of its objects. `quota` means that a
@@ -9,19 +10,19 @@ import { quotaProblemOfResponse } from '../../protocol/core/edge/budget/quota.ts
 export type Health =
   | { readonly kind: 'up'; readonly roundTripMs: number }
   | { readonly kind: 'quota'; readonly reason: string }
-  | { readonly kind: 'degraded' | 'down' }
+  | { readonly kind: 'checking' | 'degraded' | 'down' }
 
 /** A healthy edge is polled rarely, because each check may cost a Durable Object request. */
 const EVERY_MS = 60_000
 const EVERY_WHILE_NOT_UP_MS = 2_000
 const TIMEOUT_MS = 6_000
 
-let listener: (health: Health) => void = () => {}
+export const edgeHealth = new Store<Health>({ kind: 'checking' })
+
 let timer: ReturnType<typeof setTimeout> | undefined
 let isPolling = false
 
-export function watchHealth(changed: (health: Health) => void): void {
-  listener = changed
+export function watchHealth(): void {
   document.addEventListener('visibilitychange', checkHealth)
   window.addEventListener('online', checkHealth)
   window.addEventListener('offline', checkHealth)
@@ -35,15 +36,19 @@ export function checkHealth(): void {
 
 function schedule(inMs: number): void {
   clearTimeout(timer)
-  if (!document.hidden) timer = setTimeout(() => void poll(), inMs)
+  if (!document.hidden) {
+    timer = setTimeout(() => void poll(), inMs)
+  }
 }
 
 async function poll(): Promise<void> {
-  if (isPolling) return
+  if (isPolling) {
+    return
+  }
   isPolling = true
   const health = await readHealth()
   isPolling = false
-  listener(health)
+  edgeHealth.set(health)
   schedule(health.kind === 'up' || health.kind === 'quota' ? EVERY_MS : EVERY_WHILE_NOT_UP_MS)
 }
 
@@ -56,10 +61,16 @@ async function readHealth(): Promise<Health> {
     })
     const body = await response.text()
     const limit = quotaProblemOfResponse(response.status, body)
-    if (limit !== undefined) return { kind: 'quota', reason: limit }
+    if (limit !== undefined) {
+      return { kind: 'quota', reason: limit }
+    }
     const { status, reason } = JSON.parse(body) as { status?: unknown; reason?: unknown }
-    if (status === 'ok') return { kind: 'up', roundTripMs: performance.now() - startedAtMs }
-    if (status === 'quota') return { kind: status, reason: String(reason) }
+    if (status === 'ok') {
+      return { kind: 'up', roundTripMs: performance.now() - startedAtMs }
+    }
+    if (status === 'quota') {
+      return { kind: status, reason: String(reason) }
+    }
     return { kind: typeof status === 'string' ? 'degraded' : 'down' }
   } catch {
     return { kind: 'down' }

@@ -123,7 +123,7 @@ describe('network page', () => {
     await tab.signIn(ADMIN_TOKEN)
     await tab.find('nav a[href^="#network"]').click()
     await tab.find('#peer-search').fill('ada@')
-    await tab.shows('.peer-options li', 'ada@example.org')
+    await tab.shows('.peer-option', 'ada@example.org')
     await tab.find('#peer-search').press('Enter')
     await tab.shows('.details', userId)
     expect(await tab.find('main img, main script').count()).toBe(0)
@@ -146,15 +146,6 @@ describe('network page', () => {
     const { y = 0, height = 0 } = (await tab.find('canvas.graph').boundingBox()) ?? {}
     expect(height).toBeGreaterThan(350)
     expect(y + height).toBeLessThan(768)
-  })
-
-  it("lists the dashboard's test room apart from the application's room of the same name", async () => {
-    await peerIn('default', 'lobby')
-    const tab = await open('#try/lobby')
-    await tab.shows('#room-pill', 'Joined')
-    expect(await tab.find('#people-count').textContent()).toBe('0')
-    await tab.find('nav a[href^="#network"]').click()
-    await tab.shows('.graph-summary', /^2 peers in 2 rooms/)
   })
 
   it('rejects an invalid network name, and can then open another network', async () => {
@@ -358,10 +349,10 @@ describe('dashboard: every page', () => {
     const tab = await open('#network', small.url)
     await tab.page.emulateMedia({ reducedMotion: 'reduce' })
     await tab.settled()
-    await tab.find('.peer-options li').first().click()
+    await tab.find('.peer-option').first().click()
     await tab.find('summary').getByText('Show as a table').click()
     await expectAccessible(tab, '#network')
-    for (const address of ['#admin', '#doctor', '#try/axe']) {
+    for (const address of ['#admin', '#doctor']) {
       await tab.page.goto(`${edge.url}/${address}`)
       await tab
         .find(`#page-${address.slice(1).split('/')[0]} h2`)

@@ -26,7 +26,7 @@ await Promise.all([ada.close(), bob.close()])
 it('builds the package and carries a message with all features removed', async () => {
   const copy = copyWithout(featuresOf(LAYERS), LAYERS)
   onTestFinished(() => rmSync(copy, { recursive: true, force: true }))
-  for (const name of ['dashboard', 'scripts', 'tsconfig.build.json'])
+  for (const name of ['dashboard', 'examples/shared', 'scripts', 'tsconfig.build.json'])
     cpSync(join(root, name), join(copy, name), { recursive: true })
 
   const options = { cwd: copy, encoding: 'utf8', timeout: 100_000 } as const

@@ -6,7 +6,11 @@ import { once } from 'node:events'
 import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { createInterface } from 'node:readline'
+import { Readable } from 'node:stream'
+import type { ReadableStream } from 'node:stream/web'
 import { expect, it, onTestFinished } from 'vitest'
+import type { TourState } from '../../dashboard/tour/state.ts'
 import { root } from '../../scripts/paths.ts'
 import { freePort } from '../support/local-edge.ts'
 
@@ -46,6 +50,13 @@ it(
     await expect
       .poll(async () => (await get('/network/health')).json(), { timeout: 60_000 })
       .toMatchObject({ meshes: { members: 24 } })
+
+    const events = Readable.fromWeb((await get('/tour')).body as ReadableStream)
+    const [line] = await once(createInterface(events), 'line')
+    events.destroy()
+    const { steps, peers } = JSON.parse(line.replace('data: ', '')) as TourState
+    expect(new Set(steps.map(({ state }) => state))).toEqual(new Set(['passed']))
+    expect(peers).toContainEqual({ id: expect.any(String), name: 'phone-16', tier: 'phone' })
 
     demo.kill('SIGINT')
     expect(await exited, output).toEqual([0, null])

@@ -250,6 +250,7 @@ it("runs an application's own Worker, with a data folder behind a symbolic link 
   await using edge = await serve([join(app.folder, 'site'), '--data', 'data'], {}, own)
   expect(await (await fetch(`${edge.origin}/api/room`)).json()).toEqual({ name: 'visitors-all' })
   expect(await (await fetch(edge.origin)).text()).toBe('<h1>Hello</h1>')
+  expect(await (await fetch(`${edge.url}/`)).text()).toContain('<title>Waypost</title>')
   await openRoom(edge.url, [{}, {}])
 })
 
@@ -286,6 +287,7 @@ it('builds the site, and starts an app that is closed in development only with a
 
   await using edge = await serve([], { TOKEN_SECRET: TEST_SECRET }, closed)
   expect(await (await fetch(edge.origin)).text()).toMatch(/src="\/assets\/.*\.js"/)
+  expect(await (await fetch(`${edge.url}/`)).text()).toContain('<title>Waypost</title>')
 })
 
 /** Returns a code block in this language on a page of the documentation. */
