@@ -17,6 +17,7 @@ const FRAME_MS = 100
 const READING_MS = 2_200
 const CLICKS = [
   'Cut off the edge',
+  'Cut off the edge',
   'Take Bob offline',
   'Take Bob offline',
   'See what the edge sees',

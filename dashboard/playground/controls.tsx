@@ -26,7 +26,6 @@ export function Switches({ playground }: Props) {
             onClick={() => playground.toggle(experiment)}
             {...(experiment.stop && asSwitch)}
           >
-            <small>{experiment.topic}</small>
             <span>{experiment.title}</span>
             <i aria-hidden="true" />
           </button>

@@ -1,10 +1,11 @@
 // The edge between the two users: what it holds for them, and the path that their messages take.
 // Everything here is what the clients report, and not what the switches ask for.
 
+import { useState } from 'hono/jsx/dom'
 import { latency, plural } from '../format.ts'
 import { Pill } from '../ui/pill.tsx'
 import type { User } from './device/user.ts'
-import type { Stage, TappedFrame } from './stage.ts'
+import { findFrames, type Stage, type TappedFrame } from './stage.ts'
 
 interface StageProps {
   readonly stage: Stage | undefined
@@ -38,11 +39,9 @@ export function EdgeView({ stage, isTapped }: StageProps & { isTapped: boolean }
           <img src="icon.svg" alt="" width="26" height="26" />
           <h3>Your edge</h3>
           {isCutOff ? (
-            <Pill tone="bad">Unreachable</Pill>
+            <Pill tone="bad">Out of their reach</Pill>
           ) : (
-            <small>
-              {isTapped ? `Socket frames over ${TINY_FRAME_BYTES} bytes` : 'The only server'}
-            </small>
+            <small>{isTapped ? 'Its traffic, without pings' : 'The server you deploy'}</small>
           )}
         </header>
         {isTapped && stage ? <Frames frames={stage.frames} /> : <Services stage={stage} />}
@@ -55,13 +54,15 @@ export function EdgeView({ stage, isTapped }: StageProps & { isTapped: boolean }
 function Services({ stage }: StageProps) {
   const peers = stage && reachesEdge(stage.ada) ? stage.ada.room.peers.length + 1 : 0
   const waiting = stage ? stage.ada.waitingMail.size + stage.bob.waitingMail.size : 0
+  const notes = stage ? 1 : 0
   const files = stage?.files.size ?? 0
 
   const services = [
     { name: 'Room', purpose: 'Connects people who are online', count: peers, noun: 'peer' },
+    { name: 'Documents', purpose: 'Keep shared edits, encrypted', count: notes, noun: 'document' },
     {
       name: 'Mailboxes',
-      purpose: 'Keep messages for offline people',
+      purpose: 'Keep mail for offline people',
       count: waiting,
       noun: 'message',
     },
@@ -82,10 +83,28 @@ function Services({ stage }: StageProps) {
 }
 
 function Frames({ frames }: { frames: readonly TappedFrame[] }) {
-  const newestFirst = frames
-    .filter(({ bytes }) => bytes.length > TINY_FRAME_BYTES)
-    .slice(-FRAMES_SHOWN)
-    .reverse()
+  const [query, setQuery] = useState('')
+  const withoutPings = frames.filter(({ bytes }) => bytes.length > TINY_FRAME_BYTES)
+  const found = query === '' ? withoutPings : findFrames(withoutPings, query)
+
+  return (
+    <div class="wiretap">
+      <p class="search">
+        <input
+          type="search"
+          aria-label="Search the frames"
+          placeholder="Search for a word"
+          onInput={({ currentTarget }) => setQuery((currentTarget as HTMLInputElement).value)}
+        />
+        <output>{query && `In ${found.length} of ${plural(withoutPings.length, 'frame')}`}</output>
+      </p>
+      <FrameList frames={found} />
+    </div>
+  )
+}
+
+function FrameList({ frames }: { frames: readonly TappedFrame[] }) {
+  const newestFirst = frames.slice(-FRAMES_SHOWN).reverse()
 
   return (
     // biome-ignore lint/a11y/noNoninteractiveTabindex: a keyboard must be able to scroll it

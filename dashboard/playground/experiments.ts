@@ -4,7 +4,7 @@ import { sleep } from '../../protocol/core/base/promises.ts'
 import { requestJson } from '../edge/request.ts'
 import { bytes, plural } from '../format.ts'
 import { drawPostcard } from './postcard.ts'
-import { GUESTS, type Outage, type Stage } from './stage.ts'
+import { findFrames, GUESTS, type Outage, type Stage } from './stage.ts'
 import type { Story } from './story.ts'
 import type { Visit } from './visit.ts'
 
@@ -13,8 +13,6 @@ export type Script = (stage: Stage, story: Story) => Promise<string>
 
 export interface Experiment {
   readonly title: string
-  /** The part of Waypost that it shows. */
-  readonly topic: string
   readonly explanation: string
   /** What is cut while its switch is on. */
   readonly outage?: Outage
@@ -25,13 +23,16 @@ export interface Experiment {
 }
 
 const PATHS = { direct: 'directly', relay: 'through the relay', mailbox: 'from his mailbox' }
+const ITEMS = {
+  ada: ['a compass', 'apples', 'plasters', 'a torch'],
+  bob: ['sandwiches', 'a camera', 'sun cream', 'tea'],
+} as const
 const HEALTH_POLL_MS = 3_000
 /** Rooms on a deployed edge report every three minutes by default, so we wait for five. */
 const HEALTH_POLLS_MAX = 100
 
 export const WELCOME: Experiment = {
   title: 'Two real clients in one room',
-  topic: 'Rooms',
   explanation:
     'A room is where people who are online find each other, to share messages and cursors.',
   code: ({ edge, room }) => `// Paste this into your browser’s console to join them.
@@ -59,7 +60,6 @@ await room.channel('chat').send('Hello from the console')`,
 
 const BLOCK_DIRECT: Experiment = {
   title: 'Block the direct connection',
-  topic: 'Relay',
   explanation:
     'When a firewall keeps two people apart, their room relays the messages, and none is lost.',
   outage: 'direct',
@@ -74,7 +74,7 @@ const { via } = await chat.send('Still there?') // 'direct' or 'relay'`,
 
     await story.step('Sending a message while the connection breaks', async () => {
       const delivery = story.deliver(ada, bob, 'Still there?')
-      stage.setOutage('direct')
+      stage.cut('direct')
       const { via = 'relay' } = await delivery
       return `Ada wrote just as the connection broke, and Bob got it ${PATHS[via]}.`
     })
@@ -94,29 +94,28 @@ const { via } = await chat.send('Still there?') // 'direct' or 'relay'`,
 
 const CUT_EDGE: Experiment = {
   title: 'Cut off the edge',
-  topic: 'Documents',
   explanation:
     'People keep editing over their direct connection while your server is down, and the document is saved when it returns.',
   outage: 'edge',
-  code: () => `const notes = await openDocument(waypost, 'notes', { password })
-notes.doc.getText('notes').insert(0, 'a compass')
+  code: () => `import { openDocument } from 'waypost/documents'
 
-// 'device' during the outage, and 'edge' after it
-notes.on('status', ({ saved }) => show(saved))`,
+const notes = await openDocument(waypost, 'notes', { password })
+notes.doc.getText('notes').insert(0, 'a compass')
+notes.on('status', ({ saved }) => show(saved)) // 'device', and later 'edge'`,
 
   async start(stage, story) {
     const { ada, bob } = stage
 
     await story.step('Waiting for a direct connection', async () => {
       await story.until(() => isDirect(stage))
-      stage.setOutage('edge')
+      stage.cut('edge')
       await story.until(() => ada.room.state !== 'connected' && bob.room.state !== 'connected')
       return 'Neither Ada nor Bob can reach the edge.'
     })
     await story.step('Editing without a server', async () => {
-      await Promise.all([story.type(ada, 'a compass'), story.type(bob, 'sandwiches')])
+      const edits = await typeOnBothSides(stage, story)
       await story.until(() => ada.notes.text === bob.notes.text)
-      return 'Both kept typing, and each has the other’s edits.'
+      return `${edits}, and both can see it.`
     })
 
     return 'Edit the notes yourself, then turn the switch off to save them.'
@@ -134,7 +133,6 @@ notes.on('status', ({ saved }) => show(saved))`,
 
 const TAKE_OFFLINE: Experiment = {
   title: 'Take Bob offline',
-  topic: 'Mailboxes',
   explanation:
     'A mailbox at the edge keeps encrypted messages for someone who is offline, until they come back.',
   outage: 'bob',
@@ -146,8 +144,8 @@ mail.on('message', (text) => show(text))
 await mail.send('The bus leaves at 8:15.', { to: bobId })`,
 
   async start(stage, story) {
-    const { ada, bob } = stage
-    stage.setOutage('bob')
+    const { ada } = stage
+    stage.cut('bob')
 
     await story.step('Writing to Bob', async () => {
       await story.until(() => ada.friend === undefined)
@@ -155,22 +153,18 @@ await mail.send('The bus leaves at 8:15.', { to: bobId })`,
       return 'Ada’s message is waiting in Bob’s mailbox.'
     })
     await story.step('Editing apart', async () => {
-      await Promise.all([story.type(ada, 'apples'), story.type(bob, 'a camera')])
-      return 'Each of them edited their own copy of the notes.'
+      return `${await typeOnBothSides(stage, story)}, each in their own copy.`
     })
 
     return 'Turn the switch off to bring Bob back.'
   },
 
-  async stop({ ada, bob }, story) {
+  async stop(stage, story) {
     await story.step('Fetching Bob’s mail', async () => {
-      await story.until(() => ada.waitingMail.size === 0)
+      await story.until(() => stage.ada.waitingMail.size === 0)
       return 'Bob is back, and has collected his mail.'
     })
-    await story.step('Merging the notes', async () => {
-      await story.until(() => ada.notes.text === bob.notes.text)
-      return 'The two copies of the notes have merged, with everyone’s edits.'
-    })
+    await mergeNotes(stage, story)
 
     return 'Could the edge read that mail? See what it sees.'
   },
@@ -178,21 +172,20 @@ await mail.send('The bus leaves at 8:15.', { to: bobId })`,
 
 export const WIRETAP: Experiment = {
   title: 'See what the edge sees',
-  topic: 'Encryption',
   explanation:
     'The edge sees who talks to whom and how much, but it has no keys to read what they write.',
-  code: () => `// There is nothing to turn on. All of this is encrypted end to end.
+  code: () => `// Rooms, mail and documents are always encrypted end to end.
 await chat.send('a secret cake')
 await mail.send('a secret cake', { to: bobId })
 notes.doc.getText('notes').insert(0, 'a secret cake')`,
 
   async start({ ada, frames }, story) {
-    const secret = 'a secret cake'
+    let secret = ''
     const earlier = new Set(frames)
 
     await story.step('Typing a secret, and saving it at the edge', async () => {
       // No frame could contain the words if they were sent letter by letter.
-      await story.type(ada, secret, { isPasted: true })
+      secret = await story.type(ada, ['a secret cake', 'a secret gift'], { isPasted: true })
       await story.until(() => ada.notes.shared.saved === 'edge')
       return `Ada typed “${secret}”, and the edge saved it.`
     })
@@ -202,11 +195,11 @@ notes.doc.getText('notes').insert(0, 'a secret cake')`,
       }
 
       const recent = frames.filter((frame) => !earlier.has(frame))
-      const leaks = recent.filter((frame) => new TextDecoder().decode(frame.bytes).includes(secret))
+      const leaks = findFrames(recent, secret)
       return `${plural(recent.length, 'frame')} crossed the sockets, and ${leaks.length || 'none'} contained those words.`
     })
 
-    return 'Type a secret of your own, and watch the frames.'
+    return 'Add a secret of your own to the document, and search the frames for it.'
   },
 
   stop: async () => 'Turn the switch on to see the frames again.',
@@ -214,25 +207,27 @@ notes.doc.getText('notes').insert(0, 'a secret cake')`,
 
 const PUBLISH_FILE: Experiment = {
   title: 'Publish a file to the DHT',
-  topic: 'Public files',
   explanation:
-    'The DHT (distributed hash table) holds public files such as avatars, which anyone can fetch and verify by their hash.',
-  code: () => `const dht = await openDht(waypost)
-const hash = await dht.put(postcard)
+    'The DHT (distributed hash table) spreads public files such as avatars over the edge and its peers. Anyone can fetch and verify one by its hash.',
+  code: () => `import { openDht } from 'waypost/dht'
 
-// On any other peer, in any room or in none:
-const bytes = await dht.get(hash)`,
+const dht = await openDht(waypost)
+const hash = await dht.put(postcard)
+const bytes = await dht.get(hash) // On any other peer, in any room or in none`,
 
   async start({ ada, bob, files }, story) {
+    const postcard = drawPostcard(ada.waypost.id)
     let hash = ''
 
     await story.step('Publishing a postcard', async () => {
-      hash = await ada.publish(drawPostcard(ada.waypost.id))
+      hash = await ada.publish(postcard)
       files.add(hash)
-      return `Ada published a postcard. Its hash ends in ${hash.slice(-8)}.`
+      return 'Ada published a postcard, and got its hash.'
     })
     await story.step('Fetching it as Bob', async () => {
-      const size = await bob.fetchPicture(await story.deliver(ada, bob, hash))
+      const received = await story.deliver(ada, bob, hash)
+      ada.showPicture(hash, postcard)
+      const size = await bob.fetchPicture(received.text)
       return `She sent Bob only the hash, and he fetched the ${bytes(size)} from the DHT.`
     })
 
@@ -242,7 +237,6 @@ const bytes = await dht.get(hash)`,
 
 export const ADD_PEERS: Experiment = {
   title: 'Add more peers',
-  topic: 'Rooms',
   explanation:
     'Everyone who joins a room by its name sees who else is there, and gets connected to them.',
   code: ({ room }) => `const waypost = await connect(edge)
@@ -255,7 +249,7 @@ room.on('join', (peer) => show(peer.presence.name))`,
     await story.step('Starting more clients', async () => {
       await stage.addGuests()
       await story.until(() => countGuests(stage) >= GUESTS.length)
-      return `${new Intl.ListFormat('en-GB').format(GUESTS)} joined the room.`
+      return `${new Intl.ListFormat('en-GB').format(GUESTS)} joined the room, and said hello.`
     })
     await story.step('Waiting for the room’s next report to /network/health', async () => {
       const peers = await waitForPeersInHealth(GUESTS.length + 2, story.signal)
@@ -275,6 +269,33 @@ room.on('join', (peer) => show(peer.presence.name))`,
   },
 }
 
+/** Shown instead of a switch's own story while another outage is in effect. */
+export const SEVERAL_OUTAGES: Experiment = {
+  title: 'Several outages at once',
+  explanation:
+    'With no path left between two people, their edits and messages wait on their own devices.',
+  code: () => `// Your code does not change. The client reconnects and catches up by itself.
+room.on('state', (state) => show(state)) // 'reconnecting', and later 'connected'`,
+
+  async start(stage, story) {
+    const { ada, bob, outages } = stage
+
+    if (outages.size === 1 && outages.has('direct')) {
+      await mergeNotes(stage, story)
+      return 'They are talking through the relay. Turn the last switch off too.'
+    }
+
+    await story.step('Editing apart', async () => {
+      await story.until(() => ada.friend === undefined && bob.friend === undefined)
+      return `You stopped them. ${await typeOnBothSides(stage, story)}, each in their own copy.`
+    })
+
+    return outages.size === 1 && outages.has('edge')
+      ? 'Only the edge can set up a new direct connection. Bring it back, and the edits merge.'
+      : 'Turn the switches off, and the edits merge.'
+  },
+}
+
 export const EXPERIMENTS = [BLOCK_DIRECT, CUT_EDGE, TAKE_OFFLINE, WIRETAP, PUBLISH_FILE, ADD_PEERS]
 
 function isDirect({ ada, bob }: Stage): boolean {
@@ -289,6 +310,19 @@ function connectDirectly(stage: Stage, story: Story): Promise<void> {
   return story.step('Opening a direct connection', async () => {
     await story.until(() => isDirect(stage))
     return 'They connected directly, so their chat now bypasses the edge.'
+  })
+}
+
+/** Resolves to the beginning of a sentence that says what they typed. */
+async function typeOnBothSides({ ada, bob }: Stage, story: Story): Promise<string> {
+  const [hers, his] = await Promise.all([story.type(ada, ITEMS.ada), story.type(bob, ITEMS.bob)])
+  return `Ada typed “${hers}” and Bob “${his}”`
+}
+
+function mergeNotes({ ada, bob }: Stage, story: Story): Promise<void> {
+  return story.step('Merging the notes', async () => {
+    await story.until(() => ada.notes.text === bob.notes.text)
+    return 'The two copies of the notes have merged, with everyone’s edits.'
   })
 }
 

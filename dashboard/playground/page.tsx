@@ -4,9 +4,11 @@ import { useLayoutEffect, useState } from 'hono/jsx/dom'
 import { checkHealth } from '../edge/health.ts'
 import type { PageProps } from '../router.ts'
 import { Explanation, Switches } from './controls.tsx'
+import type { User } from './device/user.ts'
 import { EdgeView } from './edge-view.tsx'
 import { ADD_PEERS, WELCOME, WIRETAP } from './experiments.ts'
 import { Playground } from './playground.ts'
+import { VISITOR } from './stage.ts'
 import { UserWindow } from './user-window.tsx'
 
 /** Round-trip times change without an event, so the page also renders at this interval. */
@@ -28,18 +30,28 @@ export function Page({ isVisible }: PageProps) {
     }
   }, [story])
 
+  if (state.phase === 'visiting') {
+    return <SecondTab visitor={state.visitor} />
+  }
+
   return (
-    <div class="playground" data-phase={state.phase}>
+    <div key="stage" class="playground" data-phase={state.phase}>
       <div class="introduction">
         <h2>
           Ada and Bob are planning a hike. <span>Try to stop them.</span>
         </h2>
-        <p>They are two real clients, and the switches really cut their connections.</p>
+        <p>
+          Waypost connects a web app’s users to each other, encrypted end to end, with one server on
+          your Cloudflare account. Each switch cuts real connections, and types for Ada and Bob.
+        </p>
+        <button type="button" class="skip" onClick={focusSwitches}>
+          Skip to the switches
+        </button>
       </div>
       <div class="stage">
-        <UserWindow name="Ada" friendName="Bob" user={stage?.ada} />
+        <UserWindow name="Ada" user={stage?.ada} />
         <EdgeView stage={stage} isTapped={playground.switchedOn.has(WIRETAP)} />
-        <UserWindow name="Bob" friendName="Ada" user={stage?.bob} />
+        <UserWindow name="Bob" user={stage?.bob} />
         {state.phase === 'stopped' && (
           <div class="stopped" role="alert">
             <p>{state.reason}</p>
@@ -53,6 +65,24 @@ export function Page({ isVisible }: PageProps) {
       <Explanation playground={playground} />
     </div>
   )
+}
+
+function SecondTab({ visitor }: { visitor: User }) {
+  return (
+    <div key="visitor" class="playground" data-phase="visiting">
+      <div class="introduction">
+        <h2>
+          Ada and Bob are in your other tab. <span>{`Here you are ${VISITOR}.`}</span>
+        </h2>
+        <p>Put the two tabs side by side, and type in either. The switches are in the first one.</p>
+      </div>
+      <UserWindow name={VISITOR} user={visitor} />
+    </div>
+  )
+}
+
+function focusSwitches(): void {
+  document.querySelector<HTMLElement>('.switches button')?.focus()
 }
 
 /** Starts the playground, and renders its changes at most once per animation frame. */

@@ -1,15 +1,29 @@
 // The state of the page: whether it has started, which switches are on, and the current story.
 
+import { sleep } from '../../protocol/core/base/promises.ts'
 import { describePeers } from '../monitoring/known-peers.ts'
-import { ADD_PEERS, EXPERIMENTS, type Experiment, type Script, WELCOME } from './experiments.ts'
-import { Stage } from './stage.ts'
+import type { User } from './device/user.ts'
+import {
+  ADD_PEERS,
+  EXPERIMENTS,
+  type Experiment,
+  type Script,
+  SEVERAL_OUTAGES,
+  WELCOME,
+} from './experiments.ts'
+import { openVisitor, Stage } from './stage.ts'
 import { Story } from './story.ts'
-import { takeOverFromOtherTabs } from './visit.ts'
+import { waitForOtherTabs } from './visit.ts'
 
 type State =
   | { readonly phase: 'starting' }
   | { readonly phase: 'ready'; readonly stage: Stage }
+  /** Ada and Bob are in another tab. */
+  | { readonly phase: 'visiting'; readonly visitor: User }
   | { readonly phase: 'stopped'; readonly reason: string }
+
+/** After a reload, the previous page takes a moment to let go of Ada and Bob. */
+const RELOAD_MS = 1_000
 
 export class Playground {
   state: State = { phase: 'starting' }
@@ -35,9 +49,8 @@ export class Playground {
     this.state = { phase: 'starting' }
     this.#onChange()
 
-    takeOverFromOtherTabs(signal, () => this.stop('Ada and Bob have moved to another tab.'))
-
     try {
+      await this.#visitOtherTab(signal)
       const stage = await Stage.open(signal, this.#onChange)
       signal.throwIfAborted()
 
@@ -59,6 +72,27 @@ export class Playground {
     }
   }
 
+  /** While another tab runs Ada and Bob, this one joins them as a third user. */
+  async #visitOtherTab(signal: AbortSignal): Promise<void> {
+    const visiting = new AbortController()
+
+    const visit = async () => {
+      await sleep(RELOAD_MS, visiting.signal)
+      const visitor = await openVisitor(visiting.signal, this.#onChange)
+      this.state = { phase: 'visiting', visitor }
+      this.#onChange()
+    }
+    visit().catch((error: Error) => {
+      if (!visiting.signal.aborted) {
+        this.stop(`This tab could not join Ada and Bob: ${error.message}`)
+      }
+    })
+
+    await waitForOtherTabs(signal).finally(() => visiting.abort())
+    this.state = { phase: 'starting' }
+    this.#onChange()
+  }
+
   stop(reason: string): void {
     this.#playing.abort()
     this.#running.abort()
@@ -76,40 +110,65 @@ export class Playground {
     }
     const { stage } = this.state
 
-    if (experiment.stop !== undefined && this.switchedOn.has(experiment)) {
-      this.#switchOff(stage, experiment)
-      void this.#play(stage, experiment, experiment.stop)
-      return
+    // The previous story is about to be interrupted, perhaps before its switch has taken effect.
+    if (this.experiment !== experiment) {
+      this.#correctSwitch(stage)
     }
 
-    for (const other of EXPERIMENTS) {
-      if (this.switchedOn.has(other) && prevents(other, experiment)) {
-        this.#switchOff(stage, other)
-      }
-    }
-    if (experiment.stop !== undefined) {
+    const { outage, start, stop } = experiment
+    const isTurningOff = stop !== undefined && this.switchedOn.has(experiment)
+    const hasOtherOutage = [...stage.outages].some((other) => other !== outage)
+
+    if (isTurningOff) {
+      this.#switchOff(stage, experiment)
+    } else if (stop !== undefined) {
       this.switchedOn.add(experiment)
     }
-    void this.#play(stage, experiment, experiment.start)
+
+    if (outage !== undefined && hasOtherOutage) {
+      if (!isTurningOff) {
+        stage.cut(outage)
+      }
+      void this.#play(stage, SEVERAL_OUTAGES, SEVERAL_OUTAGES.start)
+    } else if (isTurningOff) {
+      void this.#play(stage, experiment, stop)
+    } else {
+      void this.#play(stage, experiment, start, this.#reconnectToEdge(stage))
+    }
+  }
+
+  /**
+   * The experiments without an outage of their own need both users at the edge. Ends the outages
+   * that are in their way, and returns a sentence that says so.
+   */
+  #reconnectToEdge(stage: Stage): string | undefined {
+    const obstacles = EXPERIMENTS.filter(
+      ({ outage }) => outage !== undefined && outage !== 'direct' && stage.outages.has(outage),
+    )
+    if (obstacles.length === 0) {
+      return undefined
+    }
+
+    for (const obstacle of obstacles) {
+      this.#switchOff(stage, obstacle)
+    }
+    const titles = obstacles.map(({ title }) => `“${title}”`).join(' and ')
+    return `This needs the edge, so we switched off ${titles}.`
   }
 
   #switchOff(stage: Stage, experiment: Experiment): void {
     this.switchedOn.delete(experiment)
 
     if (experiment.outage !== undefined) {
-      stage.setOutage(undefined)
+      stage.restore(experiment.outage)
     } else if (experiment === ADD_PEERS) {
       stage.removeGuests()
     }
   }
 
-  async #play(stage: Stage, experiment: Experiment, script: Script): Promise<void> {
+  async #play(stage: Stage, experiment: Experiment, script: Script, notice?: string) {
     this.#playing.abort()
     this.#playing = new AbortController()
-
-    if (this.experiment !== experiment) {
-      this.#correctSwitch(stage)
-    }
 
     const story = new Story(this.#playing.signal, this.#onChange)
     this.experiment = experiment
@@ -117,8 +176,8 @@ export class Playground {
 
     await story.play(async () => {
       await story.step('Connecting', async () => {
-        await story.until(() => stage.outage !== undefined || isConnected(stage))
-        return undefined
+        await story.until(() => experiment === SEVERAL_OUTAGES || isConnected(stage))
+        return notice
       })
       return script(stage, story)
     })
@@ -137,19 +196,11 @@ export class Playground {
   }
 }
 
-/**
- * Every experiment should work with one click, so it first ends an outage that is in its way. Only
- * the relay can carry the experiments that have no outage of their own.
- */
-function prevents({ outage }: Experiment, next: Experiment): boolean {
-  return outage !== undefined && (outage !== 'direct' || next.outage !== undefined)
-}
-
 function isInEffect(stage: Stage, experiment: Experiment): boolean {
   if (experiment === ADD_PEERS) {
     return stage.hasGuests
   }
-  return experiment.outage === undefined || experiment.outage === stage.outage
+  return experiment.outage === undefined || stage.outages.has(experiment.outage)
 }
 
 function isConnected({ ada, bob }: Stage): boolean {

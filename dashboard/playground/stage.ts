@@ -16,6 +16,8 @@ export interface TappedFrame extends Frame {
 }
 
 export const GUESTS = ['Cleo', 'Dev', 'Emi', 'Finn']
+/** The user in a second tab. */
+export const VISITOR = 'Gus'
 /** The wiretap forgets its oldest frames beyond this number. */
 const FRAMES_MAX = 500
 
@@ -23,7 +25,7 @@ export class Stage {
   ada!: User
   bob!: User
   readonly visit: Visit
-  outage: Outage | undefined
+  readonly outages = new Set<Outage>()
   /** The latest frames between the two users and the edge, oldest first. */
   readonly frames: TappedFrame[] = []
   /** The hashes of the files that Ada has put into the DHT. */
@@ -49,14 +51,22 @@ export class Stage {
     this.#onChange = onChange
   }
 
-  setOutage(outage: Outage | undefined): void {
-    this.outage = outage
+  cut(outage: Outage): void {
+    this.outages.add(outage)
+    this.#applyOutages()
+  }
 
+  restore(outage: Outage): void {
+    this.outages.delete(outage)
+    this.#applyOutages()
+  }
+
+  #applyOutages(): void {
     for (const [name, { network }] of this.#devices) {
-      const isOffline = outage === 'bob' && name === 'Bob'
+      const isOffline = this.outages.has('bob') && name === 'Bob'
       network.setReach({
-        edge: outage !== 'edge' && !isOffline,
-        peers: outage !== 'direct' && !isOffline,
+        edge: !this.outages.has('edge') && !isOffline,
+        peers: !this.outages.has('direct') && !isOffline,
       })
     }
     this.#onChange()
@@ -97,23 +107,37 @@ export class Stage {
     return device.openUser({ name, visit: this.visit, onChange: this.#onChange })
   }
 
-  /** To the clients in a frame, its removal is the same as a tab that is closed. */
   async #addDevice(name: string, signal: AbortSignal): Promise<Device> {
-    signal.throwIfAborted()
+    signal.addEventListener('abort', () => this.#devices.delete(name))
+    const device = await openDevice(name, signal)
 
-    const frame = document.createElement('iframe')
-    frame.name = name
-    frame.hidden = true
-    signal.addEventListener('abort', () => {
-      this.#devices.delete(name)
-      frame.remove()
-    })
-
-    const device = await orAborted(startDevice(frame), signal)
     this.#devices.set(name, device)
-    this.setOutage(this.outage)
+    this.#applyOutages()
     return device
   }
+}
+
+/** Returns the frames whose bytes contain the text. */
+export function findFrames(frames: readonly TappedFrame[], text: string): TappedFrame[] {
+  return frames.filter(({ bytes }) => new TextDecoder().decode(bytes).includes(text))
+}
+
+/** Joins Ada and Bob, who are in another tab, as a third user. */
+export async function openVisitor(signal: AbortSignal, onChange: () => void): Promise<User> {
+  const device = await openDevice(VISITOR, signal)
+  return orAborted(device.openUser({ name: VISITOR, visit: loadVisit(), onChange }), signal)
+}
+
+/** The signal removes the device. To its clients, that is the same as a tab that is closed. */
+function openDevice(name: string, signal: AbortSignal): Promise<Device> {
+  signal.throwIfAborted()
+
+  const frame = document.createElement('iframe')
+  frame.name = name
+  frame.hidden = true
+  signal.addEventListener('abort', () => frame.remove())
+
+  return orAborted(startDevice(frame), signal)
 }
 
 /**

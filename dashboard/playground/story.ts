@@ -9,6 +9,8 @@ export interface Step {
   state: 'running' | 'done' | 'failed'
 }
 
+type Items = readonly [string, ...string[]]
+
 const POLL_MS = 50
 const KEYSTROKE_MS = 45
 /** A step fails if its effect cannot be seen after this long. */
@@ -63,10 +65,20 @@ export class Story {
     throw new Error(`it did not happen within ${WAIT_MAX_MS / 1_000} seconds`)
   }
 
-  /** Adds an item to the user's line in the notes. Doing it again does not make the notes grow. */
-  async type({ notes }: User, item: string, { isPasted = false } = {}): Promise<void> {
+  /**
+   * Adds the first item that the notes lack to the user's line, and resolves to it. Once they have
+   * all of them, it starts again, so that repeating an experiment does not make the notes grow.
+   */
+  async type({ notes }: User, items: Items, { isPasted = false } = {}): Promise<string> {
+    const unused = items.find((item) => !notes.text.includes(item))
+    if (unused === undefined) {
+      for (const item of items) {
+        notes.remove(`, ${item}`)
+      }
+    }
+
+    const item = unused ?? items[0]
     const text = `, ${item}`
-    notes.remove(text)
     notes.moveToOwnLine()
 
     for (const input of isPasted ? [text] : text) {
@@ -76,6 +88,8 @@ export class Story {
         await sleep(KEYSTROKE_MS)
       }
     }
+
+    return item
   }
 
   /** Resolves to the sender's copy of the message. */

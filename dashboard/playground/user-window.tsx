@@ -7,16 +7,13 @@ import type { ChatMessage, User } from './device/user.ts'
 
 interface WindowProps {
   readonly name: string
-  readonly friendName: string
   /** Undefined until the user has connected. */
   readonly user: User | undefined
 }
 
-const SAVED = { edge: 'Saved at the edge', device: 'Saved on this device', memory: 'Saving…' }
-
-export function UserWindow({ name, friendName, user }: WindowProps) {
+export function UserWindow({ name, user }: WindowProps) {
   const { tone, text } = describeConnection(user)
-  const pointer = user?.friend?.presence.pointer
+  const { pointer, name: friendName } = user?.friend?.presence ?? {}
 
   const point = ({ currentTarget, x, y }: PointerEvent) => {
     const box = (currentTarget as Element).getBoundingClientRect()
@@ -39,7 +36,7 @@ export function UserWindow({ name, friendName, user }: WindowProps) {
         <h3>{name}</h3>
         <Pill tone={tone}>{text}</Pill>
       </header>
-      {user && <Editor user={user} friendName={friendName} />}
+      {user && <Editor user={user} />}
       {user && <Chat user={user} />}
       {pointer && (
         <span
@@ -67,10 +64,12 @@ function describeConnection(user: User | undefined): Label {
 }
 
 /** A text area cannot colour its text, so a copy behind it shows the authors and the caret. */
-function Editor({ user, friendName }: { user: User; friendName: string }) {
+function Editor({ user }: { user: User }) {
   const { notes } = user
   const { saved, error } = notes.shared
-  const caret = user.friend && notes.findCaret(friendName)
+  const carets = notes.otherAuthors
+    .filter((author) => user.canReach(author))
+    .map((author) => ({ author, index: notes.findCaret(author) ?? 0 }))
 
   const field = useRef<HTMLTextAreaElement>(null)
   useLayoutEffect(() => notes.bind(field.current as HTMLTextAreaElement), [notes])
@@ -80,17 +79,18 @@ function Editor({ user, friendName }: { user: User; friendName: string }) {
     <div class="notes">
       <p class="caption">
         <b>Shared document</b>
-        <span data-saved={error ? 'error' : saved}>{error?.message ?? SAVED[saved]}</span>
+        <span data-saved={error ? 'error' : saved}>{error?.message ?? describeSaving(user)}</span>
       </p>
       <div class="editor">
         <div aria-hidden="true">{notes.runs.map(highlight)} </div>
-        {caret !== undefined && (
-          <div aria-hidden="true">
-            <span>{notes.text.slice(0, caret)}</span>
-            <span class="caret" data-user={friendName} />
-            <span>{notes.text.slice(caret)}</span>
+        {carets.map(({ author, index }) => (
+          // The key changes with each move, which shows the fading name again.
+          <div key={`${author} ${index}`} aria-hidden="true">
+            <span>{notes.text.slice(0, index)}</span>
+            <span class="caret" data-user={author} />
+            <span>{notes.text.slice(index)}</span>
           </div>
-        )}
+        ))}
         <textarea
           ref={field}
           aria-label={`${user.name}’s notes`}
@@ -102,6 +102,15 @@ function Editor({ user, friendName }: { user: User; friendName: string }) {
       </div>
     </div>
   )
+}
+
+function describeSaving({ notes, room }: User): string {
+  const { saved } = notes.shared
+  if (saved === 'edge') {
+    return 'Saved at the edge'
+  }
+
+  return saved === 'device' && room.state !== 'connected' ? 'Saved on this device' : 'Saving…'
 }
 
 function highlight({ text, author }: Run) {

@@ -31,12 +31,16 @@ function loadSecret(name: string): string {
 }
 
 /**
- * Makes this the only tab that runs the playground, until another one calls this function. Bob
- * could not go offline if a second tab kept him connected.
+ * Resolves once this is the only tab that runs Ada and Bob, and keeps it so until the signal is
+ * aborted. Bob could not go offline if a second tab kept him connected.
  */
-export function takeOverFromOtherTabs(signal: AbortSignal, onTakenOver: () => void): void {
-  const tabs = new BroadcastChannel('waypost-playground')
-  tabs.postMessage('taking over')
-  tabs.onmessage = onTakenOver
-  signal.addEventListener('abort', () => tabs.close())
+export function waitForOtherTabs(signal: AbortSignal): Promise<void> {
+  return new Promise((resolve, reject) => {
+    const holdLock = () => {
+      resolve()
+      return new Promise((release) => signal.addEventListener('abort', release))
+    }
+
+    navigator.locks.request('waypost-playground', { signal }, holdLock).catch(reject)
+  })
 }

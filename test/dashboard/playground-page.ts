@@ -2,7 +2,7 @@
 
 import type { Locator, Page } from 'playwright-core'
 
-type Name = 'Ada' | 'Bob'
+type Name = 'Ada' | 'Bob' | 'Gus'
 
 export class PlaygroundPage {
   readonly page: Page

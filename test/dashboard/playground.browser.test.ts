@@ -109,6 +109,22 @@ describe('the playground on a local edge', () => {
     expect(await tab.notes('Bob').inputValue()).toBe(await tab.notes('Ada').inputValue())
   })
 
+  it('keeps the users apart while two outages leave no path, and loses no edit', async () => {
+    await tab.flip('Block the direct connection')
+    expect(await tab.flip('Cut off the edge')).toContain('You stopped them')
+    expect(await tab.control('Block the direct connection').isChecked()).toBe(true)
+    expect(await readPath()).toBe('No connection')
+
+    await tab.append('Ada', ' apart')
+    await tab.say('Ada', 'when you can')
+    expect(await tab.notes('Bob').inputValue()).not.toContain('apart')
+
+    await tab.flip('Cut off the edge')
+    expect(await tab.notes('Bob').inputValue()).toContain('apart')
+    await tab.message('Bob', 'when you can').waitFor()
+    await tab.flip('Block the direct connection')
+  })
+
   it('shows the frames that crossed the sockets, which contain nothing that was typed', async () => {
     expect(await tab.flip('See what the edge sees')).toContain('none contained')
 
@@ -121,6 +137,12 @@ describe('the playground on a local edge', () => {
     expect(shown.length).toBeGreaterThan(10)
     await expect.poll(() => shown.filter((frame) => !readWire().includes(frame))).toEqual([])
     expect(readWire()).not.toMatch(/secret cake|Still there|for later|no server/)
+
+    // WebRTC's signaling is not encrypted, so a search does find what is there.
+    await page.getByLabel('Search the frames').fill('candidate')
+    await page.getByText(/^In [1-9]\d* of \d+ frames$/).waitFor()
+    await page.getByLabel('Search the frames').fill('secret')
+    await page.getByText(/^In 0 of \d+ frames$/).waitFor()
   })
 
   it('ends an outage to publish a file, which Bob then fetches from the DHT', async () => {
@@ -132,7 +154,7 @@ describe('the playground on a local edge', () => {
     })
 
     await tab.flip('Cut off the edge')
-    await tab.flip('Publish a file to the DHT')
+    expect(await tab.flip('Publish a file to the DHT')).toContain('switched off “Cut off the edge”')
 
     expect(await tab.control('Cut off the edge').isChecked()).toBe(false)
     expect(requests).toEqual(expect.arrayContaining(['Ada PUT', 'Bob GET']))
@@ -221,20 +243,29 @@ describe('the playground on a deployed edge', () => {
     await second.page.close()
   })
 
-  it('moves to a newer tab, and uses the same identities and notes there', async () => {
+  it('joins from a second tab as a third user, and moves there when the first closes', async () => {
+    const second = new PlaygroundPage(await first.page.context().newPage())
+    await second.page.goto(first.page.url())
+
+    await second.append('Gus', ' from next door')
+    await second.say('Gus', 'Room for one more?')
+    await expect.poll(() => first.notes('Bob').inputValue()).toContain('from next door')
+    await first.message('Ada', 'Room for one more?').waitFor()
+
     const readStorage = () =>
-      first.page.evaluate(`import('/waypost.js').then(async ({ identities }) => ({
+      second.page.evaluate(`import('/waypost.js').then(async ({ identities }) => ({
         identities: await identities.list(),
         databases: await indexedDB.databases(),
         local: { ...localStorage },
       }))`)
     const before = await readStorage()
 
-    const newer = await visit(await first.page.context().newPage())
+    await first.page.close()
+    await second.finishStory()
 
-    expect(await newer.notes('Bob').inputValue()).toContain('private')
+    expect(await second.notes('Bob').inputValue()).toContain('private')
     expect(await readStorage()).toEqual(before)
-    await first.page.getByText('Ada and Bob have moved to another tab.').waitFor()
-    expect(first.page.frames()).toHaveLength(1)
+    expect(second.page.frames().map((frame) => frame.name())).not.toContain('Gus')
+    expect(second.errors).toEqual([])
   })
 })

@@ -43,6 +43,14 @@ export class Notes {
     return delta.map(({ insert, attributes }) => ({ text: insert, author: attributes?.author }))
   }
 
+  /** The other users who have a caret in the notes. */
+  get otherAuthors(): string[] {
+    const authors = [...this.shared.awareness.getStates().values()].map(({ author }) => author)
+    return [...new Set(authors)].filter(
+      (author) => typeof author === 'string' && author !== this.#author,
+    )
+  }
+
   findCaret(author: string): number | undefined {
     const states = [...this.shared.awareness.getStates().values()]
     const caret = states.findLast((state) => state.author === author)?.caret

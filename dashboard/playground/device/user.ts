@@ -58,7 +58,8 @@ export class User {
   /** The ids of our messages that are waiting in the friend's mailbox. */
   readonly waitingMail = new Set<string>()
   readonly #onChange: () => void
-  #friendId = ''
+  /** Undefined for the user in a second tab, who only talks to the room. */
+  #friendId: string | undefined
   #nextKey = 0
 
   static async open(options: UserOptions): Promise<User> {
@@ -118,6 +119,10 @@ export class User {
     return this.room.peers.findLast(({ id, via }) => id === this.#friendId && via !== undefined)
   }
 
+  canReach(name: string): boolean {
+    return this.room.peers.some(({ presence, via }) => presence.name === name && via !== undefined)
+  }
+
   get roundTripMs(): number | undefined {
     const { links } = this.waypost.status()
     return links.find((link) => link.connectionId === this.friend?.connectionId)?.roundTripMs
@@ -157,18 +162,25 @@ export class User {
     return dht.put(bytes, { ttlMs: LIFETIME_MS }).finally(() => dht.close())
   }
 
-  /** Fetches the SVG picture whose hash is in the message, and resolves to its size in bytes. */
-  async fetchPicture(message: ChatMessage): Promise<number> {
+  /** Fetches an SVG picture from the DHT, and resolves to its size in bytes. */
+  async fetchPicture(hash: string): Promise<number> {
     const dht = await openDht(this.waypost)
-    const bytes = await dht.get(message.text).finally(() => dht.close())
+    const bytes = await dht.get(hash).finally(() => dht.close())
 
-    message.picture = `data:image/svg+xml,${encodeURIComponent(new TextDecoder().decode(bytes))}`
-    this.#onChange()
+    this.showPicture(hash, new TextDecoder().decode(bytes))
     return bytes.length
   }
 
+  /** Adds the picture to the messages that contain its hash. */
+  showPicture(hash: string, svg: string): void {
+    for (const message of this.messages.filter(({ text }) => text === hash)) {
+      message.picture = `data:image/svg+xml,${encodeURIComponent(svg)}`
+    }
+    this.#onChange()
+  }
+
   async #send(text: string): Promise<Via> {
-    if (this.friend !== undefined) {
+    if (this.#friendId === undefined || this.friend !== undefined) {
       const { via } = await this.room.channel('chat').send(text)
       return via
     }
@@ -206,7 +218,10 @@ export async function joinAsGuest(name: string, visit: Visit): Promise<string> {
   const room = await waypost.join(visit.room, { presence: { name } })
 
   // Without a listener, the chat's messages would queue up.
-  room.channel('chat').on('message', () => {})
+  const chat = room.channel('chat')
+  chat.on('message', () => {})
+  await chat.send('Count me in!')
+
   return waypost.id
 }
 
