@@ -9,6 +9,7 @@ import { isReservedName, isRoomName } from '../../protocol/core/base/names.ts'
 import { lazy } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { VERSION } from '../../protocol/core/base/version.ts'
+import { hasContent } from '../../protocol/core/channels/messages.ts'
 import { LATE_ATTEMPT_MS } from '../../protocol/core/reconnecting-socket/limits.ts'
 import { JOIN_WITHIN_MS, TIMEOUT_MAX_MS } from '../../protocol/core/room/client/limits.ts'
 import { lacks } from '../../protocol/core/room/client/roster.ts'
@@ -35,9 +36,9 @@ import { addressOf, belongsTo, type ClientReport, type Endpoint } from './base/t
 import { Channels } from './channels/channels.ts'
 import {
   type ChannelOwner,
-  decodeMessage,
   type OwnerSendOptions,
   type ReceivedMessage,
+  readMessage,
   reject,
   tryDecodeCbor,
 } from './channels/messages.ts'
@@ -257,10 +258,9 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     const sender = { id: from.id, userId: from.access?.userId }
     const deliver = (handling: Handling) =>
       this.channels.receive({ ...message, handling, from: sender })
-    const [, id] = message.values
     const router = this.features?.extensions.messageRouter
-    if (router === undefined || !(id instanceof Uint8Array)) deliver(handling)
-    else router.receive({ ...message, from: sender, id, data: bytes }, deliver)
+    if (router === undefined || !hasContent(message)) deliver(handling)
+    else router.receive({ ...message, from: sender, data: bytes }, deliver)
   }
 
   /** Returns undefined if the message is rejected. */
@@ -271,7 +271,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     handling: Handling,
   ): ReceivedMessage | undefined {
     if (this.links.blocked.has(from.id)) return void reject(this, { handling }, 'unwanted')
-    const message = decodeMessage(from, bytes, via, handling)
+    const message = readMessage(from, bytes, via, handling)
     if (message === undefined) return void reject(this, { handling }, 'invalid')
     const isDenied = isForClientChannel(message) && lacks(from, DENIED.mail)
     return isDenied ? void reject(this, message, 'not-allowed') : message
@@ -514,10 +514,7 @@ function reportOf({ parts, links, rooms, streams, features, drops }: WaypostClie
   }
 }
 
-/**
- * True for a message or a request outside any room. Replies do not count; they carry a request
- * number instead of a channel name.
- */
-export function isForClientChannel({ room, values }: ReceivedMessage): boolean {
-  return room === '' && typeof values[0] === 'string'
+/** True for a message or a request outside any room. */
+export function isForClientChannel(message: ReceivedMessage): boolean {
+  return message.room === '' && hasContent(message)
 }

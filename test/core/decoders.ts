@@ -8,6 +8,7 @@ import { readChallenge } from '../../protocol/core/admission/challenge.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { parseJsonFields } from '../../protocol/core/base/json.ts'
+import { decodeMessage, readFlags, readSentAtMs } from '../../protocol/core/channels/messages.ts'
 import {
   parseAttemptInfo,
   parseIceServers,
@@ -19,11 +20,7 @@ import { parseTraceparent } from '../../protocol/core/edge/trace/trace-context.t
 import { decodeEvent } from '../../protocol/core/edge/tunnel/events.ts'
 import { readFrame, readService, unpad } from '../../protocol/core/group-encryption/frames.ts'
 import { DatagramReceiver, DatagramSender } from '../../protocol/core/link/redundancy.ts'
-import {
-  isPosition,
-  isRepairRequest,
-  isStatus,
-} from '../../protocol/core/room/delivery/messages.ts'
+import { isRepairRequest, isStatus } from '../../protocol/core/room/delivery/messages.ts'
 import { readOrigin } from '../../protocol/core/room/origin.ts'
 import { offeredJoin, offeredPass } from '../../protocol/core/room/upgrade-headers.ts'
 import {
@@ -59,6 +56,7 @@ export const decoders: Decoders = {
     parsePathInfo: ofJson(parsePathInfo),
     parseAttemptInfo: ofJson(parseAttemptInfo),
   },
+  'protocol/core/channels/messages.ts': { decodeMessage, readFlags, readSentAtMs },
   'protocol/core/edge/settings/filter-lists.ts': { parseEdges: ofJson(parseEdges) },
   'protocol/core/edge/trace/trace-context.ts': { parseTraceparent: ofText(parseTraceparent) },
   'protocol/core/edge/tunnel/events.ts': { decodeEvent: ofText(decodeEvent) },
@@ -67,10 +65,7 @@ export const decoders: Decoders = {
     datagram: (bytes) => new DatagramReceiver().unpack(bytes, new DatagramSender()).data,
   },
   'protocol/core/room/delivery/messages.ts': {
-    repair: (bytes) =>
-      decodeCbor(bytes).find(
-        (value) => isPosition(value) || isRepairRequest(value) || isStatus(value),
-      ),
+    repair: (bytes) => decodeCbor(bytes).find((value) => readPosition(value) || isRepairRequest(value) || isStatus(value)),
   },
   'protocol/core/room/origin.ts': { readOrigin },
   'protocol/core/room/upgrade-headers.ts': {

@@ -36,7 +36,7 @@ import { setDeadline } from '../base/deadline.ts'
 import { loadPersistently } from '../base/lazy-code.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import type { Endpoint } from '../base/types.ts'
-import { decodeMessage, type ReceivedMessage } from '../channels/messages.ts'
+import { type ReceivedMessage, readMessage } from '../channels/messages.ts'
 import { type LinkSendOptions, UNACKNOWLEDGED } from '../link/peer-link.ts'
 import type { BroadcastOwner, Broadcasts } from './broadcasts.ts'
 import type { RoomConnection } from './room-connection.ts'
@@ -353,7 +353,10 @@ export class RoomDelivery {
         through,
         repairs.map(([number, bytes]) => {
           const message = this.#decode(from, bytes)
-          return [number, message && { ...message, position: [stream, number, []] }]
+          return [
+            number,
+            message && { ...message, position: { kind: 'roomWide', stream, number, byLink: [] } },
+          ]
         }),
       ],
     )
@@ -371,7 +374,7 @@ export class RoomDelivery {
   }
 
   #decode(endpoint: Endpoint, bytes: Uint8Array): ReceivedMessage | undefined {
-    const message = decodeMessage(
+    const message = readMessage(
       endpoint,
       bytes,
       this.#client.links.all.get(endpoint.connectionId)?.via ?? 'relay',

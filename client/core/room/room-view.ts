@@ -11,6 +11,12 @@ import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import {
+  encodeMessage,
+  type Goodbye,
+  hasContent,
+  type PresenceUpdate,
+} from '../../../protocol/core/channels/messages.ts'
+import {
   type Departure,
   type KnownMember,
   lacks,
@@ -396,15 +402,13 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     this.#version = ++this.#client.presenceVersion
   }
 
-  /**
-   * Presence is sent on the channel whose name is the empty string. A message holds the version,
-   * the presence, and a flag that requests the receiver's presence.
-   */
   #sendPresence({ connectionId: member }: Endpoint, as: 'datagram' | 'message' | 'request'): void {
-    const bytes = encodeCbor(
-      [this.room, '', this.#version, this.#presence, as === 'request'],
-      'presence',
-    )
+    const bytes = encodeMessage(this.room, {
+      kind: 'presence',
+      version: this.#version,
+      presence: this.#presence,
+      wantsOurs: as === 'request',
+    })
     if (as === 'datagram') return this.#sendDatagram(member, bytes)
     // Presence is sent ahead of all other messages, so that peers already have our presence when
     // our first message arrives.
@@ -415,17 +419,14 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
       )
   }
 
-  #receivePresence(message: ReceivedMessage): void {
-    const [, version, presence, isRequest] = message.values
-    if (typeof version !== 'number' || typeof presence !== 'object')
-      return reject(this, message, 'invalid')
+  #receivePresence(message: ReceivedMessage<PresenceUpdate | Goodbye>): void {
     message.handling.finish()
     this.#dispatch({
       kind: 'presence',
       member: message.endpoint.connectionId,
-      version,
-      presence,
-      isRequest: isRequest === true,
+      version: message.version,
+      presence: message.kind === 'presence' ? message.presence : null,
+      isRequest: message.kind === 'presence' && message.wantsOurs,
     })
   }
 
@@ -456,16 +457,13 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   // ---- receiving --------------------------------------------------------------------------------
 
   receive(message: ReceivedMessage): void {
-    const [channel] = message.values
-    const isPresence = channel === ''
+    const isPresence = message.kind === 'presence' || message.kind === 'goodbye'
     this.admit({
       from: message.endpoint,
       bytes: message.size,
       // Replies and internal channels do not wait for the `join` event, because a peer that joins a
       // large room needs them to publish its presence.
-      followsJoin:
-        message.position !== undefined ||
-        (typeof channel === 'string' && !isPresence && !isReservedChannel(channel)),
+      followsJoin: message.position !== undefined || isForApplication(message),
       proceed: () =>
         isPresence && !message.position
           ? this.#receivePresence(message)
@@ -512,24 +510,19 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     if (member?.endpoint.id !== message.endpoint.id) return reject(this, message, 'not-in-room')
     if (this.#isHidden(member.endpoint)) return reject(this, message, 'unwanted')
     // A member without the right to send may still answer requests, and request the presence key.
-    const [channel] = message.values
-    if (
-      lacks(member.endpoint, DENIED.send) &&
-      typeof channel === 'string' &&
-      !isReservedChannel(channel)
-    )
+    if (lacks(member.endpoint, DENIED.send) && isForApplication(message))
       return reject(this, message, 'not-allowed')
     member.receivedAtMs = nowMs()
     this.channels.receive({ ...message, from: member.peer })
     // A member's last requests can arrive after it has left.
-    if (message.values[3] !== undefined && !this.#isMember(member.endpoint.connectionId))
+    if (message.kind === 'request' && !this.#isMember(member.endpoint.connectionId))
       this.channels.endpointLeft(member.endpoint)
   }
 
   overflowed({ endpoint, position }: ReceivedMessage): void {
     // The sender of a room-wide message is not notified when one member rejects it, so we report
     // the loss to our own application.
-    if (position?.length === 3) this.#missed(endpoint.connectionId)
+    if (position?.kind === 'roomWide') this.#missed(endpoint.connectionId)
   }
 
   // ---- sending ----------------------------------------------------------------------------------
@@ -646,7 +639,10 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
    * edge would keep listing us for as long as the link lasts.
    */
   #sayGoodbye(): void {
-    const goodbye = encodeCbor([this.room, '', ++this.#client.presenceVersion, null], 'presence')
+    const goodbye = encodeMessage(this.room, {
+      kind: 'goodbye',
+      version: ++this.#client.presenceVersion,
+    })
     // On failure, the member detects the closed link.
     for (const { connectionId } of this.everyone.filter(({ isLinked }) => isLinked))
       this.delivery.sendUnordered(connectionId, goodbye, {}).catch(() => {})
@@ -663,6 +659,10 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     this.channels.close(error)
     this.#client.features?.membersChanged()
   }
+}
+
+function isForApplication(message: ReceivedMessage): boolean {
+  return hasContent(message) && !isReservedChannel(message.channel)
 }
 
 function reachOf({ attendance, isLinked }: KnownMember): Reach {

@@ -374,9 +374,23 @@ export async function openRosterPresence<From extends Contact>(
         to ? { kind: 'signal', to, payload } : { kind: 'broadcast', token: 0, payload },
       ),
     received: (endpoint, values, size) => {
-      if (!isMember(endpoint)) return
-      const message = { endpoint, room: room.room, values: ['', ...values], size }
-      room.receive({ ...message, position: undefined, via: 'relay', handling: UNACKNOWLEDGED })
+      const [version, presence] = values
+      const isValid =
+        typeof version === 'number' && typeof presence === 'object' && presence !== null
+      if (!isValid) {
+        return dropped('malformed')
+      }
+
+      if (isMember(endpoint)) {
+        const update = {
+          kind: 'presence',
+          room: room.room,
+          version,
+          presence,
+          wantsOurs: false,
+        } as const
+        room.receive({ ...update, endpoint, size, via: 'relay', handling: UNACKNOWLEDGED })
+      }
     },
   })
   keys.on('message', (id) => roster.keyOf(id))

@@ -148,7 +148,9 @@ it("accepts no reply from a peer that has been given the recipient's former conn
   const receive = channels.receive.bind(channels)
   channels.receive = (reply) => {
     const endpoint = { id: clientOf(eve).parts.identity.id, connectionId: bob.connectionId }
-    receive({ ...reply, endpoint, values: [reply.values[0], 'no!'], handling: UNACKNOWLEDGED })
+    if (reply.kind === 'reply') {
+      receive({ ...reply, endpoint, value: 'no!', handling: UNACKNOWLEDGED })
+    }
     receive(reply)
   }
   expect(await ada.channel('vote').request('Do you agree?', { to: bob.id })).toBe('yes')

@@ -236,8 +236,9 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     sender: Sender<Message>,
     { position, message, frameBytes }: Extract<InboxInput<Message>, { kind: 'message' }>,
   ): void {
-    const [index, number, byLink] = position
-    const stream = sender.streams[index] as Stream<Message>
+    const number = position.kind === 'roomWide' ? position.number : position.after
+    const byLink = position.kind === 'roomWide' ? position.byLink : undefined
+    const stream = sender.streams[position.stream] as Stream<Message>
     if (stream.skips === 'backlog')
       this.#skipBacklog(stream, byLink === undefined ? number + 1 : number)
     stream.highest = Math.max(stream.highest, number)

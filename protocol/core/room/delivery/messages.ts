@@ -19,12 +19,17 @@ export type Position =
    * A message to one member. It is delivered after the room-wide message numbered `after`, which is
    * 0 if there has been none.
    */
-  | readonly [stream: number, after: number]
+  | { readonly kind: 'addressed'; readonly stream: number; readonly after: number }
   /**
    * A message to everyone. Members whose aliases are in `byLink` ignore the broadcast frame, and
    * wait for a copy over their link.
    */
-  | readonly [stream: number, number: number, byLink: readonly number[]]
+  | {
+      readonly kind: 'roomWide'
+      readonly stream: number
+      readonly number: number
+      readonly byLink: readonly number[]
+    }
 
 /** For each stream, the number that the receiver expects next, or 0 if it does not know yet. */
 export type RepairRequest = readonly ['request', next: readonly number[]]
@@ -48,18 +53,31 @@ export type Status<Message = Uint8Array> = readonly [
 ]
 
 export function withPosition(position: Position, message: Uint8Array): Uint8Array {
-  return concat([encodeCbor([position], 'position'), message])
+  const fields =
+    position.kind === 'addressed'
+      ? [position.stream, position.after]
+      : [position.stream, position.number, position.byLink]
+
+  return concat([encodeCbor([fields], 'position'), message])
 }
 
 export function encodeRepair(room: string, message: RepairRequest | Status): Uint8Array {
   return concat([Uint8Array.of(SERVICE_ROOM), encodeCbor([room, message], 'repair')])
 }
 
-export function isPosition(value: unknown): value is Position {
-  if (!Array.isArray(value)) return false
-  const [stream, number, byLink] = value
-  if (!isCount(stream) || stream >= PRIORITIES.length || !isCount(number)) return false
-  return value.length === 2 || (number > 0 && Array.isArray(byLink))
+/** Returns undefined if the value is not a position. */
+export function readPosition(value: unknown): Position | undefined {
+  const [stream, number, byLink] = Array.isArray(value) ? value : []
+  if (!isCount(stream) || stream >= PRIORITIES.length || !isCount(number)) {
+    return undefined
+  }
+
+  if (byLink === undefined) {
+    return { kind: 'addressed', stream, after: number }
+  }
+  return number > 0 && Array.isArray(byLink)
+    ? { kind: 'roomWide', stream, number, byLink }
+    : undefined
 }
 
 export function isRepairRequest(value: unknown): value is RepairRequest {

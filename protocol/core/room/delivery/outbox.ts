@@ -326,7 +326,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       member,
       send,
       { isRoomWide: false, after },
-      withPosition([send.stream, after], send.data),
+      withPosition({ kind: 'addressed', stream: send.stream, after }, send.data),
     )
     streamOf(member, send.stream).blockedBy = this.#serial
   }
@@ -353,7 +353,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     const waitingFor = isFrame ? undefined : new Set(members.map(({ id }) => id))
     this.#unsettled.set(token, { waitingFor, absent: new Set() })
     const effectsBefore = this.#effects.length
-    const bytes = withPosition([stream, number, []], data)
+    const bytes = withPosition({ kind: 'roomWide', stream, number, byLink: [] }, data)
     for (const member of copied)
       this.#sendByLink(member, send, { isRoomWide: true, after: number - 1 }, bytes)
     // A status must count the copies as pending, but is sent before them.
@@ -396,7 +396,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       this.#effects.push({
         kind: 'sendFrame',
         token,
-        bytes: withPosition([stream, number, byLink], data),
+        bytes: withPosition({ kind: 'roomWide', stream, number, byLink }, data),
       })
   }
 

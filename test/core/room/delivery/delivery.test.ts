@@ -5,9 +5,9 @@ import { describe, expect, it, onTestFinished } from 'vitest'
 import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/cbor.ts'
 import { type InboxInput, RoomInbox } from '../../../../protocol/core/room/delivery/inbox.ts'
 import {
-  isPosition,
   isStatus,
   type Position,
+  readPosition,
   type Status,
 } from '../../../../protocol/core/room/delivery/messages.ts'
 import {
@@ -114,7 +114,8 @@ class Room {
   }
 
   #pass(bytes: Uint8Array, frameBytes: number | undefined): this {
-    const [position, message] = decodeCbor(bytes) as [Position, string]
+    const [fields, message] = decodeCbor(bytes) as [unknown, string]
+    const position = readPosition(fields) as Position
     return this.bob({ kind: 'message', member: 'ada', position, message, frameBytes })
   }
 
@@ -252,7 +253,7 @@ describe('loss recovery', () => {
   })
 
   it('recognizes malformed positions and statuses', () => {
-    expect([[4, 1], [0, -1], [0, 0, []], [0, 1.5], [0, 1, 2], 'room'].filter(isPosition)).toEqual(
+    expect([[4, 1], [0, -1], [0, 0, []], [0, 1.5], [0, 1, 2], 'room'].filter(readPosition)).toEqual(
       [],
     )
     expect(
