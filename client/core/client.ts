@@ -88,7 +88,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   readonly extraSendOptions = ROUTER_OPTIONS
   readonly wantsReceipts: boolean
   readonly formerRooms = new FormerRooms()
-  presenceVersion = 0
+  updateCounter = 0
   readonly views = new Map<string, RoomView<Fields>>()
   readonly channels = new Channels<Contact>(this)
   readonly listeners = new Listeners<ClientEvents>('waypost', ['status', 'keychange', 'close'])
@@ -109,7 +109,6 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     this.#stopWatching = [
       watchNetwork(() => this.#networkChanged('networkChanged')),
       watchPageHide(() => {
-        for (const view of this.views.values()) view.pageHidden()
         for (const connection of this.connections) connection.dispatch({ kind: 'pageHidden' })
       }),
     ]

@@ -213,8 +213,6 @@ class Requests {
   }
 }
 
-/** Channels whose names have this prefix are reserved for the client itself. */
-const RESERVED = 'waypost/'
 /**
  * Maximum number of bytes that are buffered for channels without a listener, per peer and in total.
  * Further messages are rejected. The limit for one peer is smaller, so that a single peer cannot
@@ -235,10 +233,6 @@ const WAITING_OVERHEAD_BYTES = 512
 const loadCompression = lazy(() => import('./compression.ts').catch(loadFailed))
 
 const loadTransfers = () => import('./transfers.ts').catch(loadFailed)
-
-export function isReservedChannel(name: string): boolean {
-  return name.startsWith(RESERVED)
-}
 
 export class Channels<From extends Contact> {
   readonly #owner: ChannelOwner
@@ -283,8 +277,6 @@ export class Channels<From extends Contact> {
     if (typeof name !== 'string') throw new TypeError('channel: the name must be a string')
     if (name === '' || name.length > CHANNEL_NAME_LENGTH_MAX)
       throw new RangeError(`channel: the name must have 1 to ${CHANNEL_NAME_LENGTH_MAX} characters`)
-    if (isReservedChannel(name))
-      throw new RangeError(`channel: names that begin with ${RESERVED} are reserved`)
     const chargedTo = this.#chargedTo.get(name)
     if (chargedTo !== undefined) this.#hold(chargedTo, -CHANNEL_BYTES)
     this.#chargedTo.delete(name)
@@ -305,11 +297,6 @@ export class Channels<From extends Contact> {
     return (handle ? channel.viewOf(handle) : channel.api) as RoomChannel<Message, Reply, From>
   }
 
-  /** Opens an internal channel, which applications cannot access. */
-  openReserved(name: string): RoomChannel<unknown, unknown, From> {
-    return this.#channel(RESERVED + name).api
-  }
-
   receive(message: ChannelMessage<From>): void {
     switch (message.kind) {
       case 'message':
@@ -327,9 +314,6 @@ export class Channels<From extends Contact> {
   #receiveContent(message: ReceivedContent<From>): void {
     const { channel, id, via, from } = message
     this.#owner.tracer?.traceMessage?.(channel, id, via)
-    if (isReservedChannel(channel) && !this.byName.has(channel)) {
-      return this.#reject(message, 'invalid')
-    }
 
     const named = this.admit(channel, from)
     if (named === undefined) {
@@ -420,7 +404,7 @@ export class Channels<From extends Contact> {
    * reject the promise instead of throwing.
    */
   #send(channel: string, message: unknown, options: SendOptions & { readonly to?: To } = {}) {
-    const isCounted = options?.reliable !== false && !isReservedChannel(channel)
+    const isCounted = options?.reliable !== false
     const counted = isCounted ? 1 : 0
     const id = newMessageId({
       isForAllEndpoints: !(options?.to as Partial<Endpoint> | undefined)?.connectionId,
@@ -455,7 +439,7 @@ export class Channels<From extends Contact> {
     options: SendOptions & { readonly to: To } = {} as never,
   ): Promise<unknown> {
     checkSendOptions('request', options)
-    if (!isReservedChannel(channel)) this.#owner.checkRight(options.to)
+    this.#owner.checkRight(options.to)
     if (options.to === undefined) throw new TypeError('request: `to` is missing; name a peer')
     const endpoint = this.#owner.endpointOf(options.to)
     const number = ++this.#lastRequest
@@ -472,7 +456,6 @@ export class Channels<From extends Contact> {
     const sending = this.#transmit(channel, bytes, {
       ...options,
       to: endpoint,
-      isUnordered: isReservedChannel(channel),
     })
     this.#owner.tracer?.traceMessage?.(channel, id, sending)
     return this.#requests.waitForReply({ endpoint, number, sending }, options)

@@ -88,6 +88,8 @@ export interface Arrival {
   readonly bytes: number
   /** True if the sender's `join` event must be emitted before this item is processed. */
   readonly followsJoin: boolean
+  /** True if it came through the edge, which vouches that its sender was a member then. */
+  readonly isFrame?: boolean
   proceed(sender: { readonly endpoint: Endpoint; readonly peer: Peer<object> }): void
   refuse(reason: Rejection): void
 }

@@ -50,17 +50,9 @@ export interface PresenceUpdate {
   readonly kind: 'presence'
   readonly version: number
   readonly presence: object
-  /** True if the sender asks for our presence in return. */
-  readonly wantsOurs: boolean
 }
 
-/** The sender has closed the room. A presence update with a higher version cancels this. */
-export interface Goodbye {
-  readonly kind: 'goodbye'
-  readonly version: number
-}
-
-export type MessageBody = ContentMessage | Reply | Cancel | PresenceUpdate | Goodbye
+export type MessageBody = ContentMessage | Reply | Cancel | PresenceUpdate
 
 export interface MessageHeader {
   /** The room's name, or '' for the client's own channels. */
@@ -96,9 +88,7 @@ function wireValues(body: MessageBody): readonly unknown[] {
     case 'cancel':
       return [null, body.requestNumber]
     case 'presence':
-      return [PRESENCE_CHANNEL, body.version, body.presence, body.wantsOurs]
-    case 'goodbye':
-      return [PRESENCE_CHANNEL, body.version, null]
+      return [PRESENCE_CHANNEL, body.version, body.presence]
   }
 }
 
@@ -129,16 +119,13 @@ function readBody(values: readonly unknown[]): MessageBody | undefined {
   return first === PRESENCE_CHANNEL ? readPresence(values) : readContent(values)
 }
 
-function readPresence(values: readonly unknown[]): PresenceUpdate | Goodbye | undefined {
-  const [, version, presence, wantsOurs] = values
-  if (!Number.isSafeInteger(version) || typeof presence !== 'object') {
+function readPresence(values: readonly unknown[]): PresenceUpdate | undefined {
+  const [, version, presence] = values
+  if (!Number.isSafeInteger(version) || typeof presence !== 'object' || presence === null) {
     return undefined
   }
 
-  if (presence === null) {
-    return { kind: 'goodbye', version: version as number }
-  }
-  return { kind: 'presence', version: version as number, presence, wantsOurs: wantsOurs === true }
+  return { kind: 'presence', version: version as number, presence }
 }
 
 function readContent(values: readonly unknown[]): ContentMessage | undefined {
