@@ -17,7 +17,6 @@ import {
   type Endpoint,
   type FeatureHost,
   oncePer,
-  openEd25519,
   REAL_TIME,
   wallClockMs,
 } from '../core/index.ts'
@@ -291,7 +290,7 @@ export class OpenDocuments {
     const name = toBase64url(access.id)
     const scope = access.creation?.salt === CATALOGUE_SALT ? undefined : DOCUMENT_SCOPE + name
     const ports = {
-      suite: { ...suite, ed25519: lazy(openEd25519) },
+      suite,
       storage,
       dropped,
       time: REAL_TIME,

@@ -1,6 +1,6 @@
 // The formats of publisher keys and of the messages that they sign. Numbers are sizes in bytes.
 //
-//   key      session 8, peer 32, expiry 8, Ed25519 key 32, identity key 1952, ML-DSA signature 3309
+//   key      session 8, peer 32, expiry 8, Ed25519 key 32, identity key 1985, ML-DSA signature 3309
 //            on a closed edge also: the edge's signature 64, the user as JSON
 //   message  session 8, time 4, flags 1, id of the previous message 12, body, Ed25519 signature 64
 //

@@ -8,12 +8,18 @@ export interface Verified {
   readonly value: Buffer
 }
 
-const KEY = 1952
+const KEY = 1985
+const KEY_HEADER = 33
 const SIGNATURE = 3309
 const COMMIT = 2
 
 const sha256 = async (...parts: Uint8Array[]) =>
   Buffer.from(await crypto.subtle.digest('SHA-256', Buffer.concat(parts)))
+
+async function peerIdOf(key: Buffer): Promise<Buffer> {
+  const mlDsaKeyHash = await sha256(key.subarray(KEY_HEADER))
+  return sha256(Buffer.from('waypost/1 peer id'), key.subarray(0, KEY_HEADER), mlDsaKeyHash)
+}
 
 function need(condition: boolean): void {
   if (!condition) throw new RangeError('invalid proof')
@@ -92,7 +98,7 @@ async function check(proof: Buffer, id: string): Promise<Verified | undefined> {
     let previous = ''
     for (let each = 0; each < count; each++) {
       const [key, signature] = [take(KEY), take(SIGNATURE)]
-      const signer = (await sha256(Uint8Array.of(0x91, 0x24), key)).toString('hex')
+      const signer = (await peerIdOf(key)).toString('hex')
       need(signer > previous && signers.includes(signer))
       need(await isSigned(key, signature, Buffer.concat([epoch.id, header, vertex.id])))
       previous = signer

@@ -386,14 +386,24 @@ function restrictedIdentity({
   key,
   ...rest
 }: Identity): FeatureHost['self'] {
-  const sign = async (context: Uint8Array, message: Uint8Array) => {
-    if (Object.values(CONTEXTS).some((reserved) => equalBytes(reserved, context)))
-      throw new RangeError(
-        'sign: this context is reserved for the core; define a separate context for the feature',
-      )
-    return key.sign(context, message)
+  return {
+    ...rest,
+    key: {
+      publicKey: key.publicKey,
+      preimage: key.preimage,
+      sign: async (context, message) => key.sign(unreserved(context), message),
+      signCompact: async (context, message) => key.signCompact(unreserved(context), message),
+    },
   }
-  return { ...rest, key: { publicKey: key.publicKey, sign } }
+}
+
+function unreserved(context: Uint8Array): Uint8Array {
+  if (Object.values(CONTEXTS).some((reserved) => equalBytes(reserved, context))) {
+    throw new RangeError(
+      'sign: this context is reserved for the core; define a separate context for the feature',
+    )
+  }
+  return context
 }
 
 export const streamLabel = (feature: string) => `waypost/${feature}`

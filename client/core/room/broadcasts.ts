@@ -8,8 +8,6 @@ import {
   roomOfService,
 } from '../../../protocol/core/group-encryption/group-session.ts'
 import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
-import { openEd25519 } from '../base/ed25519.ts'
-import { loadPersistently } from '../base/lazy-code.ts'
 import type { Endpoint } from '../base/types.ts'
 import type { ClientParts } from '../client-parts.ts'
 import type { Links } from '../link/links.ts'
@@ -36,16 +34,9 @@ interface BroadcastPort {
   lost(member: string): void
 }
 
-/**
- * Loads what broadcasts and presence need for their cryptography. Resolves to undefined if the room
- * ends before Ed25519 has loaded.
- */
-export async function openRoomContext(
-  { suite, network }: ClientParts,
-  { machine, name }: RoomConnection,
-) {
-  const ed25519 = await loadPersistently(openEd25519, () => machine.state === 'ended')
-  return ed25519 && { suite, ed25519, tag: await roomTag(suite.hash, network, name) }
+/** Prepares what broadcasts and presence need for their cryptography. */
+export async function openRoomContext({ suite, network }: ClientParts, { name }: RoomConnection) {
+  return { suite, ed25519: suite.ed25519, tag: await roomTag(suite.hash, network, name) }
 }
 
 export class Broadcasts {

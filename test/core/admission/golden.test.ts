@@ -44,13 +44,13 @@ const audience = sha256(
   u16(NETWORK.length),
   NETWORK,
 )
-const id = sha256(Uint8Array.of(0x91, 0x24), key.publicKey)
+const id = sha256('waypost/1 peer id', key.publicKey.subarray(0, 33), sha256(key.publicKey.subarray(33)))
 const made = () =>
   makeChallenge(hash, keys, { scope: SCOPE.pass, resource: audience }, 6, NOW_MS + 999, (n) =>
     counting(n, 7),
   )
 
-it('a peer id is the hash of the multicodec prefix and the public key', async () => {
+it('a peer id is the hash of the kind, the Ed25519 key and the hash of the ML-DSA key', async () => {
   expect(hex(await peerIdOf(hash, key.publicKey))).toBe(hex(id))
   expect(hex(id)).toBe(GOLDEN.id)
 })
@@ -101,8 +101,8 @@ it('a pass request is signed over the challenge and the audience', async () => {
   const bid = await bidForPass(hash, ORIGIN, NETWORK, key.publicKey)
   const proofOfWork = proofOfWorkOf(challenge, bid.binding)
   const request = await encodePassRequest(challenge, bid.audience, proofOfWork, key)
-  expect(request.length).toBe(5_357)
-  expect(hex(request.subarray(0, 32 + 64 + 1952))).toBe(
+  expect(request.length).toBe(5_390)
+  expect(hex(request.subarray(0, 32 + 64 + 1985))).toBe(
     hex(Buffer.concat([bytes, proofOfWork, key.publicKey])),
   )
   const signed = Buffer.concat([bytes, audience])

@@ -97,7 +97,7 @@ describe('an unknown sender', () => {
     expect(await bob.reads(envelope)).toBe('(misaddressed)')
     // Mallory does not have Alice's signature over the correct transcript.
     const initialMessage = phase.introduction!.initialMessage
-    const signature = initialMessage.slice(1_952, 1_952 + 3_309)
+    const signature = initialMessage.slice(1_985, 1_985 + 3_309)
     const replaying = {
       id: alice.id,
       key: { publicKey: alice.identity.key.publicKey, sign: async () => signature },

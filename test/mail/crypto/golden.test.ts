@@ -34,7 +34,7 @@ describe('mail encryption', () => {
     expect([bob.publication, bob.head].map(digest)).toMatchInlineSnapshot(`
       [
         "9356 5485df0ddb78b6d484778c66c83d28a3f20c79bad6df7ae304621df70a156372 57505031020007a1200007c3581c7328..bb651d45810c5a1f",
-        "6522 62eb2a4df17c87f56154e86468537d96d5faf2a59dfc8a1704c7ca4e1423fd50 57505031020007a1200007c3581c7328..0000080c151e2529",
+        "6555 62eb2a4df17c87f56154e86468537d96d5faf2a59dfc8a1704c7ca4e1423fd50 57505031020007a1200007c3581c7328..0000080c151e2529",
       ]
     `)
   })
@@ -188,7 +188,7 @@ describe('a first message', () => {
       const parts = [other.id, signedPrekey, oneTimeKey, oneTimeId, ciphertext, one.id]
       const transcript = createHash('sha256')
         .update('waypost/1 mail transcript')
-        .update(Buffer.concat([...parts, initialMessage.subarray(1_952 + 3_309)]))
+        .update(Buffer.concat([...parts, initialMessage.subarray(1_985 + 3_309)]))
         .digest()
       expect([psk, session!.root].map(hex)).toEqual(
         [expand(secret, 'first psk', []), expand(secret, 'first root', [transcript])].map(hex),

@@ -70,7 +70,7 @@ const ONE = {
 } as const
 
 describe('a prekey publication', () => {
-  it('has a length that depends on its number of prekeys, up to 97,210 bytes', async () => {
+  it('has a length that depends on its number of prekeys, up to 97,243 bytes', async () => {
     expect(bob.publication.length).toBe(HEAD_BYTES + 3 * ONE_TIME_BYTES)
     expect(PUBLICATION_BYTES_MAX).toBe(97_210)
     const { publication } = await makePrekeys(suite, bob.identity, NOW)

@@ -50,7 +50,7 @@ const REPLACED: readonly (readonly [RegExp, string])[] = [
 export const KEY_SIZES: KeySizes = {
   kemPublicKey: 32,
   kemCiphertext: 32,
-  signaturePublicKey: 32,
+  signaturePublicKey: 65,
   signature: 64,
 }
 
