@@ -12,6 +12,8 @@ export const CONTEXTS = {
   // other side's signature.
   handshakeResponder: utf8('waypost/1 handshake responder'),
   handshakeInitiator: utf8('waypost/1 handshake initiator'),
+  // This one is for compact signatures.
+  roomFrame: utf8('waypost/1 room frame'),
 } as const
 
 // Labels for HKDF and hashes. The labels for links are in
