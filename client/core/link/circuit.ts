@@ -52,7 +52,9 @@ export class Circuit implements Relay {
       address: 0,
       metadata: new Uint8Array(),
       attendance: 'present',
-      graceUntilMs: 0,
+      credentials: new Uint8Array(),
+      joinPosition: 0,
+      connectedAtMs: 0,
       isLinked: false,
     }
     this.network = network

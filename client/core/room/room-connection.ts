@@ -3,6 +3,7 @@
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import type { LogEntry, Resumption } from '../../../protocol/core/room/client/log-reader.ts'
 import {
   type BroadcastReport,
   type EndReason,
@@ -28,6 +29,10 @@ export interface RoomListener {
   readonly proven?: Iterable<KnownMember>
   /** Set while the socket is in the room but the listener is holding up the join. */
   readonly delayError?: WaypostError | undefined
+  /** Called on each new socket, before the missed entries are replayed. `entered` follows them. */
+  resumed?(resumption: Resumption): void
+  /** Called for each entry of the room's log, in order, whether it is live or replayed. */
+  logged?(entry: LogEntry): void
   entered(again: boolean): void
   interrupted(): void
   /** `hello` is the joining member's first handshake message. */
@@ -48,6 +53,7 @@ export interface RoomConnectionOptions {
   readonly name: string
   readonly identity: Identity
   readonly edges: Edges
+  readonly credentials?: Uint8Array
   readonly metadata: Uint8Array
   readonly firstJoinWithinMs: number
   readonly dropsLostMembers?: boolean
@@ -62,6 +68,7 @@ const COLLECTED: ReadonlySet<RoomClientInput['kind']> = new Set([
   'relay',
   'signal',
   'broadcast',
+  'append',
   'describe',
 ])
 
@@ -105,6 +112,7 @@ export class RoomConnection implements Relay {
       peer: identity.bytes,
       session: identity.session,
       sessionSecret: identity.sessionSecret,
+      credentials: options.credentials,
       metadata,
       random: Math.random,
       firstJoinWithinMs,
@@ -196,6 +204,10 @@ export class RoomConnection implements Relay {
         return this.#open(effect)
       case 'passRenewed':
         return this.#socket.renewed(effect.pass)
+      case 'resumed':
+        return this.listener.resumed?.(effect.resumption)
+      case 'logged':
+        return this.listener.logged?.(effect.entry)
       case 'entered':
         return this.#entered(effect)
       case 'interrupted':

@@ -338,8 +338,6 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
         return this.delivery.forget(effect.member, this.#isHidden(endpoint))
       case 'forgotten':
         return void this.#members.delete(effect.member)
-      case 'evict':
-        return this.#active.connection.dispatch({ kind: 'forget', connectionId: effect.member })
       case 'sendPresence':
         return this.#sendPresence(endpoint, effect.as)
     }
