@@ -5,7 +5,6 @@ import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { LogEntry, Resumption } from '../../../protocol/core/room/client/log-reader.ts'
 import {
-  type BroadcastReport,
   type EndReason,
   type RoomClientEffect,
   type RoomClientInput,
@@ -41,7 +40,8 @@ export interface RoomListener {
   described(member: KnownMember): void
   returned(member: KnownMember): void
   reachChanged(member: KnownMember): void
-  broadcastReported?(report: BroadcastReport): void
+  /** We exceeded a rate limit, and the room dropped one of our messages. */
+  throttled?(): void
   received(as: 'relay' | 'signal' | 'broadcast', from: KnownMember, payload: Uint8Array): void
   dropped(reason: DropReason): void
   /** `cause` is the last failure before the connection ended, if there was one. */
@@ -223,11 +223,8 @@ export class RoomConnection implements Relay {
         return this.listener.returned(effect.member)
       case 'reachChanged':
         return this.listener.reachChanged(effect.member)
-      case 'accepted':
-      case 'skipped':
       case 'throttled':
-      case 'missedUnknownSender':
-        return this.listener.broadcastReported?.(effect)
+        return this.listener.throttled?.()
       case 'received':
         return this.listener.received(effect.as, effect.from, effect.payload)
       case 'drop':

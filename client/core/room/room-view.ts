@@ -575,6 +575,10 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     })
   }
 
+  receiveUnreliable(from: KnownMember, frame: Uint8Array): void {
+    void this.frames.open('unreliable', from, frame)
+  }
+
   /** Receives a frame that has been verified and decrypted. */
   #receiveFrame(from: KnownMember, frame: FrameContent): void {
     const { kind, counter, plaintext } = frame
