@@ -607,7 +607,10 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   #startAppend(stream: Stream, message: Kept): void {
     const { number } = message
     const data = this.#mayLogData(message) ? message.data : undefined
-    const isLost = data === undefined && (!message.isCopied || hasFailedCopy(message))
+    const waiting = this.#waitingForLink(message, data === undefined)
+    const canName = waiting.length * RECIPIENT_BYTES_MAX <= FRAME_DATA_BYTES_MAX
+    const isComingByLink = message.isCopied && canName && !hasFailedCopy(message)
+    const isLost = data === undefined && !isComingByLink
 
     message.previous ??= stream.lastLogged
     stream.lastLogged = Math.max(stream.lastLogged, number)
@@ -624,7 +627,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       stream: message.stream,
       number,
       previous: isLost ? number : message.previous,
-      byLink: this.#waitingForLink(message, data === undefined).map(recipientName),
+      byLink: isLost ? [] : waiting.map(recipientName),
       data,
       withoutFormerMembers: message.isCopied,
       isIntroduction: !this.#isIntroduced,
