@@ -34,13 +34,20 @@ function expand(key: Uint8Array, info: Uint8Array, length: number): Uint8Array {
 
 export function toyCrypto(sizes = KEY_SIZES): Suite {
   const suite = cheapSuite((length) => realm().random.bytes(length), sizes)
-  const { hash, aead, signatures, ed25519 } = suite
+  const { hash, aead, kem, signatures, ed25519 } = suite
   return {
     ...suite,
     hash: {
       ...hash,
       extract: hash.hmac,
       expand: async (key, info, length) => expand(key, info, length),
+    },
+    kem: {
+      ...kem,
+      encapsulate(...what) {
+        realm().stage.count('handshakes')
+        return delayed(kem.encapsulate(...what))
+      },
     },
     aead: {
       async key(bytes) {
