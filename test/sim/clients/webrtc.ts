@@ -28,22 +28,6 @@ export function openPeerConnections(page: Page): readonly FakePeerConnection[] {
   return all.filter((each) => each.page === page && each.connectionState !== 'closed')
 }
 
-/**
- * Returns true if the pages have had an uninterrupted direct connection from `sinceMs` until now.
- */
-export function hasSteadyDirectPath(one: Page, other: Page, sinceMs: number): boolean {
-  const disturbedUntilMs = Math.max(
-    one.directCutUntilMs.get(other) ?? 0,
-    one.wakesAtMs,
-    other.wakesAtMs,
-  )
-  return (
-    disturbedUntilMs < sinceMs &&
-    !other.isDead &&
-    all.some((each) => each.page === one && each.connects(other, sinceMs))
-  )
-}
-
 /** Makes a page's connections detect that the peer has stopped responding. */
 export function directPathDisturbed(page: Page): void {
   for (const connection of openPeerConnections(page)) {
