@@ -421,7 +421,7 @@ export interface JoinOptions<Presence> extends CallOptions {
  */
 export interface Room<Presence extends object = Fields> extends Handle {
   readonly name: string
-  /** All other peers in the room. Each change produces a new array. */
+  /** All other peers in the room, with their presence. Each change produces a new array. */
   readonly peers: readonly Peer<Presence>[]
   /**
    * Your own claims in this room, which the other peers see as `peer.claims`. Undefined if your
@@ -501,8 +501,8 @@ export interface RoomEvents<Presence extends object> extends HandleEvents {
   presence(presence: Partial<Presence>): void
   /**
    * Some of the peer's room-wide messages may have been lost, because this client was disconnected
-   * for too long or fell too far behind. `peer` is undefined if an unknown sender may have joined
-   * and left in the meantime, for example after the edge has restarted.
+   * for too long or fell too far behind. `peer` is undefined if we cannot tell whose
+   * messages they were, for example after the edge has restarted.
    *
    * @example
    * room.on('missed', async (peer = room.peers[0]) => {
