@@ -55,7 +55,6 @@ export class Circuit implements Relay {
       credentials: new Uint8Array(),
       joinPosition: 0,
       connectedAtMs: 0,
-      isLinked: false,
     }
     this.network = network
     this.#links = links

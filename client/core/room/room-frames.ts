@@ -218,7 +218,7 @@ export class RoomFrames {
     if (payload === undefined) {
       this.#client.dropped('no-key')
     } else {
-      this.#connection.dispatch({ kind: 'broadcast', token: 0, payload })
+      this.#connection.dispatch({ kind: 'broadcast', payload })
     }
   }
 }

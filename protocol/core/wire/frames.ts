@@ -174,7 +174,6 @@ const FRAMES = t.union(
     relay: forwarded,
     broadcast: forwarded,
     signal: forwarded,
-    accepted: { token: t.u32 },
     append: { token: t.u32, payload: t.rest },
     appended: { position: t.u32, token: t.u32 },
     logged: { position: t.u32, address: t.u32, payload: t.rest },

@@ -9,7 +9,6 @@
 //    cannot enter a busy loop.
 
 import type { Machine, Random } from '../../base/machine-interface.ts'
-import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'
 import { NEVER, NO_BYTES } from '../../base/units.ts'
 import {
   ReconnectingSocket,
@@ -84,15 +83,13 @@ export type RoomClientInput =
    */
   | { readonly kind: 'relay'; readonly to: string; readonly payload: Uint8Array }
   | { readonly kind: 'signal'; readonly to: string; readonly payload: Uint8Array }
-  /** The room confirms the broadcast by echoing its token, unless the token is 0. */
-  | { readonly kind: 'broadcast'; readonly token: number; readonly payload: Uint8Array }
+  /** Sends a frame to all members, without any guarantee of delivery. */
+  | { readonly kind: 'broadcast'; readonly payload: Uint8Array }
   /** Adds a frame to the room's log. It is dropped if the socket is lost before it is sent. */
   | { readonly kind: 'append'; readonly token: number; readonly payload: Uint8Array }
   /** Sets our credentials. This must precede `start`, because they are fixed for the stay. */
   | { readonly kind: 'identify'; readonly credentials: Uint8Array }
   | { readonly kind: 'describe'; readonly metadata: Uint8Array }
-  /** Our direct link to the member has come up or gone down. */
-  | { readonly kind: 'linked'; readonly connectionId: string; readonly isLinked: boolean }
   /**
    * The page is being closed or put into the back/forward cache. We leave the room, and rejoin if
    * the page resumes.
@@ -127,7 +124,8 @@ export type RoomClientEffect =
       readonly from: KnownMember
       readonly payload: Uint8Array
     }
-  | BroadcastReport
+  /** We exceeded a rate limit, and the room dropped one of our messages. */
+  | { readonly kind: 'throttled' }
   /**
    * The edge has banned this peer for `retryAfterMs`, or indefinitely if that is 0. An `ended`
    * effect follows.
@@ -135,19 +133,6 @@ export type RoomClientEffect =
   | { readonly kind: 'blocked'; readonly retryAfterMs: number }
   /** The client left, or cannot join. This is the last effect. */
   | { readonly kind: 'ended'; readonly reason: EndReason }
-
-/** Feedback from the room about our broadcasts. */
-export type BroadcastReport =
-  | { readonly kind: 'accepted'; readonly token: number }
-  /** The member reads too slowly, so the room may have skipped it when forwarding our frames. */
-  | { readonly kind: 'skipped'; readonly member: string }
-  /** We exceeded a rate limit, and the room dropped one of our messages. */
-  | { readonly kind: 'throttled' }
-  /**
-   * A member may have joined and left again while we were disconnected. Its messages cannot be
-   * recovered.
-   */
-  | { readonly kind: 'missedUnknownSender' }
 
 export type EndReason = 'left' | SocketEnd
 
@@ -181,11 +166,6 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   readonly #graceEndsMs = new Map<number, number>()
   #graceSweptAtMs = Number.NEGATIVE_INFINITY
   #nowMs = 0
-  /**
-   * Members that appear before this time may have joined while we were offline. Such members can
-   * appear late, because a member that is itself reconnecting is missing from our new roster.
-   */
-  #offlineUntilMs = Number.NEGATIVE_INFINITY
   #receivedAtMs = Number.NEGATIVE_INFINITY
   #unreported = 0
   #effects: RoomClientEffect[] = []
@@ -292,10 +272,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         if (kind === 'relay') return this.outgoing.push(relayInPlace(address, payload))
         return this.outgoing.push(encode({ kind, address, payload }), true)
       }
-      case 'broadcast': {
-        const frame = encode({ kind: 'broadcast', address: input.token, payload: input.payload })
-        return input.token === 0 ? this.outgoing.pushUnreliable(frame) : this.outgoing.push(frame)
-      }
+      case 'broadcast':
+        return this.outgoing.pushUnreliable(encode({ ...input, address: 0 }))
       case 'append':
         return this.state === 'joined' ? this.outgoing.push(encode(input)) : undefined
       case 'identify':
@@ -306,8 +284,6 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         if (this.state === 'joined')
           this.#sendUrgently({ kind: 'metadata', address: 0, metadata: input.metadata })
         return
-      case 'linked':
-        return this.#changed(this.roster.setLinked(input.connectionId, input.isLinked))
       case 'pageHidden':
         this.#flush(nowMs, FINAL_MESSAGES)
         return this.state === 'joined' ? this.#socket.renew(nowMs, true) : undefined
@@ -466,14 +442,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       }
       case 'swept':
         return this.#clock.answered(nowMs, frame.nowMs)
-      case 'accepted':
-        return this.#emit(frame)
-      case 'undeliverable': {
-        // Only the reason `slow` needs handling, because links resend their own frames and the
-        // roster shows whether a member is gone.
-        const member = frame.reason === 'slow' ? this.roster.at(frame.address) : undefined
-        return member && this.#emit({ kind: 'skipped', member: member.connectionId })
-      }
+      case 'undeliverable':
+        return // Links resend their own frames, and the roster shows whether a member is gone.
       case 'pass':
         return this.#emit({ kind: 'passRenewed', pass: frame.pass })
       case 'refusal':
@@ -498,7 +468,11 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
   #read(frame: RosterFrame, nowMs: number): void {
     if (frame.kind === 'metadata') {
-      this.#senders.note(frame.address, nowMs)
+      // Every newcomer publishes its presence once, which does not make it an active sender.
+      const isUpdate = (this.roster.at(frame.address)?.metadata.length ?? 0) > 0
+      if (isUpdate) {
+        this.#senders.note(frame.address, nowMs)
+      }
     } else if (frame.kind === 'reconnecting' && !this.#config.dropsLostMembers) {
       this.#graceEndsMs.set(frame.address, nowMs + frame.graceMs)
     } else if (frame.kind === 'returned') {
@@ -533,17 +507,9 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     )
 
     const again = this.log.id !== 0
-    if (again) this.#offlineUntilMs = nowMs + RECONNECT_GRACE_MS
-    const events = this.#reader.enter(welcome, frames, nowMs)
-    this.#changed(events)
+    this.#changed(this.#reader.enter(welcome, frames, nowMs))
     this.#emit({ kind: 'entered', again, greeted: welcome.greeted })
 
-    const mayHaveMissed = events.some((event) =>
-      event.kind === 'resumed'
-        ? event.resumption.hasGap || event.resumption.log === 'new'
-        : event.kind === 'departed' && event.member.joinedWhileOffline,
-    )
-    if (mayHaveMissed) this.#emit({ kind: 'missedUnknownSender' })
     if (this.#joinedMetadata !== this.#metadata)
       this.#sendUrgently({ kind: 'metadata', address: 0, metadata: this.#metadata })
     this.#flush(nowMs)
@@ -555,7 +521,6 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       if (event.kind === 'arrived' || event.kind === 'returned') {
         this.#highestTerm = Math.max(this.#highestTerm, event.member.connectedAtMs)
       }
-      if (event.kind === 'arrived') event.member.joinedWhileOffline = this.#nowMs < this.#offlineUntilMs
       this.#emit(event.kind === 'arrived' && hello ? { ...event, hello } : event)
     }
   }
@@ -566,7 +531,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
   #pause(retryAfterMs: number, nowMs: number): void {
     this.outgoing.holdUntil(nowMs + Math.min(retryAfterMs, RETRY_AFTER_MAX_MS))
-    // The dropped message may have contained our metadata or a broadcast.
+    // The dropped message may have contained our metadata or an append.
     if (this.#joinedMetadata !== this.#metadata)
       this.#sendUrgently({ kind: 'metadata', address: 0, metadata: this.#metadata })
     this.#emit({ kind: 'throttled' })

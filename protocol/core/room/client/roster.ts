@@ -44,10 +44,6 @@ export interface KnownMember {
   access?: MemberAccess | undefined
   /** `absent` means that the member has lost its socket, and `unconfirmed` that we have lost ours. */
   attendance: 'present' | 'unconfirmed' | 'absent'
-  /** True while our direct link to the member is alive. */
-  isLinked: boolean
-  /** True if the member may have joined while we were disconnected. */
-  joinedWhileOffline?: boolean
 }
 
 /**
@@ -62,7 +58,7 @@ export type RosterChange =
   | { readonly kind: 'described'; readonly member: KnownMember }
   /** Either the member or this client has reconnected. The member's address may have changed. */
   | { readonly kind: 'returned'; readonly member: KnownMember }
-  /** The member lost its socket, or its direct link came up or went down. */
+  /** The member has lost its socket. */
   | { readonly kind: 'reachChanged'; readonly member: KnownMember }
 
 /** Returns true if the member lacks a right, which is given as a bit of `DENIED`. */
@@ -164,7 +160,6 @@ export class Roster {
       metadata: entry.metadata.slice(),
       access: this.access.get(connectionId),
       attendance: 'absent',
-      isLinked: false,
     }
     this.#byConnection.set(connectionId, member)
     return [...this.#place(member, entry), { kind: 'arrived', member }]
@@ -207,13 +202,6 @@ export class Roster {
     this.#present.delete(member)
     member.attendance = 'absent'
     member.connectedAtMs = 0
-    return [{ kind: 'reachChanged', member }]
-  }
-
-  setLinked(connectionId: string, isLinked: boolean): RosterChange[] {
-    const member = this.of(connectionId)
-    if (member === undefined || member.isLinked === isLinked) return []
-    member.isLinked = isLinked
     return [{ kind: 'reachChanged', member }]
   }
 

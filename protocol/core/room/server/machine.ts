@@ -300,22 +300,8 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
 
   #broadcast(from: Member, bytes: Uint8Array): void {
     if (bytes.length < PAYLOAD_AT) return this.#refuseFrame(from, 'malformed', FRAME.broadcast)
-    const token = readAddress(bytes)
     writeAddress(bytes, from.address)
     this.#emit({ kind: 'sendAll', except: from, frame: bytes, lossy: true })
-    if (token === 0) return
-    this.#emit({ kind: 'send', to: from, frame: encode({ kind: 'accepted', token }) })
-    // Notify the sender of the slow readers that the host may skip. The threshold includes a margin
-    // for the other frames in this message, which have not been counted as unread yet.
-    for (const member of this.#members.all()) {
-      if (
-        member === from ||
-        this.#members.unreadBytes(member) <= UNREAD_BYTES_MAX - 2 * MESSAGE_BYTES_MAX
-      )
-        continue
-      const frame = encode({ kind: 'undeliverable', address: member.address, reason: 'slow' })
-      this.#emit({ kind: 'send', to: from, frame })
-    }
   }
 
   #announceMetadata(member: Member): void {
