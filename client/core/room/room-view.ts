@@ -17,13 +17,13 @@ import {
   hasContent,
 } from '../../../protocol/core/channels/messages.ts'
 import type { LogEntry, Resumption } from '../../../protocol/core/room/client/log-reader.ts'
-import { decodeLogged } from '../../../protocol/core/room/delivery/messages.ts'
-import type { FrameContent } from '../../../protocol/core/room/key/types.ts'
 import {
   type Departure,
   type KnownMember,
   lacks,
 } from '../../../protocol/core/room/client/roster.ts'
+import { decodeLogged } from '../../../protocol/core/room/delivery/messages.ts'
+import type { FrameContent } from '../../../protocol/core/room/key/types.ts'
 import {
   type MembershipEffect,
   type MembershipInput,
@@ -52,6 +52,7 @@ import type { ActiveRoom, RoomObserver } from './active-room.ts'
 import { type DeliveryClient, RoomDelivery } from './room-delivery.ts'
 import { RoomFrames } from './room-frames.ts'
 import type { RoomKeys } from './room-keys.ts'
+import { RoomRoles } from './room-roles.ts'
 
 /**
  * Maximum size of a peer's presence data. The data is sent in full with each change, and must fit
@@ -109,6 +110,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   readonly #ready = Promise.withResolvers<void>()
   readonly #active: ActiveRoom
   readonly #client: RoomClient
+  readonly #roles: RoomRoles<Presence>
   readonly #machine = new MembershipMachine<Arrival>()
   readonly #runner = new MachineRunner<MembershipInput<Arrival>, MembershipEffect<Arrival>>(
     this.#machine,
@@ -138,6 +140,10 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     this.room = active.name
     this.#active = active
     this.#client = client
+    // The event waits until the list of peers reflects whatever has caused the change.
+    this.#roles = new RoomRoles(active.connection, client.parts.identity, (host) =>
+      queueMicrotask(() => this.#roles.host === host && this.shared.emit('host', host)),
+    )
     this.frames = new RoomFrames(active, client, {
       opened: (sender, frame) => this.#receiveFrame(sender, frame),
       unreadable: (sender, label, isForUs) =>
@@ -156,7 +162,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     })
     this.#ready.promise.catch(() => {}) // The error is reported to each caller of `join()`.
     this.#setPresence(presence)
-    const events = ['join', 'leave', 'update', 'presence', 'missed', 'media'] as const
+    const events = ['join', 'leave', 'update', 'presence', 'host', 'missed', 'media'] as const
     this.shared = new Shared<RoomEvents<Presence>>(`the room '${this.room}'`, events, () =>
       this.close(),
     )
@@ -183,6 +189,13 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
         view.#peers ??= [...view.#listed].map(({ peer }) => peer)
         return handle.signal.aborted ? none : view.#peers
       },
+      get self() {
+        return view.#roles.self(view.#presence)
+      },
+      get host() {
+        return view.#roles.host
+      },
+      now: () => this.#active.connection.machine.edgeTimeMs(nowMs()),
       get claims() {
         return view.#active.connection.machine.roster.access.get(
           view.#client.parts.identity.connectionId,
@@ -227,6 +240,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     }
 
     const { id: peer, connectionId: member } = endpoint
+    this.#roles.add(endpoint)
     this.#setBlocked(member, links.blocked.has(peer))
     if (links.blocked.has(peer)) {
       return this.frames.joined(endpoint)
@@ -251,6 +265,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   departed(endpoint: KnownMember, departure: Departure): void {
+    this.#roles.departed(endpoint)
     this.frames.left(endpoint, departure)
     this.#setBlocked(endpoint.connectionId, false)
     this.#remove(endpoint, departure === 'left')
@@ -280,6 +295,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   reachChanged(endpoint: KnownMember): void {
+    this.#roles.changed(endpoint)
     this.frames.reachChanged(endpoint)
     this.linkChanged(endpoint.connectionId)
   }
@@ -363,11 +379,13 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     if (state === 'closed') {
       this.#stop(error ?? this.shared.closedError())
     } else if (state === 'connected') {
+      this.#roles.entered()
       this.frames.entered()
       this.#dispatch({ kind: 'entered' })
       this.#runner.dispatch({ kind: 'endOfTurn' }) // Our presence precedes our waiting messages.
       this.delivery.setOnline(true)
     } else {
+      this.#roles.interrupted()
       this.keys.interrupted()
       this.#dispatch({ kind: 'interrupted' })
       this.delivery.setOnline(false)
@@ -726,7 +744,9 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   /** Returns the peer's reachable endpoint from which we most recently received something. */
   endpointOf(to: To): Endpoint {
     const rank = (endpoint: KnownMember) =>
-      this.#isReachable(endpoint) ? (this.#members.get(endpoint.connectionId)?.receivedAtMs ?? 0) : -1
+      this.#isReachable(endpoint)
+        ? (this.#members.get(endpoint.connectionId)?.receivedAtMs ?? 0)
+        : -1
     return this.#endpointsOf(to).reduce((best, endpoint) =>
       rank(endpoint) > rank(best) ? endpoint : best,
     )

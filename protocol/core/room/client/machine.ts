@@ -312,7 +312,15 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     // The hello is left empty here. The host may replace it with the first handshake message.
     const hello = new Uint8Array()
     const stay = this.#stay()
-    const join: JoinFrame = { kind: 'join', version: WIRE_VERSION, peer, session, hello, stay, metadata }
+    const join: JoinFrame = {
+      kind: 'join',
+      version: WIRE_VERSION,
+      peer,
+      session,
+      hello,
+      stay,
+      metadata,
+    }
     this.#emit({ kind: 'openSocket', socket, join, pass })
   }
 

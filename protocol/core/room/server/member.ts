@@ -80,7 +80,13 @@ const NUMBERS = [
   'refusalsPaidUntilMs',
   'refusedUntilMs',
 ] as const
-const HEADER_NUMBERS = ['logId', 'revision', 'position', 'lastConnectedAtMs', 'reconnecting'] as const
+const HEADER_NUMBERS = [
+  'logId',
+  'revision',
+  'position',
+  'lastConnectedAtMs',
+  'reconnecting',
+] as const
 
 const PEER_AT = 1
 const SESSION_AT = PEER_AT + PEER_ID_BYTES
@@ -88,8 +94,9 @@ const NUMBERS_AT = SESSION_AT + SESSION_BYTES
 const HEADER_AT = NUMBERS_AT + 8 * NUMBERS.length
 const CREDENTIALS_LENGTH_AT = HEADER_AT + 8 * HEADER_NUMBERS.length
 const METADATA_LENGTH_AT = CREDENTIALS_LENGTH_AT + 1
+const SHARE_LENGTH_AT = METADATA_LENGTH_AT + 2
 /** The credentials, the metadata and the share follow. */
-const FIXED_BYTES = METADATA_LENGTH_AT + 2
+const FIXED_BYTES = SHARE_LENGTH_AT + 2
 
 /**
  * Serializes the member. Nearly every message changes the record, so the previous buffer is reused
@@ -111,6 +118,7 @@ export function packMember(member: Member, last?: Uint8Array): Uint8Array {
 
   view.setUint8(CREDENTIALS_LENGTH_AT, credentials.length)
   view.setUint16(METADATA_LENGTH_AT, metadata.length)
+  view.setUint16(SHARE_LENGTH_AT, share.length)
   record.set(credentials, FIXED_BYTES)
   record.set(metadata, metadataAt)
   record.set(share, shareAt)
@@ -129,6 +137,10 @@ export function unpackMember(record: Uint8Array): Member | undefined {
   const view = new DataView(record.buffer, record.byteOffset, record.length)
   const metadataAt = FIXED_BYTES + view.getUint8(CREDENTIALS_LENGTH_AT)
   const shareAt = metadataAt + view.getUint16(METADATA_LENGTH_AT)
+  if (record.length !== shareAt + view.getUint16(SHARE_LENGTH_AT)) {
+    return undefined
+  }
+
   return {
     peer: record.slice(PEER_AT, SESSION_AT),
     session: record.slice(SESSION_AT, NUMBERS_AT),
