@@ -148,13 +148,13 @@ describe('a peer’s connection', () => {
 
 describe('a socket that a client closes', () => {
   it.each([
-    [undefined, undefined, 1000, ''],
+    [null, undefined, 1000, ''],
     [1000, 'done', 1000, 'done'],
     [3000, '', 3000, ''],
     [4999, 'my own reason', 4999, 'my own reason'],
     [4001, 'é'.repeat(61), 4001, 'é'.repeat(61)],
   ])(
-    'with code %s and reason %s gets an immediate close response, and the member is removed',
+    'with code %s and reason %s gets an immediate close response, and is a leave only with the code 1000',
     async (code, reason, seen, said) => {
       const room = `close ${code} ${reason?.length}`
       const alice = await RoomSocket.join(room)
@@ -163,7 +163,7 @@ describe('a socket that a client closes', () => {
       const { address } = await bob.welcomed()
       bob.close(code, reason)
       expect(await bob.closing()).toEqual({ code: seen, reason: said, wasClean: true })
-      expect(await alice.next('left')).toEqual({ kind: 'left', address, reason: 'closed' })
+      expect(await alice.next(code === 1000 ? 'left' : 'reconnecting')).toMatchObject({ address })
     },
   )
 })
@@ -171,7 +171,7 @@ describe('a socket that a client closes', () => {
 describe('a member that stops pinging', () => {
   const PRESENCE_TIMEOUT_MS = 1_000
 
-  it('is removed at the first sweep after the timeout, while members that ping stay', async () => {
+  it('loses its socket at the first sweep after the timeout, while members that ping stay', async () => {
     // The runtime stamps pings with the real time, so the test starts in the past.
     const clock = freezeClock(Date.now() - PRESENCE_TIMEOUT_MS)
     await deployedWith({ PRESENCE_TIMEOUT_MS }, async () => {
@@ -184,31 +184,31 @@ describe('a member that stops pinging', () => {
       const bob = await RoomSocket.join('vanish')
       const { address } = await bob.welcomed()
 
-      const hasLeftAfter = async (ms: number) => {
+      const isLostAfter = async (ms: number) => {
         clock.advance(ms)
         alice.sendBytes('ping')
         await alice.nextText()
         alice.send({ kind: 'sweep' })
         await alice.settled()
-        return alice.frames.some(({ kind }) => kind === 'left')
+        return alice.frames.some(({ kind }) => kind === 'reconnecting')
       }
-      expect(await hasLeftAfter(PRESENCE_TIMEOUT_MS - 1)).toBe(false)
-      expect(await hasLeftAfter(2)).toBe(true)
+      expect(await isLostAfter(PRESENCE_TIMEOUT_MS - 1)).toBe(false)
+      expect(await isLostAfter(2)).toBe(true)
 
       expect(await bob.closing()).toEqual({ code: 4009, reason: 'vanished', wasClean: true })
-      expect(await alice.next('left')).toEqual({ kind: 'left', address, reason: 'vanished' })
+      expect(await alice.next('reconnecting')).toMatchObject({ address })
       expect(alice.closed).toBeUndefined()
     })
   })
 
-  it('is not shown to members that join after the timeout', async () => {
+  it('is shown as reconnecting to members that join after the timeout', async () => {
     const clock = freezeClock()
     await deployedWith({ PRESENCE_TIMEOUT_MS }, async () => {
       const ghost = await RoomSocket.join('ghost')
       await ghost.welcomed()
       clock.advance(PRESENCE_TIMEOUT_MS + 50)
       const alice = await RoomSocket.join('ghost')
-      expect((await alice.welcomed()).roster).toEqual([])
+      expect((await alice.welcomed()).roster).toMatchObject([{ connectedAtMs: 0 }])
       expect(await ghost.closing()).toMatchObject({ reason: 'vanished' })
     })
   })
