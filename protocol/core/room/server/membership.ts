@@ -187,10 +187,12 @@ export class Membership {
 
   /**
    * A member that knows another log has been through a restart. It gets this log from the start,
-   * because others may have returned and sent frames before it did.
+   * because others may have returned and sent frames before it did. A log that is older than the
+   * member's is not replayed: the member is back from another edge, and would take the leaves that
+   * its move has caused here for real ones.
    */
   *#replayFor({ stay }: JoinFrame): Iterable<Uint8Array> {
-    if (stay === undefined || stay.logId === 0) {
+    if (stay === undefined || stay.logId === 0 || stay.logId > this.#state.logId) {
       return
     }
 

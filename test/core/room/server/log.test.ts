@@ -143,6 +143,15 @@ it('after a restart, a member gets what those who returned before it have append
   expect(bob.view.logId).not.toBe(logId)
 })
 
+it('a member that comes back from another edge’s newer log gets no replay', () => {
+  const { room, alice, bob } = meeting()
+  bob.breaks()
+  alice.appends('meanwhile')
+  bob.view.logId += 1_000
+
+  expect(textsOf(bob.resumes(room))).toEqual([])
+})
+
 it('a slow reader loses its socket, stays a member, and resumes', () => {
   const { room, alice, bob, carol } = meeting(new Room(UNLIMITED))
   for (let bytes = 0; bytes < UNREAD_BYTES_CEILING + 120_000; bytes += 60_000) {
