@@ -5,10 +5,10 @@
 // version and give one of them to a peer, so an entry from a peer is provisional until the edge
 // confirms it. A removal is final immediately, because only an admin can sign one.
 
-import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { concat, equalBytes, Writer } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import {
   EpochKeys,

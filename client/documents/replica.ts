@@ -12,12 +12,12 @@
 // once a reader has edited a Y.Doc, or its unsent edits have been discarded, it has *diverged*: it
 // still receives edits, but nothing in it is ever stored or sent again.
 
-import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import * as Y from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
+import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { AppendSchedule } from '../../protocol/documents/append-schedule.ts'
 import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
 import { type DocumentFrame, documentFrame } from '../../protocol/documents/frames.ts'

@@ -75,9 +75,16 @@ async function isSigned(key: Buffer, signature: Buffer, message: Buffer): Promis
     'importKey' | 'verify',
     (...all: unknown[]) => Promise<unknown>
   >
-  const imported = await subtle.importKey('raw-public', key, 'ML-DSA-65', false, ['verify'])
+  const imported = await subtle.importKey(
+    'raw-public',
+    key.subarray(KEY_HEADER),
+    'ML-DSA-65',
+    false,
+    ['verify'],
+  )
   const algorithm = { name: 'ML-DSA-65', context: Buffer.from('waypost/1 vote') }
-  return (await subtle.verify(algorithm, imported, signature, message)) === true
+  const signed = Buffer.concat([key.subarray(0, KEY_HEADER), message])
+  return (await subtle.verify(algorithm, imported, signature, signed)) === true
 }
 
 async function check(proof: Buffer, id: string): Promise<Verified | undefined> {

@@ -1,11 +1,11 @@
 // The members of one document, with the real algorithms and fixed randomness. They pass roster
 // entries to each other without an edge.
 
-import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { memoryStorage } from '../../client/core/identity/memory-storage.ts'
 import { DeviceLog } from '../../client/documents/device-log.ts'
 import { type DocumentAccess, Membership } from '../../client/documents/membership.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { memberKeys } from '../../protocol/documents/crypto/keys.ts'
 import { documentId } from '../../protocol/documents/crypto/signatures.ts'
 import { type DocumentRole, encodeLogEntry, type LogEntry } from '../../protocol/documents/entry.ts'

@@ -5,7 +5,13 @@
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import type { Ed25519 } from '../../protocol/core/crypto/ed25519.ts'
 import { identitySignatures, KEY_HEADER_BYTES } from '../../protocol/core/crypto/identity-keys.ts'
-import { type AeadKey, type Hash, type MlDsa, SIZES, type Suite } from '../../protocol/core/crypto/suite.ts'
+import {
+  type AeadKey,
+  type Hash,
+  type MlDsa,
+  SIZES,
+  type Suite,
+} from '../../protocol/core/crypto/suite.ts'
 import { toySuite } from './toy-suite.ts'
 
 /**

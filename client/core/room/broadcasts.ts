@@ -54,14 +54,12 @@ export class Broadcasts {
     this.#client = client
   }
 
-  /** Resolves to undefined if the room ends before Ed25519 has loaded. */
   static async open(
     client: BroadcastOwner,
     members: readonly Endpoint[],
     port: BroadcastPort,
   ): Promise<Broadcasts | undefined> {
     const context = await openRoomContext(client.parts, port.connection)
-    if (context === undefined) return undefined
     const broadcasts = new Broadcasts(
       new GroupSession(context, nameOf(client.parts.identity)),
       port,

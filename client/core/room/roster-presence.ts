@@ -348,7 +348,6 @@ interface PresenceRoom<From extends Contact> {
   receive(message: ReceivedMessage): void
 }
 
-/** Resolves to undefined if the room ends before Ed25519 has loaded. */
 export async function openRosterPresence<From extends Contact>(
   room: PresenceRoom<From>,
   { parts, dropped }: BroadcastOwner,
@@ -357,7 +356,6 @@ export async function openRosterPresence<From extends Contact>(
   const keys = room.channels.openReserved('presence-key')
   const mark = Uint8Array.of(connection.listener.proven === undefined ? 0 : PASSWORD_MARK)
   const context = await openRoomContext(parts, connection)
-  if (context === undefined) return undefined
   const isMember = (endpoint: Endpoint) =>
     connection.machine.roster.of(endpoint.connectionId) === endpoint
   const roster = new RosterPresence(context, parts.identity, {

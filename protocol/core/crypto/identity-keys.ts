@@ -15,7 +15,14 @@
 import { concat } from '../base/bytes.ts'
 import { ED25519_SEED_LABEL, ML_DSA_SEED_LABEL } from './contexts.ts'
 import type { Ed25519 } from './ed25519.ts'
-import { checkSize, type Hash, type IdentityKind, type MlDsa, SIZES, type Signatures } from './suite.ts'
+import {
+  checkSize,
+  type Hash,
+  type IdentityKind,
+  type MlDsa,
+  SIZES,
+  type Signatures,
+} from './suite.ts'
 
 const KIND_BYTE: Readonly<Record<IdentityKind, number>> = { ephemeral: 0, persistent: 1 }
 export const KEY_HEADER_BYTES = 33

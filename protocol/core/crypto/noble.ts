@@ -6,7 +6,7 @@ import { sha3_256, shake256 } from '@noble/hashes/sha3.js'
 import { ml_dsa65 } from '@noble/post-quantum/ml-dsa.js'
 import { ml_kem768 } from '@noble/post-quantum/ml-kem.js'
 import { concat } from '../base/bytes.ts'
-import { type Aead, checkSize, SIZES, type MlDsa } from './suite.ts'
+import { type Aead, checkSize, type MlDsa, SIZES } from './suite.ts'
 
 export const pureAead: Aead = {
   key: async (bytes) => {

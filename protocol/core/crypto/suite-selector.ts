@@ -2,8 +2,8 @@
 // platform supports, and JavaScript for the rest.
 
 import { type Ed25519, nativeEd25519 } from './ed25519.ts'
-import { identitySignatures } from './identity-keys.ts'
 import { curveKey, mixedKem, nativeLattice } from './hybrid-kem.ts'
+import { identitySignatures } from './identity-keys.ts'
 import { nobleLattice, pureAead, pureMlDsa } from './noble.ts'
 import type { Subtle } from './subtle-crypto.ts'
 import { type Backend, type Hash, type Kem, type MlDsa, PROBE, type Suite } from './suite.ts'
@@ -20,8 +20,7 @@ interface Chosen<Part> {
 }
 
 /** Creating a key is not enough, because Deno 2.9 has ML-DSA but refuses to sign with a context. */
-const signProbe = async (mlDsa: MlDsa) =>
-  (await mlDsa.signingKey(PROBE)).sign(PROBE, PROBE)
+const signProbe = async (mlDsa: MlDsa) => (await mlDsa.signingKey(PROBE)).sign(PROBE, PROBE)
 
 export async function chooseSuite({ subtle, random }: SuiteOptions): Promise<Suite> {
   // Probe all algorithms in parallel, because the platform runs them on several threads.

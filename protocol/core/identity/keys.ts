@@ -4,7 +4,14 @@
 import { equalBytes } from '../base/bytes.ts'
 import { PEER_ID_LABEL, SESSION_LABEL } from '../crypto/contexts.ts'
 import { preimageOf } from '../crypto/identity-keys.ts'
-import { checkSize, type Hash, type IdentityKey, type IdentityKind, SIZES, type Suite } from '../crypto/suite.ts'
+import {
+  checkSize,
+  type Hash,
+  type IdentityKey,
+  type IdentityKind,
+  SIZES,
+  type Suite,
+} from '../crypto/suite.ts'
 import { SESSION_BYTES } from '../wire/frame-registry.ts'
 
 export async function peerIdOf(hash: Hash, publicKey: Uint8Array): Promise<Uint8Array> {

@@ -125,23 +125,14 @@ export class EpochKeys {
    * `secret` is the read key, followed by the write key if `isWriter` is set, and by the public key
    * for live edits if it is not.
    */
-  static async from(
-    suite: Suite,
-    secret: Uint8Array,
-    isWriter: boolean,
-  ): Promise<EpochKeys> {
+  static async from(suite: Suite, secret: Uint8Array, isWriter: boolean): Promise<EpochKeys> {
     const cipher = await suite.aead.key(
       await deriveDocumentKey(suite, secret.slice(0, KEY_BYTES), 'content'),
     )
     return new EpochKeys(suite, secret, isWriter, cipher)
   }
 
-  private constructor(
-    suite: Suite,
-    secret: Uint8Array,
-    isWriter: boolean,
-    cipher: AeadKey,
-  ) {
+  private constructor(suite: Suite, secret: Uint8Array, isWriter: boolean, cipher: AeadKey) {
     this.#suite = suite
     this.readKey = secret.slice(0, KEY_BYTES)
     this.#roleKey = secret.slice(KEY_BYTES)
@@ -188,9 +179,7 @@ export class EpochKeys {
     if (update === undefined) return undefined
     const isAuthentic = this.#isWriter
       ? await (await this.#mac()).open(sealed.slice(0, SIZES.nonce), update, mac)
-      : await this.#suite.ed25519
-          .verify(this.#roleKey, signature, sealed)
-          .catch(() => false)
+      : await this.#suite.ed25519.verify(this.#roleKey, signature, sealed).catch(() => false)
     return isAuthentic ? update : undefined
   }
 

@@ -44,7 +44,11 @@ const audience = sha256(
   u16(NETWORK.length),
   NETWORK,
 )
-const id = sha256('waypost/1 peer id', key.publicKey.subarray(0, 33), sha256(key.publicKey.subarray(33)))
+const id = sha256(
+  'waypost/1 peer id',
+  key.publicKey.subarray(0, 33),
+  sha256(key.publicKey.subarray(33)),
+)
 const made = () =>
   makeChallenge(hash, keys, { scope: SCOPE.pass, resource: audience }, 6, NOW_MS + 999, (n) =>
     counting(n, 7),

@@ -5,12 +5,12 @@ import { describe, expect, it } from 'vitest'
 import { concat, utf8 } from '../../../protocol/core/base/bytes.ts'
 import { KEY_HEADER_BYTES, preimageOf } from '../../../protocol/core/crypto/identity-keys.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
+import { chooseSuite } from '../../../protocol/core/crypto/suite-selector.ts'
 import { compactVerifier } from '../../../protocol/core/identity/compact-signatures.ts'
 import { identityFromSeed, isKeyOf, peerIdOf } from '../../../protocol/core/identity/keys.ts'
 import { cheapSuite } from '../../sim/cheap-suite.ts'
 import { toySuite } from '../../sim/toy-suite.ts'
 import { platformWith, random, suiteOf } from '../crypto/suites.ts'
-import { chooseSuite } from '../../../protocol/core/crypto/suite-selector.ts'
 
 const CONTEXT = utf8('waypost/1 test')
 const MESSAGE = utf8('hello')
@@ -76,5 +76,7 @@ it('a seed gives the same id on a platform without Ed25519', async () => {
   expect(id).toEqual((await identityFromSeed(SUITES.native, seed(1))).id)
 
   const verifier = await compactVerifier(SUITES.native, id, key.preimage)
-  expect(await verifier?.verify(CONTEXT, MESSAGE, await key.signCompact(CONTEXT, MESSAGE))).toBe(true)
+  expect(await verifier?.verify(CONTEXT, MESSAGE, await key.signCompact(CONTEXT, MESSAGE))).toBe(
+    true,
+  )
 })

@@ -41,7 +41,10 @@ const headerOf = (signingKey: Uint8Array) => signingKey.subarray(0, 33)
 const mlDsaKeyOf = (signingKey: Uint8Array) => signingKey.subarray(33)
 
 function signingKeys(seed: Uint8Array) {
-  const expand = (label: string) => createHmac('sha256', seed).update(join(label, uint(1, 1))).digest()
+  const expand = (label: string) =>
+    createHmac('sha256', seed)
+      .update(join(label, uint(1, 1)))
+      .digest()
   const mlDsa = ml_dsa65.keygen(expand('waypost/1 ml-dsa seed'))
   const ed25519Seed = expand('waypost/1 ed25519 seed')
   ed25519Seed[0] ||= 1
@@ -92,7 +95,9 @@ export function memberOf(seed: Uint8Array) {
     signingKey: signing.publicKey,
     record: join(id, signing.publicKey, sealing.publicKey, sha256(accessKey)),
     sign: (context: string, message: Uint8Array) =>
-      ml_dsa65.sign(join(headerOf(signing.publicKey), message), signing.secretKey, { context: join(context) }),
+      ml_dsa65.sign(join(headerOf(signing.publicKey), message), signing.secretKey, {
+        context: join(context),
+      }),
     envelopeOf(keys: Uint8Array, previous: Buffer, role: number): Buffer {
       const { cipherText, sharedSecret } = xWing.encapsulate(sealing.publicKey)
       return join(cipherText, hpkeCipher(sharedSecret, info(previous, role)).encrypt(keys))
@@ -112,7 +117,10 @@ export const isSigned = (
   message: Uint8Array,
   signature: Uint8Array,
 ) =>
-  signature.length === 3309 && ml_dsa65.verify(signature, join(headerOf(key), message), mlDsaKeyOf(key), { context: join(context) })
+  signature.length === 3309 &&
+  ml_dsa65.verify(signature, join(headerOf(key), message), mlDsaKeyOf(key), {
+    context: join(context),
+  })
 
 export const unseal = (readKey: Uint8Array, use: string, sealed: Buffer) =>
   chacha20poly1305(derive(readKey, 'content'), sealed.subarray(0, 12), join(use)).decrypt(

@@ -1,21 +1,18 @@
 // A simulated document with its edge and its first admin, and the steps that schedules and tests
 // share.
 
-import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { RosterTask } from '../../../client/documents/log-sync.ts'
 import type { DocumentAccess } from '../../../client/documents/membership.ts'
 import type { Replica } from '../../../client/documents/replica.ts'
-import {
-  type MemberKeys,
-  memberKeys,
-} from '../../../protocol/documents/crypto/keys.ts'
+import type { Suite } from '../../../protocol/core/crypto/suite.ts'
+import { type MemberKeys, memberKeys } from '../../../protocol/documents/crypto/keys.ts'
 import { documentId } from '../../../protocol/documents/crypto/signatures.ts'
 import type { DocumentRole } from '../../../protocol/documents/entry.ts'
+import { cheapSuite } from '../../sim/cheap-suite.ts'
 import { Random } from '../../sim/random.ts'
 import { World } from '../../sim/simulator.ts'
 import { type Setting, SimulatedDevice } from './device.ts'
 import { SimulatedEdge } from './edge.ts'
-import { cheapSuite } from '../../sim/cheap-suite.ts'
 
 const SETTLE_MS = 300_000
 

@@ -72,7 +72,7 @@ const ONE = {
 describe('a prekey publication', () => {
   it('has a length that depends on its number of prekeys, up to 97,243 bytes', async () => {
     expect(bob.publication.length).toBe(HEAD_BYTES + 3 * ONE_TIME_BYTES)
-    expect(PUBLICATION_BYTES_MAX).toBe(97_210)
+    expect(PUBLICATION_BYTES_MAX).toBe(97_243)
     const { publication } = await makePrekeys(suite, bob.identity, NOW)
     expect(publication.length).toBe(PUBLICATION_BYTES_MAX)
     expect(await judged(publication)).toEqual([undefined, 'bundle'])
