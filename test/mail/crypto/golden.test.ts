@@ -109,9 +109,9 @@ describe('an envelope', () => {
     ])
     expect(all).toEqual([
       [undefined, 1_677],
-      [7_512, 12_845],
-      [56_664, 61_997],
-      [253_272, 258_605],
+      [7_479, 12_845],
+      [56_631, 61_997],
+      [253_239, 258_605],
     ])
   })
 
@@ -124,9 +124,9 @@ describe('an envelope', () => {
       else expect((await next).length).toBe(MAIL_ENVELOPE_CLASSES[i + 1])
     }
     const carol = await Correspondent.no(suite, 4, 0)
-    await expect(bob.writes(carol, new Uint8Array(253_273))).rejects.toThrow(RangeError)
-    const largest = await bob.writes(carol, new Uint8Array(253_272).fill(7))
-    expect([largest.length, (await carol.reads(largest)).length]).toEqual([256 * 1_024, 253_272])
+    await expect(bob.writes(carol, new Uint8Array(253_240))).rejects.toThrow(RangeError)
+    const largest = await bob.writes(carol, new Uint8Array(253_239).fill(7))
+    expect([largest.length, (await carol.reads(largest)).length]).toEqual([256 * 1_024, 253_239])
   })
 })
 
@@ -194,8 +194,8 @@ describe('a first message', () => {
         [expand(secret, 'first psk', []), expand(secret, 'first root', [transcript])].map(hex),
       )
       const messageKey = expand(expand(secret, 'first chain', [transcript]), 'message', [])
-      const [salt, before] = [envelope.subarray(1, 17), envelope.subarray(0, 8_852)]
-      const body = unseal(messageKey, 'body', salt, before, envelope.subarray(8_852))
+      const [salt, before] = [envelope.subarray(1, 17), envelope.subarray(0, 8_885)]
+      const body = unseal(messageKey, 'body', salt, before, envelope.subarray(8_885))
       expect(body.subarray(0, 9).toString('latin1')).toBe('\0\0\0\x05hello')
     },
   )

@@ -61,7 +61,7 @@ async function judged(publication: Uint8Array, owner = bob.id, nowMs = NOW) {
  * Byte offsets of the fields in a publication's head, and of the fields in its first one-time
  * prekey.
  */
-const AT = { made: 5, end: 9, key: 13, root: 1_229, owner: 1_261, signature: 3_213 } as const
+const AT = { made: 5, end: 9, key: 13, root: 1_229, owner: 1_261, signature: 3_246 } as const
 const ONE = {
   index: HEAD_BYTES,
   id: HEAD_BYTES + 1,
