@@ -13,7 +13,11 @@ import { hasContent } from '../../protocol/core/channels/messages.ts'
 import { LATE_ATTEMPT_MS } from '../../protocol/core/reconnecting-socket/limits.ts'
 import { JOIN_WITHIN_MS, TIMEOUT_MAX_MS } from '../../protocol/core/room/client/limits.ts'
 import { lacks } from '../../protocol/core/room/client/roster.ts'
-import { DENIED, SERVICE_FEATURE, SERVICE_ROOM } from '../../protocol/core/wire/frame-registry.ts'
+import {
+  DENIED,
+  SERVICE_FEATURE,
+  SERVICE_ROOM_KEY,
+} from '../../protocol/core/wire/frame-registry.ts'
 import type {
   ChannelOptions,
   ClientEvents,
@@ -93,6 +97,8 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   readonly channels = new Channels<Contact>(this)
   readonly listeners = new Listeners<ClientEvents>('waypost', ['status', 'keychange', 'close'])
   readonly #leaving = new Map<ActiveRoom, Promise<void>>()
+  /** The views of all rooms that have not ended, including those that we are leaving. */
+  readonly #keyHolders = new Map<ActiveRoom, RoomView<Fields>>()
   readonly #openFeatures: () => Promise<unknown>
   #loadTimer: ReturnType<typeof setTimeout> | undefined
   readonly #stopWatching: readonly (() => void)[]
@@ -188,6 +194,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     known?.updatePresence(presence)
     const view = known ?? new RoomView(room, this, presence)
     this.views.set(name, view)
+    this.#keyHolders.set(room, view)
     const handle = view.open()
     clients.set(handle, this)
     if (known === undefined) room.show(view)
@@ -220,6 +227,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
 
   roomEnded(room: ActiveRoom): void {
     this.connections.delete(room.connection)
+    this.#keyHolders.delete(room)
     this.#forget(room)
   }
 
@@ -292,17 +300,26 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
         features?.receive(from, bytes)
         consumed()
       })
-    else if (bytes[0] === SERVICE_ROOM) {
+    else {
       consumed()
-      const [room, repair] = tryDecodeCbor(bytes.subarray(1))
-      const view = this.views.get(room as string)
-      if (view === undefined) this.dropped('wrong-room')
-      else view.receiveRepair(from, repair, bytes.length)
-    } else
-      void import('./room/broadcasts.ts')
-        .then((code) => code.receiveKey(this, from, bytes))
-        .catch(() => this.dropped('no-key')) // The room requests the key again when it is needed.
-        .then(consumed)
+      this.#receiveKeyMessage(from, bytes)
+    }
+  }
+
+  #receiveKeyMessage(from: PeerLink, bytes: Uint8Array): void {
+    const [room, message] = tryDecodeCbor(bytes.subarray(1))
+    if (bytes[0] !== SERVICE_ROOM_KEY || !(message instanceof Uint8Array)) {
+      return this.dropped('malformed')
+    }
+
+    // While we leave a room, its members may still need the key of our last messages.
+    const views = [...this.#keyHolders.values()].filter((view) => view.room === room)
+    for (const view of views) {
+      view.keys.receive(from, message)
+    }
+    if (views.length === 0) {
+      this.dropped('wrong-room')
+    }
   }
 
   // ---- channels of the client -------------------------------------------------------------------

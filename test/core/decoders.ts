@@ -18,9 +18,9 @@ import {
 import { parseEdges } from '../../protocol/core/edge/settings/filter-lists.ts'
 import { parseTraceparent } from '../../protocol/core/edge/trace/trace-context.ts'
 import { decodeEvent } from '../../protocol/core/edge/tunnel/events.ts'
-import { readFrame, readService, unpad } from '../../protocol/core/group-encryption/frames.ts'
 import { DatagramReceiver, DatagramSender } from '../../protocol/core/link/redundancy.ts'
 import { decodeLogged, readPosition } from '../../protocol/core/room/delivery/messages.ts'
+import { readFrame, unpad } from '../../protocol/core/room/key/frames.ts'
 import { readOrigin } from '../../protocol/core/room/origin.ts'
 import { offeredJoin, offeredPass } from '../../protocol/core/room/upgrade-headers.ts'
 import {
@@ -60,7 +60,7 @@ export const decoders: Decoders = {
   'protocol/core/edge/settings/filter-lists.ts': { parseEdges: ofJson(parseEdges) },
   'protocol/core/edge/trace/trace-context.ts': { parseTraceparent: ofText(parseTraceparent) },
   'protocol/core/edge/tunnel/events.ts': { decodeEvent: ofText(decodeEvent) },
-  'protocol/core/group-encryption/frames.ts': { readFrame, readService, unpad },
+  'protocol/core/room/key/frames.ts': { readFrame, unpad },
   'protocol/core/link/redundancy.ts': {
     datagram: (bytes) => new DatagramReceiver().unpack(bytes, new DatagramSender()).data,
   },

@@ -7,18 +7,18 @@ import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import type { LogEntry, Resumption } from '../../../protocol/core/room/client/log-reader.ts'
 import type { EndReason } from '../../../protocol/core/room/client/machine.ts'
 import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
+import { hasPasswordProof, newCredentials } from '../../../protocol/core/room/key/credentials.ts'
 import { makeHello } from '../../../protocol/core/session/handshake/initiator.ts'
-import { PASSWORD_MARK } from '../../../protocol/core/wire/frame-registry.ts'
 import type { HandleState } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
 import { setDeadline } from '../base/deadline.ts'
 import { loadFailed } from '../base/lazy-code.ts'
 import type { RoomStatus } from '../base/types.ts'
 import { roomErrorOf } from '../edge/socket-error.ts'
-import type { BroadcastOwner } from './broadcasts.ts'
 import { RoomConnection, type RoomListener, wrongPasswordError } from './room-connection.ts'
+import type { Membership, RoomKeysOwner } from './room-keys.ts'
 
-export interface RoomOwner extends BroadcastOwner {
+export interface RoomOwner extends RoomKeysOwner {
   readonly features: { checkUser(room: RoomConnection, member: KnownMember): void } | undefined
   readonly streams: { closeRoom(room: string): Promise<void> } | undefined
   /**
@@ -65,6 +65,7 @@ export class ActiveRoom {
   readonly #timeoutMs: number
   readonly password: string | undefined
   readonly connection: RoomConnection
+  readonly membership: Membership
   state: HandleState = 'connecting'
   readonly #owner: RoomOwner
   readonly #entering = Promise.withResolvers<void>()
@@ -83,13 +84,16 @@ export class ActiveRoom {
     this.#timeoutMs = timeoutMs
     this.password = password
     this.#owner = owner
-    const { network, identity, edges } = owner.parts
+    const { network, identity, edges, suite } = owner.parts
+    const credentials = newCredentials(suite, identity.key.preimage)
+    this.membership = { name, credentials }
     this.connection = new RoomConnection(
       {
         name,
         network,
         identity,
         edges,
+        credentials,
         metadata: new Uint8Array(),
         firstJoinWithinMs: Number.POSITIVE_INFINITY,
         onConnecting: () => owner.links.prepareDirect(),
@@ -225,7 +229,7 @@ export class ActiveRoom {
         // a single member could lock an open room.
         const isLocked =
           this.members.length > 0 &&
-          this.members.every(({ metadata }) => metadata[0] === PASSWORD_MARK)
+          this.members.every(({ credentials }) => hasPasswordProof(credentials))
         if (!again && this.password === undefined && isLocked)
           return this.fail(wrongPasswordError(this.name))
         links.roomChanged()

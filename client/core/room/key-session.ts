@@ -150,16 +150,18 @@ export class KeySession {
     return this.#sealQueues[content.kind].run(async () => {
       // A member may be banned while we encrypt.
       let frame = await this.#sealOnce(content, options)
-      while (frame !== undefined && !this.isSendable(frame)) {
+      while (frame !== undefined && !this.isSendable(frame, options)) {
         frame = await this.#sealOnce(content, options)
       }
       return frame
     })
   }
 
-  isSendable(frame: Uint8Array): boolean {
+  isSendable(frame: Uint8Array, { withoutFormerMembers = false }: SealOptions): boolean {
     const keyId = readFrame(frame)?.header.keyId
-    return keyId !== undefined && this.#machine.maySendUnder(keyId, nowMs())
+    return (
+      keyId !== undefined && this.#machine.maySendUnder(keyId, { withoutFormerMembers }, nowMs())
+    )
   }
 
   async #sealOnce(content: FrameContent, options: SealOptions): Promise<Uint8Array | undefined> {
@@ -282,13 +284,13 @@ export class KeySession {
 function entryOf(
   hash: string,
   endpoint: Pick<Endpoint, 'id' | 'connectionId'>,
-  { address, log, joinedAt, isReachable }: Placement,
+  { address, log, joinPosition, isReachable }: Placement,
 ): MemberEntry {
   return {
     hash,
     endpoint: endpointOf(endpoint),
     slot: slotOf(address),
-    joinedAt: { log, index: joinedAt },
+    joinedAt: { log, index: joinPosition },
     isReachable,
   }
 }

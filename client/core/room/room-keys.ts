@@ -18,11 +18,11 @@ export interface RoomKeysOwner {
   dropped(reason: DropReason): void
 }
 
-/** Our own stay in a room. */
+/** Our own stay in a room. In a room with a password, it is completed before we connect. */
 export interface Membership {
   readonly name: string
-  readonly credentials: Uint8Array
-  readonly passwordKey?: Uint8Array | undefined
+  credentials: Uint8Array
+  passwordKey?: Uint8Array
 }
 
 export interface RoomKeysPort {
@@ -35,14 +35,21 @@ export interface RoomKeysPort {
 
 export type KeyMember = Pick<
   KnownMember,
-  'id' | 'connectionId' | 'peer' | 'session' | 'address' | 'attendance'
-> & { readonly credentials: Uint8Array; readonly joinedAt: number }
+  | 'id'
+  | 'connectionId'
+  | 'peer'
+  | 'session'
+  | 'address'
+  | 'attendance'
+  | 'credentials'
+  | 'joinPosition'
+>
 
 /** Where a member was in the room when an event happened. */
 export interface Placement {
   readonly address: number
   readonly log: number
-  readonly joinedAt: number
+  readonly joinPosition: number
   readonly isReachable: boolean
 }
 
@@ -92,7 +99,7 @@ export class RoomKeys {
   }
 
   /** Call this after the members of the roster, or the replayed entries, have been reported. */
-  entered(self: Pick<KeyMember, 'address' | 'joinedAt'>, continuity: Continuity): void {
+  entered(self: Pick<KeyMember, 'address' | 'joinPosition'>, continuity: Continuity): void {
     const atMs = nowMs()
     const placement = this.#placementOf(self, true)
     this.#run((session) => session?.entered(placement, continuity, atMs))
@@ -129,8 +136,8 @@ export class RoomKeys {
   }
 
   /** False if a frame that we sealed earlier must be sealed again before it is sent. */
-  isSendable(frame: Uint8Array): boolean {
-    return this.#session?.isSendable(frame) ?? false
+  isSendable(frame: Uint8Array, options: SealOptions = {}): boolean {
+    return this.#session?.isSendable(frame, options) ?? false
   }
 
   /**
@@ -160,9 +167,12 @@ export class RoomKeys {
     this.#runQueued()
   }
 
-  #placementOf(member: Pick<KeyMember, 'address' | 'joinedAt'>, isReachable: boolean): Placement {
-    const { address, joinedAt } = member
-    return { address, joinedAt, log: this.#port.logId(), isReachable }
+  #placementOf(
+    member: Pick<KeyMember, 'address' | 'joinPosition'>,
+    isReachable: boolean,
+  ): Placement {
+    const { address, joinPosition } = member
+    return { address, joinPosition, log: this.#port.logId(), isReachable }
   }
 
   #run(call: (session: KeySession | undefined) => void): void {

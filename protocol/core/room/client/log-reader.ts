@@ -81,7 +81,12 @@ export class LogReader {
     const described = rights.flatMap((frame) => this.roster.setAccess(frame))
 
     const others = listed.filter((entry) => !this.#isOwn(entry) && !this.#isDropped(entry))
-    return [{ kind: 'resumed', resumption }, ...replayed, ...described, ...this.roster.match(others)]
+    return [
+      { kind: 'resumed', resumption },
+      ...replayed,
+      ...described,
+      ...this.roster.match(others),
+    ]
   }
 
   read(frame: RosterFrame): LogEvent[] {

@@ -156,7 +156,13 @@ export class SendQueue {
    * so that a moving cursor cannot starve reliable messages.
    */
   #nextPart(members: number, nowMs: number): Part {
-    const part: Part = { frames: [], from: [], bytes: 1, chargedBytes: 1, price: TOKEN_COST.message }
+    const part: Part = {
+      frames: [],
+      from: [],
+      bytes: 1,
+      chargedBytes: 1,
+      price: TOKEN_COST.message,
+    }
     const queues = this.#isRelayedOverdue
       ? [this.#urgent, this.#relayed, this.#metadata, this.#unreliable]
       : [this.#urgent, this.#metadata, this.#relayed, this.#unreliable]
@@ -216,7 +222,8 @@ export class SendQueue {
       this.#bytes -= gone.length
       if (queue === this.#relayed) this.#relayedCost -= costOf(gone)
     }
-    this.#isRelayedOverdue = part.from.includes(this.#metadata) && !part.from.includes(this.#relayed)
+    this.#isRelayedOverdue =
+      part.from.includes(this.#metadata) && !part.from.includes(this.#relayed)
   }
 }
 

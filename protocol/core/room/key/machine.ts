@@ -33,10 +33,17 @@ import { type WaitingFrame, WaitingFrames } from './waiting-frames.ts'
 /** The number of the room's earlier logs whose frames we recognize as being from our stay. */
 const KNOWN_LOGS_MAX = 8
 
-interface WaitingSender {
+interface SendingRule {
+  readonly withoutFormerMembers: boolean
+}
+
+interface WaitingSender extends SendingRule {
   readonly token: number
   readonly frameKind: FrameKind
-  readonly withoutFormerMembers: boolean
+}
+
+function satisfies(epoch: Epoch, { withoutFormerMembers }: SendingRule): boolean {
+  return !withoutFormerMembers || epoch.outsiders.size === 0
 }
 
 /** Inputs with `atMs` may have happened before the machine's code had loaded. */
@@ -149,9 +156,13 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   }
 
   /** True if a frame that was sealed under this key may still be sent. */
-  maySendUnder(keyId: string, nowMs: number): boolean {
-    const chain = this.#store.usable(nowMs)?.chain
-    return chain !== undefined && (chain.presence.id === keyId || chain.key(keyId) !== undefined)
+  maySendUnder(keyId: string, rule: SendingRule, nowMs: number): boolean {
+    const epoch = this.#store.usable(nowMs)
+    if (epoch === undefined || !satisfies(epoch, rule)) {
+      return false
+    }
+
+    return epoch.chain.presence.id === keyId || epoch.chain.key(keyId) !== undefined
   }
 
   receive(input: RoomKeyInput, nowMs: number): readonly RoomKeyEffect[] {
@@ -539,8 +550,8 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     const waiting: WaitingSender[] = []
 
     for (const sender of this.#senders) {
-      const { token, frameKind, withoutFormerMembers } = sender
-      const isAcceptable = usable && (!withoutFormerMembers || usable.outsiders.size === 0)
+      const { token, frameKind } = sender
+      const isAcceptable = usable !== undefined && satisfies(usable, sender)
       if (isAcceptable || frameKind === 'unreliable') {
         const key = isAcceptable ? this.#use(usable, frameKind, nowMs) : undefined
         this.#effects.push({ kind: 'sealWith', token, key, seen: this.#seen })

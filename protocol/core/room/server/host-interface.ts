@@ -94,4 +94,3 @@ export interface RemovalNotice {
   readonly code?: RefusalCode
   readonly retryAfterMs?: number
 }
-

@@ -158,7 +158,14 @@ export class RoomState {
   ): void {
     const position = ++this.#position
     const atMs = Math.floor(nowMs)
-    const entry: StoredEntry = { kind: 'entry', position, atMs, token: 0, access: NO_BYTES, ...details }
+    const entry: StoredEntry = {
+      kind: 'entry',
+      position,
+      atMs,
+      token: 0,
+      access: NO_BYTES,
+      ...details,
+    }
 
     this.#log.expire(nowMs)
     this.#shares.add(entry, from)
