@@ -19,7 +19,16 @@ export const KEY_EXCHANGE: Resources = ['#answers', { '#paths': ['#paths', '#acc
 
 export const GROUP_SESSION: Resources = ['#openingBytes', { '#budget': ['#bytes'] }]
 
-export const ROOM_OUTBOX: Resources = ['#unsettled', '#unconfirmed', '#unsent', '#deadlines', '#appends', '#appendBytes', { '#streams.*': ['kept'] }, { '#members.*': ['pendingBytes'] }]
+export const ROOM_OUTBOX: Resources = [
+  '#unsettled',
+  '#unconfirmed',
+  '#unsent',
+  '#deadlines',
+  '#appends',
+  '#appendBytes',
+  { '#streams.*': ['kept'] },
+  { '#members.*': ['pendingBytes'] },
+]
 
 export const ROOM_INBOX: Resources = ['#stuck', '#waitingBytes']
 

@@ -5,12 +5,12 @@ import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { DropCounts } from '../../protocol/core/base/drops.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { RoomConfig } from '../../protocol/core/room/server/config.ts'
-import { UNREAD_BYTES_CEILING, UNREAD_BYTES_MAX } from '../../protocol/core/room/server/limits.ts'
 import type {
   Members,
   RoomEffect,
   RoomInput,
 } from '../../protocol/core/room/server/host-interface.ts'
+import { UNREAD_BYTES_CEILING, UNREAD_BYTES_MAX } from '../../protocol/core/room/server/limits.ts'
 import { RoomMachine } from '../../protocol/core/room/server/machine.ts'
 import { type Member, packMember, unpackMember } from '../../protocol/core/room/server/member.ts'
 import {
@@ -215,7 +215,13 @@ export class RoomHost implements Members {
       this.#remove(before)
       refuseAndClose(before.socket, 'superseded')
     }
-    const connection = { member, socket, attachment: packMember(member), lastPingMs: 0, unreadBytes: 0 }
+    const connection = {
+      member,
+      socket,
+      attachment: packMember(member),
+      lastPingMs: 0,
+      unreadBytes: 0,
+    }
     this.#connections.set(socket, connection)
     this.#bySlot.set(slotOf(member.address), connection)
   }

@@ -8,7 +8,11 @@
 import type { Peer } from '../../../client/core/api.ts'
 import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
 import { PONG_TIMEOUT_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
-import { CUT_OFF_STRANGER_WAITS_MS, JOIN_PATIENCE_MS, PRESENCE_WAIT_MS } from '../../../protocol/core/room/membership/machine.ts'
+import {
+  CUT_OFF_STRANGER_WAITS_MS,
+  JOIN_PATIENCE_MS,
+  PRESENCE_WAIT_MS,
+} from '../../../protocol/core/room/membership/machine.ts'
 import { KEEP_ALIVE_MS, PRESENCE_TIMEOUT_MS } from '../../../protocol/core/room/server/limits.ts'
 import {
   type Call,
@@ -103,7 +107,8 @@ export class Contract implements Observer {
     this.#stage.count(error === undefined ? 'calls resolved' : `calls rejected: ${error.code}`)
     // docs/guarantees.md (4): each of a stream's three steps may take one grace period longer while
     // the peer is reconnecting.
-    const isExtended = what.startsWith('stream') && this.#faults.affected(this.#pages, call.startedAtMs)
+    const isExtended =
+      what.startsWith('stream') && this.#faults.affected(this.#pages, call.startedAtMs)
     if (waitedMs > timeoutMs + (isExtended ? 3 * RECONNECT_GRACE_MS : 0) + SLACK_MS)
       broken('late result', `took ${waitedMs} ms, with a timeout of ${timeoutMs} ms`)
     if (error?.code === 'not-allowed')
@@ -360,7 +365,11 @@ export class Contract implements Observer {
         `from ${known.peer?.presence.version} to ${peer.presence.version}`,
       )
     if (event === 'join') known.joinedAtMs = this.#nowMs
-    if (event === 'join' && peer.presence.version === undefined && !this.#mayLackPresence(membership, other)) {
+    if (
+      event === 'join' &&
+      peer.presence.version === undefined &&
+      !this.#mayLackPresence(membership, other)
+    ) {
       broken('listed without presence', 'came before its presence')
     }
     if (event === 'leave') this.#checkLeave(membership, other, known, broken)
@@ -437,7 +446,9 @@ export class Contract implements Observer {
     const hasLongMessage = this.messages.some(
       ({ from, to, bytes }) => from.client === sender && !to && bytes > LOGGED_BYTES_MAX,
     )
-    return (hasLeft(sender) || hasLeft(membership.client)) && (hasLongMessage || this.#isDisturbed(0))
+    return (
+      (hasLeft(sender) || hasLeft(membership.client)) && (hasLongMessage || this.#isDisturbed(0))
+    )
   }
 
   /**

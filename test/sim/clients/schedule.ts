@@ -162,13 +162,12 @@ export class Schedule implements Stage {
     this.#edge = new Edge(this, product)
     this.#faults = new Faults(this, this.#edge, this.#pages)
     this.#contract = new Contract(this, this.#faults)
-    this.#workloads =
-      this.#setting.isLarge
-        ? []
-        : features.flatMap(
-            (feature, at) =>
-              feature.begin(product, this, this.#faults, world.random(`feature ${at}`)) ?? [],
-          )
+    this.#workloads = this.#setting.isLarge
+      ? []
+      : features.flatMap(
+          (feature, at) =>
+            feature.begin(product, this, this.#faults, world.random(`feature ${at}`)) ?? [],
+        )
   }
 
   violation(rule: string, what: string): void {
@@ -184,9 +183,7 @@ export class Schedule implements Stage {
     const { world } = this
     const { size, isLarge, faultCount, lingers } = this.#setting
     this.log?.('', `seed ${world.seed}: ${JSON.stringify(this.#setting)}`)
-    this.count(
-      isLarge ? 'schedules with large rooms' : 'schedules with small rooms',
-    )
+    this.count(isLarge ? 'schedules with large rooms' : 'schedules with small rooms')
     for (let made = 0; made < size; made++)
       this.#plan(this.#random.below(600), () => this.#addClient())
     let atMs = this.#random.pick([0, 1_500, 1_500, 4_000])
@@ -326,10 +323,7 @@ export class Schedule implements Stage {
     if (random.chance(0.2)) return membership.updatePresence()
     // Consecutive messages test ordering. A flood sends more messages than a receiver buffers while
     // it has no listener.
-    const isFlood =
-      this.#setting.hasLateListeners &&
-      !this.#setting.isLarge &&
-      random.chance(0.02)
+    const isFlood = this.#setting.hasLateListeners && !this.#setting.isLarge && random.chance(0.02)
     const lane = {
       channel: random.pick(CHANNELS),
       priority: random.chance(0.9) ? 'normal' : 'high',

@@ -5,10 +5,10 @@ import { describe, expect, it, onTestFinished } from 'vitest'
 import { DEPARTED_GRACE_MS, STRANGER_WAITS_MS } from '../../../../protocol/core/link/limits.ts'
 import {
   JOIN_PATIENCE_MS,
-  PRESENCE_WAIT_MS,
   type MembershipEffect,
   type MembershipInput,
   MembershipMachine,
+  PRESENCE_WAIT_MS,
 } from '../../../../protocol/core/room/membership/machine.ts'
 import { sharedIntervalMs } from '../../../../protocol/core/room/membership/pacing.ts'
 import { expectReleased } from '../../../support/released.ts'
@@ -22,8 +22,8 @@ class Scene {
 
   constructor(...earlierMembers: string[]) {
     for (const member of earlierMembers) {
-this.arrive(member)
-}
+      this.arrive(member)
+    }
     this.give({ kind: 'entered' })
 
     onTestFinished(() => {

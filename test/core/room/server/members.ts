@@ -4,8 +4,8 @@
 import { expect } from 'vitest'
 import { equalBytes, utf8 } from '../../../../protocol/core/base/bytes.ts'
 import { type RoomConfig, roomConfig } from '../../../../protocol/core/room/server/config.ts'
-import { KEEP_ALIVE_MS } from '../../../../protocol/core/room/server/limits.ts'
 import type { RoomEffect } from '../../../../protocol/core/room/server/host-interface.ts'
+import { KEEP_ALIVE_MS } from '../../../../protocol/core/room/server/limits.ts'
 import type { Member } from '../../../../protocol/core/room/server/member.ts'
 import { framesOf } from '../../../../protocol/core/wire/batch.ts'
 import {
