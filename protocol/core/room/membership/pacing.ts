@@ -50,14 +50,10 @@ export class LinkPacer {
 
   /** Infinity if there is nothing to send. */
   get dueAtMs(): number {
-    switch (this.#state) {
-      case 'settled':
-        return NEVER
-      case 'unconfirmed':
-        return this.#reliableAtMs + RELIABLE_INTERVAL_MS
-      case 'changed':
-        return Math.max(0, this.#sentAtMs + INTERVAL_MIN_MS)
+    if (this.#state === 'changed') {
+      return Math.max(0, this.#sentAtMs + INTERVAL_MIN_MS)
     }
+    return this.#state === 'unconfirmed' ? this.#reliableAtMs + RELIABLE_INTERVAL_MS : NEVER
   }
 
   /** Returns how to send the presence now, or undefined if it is not due. */
