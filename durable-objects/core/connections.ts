@@ -30,6 +30,8 @@ export interface Connection {
   unreadBytes: number
   /** Frames waiting to be sent as one message (see frame-batcher.ts). */
   queue: Uint8Array[]
+  /** True if the next flush includes this connection. */
+  isWaiting: boolean
   /** The sequence number of the last event in which a frame was sent to the member. */
   turn: number
   /** True if the member's record has changed since it was last saved to the attachment. */
@@ -177,6 +179,7 @@ export class Connections implements Members {
       socket,
       unreadBytes: 0,
       queue: [],
+      isWaiting: false,
       turn: 0,
       stale: false,
       record: undefined,

@@ -56,11 +56,14 @@ const SIZES: Partial<Record<FrameKind, number>> = {
 /** Minimum sizes of the variable-length frames. */
 const LEAST_SIZES: Partial<Record<FrameKind, number>> = {
   batch: 1,
-  join: 42,
-  welcome: 39,
+  join: 53,
+  welcome: 62,
   roster: 2,
   linkAck: 14,
-  joined: 47,
+  joined: 66,
+  returned: 66,
+  append: 5,
+  logged: 9,
   metadata: 5,
   pass: 1,
   access: 18,
