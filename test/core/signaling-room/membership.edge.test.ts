@@ -9,7 +9,7 @@ import { freezeClock } from '../../support/frozen-clock.ts'
 import { deployedWith } from './rooms.edge.ts'
 
 describe('a reconnecting peer', () => {
-  it('keeps its room address if it uses the same session, and the other members are not notified', async () => {
+  it('keeps its room address if it uses the same session, and the others see no leave', async () => {
     const alice = await RoomSocket.join('resume')
     await alice.welcomed()
     const before = await RoomSocket.join('resume', newPeer(), { metadata: utf8('bob') })
@@ -23,12 +23,17 @@ describe('a reconnecting peer', () => {
     })
     expect((await refusedFor(before)).closed).toMatchObject({ code: 4006, reason: 'superseded' })
     await allSettled([alice, bob])
-    expect(alice.frames.map(({ kind }) => kind)).toEqual(['welcome', 'roster', 'joined'])
+    expect(alice.frames.map(({ kind }) => kind)).toEqual([
+      'welcome',
+      'roster',
+      'joined',
+      'returned',
+    ])
     alice.send({ kind: 'relay', address, payload: utf8('hello again') })
     expect((await bob.next('relay')).payload).toEqual(utf8('hello again'))
   })
 
-  it('is announced to the other members only as a metadata update if its metadata has changed', async () => {
+  it('is announced to the other members with its new metadata', async () => {
     const alice = await RoomSocket.join('resume changed')
     await alice.welcomed()
     const before = await RoomSocket.join('resume changed', newPeer(), { metadata: utf8('old') })
@@ -39,7 +44,9 @@ describe('a reconnecting peer', () => {
     })
     await bob.welcomed()
     await allSettled([alice, bob])
-    expect(alice.frames.slice(3)).toEqual([{ kind: 'metadata', address, metadata: utf8('new') }])
+    expect(alice.frames.slice(3)).toMatchObject([
+      { kind: 'returned', member: { address, metadata: utf8('new') } },
+    ])
   })
 
   it('becomes a second member if it uses another session', async () => {

@@ -142,7 +142,7 @@ describe('refused frames', () => {
     ['text instead of binary', 'hello', { code: 'malformed', refusedType: 0 }],
     [
       'a type that only the room may send',
-      Uint8Array.of(FRAME.left, 0, 0, 0, 0, 1),
+      Uint8Array.of(FRAME.left, 0, 0, 0, 1, 0, 0, 0, 0, 1),
       { code: 'unexpected', refusedType: FRAME.left },
     ],
     [

@@ -69,7 +69,7 @@ export class Membership {
       this.disconnect(connected, 'closed', { code: 'superseded' })
     }
 
-    const reconnecting = this.#state.reconnectingWith(join.session)
+    const reconnecting = this.#state.reconnectingAs(join)
     if (reconnecting !== undefined) {
       if (equalBytes(reconnecting.member.credentials, credentials)) {
         return this.#readmit(reconnecting, join)

@@ -23,6 +23,8 @@ const HEADER_COPIES = 3
  */
 const TERM_LEAD_MAX_MS = 60_000
 
+type Connection = Pick<Member, 'peer' | 'session'>
+
 export class RoomState {
   /** Identifies the log. Positions of different logs cannot be compared. */
   readonly logId: number
@@ -121,8 +123,8 @@ export class RoomState {
     return this.#reconnecting.values()
   }
 
-  reconnectingWith(session: Uint8Array): ReconnectingMember | undefined {
-    return this.#reconnecting.get(toBase64url(session))
+  reconnectingAs(connection: Connection): ReconnectingMember | undefined {
+    return this.#reconnecting.get(keyOf(connection))
   }
 
   isSlotReserved(slot: number): boolean {
@@ -136,14 +138,14 @@ export class RoomState {
   }
 
   forget(record: ReconnectingMember): void {
-    this.#reconnecting.delete(toBase64url(record.member.session))
+    this.#reconnecting.delete(keyOf(record.member))
     this.#reservedSlots.delete(slotOf(record.member.address))
     this.#shares.delete(record)
     this.#hasChanged = true
   }
 
   #reserve(record: ReconnectingMember): void {
-    this.#reconnecting.set(toBase64url(record.member.session), record)
+    this.#reconnecting.set(keyOf(record.member), record)
     this.#reservedSlots.add(slotOf(record.member.address))
     this.#lastGraceEndMs = Math.max(this.#lastGraceEndMs, record.untilMs)
   }
@@ -217,4 +219,8 @@ export class RoomState {
 
 function byNewestRevision(one: RoomHeader, other: RoomHeader): number {
   return other.revision - one.revision
+}
+
+function keyOf({ peer, session }: Connection): string {
+  return toBase64url(peer) + toBase64url(session)
 }

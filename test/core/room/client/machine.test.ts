@@ -362,12 +362,9 @@ describe('the roster', () => {
 
   it('does not extend the grace period on another reconnect', () => {
     const scene = joined(1)
-    for (let passedMs = 0; passedMs <= RECONNECT_GRACE_MS; passedMs += 5_000)
-      scene
-        .closes()
-        .after(RECONNECT_BASE_MS * 8)
-        .welcomesAfterRestart()
-        .after(3_000)
+    for (let passedMs = 0; passedMs < RECONNECT_GRACE_MS; passedMs += 10_000) {
+      scene.closes().after(RECONNECT_BASE_MS).welcomesAfterRestart().after(10_000)
+    }
     expect(scene.told).toContain('departed 1.1')
   })
 

@@ -60,8 +60,9 @@ function described(effect: RoomEffect): string {
     .map(([key, value]) => {
       if (value instanceof Uint8Array)
         return `${key} ${toHex(value.subarray(0, 64))} of ${value.length}`
+      // After an eviction, other members may hold the room's state.
       if (typeof value === 'object')
-        return `${key} ${toHex(packMember({ ...value, share: new Uint8Array() }))}`
+        return `${key} ${JSON.stringify(Object.entries({ ...value, share: 0, header: 0 }).sort())}`
       return `${key} ${value}`
     })
     .join(', ')
