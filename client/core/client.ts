@@ -313,13 +313,12 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     }
 
     // While we leave a room, its members may still need the key of our last messages.
-    const views = [...this.#keyHolders.values()].filter((view) => view.room === room)
-    for (const view of views) {
-      view.keys.receive(from, message)
+    const view = [...this.#keyHolders.values()].findLast((each) => each.room === room)
+    if (view === undefined) {
+      return this.dropped('wrong-room')
     }
-    if (views.length === 0) {
-      this.dropped('wrong-room')
-    }
+
+    view.keys.receive(from, message)
   }
 
   // ---- channels of the client -------------------------------------------------------------------

@@ -6,6 +6,7 @@ import { parseOffer } from '../../client/core/channels/files/offer.ts'
 import { mappedAddress } from '../../client/core/webrtc/node-stun.ts'
 import { readChallenge } from '../../protocol/core/admission/challenge.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
+import * as t from '../../protocol/core/base/codec.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { parseJsonFields } from '../../protocol/core/base/json.ts'
 import { decodeMessage, readFlags, readSentAtMs } from '../../protocol/core/channels/messages.ts'
@@ -21,6 +22,7 @@ import { decodeEvent } from '../../protocol/core/edge/tunnel/events.ts'
 import { DatagramReceiver, DatagramSender } from '../../protocol/core/link/redundancy.ts'
 import { decodeLogged, readPosition } from '../../protocol/core/room/delivery/messages.ts'
 import { readFrame, unpad } from '../../protocol/core/room/key/frames.ts'
+import { KEY_MESSAGE } from '../../protocol/core/room/key/messages.ts'
 import { readOrigin } from '../../protocol/core/room/origin.ts'
 import { offeredJoin, offeredPass } from '../../protocol/core/room/upgrade-headers.ts'
 import {
@@ -61,6 +63,7 @@ export const decoders: Decoders = {
   'protocol/core/edge/trace/trace-context.ts': { parseTraceparent: ofText(parseTraceparent) },
   'protocol/core/edge/tunnel/events.ts': { decodeEvent: ofText(decodeEvent) },
   'protocol/core/room/key/frames.ts': { readFrame, unpad },
+  'protocol/core/room/key/messages.ts': { keyMessage: (bytes) => t.tryDecode(KEY_MESSAGE, bytes) },
   'protocol/core/link/redundancy.ts': {
     datagram: (bytes) => new DatagramReceiver().unpack(bytes, new DatagramSender()).data,
   },
