@@ -75,13 +75,8 @@ async function isSigned(key: Buffer, signature: Buffer, message: Buffer): Promis
     'importKey' | 'verify',
     (...all: unknown[]) => Promise<unknown>
   >
-  const imported = await subtle.importKey(
-    'raw-public',
-    key.subarray(KEY_HEADER),
-    'ML-DSA-65',
-    false,
-    ['verify'],
-  )
+  const mlDsaKey = key.subarray(KEY_HEADER)
+  const imported = await subtle.importKey('raw-public', mlDsaKey, 'ML-DSA-65', false, ['verify'])
   const algorithm = { name: 'ML-DSA-65', context: Buffer.from('waypost/1 vote') }
   const signed = Buffer.concat([key.subarray(0, KEY_HEADER), message])
   return (await subtle.verify(algorithm, imported, signature, signed)) === true

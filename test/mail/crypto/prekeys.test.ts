@@ -255,6 +255,7 @@ describe('a malicious edge', () => {
     expect(names).toEqual(
       new Set([
         'protocol/core/crypto/contexts.ts',
+        'protocol/core/crypto/identity-keys.ts',
         'protocol/core/identity/keys.ts',
         'protocol/mail/crypto/layout.ts',
         'protocol/mail/crypto/labels.ts',
