@@ -45,7 +45,8 @@ const DIRECT = /\/(direct-connections|later-keys|diagnosis)\.ts$/
 const OPTIONAL = {
   streams:
     /\/core\/(streams\/|channels\/(files\/|transfers|stream-router|waiting-streams)|host\/open-stream)/,
-  extras: /\/(password-filter|room-password|debug-log|node-web-socket|node-stun)\.ts$/,
+  extras:
+    /\/(password-filter|room-password|password\/machine|debug-log|node-web-socket|node-stun)\.ts$/,
 }
 /**
  * The rest of the core, which a page can come to need without any call from the application:
