@@ -37,11 +37,13 @@ export class Fetch {
   readonly #asked = new Set<string>()
   readonly #unanswered = new Set<string>()
   #rounds = 0
+  #lastRoundAtMs: number
   #needsReplacement = false
 
   constructor(options: FetchOptions, nowMs: number) {
     this.options = options
     this.startedAtMs = nowMs
+    this.#lastRoundAtMs = nowMs
   }
 
   /** True if no request is waiting for an answer. */
@@ -58,17 +60,24 @@ export class Fetch {
       return NEVER
     }
 
-    const patiences = this.#rounds === 0 ? 0 : 2 ** (this.#rounds - 1)
-    return this.startedAtMs + patiences * patienceMs
+    // Counting from the last round keeps a tab that was suspended from catching up all at once.
+    const patiences = this.#rounds === 0 ? 0 : 2 ** Math.max(0, this.#rounds - 2)
+    return this.#lastRoundAtMs + patiences * patienceMs
   }
 
   /**
    * Returns the member to ask now, if a round is due or if everybody that we asked has let us down.
    * The caller must have checked `isDue`.
    */
-  next(ownSlot: number, reachable: readonly MemberEntry[], random: Random): string | undefined {
+  next(
+    ownSlot: number,
+    reachable: readonly MemberEntry[],
+    random: Random,
+    nowMs: number,
+  ): string | undefined {
     if (!this.#needsReplacement) {
       this.#rounds += 1
+      this.#lastRoundAtMs = nowMs
     }
     this.#needsReplacement = false
 

@@ -217,7 +217,8 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       case 'requestSettled':
         return this.#requestSettled(input)
       case 'measured': {
-        const patienceMs = OPERATIONS_PER_FETCH * input.operationMs
+        // One quick operation does not prove that an overload is over.
+        const patienceMs = Math.max(OPERATIONS_PER_FETCH * input.operationMs, this.#patienceMs / 2)
         this.#patienceMs = Math.min(Math.max(patienceMs, PATIENCE_MIN_MS), PATIENCE_MAX_MS)
         this.#isMeasuring = false
         return
@@ -467,8 +468,8 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     return true
   }
 
-  #ask(fetch: Fetch, self: MemberEntry): void {
-    const to = fetch.next(self.slot, this.#members.reachable(), this.#options.random)
+  #ask(fetch: Fetch, self: MemberEntry, nowMs: number): void {
+    const to = fetch.next(self.slot, this.#members.reachable(), this.#options.random, nowMs)
     if (to === undefined) {
       return
     }
@@ -538,7 +539,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     let wakeAtMs = this.#frames.wakeAtMs(patienceMs, nowMs)
     for (const fetch of this.#fetches) {
       if (fetch.isDue(patienceMs, nowMs)) {
-        this.#ask(fetch, self)
+        this.#ask(fetch, self, nowMs)
       }
       wakeAtMs = Math.min(wakeAtMs, Math.max(fetch.nextRoundAtMs(patienceMs), nowMs))
     }
