@@ -150,14 +150,14 @@ export class KeySession {
     return this.#sealQueues[content.kind].run(async () => {
       // A member may be banned while we encrypt.
       let frame = await this.#sealOnce(content, options)
-      while (frame !== undefined && !this.isSendable(frame, options)) {
+      while (frame !== undefined && !this.#isSendable(frame, options)) {
         frame = await this.#sealOnce(content, options)
       }
       return frame
     })
   }
 
-  isSendable(frame: Uint8Array, { withoutFormerMembers = false }: SealOptions): boolean {
+  #isSendable(frame: Uint8Array, { withoutFormerMembers = false }: SealOptions): boolean {
     const keyId = readFrame(frame)?.header.keyId
     return (
       keyId !== undefined && this.#machine.maySendUnder(keyId, { withoutFormerMembers }, nowMs())

@@ -135,11 +135,6 @@ export class RoomKeys {
     )
   }
 
-  /** False if a frame that we sealed earlier must be sealed again before it is sent. */
-  isSendable(frame: Uint8Array, options: SealOptions = {}): boolean {
-    return this.#session?.isSendable(frame, options) ?? false
-  }
-
   /**
    * Verifies and decrypts a frame, and fetches its key if necessary. The reliable frames of one
    * sender are returned in the order of the calls. Pass `position` for an entry of the log.
