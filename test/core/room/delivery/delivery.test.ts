@@ -360,7 +360,10 @@ describe('a room that crosses the size of ten', () => {
     readLog: (room) => room.readLog('bob', 1),
     reconnect: (room) => room.reconnect(),
     wait: (room) => room.after(600),
-    resize: (room) => (room.members.has('tenth') ? room.remove('tenth') : room.add('tenth')),
+    resize: (room, name) => {
+      const tenth = [...room.members.keys()][9]
+      return tenth === undefined ? room.add(name) : room.remove(tenth)
+    },
     othersAnswer: (room) => {
       for (const name of room.members.keys()) {
         room.passLink(name, name === 'bob' ? 0 : undefined)
