@@ -7,7 +7,7 @@ import { openDocument, type SharedDocument } from '../../client/documents/index.
 import type { Waypost } from '../../client/index.ts'
 import { connect, type NodeOptions } from '../../client/node.ts'
 import { type Access, createToken } from '../../client/token.ts'
-import { newRoom } from '../support/clients.ts'
+import { closeDiscarding, newRoom } from '../support/clients.ts'
 import { FlakyProxy } from '../support/flaky-proxy.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { TOKEN_SECRET, withAccess } from '../support/tokens.ts'
@@ -35,7 +35,7 @@ async function classroom<const Users extends NodeOptions[]>(edge: LocalEdge, ...
   const peers: Waypost[] = []
   onTestFinished(async () => {
     await proxy.close()
-    await Promise.all(peers.map((peer) => peer.close()))
+    await Promise.all(peers.map(closeDiscarding))
   })
   for (const options of users) {
     const peer = await connect(proxy.url, { iceServers: [], webrtc: false, ...options })

@@ -29,6 +29,9 @@ it('builds the package and carries a message with all features removed', async (
   for (const name of ['dashboard', 'examples/shared', 'scripts', 'tsconfig.build.json'])
     cpSync(join(root, name), join(copy, name), { recursive: true })
 
+  // The playground's users run an application with documents, mail and the DHT.
+  writeFileSync(join(copy, 'dashboard/playground/device/main.ts'), '')
+
   const options = { cwd: copy, encoding: 'utf8', timeout: 100_000 } as const
   const { status, stdout, stderr } = spawnSync(process.execPath, ['scripts/build.ts'], options)
   expect(status, stdout + stderr).toBe(0)
