@@ -31,9 +31,6 @@ import { roomAccess } from './room-access.ts'
 /** Maximum size of the messages that wait for their sender to join one of our rooms. */
 const STRANGER_BYTES_MAX = 65_536
 
-/** The most that we hold from a peer that is not in one of the application's rooms yet. */
-const STRANGER_BYTES_MAX = 65_536
-
 interface HeldMessages {
   readonly messages: [Uint8Array, Via, Handling][]
   readonly timer: ReturnType<typeof setTimeout>
