@@ -88,7 +88,6 @@ export class Client {
   waypost: Waypost | undefined
   endedAtMs = NEVER
   presenceVersion = 0
-  isRelayOnly = false
 
   constructor(page: Page, observer: Observer) {
     this.page = page

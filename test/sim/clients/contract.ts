@@ -7,7 +7,6 @@
 
 import type { Peer } from '../../../client/core/api.ts'
 import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
-import { PONG_TIMEOUT_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
 import {
   CUT_OFF_STRANGER_WAITS_MS,
   JOIN_PATIENCE_MS,
@@ -45,7 +44,6 @@ const CRASH_NOTICED_MS = PRESENCE_TIMEOUT_MS + 2 * KEEP_ALIVE_MS
 const SWEEP_MS = 1_500
 /** A longer message does not fit into the log. */
 const LOGGED_BYTES_MAX = 60_000
-const NOTICED_LATER_MS = PRESENCE_TIMEOUT_MS - KEEP_ALIVE_MS - PONG_TIMEOUT_MS
 
 export type Unmet = readonly [rule: string, what: string]
 
@@ -482,17 +480,10 @@ export class Contract implements Observer {
       )
     }
 
-    // The edge detects a dead connection later than the affected peer does, and that delay counts
-    // towards the grace period. A direct link shows the peer as connected until it leaves.
-    const graceBeganAtMs = nowMs - RECONNECT_GRACE_MS + SLACK_MS + NOTICED_LATER_MS
-    const sawAllOfIt =
-      known.joinedAtMs < nowMs - RECONNECT_GRACE_MS &&
-      !this.#faults.affected([membership.client.page], nowMs - RECONNECT_GRACE_MS)
-    const isRelayed = membership.client.isRelayOnly || other.isRelayOnly
-    if (sawAllOfIt && isRelayed && known.reconnectingSinceMs > graceBeganAtMs) {
+    if (!this.#faults.affected([other.page], 0, nowMs - RECONNECT_GRACE_MS + SLACK_MS)) {
       broken(
         'grace period cut short',
-        'came before the peer had been reconnecting for the grace period',
+        'came less than a grace period after the peer lost the edge',
       )
     }
   }

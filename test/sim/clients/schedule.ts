@@ -284,7 +284,6 @@ export class Schedule implements Stage {
     const page = new Page(`c${this.#pages.length}`, this, this.#edge)
     const client = new Client(page, this.#contract)
     const relayOnly = !random.chance(directShare)
-    client.isRelayOnly = relayOnly
     Object.assign(page, { cryptoMs, downloadMs })
     if (hasWrongDates)
       page.dateErrorMs = random.pick([0, 20_000, 600_000, 86_400_000]) * random.pick([1, -1])

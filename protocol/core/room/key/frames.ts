@@ -1,6 +1,6 @@
 // The one format of everything that a member says to a whole room:
 //
-//   kind (1) ‖ key id (16) ‖ stream (1) ‖ counter (6) ‖ position seen (4 + 4) ‖ nonce (12)
+//   kind (1) ‖ key id (16) ‖ stream (1) ‖ counter (6) ‖ position seen (6 + 4) ‖ nonce (12)
 //     ‖ body ‖ signature (64)
 //
 // The body is a ciphertext, except in an epoch record, where it is the id of the epoch's presence
@@ -18,10 +18,10 @@ export const HEADER = t.record({
   keyId: ID,
   stream: t.u8,
   counter: t.u48,
-  seen: t.record({ log: t.u32, index: t.u32 }),
+  seen: t.record({ log: t.u48, index: t.u32 }),
   nonce: t.bytes(SIZES.nonce),
 })
-const HEADER_BYTES = 44
+const HEADER_BYTES = 46
 
 export type FrameHeader = t.Infer<typeof HEADER>
 

@@ -41,8 +41,8 @@ export type OpenResult =
   | { readonly outcome: 'dropped'; readonly reason: DropReason }
   | { readonly outcome: 'epoch-record' }
 
-/** What a frame adds to its plaintext: a header of 44 bytes, the tag and the signature. */
-export const ROOM_FRAME_OVERHEAD_BYTES = 124
+/** What a frame adds to its plaintext: a header of 46 bytes, the tag and the signature. */
+export const ROOM_FRAME_OVERHEAD_BYTES = 126
 
 /** The largest plaintext. With its padding and the overhead, it fits into one entry of the log. */
 export const ROOM_PLAINTEXT_BYTES_MAX = 64_800
