@@ -44,10 +44,10 @@ it("follows the README's formulas, computed with Node's own cryptography", () =>
   const keyId = idOf(mac(advanced, 'key id', holders))
   expect(keyId).toBe(chain.newest.id)
 
-  const header = message.subarray(0, 44)
-  const ciphertext = message.subarray(44, -80)
+  const header = message.subarray(0, 46)
+  const ciphertext = message.subarray(46, -80)
   const cipherKey = mac(advanced, 'frames', keyId, passwordKey)
-  const decipher = createDecipheriv('chacha20-poly1305', cipherKey, header.subarray(32))
+  const decipher = createDecipheriv('chacha20-poly1305', cipherKey, header.subarray(34))
   decipher.setAAD(Buffer.concat([tag, utf8(ada.hash), header]), { plaintextLength: 64 })
   decipher.setAuthTag(message.subarray(-80, -64))
   const padded = Buffer.concat([decipher.update(ciphertext), decipher.final()])
