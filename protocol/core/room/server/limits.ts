@@ -55,10 +55,10 @@ export const LOG_BYTES_MAX = MIB
 
 /**
  * The part of each socket's attachment that holds the log and the reconnecting members. An
- * attachment has 16 KiB, and also holds the member's own record, its lease and the room's metrics.
- * What fits into no attachment stays in memory only.
+ * attachment has 16 KiB, of which the member's own record, its lease and the room's metrics can
+ * take about half. What fits into no attachment stays in memory only.
  */
-export const SHARE_BYTES_MAX = 8 * KIB
+export const SHARE_BYTES_MAX = 6 * KIB
 
 /**
  * Maximum size of an appended payload, which must fit into one message with its header. A larger
