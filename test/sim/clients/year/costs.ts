@@ -11,6 +11,10 @@ export type Costs = Record<string, number>
 setFlagsFromString('--expose-gc')
 const collectGarbage = runInNewContext('gc')
 
+// One small buffer would keep a slab of Node's pool alive, which changes the result by 64 kB. Which
+// buffers share a slab differs between runs.
+Buffer.poolSize = 0
+
 const sum = (numbers: readonly number[]) => numbers.reduce((total, each) => total + each, 0)
 
 export class CostMeter {
