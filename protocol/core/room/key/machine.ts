@@ -363,8 +363,13 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   }
 
   #reasonNotToFetch({ sender, frameKind, keyId, seen }: WaitingFrame): KeyFailure | undefined {
+    // A member's presence stays in the roster, so its key is worth asking for again.
+    if (frameKind === 'presence') {
+      return undefined
+    }
+
     const isBeforeOurStay = isAfter(this.#stayStart, seen) || !this.#knownLogs.has(seen.log)
-    if (this.#isConnected && frameKind !== 'presence' && isBeforeOurStay) {
+    if (this.#isConnected && isBeforeOurStay) {
       return 'not-for-us'
     }
 
