@@ -22,6 +22,10 @@ const CURSOR_MS = 5_000
 const CURSOR_INTERVAL_MS = 50
 const WAIT_MS_MAX = 300_000
 
+/** Per member. The first ten members link with each other, which weighs more in a smaller room. */
+const GOALS = { filling: { handshakes: 1.5, messages: 12 }, restart: { messages: 4 } }
+const GOALS_AT_30 = { filling: { handshakes: 2.5, messages: 24 }, restart: { messages: 7 } }
+
 interface Cursor {
   readonly name: string
   readonly x: number
@@ -279,7 +283,8 @@ export async function measureRoom(size: number, print: (line: string) => void = 
     }
   }
 
-  check('filling, per member', await room.fill(size - 2), { handshakes: 1.5, messages: 12 })
+  const goals = size >= 100 ? GOALS : GOALS_AT_30
+  check('filling, per member', await room.fill(size - 2), goals.filling)
   await room.talk(room.sample)
 
   const ms = size < 1_000 ? 1_000 : 2_000
@@ -296,7 +301,7 @@ export async function measureRoom(size: number, print: (line: string) => void = 
   await room.talk(room.sample)
   check('before the restart', { missed: room.missedEvents }, { missed: 0 })
 
-  check('an edge restart, per member', await room.restart(), { messages: 4 })
+  check('an edge restart, per member', await room.restart(), goals.restart)
   await room.talk(room.sample)
   return faults
 }
