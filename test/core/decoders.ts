@@ -20,7 +20,11 @@ import { parseTraceparent } from '../../protocol/core/edge/trace/trace-context.t
 import { decodeEvent } from '../../protocol/core/edge/tunnel/events.ts'
 import { readFrame, readService, unpad } from '../../protocol/core/group-encryption/frames.ts'
 import { DatagramReceiver, DatagramSender } from '../../protocol/core/link/redundancy.ts'
-import { isRepairRequest, isStatus } from '../../protocol/core/room/delivery/messages.ts'
+import {
+  isRepairRequest,
+  isStatus,
+  readPosition,
+} from '../../protocol/core/room/delivery/messages.ts'
 import { readOrigin } from '../../protocol/core/room/origin.ts'
 import { offeredJoin, offeredPass } from '../../protocol/core/room/upgrade-headers.ts'
 import {
@@ -65,7 +69,10 @@ export const decoders: Decoders = {
     datagram: (bytes) => new DatagramReceiver().unpack(bytes, new DatagramSender()).data,
   },
   'protocol/core/room/delivery/messages.ts': {
-    repair: (bytes) => decodeCbor(bytes).find((value) => readPosition(value) || isRepairRequest(value) || isStatus(value)),
+    repair: (bytes) =>
+      decodeCbor(bytes).find(
+        (value) => readPosition(value) || isRepairRequest(value) || isStatus(value),
+      ),
   },
   'protocol/core/room/origin.ts': { readOrigin },
   'protocol/core/room/upgrade-headers.ts': {
