@@ -42,7 +42,8 @@ function inboxOf(owner: { channel(name: string): Pick<Channel, 'on'> }): unknown
 
 /** Joins as a member that claims to have the password. */
 async function attack(room: string, credentials: Uint8Array = new Uint8Array(113)) {
-  const member = await NodeMember.join(edge.url, room, { ...newJoin(), credentials })
+  const stay = { logId: 0, position: 0, address: 0, term: 0, credentials }
+  const member = await NodeMember.join(edge.url, room, { ...newJoin(), stay })
   attackers.push(member)
   await member.next('roster')
   return member
@@ -139,7 +140,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     await rooms[1]!.channel('ping').request('', { to: ada.id })
     expect(inboxes).toEqual([[], []])
     expect(room.peers).toEqual([])
-    expect(evesRoom.peers.find(({ id }) => id === ada.id)?.presence).toEqual({})
+    await expect.poll(() => evesRoom.peers.find(({ id }) => id === ada.id)?.presence).toEqual({})
   })
 
   it('do not let a peer impersonate a member, even if the edge assigns it that member’s session', async () => {

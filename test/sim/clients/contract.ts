@@ -481,10 +481,7 @@ export class Contract implements Observer {
     }
 
     if (!this.#faults.affected([other.page], 0, nowMs - RECONNECT_GRACE_MS + SLACK_MS)) {
-      broken(
-        'grace period cut short',
-        'came less than a grace period after the peer lost the edge',
-      )
+      broken('grace period cut short', 'came less than a grace period after the peer lost the edge')
     }
   }
 

@@ -504,6 +504,16 @@ export class MembershipMachine<Held>
       this.#awaited.delete(member)
     }
 
+    // The member may have refused ours because it did not list us yet.
+    if (
+      source === 'link' &&
+      member.ourPresence === 'unsent' &&
+      !this.#isLarge &&
+      !member.departure
+    ) {
+      this.#presenceDue.add(member)
+    }
+
     if (version < member.nextVersion) {
       return
     }
