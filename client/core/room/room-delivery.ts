@@ -311,7 +311,7 @@ export class RoomDelivery {
         if (pending !== undefined) {
           pending.error = error
         }
-        settled(error.code === 'declined' || error.code === 'not-allowed' ? 'rejected' : 'failed')
+        settled(linkOutcome(error))
         if (!isRoomWide) {
           pending?.reject(error)
         }
@@ -453,6 +453,13 @@ export class RoomDelivery {
     }
     this.#pending.clear()
   }
+}
+
+function linkOutcome({ code, cause }: WaypostError): LinkOutcome {
+  if (cause === 'not-in-room') {
+    return 'absent'
+  }
+  return code === 'declined' || code === 'not-allowed' ? 'rejected' : 'failed'
 }
 
 /**

@@ -372,8 +372,10 @@ export class Contract implements Observer {
     }
     if (event === 'leave') this.#checkLeave(membership, other, known, broken)
     const { page } = membership.client
+    // A member that joined during the grace period does not know when it ends.
+    const sweepMs = known.reconnectingSinceMs === known.joinedAtMs ? KEEP_ALIVE_MS : SWEEP_MS
     if (
-      this.#nowMs - known.reconnectingSinceMs > RECONNECT_GRACE_MS + SWEEP_MS &&
+      this.#nowMs - known.reconnectingSinceMs > RECONNECT_GRACE_MS + sweepMs &&
       !this.#faults.affected([page], known.reconnectingSinceMs)
     )
       broken(

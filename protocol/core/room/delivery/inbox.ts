@@ -449,8 +449,11 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     if (awaited >= stream.next) {
       this.#reportLoss(stream)
       stream.next = awaited + 1
-    } else if (head !== undefined) {
-      this.#takeHead(stream, head)
+    } else {
+      // The copies of the later frames would follow on the same link, so we give up on all of them.
+      for (const number of stream.slots.keys()) {
+        stream.linkThrough = Math.max(stream.linkThrough, number)
+      }
     }
 
     this.#stuck.delete(stream)

@@ -72,10 +72,10 @@ export interface LinkMessage {
 }
 
 /**
- * `rejected` means that the member has the message and does not want it. After `failed`, it may or
- * may not have it.
+ * `rejected` means that the member does not want the message, and `absent` that it did not list us
+ * at the time. After `failed`, it may or may not have the message.
  */
-export type LinkOutcome = 'delivered' | 'rejected' | 'failed'
+export type LinkOutcome = 'delivered' | 'rejected' | 'absent' | 'failed'
 
 export type OutboxInput =
   | ({ readonly kind: 'sendAll' } & Send)
@@ -529,7 +529,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       return
     }
 
-    if (outcome === 'failed') {
+    if (outcome === 'failed' || outcome === 'absent') {
       message.unanswered.set(member, 'failed')
       stream.dueThrough = Math.max(stream.dueThrough, message.number)
     } else {
@@ -647,7 +647,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   }
 
   /** Returns the members whose links still carry something that must precede the frame. */
-  #waitingForLink({ stream, number, blockers }: Kept, isPlaceholder: boolean): Member[] {
+  #waitingForLink({ stream, number, blockers, unanswered }: Kept, isPlaceholder: boolean): Member[] {
     if (isPlaceholder) {
       return [...this.#members.values()].filter((member) => {
         const [oldest] = memberStream(member, stream).pending
@@ -657,7 +657,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
     return [...blockers.keys()].filter(
       (member) =>
-        this.#members.get(member.id) === member &&
+        unanswered.get(member) === 'pending' &&
         memberStream(member, stream).answeredThrough < (blockers.get(member) ?? 0),
     )
   }

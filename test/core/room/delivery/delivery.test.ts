@@ -247,6 +247,19 @@ describe('a small room', () => {
     expect(room.settle().bob.received).toEqual(Array.from({ length: 100 }, (_, at) => `${at}`))
   })
 
+  it('does not make a member wait for copies that it has refused', () => {
+    const room = smallRoom().ada({ kind: 'online', isOnline: false })
+    room.send('one', { to: 'bob' }).send('two').send('three').failLink('bob', 'absent')
+    room.ada({ kind: 'online', isOnline: true }).append().readLog()
+    expect(room.bob.received).toEqual(['two', 'three'])
+  })
+
+  it('waits only once for copies that fail after their frames were logged', () => {
+    const room = smallRoom().send('one', { to: 'bob' }).send('two').send('three')
+    room.after(ACKNOWLEDGE_WITHIN_MS).append().readLog().failLink('bob', 'absent')
+    expect(room.after(60_000).bob.received).toEqual(['two', 'three'])
+  })
+
   it('works without the edge', () => {
     const room = smallRoom().ada({ kind: 'online', isOnline: false }).send('one').settle()
     expect([room.bob.received, room.outcomes]).toEqual([['one'], ['member']])
