@@ -1,6 +1,6 @@
-// A game with live cursors: point at the dish that is ordered before the round ends. game.ts has the
-// rules. Pixels would mean something else on every screen, so a position is a fraction of the square
-// board, which looks the same at any size. app.css turns it back into pixels and smooths the
+// A game with live cursors: point at the dish that is ordered before the round ends. game.ts has
+// the rules. Pixels would mean something else on every screen, so a position is a fraction of the
+// square board, which looks the same at any size. app.css turns it back into pixels and smooths the
 // movement.
 import { type CSSProperties, type PointerEvent, StrictMode, useMemo, useRef } from 'react'
 import { createRoot } from 'react-dom/client'

@@ -1,7 +1,7 @@
 // Reconstructs a member's view of a room purely from the frames that it received. It throws if the
 // room announces a member twice, removes one that was not there, or skips an entry of its log
-// (invariant 3 of protocol/core/room/server/machine.ts). It uses no platform API, so tests in Node, in workerd and
-// in the simulator can share it.
+// (invariant 3 of protocol/core/room/server/machine.ts). It uses no platform API, so tests in Node,
+// in workerd and in the simulator can share it.
 
 import { isOwnEntry } from '../../protocol/core/room/origin.ts'
 import type { Frame, FrameOf, RosterMember } from '../../protocol/core/wire/frames.ts'

@@ -207,7 +207,8 @@ export class RoomSocket {
    */
   transcript(): string[] {
     return this.frames.map((frame) => {
-      // Leave out what derives from the clock, and the log's numbers, which restart in an empty room.
+      // Leave out what derives from the clock, and the log's numbers, which restart in an empty
+      // room.
       if (frame.kind === 'welcome') {
         const masked = { logId: 0, position: 0, joinPosition: 0, connectedAtMs: 0, nowMs: 0 }
         return `welcome ${toHex(encode({ ...frame, ...masked }))}`

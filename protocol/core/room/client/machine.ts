@@ -1,6 +1,6 @@
 // The client's side of a room. It joins, rejoins after a lost socket, keeps the roster up to date,
-// and paces outgoing frames. log-reader.ts applies the room's log. The socket itself is managed by protocol/core/reconnecting-socket/.
-// README.md shows the states.
+// and paces outgoing frames. log-reader.ts applies the room's log. The socket itself is managed by
+// protocol/core/reconnecting-socket/. README.md shows the states.
 //
 // Invariants
 // 1. `arrived` and `departed` alternate for each endpoint, even across lost sockets.
@@ -68,8 +68,8 @@ export interface RoomClientConfig {
    */
   readonly firstJoinWithinMs: number
   /**
-   * If true, a member that loses its socket departs immediately, and the log is not replayed. This suits
-   * features that use a room only to find peers.
+   * If true, a member that loses its socket departs immediately, and the log is not replayed. This
+   * suits features that use a room only to find peers.
    */
   readonly dropsLostMembers?: boolean
 }

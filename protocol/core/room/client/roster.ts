@@ -42,7 +42,9 @@ export interface KnownMember {
   connectedAtMs: number
   metadata: Uint8Array
   access?: MemberAccess | undefined
-  /** `absent` means that the member has lost its socket, and `unconfirmed` that we have lost ours. */
+  /**
+   * `absent` means that the member has lost its socket, and `unconfirmed` that we have lost ours.
+   */
   attendance: 'present' | 'unconfirmed' | 'absent'
 }
 

@@ -142,8 +142,9 @@ export const REFUSALS_PER_SECOND = 50
 export const UNREAD_BYTES_MAX = 4 * MIB
 
 /**
- * The log and the roster's changes are still sent to a slow reader until its unread bytes reach this
- * higher limit. Beyond that, the socket is closed as `slow-reader`, and the member resumes on a new one.
+ * The log and the roster's changes are still sent to a slow reader until its unread bytes reach
+ * this higher limit. Beyond that, the socket is closed as `slow-reader`, and the member resumes on
+ * a new one.
  */
 export const UNREAD_BYTES_CEILING = 5 * MIB
 
