@@ -55,6 +55,8 @@ export async function joinWithPassword(room: ProtectedRoom, owner: RoomKeysOwner
 
 class PasswordFilter implements RoomListener {
   readonly proven = new Set<KnownMember>()
+  /** Members that have our password, but whose connection id belongs to another peer's link. */
+  readonly #unlinkable = new WeakSet<KnownMember>()
   readonly #room: ProtectedRoom
   readonly #owner: RoomKeysOwner
   readonly #key: Uint8Array
@@ -179,6 +181,7 @@ class PasswordFilter implements RoomListener {
     // `Links.arrived` replaces that link.
     const link = this.#owner.links.all.get(member.connectionId)
     if (link !== undefined && !link.isUnverified && link.id !== member.id) {
+      this.#unlinkable.add(member)
       this.dropped('wrong-peer')
       return false
     }
@@ -187,6 +190,11 @@ class PasswordFilter implements RoomListener {
   }
 
   #update(member: KnownMember): void {
+    // We cannot talk to such a member, but it must not count as one with another password.
+    if (this.#unlinkable.has(member)) {
+      return
+    }
+
     this.#runner.dispatch({
       kind: 'member',
       member: member.connectionId,
