@@ -140,13 +140,13 @@ export class RoomDelivery {
   }
 
   /** Stops sending to the member. */
-  removed(member: string): void {
+  removed(member: string, hasTimedOut: boolean): void {
     // If the edge has removed us, all members are reported as departed before the room closes. The
     // outbox must not mistake that for an empty room.
     if (this.#connection.machine.state === 'ended') {
       this.#dispatch({ kind: 'online', isOnline: false })
     }
-    this.#dispatch({ kind: 'removed', member })
+    this.#dispatch({ kind: 'removed', member, hasTimedOut })
   }
 
   /** Stops expecting messages from the member. */

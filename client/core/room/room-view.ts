@@ -268,15 +268,15 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     this.#roles.departed(endpoint)
     this.frames.left(endpoint, departure)
     this.#setBlocked(endpoint.connectionId, false)
-    this.#remove(endpoint, departure === 'left')
+    this.#remove(endpoint, departure)
   }
 
-  #remove(endpoint: KnownMember, hasLeft: boolean): void {
+  #remove(endpoint: KnownMember, departure: Departure): void {
     const member = endpoint.connectionId
-    this.delivery.removed(member)
+    this.delivery.removed(member, departure === 'timeout')
     if (this.#isMember(member)) {
       this.channels.endpointLeft(endpoint)
-      this.#dispatch({ kind: 'departed', member, hasLeft })
+      this.#dispatch({ kind: 'departed', member, hasLeft: departure === 'left' })
       this.#client.features?.membersChanged()
     }
   }
@@ -501,7 +501,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
         this.departed(endpoint, 'revoked')
       } else if (this.#isHidden(endpoint)) {
         this.#setBlocked(endpoint.connectionId, true)
-        this.#remove(endpoint, false)
+        this.#remove(endpoint, 'revoked')
       } else if (!this.#isMember(endpoint.connectionId)) {
         this.arrived(endpoint)
       }

@@ -84,7 +84,7 @@ export type OutboxInput =
   | { readonly kind: 'cancel'; readonly token: number }
   /** `stay` differs each time that the member's application joins the room. */
   | { readonly kind: 'added'; readonly member: string; readonly stay: string }
-  | { readonly kind: 'removed'; readonly member: string }
+  | { readonly kind: 'removed'; readonly member: string; readonly hasTimedOut?: boolean }
   /** Whether the room has members that we have blocked. They hold the room key too. */
   | { readonly kind: 'blockedChanged'; readonly hasBlocked: boolean }
   | { readonly kind: 'online'; readonly isOnline: boolean }
@@ -204,6 +204,12 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   readonly #streams: readonly Stream[]
   readonly #earlierFirsts: Map<string, readonly number[]>
   readonly #members = new Map<string, Member>()
+  /**
+   * Members whose grace period ended while we were away. If the rest of the replay shows them back,
+   * they keep their claim to what we sent meanwhile, because they could not know that we still
+   * addressed their earlier stay.
+   */
+  readonly #timedOut = new Set<string>()
   /** The sends that have a number and no outcome yet, by token. */
   readonly #unsettled = new Map<number, Kept>()
   /** How many of them only the edge can confirm. */
@@ -291,6 +297,10 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       case 'added':
         return this.#add(input.member, input.stay)
       case 'removed':
+        if (input.hasTimedOut && !this.#isOnline) {
+          this.#timedOut.add(input.member)
+          return
+        }
         return this.#remove(input.member)
       case 'blockedChanged':
         this.#hasBlocked = input.hasBlocked
@@ -318,9 +328,11 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   // ---- members and the edge ---------------------------------------------------------------------
 
   #add(id: string, stay: string): void {
-    if (this.#members.has(id)) {
+    this.#timedOut.delete(id)
+    if (this.#members.get(id)?.stay === stay) {
       return
     }
+    this.#remove(id)
 
     const firsts = this.#earlierFirsts.get(stay)
     const streams = this.#streams.map(({ count }, index) => ({
@@ -359,11 +371,20 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     }
   }
 
+  #removeTimedOut(): void {
+    for (const id of this.#timedOut) {
+      this.#remove(id)
+    }
+    this.#timedOut.clear()
+  }
+
   #setOnline(isOnline: boolean): void {
     this.#isOnline = isOnline
     if (!isOnline) {
       return
     }
+
+    this.#removeTimedOut()
 
     // The replay has confirmed the frames that arrived before we lost the socket.
     this.#restartAppends(() => true)
@@ -379,6 +400,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   #sendAll(send: Send): void {
     const { token } = send
+    this.#removeTimedOut()
+
     if (this.#unconfirmed + this.#unsent.length >= UNCONFIRMED_MAX) {
       this.#effects.push({ kind: 'settled', token, outcome: 'queue-full' })
     } else if (!this.#isOnline && (this.#members.size === 0 || this.#unsent.length > 0)) {
@@ -647,7 +670,10 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   }
 
   /** Returns the members whose links still carry something that must precede the frame. */
-  #waitingForLink({ stream, number, blockers, unanswered }: Kept, isPlaceholder: boolean): Member[] {
+  #waitingForLink(
+    { stream, number, blockers, unanswered }: Kept,
+    isPlaceholder: boolean,
+  ): Member[] {
     if (isPlaceholder) {
       return [...this.#members.values()].filter((member) => {
         const [oldest] = memberStream(member, stream).pending

@@ -260,6 +260,13 @@ describe('a small room', () => {
     expect(room.after(60_000).bob.received).toEqual(['two', 'three'])
   })
 
+  it('still owes a message to a member that timed out and returned while the sender was away', () => {
+    const room = smallRoom().ada({ kind: 'online', isOnline: false }).send('one').after(5_000)
+    room.ada({ kind: 'removed', member: 'bob', hasTimedOut: true })
+    room.ada({ kind: 'added', member: 'bob', stay: 'bob' }).ada({ kind: 'online', isOnline: true })
+    expect(room.settle().bob.received).toEqual(['one'])
+  })
+
   it('works without the edge', () => {
     const room = smallRoom().ada({ kind: 'online', isOnline: false }).send('one').settle()
     expect([room.bob.received, room.outcomes]).toEqual([['one'], ['member']])
