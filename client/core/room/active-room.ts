@@ -16,7 +16,7 @@ import { loadFailed } from '../base/lazy-code.ts'
 import type { RoomStatus } from '../base/types.ts'
 import { roomErrorOf } from '../edge/socket-error.ts'
 import { RoomConnection, type RoomListener, wrongPasswordError } from './room-connection.ts'
-import type { Membership, RoomKeysOwner } from './room-keys.ts'
+import type { Membership, RoomKeysOwner } from './room-keys-interface.ts'
 
 export interface RoomOwner extends RoomKeysOwner {
   readonly features: { checkUser(room: RoomConnection, member: KnownMember): void } | undefined

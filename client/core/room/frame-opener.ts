@@ -28,7 +28,7 @@ import type {
   OpenResult,
 } from '../../../protocol/core/room/key/types.ts'
 import { nowMs } from '../base/clock.ts'
-import type { KeyMember } from './room-keys.ts'
+import type { KeyMember } from './room-keys-interface.ts'
 
 /** What a waiting frame costs besides its bytes. */
 const FRAME_OVERHEAD_BYTES = 1_024

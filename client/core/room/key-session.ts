@@ -40,7 +40,7 @@ import type {
   RoomKeysOwner,
   RoomKeysPort,
   SealOptions,
-} from './room-keys.ts'
+} from './room-keys-interface.ts'
 
 /** The machine gives up on a fetch before this, so the timeout only releases the link's queue. */
 const MESSAGE_TIMEOUT_MS = FETCH_PATIENCES * PATIENCE_MAX_MS

@@ -21,7 +21,7 @@ import {
 import { MachineRunner } from '../base/machine-runner.ts'
 import { subtleFor } from '../base/platform.ts'
 import { type RoomConnection, type RoomListener, wrongPasswordError } from './room-connection.ts'
-import type { Membership, RoomKeysOwner } from './room-keys.ts'
+import type { Membership, RoomKeysOwner } from './room-keys-interface.ts'
 
 interface ProtectedRoom {
   readonly password: unknown

@@ -10,8 +10,8 @@ import { MIB } from '../../base/units.ts'
 import { LINK_OVERHEAD_BYTES } from '../../link/limits.ts'
 import { BATCH_FRAMES_MAX, MESSAGE_BYTES_MAX, messagesOf } from '../../wire/batch.ts'
 import { FRAME } from '../../wire/frame-registry.ts'
+import { extraBytesOf, extraTokensOf } from '../prices.ts'
 import { TOKEN_COST } from '../server/limits.ts'
-import { extraBytesOf, extraTokensOf } from '../server/prices.ts'
 
 /**
  * Maximum number of queued bytes. Further relayed frames are dropped, and their links resend them

@@ -30,6 +30,7 @@ import {
 } from '../../wire/frame-registry.ts'
 import { encode, type FrameOf, type JoinFrame, tryDecode } from '../../wire/frames.ts'
 import { ORIGIN_BYTES } from '../origin.ts'
+import { extraBytesOf, extraTokensOf } from '../prices.ts'
 import type { RoomConfig } from './config.ts'
 import type {
   Members,
@@ -50,7 +51,6 @@ import {
 } from './limits.ts'
 import { type Member, setMetadata } from './member.ts'
 import { Membership } from './membership.ts'
-import { extraBytesOf, extraTokensOf } from './prices.ts'
 import { RoomState } from './room-state.ts'
 
 export class RoomMachine implements Machine<RoomInput, RoomEffect> {

@@ -1,8 +1,8 @@
 // What a frame costs its sender. The room charges these prices, and clients pace themselves by
 // them.
 
-import { FRAME } from '../../wire/frame-registry.ts'
-import { APPEND_BYTE_COST, TOKEN_COST } from './limits.ts'
+import { FRAME } from '../wire/frame-registry.ts'
+import { APPEND_BYTE_COST, TOKEN_COST } from './server/limits.ts'
 
 /** The tokens that a frame costs on top of the message that carries it. */
 export function extraTokensOf(frame: Uint8Array, memberCount: () => number): number {
