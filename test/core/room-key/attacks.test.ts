@@ -261,6 +261,7 @@ describe('a member', () => {
   it('gets only a few answers to a flood of requests', () => {
     const room = KeyRoom.of(3)
     const eve = room.at(2)
+    room.run(1_000)
     eve.received.length = 0
     for (let round = 0; round < 100; round++) {
       room.transmit(eve, room.at(0), request(eve, CURRENT))

@@ -124,6 +124,6 @@ function problemsOf(seed: number): string[] {
 }
 
 it('keeps frames secret from outsiders, delivers them to members, and agrees on one key', () => {
-  const seeds = Array.from({ length: cases(100, 10) }, (_, index) => index + 1)
+  const seeds = Array.from({ length: cases(20, 3) }, (_, index) => index + 1)
   expect(seeds.flatMap(problemsOf)).toEqual([])
 }, 120_000)

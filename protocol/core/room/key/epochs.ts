@@ -57,6 +57,8 @@ interface Announcement {
   /** True if we joined after the record was made, and so cannot get the epoch's first key. */
   readonly isBeforeOurJoin: boolean
   fetch?: Fetch | undefined
+  /** Since when we have been fetching this key, or that of a record which it has replaced. */
+  awaitedSinceMs: number
   isOverdue: boolean
 }
 
@@ -108,6 +110,7 @@ export class Epochs {
   entered({ self, nowMs }: Situation): void {
     if (this.#announcement !== undefined) {
       this.#announcement.fetch = undefined
+      this.#announcement.awaitedSinceMs = NEVER
     }
 
     // Asking only earlier members ensures that no two newcomers wait for each other.
@@ -152,9 +155,13 @@ export class Epochs {
       return
     }
 
+    // A member must not be able to keep us waiting by replacing its record again and again.
+    const replaced = this.#announcement
+    const awaitedSinceMs = replaced?.isOverdue === false ? replaced.awaitedSinceMs : NEVER
+
     this.#lastWinnerAt = at
     this.#turn = undefined
-    this.#announcement = { record, announcer, isBeforeOurJoin, isOverdue: false }
+    this.#announcement = { record, announcer, isBeforeOurJoin, awaitedSinceMs, isOverdue: false }
 
     const held = known ?? (isBeforeOurJoin ? this.#store.current : undefined)
     if (held !== undefined) {
@@ -252,7 +259,8 @@ export class Epochs {
       return
     }
 
-    const overdueAtMs = fetch.startedAtMs + EPOCH_PATIENCES * patienceMs
+    announcement.awaitedSinceMs = Math.min(announcement.awaitedSinceMs, fetch.startedAtMs)
+    const overdueAtMs = announcement.awaitedSinceMs + EPOCH_PATIENCES * patienceMs
     if (!announcement.isOverdue && this.#hasCome(overdueAtMs, nowMs)) {
       announcement.isOverdue = true
       announcer.distrustedUntilMs = nowMs + DISTRUST_MS
