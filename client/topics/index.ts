@@ -57,7 +57,7 @@ export async function openTopic<Message = unknown>(
     create: async (resource) => {
       const found = await cipher
       resource.closed.throwIfAborted()
-      return new Subscription(host, name, found, host.suite.ed25519, options, resource).opened
+      return new Subscription(host, name, found, options, resource).opened
     },
     api: (subscription, handle) => subscription.apiOf(handle),
   }) as Promise<Topic<Message>>

@@ -38,7 +38,7 @@ async function attacker(name: string, access: Access) {
   onTestFinished(() => relay.close())
   relay.socket.start()
   await expect.poll(() => frames[0]?.kind).toBe('welcome')
-  const codec = new TopicCodec(host, name, PUBLIC, host.suite.ed25519, undefined)
+  const codec = new TopicCodec(host, name, PUBLIC, undefined)
   const signed = await codec.sign(
     encodeCbor(['spam'], 'message'),
     { priority: 'normal', isReliable: true },
