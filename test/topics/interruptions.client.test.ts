@@ -26,10 +26,14 @@ it('emits missed when a publisher arrives that has sent messages at another edge
   // A message from the first second of a subscription may predate it, and does not count as lost.
   await sleep(2_000)
   await ada.send('Sent at the first edge')
+
+  // For five seconds, the publisher would simply send the message again.
+  await sleep(7_000)
   proxy.refuse()
   proxy.cut()
 
-  await expect.poll(() => bob.missed.mock.calls.length, { timeout: 45_000 }).toBe(1)
+  await expect.poll(() => bob.topic.size).toBe(2)
+  await expect.poll(() => bob.missed.mock.calls.length).toBe(1)
   expect(bob.messages).toEqual([])
 })
 

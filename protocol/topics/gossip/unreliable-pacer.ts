@@ -3,15 +3,18 @@
 //
 // Each refusal halves our rate, which then grows back. A faster publisher is refused more often, so
 // all publishers tend towards the same rate. Only the newest message waits for its turn, so that
-// the last position of a cursor still arrives.
+// the last position of a cursor is still sent.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { NEVER } from '../../core/base/units.ts'
 import { costOf, PUBLISH_RATE } from '../limits.ts'
 import type { TopicMessage } from '../message.ts'
 
-/** The rate grows by this factor per second, so that it doubles in 14 seconds. */
-const GROWTH_PER_SECOND = 1.05
+/**
+ * The square root of the rate grows by this much per second. Linear growth would make a large
+ * audience overshoot the limit, and with exponential growth a slow publisher would never catch up.
+ */
+const ROOT_GROWTH_PER_SECOND = 0.05
 /** However busy the topic is, we send a message at least this often. */
 const PAUSE_MAX_MS = 10_000
 
@@ -65,7 +68,8 @@ export class UnreliablePacer {
       return PUBLISH_RATE.perSecond
     }
 
-    const growth = GROWTH_PER_SECOND ** ((nowMs - this.#reduced.atMs) / 1_000)
-    return Math.min(PUBLISH_RATE.perSecond, this.#reduced.perSecond * growth)
+    const seconds = (nowMs - this.#reduced.atMs) / 1_000
+    const root = Math.sqrt(this.#reduced.perSecond) + ROOT_GROWTH_PER_SECOND * seconds
+    return Math.min(PUBLISH_RATE.perSecond, root ** 2)
   }
 }
