@@ -153,7 +153,6 @@ it('slows the cursors down to the rate limit, and shares it among them', () => {
 
   const limit = seconds * SETTINGS.TOPIC_MESSAGES_PER_SECOND
   const counts = [...topic.delivered.cursors.values()]
-  console.log('MEASURED', topic.receivedByRelay, limit, counts.join(' '))
   expect(topic.receivedByRelay).toBeLessThan(1.1 * limit)
   expect(counts.reduce((sum, count) => sum + count)).toBeGreaterThan(0.8 * limit)
   expect(counts).toHaveLength(SUBSCRIBERS - 1)
