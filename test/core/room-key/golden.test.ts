@@ -63,15 +63,31 @@ it('has the golden member hash, password proof and key ids', () => {
     presenceKey: chain.presence.id,
     firstKey: firstKey.id,
     advancedKey: chain.newest.id,
-  }).toMatchInlineSnapshot()
+  }).toMatchInlineSnapshot(`
+    {
+      "advancedKey": "dfPkldUhhFNsggFFb9kCFg",
+      "credentials": "014e396ca265b18308647bcb90c9486b8fd2c425173c9883c933d9f4fee5adcbbae09352b70b099c9d942829e09b400fccc28b25c05d71a2d62aad446a255918f0d6d5c8c58f16141e62fe50b5899add10",
+      "firstKey": "6f8HxLCGVqvpMszhHAzqTw",
+      "member": "aPF4GQ7am7xHUfU4W5e04w",
+      "presenceKey": "uE6Jc0l3_o1AvnREwFZ9Tg",
+      "proof": "d6db21fc2756179937deff032967d36af9eb0e3bc07004d2709a015380fc79e1",
+      "tag": "0f93664505316083188a3a13a99bbf6b25810dd6832eceac7f2147253d2bfbe8",
+    }
+  `)
 })
 
 it('has the golden frames', async () => {
   const record = { keyId: firstKey.id, presenceId: chain.presence.id, seen: SEEN }
 
-  expect(hex(message)).toMatchInlineSnapshot()
-  expect(hex(presence)).toMatchInlineSnapshot()
-  expect(hex(await ada.cipher.signRecord(record))).toMatchInlineSnapshot()
+  expect(hex(message)).toMatchInlineSnapshot(
+    `"b575f3e495d52184536c8201456fd90216010000000000020000000700000009d9766f893a6c6f0fdf903a9675677bf69ee64cc17d24ecebcf59f2e929788384caa8efd0592a789dc8b3b507d5d37a682f97fe3400a4f5218905c1cb24cff4f10ee7c01139e480aa396dd4af92d131776e8e68d82b446246bd8958abf6ab322c86be0a1e760cab8e9c805891a39bc23f796c547cb9463f736df00fede5026a4c4b6596d93c2e64b6571bbd9e57a6c1f4f080cb814fbe14b07f50670e"`,
+  )
+  expect(hex(presence)).toMatchInlineSnapshot(
+    `"b7b84e89734977fe8d40be7444c0567d4e0100000000000200000007000000091e425ef6e74fba992727861bf2cb3043e4d1559fa6624ac84aa63bb2f19202974c65a328609081996e388d87284a63c7f8fbbf5b68c4f9a6d3ff77aa9ff10ece43aaf364995b57bce7217985ce094497b750ca79097189e9b41dfa42abda0f8e0d"`,
+  )
+  expect(hex(await ada.cipher.signRecord(record))).toMatchInlineSnapshot(
+    `"b8e9ff07c4b08656abe932cce11c0cea4f000000000000000000000700000009000000000000000000000000b84e89734977fe8d40be7444c0567d4e979e293256920b5b6f5c404f9e5720015c122d174141d62f8a63edfc3905d06819f0e9e55c7bc7059b0ca49ef3146407225b8d52d43429f2c28481199a262a0c"`,
+  )
 })
 
 it('has the golden request and grant', () => {
@@ -80,6 +96,10 @@ it('has the golden request and grant', () => {
   const request = { kind: 'request', wanted, asker: cy.hash, expectedList: undefined } as const
   const grant = { kind: 'grant', wanted, ...seed, olderPresence: [] } as const
 
-  expect(hex(t.encode(KEY_MESSAGE, request))).toMatchInlineSnapshot()
-  expect(hex(t.encode(KEY_MESSAGE, grant))).toMatchInlineSnapshot()
+  expect(hex(t.encode(KEY_MESSAGE, request))).toMatchInlineSnapshot(
+    `"0000000000000000000000000000000000204213c25c2e0e973611078ee86c60be"`,
+  )
+  expect(hex(t.encode(KEY_MESSAGE, grant))).toMatchInlineSnapshot(
+    `"01000000000000000000000000000000000002f805330e5c45394c5fdc37040e39ae1768f178190eda9bbc4751f5385b97b4e30001204213c25c2e0e973611078ee86c60be0001283a536b3c2ee4c3e05c7d3f0d9448af361608d413c39225e1c02a2792fbd21f6583e19834b725a0d17ae5bf32380b33bef8b7c0ffabb5d753bf8ba46799ca73"`,
+  )
 })
