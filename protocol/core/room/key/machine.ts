@@ -217,7 +217,8 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       case 'requestSettled':
         return this.#requestSettled(input)
       case 'measured': {
-        const patienceMs = OPERATIONS_PER_FETCH * input.operationMs
+        // One quick operation does not prove that an overload is over.
+        const patienceMs = Math.max(OPERATIONS_PER_FETCH * input.operationMs, this.#patienceMs / 2)
         this.#patienceMs = Math.min(Math.max(patienceMs, PATIENCE_MIN_MS), PATIENCE_MAX_MS)
         this.#isMeasuring = false
         return
@@ -362,8 +363,13 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   }
 
   #reasonNotToFetch({ sender, frameKind, keyId, seen }: WaitingFrame): KeyFailure | undefined {
+    // A member's presence stays in the roster, so its key is worth asking for again.
+    if (frameKind === 'presence') {
+      return undefined
+    }
+
     const isBeforeOurStay = isAfter(this.#stayStart, seen) || !this.#knownLogs.has(seen.log)
-    if (this.#isConnected && frameKind !== 'presence' && isBeforeOurStay) {
+    if (this.#isConnected && isBeforeOurStay) {
       return 'not-for-us'
     }
 
@@ -467,8 +473,8 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     return true
   }
 
-  #ask(fetch: Fetch, self: MemberEntry): void {
-    const to = fetch.next(self.slot, this.#members.reachable(), this.#options.random)
+  #ask(fetch: Fetch, self: MemberEntry, nowMs: number): void {
+    const to = fetch.next(self.slot, this.#members.reachable(), this.#options.random, nowMs)
     if (to === undefined) {
       return
     }
@@ -538,7 +544,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     let wakeAtMs = this.#frames.wakeAtMs(patienceMs, nowMs)
     for (const fetch of this.#fetches) {
       if (fetch.isDue(patienceMs, nowMs)) {
-        this.#ask(fetch, self)
+        this.#ask(fetch, self, nowMs)
       }
       wakeAtMs = Math.min(wakeAtMs, Math.max(fetch.nextRoundAtMs(patienceMs), nowMs))
     }
