@@ -99,7 +99,7 @@ export interface MessageRouter {
    * now.
    */
   peerLeft(peer: PeerId): void
-  receiptListenerAdded(): void
+  listenerAdded(event: string): void
 }
 
 export interface RouterPort {
@@ -121,8 +121,8 @@ export interface RouterPort {
   endpointOf(to: To, what?: string): Endpoint | undefined
   /** Sends a message over that link. Settles when the link has delivered it or given up. */
   sendByLink(to: To, data: Uint8Array, options: MailOptions): Promise<Via>
-  /** Returns the names of the channels that have a `receipt` listener. */
-  receiptChannels(): string[]
+  /** Returns the names of the channels that have a listener for this event. */
+  channelsWithListener(event: 'message' | 'receipt'): string[]
   emitReceipt(receipt: MailReceipt, channel: string): void
   /**
    * Like `host.isBlocked`, but reads the storage, so it also covers peers that were blocked in

@@ -89,6 +89,8 @@ export class DeviceLog {
   readonly pending = new Map<string, PendingUpdate>()
   hasFailed = false
   onCommit = () => {}
+  /** Called when a checkpoint lacks content of the log, which has become pending again. */
+  onOmission: (bytes: number) => void = () => {}
   readonly #options: DeviceLogOptions
   readonly #changes = new Map<string, Uint8Array | undefined>()
   readonly #commitSoon = oncePerMicrotask(() => void this.commit())
@@ -212,8 +214,13 @@ export class DeviceLog {
     const old = this.rows
     this.rows = [...(checkpoint ? [checkpoint] : []), ...old.filter(isRetained)]
     this.#coverage = undefined
+
+    const bytesBefore = this.#pendingBytes
     this.#release(old.filter((row) => !isRetained(row)))
+    const omittedBytes = this.#pendingBytes - bytesBefore
+
     if (checkpoint) this.#save(checkpoint)
+    if (checkpoint && omittedBytes > 0) this.onOmission(omittedBytes)
     this.extend([])
   }
 
@@ -268,6 +275,10 @@ export class DeviceLog {
       this.onCommit()
     })
     return this.#commits
+  }
+
+  get #pendingBytes(): number {
+    return [...this.pending.values()].reduce((sum, { update }) => sum + update.length, 0)
   }
 
   #change(key: string, value: Uint8Array | undefined): void {

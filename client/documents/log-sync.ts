@@ -364,6 +364,7 @@ export class LogSync {
     if (!equalBytes(roster.hashAt(page.version), page.rosterHash))
       throw this.#rosterFailure('unverified')
     membership.confirm(page.version)
+    this.#options.appends.setEpoch(roster.epoch)
     if (roster.isDeleted)
       return this.#pause('deleted', { error: problemError('deleted'), isPermanent: true })
 

@@ -155,6 +155,7 @@ export class Replica {
       apply: (update, from) => this.#applyUnlogged(update, from),
     })
     device.onCommit = () => this.onChange()
+    device.onOmission = (bytes) => this.#appends.contentOmitted(bytes, time.nowMs())
     // Resend our awareness state, because the others drop states encrypted with an old key.
     membership.onChange = () => this.presence.announce()
     if (doc.store.clients.size > 0) this.#addOwnContent(Y.encodeStateAsUpdate(doc))

@@ -109,8 +109,12 @@ class ChannelRouter implements MessageRouter {
     })
   }
 
-  receiptListenerAdded(): void {
-    this.mail?.deliveries.requestReceipts()
+  listenerAdded(event: string): void {
+    if (event === 'receipt') {
+      this.mail?.deliveries.requestReceipts()
+    } else if (event === 'message') {
+      this.mail?.deliveries.reportUnheard()
+    }
   }
 
   peerLeft(peer: PeerId): void {

@@ -43,10 +43,20 @@ export type ChannelReceipt = Omit<StoredReceipt, 'order' | 'atMs'> & { readonly 
 
 type Fate = 'read' | 'refused'
 
+type MessageName = Pick<ReceivedMessage, 'from' | 'id'>
+
+interface UnheardMessage extends MessageName {
+  withdraw(): void
+}
+
+const keyOf = ({ from, id }: MessageName) => `${from} ${id}`
+
 export class Deliveries {
   readonly #context: TabContext
   readonly #recentMessages = new BoundedMap<string, Promise<Fate>>(RECENT_MAX)
   readonly #recentReceipts = new BoundedMap<string, true>(RECENT_MAX)
+  /** The stored messages that are waiting for a listener in this tab. */
+  readonly #unheard = new Map<string, UnheardMessage>()
   readonly #queuedReceipts = new Set<string>()
   readonly #receipts = new OrderedTasks()
   readonly #ownCopies = new SerialQueue()
@@ -57,13 +67,35 @@ export class Deliveries {
 
   deliver(message: ReceivedMessage): void {
     const { from, id, isStored } = message
-    const key = `${from} ${id}`
+    const key = keyOf(message)
     const handled = this.#recentMessages.get(key) ?? this.#emit(message)
     this.#recentMessages.set(key, handled)
 
     if (isStored) {
       void handled.then((fate) => this.#context.toLeader({ kind: 'handled', from, id, fate }))
     }
+    if (this.#unheard.has(key)) {
+      this.reportUnheard([message])
+    }
+  }
+
+  /**
+   * Lets other mail pass the messages that have no listener. A tab that listens for no mail at all
+   * stays silent, so that it never causes any to be refused.
+   */
+  reportUnheard(messages: Iterable<MessageName> = this.#unheard.values()): void {
+    const { port, toLeader } = this.#context
+    if (port.channelsWithListener('message').length === 0) {
+      return
+    }
+
+    for (const { from, id } of messages) {
+      toLeader({ kind: 'unheard', from, id })
+    }
+  }
+
+  withdraw(message: MessageName): void {
+    this.#unheard.get(keyOf(message))?.withdraw()
   }
 
   /** Shares a message that is not mail with our other tabs, and returns how to handle it here. */
@@ -102,7 +134,7 @@ export class Deliveries {
 
   /** Asks the leader for the stored receipts of the channels that have a listener. */
   requestReceipts(): void {
-    for (const channel of this.#context.port.receiptChannels()) {
+    for (const channel of this.#context.port.channelsWithListener('receipt')) {
       this.#context.toLeader({ kind: 'listening', channel })
     }
   }
@@ -111,7 +143,8 @@ export class Deliveries {
     const { host, port, users } = this.#context
     const { id, to, state, channel } = receipt
     const key = `${id} ${state}`
-    const isListening = () => !host.signal.aborted && port.receiptChannels().includes(channel)
+    const isListening = () =>
+      !host.signal.aborted && port.channelsWithListener('receipt').includes(channel)
     if (to === host.self.id || this.#recentReceipts.has(key)) {
       this.dismiss(receipt)
       return
@@ -144,11 +177,26 @@ export class Deliveries {
     }
   }
 
-  async #emit({ from: id, userId, data, via, isStored }: ReceivedMessage): Promise<Fate> {
+  /** Keeps track of a stored message for as long as it has no listener. */
+  #storedHandling({ from, id }: MessageName): Handling {
+    const key = keyOf({ from, id })
+    const forget = () => this.#unheard.delete(key)
+    const unheard = (withdraw: () => void) => {
+      this.#unheard.set(key, { from, id, withdraw })
+      this.reportUnheard([{ from, id }])
+    }
+    return { isStored: true, unheard, accept: forget, refuse: forget, finish: forget }
+  }
+
+  async #emit(message: ReceivedMessage): Promise<Fate> {
+    const { from: id, userId, data, via, isStored } = message
     const { host, port, users } = this.#context
     const from = { id, userId }
     const handled = Promise.withResolvers<Fate>()
-    const handling = observe({ ...UNACKNOWLEDGED, isStored }, handled.resolve)
+    const handling = observe(
+      isStored ? this.#storedHandling(message) : UNACKNOWLEDGED,
+      handled.resolve,
+    )
     if (id !== host.self.id) {
       port.deliver({ from }, data, via, handling)
       return handled.promise

@@ -56,6 +56,14 @@ export class Inbox {
     }
   }
 
+  unheard({ from, id }: Extract<ToLeader, { kind: 'unheard' }>): void {
+    for (const message of this.#offered.keys()) {
+      if (message.from === from && message.id === id) {
+        this.dispatch({ kind: 'unheard', message })
+      }
+    }
+  }
+
   /** Offers the unhandled messages again, for a tab that has just opened. */
   replay(): void {
     for (const [message, userId] of this.#offered) {
@@ -68,7 +76,7 @@ export class Inbox {
   }
 
   #perform(effect: InboxEffect): void {
-    const { host, state, start } = this.#context
+    const { host, state, start, announce } = this.#context
 
     switch (effect.kind) {
       case 'saveStream':
@@ -79,6 +87,10 @@ export class Inbox {
         return IN_MESSAGES.write(state.journal, effect.key, effect.value)
       case 'deliver':
         return state.journal.afterCommit(() => this.#deliver(effect.message))
+      case 'withdraw': {
+        const { from, id } = effect.message
+        return state.journal.afterCommit(() => announce({ kind: 'withdrawn', from, id }))
+      }
       case 'linkAck':
         return start(() => this.#linkAck(effect))
       case 'mailAck':

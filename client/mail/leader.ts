@@ -131,6 +131,8 @@ export class Leader {
       case 'handled':
         this.inbox.handled(message)
         return this.#reader.resume()
+      case 'unheard':
+        return this.inbox.unheard(message)
       case 'joined':
         return this.inbox.replay()
       case 'listening':

@@ -46,6 +46,8 @@ export type ToLeader =
       readonly id: string
       readonly fate: 'read' | 'refused'
     }
+  /** A tab listens for mail, but not on this message's channel. */
+  | { readonly kind: 'unheard'; readonly from: PeerId; readonly id: string }
   | { readonly kind: 'listening'; readonly channel: string }
   | { readonly kind: 'receiptHeard'; readonly order: number }
   | { readonly kind: 'peerConnected'; readonly peer: PeerId }
@@ -70,6 +72,8 @@ export type FromLeader =
     }
   /** A tab also sends this itself, for a message that is not mail but is meant for all tabs. */
   | { readonly kind: 'received'; readonly message: ReceivedMessage }
+  /** Tabs refuse this message if it is still waiting for a listener. */
+  | { readonly kind: 'withdrawn'; readonly from: PeerId; readonly id: string }
   | { readonly kind: 'greet'; readonly peer: PeerId }
   /** The peer has no persistent identity, so messages to it take the link directly. */
   | { readonly kind: 'ephemeral'; readonly link: MailLink }

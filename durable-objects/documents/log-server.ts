@@ -331,7 +331,10 @@ export class LogServer {
     if (entry.kind === 'checkpoint') {
       return this.#compact(client, entry, parts)
     }
-    if (log.bytes + storedBytes([entry]) > bytesMax) {
+    // A checkpoint can only be replaced once an entry follows it. If it counted against that entry,
+    // a writer could fill the document for good with a single false checkpoint.
+    const usedBytes = log.size.tailEntries === 0 ? log.rosterBytes : log.bytes
+    if (usedBytes + storedBytes([entry]) > bytesMax) {
       this.#requestCheckpoint(client)
       return 'over-quota'
     }

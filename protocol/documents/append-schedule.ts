@@ -28,6 +28,12 @@ const LEADER_JITTER_MS = 4_000
 /** A writer that has carried this much in a day leaves the lead to the others. */
 const CARRIED_BYTES_PER_DAY = 4 * MIB
 
+/**
+ * A writer appends again whatever a false checkpoint has left out, which can be the whole document.
+ * After this much in a day, further false checkpoints make it wait for their author's removal.
+ */
+const REPAIRED_BYTES_PER_DAY = 4 * MIB
+
 /** An edit that is not in the log yet. */
 export interface WaitingEdit {
   readonly update: Uint8Array
@@ -46,6 +52,8 @@ export class AppendSchedule {
   #isLeader = false
   #busyUntilMs = 0
   #pausedUntilMs = 0
+  #repairAtMs = 0
+  #epoch = 0
 
   /** `jitter` is a random number from 0 to 1, which keeps writers from acting at the same time. */
   constructor(edits: ReadonlyMap<string, WaitingEdit>, jitter: number) {
@@ -70,7 +78,8 @@ export class AppendSchedule {
     const jitter = this.#mayCarry ? this.#jitter : 1
     const waitMs = isFollower ? LEADER_WAIT_MS + jitter * LEADER_JITTER_MS : 0
 
-    return Math.max(this.#pausedUntilMs, Math.min(oldestOwnAtMs + waitMs, adoptAtMs))
+    const dueAtMs = Math.min(oldestOwnAtMs + waitMs, adoptAtMs)
+    return Math.max(this.#pausedUntilMs, this.#repairAtMs, dueAtMs)
   }
 
   /** Marks the edits of other writers that belong in the entry that is about to be appended. */
@@ -105,14 +114,31 @@ export class AppendSchedule {
     this.#pausedUntilMs = 0
   }
 
+  /** A checkpoint lacks this much of the log that it has replaced. */
+  contentOmitted(bytes: number, nowMs: number): void {
+    this.#startDayIfDue(nowMs)
+
+    if (this.#today.repairedBytes >= REPAIRED_BYTES_PER_DAY) {
+      this.#repairAtMs = this.#today.sinceMs + DAY_MS
+    }
+    this.#today.repairedBytes += bytes
+  }
+
+  /** A new epoch means that somebody has lost access, so another repair may last. */
+  setEpoch(epoch: number): void {
+    if (epoch > this.#epoch) {
+      this.#epoch = epoch
+      this.#repairAtMs = 0
+      this.#today.repairedBytes = 0
+    }
+  }
+
   /**
    * Returns true if the allowance covers this live edit and all others that may still have to be
    * adopted. Otherwise the client ignores the edit until it arrives through the log.
    */
   canAfford(update: Uint8Array, nowMs: number): boolean {
-    if (nowMs >= this.#today.sinceMs + DAY_MS) {
-      this.#today = newDay(nowMs)
-    }
+    this.#startDayIfDue(nowMs)
 
     let bytes = this.#today.adoptedBytes + update.length
     for (const edit of this.#edits.values()) {
@@ -142,6 +168,12 @@ export class AppendSchedule {
     return bytes
   }
 
+  #startDayIfDue(nowMs: number): void {
+    if (nowMs >= this.#today.sinceMs + DAY_MS) {
+      this.#today = newDay(nowMs)
+    }
+  }
+
   get #isCrowded(): boolean {
     return this.others + 1 >= CROWD_CLIENTS_MIN
   }
@@ -152,5 +184,5 @@ export class AppendSchedule {
 }
 
 function newDay(sinceMs: number) {
-  return { sinceMs, adoptedBytes: 0, adoptedEntries: 0, carriedBytes: 0 }
+  return { sinceMs, adoptedBytes: 0, adoptedEntries: 0, carriedBytes: 0, repairedBytes: 0 }
 }

@@ -5,14 +5,16 @@
 // Invariants
 // 1. A stream's messages are accepted at most once, and in the order of their numbers.
 // 2. A message is skipped only if it has expired, its sender has given it up, or is blocked.
-// 3. An accepted message stays stored until the application has handled it.
+// 3. An accepted message stays stored until the application has handled or refused it.
 // 4. An acknowledgement is owed, across restarts, until the sender or its mailbox has stored it.
 
 import { backoffMs } from '../core/base/backoff.ts'
 import { concat } from '../core/base/bytes.ts'
 import type { DateOf, Machine } from '../core/base/machine-interface.ts'
 import { PRIORITIES, type Priority } from '../core/base/priority-queue.ts'
-import { HOUR_MS, MIB } from '../core/base/units.ts'
+import type { Rate } from '../core/base/token-bucket.ts'
+import { HOUR_MS, MIB, MINUTE_MS } from '../core/base/units.ts'
+import { BucketTable } from '../core/edge/rate-limit/bucket-table.ts'
 import type { PeerId } from '../core/identity/peer-id.ts'
 import {
   type Acknowledgement,
@@ -36,21 +38,37 @@ import type { Path } from './outbox/types.ts'
 const INBOX_MESSAGES_MAX = 1_000
 /** How many messages the application may be handling at once. */
 const HANDLING_MAX = 64
+
 /**
- * Limits on the parts that wait for other parts or for earlier messages. Beyond either, the oldest
- * is dropped, and its sender is asked to repeat it.
+ * How long messages for channels without a listener may keep a full inbox from moving. Anybody can
+ * send those, so they are then refused, beginning with the sender that has the most.
+ */
+const UNHEARD_WAIT_MS = MINUTE_MS
+
+/** They count as the cause if they take this much of the inbox, and as much is then freed. */
+const UNHEARD_SHARE = 1 / 2
+/**
+ * Limits on the parts that wait for other parts or for earlier messages. Beyond either, the sender
+ * with the most loses its oldest, and is asked to repeat it.
  */
 export const HELD_PARTS_MAX = 1_000
 const HELD_BYTES_MAX = 16 * MIB
 /**
- * Beyond either limit, the least recently used stream is forgotten, so its unacknowledged messages
- * could arrive twice. The first limit keeps one peer from pushing out the streams of others.
+ * Beyond either limit, the peer with the most streams loses its least recently used one, whose
+ * unacknowledged messages could then arrive twice.
  */
 export const STREAMS_PER_PEER_MAX = 64
 const STREAMS_MAX = 4 * MAIL_PEERS_MAX
 /** After this long without a message, a stream has none left that its sender could repeat. */
 const STREAM_IDLE_MS = MAIL_TTL_MAX_MS + MAIL_CLOCK_SKEW_MS
 const ACK_RETRY_MAX_MS = HOUR_MS
+
+/**
+ * How often we mail a peer the acknowledgement of something that came over a link. That costs us an
+ * envelope, and has cost the peer nothing. A sender that misses one falls back on our mailbox, and
+ * is then answered regardless.
+ */
+const LINK_ACK_RATE: Rate = { burst: 8, perSecond: 1_000 / HOUR_MS }
 
 export interface InboxStream {
   readonly from: PeerId
@@ -90,6 +108,8 @@ export interface Arrival extends HeldPart, Pick<InboxStream, 'device' | 'accessK
 export type InboxInput =
   | { readonly kind: 'arrived'; readonly arrivals: readonly Arrival[] }
   | { readonly kind: 'handled'; readonly message: InboxMessage; readonly fate: 'read' | 'refused' }
+  /** The application listens for mail, but not on this message's channel. */
+  | { readonly kind: 'unheard'; readonly message: InboxMessage }
   /** The sender or its mailbox has this acknowledgement, or that mailbox is gone for good. */
   | {
       readonly kind: 'ackSettled'
@@ -111,6 +131,8 @@ export type InboxEffect =
   | { readonly kind: 'savePart'; readonly key: string; readonly value?: HeldPart }
   | { readonly kind: 'saveMessage'; readonly key: string; readonly value?: InboxMessage }
   | { readonly kind: 'deliver'; readonly message: InboxMessage }
+  /** Unless a listener has taken the message by now, answer that it was handled and `refused`. */
+  | { readonly kind: 'withdraw'; readonly message: InboxMessage }
   /** The host ignores `linkAck` if it has no link to the device. */
   | {
       readonly kind: 'linkAck' | 'mailAck'
@@ -138,8 +160,14 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   readonly #held = new Map<string, HeldPart>()
   readonly #waiting: InboxMessage[]
   readonly #handling = new Set<InboxMessage>()
+  readonly #unheard = new Set<InboxMessage>()
+  /** When a message last left `#handling` or `#unheard`. */
+  #movedAtMs = 0
   readonly #owed = new Map<InboxStream, OwedAck>()
   readonly #changed = new Set<InboxStream>()
+  /** The streams whose next acknowledgement answers an envelope, for which the sender has paid. */
+  readonly #answersEnvelope = new WeakSet<InboxStream>()
+  readonly #linkAckBuckets = new BucketTable(MAIL_PEERS_MAX)
   #reviewHeldAtMs = Infinity
   #effects: InboxEffect[] = []
 
@@ -161,21 +189,17 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
 
   /** The number of messages that the application has not handled. */
   get size(): number {
-    return this.#waiting.length + this.#handling.size
+    return this.#waiting.length + this.#handling.size + this.#unheard.size
   }
 
   get hasRoom(): boolean {
-    const bytes = [...this.#waiting, ...this.#handling].reduce(
-      (sum, { data }) => sum + data.length,
-      0,
-    )
-    return this.size < INBOX_MESSAGES_MAX && bytes < MAIL_INBOX_BYTES_MAX
+    return inboxShare([...this.#waiting, ...this.#handling, ...this.#unheard]) < 1
   }
 
   get wakeAtMs(): number | undefined {
     const atMs = [...this.#owed.values()].reduce(
       (min, owed) => Math.min(min, owed.mailAtMs),
-      this.#reviewHeldAtMs,
+      Math.min(this.#reviewHeldAtMs, this.#withdrawAtMs),
     )
     return atMs === Infinity ? undefined : atMs
   }
@@ -190,6 +214,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     this.#reviewHeld(nowMs)
     this.#limitHeld()
     this.#deliver()
+    this.#withdrawUnheard(nowMs)
     this.#acknowledge(nowMs, input.kind === 'flush')
     this.#forgetIdleStreams(this.#dateMs(nowMs))
     return this.#effects
@@ -204,6 +229,13 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
         break
       case 'handled':
         this.#handled(input.message, input.fate)
+        this.#movedAtMs = nowMs
+        break
+      case 'unheard':
+        if (this.#handling.delete(input.message)) {
+          this.#unheard.add(input.message)
+          this.#movedAtMs = nowMs
+        }
         break
       case 'ackSettled':
       case 'ackEnded':
@@ -236,7 +268,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     }
 
     // A duplicate is acknowledged too, because the sender has evidently missed the last answer.
-    this.#changed.add(stream)
+    this.#noteChange(stream, via)
     if (isNew) {
       const held = { from, via, part }
       this.#held.set(partKey(held), held)
@@ -287,7 +319,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   #accept(stream: InboxStream, { from, via, part }: HeldPart, data: Uint8Array): void {
     const { id, number, priority } = part.heading
     stream.runs = withFate(stream.runs, number, 'delivered')
-    this.#changed.add(stream)
+    this.#noteChange(stream, via)
 
     const message = { from, stream: stream.id, number, id, priority, via, data }
     this.#waiting.push(message)
@@ -295,13 +327,8 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   }
 
   #limitHeld(): void {
-    let bytes = [...this.#held.values()].reduce((sum, { part }) => sum + part.bytes.length, 0)
-
-    for (const held of this.#held.values()) {
-      if (this.#held.size <= HELD_PARTS_MAX && bytes <= HELD_BYTES_MAX) {
-        return
-      }
-      bytes -= held.part.bytes.length
+    while (heldShare([...this.#held.values()]) > 1) {
+      const held = groupBySender(this.#held.values(), heldShare)[0]?.[0] as HeldPart
       this.#release(held)
       this.#effects.push({ kind: 'dropped', reason: 'too-much-held' })
 
@@ -332,16 +359,47 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
 
   #handled(message: InboxMessage, fate: 'read' | 'refused'): void {
     this.#handling.delete(message)
+    this.#unheard.delete(message)
     this.#effects.push({ kind: 'saveMessage', key: messageKey(message.from, message) })
 
     const stream = this.#streams.get(streamKey(message.from, message.stream))
     if (stream !== undefined && findFate(stream.runs, message.number) === 'delivered') {
       stream.runs = withFate(stream.runs, message.number, fate)
-      this.#changed.add(stream)
+      this.#noteChange(stream, message.via)
+    }
+  }
+
+  get #withdrawAtMs(): number {
+    const areInTheWay = inboxShare([...this.#unheard]) >= UNHEARD_SHARE && !this.hasRoom
+    return areInTheWay ? this.#movedAtMs + UNHEARD_WAIT_MS : Infinity
+  }
+
+  #withdrawUnheard(nowMs: number): void {
+    if (nowMs < this.#withdrawAtMs) {
+      return
+    }
+    this.#movedAtMs = nowMs
+
+    const withdrawn: InboxMessage[] = []
+    for (const messages of groupBySender(this.#unheard, inboxShare)) {
+      if (inboxShare(withdrawn) < UNHEARD_SHARE) {
+        withdrawn.push(...messages)
+      }
+    }
+
+    for (const message of withdrawn) {
+      this.#effects.push({ kind: 'withdraw', message })
     }
   }
 
   // ---- acknowledging ----------------------------------------------------------------------------
+
+  #noteChange(stream: InboxStream, via: Path): void {
+    this.#changed.add(stream)
+    if (via === 'mailbox') {
+      this.#answersEnvelope.add(stream)
+    }
+  }
 
   #acknowledge(nowMs: number, isUrgent: boolean): void {
     for (const stream of this.#changed) {
@@ -349,19 +407,37 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
       stream.isAckOwed = true
       this.#saveStream(stream)
       this.#emitAck('linkAck', stream)
-      if (!this.#owed.has(stream)) {
-        this.#owed.set(stream, { mailAtMs: nowMs + MAIL_ACK_DELAY_MS, attempts: 0 })
+      const owed = this.#owed.get(stream)
+      const mailAtMs = nowMs + MAIL_ACK_DELAY_MS
+      if (owed === undefined) {
+        this.#owed.set(stream, { mailAtMs, attempts: 0 })
+      } else if (owed.attempts === 0 && owed.mailAtMs !== Infinity) {
+        owed.mailAtMs = Math.min(owed.mailAtMs, mailAtMs) // It may have been rate-limited.
       }
     }
     this.#changed.clear()
 
     for (const [stream, owed] of this.#owed) {
       if (owed.mailAtMs <= nowMs || (isUrgent && owed.mailAtMs !== Infinity)) {
-        owed.mailAtMs = Infinity
-        owed.attempts += 1
-        this.#emitAck('mailAck', stream)
+        this.#mailAck(stream, owed, nowMs)
       }
     }
+  }
+
+  #mailAck(stream: InboxStream, owed: OwedAck, nowMs: number): void {
+    const answersEnvelope = this.#answersEnvelope.delete(stream)
+    const isLimited = !answersEnvelope && owed.attempts === 0
+    const waitMs = isLimited
+      ? this.#linkAckBuckets.takeOrWaitMs(stream.from, LINK_ACK_RATE, nowMs)
+      : 0
+    if (waitMs > 0) {
+      owed.mailAtMs = nowMs + waitMs
+      return
+    }
+
+    owed.mailAtMs = Infinity
+    owed.attempts += 1
+    this.#emitAck('mailAck', stream)
   }
 
   #ackAnswered(input: Extract<InboxInput, { stream: string }>, nowMs: number): void {
@@ -426,7 +502,8 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     if (fromPeer.length >= STREAMS_PER_PEER_MAX) {
       this.#forgetStream(fromPeer[0] as InboxStream)
     } else if (all.length >= STREAMS_MAX) {
-      this.#forgetStream(all[0] as InboxStream)
+      const [most] = groupBySender(all, ({ length }) => length)
+      this.#forgetStream(most?.[0] as InboxStream)
     }
   }
 
@@ -454,6 +531,26 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
       value: stream,
     })
   }
+}
+
+/** Returns the fraction of the inbox that these messages take, by number or by size. */
+function inboxShare(messages: readonly InboxMessage[]): number {
+  const bytes = messages.reduce((sum, { data }) => sum + data.length, 0)
+  return Math.max(messages.length / INBOX_MESSAGES_MAX, bytes / MAIL_INBOX_BYTES_MAX)
+}
+
+function heldShare(parts: readonly HeldPart[]): number {
+  const bytes = parts.reduce((sum, { part }) => sum + part.bytes.length, 0)
+  return Math.max(parts.length / HELD_PARTS_MAX, bytes / HELD_BYTES_MAX)
+}
+
+/** The heaviest group comes first, so that whoever has filled a shared space makes room in it. */
+function groupBySender<Item extends { readonly from: PeerId }>(
+  items: Iterable<Item>,
+  weigh: (group: readonly Item[]) => number,
+): Item[][] {
+  const groups = [...Map.groupBy(items, ({ from }) => from).values()]
+  return groups.sort((one, other) => weigh(other) - weigh(one))
 }
 
 /** Returns the date at which the last missing predecessor expires, or 0 if none is missing. */

@@ -5,7 +5,7 @@ import { describe, expect, it } from 'vitest'
 import * as Y from 'yjs'
 import type { Replica } from '../../client/documents/replica.ts'
 import { applyUpdates } from '../../client/documents/updates.ts'
-import { DAY_MS, KIB } from '../../protocol/core/base/units.ts'
+import { DAY_MS, KIB, MIB } from '../../protocol/core/base/units.ts'
 import { RESTORE_WINDOW_MS } from '../../protocol/documents/compaction.ts'
 import { encodeLogEntry, parseLogEntry } from '../../protocol/documents/entry.ts'
 import { REMOVAL_PAUSE_MS } from '../../protocol/documents/limits.ts'
@@ -163,6 +163,34 @@ describe('a false checkpoint', () => {
       expect(`${body(ada)}`).toBe(`${body(bob)}`)
     },
   )
+
+  it('cannot fill the document for good', async () => {
+    const { document, ada, mallory, type, forge, remove, newDevice } = await setUp({
+      bytesMax: 200_000,
+    })
+    await document.pass(REMOVAL_PAUSE_MS)
+    await forge(new Uint8Array(200_000), { isSealed: false })
+    await remove(mallory)
+
+    await type(ada, 'ok')
+    expect(`${body(await newDevice(ada))}`).toBe('ok')
+  })
+
+  it('cannot make a writer upload the document again and again', async () => {
+    const { document, edge, ada, mallory, type, forge, remove, newDevice } = await setUp()
+    await type(ada, ['x'.repeat(MIB)])
+
+    const totalBefore = edge.server.log.head.total
+    for (let round = 0; round < 10; round++) {
+      await forge(EMPTY_STATE)
+      await document.pass(2 * REMOVAL_PAUSE_MS)
+    }
+    expect(edge.server.log.head.total - totalBefore).toBeLessThan(5 * MIB)
+
+    await remove(mallory)
+    await document.settle([ada])
+    expect(body(await newDevice(ada)).length).toBe(MIB)
+  })
 
   it('cannot shorten the first backup by ending early', async () => {
     const { document, ada, type, forge, textAt, newDevice } = await setUp()

@@ -285,3 +285,44 @@ it('gives an outcome to each message of a backlog that overflows the mailbox', {
   )
   expect(ada.device.disk.bytes).toBeLessThan(bytesBefore + 4_096)
 })
+
+it('lets mail pass a flood for a channel without a listener, and fails the flood', async () => {
+  const { team, ada, bob } = await start()
+  const mallory = await team.device('mallory').open()
+  const receipts: string[] = []
+  for (const tab of [bob.tab, mallory]) {
+    await tab.run((waypost) => waypost.join('lobby'))
+  }
+  await team.advance(5 * SECOND)
+
+  const flood = (count: number) =>
+    mallory.run(async (waypost) => {
+      for (const number of numbers(count)) {
+        await waypost.channel('junk').send(number, { to: { userId: 'bob' } })
+      }
+    }, HOUR)
+  await mallory.run((waypost) =>
+    waypost.channel('junk').on('receipt', ({ state }) => void receipts.push(state)),
+  )
+
+  await flood(100)
+  await ada.send([1])
+  await team.advance(10 * MINUTE)
+  expect([bob.received, receipts.includes('failed')]).toEqual([[1], false])
+
+  await flood(900)
+  await ada.send([2])
+  await team.advance(2 * MINUTE)
+  expect(bob.received).toEqual([1, 2])
+  expect(receipts.filter((state) => state === 'failed')).toHaveLength(1_000)
+})
+
+it('refuses nothing from a full inbox while the application listens for no mail', async () => {
+  const { team, ada, bob } = await start({ BUDGET_SCALE: 10 })
+  await bob.tab.close()
+  await ada.send(numbers(1_100), { timeoutMs: 4 * MINUTE })
+
+  await bob.open({}, 10 * MINUTE)
+  await team.until(() => bob.received.length === 1_100)
+  expect(bob.received).toEqual(numbers(1_100))
+})

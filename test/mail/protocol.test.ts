@@ -2,8 +2,9 @@
 // and reorder everything, while the machines restart from what they have stored.
 
 import { expect, it } from 'vitest'
-import { DAY_MS, HOUR_MS } from '../../protocol/core/base/units.ts'
+import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import type { Acknowledgement } from '../../protocol/mail/acknowledgement.ts'
 import {
   type HeldPart,
   type InboxInput,
@@ -54,6 +55,8 @@ class Receiver {
 class Conversation {
   nowMs = DAY_MS
   lossRate = 0
+  /** If false, the mailboxes accept envelopes but nobody reads them. */
+  isArriving = true
   readonly receivers = new Map([LAPTOP, PHONE].map((id) => [id, new Receiver()]))
   readonly receipts = new Map<string, string[]>()
   readonly batches: Batch[] = []
@@ -158,6 +161,9 @@ class Conversation {
       answer({ kind: 'listed', stream: effect.stream, listing })
     } else if (effect.kind === 'sendByLink') {
       this.#transmit(effect.batch, 'direct')
+    } else if (effect.kind === 'put' && !this.receivers.has(effect.batch.device)) {
+      const { stream, device } = effect.batch
+      answer({ kind: 'putEnded', stream, device, outcome: { kind: 'devicesChanged' } })
     } else if (effect.kind === 'put') {
       const { stream, device, headings } = effect.batch
       const isAnswered = this.random() >= this.lossRate
@@ -175,7 +181,7 @@ class Conversation {
 
   #transmit(batch: Batch, via: Path): void {
     this.batches.push(batch)
-    for (const heading of batch.headings) {
+    for (const heading of this.isArriving ? batch.headings : []) {
       const part = { heading, index: 0, count: 1, bytes: new Uint8Array(1) }
       const arrivals = [
         { from: ADA, device: ADA, accessKey: undefined, via, part, isBlocked: false },
@@ -333,4 +339,64 @@ it('refuses a message rather than drop an unconfirmed one when the outbox is ful
   conversation.advance(HOUR_MS)
 
   expect([...conversation.receipts.values()]).toEqual([['delivered', 'read'], ['failed']])
+})
+
+/** Returns a conversation in which nothing arrives, after a hundred messages have been put. */
+function withBacklog() {
+  const conversation = new Conversation()
+  conversation.receivers.delete(PHONE)
+  conversation.isArriving = false
+  for (let number = 0; number < 100; number++) {
+    conversation.send(String(number))
+  }
+  conversation.advance(HOUR_MS)
+  return conversation
+}
+
+function acknowledge(batch: Batch, fields: Partial<Acknowledgement>): OutboxInput {
+  const { stream, ackKey } = batch.headings[0]!
+  const empty = { revision: 1, hasGap: false, runs: [] }
+  return { kind: 'acknowledged', stream, ackKey, via: 'mailbox', ...empty, ...fields }
+}
+
+it.for(['gap', 'lost', 'new device', 'greeting'] as const)(
+  'repeats a backlog only a few times for a recipient that keeps sending: %s',
+  (claim) => {
+    const conversation = withBacklog()
+    const first = conversation.batches[0]!
+
+    for (let round = 0; round < 100; round++) {
+      const invented = `device ${round}` as PeerId
+      if (claim === 'new device') {
+        conversation.receivers.clear()
+        conversation.receivers.set(invented, new Receiver())
+      }
+
+      const inputs = {
+        gap: acknowledge(first, { hasGap: true }),
+        lost: { kind: 'lost', to: BOB, device: LAPTOP },
+        'new device': { kind: 'seen', to: BOB, device: invented },
+        greeting: { kind: 'linked', to: BOB, device: LAPTOP },
+      } as const
+      conversation.toSender(inputs[claim])
+      conversation.advance(claim === 'greeting' ? 10 : 6 * MINUTE_MS)
+    }
+
+    expect(conversation.batches.flatMap(({ headings }) => headings).length).toBeLessThan(2_000)
+  },
+)
+
+it('does not let a removed device confirm a message that its mailbox has refused', () => {
+  const conversation = withBacklog()
+  const stolen = conversation.batches[0]!
+
+  conversation.receivers.delete(LAPTOP)
+  conversation.receivers.set(PHONE, new Receiver())
+  conversation.send('after')
+  conversation.advance(MINUTE_MS)
+  const runs = [{ through: Number.MAX_SAFE_INTEGER, fate: 'read' }] as const
+  conversation.toSender(acknowledge(stolen, { runs }))
+
+  expect(conversation.receipts.get('99')).toEqual(['delivered', 'read'])
+  expect(conversation.receipts.get('after')).toEqual([])
 })

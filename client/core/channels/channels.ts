@@ -562,6 +562,9 @@ class NamedChannel<From> {
   receive(message: ChannelMessage<From>): void {
     const waiting = { message, schema: null }
     this.#waiting.add(waiting)
+    if (!this.listeners.has('message')) {
+      message.handling.unheard?.(() => this.#reject(waiting, 'overloaded'))
+    }
     // A transport that stores messages limits only their compressed size, so they stay compressed
     // until a listener can take them.
     if (message.handling.isStored && message.values[4]) this.#deliverMessages()

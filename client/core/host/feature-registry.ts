@@ -229,8 +229,7 @@ class FeatureRegistry implements ClientFeatures {
     const router = extensions.messageRouter
     if (router !== undefined) {
       router.install(routerPort(this.#client))
-      this.#client.channels.onListen = (event) =>
-        event === 'receipt' && router.receiptListenerAdded()
+      this.#client.channels.onListen = (event) => router.listenerAdded(event)
     }
   }
 
@@ -312,9 +311,9 @@ function routerPort(client: WaypostClient): RouterPort {
     },
     endpointOf: (to, what) => client.linkTo(to, what),
     sendByLink: (to, data, options) => client.send(data, { ...options, to }),
-    receiptChannels: () =>
+    channelsWithListener: (event) =>
       [...client.channels.byName]
-        .filter(([, { listeners }]) => listeners.has('receipt'))
+        .filter(([, { listeners }]) => listeners.has(event))
         .map(([name]) => name),
     emitReceipt: (receipt, channel) =>
       client.channels.byName.get(channel)?.listeners.emit('receipt', receipt),

@@ -167,6 +167,8 @@ export interface Handling {
    * itself. The channel then does not count the message against its buffer limits.
    */
   readonly isStored?: boolean
+  /** The channel has no listener yet. Until it has, `withdraw` takes the message back. */
+  unheard?(withdraw: () => void): void
   /** The application will get the message, so it can be acknowledged to the sender. */
   accept(): void
   /** The application will not get the message, so the sender's call fails. */

@@ -22,6 +22,8 @@ export class Device {
   stallAtMs = Infinity
   /** The request in flight, with the number of the stream's newest message when it began. */
   put: { readonly newest: number; isObsolete: boolean } | undefined
+  /** True until a put has begun to send the unacknowledged messages from the start. */
+  startsOver: boolean
   failures = 0
   retryAtMs = 0
   refusal: { readonly failure: Failure; readonly through: number } | undefined
@@ -29,6 +31,7 @@ export class Device {
 
   constructor(cursor: DeviceCursor) {
     this.cursor = cursor
+    this.startsOver = cursor.stored === 0
   }
 
   /** The last message that the device or its mailbox has. */
@@ -89,6 +92,7 @@ export class Device {
   /** Arranges for all unacknowledged messages to be sent again. */
   rewind(): void {
     this.cursor.stored = 0
+    this.startsOver = true
     this.linkedThrough = 0
     if (this.put !== undefined) {
       this.put.isObsolete = true

@@ -4,6 +4,7 @@
 // outcome from those facts, and `advance` starts whatever work is due.
 
 import { backoffMs } from '../../core/base/backoff.ts'
+import { type Rate, take } from '../../core/base/token-bucket.ts'
 import { HOUR_MS, KIB, MIB } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { findFate, lastNumber } from '../acknowledgement.ts'
@@ -12,6 +13,7 @@ import {
   MAIL_BATCH_ENVELOPES_MAX,
   MAIL_DEVICE_CACHE_MS,
   MAIL_DEVICES_MAX,
+  MAIL_ENVELOPE_CLASSES,
   MAIL_PREDECESSORS_MAX,
   MAIL_RETRY_BASE_MS,
   MAIL_RETRY_MAX_MS,
@@ -49,6 +51,20 @@ const LINK_WINDOW = { messages: 128, bytes: MIB }
 /** A mailbox whose last put failed gets a single message, in case it fails again. */
 const PROBE_WINDOW = { messages: 1, bytes: Infinity }
 
+/**
+ * How often the unacknowledged messages may be put from the start, into any of the mailboxes. The
+ * sender pays for that, while the recipient can claim a gap, a broken session or a new device at
+ * will. A backlog below `SMALL_BACKLOG_BYTES` counts in proportion to its size.
+ */
+const START_OVER_RATE: Rate = { burst: 2 * MAIL_DEVICES_MAX, perSecond: 1_000 / (6 * HOUR_MS) }
+const SMALL_BACKLOG_BYTES = 64 * KIB
+
+/** How often greetings on existing links may make us send a window of messages again. */
+const GREETING_RATE: Rate = { burst: 4 * MAIL_DEVICES_MAX, perSecond: 0.1 }
+
+/** Each incoming acknowledgement is tried with every key, so the oldest beyond this are dropped. */
+const ACK_KEYS_MAX = 64
+
 const EXPIRED: Failure = {
   code: 'timeout',
   message: 'the message expired (`ttlMs`) before the peer or its mailbox could be reached',
@@ -78,6 +94,7 @@ export class OutboxStream {
   #listRetryAtMs = 0
   #failedLookups = 0
   #emptyLookups = 0
+  readonly #paidUntilMs = { startsOver: -Infinity, greetings: -Infinity }
 
   constructor({ devices, ...record }: StreamRecord, context: StreamContext) {
     this.record = record
@@ -154,7 +171,7 @@ export class OutboxStream {
     } else if (input.kind === 'acknowledged') {
       this.#acknowledged(input, nowMs)
     } else {
-      this.#deviceChanged(input)
+      this.#deviceChanged(input, nowMs)
     }
     this.#save()
   }
@@ -207,7 +224,7 @@ export class OutboxStream {
       if (device.link === 'working') {
         this.#sendByLink(device, nowMs)
       } else if (!this.#isListStale && device.put === undefined && device.retryAtMs <= nowMs) {
-        this.#put(device, dateMs)
+        this.#put(device, nowMs)
       }
     }
 
@@ -299,14 +316,25 @@ export class OutboxStream {
     for (const [id, device] of this.#devices) {
       const mayLackMailbox = device.link !== 'none' && !hadDevices
       if (!listed.includes(id) && !mayLackMailbox) {
+        this.#retireKeys()
         this.#devices.delete(id)
-        // A stolen device may have learned the keys of the others by posing as them.
-        this.record.keys = this.record.keys.map((key) => ({ ...key, isRetired: true }))
       }
     }
 
     for (const id of listed.filter((id) => !this.#devices.has(id))) {
       this.#addDevice(id)
+    }
+  }
+
+  /**
+   * A stolen device may have learned the keys of the others by posing as them. Messages that are
+   * newer than our last list may have been prepared after its removal, and never have left.
+   */
+  #retireKeys(): void {
+    for (const key of this.record.keys.filter(({ isRetired }) => !isRetired)) {
+      const acknowledged = this.#devices.get(key.device)?.cursor.acknowledged ?? 0
+      key.through = Math.min(key.through, Math.max(this.record.listedThrough, acknowledged))
+      key.isRetired = true
     }
   }
 
@@ -319,8 +347,17 @@ export class OutboxStream {
     return device
   }
 
-  #deviceChanged({ kind, device: id }: DeviceInput): void {
+  #deviceChanged({ kind, device: id }: DeviceInput, nowMs: number): void {
     const device = this.#devices.get(id)
+
+    // Whatever an ignored greeting has missed takes the mailbox.
+    if (kind === 'linked' && device?.link !== 'none' && this.bytes > 0) {
+      const taken = take(this.#paidUntilMs.greetings, GREETING_RATE, 1, nowMs)
+      if (!taken.ok) {
+        return
+      }
+      this.#paidUntilMs.greetings = taken.paidUntilMs
+    }
     if (device === undefined) {
       this.#isListStale ||= kind === 'linked' || kind === 'seen'
       // The link must work even if the edge cannot confirm the device right now.
@@ -355,13 +392,36 @@ export class OutboxStream {
     }
   }
 
-  #put(device: Device, dateMs: number): void {
+  #put(device: Device, nowMs: number): void {
     const window = device.failures > 0 ? PROBE_WINDOW : PUT_WINDOW
-    const selected = this.#select(device, device.reached, window, dateMs)
+    const selected = this.#select(device, device.reached, window, this.#context.dateMs(nowMs))
+    if (selected.length > 0 && device.startsOver && !this.#startOver(device, nowMs)) {
+      return
+    }
     if (selected.length > 0 && this.#context.startRequest(this)) {
       device.put = { newest: this.record.lastNumber, isObsolete: false }
       this.#context.emit({ kind: 'put', batch: this.#prepareBatch(device, selected) })
     }
+  }
+
+  /** Returns false, and makes the device wait, if we have started over too often. */
+  #startOver(device: Device, nowMs: number): boolean {
+    let backlogBytes = 0
+    for (const { number, bytes } of this.messages.values()) {
+      if (number > device.cursor.acknowledged && bytes > 0) {
+        backlogBytes += Math.max(bytes, MAIL_ENVELOPE_CLASSES[0])
+      }
+    }
+
+    const cost = Math.min(1, backlogBytes / SMALL_BACKLOG_BYTES)
+    const taken = take(this.#paidUntilMs.startsOver, START_OVER_RATE, cost, nowMs)
+    if (taken.ok) {
+      this.#paidUntilMs.startsOver = taken.paidUntilMs
+      device.startsOver = false
+    } else {
+      device.retryAtMs = nowMs + taken.retryAfterMs
+    }
+    return taken.ok
   }
 
   /** Returns the next messages after `start`, each with the ones that must arrive before it. */
@@ -400,7 +460,8 @@ export class OutboxStream {
     let ackKey = keys.find((key) => key.device === cursor.id && !key.isRetired)
     if (ackKey === undefined) {
       ackKey = { key: this.#context.newSecret(32), device: cursor.id, through: 0, isRetired: false }
-      this.record.keys = [ackKey, ...keys.filter((key) => !key.isRetired || key.through >= oldest)]
+      const stillUseful = keys.filter((key) => !key.isRetired || key.through >= oldest)
+      this.record.keys = [ackKey, ...stillUseful].slice(0, ACK_KEYS_MAX)
     }
 
     const headings: Heading[] = []
