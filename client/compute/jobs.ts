@@ -8,6 +8,7 @@ import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
+import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import {
   checkOptions,
   type FeatureHost,
@@ -31,6 +32,8 @@ class SavedResults {
   readonly #storage: Storage
   readonly #id: string
   #changes = new Map<string, Uint8Array | undefined>()
+  readonly #commits = new SerialQueue()
+  /** The commit that includes the latest change. */
   #writing: Promise<void> = Promise.resolve()
 
   private constructor(storage: Storage, id: string) {
@@ -67,7 +70,7 @@ class SavedResults {
    */
   set(index: number, data: Uint8Array | undefined): Promise<void> {
     if (this.#changes.size === 0)
-      this.#writing = this.#writing.then(() => {
+      this.#writing = this.#commits.run(() => {
         const changes = this.#changes
         this.#changes = new Map()
         return this.#storage.commit(changes)

@@ -10,6 +10,7 @@
 
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import type { WaitingEdit } from '../../protocol/documents/append-schedule.ts'
@@ -93,7 +94,7 @@ export class DeviceLog {
   readonly #changes = new Map<string, Uint8Array | undefined>()
   readonly #commitSoon = oncePerMicrotask(() => void this.commit())
   #coverage: Coverage | undefined
-  #commits = Promise.resolve()
+  readonly #commits = new SerialQueue()
   #added = 0
   #isFrozen = false
 
@@ -250,7 +251,7 @@ export class DeviceLog {
    * commit.
    */
   commit(): Promise<void> {
-    this.#commits = this.#commits.then(async () => {
+    return this.#commits.run(async () => {
       if (this.isStored) return
       const changes = new Map(this.#changes)
       const { storage, freeStorage } = this.#options
@@ -267,7 +268,6 @@ export class DeviceLog {
       }
       this.onCommit()
     })
-    return this.#commits
   }
 
   #change(key: string, value: Uint8Array | undefined): void {

@@ -156,8 +156,12 @@ export class Calls {
 
   storageFailed(problem: unknown): void {
     this.#storageFailure = { code: 'storage-failed', message: `mail failed: ${String(problem)}` }
-    for (const id of this.#calls.keys()) {
-      this.rejected(id, this.#storageFailure)
+
+    // An earlier leader may have stored the others, so only the next one can tell their outcome.
+    for (const [id, call] of this.#calls) {
+      if (call.isAwaited) {
+        this.rejected(id, this.#storageFailure)
+      }
     }
   }
 

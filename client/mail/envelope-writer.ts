@@ -5,6 +5,7 @@ import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import * as t from '../../protocol/core/base/codec.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { DAY_MS, HOUR_MS } from '../../protocol/core/base/units.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { ACKNOWLEDGEMENT, type Acknowledgement } from '../../protocol/mail/acknowledgement.ts'
 import { sealAcknowledgement } from '../../protocol/mail/crypto/ack-envelope.ts'
@@ -80,6 +81,7 @@ export class EnvelopeWriter {
     const envelopes = await this.#seal(address, parts, bundle, { keepsSession: device !== to })
 
     let stored = 0
+    let repeatAtMs: number | undefined
     for (;;) {
       const answer = await this.#access.put(address, envelopes.slice(stored), {
         accessKey,
@@ -90,13 +92,19 @@ export class EnvelopeWriter {
         return explainRefusal(answer, to)
       }
 
+      // A stranger's envelopes are stored one at a time, and large ones only for a week.
+      const { expiresAtMs } = envelopes[stored] as SealedEnvelope
+      if (answer.firstExpiresAtMs < expiresAtMs - HOUR_MS) {
+        repeatAtMs ??= Math.ceil(Math.max(answer.firstExpiresAtMs, this.#state.dateMs() + DAY_MS))
+      }
+
       stored += answer.count
       const last = parts[stored - 1] as Part
       if (last.index + 1 === last.count) {
         for (const part of parts.slice(0, stored)) {
           this.#unstored.delete(envelopeKey(address, part))
         }
-        return { kind: 'stored', through: last.heading.number }
+        return { kind: 'stored', through: last.heading.number, repeatAtMs }
       }
     }
   }
@@ -217,9 +225,10 @@ function envelopeKey(address: DeviceAddress, { heading, index }: Part): string {
 function explainRefusal({ reason, retryAfterMs }: PutRefusal, to: PeerId): PutOutcome {
   switch (reason) {
     case 'unreachable':
-    case 'rate-limited':
     case 'internal':
       return { kind: 'later', retryAfterMs }
+    case 'rate-limited':
+      return { kind: 'later', retryAfterMs, isAnswered: true }
     case 'devices-changed':
       return { kind: 'devicesChanged' }
     case 'no-such-mailbox':

@@ -17,6 +17,8 @@ import type { ToLeader } from './tab-messages.ts'
 type AckEffect = Extract<InboxEffect, { kind: 'linkAck' | 'mailAck' }>
 
 export class Inbox {
+  /** Called when the inbox has made room by itself. */
+  onRoom: () => void = () => {}
   readonly machine: InboxMachine
   readonly #context: LeaderContext
   readonly #runner: MachineRunner<InboxInput, InboxEffect>
@@ -79,6 +81,10 @@ export class Inbox {
         return IN_MESSAGES.write(state.journal, effect.key, effect.value)
       case 'deliver':
         return state.journal.afterCommit(() => this.#deliver(effect.message))
+      case 'abandoned':
+        this.#offered.delete(effect.message)
+        host.dropped('too-much-held')
+        return state.journal.afterCommit(this.onRoom)
       case 'linkAck':
         return start(() => this.#linkAck(effect))
       case 'mailAck':

@@ -78,6 +78,7 @@ export class Leader {
       ended: (error) => account.closeIfFatal(error),
       deviceReplaced: (replacement) => announce({ kind: 'deviceReplaced', replacement }),
       opened: () => this.retryNow(),
+      emptied: () => this.outbox.dispatch({ kind: 'mailboxEmptied' }),
       received: (envelopes) => this.#reader.read(envelopes),
     })
 
@@ -107,6 +108,7 @@ export class Leader {
       broken,
       stored: (ids, unreadable) => this.mailboxes.delete(ids, unreadable),
     })
+    this.inbox.onRoom = () => this.#reader.resume()
   }
 
   start(): void {

@@ -44,7 +44,8 @@ export type HashedPut = PutRequest & { readonly digest: Uint8Array }
 
 export type PutAnswer =
   /** The first `count` envelopes were stored. The others have no outcome yet. */
-  { readonly kind: 'stored'; readonly count: number } | PutRefusal
+  | { readonly kind: 'stored'; readonly count: number; readonly firstExpiresAtMs: number }
+  | PutRefusal
 
 export interface PutRefusal {
   readonly kind: 'refused'
@@ -134,8 +135,17 @@ export class MailboxApi {
     const missing = puts.findIndex(
       ({ digest }, i) => stored[i]?.id !== toBase64url(envelopeIdOf(digest)),
     )
-    if (missing !== 0) return { kind: 'stored', count: missing < 0 ? puts.length : missing }
+    if (missing !== 0) {
+      const { expiresAt } = stored[0]
+      const firstExpiresAtMs = Number.isSafeInteger(expiresAt) ? expiresAt : Infinity
+      return { kind: 'stored', count: missing < 0 ? puts.length : missing, firstExpiresAtMs }
+    }
+
     const reason = isDone ? 'unreachable' : refusalOf(answer)
+    if (reason === 'bad-access') {
+      // The first mailbox may have passed to another device, so the next attempt names its own.
+      this.#firstDevices.delete(splitAddress(mailbox).peer)
+    }
     return { kind: 'refused', reason, retryAfterMs: edgeErrorOf(answer?.body).retryAfterMs }
   }
 

@@ -60,6 +60,8 @@ export interface MailboxesListener {
   deviceReplaced(replacement: DeviceReplacement): void
   /** Called when the mailbox at the current edge connects. */
   opened(): void
+  /** Called when a mailbox turns out to be new, or to have lost its contents. */
+  emptied(): void
   received(envelopes: readonly ReceivedEnvelope[]): void
 }
 
@@ -246,7 +248,10 @@ export class Mailboxes {
     const mailbox: Mailbox = {
       edge,
       api,
-      prekeys: new PrekeyPublisher(this.#mailState, api, restorePush),
+      prekeys: new PrekeyPublisher(this.#mailState, api, {
+        restoreSettings: restorePush,
+        emptied: () => this.#listener.emptied(),
+      }),
       isConnected: false,
       isOpen: false,
       refusals: 0,

@@ -52,7 +52,7 @@ export class Outbox {
   }
 
   add({ data, ttlMs, formerIds, ...fields }: OutgoingMessage): void {
-    const { state, announce } = this.#context
+    const { host, state, announce } = this.#context
     const { id, to } = fields
 
     // A tab hands its messages to each new leader, whose predecessor may have stored them.
@@ -73,7 +73,7 @@ export class Outbox {
     this.#unsaved.add(id)
     state.journal.set(PLAINTEXT + id, data)
     state.journal.afterCommit(() => this.#unsaved.delete(id))
-    const expiresAtMs = Math.ceil(state.dateMs() + ttlMs)
+    const expiresAtMs = Math.ceil(host.clock.latestDateMs() + ttlMs)
     this.dispatch({ kind: 'add', message: { ...fields, expiresAtMs, bytes: data.length } })
   }
 

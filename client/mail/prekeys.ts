@@ -46,10 +46,17 @@ export interface MailboxStock {
   oneTimeLeft: number
 }
 
+interface PublisherListener {
+  /** Called if the mailbox may have lost what this device had stored there. */
+  restoreSettings(): Promise<void>
+  /** Called if the mailbox has no prekeys, as soon as our contacts can write to it again. */
+  emptied(): void
+}
+
 export class PrekeyPublisher {
   readonly #state: MailState
   readonly #api: MailboxApi
-  readonly #restoreSettings: () => Promise<void>
+  readonly #listener: PublisherListener
   readonly #queue = new SerialQueue()
   stock: MailboxStock = { signedPrekey: undefined, oneTimeLeft: 0 }
   /**
@@ -62,12 +69,13 @@ export class PrekeyPublisher {
   /** A publication that has been generated but not yet accepted by the edge. */
   #pending: Publication | undefined
   #madeAtMs = Number.NEGATIVE_INFINITY
+  /** Keeps the retries of a refused publication from reporting the same empty mailbox again. */
+  #isEmptyReported = false
 
-  /** `restoreSettings` is called if the mailbox may have lost what this device had stored there. */
-  constructor(state: MailState, api: MailboxApi, restoreSettings: () => Promise<void>) {
+  constructor(state: MailState, api: MailboxApi, listener: PublisherListener) {
     this.#state = state
     this.#api = api
-    this.#restoreSettings = restoreSettings
+    this.#listener = listener
   }
 
   /** Rotates the prekeys if that is due, and publishes whatever the mailbox is missing. */
@@ -87,8 +95,12 @@ export class PrekeyPublisher {
       await this.#api.setAccessKey(address, accessKey)
       this.isAccessKeyDue = false
     }
+    if (stock.signedPrekey === undefined && !this.#isEmptyReported) {
+      this.#isEmptyReported = true
+      this.#listener.emptied()
+    }
     if (isOutdated) {
-      await this.#restoreSettings()
+      await this.#listener.restoreSettings()
     }
 
     const publication = await this.#state.exclusively(() => this.#prepare(stock))
@@ -99,6 +111,7 @@ export class PrekeyPublisher {
     this.#pending = publication
     await this.#api.publishPrekeys(address, publication.bytes)
     this.#pending = undefined
+    this.#isEmptyReported = false
     stock.signedPrekey = publication.signedPrekey
     stock.oneTimeLeft = publication.oneTimeCount
   }

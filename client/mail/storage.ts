@@ -83,9 +83,12 @@ export const OUT_STREAMS = table(
     listVersion: text,
     listedAtMs: t.u48,
     listedThrough: t.u64,
-    devices: t.list(t.record({ id: peerIdCodec, stored: t.u64, acknowledged: t.u64 }), {
-      count: t.u8,
-    }),
+    devices: t.list(
+      t.record({ id: peerIdCodec, stored: t.u64, acknowledged: t.u64, repeatAtMs: maybe(t.u48) }),
+      {
+        count: t.u8,
+      },
+    ),
     keys: t.list(
       t.record({ key: ackKeyCodec, device: peerIdCodec, through: t.u64, isRetired: t.flag }),
     ),
@@ -112,6 +115,7 @@ export const IN_MESSAGES = table(
     number: t.u64,
     id: messageIdCodec,
     priority: priorityCodec,
+    expiresAtMs: t.u48,
     via,
     data: t.rest,
   }),

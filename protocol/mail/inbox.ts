@@ -5,14 +5,15 @@
 // Invariants
 // 1. A stream's messages are accepted at most once, and in the order of their numbers.
 // 2. A message is skipped only if it has expired, its sender has given it up, or is blocked.
-// 3. An accepted message stays stored until the application has handled it.
+// 3. An accepted message stays stored until the application has handled it, or until it has
+//    expired and a full inbox needs its space.
 // 4. An acknowledgement is owed, across restarts, until the sender or its mailbox has stored it.
 
 import { backoffMs } from '../core/base/backoff.ts'
 import { concat } from '../core/base/bytes.ts'
 import type { DateOf, Machine } from '../core/base/machine-interface.ts'
 import { PRIORITIES, type Priority } from '../core/base/priority-queue.ts'
-import { HOUR_MS, MIB } from '../core/base/units.ts'
+import { HOUR_MS, MIB, MINUTE_MS } from '../core/base/units.ts'
 import type { PeerId } from '../core/identity/peer-id.ts'
 import {
   type Acknowledgement,
@@ -36,6 +37,19 @@ import type { Path } from './outbox/types.ts'
 const INBOX_MESSAGES_MAX = 1_000
 /** How many messages the application may be handling at once. */
 const HANDLING_MAX = 64
+/**
+ * After this long, a message no longer counts towards that limit. Its channel may have no listener,
+ * which must not hold up the others.
+ */
+const HANDLING_TURN_MS = 5_000
+/** How long the application gets to handle an expired message before a full inbox drops it. */
+const LAST_CHANCE_MS = MINUTE_MS
+/**
+ * A mailbox rounds an envelope's expiry up to the hour, so it can still have a message that its
+ * sender has reported as expired. We ignore such a message. A smaller delay may be the difference
+ * between our clocks, and a larger one means that ours is wrong.
+ */
+const OVERDUE_MS = { min: MINUTE_MS, max: HOUR_MS + 2 * MINUTE_MS }
 /**
  * Limits on the parts that wait for other parts or for earlier messages. Beyond either, the oldest
  * is dropped, and its sender is asked to repeat it.
@@ -79,6 +93,7 @@ export interface InboxMessage {
   readonly number: number
   readonly id: string
   readonly priority: Priority
+  readonly expiresAtMs: number
   readonly via: Path
   readonly data: Uint8Array
 }
@@ -111,6 +126,8 @@ export type InboxEffect =
   | { readonly kind: 'savePart'; readonly key: string; readonly value?: HeldPart }
   | { readonly kind: 'saveMessage'; readonly key: string; readonly value?: InboxMessage }
   | { readonly kind: 'deliver'; readonly message: InboxMessage }
+  /** The inbox has dropped a message that was never handled, and has room for another. */
+  | { readonly kind: 'abandoned'; readonly message: InboxMessage }
   /** The host ignores `linkAck` if it has no link to the device. */
   | {
       readonly kind: 'linkAck' | 'mailAck'
@@ -137,10 +154,13 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   readonly #streams = new Map<string, InboxStream>()
   readonly #held = new Map<string, HeldPart>()
   readonly #waiting: InboxMessage[]
-  readonly #handling = new Set<InboxMessage>()
+  /** The messages that the application has been given, each with the time of that. */
+  readonly #handling = new Map<InboxMessage, number>()
   readonly #owed = new Map<InboxStream, OwedAck>()
   readonly #changed = new Set<InboxStream>()
   #reviewHeldAtMs = Infinity
+  #deliverAtMs = Infinity
+  #abandonAtMs = Infinity
   #effects: InboxEffect[] = []
 
   /** The machine resumes the stored work at its first input. */
@@ -165,7 +185,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   }
 
   get hasRoom(): boolean {
-    const bytes = [...this.#waiting, ...this.#handling].reduce(
+    const bytes = [...this.#waiting, ...this.#handling.keys()].reduce(
       (sum, { data }) => sum + data.length,
       0,
     )
@@ -175,7 +195,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   get wakeAtMs(): number | undefined {
     const atMs = [...this.#owed.values()].reduce(
       (min, owed) => Math.min(min, owed.mailAtMs),
-      this.#reviewHeldAtMs,
+      Math.min(this.#reviewHeldAtMs, this.#deliverAtMs, this.#abandonAtMs),
     )
     return atMs === Infinity ? undefined : atMs
   }
@@ -189,7 +209,8 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     this.#apply(input, nowMs)
     this.#reviewHeld(nowMs)
     this.#limitHeld()
-    this.#deliver()
+    this.#deliver(nowMs)
+    this.#abandonExpired(nowMs)
     this.#acknowledge(nowMs, input.kind === 'flush')
     this.#forgetIdleStreams(this.#dateMs(nowMs))
     return this.#effects
@@ -223,7 +244,12 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
 
   #arrived(arrival: Arrival, dateMs: number): void {
     const { from, via, part } = arrival
-    const { number, oldest } = part.heading
+    const { number, oldest, expiresAtMs } = part.heading
+    const overdueMs = dateMs - expiresAtMs
+    if (via === 'mailbox' && overdueMs >= OVERDUE_MS.min && overdueMs <= OVERDUE_MS.max) {
+      return
+    }
+
     const stream = this.#touchStream(arrival, dateMs)
     stream.runs = forgetBefore(stream.runs, Math.min(oldest, lastNumber(stream.runs) + 1))
     const isNew = number > lastNumber(stream.runs)
@@ -265,7 +291,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
       // The sender's clock may be behind ours, so an incomplete message gets some extra time.
       const dropAtMs = Math.max(heading.expiresAtMs, stream.usedAtMs + HOUR_MS)
       if (data !== undefined) {
-        this.#accept(stream, held, data)
+        this.#accept(stream, held, data, dateMs)
         this.#release(held)
       } else if (dropAtMs <= dateMs) {
         this.#release(held)
@@ -284,12 +310,18 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     return pieces.every((piece) => piece !== undefined) ? concat(pieces) : undefined
   }
 
-  #accept(stream: InboxStream, { from, via, part }: HeldPart, data: Uint8Array): void {
+  #accept(
+    stream: InboxStream,
+    { from, via, part }: HeldPart,
+    data: Uint8Array,
+    dateMs: number,
+  ): void {
     const { id, number, priority } = part.heading
+    const expiresAtMs = Math.min(part.heading.expiresAtMs, dateMs + MAIL_TTL_MAX_MS)
     stream.runs = withFate(stream.runs, number, 'delivered')
     this.#changed.add(stream)
 
-    const message = { from, stream: stream.id, number, id, priority, via, data }
+    const message = { from, stream: stream.id, number, id, priority, expiresAtMs, via, data }
     this.#waiting.push(message)
     this.#effects.push({ kind: 'saveMessage', key: messageKey(from, message), value: message })
   }
@@ -319,15 +351,42 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
 
   // ---- the application --------------------------------------------------------------------------
 
-  #deliver(): void {
+  #deliver(nowMs: number): void {
     this.#waiting.sort(
       (one, other) => PRIORITIES.indexOf(one.priority) - PRIORITIES.indexOf(other.priority),
     )
 
-    for (const message of this.#waiting.splice(0, HANDLING_MAX - this.#handling.size)) {
-      this.#handling.add(message)
+    const turnEnds = [...this.#handling.values()]
+      .map((sinceMs) => sinceMs + HANDLING_TURN_MS)
+      .filter((endMs) => endMs > nowMs)
+    for (const message of this.#waiting.splice(0, HANDLING_MAX - turnEnds.length)) {
+      this.#handling.set(message, nowMs)
       this.#effects.push({ kind: 'deliver', message })
     }
+
+    const nextTurnAtMs = Math.min(nowMs + HANDLING_TURN_MS, ...turnEnds)
+    this.#deliverAtMs = this.#waiting.length > 0 ? nextTurnAtMs : Infinity
+  }
+
+  /**
+   * Without this, messages for a channel that never gets a listener would stop all mail for good.
+   */
+  #abandonExpired(nowMs: number): void {
+    const offsetMs = this.#dateMs(nowMs) - nowMs
+    let isFull = !this.hasRoom
+    let nextAtMs = Infinity
+
+    for (const [message, sinceMs] of this.#handling) {
+      const dueAtMs = Math.max(message.expiresAtMs - offsetMs, sinceMs + LAST_CHANCE_MS)
+      if (isFull && dueAtMs <= nowMs) {
+        this.#handled(message, 'refused')
+        this.#effects.push({ kind: 'abandoned', message })
+        isFull = !this.hasRoom
+      } else {
+        nextAtMs = Math.min(nextAtMs, dueAtMs)
+      }
+    }
+    this.#abandonAtMs = isFull ? nextAtMs : Infinity
   }
 
   #handled(message: InboxMessage, fate: 'read' | 'refused'): void {

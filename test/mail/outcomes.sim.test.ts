@@ -3,6 +3,8 @@
 
 import { expect, it } from 'vitest'
 import type { MailOptions, WaypostError } from '../../client/index.ts'
+import { MAIL_SKIPPED_MAX } from '../../protocol/mail/limits.ts'
+import { FakeResponse } from '../sim/clients/http.ts'
 import {
   DAY,
   type Device,
@@ -12,6 +14,7 @@ import {
   startTeam,
   type Tab,
   type TabOptions,
+  type Team,
 } from '../sim/clients/team.ts'
 
 const READ = ['delivered', 'read']
@@ -82,6 +85,14 @@ async function start(vars = {}) {
 }
 
 const numbers = (length: number) => Array.from({ length }, (_, index) => index)
+
+/** Logs in on four new devices, which replace the user's first one. */
+async function replaceFirstDevice(team: Team, userId: string): Promise<void> {
+  for (const index of numbers(4)) {
+    const { tab } = await new Correspondent(team.device(userId, `window ${index}`)).open()
+    await tab.close()
+  }
+}
 
 it('encrypts unconfirmed mail again for a browser that has lost its storage', async () => {
   const { team, ada, bob } = await start()
@@ -240,6 +251,184 @@ it('rejects mail while the disk is full, and goes on afterwards', async () => {
   await team.advance(10 * SECOND)
 
   expect([bob.received, ...ada.outcomes.values()]).toEqual([[2], ['storage-failed'], READ])
+})
+
+it('delivers a large backlog that an urgent message overtakes, while its sender is offline', async () => {
+  const { team, ada, bob } = await start({ BUDGET_SCALE: '20' })
+  const backlog = numbers(MAIL_SKIPPED_MAX + 10)
+  await bob.tab.close()
+  await ada.send(backlog)
+  await ada.send(['urgent'], { priority: 'high' })
+  await ada.tab.close()
+
+  await bob.open()
+  await team.advance(MINUTE)
+
+  expect(bob.received.filter((message) => message !== 'urgent')).toEqual(backlog)
+  expect(bob.received.indexOf('urgent')).toBeLessThan(backlog.length)
+})
+
+it('does not let a channel without a listener hold up the others', async () => {
+  const { team, ada, bob } = await start()
+  await ada.tab.run((waypost) => {
+    const unheard = waypost.channel('unheard')
+    return Promise.all(numbers(100).map((index) => unheard.send(index, { to: { userId: 'bob' } })))
+  })
+
+  await ada.send(['news'])
+  await team.advance(10 * SECOND)
+
+  expect(bob.received).toEqual(['news'])
+})
+
+it('drops expired messages without a listener once they fill the inbox', async () => {
+  const { team, ada, bob } = await start({ BUDGET_SCALE: '20' })
+  const states = new Set<string>()
+  await ada.tab.run((waypost) => {
+    const unheard = waypost.channel('unheard')
+    const options = { to: { userId: 'bob' }, ttlMs: 5 * MINUTE }
+    unheard.on('receipt', ({ state }) => void states.add(state))
+    return Promise.all(numbers(1_100).map((index) => unheard.send(index, options)))
+  })
+  await ada.send(['news'])
+
+  await team.advance(4 * MINUTE)
+  expect([bob.received, [...states]]).toEqual([[], ['delivered']])
+
+  await team.advance(2 * MINUTE)
+  expect(bob.received).toEqual(['news'])
+  expect(states).toContain('failed')
+})
+
+it('asks again for the acknowledgements that were deleted when its device was replaced', async () => {
+  const { team, ada, bob } = await start()
+  await bob.tab.close()
+  await ada.send(['news'])
+  await ada.tab.close()
+  await bob.open()
+  await bob.tab.close()
+  await replaceFirstDevice(team, 'ada')
+
+  await ada.open()
+  await bob.open()
+
+  expect([bob.received, ada.outcomes.get('news')]).toEqual([['news'], READ])
+})
+
+it('acknowledges to a replaced device that has come back in another slot', async () => {
+  const { team, ada } = await start()
+  await ada.tab.close()
+  await replaceFirstDevice(team, 'ada')
+  // The window in the first slot stays online, so another one has to make room.
+  await team.device('ada', 'window 3').open()
+  await team.advance(10 * SECOND)
+
+  await ada.open()
+  await ada.send(['news'])
+  await team.advance(MINUTE)
+
+  expect(ada.outcomes.get('news')).toEqual(READ)
+})
+
+it('does not deliver a message that has expired, although the mailbox still has it', async () => {
+  const { team, ada, bob } = await start()
+  await bob.tab.close()
+  // A mailbox rounds a long lifetime up to the hour.
+  const ttlMs =
+    DAY +
+    HOUR -
+    ((await ada.tab.run(() => team.sdk.hostOf(ada.tab.waypost).clock.dateMs())) % HOUR) +
+    MINUTE
+  await ada.send(['stale'], { ttlMs })
+  await ada.send(['fresh'])
+  await ada.tab.close()
+
+  await team.advance(ttlMs + 10 * MINUTE)
+  await ada.open()
+  await bob.open()
+
+  expect([bob.received, ...ada.outcomes.values()]).toEqual([['fresh'], ['expired'], READ])
+})
+
+it('counts the lifetime of mail from the present when it is sent just after a sleep', async () => {
+  const { team, ada, bob } = await start()
+  await bob.tab.close()
+  ada.device.sleep(2 * HOUR, { stopsClock: true })
+  await team.advance(2 * HOUR + 1)
+
+  await ada.send(['news'], { ttlMs: HOUR })
+  await team.advance(MINUTE)
+  await bob.open()
+
+  expect(ada.outcomes.get('news')).toEqual(READ)
+})
+
+it('does not fail a message that has filled the mailbox itself, in a put whose response was lost', async () => {
+  const { ada, bob } = await start({ MAILBOX_MESSAGES_MAX: '4' })
+  await bob.tab.close()
+  await ada.send([1, 2])
+  ada.tab.page.intercept = async (_request, forward) => {
+    await forward()
+    return new FakeResponse('Bad gateway', { status: 502 })
+  }
+  await ada.send([3], { timeoutMs: SECOND })
+  ada.tab.crash()
+
+  await ada.open()
+  await bob.open()
+
+  expect([bob.received, ada.outcomes.get(3)]).toEqual([[1, 2, 3], READ])
+})
+
+it('does not fail stored mail when a full disk keeps another tab from taking over', async () => {
+  const { team, ada, bob } = await start()
+  const leader = ada.tab
+  await ada.open()
+  ada.device.goOffline()
+  await ada.send(['news'], { timeoutMs: SECOND })
+
+  ada.device.disk.isFull = true
+  leader.crash()
+  await team.advance(3 * SECOND)
+  ada.device.disk.isFull = false
+  ada.device.goOnline()
+  await team.advance(MINUTE)
+
+  expect([bob.received, ada.outcomes.get('news')]).toEqual([['news'], READ])
+})
+
+it('does not send a message again for a tab that was frozen while the leader sent it', async () => {
+  const { team, ada, bob } = await start()
+  await ada.open()
+  await ada.send(['first'])
+  ada.tab.start((waypost) => waypost.channel('mail').send('second', { to: { userId: 'bob' }, timeoutMs: HOUR }))
+  await team.advance(8)
+  ada.tab.page.suspend()
+  await team.advance(5 * MINUTE)
+  await bob.tab.close()
+
+  ada.tab.page.dispatch('resume')
+  ada.tab.page.resume()
+  await team.advance(MINUTE)
+  await bob.open()
+
+  expect(bob.received).toEqual(['first', 'second'])
+})
+
+it("repeats a stranger's large message, which a mailbox keeps for only a week", async () => {
+  const { team, ada, bob } = await start()
+  const cyd = await new Correspondent(team.device('cyd')).open()
+  const report = 'x'.repeat(30_000)
+  await ada.tab.close()
+  await bob.tab.close()
+  await cyd.send([report], { ttlMs: 30 * DAY })
+  await cyd.tab.close()
+
+  await team.advance(10 * DAY)
+  await cyd.open()
+  await bob.open()
+
+  expect(cyd.outcomes.get(report)).toEqual(READ)
 })
 
 it('makes one request for a message, and one for the acknowledgement of several', async () => {

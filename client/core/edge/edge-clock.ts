@@ -53,6 +53,14 @@ export class EdgeClock {
    */
   readonly dateMs = (atMs = nowMs()): number => atMs + this.#offsetMs
 
+  /**
+   * Like `dateMs`, but does not lag behind just after the device has slept. Use it for a deadline
+   * that must not come early.
+   */
+  latestDateMs(): number {
+    return Math.max(this.dateMs(), wallClockMs() + this.#correctionMs)
+  }
+
   /** Describes the problem if the device's clock is too far off to be corrected. */
   get problem(): string | undefined {
     if (Math.abs(this.#skewMs) <= CORRECTION_MAX_MS) return undefined
@@ -92,9 +100,13 @@ export class EdgeClock {
     if (info?.dateMs !== undefined) this.#skewMs = info.dateMs - wallClockMs()
   }
 
-  #apply(): void {
+  get #correctionMs(): number {
     const isCorrected = Math.abs(this.#skewMs) > TOLERANCE_MS && this.problem === undefined
-    this.#offsetMs = wallClockMs() - nowMs() + (isCorrected ? this.#skewMs : 0)
+    return isCorrected ? this.#skewMs : 0
+  }
+
+  #apply(): void {
+    this.#offsetMs = wallClockMs() - nowMs() + this.#correctionMs
     for (const handler of this.#handlers) handler()
   }
 }

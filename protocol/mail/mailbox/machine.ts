@@ -20,10 +20,11 @@ import { BoundedMap } from '../../core/base/bounded-map.ts'
 import * as t from '../../core/base/codec.ts'
 import { toMapKey } from '../../core/base/encoding.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
-import { PRIORITIES } from '../../core/base/priority-queue.ts'
+import { PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
 import { HOUR_MS, MIB } from '../../core/base/units.ts'
 import { addMetric, type Metrics } from '../../core/edge/metrics.ts'
 import type { MailRefusal } from '../frames.ts'
+import { MAIL_SKIPPED_MAX } from '../limits.ts'
 import type { MailboxConfig } from './config.ts'
 import { CURSOR, POSITION, ReadPosition, SEQ_LIMIT } from './cursor.ts'
 import { EnvelopeIndex } from './envelope-index.ts'
@@ -51,6 +52,11 @@ import type {
 /** How long to wait after a storage failure, since an immediate retry would probably fail too. */
 const MAILBOX_STORE_RETRY_MS = 5_000
 const MAILBOX_PAGE_BYTES_MAX = MIB
+/**
+ * How many envelopes an urgent one can overtake. The owner keeps a key for each that came from the
+ * same sender, and could not decrypt those for which it had no room.
+ */
+const OVERTAKEN_MAX = MAIL_SKIPPED_MAX / 2
 /**
  * How many ids of deleted envelopes a mailbox remembers in order to recognise repeated puts. If a
  * put is repeated after its id has been forgotten, the envelope is stored again, and the owner's
@@ -431,7 +437,14 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   }
 
   #next(position: ReadPosition): EnvelopeHead | undefined {
-    return position.next((priority, afterSeq) => this.#heads.first(priority, afterSeq))
+    const unread = (priority: Priority) =>
+      this.#heads.first(priority, position.queues[priority].seq)
+    const oldestSeq = Math.min(...PRIORITIES.map((priority) => unread(priority)?.seq ?? Infinity))
+
+    return position.next((priority) => {
+      const head = unread(priority)
+      return head !== undefined && head.seq <= oldestSeq + OVERTAKEN_MAX ? head : undefined
+    })
   }
 
   #noteDelivered(head: EnvelopeHead): void {

@@ -14,14 +14,26 @@ const AWAITED_FAILURES_MAX = 3
 /** How long a mailbox that has refused a message is left alone, unless there is new mail for it. */
 const REFUSED_RETRY_MS = HOUR_MS
 
+interface PutInFlight {
+  /** The last message in the request. */
+  readonly through: number
+  /** The stream's newest message when the request began. */
+  readonly newest: number
+  isObsolete: boolean
+}
+
 export class Device {
   readonly cursor: DeviceCursor
   link: 'none' | 'working' | 'stalled' = 'none'
   /** The last message that was handed to the link. */
   linkedThrough = 0
   stallAtMs = Infinity
-  /** The request in flight, with the number of the stream's newest message when it began. */
-  put: { readonly newest: number; isObsolete: boolean } | undefined
+  /**
+   * The last message that was transmitted without an answer. The device may have the messages up to
+   * this one, so a later refusal must not make them fail.
+   */
+  unansweredThrough = 0
+  put: PutInFlight | undefined
   failures = 0
   retryAtMs = 0
   refusal: { readonly failure: Failure; readonly through: number } | undefined
@@ -40,10 +52,10 @@ export class Device {
     return this.refusal !== undefined || this.failures >= AWAITED_FAILURES_MAX
   }
 
-  /** Returns true if the mailbox has refused the message, and no link may still deliver it. */
+  /** Returns true if the mailbox has refused the message, and it cannot arrive in another way. */
   refuses(number: number): boolean {
-    const isOnLink = this.link === 'working' || number <= this.linkedThrough
-    return !isOnLink && number > this.reached && number <= (this.refusal?.through ?? 0)
+    const mayArrive = this.link === 'working' || number <= this.unansweredThrough
+    return !mayArrive && number > this.reached && number <= (this.refusal?.through ?? 0)
   }
 
   resetLink(link: Device['link']): void {
@@ -54,6 +66,7 @@ export class Device {
 
   sentByLink(through: number, nowMs: number): void {
     this.linkedThrough = through
+    this.unansweredThrough = Math.max(this.unansweredThrough, through)
     this.stallAtMs = Math.min(this.stallAtMs, nowMs + MAIL_LINK_STALL_MS)
   }
 
@@ -71,6 +84,9 @@ export class Device {
 
     if (through > this.cursor.acknowledged) {
       this.cursor.acknowledged = through
+      if (through >= this.cursor.stored) {
+        this.cursor.repeatAtMs = undefined
+      }
       this.stallAtMs = through < this.linkedThrough ? nowMs + MAIL_LINK_STALL_MS : Infinity
       this.retryIfRefused()
     }
@@ -89,6 +105,7 @@ export class Device {
   /** Arranges for all unacknowledged messages to be sent again. */
   rewind(): void {
     this.cursor.stored = 0
+    this.cursor.repeatAtMs = undefined
     this.linkedThrough = 0
     if (this.put !== undefined) {
       this.put.isObsolete = true
@@ -103,6 +120,9 @@ export class Device {
 
   putEnded(outcome: PutOutcome, newest: number, nowMs: number, random: Random): void {
     const isCurrent = this.put?.isObsolete === false
+    if (outcome.kind === 'later' && !outcome.isAnswered) {
+      this.unansweredThrough = Math.max(this.unansweredThrough, this.put?.through ?? 0)
+    }
     this.put = undefined
     this.refusal = undefined
 
@@ -110,6 +130,7 @@ export class Device {
       this.failures = 0
       if (isCurrent) {
         this.cursor.stored = outcome.through
+        this.cursor.repeatAtMs ??= outcome.repeatAtMs
       }
       return
     }

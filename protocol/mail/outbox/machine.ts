@@ -155,6 +155,8 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
       case 'caughtUp':
         this.#caughtUp(input.isComplete, nowMs)
         return this.#all.filter((stream) => stream.needsCatchUp)
+      case 'mailboxEmptied':
+        return update(this.#all, (stream) => stream.repeatStored())
       case 'networkChanged':
         this.#catchUpRetryAtMs = 0
         this.#caughtUpAtMs = 0 // The clock may have been set back.

@@ -83,13 +83,19 @@ export class OutboxStream {
     this.record = record
     this.#context = context
     for (const cursor of devices) {
-      this.#devices.set(cursor.id, new Device({ ...cursor }))
+      const device = new Device({ ...cursor })
+      device.unansweredThrough = this.#transmittedThrough
+      this.#devices.set(cursor.id, device)
     }
   }
 
   /** When an empty stream can be deleted, because no acknowledgement can arrive any more. */
   get obsoleteAtMs(): number {
     return this.messages.size > 0 ? Infinity : this.record.usedAtMs + 2 * MAIL_TTL_MAX_MS
+  }
+
+  get #transmittedThrough(): number {
+    return Math.max(0, ...this.record.keys.map(({ through }) => through))
   }
 
   restore(message: OutboxMessage): void {
@@ -138,6 +144,18 @@ export class OutboxStream {
     this.#failQueued(failure, (message) => this.#isRefused(message))
   }
 
+  /**
+   * Repeats the messages that wait for an acknowledgement, which makes the devices send another.
+   */
+  repeatStored(): void {
+    for (const device of this.#devices.values()) {
+      if (device.cursor.stored > device.cursor.acknowledged) {
+        device.rewind()
+      }
+    }
+    this.#save()
+  }
+
   retryNow(): void {
     this.#listRetryAtMs = 0
     this.#failedLookups = 0
@@ -164,7 +182,7 @@ export class OutboxStream {
     const dateMs = this.#context.dateMs(nowMs)
     const acknowledged = [...this.#devices.values()].map(({ cursor }) => cursor.acknowledged)
     const completeThrough = Math.min(this.record.listedThrough, ...acknowledged)
-    const transmittedThrough = Math.max(0, ...this.record.keys.map(({ through }) => through))
+    const transmittedThrough = this.#transmittedThrough
     this.#nextDeadlineMs = Infinity
     this.#confirmedThrough = Math.max(0, ...acknowledged)
     this.needsCatchUp = false
@@ -203,6 +221,10 @@ export class OutboxStream {
     const devices = [...this.#devices.values()]
 
     for (const device of devices) {
+      if ((device.cursor.repeatAtMs ?? Infinity) <= dateMs) {
+        device.rewind()
+      }
+
       device.checkStall(nowMs)
       if (device.link === 'working') {
         this.#sendByLink(device, nowMs)
@@ -223,7 +245,12 @@ export class OutboxStream {
       })
     }
 
-    const timers = [listAtMs, ...devices.flatMap((device) => [device.stallAtMs, device.retryAtMs])]
+    const deviceTimers = devices.flatMap(({ stallAtMs, retryAtMs, cursor }) => [
+      stallAtMs,
+      retryAtMs,
+      (cursor.repeatAtMs ?? Infinity) - offsetMs,
+    ])
+    const timers = [listAtMs, ...deviceTimers]
     const deadlineMs = Math.min(this.#nextDeadlineMs, this.obsoleteAtMs) - offsetMs
     this.wakeAtMs = Math.min(deadlineMs, ...timers.filter((atMs) => atMs > nowMs))
   }
@@ -314,7 +341,7 @@ export class OutboxStream {
   #addDevice(id: PeerId): Device {
     const unconfirmed = [...this.messages.values()].find((message) => !isConfirmed(message))
     const acknowledged = Math.min(this.record.listedThrough, (unconfirmed?.number ?? Infinity) - 1)
-    const device = new Device({ id, acknowledged, stored: 0 })
+    const device = new Device({ id, acknowledged, stored: 0, repeatAtMs: undefined })
     this.#devices.set(id, device)
     return device
   }
@@ -358,8 +385,9 @@ export class OutboxStream {
   #put(device: Device, dateMs: number): void {
     const window = device.failures > 0 ? PROBE_WINDOW : PUT_WINDOW
     const selected = this.#select(device, device.reached, window, dateMs)
-    if (selected.length > 0 && this.#context.startRequest(this)) {
-      device.put = { newest: this.record.lastNumber, isObsolete: false }
+    const through = selected.at(-1)?.message.number
+    if (through !== undefined && this.#context.startRequest(this)) {
+      device.put = { through, newest: this.record.lastNumber, isObsolete: false }
       this.#context.emit({ kind: 'put', batch: this.#prepareBatch(device, selected) })
     }
   }

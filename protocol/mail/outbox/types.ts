@@ -41,6 +41,8 @@ export interface DeviceCursor {
   readonly id: PeerId
   stored: number
   acknowledged: number
+  /** The date on which the mailbox deletes an envelope whose message has not expired yet. */
+  repeatAtMs: number | undefined
 }
 
 export interface AckKey {
@@ -74,9 +76,10 @@ export interface Listing {
 
 export type PutOutcome =
   /** The mailbox has the messages up to this one. */
-  | { readonly kind: 'stored'; readonly through: number }
+  | { readonly kind: 'stored'; readonly through: number; readonly repeatAtMs?: number | undefined }
   | { readonly kind: 'devicesChanged' }
-  | { readonly kind: 'later'; readonly retryAfterMs: number }
+  /** Unless the mailbox has answered, it may have stored the messages. */
+  | { readonly kind: 'later'; readonly retryAfterMs: number; readonly isAnswered?: boolean }
   | { readonly kind: 'refused'; readonly failure: Failure }
 
 /** Messages for one device, in order. */
@@ -122,6 +125,8 @@ export type OutboxInput =
   /** The edge refuses our user, so queued messages fail. */
   | { readonly kind: 'denied'; readonly failure: Failure }
   | { readonly kind: 'caughtUp'; readonly isComplete: boolean }
+  /** Our own mailbox is new or was emptied, so acknowledgements may have been lost. */
+  | { readonly kind: 'mailboxEmptied' }
   | { readonly kind: 'networkChanged' }
   | { readonly kind: 'wake' }
 
