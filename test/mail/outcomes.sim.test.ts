@@ -401,7 +401,9 @@ it('does not send a message again for a tab that was frozen while the leader sen
   const { team, ada, bob } = await start()
   await ada.open()
   await ada.send(['first'])
-  ada.tab.start((waypost) => waypost.channel('mail').send('second', { to: { userId: 'bob' }, timeoutMs: HOUR }))
+  ada.tab.start((waypost) =>
+    waypost.channel('mail').send('second', { to: { userId: 'bob' }, timeoutMs: HOUR }),
+  )
   await team.advance(8)
   ada.tab.page.suspend()
   await team.advance(5 * MINUTE)
