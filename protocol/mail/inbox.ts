@@ -154,7 +154,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   readonly #streams = new Map<string, InboxStream>()
   readonly #held = new Map<string, HeldPart>()
   readonly #waiting: InboxMessage[]
-  /** The messages that the application has been given, each with the time of that. */
+  /** When the application was given each message that it has not handled yet. */
   readonly #handling = new Map<InboxMessage, number>()
   readonly #owed = new Map<InboxStream, OwedAck>()
   readonly #changed = new Set<InboxStream>()
