@@ -334,11 +334,8 @@ it('does not deliver a message that has expired, although the mailbox still has 
   const { team, ada, bob } = await start()
   await bob.tab.close()
   // A mailbox rounds a long lifetime up to the hour.
-  const ttlMs =
-    DAY +
-    HOUR -
-    ((await ada.tab.run(() => team.sdk.hostOf(ada.tab.waypost).clock.dateMs())) % HOUR) +
-    MINUTE
+  const untilFullHourMs = HOUR - Math.floor(team.world.nowMs % HOUR)
+  const ttlMs = DAY + untilFullHourMs + MINUTE
   await ada.send(['stale'], { ttlMs })
   await ada.send(['fresh'])
   await ada.tab.close()
