@@ -78,6 +78,7 @@ export class Leader {
       ended: (error) => account.closeIfFatal(error),
       deviceReplaced: (replacement) => announce({ kind: 'deviceReplaced', replacement }),
       opened: () => this.retryNow(),
+      emptied: () => this.outbox.dispatch({ kind: 'mailboxEmptied' }),
       received: (envelopes) => this.#reader.read(envelopes),
     })
 

@@ -47,6 +47,14 @@ const UNHEARD_WAIT_MS = MINUTE_MS
 
 /** They count as the cause if they take this much of the inbox, and as much is then freed. */
 const UNHEARD_SHARE = 1 / 2
+
+/**
+ * A mailbox rounds an envelope's expiry up to the hour, so it can still have a message that its
+ * sender has reported as expired. We ignore such a message. A smaller delay may be the difference
+ * between our clocks, and a larger one means that ours is wrong.
+ */
+const OVERDUE_MS = { min: MINUTE_MS, max: HOUR_MS + 2 * MINUTE_MS }
+
 /**
  * Limits on the parts that wait for other parts or for earlier messages. Beyond either, the sender
  * with the most loses its oldest, and is asked to repeat it.
@@ -255,7 +263,12 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
 
   #arrived(arrival: Arrival, dateMs: number): void {
     const { from, via, part } = arrival
-    const { number, oldest } = part.heading
+    const { number, oldest, expiresAtMs } = part.heading
+    const overdueMs = dateMs - expiresAtMs
+    if (via === 'mailbox' && overdueMs >= OVERDUE_MS.min && overdueMs <= OVERDUE_MS.max) {
+      return
+    }
+
     const stream = this.#touchStream(arrival, dateMs)
     stream.runs = forgetBefore(stream.runs, Math.min(oldest, lastNumber(stream.runs) + 1))
     const isNew = number > lastNumber(stream.runs)
