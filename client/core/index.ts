@@ -28,6 +28,7 @@ export type { EdgeAccess } from './host/edge-directory.ts'
 export type { Identity, OpenIdentity } from './identity/identity.ts'
 export {
   type Entry,
+  type Changes,
   type Processes,
   type Storage,
   storageBelow,

@@ -17,7 +17,7 @@ import {
   planRound,
   type RoundOutcome,
 } from '../../protocol/documents/background-sync.ts'
-import { wallClockMs, withLock } from '../core/index.ts'
+import { type Storage, wallClockMs } from '../core/index.ts'
 import type { ListedDocument, ListListener } from './api.ts'
 import { FOLDERS } from './device-log.ts'
 import { formatUrl, privateAccess, sharedAccess, urlAccess } from './document-access.ts'
@@ -50,6 +50,8 @@ interface Contents {
 }
 
 const SYNC_TIMEOUT_MS = 60_000
+/** How long a round waits for that of another tab, which the browser may have frozen. */
+const LOCK_WAIT_MS = 60_000
 
 const idOf = (name: string) => fromBase64url(name) ?? NO_BYTES
 
@@ -158,7 +160,7 @@ export function syncClosedDocuments(
   documents: OpenDocuments,
   { isRefresh } = { isRefresh: true },
 ): Promise<RoundOutcome> {
-  return withLock(documents.host.storage, 'sync', async () => {
+  return withRoundLock(documents.host.storage, async () => {
     const { items, sync } = await readCatalogue(documents, SYNC_TIMEOUT_MS)
     if (sync?.error?.code === 'not-allowed') {
       throw sync.error
@@ -168,7 +170,8 @@ export function syncClosedDocuments(
     }
 
     const { connection } = (globalThis.navigator ?? {}) as { connection?: { saveData?: boolean } }
-    const { ids, hasBacklog } = planRound(await describeClosed(documents, items), {
+    const unsent = await findUnsent(documents)
+    const { ids, hasBacklog } = planRound(await describeClosed(documents, items, unsent), {
       dateMs: wallClockMs(),
       isRefresh,
       savesData: connection?.saveData === true,
@@ -177,32 +180,66 @@ export function syncClosedDocuments(
     let outcome: RoundOutcome = hasBacklog ? 'backlog' : 'done'
     for (const id of ids) {
       documents.host.signal.throwIfAborted()
-      if (documents.isOpen(id)) {
+      if (documents.isOpen(id) && !unsent.has(id)) {
         continue
       }
 
-      const isDone = await syncDocument(documents, id, items.get(id)).catch(
+      const result = await syncDocument(documents, id, items.get(id)).catch(
         documents.host.reportFailure('syncing in the background'),
       )
-      if (!isDone) {
+      if (result !== 'done') {
         outcome = 'failed'
+      }
+
+      // Further downloads could not be kept either. Documents with unsent edits come first.
+      if (result === 'storage-failed' && !unsent.has(id)) {
+        break
       }
     }
     return outcome
   })
 }
 
+/** The lock only avoids duplicate work, so it is safe to take it from a tab that has stopped. */
+async function withRoundLock(
+  storage: Storage,
+  round: () => Promise<RoundOutcome>,
+): Promise<RoundOutcome> {
+  const waiting = new AbortController()
+  const timer = setTimeout(() => waiting.abort(), LOCK_WAIT_MS)
+  const unlock = await storage
+    .lock('sync', { signal: waiting.signal })
+    .catch((error) => {
+      if (!waiting.signal.aborted) {
+        throw error
+      }
+      return storage.lock('sync', { steal: true })
+    })
+    .finally(() => clearTimeout(timer))
+
+  return round().finally(unlock)
+}
+
+/**
+ * Resolves to the ids of the documents with stored edits that this client is not sending. Even an
+ * open document can have some, if another tab made them while this one was frozen.
+ */
+async function findUnsent(documents: OpenDocuments): Promise<Set<string | undefined>> {
+  const pending = await documents.host.storage.list(FOLDERS.pending)
+  const unattended = pending.filter(([key]) => !documents.isSending(key))
+  return new Set(unattended.map(([key]) => key.split('/')[1]))
+}
+
 async function describeClosed(
   documents: OpenDocuments,
   items: Contents['items'],
+  unsent: ReadonlySet<string | undefined>,
 ): Promise<ClosedDocument[]> {
   const { storage } = documents.host
   const checked = new Map(await storage.list(FOLDERS.checked))
-  const pending = await storage.list(FOLDERS.pending)
-  const unsent = new Set(pending.map(([key]) => key.split('/')[1]))
 
   return [...items]
-    .filter(([id, { isUnopened }]) => !isUnopened && !documents.isOpen(id))
+    .filter(([id, { isUnopened }]) => !isUnopened && (unsent.has(id) || !documents.isOpen(id)))
     .map(([id, { openedAtMs, days, isDeleted }]) => {
       const date = checked.get(FOLDERS.checked + id)
       return {
@@ -335,34 +372,46 @@ class Catalogue {
   }
 }
 
-/** Resolves to false if the document is worth another attempt soon. */
+/** Unless the result is `done`, the document is worth another attempt soon. */
 async function syncDocument(
   documents: OpenDocuments,
   name: string,
   item?: CatalogueItem,
-): Promise<boolean> {
+): Promise<'done' | 'failed' | 'storage-failed'> {
   const { host } = documents
   const access = await (item?.seed
     ? sharedAccess(host, item.seed)
     : urlAccess(host, { id: idOf(name) }))
   const replica = await documents.load(access, { doc: new Y.Doc(), schema: item?.schema ?? 0 })
-  const isSaved = async (document?: SyncedDocument) => document?.synced && document.saved === 'edge'
-  if (await runSync(documents, access, replica, SYNC_TIMEOUT_MS, isSaved)) {
-    return true
+  const inspect = async (document?: SyncedDocument) => ({
+    isSaved: document?.synced && document.saved === 'edge',
+    problem: replica.log.confirmedProblem,
+  })
+
+  const { isSaved, problem } = await runSync(documents, access, replica, SYNC_TIMEOUT_MS, inspect)
+  if (replica.device.hasFailed) {
+    return 'storage-failed'
+  }
+  if (isSaved) {
+    return 'done'
+  }
+  if (problem === undefined || problem === 'quota' || replica.log.refusal?.isPermanent === false) {
+    return 'failed'
   }
 
-  const { problem, refusal } = replica.log
-  if (problem === undefined || problem === 'quota' || refusal?.isPermanent === false) {
-    return false
+  if (problem === 'deleted') {
+    await documents.erased
+    return 'done'
   }
 
   // A lasting refusal counts as an answer, or such documents would take up every round.
-  await (problem === 'deleted' ? documents.erased : documents.markChecked(name))
-  return true
+  replica.device.saveCheckedDate(wallClockMs())
+  await replica.device.commit()
+  return replica.device.hasFailed ? 'storage-failed' : 'done'
 }
 
 /**
- * Keeps a replica connected until it is fully synced or reports a problem. Calls `finish`, and then
+ * Keeps a replica connected until it is fully synced or cannot sync. Calls `finish`, and then
  * closes the replica.
  */
 async function runSync<Result>(
@@ -376,7 +425,8 @@ async function runSync<Result>(
   try {
     const opened = await documents.connect(access, replica, { timeoutMs })
     document = opened
-    const isDone = () => opened.problem !== undefined || (opened.synced && opened.saved === 'edge')
+    const isDone = () =>
+      opened.syncError !== undefined || (opened.synced && opened.saved === 'edge')
     await opened.until('sync', isDone, { timeoutMs })
   } catch (error) {
     // The next background sync tries again.

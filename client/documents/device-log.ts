@@ -164,6 +164,11 @@ export class DeviceLog {
     this.#change(FOLDERS.confirmed + this.#options.name, hash.slice())
   }
 
+  /** Records that the edge has answered, so that the background sync can skip the document. */
+  saveCheckedDate(dateMs: number): void {
+    this.#change(FOLDERS.checked + this.#options.name, encodeCbor([dateMs], 'date'))
+  }
+
   /** Records an update as pending, unless the log already contains it. */
   addPending(update: Uint8Array, dueAtMs: number, sharedAtMs = 0): void {
     const coverage = Coverage.of(update)
@@ -256,7 +261,9 @@ export class DeviceLog {
       const { storage, freeStorage } = this.#options
       try {
         await storage.commit(changes).catch(async (error) => {
-          if (!(await freeStorage())) throw error
+          if (!mayBeFull(error) || !(await freeStorage())) {
+            throw error
+          }
           await storage.commit(changes)
         })
         for (const [key, value] of changes)
@@ -326,6 +333,11 @@ export class DeviceLog {
     const isOwn = parts.some((part) => part.isOwn)
     this.#addPending({ update, coverage, dueAtMs: 0, sharedAtMs, isOwn })
   }
+}
+
+/** Browsers say when the disk is full. Their other errors must not cost the user offline copies. */
+function mayBeFull({ cause }: Error): boolean {
+  return !(cause instanceof DOMException) || cause.name === 'QuotaExceededError'
 }
 
 function containsAll(update: Uint8Array, batch: readonly PendingUpdate[]): boolean {

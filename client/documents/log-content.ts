@@ -45,6 +45,9 @@ export class SyncFailure extends Error {
   }
 }
 
+/** Runs one step of a longer exchange, once the connection is free for it. */
+export type InTurn = <Result>(step: () => Promise<Result>) => Promise<Result>
+
 /** Matches requests to responses on one socket. A request rejects if the socket is lost. */
 export class LogConnection {
   isOpen = true
@@ -102,14 +105,19 @@ export class LogConnection {
     entry: LogEntry,
     blob?: Uint8Array,
     unreadSeq = 0,
+    inTurn: InTurn = (step) => step(),
   ): Promise<RequestResult | undefined> {
-    const append = async () =>
-      RESULTS[(await this.#request('append', unreadSeq, encodeLogEntry(entry))).number]
+    const request = async (kind: DocumentFrame['kind'], number: number, payload: Uint8Array) => {
+      const response = await inTurn(() => this.#request(kind, number, payload))
+      return RESULTS[response.number]
+    }
+    const append = () => request('append', unreadSeq, encodeLogEntry(entry))
+
     const result = await append()
     if (result !== 'needs-blob' || blob === undefined) return result
     for (let index = 0; index * CHUNK_BYTES < blob.length; index++) {
       const part = blob.subarray(index * CHUNK_BYTES, (index + 1) * CHUNK_BYTES)
-      const uploaded = RESULTS[(await this.#request('upload', index, part)).number]
+      const uploaded = await request('upload', index, part)
       if (uploaded !== 'ok') return uploaded
     }
     return append()
@@ -253,12 +261,29 @@ export class LogContent {
     return connection.append(entry, sealed)
   }
 
+  /** A checkpoint can take long to upload, so other requests get a turn between its parts. */
+  async appendCheckpoint(
+    connection: LogConnection,
+    inTurn: InTurn,
+  ): Promise<RequestResult | undefined> {
+    const checkpoint = await inTurn(() => this.#buildCheckpoint())
+    if (checkpoint === undefined) {
+      return undefined
+    }
+
+    const { entry, sealed, update } = checkpoint
+    const result = await connection.append(entry, sealed, 0, inTurn)
+    if (result === 'ok') {
+      this.#uploaded = { entryHash: entry.hash, update }
+    }
+    return result
+  }
+
   /**
-   * Merges the device's log into a checkpoint, and sends it to the edge. The open Y.Doc is not
-   * used, because it may hold edits that are not in the log, and deleted content that is kept for
-   * undo.
+   * Merges the device's log. The open Y.Doc is not used, because it may hold edits that are not in
+   * the log, and deleted content that is kept for undo.
    */
-  async appendCheckpoint(connection: LogConnection): Promise<RequestResult | undefined> {
+  async #buildCheckpoint() {
     const device = this.#device
     const merge = () => mergeLog(device.rows.map((row) => row.update))
     let update = merge()
@@ -277,11 +302,7 @@ export class LogContent {
       device.position,
     )
     const entry = await this.#membership.sign('checkpoint', body, { schema: this.schema })
-    const result = await connection.append(entry, sealed)
-    if (result === 'ok') {
-      this.#uploaded = { entryHash: entry.hash, update }
-    }
-    return result
+    return { entry, sealed, update }
   }
 
   /**

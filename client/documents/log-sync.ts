@@ -22,10 +22,16 @@ import {
   type RequestResult,
   readFrame,
 } from '../../protocol/documents/frames.ts'
-import { DOCUMENT_RETRY_MS } from '../../protocol/documents/limits.ts'
+import { CHUNK_BYTES, DOCUMENT_RETRY_MS } from '../../protocol/documents/limits.ts'
 import type { Alarm, Time } from '../core/index.ts'
 import type { DeviceLog } from './device-log.ts'
-import { LogConnection, LogContent, type StoredVersion, SyncFailure } from './log-content.ts'
+import {
+  type InTurn,
+  LogConnection,
+  LogContent,
+  type StoredVersion,
+  SyncFailure,
+} from './log-content.ts'
 import type { Membership } from './membership.ts'
 import { type DocumentProblem, problemError } from './problems.ts'
 import { Coverage } from './updates.ts'
@@ -97,12 +103,15 @@ export interface RosterTask extends Pick<PromiseWithResolvers<void>, 'resolve' |
 
 /** A call of `sync()` that is waiting. */
 interface SyncRequest {
-  /** The edits that were pending at the time of the call. */
+  /** The edits that were pending at the time of the call, and those that the log has lost since. */
   readonly edits: Coverage
   /** True once the edge has answered a request that we sent after the call. */
   isAnswered: boolean
   resolve(): void
 }
+
+/** Ends the upload of a checkpoint that the edge no longer wants. */
+class UnwantedCheckpoint extends Error {}
 
 const RESTART_MS = 1_000
 /**
@@ -127,6 +136,8 @@ export class LogSync {
    * token is read-only.
    */
   rotationResult: RequestResult | undefined
+  /** Set while this client writes a checkpoint. It resolves when that ends, and never rejects. */
+  checkpointWritten: Promise<void> | undefined
   readonly rosterTasks = new Set<RosterTask>()
   readonly #options: LogSyncOptions
   readonly #content: LogContent
@@ -169,6 +180,14 @@ export class LogSync {
     const { device, membership } = this.#options
     const problem = membership.isWriter ? this.#writeProblem : 'read-only'
     return device.pending.size > 0 ? problem : undefined
+  }
+
+  /**
+   * The problem, unless it rests only on this device's copy. A stored role, for example, may have
+   * changed since the last connection.
+   */
+  get confirmedProblem(): DocumentProblem | undefined {
+    return this.isSynced ? this.problem : this.#readProblem
   }
 
   /** Why the document is not connected, if that is known. */
@@ -221,12 +240,20 @@ export class LogSync {
       try {
         if (connection?.isOpen !== false) await task()
       } catch (error) {
-        const problem = problemOf(error)
-        if (problem === 'internal') this.#options.failed(error)
-        if (connection?.isOpen) this.#pause(problem)
+        this.#taskFailed(error, connection)
       }
       this.#options.changed()
     })
+  }
+
+  #taskFailed(error: unknown, connection: LogConnection | undefined): void {
+    const problem = problemOf(error)
+    if (problem === 'internal') {
+      this.#options.failed(error)
+    }
+    if (connection?.isOpen) {
+      this.#pause(problem)
+    }
   }
 
   /**
@@ -269,17 +296,24 @@ export class LogSync {
    * pending now in the log. It keeps trying, across connections, until the signal aborts.
    */
   async sync(signal: AbortSignal): Promise<void> {
-    const edits = new Coverage()
-    for (const { coverage } of this.#options.device.pending.values()) {
-      edits.add(coverage)
-    }
+    // The caller may be an observer, which Yjs runs before it reports the edit to us.
+    await Promise.resolve()
 
     const { promise, resolve } = Promise.withResolvers<void>()
-    const request = { edits, isAnswered: false, resolve }
+    const request = { edits: new Coverage(), isAnswered: false, resolve }
+    this.#addPendingEdits([request])
     this.#syncRequests.add(request)
     void this.sendDue()
 
     await orAborted(promise, signal).finally(() => this.#syncRequests.delete(request))
+  }
+
+  #addPendingEdits(requests: Iterable<SyncRequest>): void {
+    for (const { edits } of requests) {
+      for (const { coverage } of this.#options.device.pending.values()) {
+        edits.add(coverage)
+      }
+    }
   }
 
   /**
@@ -349,8 +383,7 @@ export class LogSync {
     else if (kind === 'page')
       void this.enqueue(() => this.#read(connection, parsePage(payload)), connection)
     else if (kind === 'denied') void this.enqueue(() => this.#denied(connection, frame), connection)
-    else if (kind === 'checkpointWanted')
-      void this.enqueue(() => this.#writeCheckpoint(connection, number), connection)
+    else if (kind === 'checkpointWanted') this.#startCheckpoint(connection, number)
     else this.#options.live(frame)
   }
 
@@ -381,13 +414,12 @@ export class LogSync {
     if (this.#content.hasVoidRows) {
       device.dropHarmful()
       device.restart()
+      this.#addPendingEdits(this.#syncRequests)
       throw new SyncFailure()
     }
     const updates = await this.#content.read(connection, page)
     this.#readProblem = this.refusal = undefined
-    if (page.checkpoint.length > 0) {
-      this.#options.appends.compacted()
-    }
+    this.#reviewPendingEdits(page)
     this.#options.apply(updates)
     if (!page.isLast) return connection.send(this.readFrame)
     if (page.version < roster.version) return this.#uploadRoster(connection, page.version)
@@ -400,6 +432,23 @@ export class LogSync {
     this.isSynced = true
     this.#setConflict(false)
     await this.#sendDue(connection)
+  }
+
+  #reviewPendingEdits(page: LogPage): void {
+    const { device, appends } = this.#options
+    if (page.checkpoint.length > 0) {
+      appends.compacted()
+    }
+
+    // Whatever the new log lacks has become pending again.
+    if (page.isRestart || page.checkpoint.length > 0) {
+      this.#addPendingEdits(this.#syncRequests)
+    }
+
+    // Another writer may have stored the edits that the edge refused to take from us.
+    if ([...device.pending.values()].every(({ dueAtMs }) => dueAtMs > 0)) {
+      this.#writeProblem = undefined
+    }
   }
 
   async #join(connection: LogConnection, page: LogPage): Promise<void> {
@@ -502,6 +551,12 @@ export class LogSync {
       return
     }
 
+    // The edge holds one upload for each client, so a large edit would displace the checkpoint.
+    if (this.checkpointWritten !== undefined && edit.length > CHUNK_BYTES / 2) {
+      appends.postpone(time.nowMs())
+      return
+    }
+
     const requests = [...this.#syncRequests]
     const result = membership.mustRotate
       ? this.rotationResult
@@ -565,16 +620,38 @@ export class LogSync {
   }
 
   /** `base` is the seq of the checkpoint that the edge wants to have replaced. */
+  #startCheckpoint(connection: LogConnection, base: number): void {
+    this.checkpointWritten ??= this.#writeCheckpoint(connection, base).finally(() => {
+      this.checkpointWritten = undefined
+      void this.sendDue()
+    })
+  }
+
+  /** Each step is a task of its own, so that edits never wait for more than one part. */
   async #writeCheckpoint(connection: LogConnection, base: number): Promise<void> {
     const { device, time } = this.#options
-    const isStillWanted = this.#isCurrent && device.base === base && device.position.seq > base
-    if (!isStillWanted || !this.maySend || time.nowMs() < this.#checkpointRetryAtMs) {
+    if (time.nowMs() < this.#checkpointRetryAtMs) {
       return
     }
 
-    const result = await this.#content.appendCheckpoint(connection)
-    if (result !== 'ok' && result !== 'stale') {
-      this.#checkpointRetryAtMs = time.nowMs() + CHECKPOINT_RETRY_MS
+    const inTurn: InTurn = (step) =>
+      this.#tasks.run(() => {
+        const isWanted = this.#isCurrent && device.base === base && device.position.seq > base
+        if (!isWanted || !this.maySend) {
+          throw new UnwantedCheckpoint()
+        }
+        return step()
+      })
+
+    try {
+      const result = await this.#content.appendCheckpoint(connection, inTurn)
+      if (result !== 'ok' && result !== 'stale') {
+        this.#checkpointRetryAtMs = time.nowMs() + CHECKPOINT_RETRY_MS
+      }
+    } catch (error) {
+      if (!(error instanceof UnwantedCheckpoint)) {
+        this.#taskFailed(error, connection)
+      }
     }
   }
 

@@ -13,6 +13,7 @@ import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
 import { parseDocumentFrame, READ_SUBPROTOCOL_PREFIX } from '../../protocol/documents/frames.ts'
 import {
   type CallOptions,
+  type Changes,
   type EdgeAccess,
   type Endpoint,
   type FeatureHost,
@@ -112,6 +113,8 @@ export class OpenDocuments {
   erased: Promise<unknown> = Promise.resolve()
   readonly #open = new Map<SyncedDocument, OpenDocument>()
   readonly #connected = new Set<Endpoint>()
+  /** The rows of notes that the device has not stored yet. */
+  readonly #unstoredNotes = new Map<string, Uint8Array>()
 
   static readonly of = oncePer((host: FeatureHost): OpenDocuments => new OpenDocuments(host))
 
@@ -153,6 +156,11 @@ export class OpenDocuments {
     return [...this.#open.values()].some((each) => each.name === name)
   }
 
+  /** True if an open document is responsible for the pending update with this storage key. */
+  isSending(key: string): boolean {
+    return [...this.#open.values()].some(({ replica }) => replica.device.pending.has(key))
+  }
+
   /**
    * Stores a note that the document was opened, which is merged into the catalogue later. This
    * needs neither the network nor a lock.
@@ -162,27 +170,34 @@ export class OpenDocuments {
     { name, invitedTo, ...note }: Partial<CatalogueNote>,
   ): void {
     const idText = toBase64url(id)
-    const rows = new Map<string, Uint8Array>()
+    const rows = this.#unstoredNotes
     const key = `${FOLDERS.opened}${idText}/${Math.floor(Date.now() / DAY_MS)}`
     rows.set(key, encodeCbor([note], 'note'))
     // A name has its own row, or opening the document again by its plain URL would overwrite it.
     if (name) rows.set(`${key}/name`, encodeCbor([{ name }], 'note'))
     if (invitedTo) rows.set(`${key}/invitedTo`, encodeCbor([{ invitedTo }], 'note'))
     if (note.seed) rows.set(FOLDERS.seed + idText, note.seed)
-    // The document's own log reports `storage-failed`, and the note is written again when the
-    // document is next opened or closed.
-    const notify = () => {
-      for (const listener of this.noteListeners) listener()
-    }
-    this.host.storage.commit(rows).then(notify, this.host.reportFailure('listing a document'))
+
+    this.#commitWithNotes(new Map()).catch(this.host.reportFailure('listing a document'))
   }
 
-  /** Records that the edge has just answered, so that the background sync can skip the document. */
-  async markChecked(name: string): Promise<void> {
-    const date = encodeCbor([wallClockMs()], 'date')
-    await this.host.storage
-      .commit(new Map([[FOLDERS.checked + name, date]]))
-      .catch(this.host.reportFailure('recording a sync'))
+  /**
+   * The background sync finds edits only in listed documents, so an edit is never stored without
+   * the notes that came before it.
+   */
+  async #commitWithNotes(changes: Changes): Promise<void> {
+    const notes = [...this.#unstoredNotes]
+    await this.host.storage.commit(new Map([...notes, ...changes]))
+
+    const stored = notes.filter(([key, note]) => this.#unstoredNotes.get(key) === note)
+    for (const [key] of stored) {
+      this.#unstoredNotes.delete(key)
+    }
+    if (stored.length > 0) {
+      for (const listener of this.noteListeners) {
+        listener()
+      }
+    }
   }
 
   async #closeAll(): Promise<void> {
@@ -292,7 +307,7 @@ export class OpenDocuments {
     const scope = access.creation?.salt === CATALOGUE_SALT ? undefined : DOCUMENT_SCOPE + name
     const ports = {
       suite: { ...suite, ed25519: lazy(openEd25519) },
-      storage,
+      storage: { ...storage, commit: (changes: Changes) => this.#commitWithNotes(changes) },
       dropped,
       time: REAL_TIME,
       dateMs: wallClockMs,
@@ -334,7 +349,7 @@ export class OpenDocuments {
     let wasSynced = false
     replica.onChange = () => {
       if (document.synced && !wasSynced) {
-        void this.markChecked(document.id)
+        replica.device.saveCheckedDate(wallClockMs())
       }
       wasSynced = document.synced
 

@@ -21,7 +21,11 @@ import { AppendSchedule } from '../../protocol/documents/append-schedule.ts'
 import type { DocumentSuite } from '../../protocol/documents/crypto/keys.ts'
 import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
 import { type DocumentFrame, documentFrame } from '../../protocol/documents/frames.ts'
-import { LIVE_BYTES_MAX, LIVE_PERIOD_MS } from '../../protocol/documents/limits.ts'
+import {
+  DOCUMENT_RETRY_MS,
+  LIVE_BYTES_MAX,
+  LIVE_PERIOD_MS,
+} from '../../protocol/documents/limits.ts'
 import { type Alarm, oncePerMicrotask, type Storage } from '../core/index.ts'
 import { DeviceLog } from './device-log.ts'
 import { LogSync, type SyncPorts } from './log-sync.ts'
@@ -81,6 +85,7 @@ export class Replica {
   /** Where the updates being applied came from. Undefined outside of `#apply`. */
   #origin: SyncPeer | 'edge' | undefined
   #sweepAlarm: Alarm | undefined
+  #commitAlarm: Alarm | undefined
   #isClosing = false
   #isClosed = false
   #isDiscarded = false
@@ -154,7 +159,7 @@ export class Replica {
       addRoster: (entries, isAllowed) => this.log.addRoster(entries, isAllowed),
       apply: (update, from) => this.#applyUnlogged(update, from),
     })
-    device.onCommit = () => this.onChange()
+    device.onCommit = () => this.#committed()
     // Resend our awareness state, because the others drop states encrypted with an old key.
     membership.onChange = () => this.presence.announce()
     if (doc.store.clients.size > 0) this.#addOwnContent(Y.encodeStateAsUpdate(doc))
@@ -230,7 +235,20 @@ export class Replica {
     this.#isClosed = true
     this.log.close()
     this.#sweepAlarm?.cancel()
+    this.#commitAlarm?.cancel()
     await this.device.commit()
+  }
+
+  /** Nothing tells us when a full disk has space again, so a failed commit is repeated. */
+  #committed(): void {
+    const { time } = this.#ports
+    this.#commitAlarm?.cancel()
+    if (this.device.hasFailed && !this.#isClosed) {
+      const retryAtMs = time.nowMs() + DOCUMENT_RETRY_MS
+      this.#commitAlarm = time.setAlarm(retryAtMs, () => void this.device.commit())
+    }
+
+    this.onChange()
   }
 
   /**

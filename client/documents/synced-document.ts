@@ -24,6 +24,7 @@ import {
   type FeatureHost,
   Listeners,
   type On,
+  REAL_TIME,
   wallClockMs,
   within,
 } from '../core/index.ts'
@@ -39,7 +40,7 @@ import { applyUpdates } from './updates.ts'
 
 /** How long `close()` waits for the edge to store edits that are safe on this device. */
 const CLOSE_FLUSH_MS = 1_000
-/** How much longer it waits if they would otherwise be lost. */
+/** How much longer it waits if they would otherwise be lost, or for a checkpoint to upload. */
 const CLOSE_RESCUE_MS = 9_000
 /** How long it waits for the device's storage. */
 const CLOSE_STORAGE_MS = 9_000
@@ -147,13 +148,25 @@ export class SyncedDocument {
   }
 
   get problem(): DocumentProblem | undefined {
-    const { log, device, membership, isDamaged, isDiscarded, hasDiverged } = this.#replica
-    const { problem } = log
-    if (problem === 'deleted') return problem
-    if (isDiscarded) return 'discarded'
-    if (isDamaged) return 'damaged'
-    if (device.hasFailed) return 'storage-failed'
-    return problem ?? (hasDiverged && membership.isReader ? 'read-only' : undefined)
+    const { log, device } = this.#replica
+    const storageProblem = device.hasFailed ? 'storage-failed' : undefined
+    return this.#problemOfCopy ?? storageProblem ?? log.problem ?? this.#problemOfReader
+  }
+
+  get #problemOfCopy(): DocumentProblem | undefined {
+    const { log, isDamaged, isDiscarded } = this.#replica
+    if (log.problem === 'deleted') {
+      return 'deleted'
+    }
+    if (isDiscarded) {
+      return 'discarded'
+    }
+    return isDamaged ? 'damaged' : undefined
+  }
+
+  get #problemOfReader(): DocumentProblem | undefined {
+    const { membership, hasDiverged } = this.#replica
+    return hasDiverged && membership.isReader ? 'read-only' : undefined
   }
 
   get error(): WaypostError | undefined {
@@ -257,9 +270,9 @@ export class SyncedDocument {
   }
 
   /** Why the document cannot sync. The edge can take edits even if the device's storage fails. */
-  get #syncError(): WaypostError | undefined {
+  get syncError(): WaypostError | undefined {
     const { log } = this.#replica
-    const problem = this.problem === 'storage-failed' ? log.problem : this.problem
+    const problem = this.#problemOfCopy ?? log.confirmedProblem ?? this.#problemOfReader
     if (problem === undefined) {
       return undefined
     }
@@ -276,7 +289,7 @@ export class SyncedDocument {
     work: (signal: AbortSignal) => Promise<void>,
   ): Promise<void> {
     const failed = new AbortController()
-    const check = () => this.#syncError && failed.abort(this.#syncError)
+    const check = () => this.syncError && failed.abort(this.syncError)
     const stopChecking = this.on('status', check)
     check()
 
@@ -361,7 +374,8 @@ export class SyncedDocument {
   }
 
   get #state() {
-    const status = `${this.role} ${this.synced} ${this.saved} ${this.problem} ${this.hasEnded}`
+    const problems = `${this.problem} ${this.#replica.log.confirmedProblem}`
+    const status = `${this.role} ${this.synced} ${this.saved} ${problems} ${this.hasEnded}`
     const { version } = this.#replica.membership.roster
     const members = `${version} ${this.#hasLostAccess} ${this.#userIds.size}`
     return { status, members, roster: `${version} ${this.synced}` }
@@ -377,8 +391,8 @@ export class SyncedDocument {
 
     // A client that was closed by an error, such as a sign-out, has lost its access to the edge.
     const hasClientFailed = this.#host.signal.reason?.cause !== undefined
-    if (this.#hasOnlyCopy && !hasClientFailed) {
-      await this.#flush(CLOSE_RESCUE_MS)
+    if (!hasClientFailed) {
+      await this.#finishUploads()
     }
 
     this.doc.once('update', () => {
@@ -389,6 +403,19 @@ export class SyncedDocument {
     await withDeadline(this.#replica.close(), CLOSE_STORAGE_MS, () => {})
     this.#lifetime.abort(new WaypostError('closed', 'this document is closed'))
     this.#closed()
+  }
+
+  /** Without the wait for a checkpoint, a writer who never stays long would never finish one. */
+  async #finishUploads(): Promise<void> {
+    const { checkpointWritten } = this.#replica.log
+    const deadlineMs = REAL_TIME.nowMs() + CLOSE_RESCUE_MS
+    if (checkpointWritten !== undefined) {
+      await withDeadline(checkpointWritten, CLOSE_RESCUE_MS, () => {})
+    }
+
+    if (this.#hasOnlyCopy) {
+      await this.#flush(Math.max(1, deadlineMs - REAL_TIME.nowMs()))
+    }
   }
 
   /** Tries to send what is pending, including the edits that the user makes in the meantime. */

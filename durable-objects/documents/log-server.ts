@@ -309,8 +309,12 @@ export class LogServer {
   async #append(client: LogClient, bytes: Uint8Array, unreadSeq: number): Promise<RequestResult> {
     const signatures = new EntrySignatures(this.#options.suite, client.record.id, this.log.roster)
     const parts = uploads.get(client) ?? []
-    uploads.delete(client)
     const entry = await signatures.parse(bytes)
+
+    // A client goes on appending small edits while it uploads a checkpoint.
+    if (entry.kind !== 'edit') {
+      uploads.delete(client)
+    }
     if (!isEdit(entry) && entry.kind !== 'checkpoint') {
       return this.#changeRoster(client, [entry], signatures, unreadSeq)
     }

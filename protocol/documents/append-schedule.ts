@@ -100,6 +100,11 @@ export class AppendSchedule {
     this.#pausedUntilMs = nowMs + (isRefused ? DOCUMENT_RETRY_MS : APPEND_PERIOD_MS)
   }
 
+  /** The entry that is due cannot be sent yet. */
+  postpone(nowMs: number): void {
+    this.#pausedUntilMs = nowMs + APPEND_PERIOD_MS
+  }
+
   /** A checkpoint may have freed the space for an entry that the edge has refused. */
   compacted(): void {
     this.#pausedUntilMs = 0
