@@ -2,6 +2,7 @@
 // storage, with whole clients in virtual time.
 
 import { describe, expect, it } from 'vitest'
+import type { LogPosition } from '../../protocol/documents/entry.ts'
 import { type DocumentCopy, listNames, openCopy } from '../sim/clients/document-copy.ts'
 import { HOUR, MINUTE, SECOND, startTeam, type Tab, type Team } from '../sim/clients/team.ts'
 
@@ -87,7 +88,7 @@ describe('a checkpoint that takes long to upload', () => {
 
     feed.tab.page.uplink.bytesPerSecond = bytes / uploadSeconds
     const storage = storageAtEdge(team, feed)
-    const checkpointSeq = () => storage.kv.get<{ seq: number }>('checkpoint')?.seq
+    const checkpointSeq = () => (storage.kv.get('checkpoint') as LogPosition | undefined)?.seq
     return { team, feed, checkpointSeq }
   }
 
