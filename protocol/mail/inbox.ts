@@ -264,14 +264,17 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   #arrived(arrival: Arrival, dateMs: number): void {
     const { from, via, part } = arrival
     const { number, oldest, expiresAtMs } = part.heading
+    const known = this.#streams.get(streamKey(from, part.heading.stream))
+    const isNew = number > lastNumber(known?.runs ?? [])
+
     const overdueMs = dateMs - expiresAtMs
-    if (via === 'mailbox' && overdueMs >= OVERDUE_MS.min && overdueMs <= OVERDUE_MS.max) {
+    const isOverdue = overdueMs >= OVERDUE_MS.min && overdueMs <= OVERDUE_MS.max
+    if (isNew && isOverdue && via === 'mailbox') {
       return
     }
 
     const stream = this.#touchStream(arrival, dateMs)
     stream.runs = forgetBefore(stream.runs, Math.min(oldest, lastNumber(stream.runs) + 1))
-    const isNew = number > lastNumber(stream.runs)
 
     if (arrival.isBlocked) {
       stream.runs = isNew ? withFate(stream.runs, number, 'skipped') : stream.runs
