@@ -266,7 +266,7 @@ export async function readCatalogue(
   await catalogue.mergeNotes()
   if (!documents.host.isPersistent || timeoutMs === 0)
     return catalogue.read().finally(() => replica.close())
-  return runSync(documents, access, replica, timeoutMs, (document) => catalogue.read(document))
+  return runSync(documents, access, replica, { timeoutMs }, (document) => catalogue.read(document))
 }
 
 class Catalogue {
@@ -388,7 +388,8 @@ async function syncDocument(
     problem: replica.log.confirmedProblem,
   })
 
-  const { isSaved, problem } = await runSync(documents, access, replica, SYNC_TIMEOUT_MS, inspect)
+  const limits = { timeoutMs: SYNC_TIMEOUT_MS, finishesDownload: true }
+  const { isSaved, problem } = await runSync(documents, access, replica, limits, inspect)
   if (replica.device.hasFailed) {
     return 'storage-failed'
   }
@@ -412,13 +413,14 @@ async function syncDocument(
 
 /**
  * Keeps a replica connected until it is fully synced or cannot sync. Calls `finish`, and then
- * closes the replica.
+ * closes the replica. With `finishesDownload`, the timeout is renewed while content keeps arriving,
+ * since the next attempt would have to download the checkpoint from its beginning.
  */
 async function runSync<Result>(
   documents: OpenDocuments,
   access: DocumentAccess,
   replica: Replica,
-  timeoutMs: number,
+  { timeoutMs, finishesDownload = false }: { timeoutMs: number; finishesDownload?: boolean },
   finish: (document?: SyncedDocument) => Promise<Result>,
 ): Promise<Result> {
   let document: SyncedDocument | undefined
@@ -427,7 +429,16 @@ async function runSync<Result>(
     document = opened
     const isDone = () =>
       opened.syncError !== undefined || (opened.synced && opened.saved === 'edge')
-    await opened.until('sync', isDone, { timeoutMs })
+
+    do {
+      const { progress } = replica.log
+      await opened.until('sync', isDone, { timeoutMs }).catch((error) => {
+        const isDownloading = !opened.synced && replica.log.progress > progress
+        if (!finishesDownload || !isDownloading) {
+          throw error
+        }
+      })
+    } while (!isDone())
   } catch (error) {
     // The next background sync tries again.
     documents.host.reportFailure('syncing in the background')(error)

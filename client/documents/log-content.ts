@@ -51,6 +51,7 @@ export type InTurn = <Result>(step: () => Promise<Result>) => Promise<Result>
 /** Matches requests to responses on one socket. A request rejects if the socket is lost. */
 export class LogConnection {
   isOpen = true
+  downloadedParts = 0
   readonly pages = { received: 0, read: 0, beforeStale: 0, beforeResult: 0 }
   readonly #send: (frame: Uint8Array) => void
   #response: PromiseWithResolvers<DocumentFrame> | undefined
@@ -159,6 +160,7 @@ export class LogConnection {
       // A new checkpoint has replaced the blob.
       if (RESULTS[number] !== 'ok') throw new SyncFailure()
       parts.push(payload)
+      this.downloadedParts += 1
     }
     return concat(parts)
   }

@@ -177,8 +177,9 @@ export class LogSync {
   get problem(): DocumentProblem | undefined {
     if (this.#readProblem !== undefined) return this.#readProblem
     if (this.#hasNewerSchema) return 'version-mismatch'
-    const { device, membership } = this.#options
-    const problem = membership.isWriter ? this.#writeProblem : 'read-only'
+    const { device, membership, appends, time } = this.#options
+    const writeProblem = appends.isRepairPaused(time.nowMs()) ? 'quota' : this.#writeProblem
+    const problem = membership.isWriter ? writeProblem : 'read-only'
     return device.pending.size > 0 ? problem : undefined
   }
 
@@ -193,6 +194,12 @@ export class LogSync {
   /** Why the document is not connected, if that is known. */
   get cause(): unknown {
     return this.#socket?.cause ?? this.refusal?.error
+  }
+
+  /** How many pages and parts of blobs have arrived on the current connection. */
+  get progress(): number {
+    const connection = this.#connection
+    return connection ? connection.pages.received + connection.downloadedParts : 0
   }
 
   /** Resolves when all currently queued tasks have finished. */
@@ -546,6 +553,10 @@ export class LogSync {
 
   async #appendEdits(connection: LogConnection, isUrgent: boolean): Promise<void> {
     const { device, time, appends, membership, schema } = this.#options
+    if (appends.isRepairPaused(time.nowMs())) {
+      return
+    }
+
     appends.fillEntry(time.nowMs(), { isUrgent })
     const edit = device.nextEdit(0, this.#options.difference())
     if (edit === undefined) {

@@ -54,6 +54,8 @@ const keyOf = ({ from, id }: MessageName) => `${from} ${id}`
 export class Deliveries {
   readonly #context: TabContext
   readonly #recentMessages = new BoundedMap<string, Promise<Fate>>(RECENT_MAX)
+  /** A stored message can wait for a listener while any number of others pass it. */
+  readonly #unsettled = new Map<string, Promise<Fate>>()
   readonly #recentReceipts = new BoundedMap<string, true>(RECENT_MAX)
   /** The stored messages that are waiting for a listener in this tab. */
   readonly #unheard = new Map<string, UnheardMessage>()
@@ -68,11 +70,16 @@ export class Deliveries {
   deliver(message: ReceivedMessage): void {
     const { from, id, isStored } = message
     const key = keyOf(message)
-    const handled = this.#recentMessages.get(key) ?? this.#emit(message)
+    const handled = this.#unsettled.get(key) ?? this.#recentMessages.get(key) ?? this.#emit(message)
     this.#recentMessages.set(key, handled)
 
     if (isStored) {
-      void handled.then((fate) => this.#context.toLeader({ kind: 'handled', from, id, fate }))
+      this.#unsettled.set(key, handled)
+      void handled.then((fate) => {
+        this.#unsettled.delete(key)
+        this.#recentMessages.set(key, handled)
+        this.#context.toLeader({ kind: 'handled', from, id, fate })
+      })
     }
     if (this.#unheard.has(key)) {
       this.reportUnheard([message])

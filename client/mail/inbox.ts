@@ -16,6 +16,9 @@ import type { ToLeader } from './tab-messages.ts'
 
 type AckEffect = Extract<InboxEffect, { kind: 'linkAck' | 'mailAck' }>
 
+/** How many messages that one tab has handled are kept for a late listener in another. */
+const HANDLED_KEPT_MAX = 1_000
+
 export class Inbox {
   readonly machine: InboxMachine
   readonly #context: LeaderContext
@@ -25,6 +28,7 @@ export class Inbox {
   readonly #offered = new Map<InboxMessage, string | undefined>()
   /** Of a stream's acknowledgements that wait for the same commit, only the last is sent. */
   readonly #linkAcks = new Map<string, AckEffect>()
+  readonly #lastHandled: Pick<InboxMessage, 'from' | 'id'>[] = []
   #undeleted = 0
 
   constructor(context: LeaderContext, stored: StoredInbox) {
@@ -51,6 +55,7 @@ export class Inbox {
         this.#undeleted += 1
         this.#context.state.journal.afterCommit(() => {
           this.#undeleted -= 1
+          this.#releaseOlderThan({ from, id })
         })
       }
     }
@@ -97,6 +102,14 @@ export class Inbox {
         return start(() => this.#mailAck(effect))
       case 'dropped':
         return host.dropped(effect.reason)
+    }
+  }
+
+  /** A tab that never gets a listener would otherwise keep all mail that the others handle. */
+  #releaseOlderThan(handled: Pick<InboxMessage, 'from' | 'id'>): void {
+    this.#lastHandled.push(handled)
+    for (const oldest of this.#lastHandled.splice(0, this.#lastHandled.length - HANDLED_KEPT_MAX)) {
+      this.#context.announce({ kind: 'withdrawn', ...oldest })
     }
   }
 

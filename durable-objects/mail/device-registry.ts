@@ -12,6 +12,7 @@ import {
   type DeviceRoster,
   EMPTY_ROSTER,
   removeDevice,
+  unclearedExcept,
 } from '../../protocol/mail/mailbox/device-roster.ts'
 
 const ROSTER_KEY = 'roster'
@@ -50,6 +51,11 @@ export class DeviceRegistry {
       this.#kv.put(ROSTER_KEY, admission.roster)
     }
     return admission
+  }
+
+  markCleared(id: string): void {
+    const { roster } = this
+    this.#kv.put(ROSTER_KEY, { ...roster, unclearedIds: unclearedExcept(roster, id) })
   }
 
   /** Returns the slot that the device had, or -1 if it had none. */

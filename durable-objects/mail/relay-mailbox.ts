@@ -126,6 +126,8 @@ const REPLACED_KEY = 'isReplaced'
  * not decrypt.
  */
 const UNREADABLE_KEY = 'unreadable'
+/** The storage key for the enrolment time of the last device for which the mailbox was cleared. */
+const CLEARED_FOR_KEY = 'clearedFor'
 
 export class RelayMailbox extends SocketObject<MailboxEnv> {
   protected readonly className = 'RelayMailbox'
@@ -408,6 +410,23 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     const firstPage = () => this.#machine.page(undefined, Infinity, Date.now())?.envelopes ?? []
     for (let page = firstPage(); page.length > 0; page = firstPage())
       if (!this.deleteEnvelopes(page.map(({ id }) => id))) throw this.#storeError
+  }
+
+  /** Vacates the mailbox for a device that has replaced another. Repeating that does nothing. */
+  clearFor(enrolledAtMs: number): void {
+    const { kv } = this.ctx.storage
+    if ((kv.get<number>(CLEARED_FOR_KEY) ?? 0) >= enrolledAtMs) {
+      return
+    }
+
+    this.vacate('superseded')
+    if (this.#owner.opened) {
+      kv.put(CLEARED_FOR_KEY, enrolledAtMs)
+    }
+  }
+
+  markCleared(device: string): void {
+    this.#registry.markCleared(device)
   }
 
   /** Called when another of the owner's devices takes over this mailbox. */

@@ -129,6 +129,11 @@ export class AppendSchedule {
     this.#today.repairedBytes += bytes
   }
 
+  /** Nothing may be appended meanwhile, however urgent, since an entry takes all pending content. */
+  isRepairPaused(nowMs: number): boolean {
+    return nowMs < this.#repairAtMs
+  }
+
   /** A new epoch means that somebody has lost access, so another repair may last. */
   setEpoch(epoch: number): void {
     if (epoch > this.#epoch) {

@@ -40,13 +40,16 @@ const INBOX_MESSAGES_MAX = 1_000
 const HANDLING_MAX = 64
 
 /**
- * How long messages for channels without a listener may keep a full inbox from moving. Anybody can
- * send those, so they are then refused, beginning with the sender that has the most.
+ * Anybody can send messages for channels without a listener. Once the inbox is full, they may keep
+ * only this share of it, so that other mail still flows. The sender with the most loses its oldest.
  */
-const UNHEARD_WAIT_MS = MINUTE_MS
+const UNHEARD_SHARE_MAX = 0.9
 
-/** They count as the cause if they take this much of the inbox, and as much is then freed. */
-const UNHEARD_SHARE = 1 / 2
+/**
+ * None is refused until they have taken `share` of the inbox for `waitMs`, without one being read.
+ * That gives a late listener time, and a flood cannot renew the wait.
+ */
+const UNHEARD_GRACE = { share: 0.5, waitMs: MINUTE_MS }
 
 /**
  * A mailbox rounds an envelope's expiry up to the hour, so it can still have a message that its
@@ -169,8 +172,10 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   readonly #waiting: InboxMessage[]
   readonly #handling = new Set<InboxMessage>()
   readonly #unheard = new Set<InboxMessage>()
-  /** When a message last left `#handling` or `#unheard`. */
-  #movedAtMs = 0
+  /** The unheard messages that the tabs have been asked to refuse. */
+  readonly #withdrawn = new WeakSet<InboxMessage>()
+  #graceEndsAtMs = Infinity
+  #withdrawAtMs = Infinity
   readonly #owed = new Map<InboxStream, OwedAck>()
   readonly #changed = new Set<InboxStream>()
   /** The streams whose next acknowledgement answers an envelope, for which the sender has paid. */
@@ -236,13 +241,14 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
         }
         break
       case 'handled':
+        if (input.fate === 'read' && this.#unheard.has(input.message)) {
+          this.#graceEndsAtMs = Infinity
+        }
         this.#handled(input.message, input.fate)
-        this.#movedAtMs = nowMs
         break
       case 'unheard':
         if (this.#handling.delete(input.message)) {
           this.#unheard.add(input.message)
-          this.#movedAtMs = nowMs
         }
         break
       case 'ackSettled':
@@ -385,25 +391,23 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     }
   }
 
-  get #withdrawAtMs(): number {
-    const areInTheWay = inboxShare([...this.#unheard]) >= UNHEARD_SHARE && !this.hasRoom
-    return areInTheWay ? this.#movedAtMs + UNHEARD_WAIT_MS : Infinity
-  }
-
   #withdrawUnheard(nowMs: number): void {
-    if (nowMs < this.#withdrawAtMs) {
+    const isPiledUp = inboxShare([...this.#unheard]) >= UNHEARD_GRACE.share
+    this.#graceEndsAtMs = isPiledUp
+      ? Math.min(this.#graceEndsAtMs, nowMs + UNHEARD_GRACE.waitMs)
+      : Infinity
+
+    const isInGrace = nowMs < this.#graceEndsAtMs
+    this.#withdrawAtMs = isInGrace ? this.#graceEndsAtMs : Infinity
+    if (isInGrace || this.hasRoom) {
       return
     }
-    this.#movedAtMs = nowMs
 
-    const withdrawn: InboxMessage[] = []
-    for (const messages of groupBySender(this.#unheard, inboxShare)) {
-      if (inboxShare(withdrawn) < UNHEARD_SHARE) {
-        withdrawn.push(...messages)
-      }
-    }
-
-    for (const message of withdrawn) {
+    const kept = new Set([...this.#unheard].filter((message) => !this.#withdrawn.has(message)))
+    while (inboxShare([...kept]) > UNHEARD_SHARE_MAX) {
+      const message = groupBySender(kept, inboxShare)[0]?.[0] as InboxMessage
+      kept.delete(message)
+      this.#withdrawn.add(message)
       this.#effects.push({ kind: 'withdraw', message })
     }
   }

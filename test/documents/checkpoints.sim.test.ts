@@ -183,9 +183,12 @@ describe('a false checkpoint', () => {
     const totalBefore = edge.server.log.head.total
     for (let round = 0; round < 10; round++) {
       await forge(EMPTY_STATE)
-      await document.pass(2 * REMOVAL_PAUSE_MS)
+      await document.pass(REMOVAL_PAUSE_MS)
+      void replica(ada).log.sync(new AbortController().signal)
+      await document.pass(REMOVAL_PAUSE_MS)
     }
     expect(edge.server.log.head.total - totalBefore).toBeLessThan(5 * MIB)
+    expect(replica(ada).log.problem).toBe('quota')
 
     await remove(mallory)
     await document.settle([ada])

@@ -124,6 +124,25 @@ describe('a checkpoint that takes long to upload', () => {
 })
 
 describe('unsent edits', () => {
+  it('are sent although the checkpoint takes minutes to download', async () => {
+    const team = await startTeam(FREQUENT_CHECKPOINTS)
+    const bob = await team.device('bob').open()
+    const copy = await openFeed(bob)
+    await sync(copy)
+    bob.device.goOffline()
+    await copy.append('later', 'device')
+    await copy.close()
+
+    const feed = await openFeed(await team.device('ada').open())
+    await feed.append('x'.repeat(2_000_000))
+    await team.advance(MINUTE)
+    bob.page.downlink.bytesPerSecond = 20_000
+    bob.device.goOnline()
+    await team.advance(10 * MINUTE)
+
+    expect(feed.text.includes('later')).toBe(true)
+  })
+
   it('are sent once a demoted writer may write again', async () => {
     const team = await startTeam()
     const bob = await team.device('bob').open()

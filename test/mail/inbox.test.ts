@@ -1,6 +1,7 @@
 // Tests the inbox machine's priorities, and its limits against hostile senders.
 
 import { expect, it } from 'vitest'
+import { MINUTE_MS } from '../../protocol/core/base/units.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { findFate, RUNS_MAX, type Run, withFate } from '../../protocol/mail/acknowledgement.ts'
 import type { Heading } from '../../protocol/mail/envelope-content.ts'
@@ -147,4 +148,28 @@ it('mails few acknowledgements for what came over a link, but answers every enve
 
   expect(sendOften('relay')).toBeLessThan(10)
   expect(sendOften('mailbox')).toBe(100)
+})
+
+it('refuses only the excess of unheard mail, from the sender with the most', () => {
+  const inbox = openInbox()
+  const withdrawn: PeerId[] = []
+
+  function dispatch(input: InboxInput, nowMs: number): void {
+    for (const effect of inbox.receive(input, nowMs)) {
+      if (effect.kind === 'deliver') {
+        dispatch({ kind: 'unheard', message: effect.message }, nowMs)
+      } else if (effect.kind === 'withdraw') {
+        withdrawn.push(effect.message.from)
+      }
+    }
+  }
+
+  const mail = (from: PeerId, length: number) =>
+    Array.from({ length }, (_, index) => arrival(from, { number: index + 1 }))
+  dispatch({ kind: 'arrived', arrivals: [...mail(ADA, 300), ...mail(MALLORY, 700)] }, 0)
+  expect(withdrawn).toEqual([])
+
+  dispatch({ kind: 'wake' }, MINUTE_MS)
+  dispatch({ kind: 'wake' }, 2 * MINUTE_MS)
+  expect(withdrawn).toEqual(Array(100).fill(MALLORY))
 })

@@ -1,7 +1,7 @@
 // Tests that every mail gets an outcome, with whole clients in virtual time: through absences, lost
 // storage, reloads and outages.
 
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import type { MailOptions, WaypostError } from '../../client/index.ts'
 import { MAIL_SKIPPED_MAX } from '../../protocol/mail/limits.ts'
 import { FakeResponse } from '../sim/clients/http.ts'
@@ -296,6 +296,35 @@ it('asks again for the acknowledgements that were deleted when its device was re
   expect([bob.received, ada.outcomes.get('news')]).toEqual([['news'], READ])
 })
 
+it("clears a replaced device's mailbox at the next attempt if the first has failed", async () => {
+  const { team, ada, bob } = await start()
+  await ada.tab.close()
+  await bob.send(['news'], { to: { userId: 'ada' } })
+  await bob.tab.close()
+
+  const mailbox = team.sdk.objects.MAILBOXES?.prototype
+  const vacate = vi.spyOn(mailbox, 'vacate').mockImplementationOnce(() => {
+    throw new Error('the object was reset')
+  })
+  await replaceFirstDevice(team, 'ada')
+
+  expect(vacate.mock.results.map(({ type }) => type)).toEqual(['throw', 'return'])
+})
+
+it('keeps a bounded amount of handled mail in a tab without a listener', async () => {
+  const { team, ada, bob } = await start({ BUDGET_SCALE: '20' })
+  const idle = await bob.device.open()
+  await ada.send(numbers(1_050), { timeoutMs: 4 * MINUTE })
+  await team.until(() => bob.received.length === 1_050)
+  await team.advance(SECOND)
+
+  const late: unknown[] = []
+  await idle.run((waypost) => waypost.channel('mail').on('message', (each) => void late.push(each)))
+  await team.advance(SECOND)
+
+  expect(late).toEqual(numbers(1_050).slice(50))
+})
+
 it('acknowledges to a replaced device that has come back in another slot', async () => {
   const { team, ada } = await start()
   await ada.tab.close()
@@ -455,7 +484,7 @@ it('gives an outcome to each message of a backlog that overflows the mailbox', {
   expect(ada.device.disk.bytes).toBeLessThan(bytesBefore + 4_096)
 })
 
-it('lets mail pass a flood for a channel without a listener, and fails the flood', async () => {
+it('lets mail pass a flood for a channel without a listener, and fails its excess', async () => {
   const { team, ada, bob } = await start()
   const mallory = await team.device('mallory').open()
   const receipts: string[] = []
@@ -483,7 +512,12 @@ it('lets mail pass a flood for a channel without a listener, and fails the flood
   await ada.send([2])
   await team.advance(2 * MINUTE)
   expect(bob.received).toEqual([1, 2])
-  expect(receipts.filter((state) => state === 'failed')).toHaveLength(1_000)
+  expect(receipts.filter((state) => state === 'failed')).toHaveLength(100)
+
+  await flood(300)
+  await ada.send([3])
+  await team.advance(10 * SECOND)
+  expect(bob.received).toEqual([1, 2, 3])
 })
 
 it('refuses nothing from a full inbox while the application listens for no mail', async () => {

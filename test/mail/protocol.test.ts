@@ -400,3 +400,17 @@ it('does not let a removed device confirm a message that its mailbox has refused
   expect(conversation.receipts.get('99')).toEqual(['delivered', 'read'])
   expect(conversation.receipts.get('after')).toEqual([])
 })
+
+it("confirms a message whose put was in flight when another device's removal was seen", () => {
+  const conversation = new Conversation()
+  conversation.send('first')
+  conversation.advance(MINUTE_MS)
+  const { stream } = conversation.batches[0]!
+
+  conversation.send('second')
+  const listing = { devices: [PHONE], version: '2', hadDevices: true }
+  conversation.toSender({ kind: 'listed', stream, listing })
+  conversation.advance(HOUR_MS)
+
+  expect(conversation.receipts.get('second')).toEqual(['delivered', 'read'])
+})

@@ -58,6 +58,8 @@ export interface MailboxStub extends LeaseStub {
   removeDevice(removal: DeviceRemoval): Promise<number>
   announce(frame: Uint8Array): Promise<void>
   vacate(reason: 'device-removed' | 'identity-replaced' | 'superseded'): Promise<void>
+  clearFor(enrolledAtMs: number): Promise<void>
+  markCleared(device: string): Promise<void>
   deletePrekeys(): Promise<void>
   subscribe(subscription: Subscription | null): Promise<void>
 }

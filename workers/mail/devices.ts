@@ -9,7 +9,11 @@ import {
   removableDevices,
   replacementsFor,
 } from '../../protocol/mail/mailbox/device-roster.ts'
-import { deviceName, mailboxObjectName } from '../../protocol/mail/mailbox/devices.ts'
+import {
+  deviceName,
+  type ListedDevice,
+  mailboxObjectName,
+} from '../../protocol/mail/mailbox/devices.ts'
 import { payerOf } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
@@ -43,9 +47,13 @@ async function addDevice(c: EdgeContext, owner: PeerId, id: string): Promise<Adm
     await mailbox(c, owner, admission.slot).deletePrekeys()
   }
 
-  if (admission.kind === 'replaced') {
-    await mailbox(c, owner, admission.slot).vacate('superseded')
+  if (admission.kind !== 'refused' && admission.roster.unclearedIds?.includes(id)) {
+    const { enrolledAtMs } = admission.roster.devices[admission.slot] as ListedDevice
+    await mailbox(c, owner, admission.slot).clearFor(enrolledAtMs)
+    await mailbox(c, owner).markCleared(id)
+  }
 
+  if (admission.kind === 'replaced') {
     const frame = encodeAnnouncement(admission.replacement)
     const slots = [...admission.roster.devices.keys()]
     await Promise.all(slots.map((slot) => mailbox(c, owner, slot).announce(frame)))

@@ -46,6 +46,11 @@ export interface DeviceRoster {
    * out.
    */
   readonly removedAtMs?: number
+  /**
+   * The devices whose mailbox may still hold what was stored for the device that they replaced.
+   * Another object has to delete that, which is repeated until it has succeeded.
+   */
+  readonly unclearedIds?: readonly string[]
 }
 
 export const EMPTY_ROSTER: DeviceRoster = { devices: [], replacements: [], tokensFromMs: 0 }
@@ -126,8 +131,16 @@ export function admitDevice(
   const slot = devices.indexOf(replaced)
   const atMs = Math.max(nowMs, (replacements.at(-1)?.atMs ?? 0) + 1)
   const replacement = { atMs, device: replaced, by: { id, name } }
-  const next = { ...roster, replacements: [...replacements, replacement].slice(-REPLACEMENTS_MAX) }
+  const next = {
+    ...roster,
+    replacements: [...replacements, replacement].slice(-REPLACEMENTS_MAX),
+    unclearedIds: [...unclearedExcept(roster, replaced.id), id],
+  }
   return { kind: 'replaced', slot, replacement, roster: withDevice(next, slot, newcomer) }
+}
+
+export function unclearedExcept({ unclearedIds = [] }: DeviceRoster, id: string): string[] {
+  return unclearedIds.filter((each) => each !== id)
 }
 
 function expectedUntilMs({ seenAtMs, isRegular }: ListedDevice): number {
@@ -160,6 +173,7 @@ export function removeDevice(
     replacements: roster.replacements.map((each) => ({ ...each, device: mark(each.device) })),
     tokensFromMs: Math.max(roster.tokensFromMs, issuedAtMs),
     removedAtMs: isSelf ? (roster.removedAtMs ?? 0) : nowMs,
+    unclearedIds: unclearedExcept(roster, id),
   }
 }
 

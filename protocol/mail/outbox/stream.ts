@@ -359,9 +359,15 @@ export class OutboxStream {
    */
   #retireKeys(): void {
     for (const key of this.record.keys.filter(({ isRetired }) => !isRetired)) {
-      const acknowledged = this.#devices.get(key.device)?.cursor.acknowledged ?? 0
+      const device = this.#devices.get(key.device)
+      const acknowledged = device?.cursor.acknowledged ?? 0
       key.through = Math.min(key.through, Math.max(this.record.listedThrough, acknowledged))
       key.isRetired = true
+
+      // If such a message did leave, the device needs it again with a key that can confirm it.
+      if (device && Math.max(device.cursor.stored, device.put?.through ?? 0) > key.through) {
+        device.rewind()
+      }
     }
   }
 
