@@ -136,11 +136,13 @@ describe('unsent edits', () => {
     const feed = await openFeed(await team.device('ada').open())
     await feed.append('x'.repeat(2_000_000))
     await team.advance(MINUTE)
+    await feed.tab.close()
+
     bob.page.downlink.bytesPerSecond = 20_000
     bob.device.goOnline()
     await team.advance(10 * MINUTE)
 
-    expect(feed.text.includes('later')).toBe(true)
+    expect((await readFeed(team)).includes('later')).toBe(true)
   })
 
   it('are sent once a demoted writer may write again', async () => {

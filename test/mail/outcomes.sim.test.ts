@@ -10,12 +10,14 @@ import {
   type Device,
   HOUR,
   MINUTE,
+  type Sdk,
   SECOND,
   startTeam,
   type Tab,
   type TabOptions,
   type Team,
 } from '../sim/clients/team.ts'
+import type { EdgeCode } from '../sim/clients/workerd.ts'
 
 const READ = ['delivered', 'read']
 
@@ -302,7 +304,8 @@ it("clears a replaced device's mailbox at the next attempt if the first has fail
   await bob.send(['news'], { to: { userId: 'ada' } })
   await bob.tab.close()
 
-  const mailbox = team.sdk.objects.MAILBOXES?.prototype
+  const { objects } = team.sdk as Sdk & EdgeCode
+  const mailbox: { vacate(): void } = objects.MAILBOXES?.prototype
   const vacate = vi.spyOn(mailbox, 'vacate').mockImplementationOnce(() => {
     throw new Error('the object was reset')
   })

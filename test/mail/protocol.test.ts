@@ -407,6 +407,7 @@ it("confirms a message whose put was in flight when another device's removal was
   conversation.advance(MINUTE_MS)
   const { stream } = conversation.batches[0]!
 
+  conversation.receivers.delete(LAPTOP)
   conversation.send('second')
   const listing = { devices: [PHONE], version: '2', hadDevices: true }
   conversation.toSender({ kind: 'listed', stream, listing })
