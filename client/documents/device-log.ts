@@ -10,6 +10,7 @@
 
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import type { WaitingEdit } from '../../protocol/documents/append-schedule.ts'
@@ -89,11 +90,13 @@ export class DeviceLog {
   readonly pending = new Map<string, PendingUpdate>()
   hasFailed = false
   onCommit = () => {}
+  /** Called when a checkpoint lacks content of the log, which has become pending again. */
+  onOmission: (bytes: number) => void = () => {}
   readonly #options: DeviceLogOptions
   readonly #changes = new Map<string, Uint8Array | undefined>()
   readonly #commitSoon = oncePerMicrotask(() => void this.commit())
   #coverage: Coverage | undefined
-  #commits = Promise.resolve()
+  readonly #commits = new SerialQueue()
   #added = 0
   #isFrozen = false
 
@@ -164,6 +167,11 @@ export class DeviceLog {
     this.#change(FOLDERS.confirmed + this.#options.name, hash.slice())
   }
 
+  /** Records that the edge has answered, so that the background sync can skip the document. */
+  saveCheckedDate(dateMs: number): void {
+    this.#change(FOLDERS.checked + this.#options.name, encodeCbor([dateMs], 'date'))
+  }
+
   /** Records an update as pending, unless the log already contains it. */
   addPending(update: Uint8Array, dueAtMs: number, sharedAtMs = 0): void {
     const coverage = Coverage.of(update)
@@ -212,8 +220,13 @@ export class DeviceLog {
     const old = this.rows
     this.rows = [...(checkpoint ? [checkpoint] : []), ...old.filter(isRetained)]
     this.#coverage = undefined
+
+    const bytesBefore = this.#pendingBytes
     this.#release(old.filter((row) => !isRetained(row)))
+    const omittedBytes = this.#pendingBytes - bytesBefore
+
     if (checkpoint) this.#save(checkpoint)
+    if (checkpoint && omittedBytes > 0) this.onOmission(omittedBytes)
     this.extend([])
   }
 
@@ -250,13 +263,15 @@ export class DeviceLog {
    * commit.
    */
   commit(): Promise<void> {
-    this.#commits = this.#commits.then(async () => {
+    return this.#commits.run(async () => {
       if (this.isStored) return
       const changes = new Map(this.#changes)
       const { storage, freeStorage } = this.#options
       try {
         await storage.commit(changes).catch(async (error) => {
-          if (!(await freeStorage())) throw error
+          if (!mayBeFull(error) || !(await freeStorage())) {
+            throw error
+          }
           await storage.commit(changes)
         })
         for (const [key, value] of changes)
@@ -267,7 +282,10 @@ export class DeviceLog {
       }
       this.onCommit()
     })
-    return this.#commits
+  }
+
+  get #pendingBytes(): number {
+    return [...this.pending.values()].reduce((sum, { update }) => sum + update.length, 0)
   }
 
   #change(key: string, value: Uint8Array | undefined): void {
@@ -326,6 +344,11 @@ export class DeviceLog {
     const isOwn = parts.some((part) => part.isOwn)
     this.#addPending({ update, coverage, dueAtMs: 0, sharedAtMs, isOwn })
   }
+}
+
+/** Browsers say when the disk is full. Their other errors must not cost the user offline copies. */
+function mayBeFull({ cause }: Error): boolean {
+  return !(cause instanceof DOMException) || cause.name === 'QuotaExceededError'
 }
 
 function containsAll(update: Uint8Array, batch: readonly PendingUpdate[]): boolean {

@@ -574,6 +574,9 @@ class NamedChannel<From> {
   receive(message: ReceivedContent<From>): void {
     const waiting = { message, schema: null }
     this.#waiting.add(waiting)
+    if (!this.listeners.has('message')) {
+      message.handling.unheard?.(() => this.#reject(waiting, 'overloaded'))
+    }
     // A transport that stores messages limits only their compressed size, so they stay compressed
     // until a listener can take them.
     if (message.handling.isStored && message.isCompressed) this.#deliverMessages()
