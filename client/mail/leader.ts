@@ -78,6 +78,7 @@ export class Leader {
       ended: (error) => account.closeIfFatal(error),
       deviceReplaced: (replacement) => announce({ kind: 'deviceReplaced', replacement }),
       opened: () => this.retryNow(),
+      emptied: () => this.outbox.dispatch({ kind: 'mailboxEmptied' }),
       received: (envelopes) => this.#reader.read(envelopes),
     })
 
@@ -131,6 +132,8 @@ export class Leader {
       case 'handled':
         this.inbox.handled(message)
         return this.#reader.resume()
+      case 'unheard':
+        return this.inbox.unheard(message)
       case 'joined':
         return this.inbox.replay()
       case 'listening':

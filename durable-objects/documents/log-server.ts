@@ -309,8 +309,12 @@ export class LogServer {
   async #append(client: LogClient, bytes: Uint8Array, unreadSeq: number): Promise<RequestResult> {
     const signatures = new EntrySignatures(this.#options.suite, client.record.id, this.log.roster)
     const parts = uploads.get(client) ?? []
-    uploads.delete(client)
     const entry = await signatures.parse(bytes)
+
+    // A client goes on appending small edits while it uploads a checkpoint.
+    if (entry.kind !== 'edit') {
+      uploads.delete(client)
+    }
     if (!isEdit(entry) && entry.kind !== 'checkpoint') {
       return this.#changeRoster(client, [entry], signatures, unreadSeq)
     }
@@ -331,7 +335,10 @@ export class LogServer {
     if (entry.kind === 'checkpoint') {
       return this.#compact(client, entry, parts)
     }
-    if (log.bytes + storedBytes([entry]) > bytesMax) {
+    // A checkpoint can only be replaced once an entry follows it. If it counted against that entry,
+    // a writer could fill the document for good with a single false checkpoint.
+    const usedBytes = log.size.tailEntries === 0 ? log.rosterBytes : log.bytes
+    if (usedBytes + storedBytes([entry]) > bytesMax) {
       this.#requestCheckpoint(client)
       return 'over-quota'
     }
