@@ -38,6 +38,13 @@ const SMALL = /\/tokens\.ts$/
  * the first room is being joined.
  */
 const DIRECT = /\/(direct-connections|later-keys|diagnosis)\.ts$/
+/** The room key, which also loads while the first room is being joined. */
+const ROOM_KEY = /\/room\/key-session\.ts$/
+/**
+ * The parts of noble that both the room key's SHA-256 and the fallback cryptography need. Without a
+ * chunk of their own, every page would download the whole fallback.
+ */
+const HASH_HELPERS = /\/@noble\/hashes\/(utils|_u64)\.js$/
 /**
  * Code that only some applications use, in chunks of its own. This does not apply to the bundle
  * that an edge serves, whose pages could not download these chunks during an outage of that edge.
@@ -50,7 +57,7 @@ const OPTIONAL = {
 }
 /**
  * The rest of the core, which a page can come to need without any call from the application:
- * failover, large rooms and the host of features. It loads five seconds after the first join,
+ * failover and the host of features. It loads five seconds after the first join,
  * because the site may later be down, or may have replaced its files with a new release.
  */
 const LATER =
@@ -143,8 +150,10 @@ export async function bundleClient({
         { name, test: (id) => core.has(id) && (isPage || id !== CORE) },
         ...(isPage ? [] : [{ name: 'access', test: pathMatcher(TOKEN_RULES) }]),
         { name: 'small', test: pathMatcher(SMALL) },
+        { name: 'hash-helpers', test: pathMatcher(HASH_HELPERS) },
         { name: 'cryptography', test: pathMatcher(CRYPTOGRAPHY) },
         { name: 'direct', test: pathMatcher(DIRECT) },
+        { name: 'room-key', test: pathMatcher(ROOM_KEY) },
         { name: 'later', test: (id) => isLater(id) && (isPage || !isOptional(id)) },
         ...Object.entries(OPTIONAL).map(([name, pattern]) => ({
           name,
