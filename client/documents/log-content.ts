@@ -48,15 +48,24 @@ export class SyncFailure extends Error {
 /** Runs one step of a longer exchange, once the connection is free for it. */
 export type InTurn = <Result>(step: () => Promise<Result>) => Promise<Result>
 
+/** The requests whose response can be as large as a part of a blob. */
+const DOWNLOADS: readonly DocumentFrame['kind'][] = [
+  'download',
+  'downloadCheckpoint',
+  'readVersion',
+]
+
+type Send = (frame: Uint8Array, responseBytes?: number) => void
+
 /** Matches requests to responses on one socket. A request rejects if the socket is lost. */
 export class LogConnection {
   isOpen = true
   downloadedParts = 0
   readonly pages = { received: 0, read: 0, beforeStale: 0, beforeResult: 0 }
-  readonly #send: (frame: Uint8Array) => void
+  readonly #send: Send
   #response: PromiseWithResolvers<DocumentFrame> | undefined
 
-  constructor(send: (frame: Uint8Array) => void) {
+  constructor(send: Send) {
     this.#send = send
   }
 
@@ -83,6 +92,12 @@ export class LogConnection {
 
   send(frame: Uint8Array): void {
     if (this.isOpen) this.#send(frame)
+  }
+
+  requestPage(readFrame: Uint8Array): void {
+    if (this.isOpen) {
+      this.#send(readFrame, CHUNK_BYTES)
+    }
   }
 
   receiveResult(frame: DocumentFrame): void {
@@ -172,7 +187,7 @@ export class LogConnection {
   ): Promise<DocumentFrame> {
     this.check()
     this.#response = Promise.withResolvers()
-    this.#send(documentFrame(kind, number, payload))
+    this.#send(documentFrame(kind, number, payload), DOWNLOADS.includes(kind) ? CHUNK_BYTES : 0)
     return this.#response.promise
   }
 }

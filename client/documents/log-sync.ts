@@ -60,7 +60,7 @@ export interface SocketListener {
 export interface LogSocket {
   /** Why the socket is not connected, if known. */
   readonly cause?: unknown
-  send(frame: Uint8Array): void
+  send(frame: Uint8Array, responseBytes?: number): void
   close(): void
 }
 
@@ -229,7 +229,9 @@ export class LogSync {
     this.#socket = this.#options.connect({
       connecting: () => {
         this.#denials = []
-        this.#connection = new LogConnection((frame) => this.#socket?.send(frame))
+        this.#connection = new LogConnection((frame, responseBytes) =>
+          this.#socket?.send(frame, responseBytes),
+        )
         return this.readFrame
       },
       received: (frame) => this.#receive(frame),
@@ -400,7 +402,7 @@ export class LogSync {
     connection.pages.read++
     if (!page.isLast) this.#isCurrent = false
     if (!(await membership.add(page.roster))) throw this.#rosterFailure('unverified')
-    if (page.version > roster.version) return connection.send(this.readFrame)
+    if (page.version > roster.version) return connection.requestPage(this.readFrame)
     if (!equalBytes(roster.hashAt(page.version), page.rosterHash))
       throw this.#rosterFailure('unverified')
     membership.confirm(page.version)
@@ -429,7 +431,7 @@ export class LogSync {
     this.#readProblem = this.refusal = undefined
     this.#reviewPendingEdits(page)
     this.#options.apply(updates)
-    if (!page.isLast) return connection.send(this.readFrame)
+    if (!page.isLast) return connection.requestPage(this.readFrame)
     if (page.version < roster.version) return this.#uploadRoster(connection, page.version)
     if (page.completeVersion < roster.completeVersion) {
       await connection.append(roster.entries[page.completeVersion] as LogEntry)

@@ -124,7 +124,7 @@ describe('a checkpoint that takes long to upload', () => {
 })
 
 describe('unsent edits', () => {
-  it('are sent although the checkpoint takes over a minute to download', async () => {
+  it('are sent although the checkpoint takes minutes to download, and each part longer than a ping may', async () => {
     const team = await startTeam(FREQUENT_CHECKPOINTS)
     const bob = await team.device('bob').open()
     const copy = await openFeed(bob)
@@ -134,11 +134,11 @@ describe('unsent edits', () => {
     await copy.close()
 
     const feed = await openFeed(await team.device('ada').open())
-    await feed.append('x'.repeat(4_000_000))
+    await feed.append('x'.repeat(2_000_000))
     await team.advance(MINUTE)
     await feed.tab.close()
 
-    bob.page.downlink.bytesPerSecond = 50_000
+    bob.page.downlink.bytesPerSecond = 20_000
     bob.device.goOnline()
     await team.advance(10 * MINUTE)
 

@@ -67,11 +67,10 @@ type Input =
   | { readonly kind: 'sent'; readonly bytes: number }
 
 /**
- * The slowest upload rate that we allow for (64 kbit/s). After each message, a ping checks that the
- * socket is alive. That ping would queue behind a large message, so we delay it by the message's
- * upload time at this rate.
+ * The slowest connection that we allow for (64 kbit/s). A ping or its answer would queue behind a
+ * large message, so we add the message's transfer time at this rate to their deadlines.
  */
-const SLOW_UPLOAD_BYTES_PER_MS = 8
+const SLOW_BYTES_PER_MS = 8
 
 export class FeatureSocket {
   readonly #options: FeatureSocketOptions
@@ -206,13 +205,14 @@ export class FeatureSocket {
 
   /**
    * Sends a message, or drops it if the edge has not accepted the socket. If the edge stays silent
-   * after a message, an early ping checks whether the socket is dead.
+   * after a message, an early ping checks whether the socket is dead. Pass `responseBytes` if the
+   * response can be large.
    */
-  send(message: Uint8Array): void {
+  send(message: Uint8Array, responseBytes = 0): void {
     const { socket } = this.#connection
     if (socket === undefined) return
     this.#socket.perform({ kind: 'sendMessage', socket, message })
-    this.#runner.dispatch({ kind: 'sent', bytes: message.length })
+    this.#runner.dispatch({ kind: 'sent', bytes: message.length + responseBytes })
   }
 
   close(): void {
@@ -228,7 +228,7 @@ export class FeatureSocket {
     if (input.kind === 'reconnect') return this.isAccepted ? connection.renew(atMs) : undefined
     if (input.kind === 'sent')
       return this.isAccepted
-        ? connection.sent(atMs + Math.floor(input.bytes / SLOW_UPLOAD_BYTES_PER_MS))
+        ? connection.sent(atMs + Math.floor(input.bytes / SLOW_BYTES_PER_MS))
         : undefined
     if (
       input.kind === 'socketText' &&

@@ -201,6 +201,7 @@ export class ReconnectingSocket {
   #joinedAtMs = 0
   #pingAtMs = 0
   #earlyPingAtMs = NEVER
+  #busyUntilMs = 0
   #pongByMs = NEVER
   /**
    * The latest pong deadline that resulted from an extension. Such a deadline is not extended
@@ -290,9 +291,13 @@ export class ReconnectingSocket {
     return this.#isCurrent(socket)
   }
 
-  /** Records that the owner has sent a message. */
-  sent(nowMs: number): void {
-    this.#earlyPingAtMs = Math.min(this.#earlyPingAtMs, nowMs + UNANSWERED_MS)
+  /**
+   * Records that the owner has sent a message. A large message or response occupies a slow
+   * connection until `doneAtMs`, and a pong cannot overtake it.
+   */
+  sent(doneAtMs: number): void {
+    this.#busyUntilMs = Math.max(this.#busyUntilMs, doneAtMs)
+    this.#earlyPingAtMs = Math.min(this.#earlyPingAtMs, doneAtMs + UNANSWERED_MS)
   }
 
   /**
@@ -310,7 +315,7 @@ export class ReconnectingSocket {
   pinged(nowMs: number): void {
     this.#pingAtMs = nowMs + this.#keepAliveMs
     this.#earlyPingAtMs = NEVER
-    this.#pongByMs = Math.min(this.#pongByMs, nowMs + PONG_TIMEOUT_MS)
+    this.#pongByMs = Math.min(this.#pongByMs, Math.max(nowMs, this.#busyUntilMs) + PONG_TIMEOUT_MS)
   }
 
   /**
