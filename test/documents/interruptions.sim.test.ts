@@ -124,7 +124,7 @@ describe('a checkpoint that takes long to upload', () => {
 })
 
 describe('unsent edits', () => {
-  it('are sent although the checkpoint takes minutes to download', async () => {
+  it('are sent although the checkpoint takes minutes to download, and each part longer than a ping may', async () => {
     const team = await startTeam(FREQUENT_CHECKPOINTS)
     const bob = await team.device('bob').open()
     const copy = await openFeed(bob)
