@@ -1,7 +1,7 @@
 // Implements room passwords. The filter sits between a room's connection and its listener, and
 // hides every member whose credentials lack a proof of our password. A hidden member gets neither a
 // link through this room nor its key. protocol/core/room/password/machine.ts decides whether we
-// enter the room ourselves.
+// enter the room ourselves, and when a member's link may be used.
 
 import { concat, nameOf } from '../../../protocol/core/base/bytes.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
@@ -10,13 +10,18 @@ import { equalMacs } from '../../../protocol/core/crypto/equal-macs.ts'
 import { roomPasswordKey } from '../../../protocol/core/crypto/room-password.ts'
 import type { LogEntry, Resumption } from '../../../protocol/core/room/client/log-reader.ts'
 import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
-import { hasPasswordProof, passwordProofOf } from '../../../protocol/core/room/key/credentials.ts'
-import { passwordProof } from '../../../protocol/core/room/key/crypto/schedule.ts'
+import {
+  hasPasswordProof,
+  type Presenter,
+  passwordProofOf,
+} from '../../../protocol/core/room/key/credentials.ts'
+import { linkProof, passwordProof } from '../../../protocol/core/room/key/crypto/schedule.ts'
 import {
   PASSWORD_SIGNAL,
   type PasswordEffect,
   type PasswordInput,
   PasswordMachine,
+  type PasswordSignal,
 } from '../../../protocol/core/room/password/machine.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import { subtleFor } from '../base/platform.ts'
@@ -61,9 +66,10 @@ class PasswordFilter implements RoomListener {
   readonly #owner: RoomKeysOwner
   readonly #key: Uint8Array
   readonly #listener: RoomListener
-  readonly #runner = new MachineRunner<PasswordInput, PasswordEffect>(
-    new PasswordMachine(),
-    (effect) => this.#perform(effect),
+  readonly #self: Presenter
+  readonly #machine = new PasswordMachine()
+  readonly #runner = new MachineRunner<PasswordInput, PasswordEffect>(this.#machine, (effect) =>
+    this.#perform(effect),
   )
 
   constructor(room: ProtectedRoom, owner: RoomKeysOwner, key: Uint8Array) {
@@ -71,6 +77,9 @@ class PasswordFilter implements RoomListener {
     this.#owner = owner
     this.#key = key
     this.#listener = room.connection.listener
+
+    const { bytes: peer, session } = owner.parts.identity
+    this.#self = { peer, session, credentials: room.membership.credentials }
   }
 
   get delayError(): WaypostError | undefined {
@@ -79,6 +88,14 @@ class PasswordFilter implements RoomListener {
       return undefined
     }
     return new WaypostError('timeout', `the members of '${name}' did not confirm the password`)
+  }
+
+  permitsLink(member: string): boolean {
+    const isPermitted = this.#machine.permitsLink(member)
+    if (!isPermitted) {
+      this.#runner.dispatch({ kind: 'linkWanted', member })
+    }
+    return isPermitted
   }
 
   resumed(resumption: Resumption): void {
@@ -97,6 +114,11 @@ class PasswordFilter implements RoomListener {
     const { roster, self } = this.#room.connection.machine
     for (const member of roster.members()) {
       this.#update(member)
+
+      // A link from another room is held up until we have the proof, so we ask for it at once.
+      if (this.#owner.links.to(member)?.isReachable) {
+        this.permitsLink(member.connectionId)
+      }
     }
     this.#runner.dispatch({ kind: 'connected', joinPosition: self?.joinPosition ?? 0 })
   }
@@ -109,13 +131,20 @@ class PasswordFilter implements RoomListener {
   arrived(member: KnownMember, hello?: Uint8Array): void {
     if (this.#isProven(member)) {
       this.proven.add(member)
+    }
+
+    this.#update(member)
+    if (this.proven.has(member)) {
       this.#listener.arrived(member, hello)
     }
-    this.#update(member)
   }
 
   departed(member: KnownMember, departure: Departure): void {
     if (this.proven.delete(member)) {
+      // Otherwise what we have queued for it would be sent as soon as another room has the link.
+      if (!this.#machine.permitsLink(member.connectionId)) {
+        this.#owner.links.to(member)?.abandon()
+      }
       this.#listener.departed(member, departure)
     }
     this.#runner.dispatch({ kind: 'departed', member: member.connectionId })
@@ -146,15 +175,23 @@ class PasswordFilter implements RoomListener {
   }
 
   received(as: 'relay' | 'signal' | 'broadcast', from: KnownMember, payload: Uint8Array): void {
-    const signal = as === 'signal' ? nameOf(PASSWORD_SIGNAL, payload[0] ?? 0) : undefined
-
     if (!this.proven.has(from)) {
-      this.dropped('not-a-member')
-    } else if (signal === undefined) {
-      this.#listener.received(as, from, payload)
-    } else {
-      this.#runner.dispatch({ kind: 'signal', from: from.connectionId, signal })
+      return this.dropped('not-a-member')
     }
+
+    const signal = as === 'signal' ? nameOf(PASSWORD_SIGNAL, payload[0] ?? 0) : undefined
+    if (signal === undefined) {
+      // Our proof then precedes our answer to the member's handshake.
+      if (as === 'relay') {
+        this.permitsLink(from.connectionId)
+      }
+      return this.#listener.received(as, from, payload)
+    }
+
+    if (!equalMacs(payload, this.#encode(signal, from, this.#self))) {
+      return this.dropped('mac')
+    }
+    this.#runner.dispatch({ kind: 'signal', from: from.connectionId, signal })
   }
 
   dropped(reason: DropReason): void {
@@ -212,9 +249,18 @@ class PasswordFilter implements RoomListener {
       case 'refuse':
         return this.#room.fail(wrongPasswordError(connection.name))
       case 'signal': {
-        const payload = Uint8Array.of(PASSWORD_SIGNAL[effect.signal])
-        return connection.dispatch({ kind: 'signal', to: effect.to, payload })
+        const member = connection.machine.roster.of(effect.to)
+        if (member !== undefined && connection.machine.canReach(effect.to)) {
+          const payload = this.#encode(effect.signal, this.#self, member)
+          connection.dispatch({ kind: 'signal', to: effect.to, payload })
+        }
       }
     }
+  }
+
+  #encode(signal: PasswordSignal, from: Presenter, to: Presenter): Uint8Array {
+    const type = Uint8Array.of(PASSWORD_SIGNAL[signal])
+    const hasProof = signal === 'linkRequest' || signal === 'linkAnswer'
+    return hasProof ? concat([type, linkProof(this.#key, from, to)]) : type
   }
 }

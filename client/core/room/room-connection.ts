@@ -32,6 +32,11 @@ export interface RoomListener {
   resumed?(resumption: Resumption): void
   /** Called for each entry of the room's log, in order, whether it is live or replayed. */
   logged?(entry: LogEntry): void
+  /**
+   * Called before a link to a member carries a frame. Returns false, and asks the member for a
+   * proof, until the member has shown that it knows the room's password now.
+   */
+  permitsLink?(connectionId: string): boolean
   entered(again: boolean): void
   interrupted(): void
   /** `hello` is the joining member's first handshake message. */
@@ -120,6 +125,10 @@ export class RoomConnection implements Relay {
     })
     this.load = new HandshakeLoad(this.machine.roster)
     this.#runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))
+  }
+
+  permitsLink(connectionId: string): boolean {
+    return this.listener.permitsLink?.(connectionId) ?? true
   }
 
   /** Returns undefined if the member cannot be reached through this room now. */

@@ -101,6 +101,54 @@ describe('room passwords', { timeout: 90_000 }, () => {
     expect(eve.frames.filter(({ kind }) => kind === 'relay')).toEqual([])
   })
 
+  it.each([false, true])(
+    "keep link traffic from a thief who replays a former member's credentials (linked through another room: %s)",
+    async (isLinked) => {
+      const name = newRoom()
+      const eve = await enter(name, 'Eve')
+      const { credentials } = clientOf(eve.waypost).rooms.get(name)!.membership
+      await eve.room.close()
+
+      const ada = await enter(name, 'Ada')
+      const adasInbox = inboxOf(ada.room)
+      if (isLinked) {
+        const lobby = newRoom()
+        const pings = inboxOf(await ada.waypost.join(lobby))
+        await (await eve.waypost.join(lobby)).channel('chat').send('ping')
+        await expect.poll(() => pings).toEqual(['ping'])
+      }
+
+      // The thief has Eve's identity and her old credentials, but not the password. Its client
+      // stays in the room only if it sees a member that does not advertise a password.
+      await attack(name, new Uint8Array())
+      const stolen = clientOf(eve.waypost).makeRoom(name)
+      stolen.membership.credentials = credentials
+      stolen.connection.dispatch({ kind: 'identify', credentials })
+      const thiefsRoom = await eve.waypost.join(name)
+      const thiefsInbox = inboxOf(thiefsRoom)
+      await expect.poll(() => ada.room.peers.map(({ id }) => id), SLOW).toEqual([eve.waypost.id])
+
+      const codes = await Promise.all([
+        codeOf(ada.room.channel('chat').send('secret', { to: eve.waypost.id, timeoutMs: 2_000 })),
+        codeOf(thiefsRoom.channel('chat').send('lie', { to: ada.waypost.id, timeoutMs: 2_000 })),
+      ])
+      expect([codes, thiefsInbox, adasInbox]).toEqual([['timeout', 'timeout'], [], []])
+    },
+  )
+
+  it('work between members that already have a link through another room', async () => {
+    const { clients, rooms } = await openRoom(edge.url, [{}, {}])
+    const [ada, bob] = clients as [Waypost, Waypost]
+    const pings = inboxOf(rooms[0]!)
+    await rooms[1]!.channel('chat').send('before')
+
+    const name = newRoom()
+    const inbox = inboxOf(await ada.join(name, { password }))
+    await (await bob.join(name, { password })).channel('chat').send('hello', { to: ada.id })
+    await rooms[1]!.channel('chat').send('after')
+    await expect.poll(() => [inbox, pings], SLOW).toEqual([['hello'], ['before', 'after']])
+  })
+
   it('do not let an intruder keep new members out once it is the oldest member', async () => {
     const name = newRoom()
     const ada = await enter(name, 'Ada')

@@ -78,3 +78,25 @@ it('stays inside whoever else is in the room, and answers questions at a limited
     { kind: 'enter', again: true },
   ])
 })
+
+it('permits a link once the member has sent a link proof, until that member leaves', () => {
+  const { machine } = joinAfter('same', 'other')
+  const want = (member: string, nowMs: number) =>
+    machine.receive({ kind: 'linkWanted', member }, nowMs)
+  const request = [{ kind: 'signal', to: 'same', signal: 'linkRequest' }]
+  expect([want('same', 0), want('same', 1), want('same', 500), want('other', 500)]).toEqual([
+    request,
+    [],
+    request,
+    [],
+  ])
+  expect(machine.permitsLink('same')).toBe(false)
+
+  expect(machine.receive({ kind: 'signal', from: 'same', signal: 'linkRequest' }, 501)).toEqual([
+    { kind: 'signal', to: 'same', signal: 'linkAnswer' },
+  ])
+  expect(machine.permitsLink('same')).toBe(true)
+
+  machine.receive({ kind: 'departed', member: 'same' }, 502)
+  expect(machine.permitsLink('same')).toBe(false)
+})

@@ -9,12 +9,24 @@
 // others out. Or the members with our password may be newcomers that are about to be refused
 // themselves. So we ask them, and enter once one confirms that it is inside. After we have entered,
 // no other member's password can make us leave.
+//
+// The proof in the credentials can be replayed by someone who has stolen a former member's
+// identity. So before a link carries anything, its two ends exchange link proofs, which cannot be
+// older than the receiver's stay. They travel alongside the link's handshake, and add no delay.
 
 import type { Machine } from '../../base/machine-interface.ts'
 import { NEVER } from '../../base/units.ts'
 
-/** The one-byte signals with which a newcomer asks whether a member is inside, and is answered. */
-export const PASSWORD_SIGNAL = { question: 0x44, confirmation: 0x45 } as const
+/**
+ * With the first two signals, a newcomer asks whether a member is inside, and is answered. The
+ * other two are followed by a link proof, which the host must check before it reports the signal.
+ */
+export const PASSWORD_SIGNAL = {
+  question: 0x44,
+  confirmation: 0x45,
+  linkRequest: 0x47,
+  linkAnswer: 0x48,
+} as const
 export type PasswordSignal = keyof typeof PASSWORD_SIGNAL
 
 /** How long we wait for a confirmation before we conclude that our password is wrong. */
@@ -24,8 +36,8 @@ export const CONFIRMATION_WAIT_MS = 10_000
 export const QUESTION_INTERVAL_MS = 1_000
 const QUESTIONS_PER_ROUND = 4
 
-/** The shortest interval between our answers to one member, which protects our rate limit. */
-const ANSWER_INTERVAL_MS = 500
+/** The shortest interval between two equal signals to one member, which protects our rate limit. */
+const SIGNAL_INTERVAL_MS = 500
 
 /** Members are identified by their connection ids. */
 export interface PasswordMember {
@@ -44,6 +56,8 @@ export type PasswordInput =
   | { readonly kind: 'connected'; readonly joinPosition: number }
   | { readonly kind: 'interrupted' }
   | { readonly kind: 'signal'; readonly from: string; readonly signal: PasswordSignal }
+  /** A link to the member is being set up or used, although we lack its link proof. */
+  | { readonly kind: 'linkWanted'; readonly member: string }
   | { readonly kind: 'wake' }
 
 export type PasswordEffect =
@@ -62,13 +76,19 @@ type State =
 
 export class PasswordMachine implements Machine<PasswordInput, PasswordEffect> {
   readonly #members = new Map<string, PasswordMember>()
-  readonly #answeredAtMs = new Map<string, number>()
+  readonly #sentAtMs = new Map<string, Partial<Record<PasswordSignal, number>>>()
+  readonly #hasLinkProof = new Set<string>()
   #state: State = { kind: 'offline' }
   #questionsAsked = 0
 
   get wakeAtMs(): number | undefined {
     const state = this.#state
     return state.kind === 'deciding' ? Math.min(state.askAtMs, state.endsAtMs) : undefined
+  }
+
+  /** True if a link to the member may carry frames. */
+  permitsLink(member: string): boolean {
+    return this.#hasLinkProof.has(member)
   }
 
   receive(input: PasswordInput, nowMs: number): readonly PasswordEffect[] {
@@ -78,7 +98,8 @@ export class PasswordMachine implements Machine<PasswordInput, PasswordEffect> {
         break
       case 'departed':
         this.#members.delete(input.member)
-        this.#answeredAtMs.delete(input.member)
+        this.#sentAtMs.delete(input.member)
+        this.#hasLinkProof.delete(input.member)
         break
       case 'connected':
         return this.#connected(input.joinPosition, nowMs)
@@ -87,6 +108,8 @@ export class PasswordMachine implements Machine<PasswordInput, PasswordEffect> {
           this.#state = { kind: 'offline' }
         }
         break
+      case 'linkWanted':
+        return this.#send(input.member, 'linkRequest', nowMs)
       case 'signal':
         return this.#signalled(input.from, input.signal, nowMs)
     }
@@ -111,17 +134,29 @@ export class PasswordMachine implements Machine<PasswordInput, PasswordEffect> {
       return []
     }
 
-    if (signal === 'confirmation') {
-      return this.#state.kind === 'deciding' ? this.#enter() : []
+    switch (signal) {
+      case 'question':
+        return this.#state.kind === 'inside' ? this.#send(from, 'confirmation', nowMs) : []
+      case 'confirmation':
+        return this.#state.kind === 'deciding' ? this.#enter() : []
+      case 'linkRequest':
+        this.#hasLinkProof.add(from)
+        return this.#send(from, 'linkAnswer', nowMs)
+      case 'linkAnswer':
+        this.#hasLinkProof.add(from)
+        return []
     }
+  }
 
-    const answeredAtMs = this.#answeredAtMs.get(from) ?? -NEVER
-    if (this.#state.kind !== 'inside' || nowMs < answeredAtMs + ANSWER_INTERVAL_MS) {
+  #send(to: string, signal: PasswordSignal, nowMs: number): PasswordEffect[] {
+    const sentAtMs = this.#sentAtMs.get(to)
+    const isTooSoon = nowMs < (sentAtMs?.[signal] ?? -NEVER) + SIGNAL_INTERVAL_MS
+    if (isTooSoon || !this.#members.get(to)?.hasOurPassword) {
       return []
     }
 
-    this.#answeredAtMs.set(from, nowMs)
-    return [{ kind: 'signal', to: from, signal: 'confirmation' }]
+    this.#sentAtMs.set(to, { ...sentAtMs, [signal]: nowMs })
+    return [{ kind: 'signal', to, signal }]
   }
 
   #decide(nowMs: number): PasswordEffect[] {

@@ -28,6 +28,7 @@ const LABELS = {
   presenceId: label('presence id'),
   frames: label('frames'),
   password: label('password proof'),
+  link: label('link proof'),
 }
 
 /** A secret under which frames are sealed. */
@@ -57,6 +58,14 @@ export function memberHash(member: Presenter): string {
 /** Proves that a member knows the password. The password's key is already specific to the room. */
 export function passwordProof(passwordKey: Uint8Array, member: Presenter): Uint8Array {
   return mac(passwordKey, LABELS.password, stayOf(member))
+}
+
+/**
+ * Proves the password to one member. Unlike the proof in the credentials, it covers that member's
+ * nonce, so it cannot have been recorded before the member joined.
+ */
+export function linkProof(passwordKey: Uint8Array, from: Presenter, to: Presenter): Uint8Array {
+  return mac(passwordKey, LABELS.link, stayOf(from), stayOf(to))
 }
 
 /** Hashes the sorted member hashes of an epoch's first holders. */
