@@ -136,7 +136,9 @@ export class RoomFrames {
     this.#opening.set(connectionId, opening)
   }
 
-  /** Passes the frame to the listener if it is of the kind that belongs on the path that it took. */
+  /**
+   * Passes the frame to the listener if it is of the kind that belongs on the path that it took.
+   */
   async open(
     kind: FrameKind,
     sender: KnownMember,
@@ -200,7 +202,9 @@ export class RoomFrames {
     }
   }
 
-  /** Replaces our presence in the roster. An earlier one that still waits for the key is dropped. */
+  /**
+   * Replaces our presence in the roster. An earlier one that still waits for the key is dropped.
+   */
   async publishPresence(version: number, presence: object): Promise<void> {
     this.#sealingPresence?.abort()
     const sealing = new AbortController()

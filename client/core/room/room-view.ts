@@ -1,7 +1,7 @@
 // Implements the public `Room` interface. This class makes no decisions about members itself: it is
-// a view of the membership machine (protocol/core/room/membership/machine.ts), and leaves the
-// order of messages to room-delivery.ts, and the room key to room-frames.ts. Its table of members is
-// the only one in the client.
+// a view of the membership machine (protocol/core/room/membership/machine.ts), and leaves the order
+// of messages to room-delivery.ts, and the room key to room-frames.ts. Its table of members is the
+// only one in the client.
 //
 // A received message passes through three stages. `admit` holds it until its sender is a member,
 // the inbox holds it until all earlier messages have been delivered, and `#deliver` hands it to its

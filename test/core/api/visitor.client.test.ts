@@ -21,7 +21,9 @@ it('gives a room that reconnects the message of a visitor that has come and gone
   const seen: string[] = []
   room.on('missed', () => seen.push('missed'))
   room.on('join', ({ presence }) => seen.push(`${presence.name} joined`))
-  room.channel('chat').on('message', (text, { from }) => seen.push(`${from.presence.name}: ${text}`))
+  room
+    .channel('chat')
+    .on('message', (text, { from }) => seen.push(`${from.presence.name}: ${text}`))
 
   proxy.goSilent()
   const visit = await (await openClient(edge.url)).join(name, { presence: { name: 'Eve' } })

@@ -19,7 +19,9 @@ import { seeded } from '../../support/seeded-random.ts'
 
 export const TAG = roomTag('test', 'room')
 
-/** A frozen member handles nothing. A withholding one never answers, and a lying one invents keys. */
+/**
+ * A frozen member handles nothing. A withholding one never answers, and a lying one invents keys.
+ */
 export type Behaviour = 'honest' | 'frozen' | 'withholding' | 'lying'
 
 export interface SentFrame {

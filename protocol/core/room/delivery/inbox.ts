@@ -89,8 +89,8 @@ export type InboxInput<Message> =
 
 export type InboxEffect<Message> =
   /**
-   * A `repeat` has been delivered or reported as missed before. A message to us alone is `overtaken`
-   * if we had stopped waiting for it, and delivering it now would break the order.
+   * A `repeat` has been delivered or reported as missed before. A message to us alone is
+   * `overtaken` if we had stopped waiting for it, and delivering it now would break the order.
    */
   | { readonly kind: 'deliver' | 'repeat' | 'overtaken'; readonly message: Message }
   | { readonly kind: 'missed'; readonly sender: string }

@@ -36,7 +36,9 @@ export function hasPasswordProof(credentials: Uint8Array): boolean {
   return credentials.length > PROOF_AT
 }
 
-/** The bytes that identify one stay of an endpoint. Both the member hash and the proof cover them. */
+/**
+ * The bytes that identify one stay of an endpoint. Both the member hash and the proof cover them.
+ */
 export function stayOf({ peer, session, credentials }: Presenter): Uint8Array {
   return concat([peer, session, credentials.subarray(0, PROOF_AT)])
 }

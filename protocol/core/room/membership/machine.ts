@@ -1,9 +1,9 @@
 // Membership and presence of one room, as the application sees them. The public `Room` is a view of
 // this machine.
 //
-// The edge decides who is in the room (../client/roster.ts). This machine turns that into the events
-// `join`, `update` and `leave`, sends our presence, and holds back messages from senders that have
-// not been announced to the application yet.
+// The edge decides who is in the room (../client/roster.ts). This machine turns that into the
+// events `join`, `update` and `leave`, sends our presence, and holds back messages from senders
+// that have not been announced to the application yet.
 //
 //   (unknown) ─ arrived ─► arriving ─ presence ─► connected ◄─► reconnecting
 //                             │                       │              │
@@ -12,9 +12,9 @@
 // The state `left` exists only after a deliberate leave, because the member's last messages may
 // still be on their way over its link.
 //
-// Each member publishes its presence in the edge's roster, sealed with the room key. In a small room
-// it does that rarely, and sends every change over its links. An update carries the whole state and
-// an increasing version number, so repeats and reordering are harmless.
+// Each member publishes its presence in the edge's roster, sealed with the room key. In a small
+// room it does that rarely, and sends every change over its links. An update carries the whole
+// state and an increasing version number, so repeats and reordering are harmless.
 //
 // Invariants
 // 1. A member's events are `join`, any number of `update`s, and `leave`, in that order.
@@ -127,8 +127,8 @@ export type MembershipEffect<Held> =
       readonly presence: object
     }
   /**
-   * Nothing more will arrive over the member's link. This effect precedes `leave`, unless the member
-   * left deliberately.
+   * Nothing more will arrive over the member's link. This effect precedes `leave`, unless the
+   * member left deliberately.
    */
   | { readonly kind: 'silenced'; readonly member: string }
   | { readonly kind: 'leave'; readonly member: string }
@@ -362,7 +362,8 @@ export class MembershipMachine<Held>
     this.#endHold(member.id)
 
     if (member.departure !== undefined) {
-      // The held messages are released after these effects, so the member must not be forgotten yet.
+      // The held messages are released after these effects, so the member must not be forgotten
+      // yet.
       this.#leave(member, true)
     }
   }

@@ -35,8 +35,8 @@ export function sharedIntervalMs(members: number, otherSenders: number): number 
 
 /**
  * Paces our presence on links. A cursor can move hundreds of times per second, so changes are
- * coalesced. Most changes travel as datagrams, so that a lost packet delays nothing. The last change
- * is always repeated reliably.
+ * coalesced. Most changes travel as datagrams, so that a lost packet delays nothing. The last
+ * change is always repeated reliably.
  */
 export class LinkPacer {
   /** `unconfirmed` means that the newest state has been sent only as a datagram. */
