@@ -430,7 +430,7 @@ export interface Room<Presence extends object = Fields> extends Handle {
    * whatever only one peer should do, such as running a game. The `host` event reports changes.
    *
    * @example
-   * if (room.host.isSelf) startRound()
+   * if (room.host.isSelf) await room.channel('game').send('start')
    */
   readonly host: RoomHost
   /**

@@ -106,7 +106,7 @@ export function usePresence<Presence extends object>(
  *
  * @example
  * const host = useHost(room)
- * return host?.isSelf ? <button onClick={start}>Start</button> : <p>Waiting for the host</p>
+ * return host?.isSelf ? <p>You are the host</p> : <p>Waiting for the host</p>
  */
 export function useHost<Presence extends object>(
   room: Room<Presence> | undefined,
