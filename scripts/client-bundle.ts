@@ -46,6 +46,14 @@ const ROOM_KEY = /\/room\/key-session\.ts$/
  */
 const HASH_HELPERS = /\/@noble\/hashes\/(utils|_u64)\.js$/
 /**
+ * What the room key shares with features. It is separate, so that a page which joins no room does
+ * not download the room key for it.
+ */
+const SHARED_WITH_KEY = {
+  sha2: /\/@noble\/hashes\/(sha2|hmac)\.js$/,
+  helpers: /\/core\/(base\/(codec|bounded-map|random)|identity\/compact-signatures)\.ts$/,
+}
+/**
  * Code that only some applications use, in chunks of its own. This does not apply to the bundle
  * that an edge serves, whose pages could not download these chunks during an outage of that edge.
  */
@@ -83,6 +91,9 @@ export function pathMatcher(pattern: RegExp): (id: string) => boolean {
 }
 
 const isLater = pathMatcher(LATER)
+const isRoomKey = pathMatcher(ROOM_KEY)
+/** It imports the key schedule, so in the `later` chunk it would pull in the room key. */
+const isPasswordFilter = pathMatcher(/\/password-filter\.ts$/)
 const isOptional = (id: string) =>
   Object.values(OPTIONAL).some((pattern) => pathMatcher(pattern)(id))
 
@@ -153,7 +164,9 @@ export async function bundleClient({
         { name: 'hash-helpers', test: pathMatcher(HASH_HELPERS) },
         { name: 'cryptography', test: pathMatcher(CRYPTOGRAPHY) },
         { name: 'direct', test: pathMatcher(DIRECT) },
-        { name: 'room-key', test: pathMatcher(ROOM_KEY) },
+        { name: 'sha2', test: pathMatcher(SHARED_WITH_KEY.sha2) },
+        { name: 'helpers', test: pathMatcher(SHARED_WITH_KEY.helpers) },
+        { name: 'room-key', test: (id) => isRoomKey(id) || (isPage && isPasswordFilter(id)) },
         { name: 'later', test: (id) => isLater(id) && (isPage || !isOptional(id)) },
         ...Object.entries(OPTIONAL).map(([name, pattern]) => ({
           name,
