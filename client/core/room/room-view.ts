@@ -243,6 +243,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     this.#roles.add(endpoint)
     this.#setBlocked(member, links.blocked.has(peer))
     if (links.blocked.has(peer)) {
+      this.delivery.forget(endpoint, true)
       return this.frames.joined(endpoint)
     }
 

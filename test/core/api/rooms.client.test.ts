@@ -274,15 +274,7 @@ describe('two tabs of one identity', () => {
 describe('a large room', () => {
   it('shows a new member the presence of all others, although the new member has a link to only one of them', async () => {
     const people = Array.from({ length: 14 }, (_, i) => ({ name: `Person ${i}` }))
-    const { name, rooms, clients } = await openRoom<Person>(edge.url, people)
-    // On a slow machine, members create several presence keys before they agree on one. We wait for
-    // that agreement, because a new member would otherwise need a link to fetch each key.
-    const members = () =>
-      clients.flatMap((client) => clientOf(client).rooms.get(name)?.members ?? [])
-    const keyIds = () => [
-      ...new Set(members().map(({ metadata }) => metadata.subarray(0, 8).join())),
-    ]
-    await expect.poll(keyIds).toEqual([expect.stringContaining(',')])
+    const { name, rooms } = await openRoom<Person>(edge.url, people)
     const namesOf = (room: Room<Person>) => room.peers.map(({ presence }) => presence.name).sort()
     const waypost = await openClient(edge.url)
     const room = await waypost.join<Person>(name, { presence: { name: 'Ada' } })

@@ -18,3 +18,12 @@ it('slows down under overload, but loses nothing and does not multiply its traff
   expect(overloaded.missedEvents).toBe(0)
   expect(bytes).toBeLessThanOrEqual(3 * usual.bytes)
 })
+
+it('does not let unreliable broadcasts hold up reliable ones', async () => {
+  const room = await CrowdedRoom.create()
+  await room.fill(15)
+
+  expect(await room.talkDuringFlood()).toBeLessThan(500)
+  expect(room.unreliableMessages).toBeGreaterThan(15 * 14 * 20)
+  expect([room.problems, room.missedEvents]).toEqual([[], 0])
+})

@@ -48,6 +48,7 @@ export class CrowdedRoom {
   /** Failed calls, lost or repeated messages, and peers that were listed without presence. */
   readonly problems: string[] = []
   missedEvents = 0
+  unreliableMessages = 0
   readonly #world = new World(1)
   readonly #stage: Stage
   readonly #edge: Edge
@@ -95,11 +96,11 @@ export class CrowdedRoom {
     return this.#perMemberSince(before)
   }
 
-  /** Each speaker sends one message. Resolves when all other members have received them. */
-  async talk(speakers = this.#members): Promise<void> {
+  /** Each speaker sends one message. Returns how long it takes until all others have them. */
+  talk(speakers = this.#members): Promise<number> {
     const texts = speakers.map((member) => this.#say(member))
     const listeners = this.#members.length - 1
-    await this.#waitUntil(() => texts.every((text) => this.#receivers.get(text) === listeners))
+    return this.#waitUntil(() => texts.every((text) => this.#receivers.get(text) === listeners))
   }
 
   /** Measures a newcomer, until it sees everyone and everyone who is awake has its hello. */
@@ -138,6 +139,19 @@ export class CrowdedRoom {
 
     await this.#wait(CURSOR_MS + 1_000)
     return this.#cursorMoves / (this.#members.length - 1) / (CURSOR_MS / 1_000)
+  }
+
+  /** Returns how long a round of messages takes while everyone sends unreliable ones at 60 Hz. */
+  async talkDuringFlood(): Promise<number> {
+    for (const { page, room } of this.#members) {
+      for (let atMs = 0; atMs < 4_000; atMs += 16) {
+        page.after(atMs, () => void room?.channel('moves').send(atMs, { reliable: false }))
+      }
+      page.after(0, () => room?.channel('moves').on('message', () => this.unreliableMessages++))
+    }
+
+    await this.#wait(2_000)
+    return this.talk()
   }
 
   /** Returns the traffic per member from a leave until the room key has changed. */

@@ -12,7 +12,8 @@
 
 import { type Machine, type Random, randomU32 } from '../../base/machine-interface.ts'
 import { PRIORITIES } from '../../base/priority-queue.ts'
-import { KIB, NEVER } from '../../base/units.ts'
+import { KIB, NEVER, NO_BYTES } from '../../base/units.ts'
+import { LINK_TTL_MS } from '../../link/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
 import { ROOM_PLAINTEXT_BYTES_MAX } from '../key/types.ts'
 import {
@@ -47,6 +48,8 @@ const APPEND_BYTES_MAX = 128 * KIB
 const RESEAL_WITHIN_MS = 90_000
 /** Maximum number of kept messages per priority. Members that lack a dropped one get `missed`. */
 const KEPT_MAX = 10_000
+/** The token of a message from an earlier stay, for which no call is waiting. */
+const HANDED_OVER = 0
 
 interface Send {
   /** Identifies the call. Tokens count up from 1. */
@@ -248,7 +251,10 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
         for (const member of message.unanswered.keys()) {
           unanswered.set(member, 'failed')
         }
-        copies.set(number, { ...message, token: 0, append: undefined, unanswered })
+
+        // The log never gets the content of a bulky message, so it need not stay in memory.
+        const data = message.isBulky ? NO_BYTES : message.data
+        copies.set(number, { ...message, token: HANDED_OVER, data, append: undefined, unanswered })
       }
       return { count, lastLogged, dueThrough: count, kept: copies }
     })
@@ -495,7 +501,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     const { count, kept } = this.#stream(stream)
     if (state.lastCopied < count) {
       for (const message of kept.values()) {
-        if (message.number > state.lastCopied && message.number >= state.first) {
+        const isOwed = message.number > state.lastCopied && message.number >= state.first
+        if (isOwed && message.data.length > 0) {
           this.#sendCopies(message, [member])
         }
       }
@@ -660,7 +667,13 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   /** Returns false if the log may get only a placeholder for the message. */
   #mayLogData({ token, stream, number, sentAtMs, isCopied, isBulky }: Kept): boolean {
-    if (!isCopied && (this.#unsettled.has(token) || this.#nowMs - sentAtMs < RESEAL_WITHIN_MS)) {
+    const ageMs = this.#unsettled.has(token) ? 0 : this.#nowMs - sentAtMs
+    if (ageMs >= LINK_TTL_MS) {
+      return false
+    }
+
+    // The room that we have joined again may have other members, and even another password.
+    if (!isCopied && token !== HANDED_OVER && ageMs < RESEAL_WITHIN_MS) {
       return true
     }
 

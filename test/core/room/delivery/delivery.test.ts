@@ -368,6 +368,23 @@ describe('a large room', () => {
     room.ada({ kind: 'online', isOnline: true }).send('three').settle()
     expect(room.bob.received).toEqual(['one', 'two', 'three'])
   })
+
+  it("does not show an earlier stay's message to the members that it finds on its return", () => {
+    const room = largeRoom().send('secret')
+    room.appends.length = 0
+    room.outbox = new RoomOutbox(room.outbox.handOver(), Math.random)
+    room.members.clear()
+
+    room.add('eve').ada({ kind: 'online', isOnline: true }).settle()
+    expect([room.log[0]?.data, room.member('eve').received]).toEqual([undefined, []])
+  })
+
+  it('reports a message as missed instead of delivering it many minutes after its timeout', () => {
+    const room = largeRoom().send('one').settle().ada({ kind: 'online', isOnline: false })
+    room.send('stale').ada({ kind: 'cancel', token: 2 }).after(600_000)
+    room.ada({ kind: 'online', isOnline: true }).settle().after(3_000)
+    expect(room.bob.received).toEqual(['one', 'missed'])
+  })
 })
 
 describe('a room that crosses the size of ten', () => {
