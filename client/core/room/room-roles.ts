@@ -57,11 +57,6 @@ export class RoomRoles<Presence extends object> {
   }
 
   entered(): void {
-    // A restart changes every member's time, including that of members that have not returned.
-    for (const member of this.#members.values()) {
-      this.changed(member)
-    }
-
     const connectedAtMs = this.#connection.machine.self?.connectedAtMs ?? 0
     this.#dispatch({ kind: 'member', member: this.#identity.connectionId, connectedAtMs })
     this.#dispatch({ kind: 'entered' })

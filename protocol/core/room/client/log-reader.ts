@@ -81,12 +81,11 @@ export class LogReader {
     const described = rights.flatMap((frame) => this.roster.setAccess(frame))
 
     const others = listed.filter((entry) => !this.#isOwn(entry) && !this.#isDropped(entry))
-    return [
-      { kind: 'resumed', resumption },
-      ...replayed,
-      ...described,
-      ...this.roster.match(others),
-    ]
+    const matched = this.roster.match(others)
+    const awaited = this.roster
+      .awaited()
+      .map((member) => ({ kind: 'reachChanged', member }) as const)
+    return [{ kind: 'resumed', resumption }, ...replayed, ...described, ...matched, ...awaited]
   }
 
   read(frame: RosterFrame): LogEvent[] {

@@ -258,9 +258,13 @@ export class Roster {
     }
   }
 
+  /** The members that have not returned since a restart. */
+  awaited(): KnownMember[] {
+    return [...this.members()].filter((member) => this.at(member.address) !== member)
+  }
+
   departAwaited(): RosterChange[] {
-    const awaited = [...this.members()].filter((member) => this.at(member.address) !== member)
-    return awaited.map((member) => this.#depart(member, 'timeout'))
+    return this.awaited().map((member) => this.#depart(member, 'timeout'))
   }
 
   departAll(departure: Departure): RosterChange[] {

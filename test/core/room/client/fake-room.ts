@@ -69,6 +69,8 @@ export class Scene extends KeptSocketScene<RoomClientMachine, RoomClientInput, R
   readonly here = new Set<string>()
   /** What the client has read from the log. */
   readonly read: string[] = []
+  /** The peers that were reported as having lost their sockets. */
+  readonly unreachable: unknown[] = []
   stay: JoinFrame['stay']
   joinMetadata: Uint8Array | undefined
   /** The socket on which the client has entered the room, until that socket is lost. */
@@ -118,6 +120,9 @@ export class Scene extends KeptSocketScene<RoomClientMachine, RoomClientInput, R
         this.read.push(
           `${effect.resumption.log} log${effect.resumption.hasGap ? ' with a gap' : ''}`,
         )
+        return
+      case 'reachChanged':
+        this.unreachable.push(effect.member.peer[0])
         return
       case 'logged':
         this.read.push(`${effect.entry.kind} ${effect.entry.position}`)

@@ -88,6 +88,10 @@ describe('a client that reconnects', () => {
     expect(scene.told.slice(3)).toEqual(['returned 1', 'entered again'])
   })
 
+  it('reports the members that are not back after a restart, so that nobody asks them for a key', () => {
+    expect(reconnecting().welcomesAfterRestart(member(2)).unreachable).toEqual([1])
+  })
+
   it('applies nothing from a socket that breaks before the roster is complete', () => {
     const scene = reconnecting().says({ ...WELCOME, position: 2 }, frameOf(1, 2))
     scene.closes().after(2 * RECONNECT_BASE_MS)
