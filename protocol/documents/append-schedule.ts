@@ -129,7 +129,9 @@ export class AppendSchedule {
     this.#today.repairedBytes += bytes
   }
 
-  /** Nothing may be appended meanwhile, however urgent, since an entry takes all pending content. */
+  /**
+   * Nothing may be appended meanwhile, however urgent, since an entry takes all pending content.
+   */
   isRepairPaused(nowMs: number): boolean {
     return nowMs < this.#repairAtMs
   }
