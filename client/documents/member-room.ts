@@ -8,7 +8,7 @@
 
 import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { openHolder } from '../connections/index.ts'
 import {
   type Endpoint,

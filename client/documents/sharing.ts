@@ -1,7 +1,7 @@
 // The parts of `document.members` that need the user directory. This file is loaded on demand, so
 // an application without logins does not download it.
 
-import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { fetchKeys, usersOf } from '../users/index.ts'
 import { listedName } from './catalogue.ts'
 import type { OpenDocuments } from './open-documents.ts'

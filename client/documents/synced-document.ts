@@ -7,12 +7,8 @@ import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue, withDeadline } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
-import {
-  isPeerId,
-  type PeerId,
-  parsePeerId,
-  peerIdText,
-} from '../../protocol/core/identity/peer-id.ts'
+import { isPeerId, type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { memberKeys } from '../../protocol/documents/crypto/keys.ts'
 import { ROLES } from '../../protocol/documents/entry.ts'
 import type { RosterSlot } from '../../protocol/documents/roster.ts'

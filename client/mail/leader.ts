@@ -1,7 +1,8 @@
 // The work of the leading tab: it connects the outbox and the inbox to the mailboxes, and to the
 // links and applications of all tabs. A leader starts from what is in storage.
 
-import { type PeerId, parsePeerId } from '../../protocol/core/identity/peer-id.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import type { Storage } from '../core/index.ts'
 import type { Users } from '../users/index.ts'
 import { DeviceLinks } from './device-links.ts'

@@ -6,7 +6,8 @@
 // once, and no other mail ever depends on it. Only the edge says that a user has no device, which
 // is why the sender must opt in.
 
-import { type PeerId, parsePeerId } from '../../protocol/core/identity/peer-id.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { openEnvelope } from '../../protocol/mail/crypto/decryption.ts'
 import type { Bundle } from '../../protocol/mail/crypto/prekey-publication.ts'
 import { NO_PREKEYS } from '../../protocol/mail/crypto/prekeys.ts'

@@ -7,7 +7,8 @@ import * as t from '../../protocol/core/base/codec.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { Identity } from '../../protocol/core/identity/keys.ts'
-import { type PeerId, parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import {
   forgetOldPrekeys,
   NO_PREKEYS,

@@ -4,7 +4,8 @@
 // sets the period.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { type PeerId, parsePeerId } from '../../protocol/core/identity/peer-id.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
 import {
   type ClientCountName,

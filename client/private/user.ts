@@ -4,7 +4,8 @@
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import { type PeerId, parsePeerId } from '../../protocol/core/identity/peer-id.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import {
   accessMac,
   dayOf,

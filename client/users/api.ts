@@ -3,7 +3,7 @@
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { identityError } from '../../protocol/core/base/identity-errors.ts'
-import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { safetyNumber } from '../../protocol/users/directory.ts'
 import { hostOf, type PeerId, type Waypost } from '../core/index.ts'
 import { type DeviceReplacement, usersOf } from './index.ts'

@@ -9,7 +9,7 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { isKeyOf } from '../../protocol/core/identity/keys.ts'
-import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import {
   PUBLISHED_KEYS,
   SEALING_KEY_CONTEXT,

@@ -9,8 +9,8 @@
 import { concat } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
 import { SIZES } from '../core/crypto/suite.ts'
-import { PEER_ID_BYTES, type PeerId, parsePeerId, peerIdText } from '../core/identity/peer-id.ts'
-import { peerIdCodec } from '../core/identity/peer-id-codec.ts'
+import { PEER_ID_BYTES, type PeerId, peerIdText } from '../core/identity/peer-id.ts'
+import { parsePeerId, peerIdCodec } from '../core/identity/peer-id-codec.ts'
 import { isZero } from '../mail/crypto/layout.ts'
 import { LAYER_HOPS_MAX } from './limits.ts'
 

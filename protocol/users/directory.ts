@@ -10,7 +10,8 @@ import * as t from '../core/base/codec.ts'
 import { KIB } from '../core/base/units.ts'
 import { SIZES } from '../core/crypto/suite.ts'
 import { RETENTION_DAYS_MAX } from '../core/edge/budget/limits.ts'
-import { type PeerId, parsePeerId } from '../core/identity/peer-id.ts'
+import type { PeerId } from '../core/identity/peer-id.ts'
+import { parsePeerId } from '../core/identity/peer-id-codec.ts'
 
 /**
  * A token is fresh for this long after it was issued. The margin allows for a wrong clock on the

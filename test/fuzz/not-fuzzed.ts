@@ -60,7 +60,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
     'protocol/core/edge/settings/filter-lists.ts#parseAllowed',
     'protocol/core/edge/settings/filter-lists.ts#parseOrigins',
     'protocol/core/edge/settings/setting-types.ts',
-    'protocol/core/identity/peer-id.ts#parsePeerId',
+    'protocol/core/identity/peer-id-codec.ts#parsePeerId',
   ],
   'It takes numbers from a hash or an id, or it is an encoder.': [
     'client/documents/index.ts',

@@ -7,7 +7,8 @@ import { memoryStorage } from '../../client/core/identity/memory-storage.ts'
 import { MailState } from '../../client/mail/state.ts'
 import type { Changes } from '../../client/mail/storage.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
-import { parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { joinBundle } from '../../protocol/mail/crypto/prekey-publication.ts'
 import {
   MAIL_ENVELOPE_BYTES_MAX,

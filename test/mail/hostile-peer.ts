@@ -3,7 +3,7 @@
 import { openSuite } from '../../client/core/identity/identity.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { readBundle } from '../../protocol/mail/crypto/prekey-publication.ts'
 import { newSessionRecord, seal } from '../../protocol/mail/crypto/session-record.ts'
 import { type Content, encodeContent, type Heading } from '../../protocol/mail/envelope-content.ts'

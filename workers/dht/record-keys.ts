@@ -2,7 +2,8 @@
 
 import { CID } from 'multiformats/cid'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
-import { isPeerId, parsePeerId } from '../../protocol/core/identity/peer-id.ts'
+import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
 import { BLAKE3, type HashCode, type Key, SHA2_256 } from '../../protocol/dht/types.ts'
 

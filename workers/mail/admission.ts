@@ -4,7 +4,8 @@
 
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
-import { parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import type {
   Admission,
   DeviceRemoval,

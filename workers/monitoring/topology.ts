@@ -1,6 +1,6 @@
 // The routes that return a network's topology and the details of a single peer.
 
-import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { metricsService } from '../../protocol/monitoring/service.ts'
 import { PEER_STATUSES } from '../../protocol/monitoring/topology.ts'
 import { blacklistOf, Listing } from '../admin/blacklist/index.ts'

@@ -3,7 +3,8 @@
 
 import { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import { readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
-import { type PeerId, parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import {
   type EnrolRequest,
   enrol,

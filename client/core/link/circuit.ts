@@ -4,7 +4,7 @@
 
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
-import { parsePeerId } from '../../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import type { RoomClientInput } from '../../../protocol/core/room/client/machine.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import type { Endpoint } from '../base/types.ts'

@@ -24,7 +24,7 @@ import {
   offenceOf,
 } from '../../../protocol/admin/blacklist/offences.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
-import { parsePeerId } from '../../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import type { ConnectedObject, ObjectFeature, PeerAdmission, Refusal } from '../../core/feature.ts'
 import { Blacklist } from './blacklist.ts'
 

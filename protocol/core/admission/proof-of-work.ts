@@ -6,7 +6,7 @@
 //
 // This file verifies proofs and sets their difficulty. proof-of-work-solver.ts produces them.
 
-import { PROOF_OF_WORK_LABEL } from '../crypto/contexts.ts'
+import { utf8 } from '../base/bytes.ts'
 import type { Hash } from '../crypto/suite.ts'
 import type { Challenge } from './challenge.ts'
 import {
@@ -16,6 +16,8 @@ import {
   PROOF_OF_WORK_BYTES,
   PROOF_OF_WORK_PUZZLES,
 } from './limits.ts'
+
+const PROOF_OF_WORK_LABEL = utf8('waypost/1 proof of work')
 
 /** The half-life of the moving average that measures the load. */
 const LOAD_WINDOW_MS = 10_000

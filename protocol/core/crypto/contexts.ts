@@ -16,8 +16,8 @@ export const CONTEXTS = {
 
 // Labels for HKDF and hashes. The labels for links are in
 // protocol/core/session/handshake/key-schedule.ts, and those of persistent identities are in
-// protocol/core/identity/root-key.ts. Each label is a separate constant, so that a bundler can drop
-// the unused ones.
+// protocol/core/identity/root-key.ts. Proofs of work and room passwords have their own too. Each
+// label is a separate constant, so that a bundler can drop the unused ones.
 
 /**
  * The salt for HKDF-Extract, which is needed because the operator's secret may not be uniformly
@@ -36,9 +36,3 @@ export const NETWORK_LABEL = /* @__PURE__ */ utf8('waypost/1 network')
  * This label is hashed together with the peer id, so that two peers never have the same session id.
  */
 export const SESSION_LABEL = /* @__PURE__ */ utf8('waypost/1 session')
-export const PROOF_OF_WORK_LABEL = /* @__PURE__ */ utf8('waypost/1 proof of work')
-/**
- * This label is combined with the network and the room, so that each guess at a password tests only
- * one room.
- */
-export const ROOM_PASSWORD_LABEL = /* @__PURE__ */ utf8('waypost/1 room password')

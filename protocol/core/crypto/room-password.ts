@@ -2,10 +2,15 @@
 // proof, so the key is deliberately slow to derive.
 
 import { concat, utf8 } from '../base/bytes.ts'
-import { ROOM_PASSWORD_LABEL } from './contexts.ts'
 import { passphraseKey } from './passphrase-key.ts'
 import type { Subtle } from './subtle-crypto.ts'
 import type { Hash } from './suite.ts'
+
+/**
+ * This label is combined with the network and the room, so that each guess at a password tests only
+ * one room.
+ */
+const ROOM_PASSWORD_LABEL = utf8('waypost/1 room password')
 
 /**
  * The type bytes of the two signals with which peers verify a password. A challenge carries a

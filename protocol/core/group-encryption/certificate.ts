@@ -5,7 +5,7 @@
 import { concat, utf8 } from '../base/bytes.ts'
 import { SIZES, type SigningKey } from '../crypto/suite.ts'
 import { isKeyOf } from '../identity/keys.ts'
-import { parsePeerId } from '../identity/peer-id.ts'
+import { parsePeerId } from '../identity/peer-id-codec.ts'
 import { PRESENCE_CERTIFICATE } from '../wire/frame-registry.ts'
 import type { RoomContext } from './sender.ts'
 

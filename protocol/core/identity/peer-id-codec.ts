@@ -1,11 +1,33 @@
-// The codec for peer ids. It has its own file because only features use it, so it stays out of a
-// page's first script.
+// Turns the text of a peer id back into bytes. This has its own file because only features need it,
+// so it stays out of a page's first script.
 
 import type { Codec } from '../base/basic-codecs.ts'
-import { PEER_ID_BYTES, type PeerId, parsePeerId, peerIdText } from './peer-id.ts'
+import { BASE32_ALPHABET, checkPeerId, PEER_ID_BYTES, type PeerId, peerIdText } from './peer-id.ts'
 
 /** A peer id as a field of a binary format. */
 export const peerIdCodec: Codec<PeerId> = {
   write: (id, to) => to.bytes(parsePeerId(id)),
   read: (from) => peerIdText(from.bytes(PEER_ID_BYTES)),
+}
+
+/** Returns the 32 bytes of a peer id. Throws if the text is not a peer id. */
+export function parsePeerId(text: string): Uint8Array {
+  checkPeerId(text)
+  return fromBase32(text.slice(1)).slice(-PEER_ID_BYTES)
+}
+
+function fromBase32(text: string): Uint8Array {
+  const bytes: number[] = []
+  let bits = 0
+  let pending = 0
+  for (const digit of text) {
+    pending = (pending << 5) | BASE32_ALPHABET.indexOf(digit)
+    bits += 5
+    if (bits >= 8) {
+      bits -= 8
+      bytes.push((pending >>> bits) & 255)
+      pending &= (1 << bits) - 1
+    }
+  }
+  return Uint8Array.from(bytes)
 }

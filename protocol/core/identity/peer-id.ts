@@ -10,7 +10,7 @@ export type PeerId = string & { readonly [peerIdBrand]: true }
 
 export const PEER_ID_BYTES = 32
 const MULTIHASH_SHA256 = [0x12, 0x20] as const
-const BASE32_ALPHABET = 'abcdefghijklmnopqrstuvwxyz234567'
+export const BASE32_ALPHABET = 'abcdefghijklmnopqrstuvwxyz234567'
 /**
  * Matches a peer id. `bciq` and the next character encode the multihash prefix. The last character
  * must end in three zero bits, so that each id has only one valid text form.
@@ -24,12 +24,6 @@ export function peerIdText(bytes: Uint8Array): PeerId {
   multihash.set(MULTIHASH_SHA256)
   multihash.set(bytes, MULTIHASH_SHA256.length)
   return `b${toBase32(multihash)}` as PeerId
-}
-
-/** Returns the 32 bytes of a peer id. Throws if the text is not a peer id. */
-export function parsePeerId(text: string): Uint8Array {
-  checkPeerId(text)
-  return fromBase32(text.slice(1)).slice(-PEER_ID_BYTES)
 }
 
 export function checkPeerId(text: string): asserts text is PeerId {
@@ -60,20 +54,4 @@ function toBase32(bytes: Uint8Array): string {
   }
   if (bits > 0) codes.push(BASE32_ALPHABET.charCodeAt((pending << (5 - bits)) & 31))
   return String.fromCharCode(...codes)
-}
-
-function fromBase32(text: string): Uint8Array {
-  const bytes: number[] = []
-  let bits = 0
-  let pending = 0
-  for (const digit of text) {
-    pending = (pending << 5) | BASE32_ALPHABET.indexOf(digit)
-    bits += 5
-    if (bits >= 8) {
-      bits -= 8
-      bytes.push((pending >>> bits) & 255)
-      pending &= (1 << bits) - 1
-    }
-  }
-  return Uint8Array.from(bytes)
 }

@@ -3,7 +3,8 @@
 // device.
 
 import { isNetworkName } from '../../core/base/names.ts'
-import { isPeerId, type PeerId, parsePeerId, peerIdText } from '../../core/identity/peer-id.ts'
+import { isPeerId, type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
+import { parsePeerId } from '../../core/identity/peer-id-codec.ts'
 import { MAIL_PREKEY_MS } from '../limits.ts'
 
 // The name of a mailbox object consists of the network and the owner's id, so the object can read

@@ -7,7 +7,8 @@ import { concat, utf8 } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
 import { SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
 import { isKeyOf } from '../../core/identity/keys.ts'
-import { type PeerId, parsePeerId } from '../../core/identity/peer-id.ts'
+import type { PeerId } from '../../core/identity/peer-id.ts'
+import { parsePeerId } from '../../core/identity/peer-id-codec.ts'
 
 const HOP_KEY = t.record({
   key: t.bytes(SIZES.kemPublicKey),

@@ -3,12 +3,8 @@
 import { createHash } from 'node:crypto'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import {
-  isPeerId,
-  PEER_ID_BYTES,
-  parsePeerId,
-  peerIdText,
-} from '../../../protocol/core/identity/peer-id.ts'
+import { isPeerId, PEER_ID_BYTES, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 
 const ids = fc.uint8Array({ minLength: PEER_ID_BYTES, maxLength: PEER_ID_BYTES })
 

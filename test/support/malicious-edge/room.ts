@@ -3,7 +3,8 @@
 
 import { SignalingRoom } from '../../../durable-objects/core/signaling-room.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
-import { parsePeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { JOIN_HEADER } from '../../../protocol/core/room/upgrade-headers.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
 import { SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
