@@ -2,9 +2,14 @@
 // proof can test guesses against it, so the key is deliberately slow to derive.
 
 import { concat, utf8 } from '../base/bytes.ts'
-import { ROOM_PASSWORD_LABEL } from './contexts.ts'
 import { passphraseKey } from './passphrase-key.ts'
 import type { Subtle } from './subtle-crypto.ts'
+
+/**
+ * This label is combined with the network and the room, so that each guess at a password tests only
+ * one room.
+ */
+const ROOM_PASSWORD_LABEL = utf8('waypost/1 room password')
 
 export function roomPasswordKey(
   subtle: Subtle,
