@@ -350,6 +350,9 @@ export class RoomDelivery {
     const { endpoint, position } = message
     if (position === undefined) {
       this.#listener.deliver(message)
+    } else if (message.handling === UNACKNOWLEDGED) {
+      // A datagram counts against no window, so nothing would limit how many wait in the inbox.
+      reject(this.#client, message, 'invalid')
     } else {
       this.#inbox.dispatch({ kind: 'linkMessage', sender: senderName(endpoint), position, message })
     }
