@@ -16,6 +16,7 @@ import { type FrameCipher, recordOf } from '../../../protocol/core/room/key/cryp
 import type { FrameKey } from '../../../protocol/core/room/key/crypto/schedule.ts'
 import { type Frame, readFrame } from '../../../protocol/core/room/key/frames.ts'
 import {
+  RESERVED_BYTES_PER_SENDER,
   UNRELIABLE_FRAMES_MAX,
   WAITING_BYTES_MAX,
   WAITING_BYTES_PER_SENDER,
@@ -126,10 +127,9 @@ export class FrameOpener {
 
   async #withinLimit(sender: Sender, length: number, open: () => Opening): Promise<OpenResult> {
     const cost = length + FRAME_OVERHEAD_BYTES
-    const isOverLimit =
-      sender.waitingBytes + cost > WAITING_BYTES_PER_SENDER ||
-      this.#waitingBytes + cost > WAITING_BYTES_MAX
-    if (isOverLimit) {
+    const isRoomFull = this.#waitingBytes + cost > WAITING_BYTES_MAX
+    const allowedBytes = isRoomFull ? RESERVED_BYTES_PER_SENDER : WAITING_BYTES_PER_SENDER
+    if (sender.waitingBytes + cost > allowedBytes) {
       return dropped('too-much-held')
     }
 

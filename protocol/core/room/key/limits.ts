@@ -1,7 +1,7 @@
 // The deadlines of room keys, and the limits on what other members can make a client hold or do.
 
 import type { Rate } from '../../base/token-bucket.ts'
-import { MIB, MINUTE_MS } from '../../base/units.ts'
+import { KIB, MIB, MINUTE_MS } from '../../base/units.ts'
 
 // Deadlines that protect secrecy. They are fixed, and nothing that others send can extend them.
 
@@ -99,6 +99,9 @@ export const WAITING_REQUESTS_PER_ASKER = 4
 /** Limits on the reliable frames that wait to be opened. Further frames are dropped. */
 export const WAITING_BYTES_PER_SENDER = 4 * MIB
 export const WAITING_BYTES_MAX = 32 * MIB
+
+/** Each sender may use this much even beyond the shared limit, so that others cannot silence it. */
+export const RESERVED_BYTES_PER_SENDER = 128 * KIB
 
 /** The most unreliable frames that are being opened at once. Further ones are dropped. */
 export const UNRELIABLE_FRAMES_MAX = 256
