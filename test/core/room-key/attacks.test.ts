@@ -229,6 +229,25 @@ describe('a member', () => {
     expect(sent).toHaveLength(1)
   })
 
+  it('cannot keep the others from their turn with the records of sixteen connections', () => {
+    const room = KeyRoom.of(21)
+    const connections = room.members.slice(0, 16)
+    for (const eve of connections) {
+      eve.behaviour = 'frozen'
+    }
+    room.leave(room.at(-1), { isRevoked: true })
+    room.run(70)
+
+    const sent = room.say(room.at(17))
+    for (let round = 0; round < 6; round++) {
+      for (const eve of connections) {
+        room.announce(eve)
+        room.run(320)
+      }
+    }
+    expect(sent).toHaveLength(1)
+  })
+
   it('causes few requests with a flood of records', () => {
     const room = KeyRoom.of(20)
     const { requests } = room

@@ -159,8 +159,12 @@ export class Epochs {
     const replaced = this.#announcement
     const awaitedSinceMs = replaced?.isOverdue === false ? replaced.awaitedSinceMs : NEVER
 
+    // Nor may records push back our turn for ever, once their keys have failed to come.
+    if (this.#withheldKeys < WITHHELD_KEYS_MAX) {
+      this.#turn = undefined
+    }
+
     this.#lastWinnerAt = at
-    this.#turn = undefined
     this.#announcement = { record, announcer, isBeforeOurJoin, awaitedSinceMs, isOverdue: false }
 
     const held = known ?? (isBeforeOurJoin ? this.#store.current : undefined)
