@@ -134,6 +134,19 @@ describe('a former member', () => {
     expect(keyIdsOf([before, ...after])).toHaveLength(2)
   })
 
+  it('cannot make the others wait for each of the unknown keys that it named', () => {
+    const room = KeyRoom.of(3)
+    const eve = room.at(2)
+    room.leave(eve)
+    room.send(eve, 'reliable', room.randomId())
+    room.run(33_000)
+
+    // The host passes a sender's reliable frames to the machine one at a time.
+    const queued = room.send(eve, 'reliable', room.randomId())
+    room.run(200)
+    expect(outcomesOf([queued])).toEqual(['key-unavailable'])
+  })
+
   it('gets no key, not even one that it held', () => {
     const room = KeyRoom.of(15)
     const [frame] = room.talk() as [SentFrame]

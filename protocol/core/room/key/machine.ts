@@ -373,7 +373,10 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       return 'not-for-us'
     }
 
-    return this.#members.known(sender)?.unavailableKeyId === keyId ? 'key-unavailable' : undefined
+    // After one failure we ask only the sender, which is impossible if it has left.
+    const failedKeyId = this.#members.known(sender)?.unavailableKeyId
+    const hasNobodyToAsk = failedKeyId !== undefined && this.#members.present(sender) === undefined
+    return failedKeyId === keyId || hasNobodyToAsk ? 'key-unavailable' : undefined
   }
 
   #giveUp(frames: readonly WaitingFrame[]): void {
