@@ -29,7 +29,10 @@ const LOST_WAIT_MS = 3_000
  * has either returned or left.
  */
 const LATE_WAIT_MS = 2 * RECONNECT_GRACE_MS
-/** Maximum size of the frames that wait for earlier messages. Beyond it, we stop waiting. */
+/**
+ * Maximum size of the frames that wait for earlier messages. Beyond it, the stream that holds
+ * the most stops waiting.
+ */
 const WAITING_BYTES_MAX = 4 * MIB
 const FRAME_OVERHEAD_BYTES = 512
 /** Maximum number of departed senders whose counters we remember, to recognize their repeats. */
@@ -126,6 +129,8 @@ class Stream<Message> {
   logGaps = 0
   readonly addressed = new Queue<{ readonly after: number; readonly message: Message }>()
   readonly slots = new Map<number, Slot<Message>>()
+  /** The total cost of the slots. */
+  waitingBytes = 0
   #lowest = NEVER
 
   constructor(sender: string) {
@@ -138,11 +143,13 @@ class Stream<Message> {
   }
 
   put(slot: Slot<Message>): void {
+    this.waitingBytes += slot.cost - (this.slots.get(slot.number)?.cost ?? 0)
     this.slots.set(slot.number, slot)
     this.#lowest = Math.min(this.#lowest, slot.number)
   }
 
   removeHead(): void {
+    this.waitingBytes -= this.head?.cost ?? 0
     this.slots.delete(this.#lowest)
     this.#lowest++
     if (this.slots.has(this.#lowest)) {
@@ -313,8 +320,11 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     this.#add(stream, { number, previous, source: isAwaited ? 'awaited' : 'log', message, cost })
     this.#drain(stream)
 
-    while (this.#waitingBytes > WAITING_BYTES_MAX && this.#stuck.has(stream)) {
-      this.#stopWaiting(stream)
+    while (this.#waitingBytes > WAITING_BYTES_MAX && this.#stuck.size > 0) {
+      const heaviest = [...this.#stuck.keys()].reduce((most, each) =>
+        each.waitingBytes > most.waitingBytes ? each : most,
+      )
+      this.#stopWaiting(heaviest)
     }
   }
 

@@ -330,6 +330,17 @@ describe('a large room', () => {
     expect(room.readLog().bob.received.slice(3)).toEqual(['four', 'five'])
   })
 
+  it('loses no message because the frames of another sender fill the inbox', () => {
+    const room = largeRoom()
+    const frame = { sender: 'eve', stream: NORMAL, previous: 0, message: undefined }
+    for (let number = 1; number <= 64; number++) {
+      room.tell('bob', { ...frame, kind: 'frame', number, byLink: ['bob'], bytes: 65_024 })
+    }
+
+    room.send('private', { to: 'bob' }).send('public').append().readLog().passLink()
+    expect(room.bob.received.filter((text) => text !== 'missed')).toEqual(['private', 'public'])
+  })
+
   it('names the recipient of a private message by an alias, once it knows that alias', () => {
     const room = largeRoom().send('one', { to: 'bob' }).settle()
     room.send('two', { to: 'bob' }).send('three')
