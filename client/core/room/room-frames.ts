@@ -40,6 +40,12 @@ export interface FramesListener {
   resealPresence(): void
 }
 
+interface Opening {
+  /** A count, because a chain of promises would keep every frame that follows a stuck one. */
+  frames: number
+  readonly finished: PromiseWithResolvers<void>
+}
+
 export class RoomFrames {
   readonly keys: RoomKeys
   readonly #connection: RoomConnection
@@ -47,8 +53,8 @@ export class RoomFrames {
   readonly #listener: FramesListener
   /** The members that the room key has been told about. */
   readonly #holders = new WeakSet<KnownMember>()
-  /** For each sender, settles when its frames from the log have been opened. */
-  readonly #opening = new Map<string, Promise<void>>()
+  /** The senders whose frames from the log are being opened. */
+  readonly #opening = new Map<string, Opening>()
   /** The caller's id for each unconfirmed append, by the token that the edge will confirm. */
   readonly #appends = new Map<number, number>()
   #lastToken = 0
@@ -126,14 +132,20 @@ export class RoomFrames {
 
   #openLogged(sender: KnownMember, frame: Uint8Array, position: number): void {
     const { connectionId } = sender
-    const opened = this.open('reliable', sender, frame, position)
-    const opening = Promise.all([this.#opening.get(connectionId), opened]).then(() => {
-      if (this.#opening.get(connectionId) === opening) {
+    const opening = this.#opening.get(connectionId) ?? {
+      frames: 0,
+      finished: Promise.withResolvers<void>(),
+    }
+    opening.frames += 1
+    this.#opening.set(connectionId, opening)
+
+    void this.open('reliable', sender, frame, position).finally(() => {
+      opening.frames -= 1
+      if (opening.frames === 0) {
         this.#opening.delete(connectionId)
+        opening.finished.resolve()
       }
     })
-
-    this.#opening.set(connectionId, opening)
   }
 
   /** Passes the frame to the listener if it is of the kind that belongs on the path that it took. */
@@ -168,7 +180,7 @@ export class RoomFrames {
     if (opening === undefined) {
       next()
     } else {
-      void opening.then(next)
+      void opening.finished.promise.then(next)
     }
   }
 
