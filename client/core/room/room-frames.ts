@@ -164,6 +164,10 @@ export class RoomFrames {
 
     if (result.outcome === 'dropped') {
       this.#client.dropped(result.reason)
+      if (kind === 'reliable' && result.reason === 'too-much-held') {
+        // No later frame may come that would reveal the loss.
+        this.#listener.gap()
+      }
     } else if (result.kind !== kind) {
       this.#client.dropped('malformed')
     } else if (result.outcome === 'opened') {

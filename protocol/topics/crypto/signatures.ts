@@ -14,7 +14,7 @@ import {
   type Suite,
 } from '../../core/crypto/suite.ts'
 import { type CompactVerifier, compactVerifier } from '../../core/identity/compact-signatures.ts'
-import { parsePeerId } from '../../core/identity/peer-id.ts'
+import { parsePeerId } from '../../core/identity/peer-id-codec.ts'
 import type { TopicAddress } from '../address.ts'
 import { GROUP_BYTES } from '../frames.ts'
 import {
