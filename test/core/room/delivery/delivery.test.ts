@@ -330,6 +330,17 @@ describe('a large room', () => {
     expect(room.readLog().bob.received.slice(3)).toEqual(['four', 'five'])
   })
 
+  it('loses no message because the frames of another sender fill the inbox', () => {
+    const room = largeRoom()
+    const frame = { sender: 'eve', stream: NORMAL, previous: 0, message: undefined }
+    for (let number = 1; number <= 64; number++) {
+      room.tell('bob', { ...frame, kind: 'frame', number, byLink: ['bob'], bytes: 65_024 })
+    }
+
+    room.send('private', { to: 'bob' }).send('public').append().readLog().passLink()
+    expect(room.bob.received.filter((text) => text !== 'missed')).toEqual(['private', 'public'])
+  })
+
   it('names the recipient of a private message by an alias, once it knows that alias', () => {
     const room = largeRoom().send('one', { to: 'bob' }).settle()
     room.send('two', { to: 'bob' }).send('three')
@@ -367,6 +378,23 @@ describe('a large room', () => {
 
     room.ada({ kind: 'online', isOnline: true }).send('three').settle()
     expect(room.bob.received).toEqual(['one', 'two', 'three'])
+  })
+
+  it("does not show an earlier stay's message to the members that it finds on its return", () => {
+    const room = largeRoom().send('secret')
+    room.appends.length = 0
+    room.outbox = new RoomOutbox(room.outbox.handOver(), Math.random)
+    room.members.clear()
+
+    room.add('eve').ada({ kind: 'online', isOnline: true }).settle()
+    expect([room.log[0]?.data, room.member('eve').received]).toEqual([undefined, []])
+  })
+
+  it('reports a message as missed instead of delivering it many minutes after its timeout', () => {
+    const room = largeRoom().send('one').settle().ada({ kind: 'online', isOnline: false })
+    room.send('stale').ada({ kind: 'cancel', token: 2 }).after(600_000)
+    room.ada({ kind: 'online', isOnline: true }).settle().after(3_000)
+    expect(room.bob.received).toEqual(['one', 'missed'])
   })
 })
 
