@@ -51,7 +51,8 @@ const HASH_HELPERS = /\/@noble\/hashes\/(utils|_u64)\.js$/
  */
 const SHARED_WITH_KEY = {
   sha2: /\/@noble\/hashes\/(sha2|hmac)\.js$/,
-  helpers: /\/core\/(base\/(codec|bounded-map|random)|identity\/compact-signatures)\.ts$/,
+  helpers:
+    /\/core\/(base\/(codec|bounded-map|random|platform)|crypto\/equal-macs|identity\/compact-signatures)\.ts$/,
 }
 /**
  * Code that only some applications use, in chunks of its own. This does not apply to the bundle
@@ -163,9 +164,9 @@ export async function bundleClient({
         { name: 'small', test: pathMatcher(SMALL) },
         { name: 'hash-helpers', test: pathMatcher(HASH_HELPERS) },
         { name: 'cryptography', test: pathMatcher(CRYPTOGRAPHY) },
+        { name: 'helpers', test: pathMatcher(SHARED_WITH_KEY.helpers) },
         { name: 'direct', test: pathMatcher(DIRECT) },
         { name: 'sha2', test: pathMatcher(SHARED_WITH_KEY.sha2) },
-        { name: 'helpers', test: pathMatcher(SHARED_WITH_KEY.helpers) },
         { name: 'room-key', test: (id) => isRoomKey(id) || (isPage && isPasswordFilter(id)) },
         { name: 'later', test: (id) => isLater(id) && (isPage || !isOptional(id)) },
         ...Object.entries(OPTIONAL).map(([name, pattern]) => ({
