@@ -50,6 +50,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
     'protocol/core/identity/storage/entry-encryption.ts',
     'protocol/core/identity/storage/passphrase-encryption.ts',
     'protocol/core/room/server/member.ts',
+    'protocol/core/room/server/shares.ts',
     'protocol/mail/crypto/prekeys.ts',
     'protocol/mail/crypto/session.ts',
     'protocol/topics/address.ts',
