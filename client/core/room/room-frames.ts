@@ -94,7 +94,7 @@ export class RoomFrames {
 
   resumed(resumption: Resumption): void {
     this.#resumption = resumption
-    if (resumption.log === 'new' || resumption.hasGap) {
+    if (resumption.log === 'new' || (resumption.log === 'same' && resumption.hasGap)) {
       this.#listener.gap()
     }
   }
