@@ -134,6 +134,19 @@ describe('a former member', () => {
     expect(keyIdsOf([before, ...after])).toHaveLength(2)
   })
 
+  it('cannot make the others wait for each of the unknown keys that it named', () => {
+    const room = KeyRoom.of(3)
+    const eve = room.at(2)
+    room.leave(eve)
+    room.send(eve, 'reliable', room.randomId())
+    room.run(33_000)
+
+    // The host passes a sender's reliable frames to the machine one at a time.
+    const queued = room.send(eve, 'reliable', room.randomId())
+    room.run(200)
+    expect(outcomesOf([queued])).toEqual(['key-unavailable'])
+  })
+
   it('gets no key, not even one that it held', () => {
     const room = KeyRoom.of(15)
     const [frame] = room.talk() as [SentFrame]
@@ -225,6 +238,25 @@ describe('a member', () => {
     for (let round = 0; round < 120; round++) {
       room.announce(eve)
       room.run(100)
+    }
+    expect(sent).toHaveLength(1)
+  })
+
+  it('cannot keep the others from their turn with the records of sixteen connections', () => {
+    const room = KeyRoom.of(21)
+    const connections = room.members.slice(0, 16)
+    for (const eve of connections) {
+      eve.behaviour = 'frozen'
+    }
+    room.leave(room.at(-1), { isRevoked: true })
+    room.run(70)
+
+    const sent = room.say(room.at(17))
+    for (let round = 0; round < 6; round++) {
+      for (const eve of connections) {
+        room.announce(eve)
+        room.run(320)
+      }
     }
     expect(sent).toHaveLength(1)
   })
