@@ -52,7 +52,8 @@ export function EdgeView({ stage, isTapped }: StageProps & { isTapped: boolean }
 }
 
 function Services({ stage }: StageProps) {
-  const peers = stage && reachesEdge(stage.ada) ? stage.ada.room.peers.length + 1 : 0
+  const others = stage?.ada.room.peers.filter(({ state }) => state === 'connected') ?? []
+  const peers = reachesEdge(stage?.ada) ? others.length + 1 : 0
   const waiting = stage ? stage.ada.waitingMail.size + stage.bob.waitingMail.size : 0
   const notes = stage ? 1 : 0
   const files = stage?.files.size ?? 0

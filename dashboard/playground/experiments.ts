@@ -136,18 +136,18 @@ const TAKE_OFFLINE: Experiment = {
   explanation:
     'A mailbox at the edge keeps encrypted messages for someone who is offline, until they come back.',
   outage: 'bob',
-  code: () => `// A client with a persistent identity has a mailbox.
-const waypost = await connect(edge, { identity: 'ada' })
-const mail = waypost.channel('mail')
-mail.on('message', (text) => show(text))
+  code: () => `import { connect } from 'waypost'
 
+const waypost = await connect(edge, { identity: 'ada' }) // This gives Ada a mailbox.
+const mail = waypost.channel('mail')
 await mail.send('The bus leaves at 8:15.', { to: bobId })`,
 
   async start(stage, story) {
-    const { ada } = stage
-    stage.cut('bob')
+    const { ada, bob } = stage
 
     await story.step('Writing to Bob', async () => {
+      await story.until(() => bob.hasMailbox)
+      stage.cut('bob')
       await story.until(() => ada.friend === undefined)
       await story.send(ada, 'The bus leaves at 8:15.')
       return 'Ada’s message is waiting in Bob’s mailbox.'
@@ -239,10 +239,10 @@ export const ADD_PEERS: Experiment = {
   title: 'Add more peers',
   explanation:
     'Everyone who joins a room by its name sees who else is there, and gets connected to them.',
-  code: ({ room }) => `const waypost = await connect(edge)
-const room = await waypost.join('${room}', { presence: { name: 'Cleo' } })
+  code: ({ room }) => `import { connect } from 'waypost'
 
-show(room.peers)
+const waypost = await connect(edge)
+const room = await waypost.join('${room}', { presence: { name: 'Cleo' } })
 room.on('join', (peer) => show(peer.presence.name))`,
 
   async start(stage, story) {
@@ -273,7 +273,7 @@ room.on('join', (peer) => show(peer.presence.name))`,
 export const SEVERAL_OUTAGES: Experiment = {
   title: 'Several outages at once',
   explanation:
-    'With no path left between two people, their edits and messages wait on their own devices.',
+    'While two people cannot reach each other, their edits and messages wait, and none is lost.',
   code: () => `// Your code does not change. The client reconnects and catches up by itself.
 room.on('state', (state) => show(state)) // 'reconnecting', and later 'connected'`,
 

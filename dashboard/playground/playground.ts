@@ -111,7 +111,10 @@ export class Playground {
     const { stage } = this.state
 
     // The previous story is about to be interrupted, perhaps before its switch has taken effect.
-    if (this.experiment !== experiment) {
+    const previous = this.experiment
+    if (previous.outage !== undefined && this.switchedOn.has(previous)) {
+      stage.cut(previous.outage)
+    } else if (previous !== experiment) {
       this.#correctSwitch(stage)
     }
 

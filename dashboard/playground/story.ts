@@ -9,8 +9,6 @@ export interface Step {
   state: 'running' | 'done' | 'failed'
 }
 
-type Items = readonly [string, ...string[]]
-
 const POLL_MS = 50
 const KEYSTROKE_MS = 45
 /** A step fails if its effect cannot be seen after this long. */
@@ -65,30 +63,29 @@ export class Story {
     throw new Error(`it did not happen within ${WAIT_MAX_MS / 1_000} seconds`)
   }
 
-  /**
-   * Adds the first item that the notes lack to the user's line, and resolves to it. Once they have
-   * all of them, it starts again, so that repeating an experiment does not make the notes grow.
-   */
-  async type({ notes }: User, items: Items, { isPasted = false } = {}): Promise<string> {
-    const unused = items.find((item) => !notes.text.includes(item))
-    if (unused === undefined) {
-      for (const item of items) {
-        notes.remove(`, ${item}`)
-      }
-    }
+  /** Adds an item that the notes do not have yet to the user's line, and resolves to it. */
+  async type(
+    { notes }: User,
+    items: readonly string[],
+    { isPasted = false } = {},
+  ): Promise<string> {
+    this.signal.throwIfAborted()
 
-    const item = unused ?? items[0]
+    const item = findUnused(items, notes.text)
     const text = `, ${item}`
+    const inputs = isPasted ? [text] : [...text]
     notes.moveToOwnLine()
 
-    for (const input of isPasted ? [text] : text) {
-      notes.insertAtCaret(input)
-      // An interrupted story finishes its word at once.
-      if (!this.signal.aborted) {
-        await sleep(KEYSTROKE_MS)
-      }
+    // An interrupted story finishes its word before the next story can begin another.
+    const finish = () => notes.insertAtCaret(inputs.splice(0).join(''))
+    this.signal.addEventListener('abort', finish)
+
+    while (inputs.length > 0) {
+      notes.insertAtCaret(inputs.shift() as string)
+      await sleep(KEYSTROKE_MS)
     }
 
+    this.signal.removeEventListener('abort', finish)
     return item
   }
 
@@ -107,5 +104,16 @@ export class Story {
     await this.send(from, text)
 
     return this.until(() => to.messages.find((each) => each.text === text && !earlier.has(each)))
+  }
+}
+
+/** Once the text has all the items, they get a number. */
+function findUnused(items: readonly string[], text: string): string {
+  for (let round = 1; ; round++) {
+    const candidates = round === 1 ? items : items.map((item) => `${item} no. ${round}`)
+    const unused = candidates.find((item) => !text.includes(item))
+    if (unused !== undefined) {
+      return unused
+    }
   }
 }

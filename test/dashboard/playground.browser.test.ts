@@ -125,6 +125,25 @@ describe('the playground on a local edge', () => {
     await tab.flip('Block the direct connection')
   })
 
+  it('adds whole words, and removes none, however quickly the switches are flipped', async () => {
+    const titles = ['Block the direct connection', 'Cut off the edge', 'Take Bob offline']
+    const before = await tab.notes('Ada').inputValue()
+
+    for (const title of [...titles, ...titles.toReversed(), ...titles, ...titles]) {
+      await tab.control(title).click()
+    }
+    await tab.flip('Take Bob offline')
+    await tab.flip('Take Bob offline')
+    expect(await page.getByRole('switch', { checked: true }).count()).toBe(0)
+
+    const listItems = (text: string) => text.split('\n')[2]?.split(', ').slice(1) ?? []
+    const items = listItems(await tab.notes('Bob').inputValue())
+    expect(items).toEqual(expect.arrayContaining(listItems(before)))
+    for (const item of items) {
+      expect(item).toMatch(/^(a compass|apples|plasters|a torch)( no\. \d+)?$/)
+    }
+  })
+
   it('shows the frames that crossed the sockets, which contain nothing that was typed', async () => {
     expect(await tab.flip('See what the edge sees')).toContain('none contained')
 

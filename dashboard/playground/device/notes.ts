@@ -72,13 +72,6 @@ export class Notes {
     this.#replace(this.findCaret(this.#author) ?? this.#text.length, 0, text)
   }
 
-  remove(text: string): void {
-    const index = this.text.indexOf(text)
-    if (index >= 0) {
-      this.#replace(index, text.length, '')
-    }
-  }
-
   /** Keeps a text area and the notes equal, until the returned function is called. */
   bind(field: HTMLTextAreaElement): () => void {
     const { doc } = this.shared

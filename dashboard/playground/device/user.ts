@@ -119,6 +119,11 @@ export class User {
     return this.room.peers.findLast(({ id, via }) => id === this.#friendId && via !== undefined)
   }
 
+  get hasMailbox(): boolean {
+    const { mail } = this.waypost.status().report as { mail?: { state: string } }
+    return mail?.state === 'open'
+  }
+
   canReach(name: string): boolean {
     return this.room.peers.some(({ presence, via }) => presence.name === name && via !== undefined)
   }
