@@ -111,7 +111,7 @@ describe('two edges', () => {
     expect(reportOf(alice).drops['pass-foreign']).toBe(undefined)
   })
 
-  it('deliver each mail message once, even if some were sent through each edge', {
+  it('deliver mail once and in order, even if some was sent through each edge', {
     timeout: 150_000,
   }, async () => {
     const [alice, bob] = [
@@ -133,17 +133,21 @@ describe('two edges', () => {
 
     const again = await openClient(both(), as('bob'))
     const heard = messagesOf(again)
-    await expect.poll(() => heard.length).toBe(2)
-    expect(heard).toEqual(['at the second', 'at the second too'])
+    // Bob reports the gap, so Alice repeats the first message through the second edge.
+    const sent = ['at the first', 'at the second', 'at the second too']
+    await expect.poll(() => heard).toEqual(sent)
+
+    // The first edge still has its copy, which comes before this message in Bob's mailbox there.
     await first.up()
-    await expect.poll(() => heard.length, { timeout: 60_000 }).toBe(3)
-    expect(heard[2]).toBe('at the first')
+    await Promise.all([uses(alice, first, 60_000), uses(again, first, 60_000)])
+    await mail.send('at the first again', { to: bobsId })
+
     const receipts: string[] = []
     mail.on('receipt', ({ state }) => void receipts.push(state))
     await expect
       .poll(() => receipts.filter((state) => state === 'read').length, { timeout: 60_000 })
-      .toBe(3)
-    expect(heard.length).toBe(3)
+      .toBe(4)
+    expect(heard).toEqual([...sent, 'at the first again'])
   })
 })
 
