@@ -345,17 +345,21 @@ describe('mail for a peer with a link', () => {
       bob.id,
     )
     expect((await sends(alice, bob.id, 'by link')).via).not.toBe('mailbox')
-    expect(await textsOf(bob.page)).toEqual(['by link'])
+    await expect.poll(() => textsOf(bob.page)).toEqual(['by link'])
+
+    // A message is redelivered if the tab ends before the message has been removed from the inbox.
+    const hasHandledAll = () =>
+      bob.page.waitForFunction('mailed.waypost.status().report.mail.inbox === 0')
+    await hasHandledAll()
     await reloads(bob.page)
-    // This message goes through the mailbox. A message sent over a link could be redelivered if the
-    // tab crashed right afterwards.
+
+    // Either the mailbox or the new link can bring this message first.
     await has(alice, undefined, bob.id)
-    await begins(alice, bob.id, 'to nobody')
+    expect(await sends(alice, bob.id, 'to nobody')).toMatchObject({ via: 'mailbox' })
     await arrives(bob.page, 'crash')
-    await expect.poll(() => heardBy(bob.page)).toEqual([['to nobody', 'mailbox']])
-    // A message is redelivered if the tab crashes before the message has been removed from the
-    // inbox.
-    await bob.page.waitForFunction('mailed.waypost.status().report.mail.inbox === 0')
+    await expect.poll(() => textsOf(bob.page)).toEqual(['to nobody'])
+
+    await hasHandledAll()
     await browser.killPage(bob.page)
     await begins(alice, bob.id, 'to a dead tab')
     const tab = await browser.tabBeside(bob.page)
