@@ -6,7 +6,7 @@ import { RelayMailbox as Working } from '../../workers/index.ts'
 export { default } from '../dashboard/worker.edge.ts'
 
 export class RelayMailbox extends Working {
-  override devices(): never {
+  override listing(): never {
     throw new Error('a planted fault')
   }
 }
