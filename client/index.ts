@@ -35,8 +35,6 @@ export type {
   Room,
   RoomChannel,
   RoomFileOptions,
-  RoomHost,
-  RoomSelf,
   SendOptions,
   SignOutOptions,
   Status,

@@ -7,7 +7,6 @@ import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import * as t from '../../protocol/core/base/codec.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SerialQueue, sleep } from '../../protocol/core/base/promises.ts'
-import { readFlags } from '../../protocol/core/channels/messages.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { OWN_COPY } from '../../protocol/mail/envelope-content.ts'
 import {
@@ -26,6 +25,9 @@ import type { UserLookups } from './user-lookups.ts'
 
 /** How many messages and receipts a tab remembers, because a new leader repeats the latest ones. */
 const RECENT_MAX = 4_096
+/** The flags in the first byte of a message id. */
+const FOR_ALL_TABS = 1
+const WANTS_RECEIPTS = 2
 
 export interface TabContext {
   readonly host: FeatureHost
@@ -115,13 +117,13 @@ export class Deliveries {
     const { tabs, users, links } = this.#context
     const peer = from.id as PeerId
     const id = toBase64url(idBytes)
-    const flags = readFlags(idBytes)
+    const flags = idBytes[0] ?? 0
 
     // The room has named the user, but only a lookup stores it, which lets us reply while offline.
     if (from.userId !== undefined) {
       void users.recipientOf(peer)
     }
-    if (flags.isForAllEndpoints) {
+    if (flags & FOR_ALL_TABS) {
       // Another tab may have received the sender's previous message.
       await tabs.drain()
       tabs.post({
@@ -131,7 +133,7 @@ export class Deliveries {
     }
 
     return observe(handling, (fate) => {
-      if (fate === 'read' && flags.wantsReceipt) {
+      if (fate === 'read' && flags & WANTS_RECEIPTS) {
         links.send(endpoint, { kind: 'handled', id })
       }
     })

@@ -7,6 +7,7 @@ import {
   checkOptions,
   type Handle,
   hostOf,
+  openEd25519,
   openHandle,
   subtleFor,
   type Waypost,
@@ -55,9 +56,9 @@ export async function openTopic<Message = unknown>(
       gossip: gossip && JSON.stringify({ ...GOSSIP_DEFAULTS, ...gossip }),
     },
     create: async (resource) => {
-      const found = await cipher
+      const [found, ed25519] = await Promise.all([cipher, openEd25519()])
       resource.closed.throwIfAborted()
-      return new Subscription(host, name, found, options, resource).opened
+      return new Subscription(host, name, found, ed25519, options, resource).opened
     },
     api: (subscription, handle) => subscription.apiOf(handle),
   }) as Promise<Topic<Message>>

@@ -12,7 +12,6 @@ import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
 import { joinSubprotocols } from '../../protocol/core/room/upgrade-headers.ts'
 import {
   CLOSE_CODE_BASE,
-  CLOSE_NORMAL,
   KEEP_ALIVE_PING,
   KEEP_ALIVE_PONG,
   SUBPROTOCOL,
@@ -176,7 +175,7 @@ function pingThrough(path: string, subprotocols: string[]): Promise<SocketTimes 
     const end = (times?: SocketTimes) => {
       clearTimeout(timer)
       resolve(times)
-      socket.close(CLOSE_NORMAL)
+      socket.close()
     }
     const timer = setTimeout(end, SOCKET_MS)
     const ping = () => {

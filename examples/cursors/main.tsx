@@ -1,14 +1,24 @@
-// A game with live cursors: point at the dish that is ordered before the round ends. game.ts has
-// the rules. Pixels would mean something else on every screen, so a position is a fraction of the
-// square board, which looks the same at any size. app.css turns it back into pixels and smooths the
-// movement.
-import { type CSSProperties, type PointerEvent, StrictMode, useMemo, useRef } from 'react'
+// Live cursors, with which people vote by pointing. Pixels would mean something else on every
+// screen, so a position is a fraction of the square board, which looks the same at any size.
+// app.css turns it back into pixels and smooths the movement.
+import { type CSSProperties, type PointerEvent, StrictMode, useRef } from 'react'
 import { createRoot } from 'react-dom/client'
-import { connect, type Room } from 'waypost'
-import { useHost, usePeers, usePresence, useRoom, useSelf } from 'waypost/react'
+import { connect } from 'waypost'
+import { usePeers, usePresence, useRoom } from 'waypost/react'
 import { Header } from '../shared/header.tsx'
 import { $, guestName, lookOf } from '../shared/ui.ts'
-import { DISHES, dishAt, type Game, type Presence, ROUND_MS, useGame } from './game.ts'
+
+interface Presence {
+  name: string
+  cursor: { x: number; y: number } | null
+}
+
+const CHOICES = [
+  { label: 'Pizza', emoji: '🍕', x: 0.25, y: 0.25 },
+  { label: 'Sushi', emoji: '🍣', x: 0.75, y: 0.25 },
+  { label: 'Tacos', emoji: '🌮', x: 0.25, y: 0.75 },
+  { label: 'Salad', emoji: '🥗', x: 0.75, y: 0.75 },
+]
 
 const waypost = connect('/edge')
 const name = guestName()
@@ -18,8 +28,10 @@ function Cursors() {
   const [me, updatePresence] = usePresence(room)
   const peers = usePeers(room)
   const everyone = [{ name, ...me }, ...peers.map((peer) => peer.presence)]
-  const pointingAt = (dish: number) => everyone.filter((each) => dishAt(each) === dish).length
-  const game = useGame(room)
+  const votesAt = (x: number, y: number) =>
+    everyone.filter(
+      ({ cursor }) => cursor && Math.abs(cursor.x - x) < 0.25 && Math.abs(cursor.y - y) < 0.25,
+    ).length
 
   // The client throttles presence, so it is fine to update it on every event.
   const board = useRef<HTMLDivElement>(null)
@@ -38,24 +50,22 @@ function Cursors() {
     <>
       <Header title="Cursors" names={everyone.map(({ name }) => name)} status={status} />
       <main className="card" onPointerMove={move} onPointerDown={move} onPointerLeave={leave}>
-        <h2>{game ? `${DISHES[game.order]?.label}, please!` : 'Waiting for an order…'}</h2>
+        <h2>What’s for lunch?</h2>
         <p className="muted">
-          {game && <span id="round">Round {game.round}. </span>}
-          {peers.length > 0 ? 'Point at it in time.' : 'Open a second window to play.'}
+          {peers.length > 0 ? 'Point to vote.' : 'Open a second window, and point to vote.'}
         </p>
-        {room && game && <Countdown key={game.endsAt} room={room} game={game} />}
         <div className="stage">
           <div className="board" ref={board}>
-            {DISHES.map(({ label, emoji, x, y }, dish) => (
+            {CHOICES.map(({ label, emoji, x, y }) => (
               <button
                 key={label}
                 type="button"
-                data-votes={pointingAt(dish)}
+                data-votes={votesAt(x, y)}
                 onFocus={({ target }) =>
                   target.matches(':focus-visible') && updatePresence({ cursor: { x, y } })
                 }
               >
-                <span aria-hidden>{emoji}</span> {label} <small>{pointingAt(dish)} pointing</small>
+                <span aria-hidden>{emoji}</span> {label} <small>{votesAt(x, y)} pointing</small>
               </button>
             ))}
             {peers.map(({ connectionId, presence }) => (
@@ -63,43 +73,8 @@ function Cursors() {
             ))}
           </div>
         </div>
-        <Scores room={room} game={game} />
       </main>
     </>
-  )
-}
-
-/** Shows what is left of the round, so a player who joins late sees the same as the others. */
-function Countdown({ room, game }: { room: Room<Presence>; game: Game }) {
-  const style = useMemo(() => {
-    const elapsedMs = ROUND_MS - (game.endsAt - room.now())
-    return { animationDuration: `${ROUND_MS}ms`, animationDelay: `${-elapsedMs}ms` }
-  }, [room, game])
-  return <div className="countdown" style={style} />
-}
-
-function Scores({ room, game }: { room: Room<Presence> | undefined; game: Game | undefined }) {
-  const self = useSelf(room)
-  const host = useHost(room)
-  const peers = usePeers(room)
-  const players = [...(self ? [self] : []), ...peers].map(({ connectionId, presence }) => ({
-    connectionId,
-    look: lookOf(presence.name),
-    points: Number(game?.scores[connectionId] ?? 0),
-  }))
-  players.sort((one, other) => other.points - one.points)
-
-  return (
-    <ol className="scores" aria-label="Scores">
-      {players.map(({ connectionId, look, points }) => (
-        <li key={connectionId} data-self={connectionId === self?.connectionId}>
-          <span aria-hidden>{look.face}</span>
-          {connectionId === self?.connectionId ? 'You' : look.name}
-          {connectionId === host?.connectionId && <small>host</small>}
-          <b>{points}</b>
-        </li>
-      ))}
-    </ol>
   )
 }
 

@@ -90,12 +90,26 @@ export const AREAS: Readonly<Record<string, Area>> = {
       'if any bit is flipped',
     ],
   },
-  'room-key': {
-    mutate: [
-      ...within('protocol/core/room/key', 'chain.ts', 'key-server.ts', 'key-store.ts'),
-      ...within('protocol/core/room/key/crypto', 'frame-cipher.ts', 'schedule.ts'),
+  groups: {
+    mutate: within(
+      'protocol/core/group-encryption',
+      'certificate.ts',
+      'group-session.ts',
+      'key-chain.ts',
+      'receiver.ts',
+      'sender.ts',
+    ),
+    tests: [
+      'test/core/group-encryption/{golden,erasure,boundaries,certificate,group-session,attacks,frame-buffer}.test.ts',
     ],
-    tests: ['test/core/room-key/{golden,frames,machine,attacks}.test.ts'],
+    skip: [
+      'with pure',
+      'with mixed',
+      'random bytes',
+      'any bit',
+      'BROADCAST_GENERATION_MAX broadcasts',
+      'in total size across',
+    ],
   },
   mail: {
     mutate: within('protocol/mail/crypto', 'ratchet.ts', 'decryption.ts', 'initial-message.ts'),

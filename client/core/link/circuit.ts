@@ -52,9 +52,8 @@ export class Circuit implements Relay {
       address: 0,
       metadata: new Uint8Array(),
       attendance: 'present',
-      credentials: new Uint8Array(),
-      joinPosition: 0,
-      connectedAtMs: 0,
+      graceUntilMs: 0,
+      isLinked: false,
     }
     this.network = network
     this.#links = links

@@ -11,27 +11,28 @@ beforeAll(async () => {
 })
 afterAll(() => edge.stop())
 
-it('gives a room that reconnects the message of a visitor that has come and gone', async () => {
+it.for([
+  ['emits `missed` without a peer if another member joined and left in the meantime', true],
+  ['does not emit `missed` if nobody joined in the meantime', false],
+] as const)('a room that reconnects %s', async ([, hasVisitor]) => {
   const proxy = await FlakyProxy.before(Number(new URL(edge.url).port))
   onTestFinished(() => proxy.close())
   const name = newRoom()
   await (await openClient(edge.url)).join(name)
   const room = await (await openClient(proxy.url)).join(name)
-
-  const seen: string[] = []
-  room.on('missed', () => seen.push('missed'))
-  room.on('join', ({ presence }) => seen.push(`${presence.name} joined`))
-  room
-    .channel('chat')
-    .on('message', (text, { from }) => seen.push(`${from.presence.name}: ${text}`))
-
+  const missed: unknown[] = []
+  room.on('missed', (peer) => missed.push(peer))
+  const isBack = new Promise<void>((resolve) =>
+    room.on('state', (state) => state === 'connected' && resolve()),
+  )
   proxy.goSilent()
-  const visit = await (await openClient(edge.url)).join(name, { presence: { name: 'Eve' } })
-  await visit.channel('chat').send('hello')
-  await visit.close()
+  if (hasVisitor) {
+    const visit = await (await openClient(edge.url)).join(name)
+    await visit.channel('chat').send('hello')
+    await visit.close()
+  }
   proxy.cut()
   proxy.speak()
-
-  await expect.poll(() => seen).toEqual(['Eve joined', 'Eve: hello'])
-  await expect.poll(() => room.peers.length).toBe(1)
+  await isBack
+  await expect.poll(() => missed).toEqual(hasVisitor ? [undefined] : [])
 })

@@ -6,9 +6,9 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { Contact } from '../../../client/core/api.ts'
 import type { Endpoint } from '../../../client/core/base/types.ts'
 import { Channels } from '../../../client/core/channels/channels.ts'
+import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'
-import { decodeMessage, type MessageBody } from '../../../protocol/core/channels/messages.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { flushPromises } from '../../sim/simulator.ts'
 
@@ -19,14 +19,11 @@ function endpointOf(number: number): Endpoint {
 const bob = endpointOf(1)
 
 class Room {
-  #lastRequest = 0
+  #lastRequest: unknown
   readonly channels = new Channels<Contact>({
     room: 'lobby',
     send: async (bytes) => {
-      const message = decodeMessage(bytes)
-      if (message?.kind === 'request') {
-        this.#lastRequest = message.requestNumber
-      }
+      this.#lastRequest = decodeCbor(bytes)[4]
       return 'relay'
     },
     endpointOf: () => bob,
@@ -38,8 +35,7 @@ class Room {
   /** Receives messages until one is refused, and returns how many were accepted. */
   fill(from: Endpoint, channelOf = (_index: number) => 'chat', size = MIB): number {
     for (let index = 0; index < 10_000; index++) {
-      const content = { channel: channelOf(index), id: new Uint8Array(16), value: 'hello' }
-      if (!this.#receive(from, { kind: 'message', ...content, isCompressed: false }, size)) {
+      if (!this.#receive(from, [channelOf(index), new Uint8Array(16), 'hello'], size)) {
         return index
       }
     }
@@ -48,11 +44,7 @@ class Room {
   }
 
   receiveReply(from: Endpoint, reply: string): void {
-    this.#receive(
-      from,
-      { kind: 'reply', requestNumber: this.#lastRequest, hasFailed: false, value: reply },
-      reply.length,
-    )
+    this.#receive(from, [this.#lastRequest, reply], reply.length)
   }
 
   /** Listens until the waiting messages have been delivered, and returns their number. */
@@ -64,7 +56,7 @@ class Room {
     return delivered
   }
 
-  #receive(from: Endpoint, body: MessageBody, size: number): boolean {
+  #receive(from: Endpoint, values: unknown[], size: number): boolean {
     let isAccepted = true
     const refuse = () => {
       isAccepted = false
@@ -74,7 +66,8 @@ class Room {
       from,
       endpoint: from,
       room: 'lobby',
-      ...body,
+      values,
+      position: undefined,
       via: 'relay',
       size,
       handling: { accept: () => {}, finish: () => {}, refuse },

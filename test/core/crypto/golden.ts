@@ -3,10 +3,8 @@
 // difference.
 
 import { createHash } from 'node:crypto'
-import { identitySignatures } from '../../../protocol/core/crypto/identity-keys.ts'
-import { pureAead, pureMlDsa } from '../../../protocol/core/crypto/noble.ts'
+import { pureAead, pureSignatures } from '../../../protocol/core/crypto/noble.ts'
 import { pureHash, pureKem } from '../../../protocol/core/crypto/noble-classical.ts'
-import { pureEd25519 } from '../../../protocol/core/crypto/pure-ed25519.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 
 /** Returns pseudorandom bytes that are the same in each run. */
@@ -26,8 +24,7 @@ export function fixedSuite(name: string): Suite {
     hash: pureHash,
     aead: pureAead,
     kem: pureKem(random),
-    signatures: identitySignatures(pureHash, pureMlDsa(random), pureEd25519),
-    ed25519: pureEd25519,
+    signatures: pureSignatures(random),
     random,
     status: { hash: 'pure', aead: 'pure', kem: 'pure', signature: 'pure' },
   }

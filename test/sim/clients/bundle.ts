@@ -37,8 +37,7 @@ const REPLACED: readonly (readonly [RegExp, string])[] = [
   [
     /\/webcrypto\.ts$/,
     `export const nativeHash = () => toyCrypto.hash, nativeAead = () => toyCrypto.aead, nativeKem = () => toyCrypto.kem,
-       nativeSignatures = () => toyCrypto.signatures, nativeMlDsa = undefined,
-       hmacImport = () => undefined, cachedHmacKeys = hmacImport,
+       nativeSignatures = () => toyCrypto.signatures, hmacImport = () => undefined, cachedHmacKeys = hmacImport,
        nativeSuite = async () => toyCrypto, rawPublicKey = undefined`,
   ],
   [/\/platform-suite\.ts$/, 'export const platformSuite = async () => toyCrypto'],
@@ -51,7 +50,7 @@ const REPLACED: readonly (readonly [RegExp, string])[] = [
 export const KEY_SIZES: KeySizes = {
   kemPublicKey: 32,
   kemCiphertext: 32,
-  signaturePublicKey: 65,
+  signaturePublicKey: 32,
   signature: 64,
 }
 
