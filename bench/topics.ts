@@ -10,7 +10,7 @@ import { FRAME, KEEP_ALIVE_PING, WIRE_VERSION } from '../protocol/core/wire/fram
 import { type SigningSession, TopicSignatures } from '../protocol/topics/crypto/signatures.ts'
 import { encodeFrames, type TopicFrame } from '../protocol/topics/frames.ts'
 import { PUBLISHER_KEY_LIFETIME_MS, TOPIC_PING_MS } from '../protocol/topics/limits.ts'
-import { messageHeader } from '../protocol/topics/message.ts'
+import { messageHeader, NONCE_BYTES } from '../protocol/topics/message.ts'
 import { hash, offerOf } from '../test/support/passes.ts'
 import {
   type Benchmark,
@@ -56,9 +56,9 @@ async function subscribe({ side, port }: Server, slot: number): Promise<Socket> 
 
 async function makePublisherKey(): Promise<SigningSession> {
   const subtle = crypto.subtle as unknown as Subtle
-  const suite = { hash, signatures: nativeSignatures(subtle) }
+  const suite = { hash, signatures: nativeSignatures(subtle), ed25519: nativeEd25519(subtle) }
   const { id: bytes, key } = await identityFromSeed(suite, randomBytes(32))
-  const signatures = new TopicSignatures(nativeEd25519(subtle), suite, {
+  const signatures = new TopicSignatures(suite, {
     network: 'default',
     name: 'news',
     tag: '',
@@ -66,7 +66,7 @@ async function makePublisherKey(): Promise<SigningSession> {
   // Use an older key, so that the relay does not broadcast it.
   return signatures.makePublisherKey(
     { bytes, key },
-    randomBytes(32),
+    new Uint8Array(NONCE_BYTES),
     Date.now() + PUBLISHER_KEY_LIFETIME_MS / 2,
   )
 }

@@ -35,6 +35,8 @@ export type {
   Room,
   RoomChannel,
   RoomFileOptions,
+  RoomHost,
+  RoomSelf,
   SendOptions,
   SignOutOptions,
   Status,

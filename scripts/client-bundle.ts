@@ -38,6 +38,22 @@ const SMALL = /\/tokens\.ts$/
  * the first room is being joined.
  */
 const DIRECT = /\/(direct-connections|later-keys|diagnosis)\.ts$/
+/** The room key, which also loads while the first room is being joined. */
+const ROOM_KEY = /\/room\/key-session\.ts$/
+/**
+ * The parts of noble that both the room key's SHA-256 and the fallback cryptography need. Without a
+ * chunk of their own, every page would download the whole fallback.
+ */
+const HASH_HELPERS = /\/@noble\/hashes\/(utils|_u64)\.js$/
+/**
+ * What the room key shares with features. It is separate, so that a page which joins no room does
+ * not download the room key for it.
+ */
+const SHARED_WITH_KEY = {
+  sha2: /\/@noble\/hashes\/(sha2|hmac)\.js$/,
+  helpers:
+    /\/core\/(base\/(codec|bounded-map|random|platform)|crypto\/equal-macs|identity\/compact-signatures)\.ts$/,
+}
 /**
  * Code that only some applications use, in chunks of its own. This does not apply to the bundle
  * that an edge serves, whose pages could not download these chunks during an outage of that edge.
@@ -45,11 +61,12 @@ const DIRECT = /\/(direct-connections|later-keys|diagnosis)\.ts$/
 const OPTIONAL = {
   streams:
     /\/core\/(streams\/|channels\/(files\/|transfers|stream-router|waiting-streams)|host\/open-stream)/,
-  extras: /\/(password-filter|room-password|debug-log|node-web-socket|node-stun)\.ts$/,
+  extras:
+    /\/(password-filter|room-password|password\/machine|debug-log|node-web-socket|node-stun)\.ts$/,
 }
 /**
  * The rest of the core, which a page can come to need without any call from the application:
- * failover, large rooms and the host of features. It loads five seconds after the first join,
+ * failover and the host of features. It loads five seconds after the first join,
  * because the site may later be down, or may have replaced its files with a new release.
  */
 const LATER =
@@ -75,6 +92,9 @@ export function pathMatcher(pattern: RegExp): (id: string) => boolean {
 }
 
 const isLater = pathMatcher(LATER)
+const isRoomKey = pathMatcher(ROOM_KEY)
+/** It imports the key schedule, so in the `later` chunk it would pull in the room key. */
+const isPasswordFilter = pathMatcher(/\/password-filter\.ts$/)
 const isOptional = (id: string) =>
   Object.values(OPTIONAL).some((pattern) => pathMatcher(pattern)(id))
 
@@ -142,8 +162,12 @@ export async function bundleClient({
         { name, test: (id) => core.has(id) && (isPage || id !== CORE) },
         ...(isPage ? [] : [{ name: 'access', test: pathMatcher(TOKEN_RULES) }]),
         { name: 'small', test: pathMatcher(SMALL) },
+        { name: 'hash-helpers', test: pathMatcher(HASH_HELPERS) },
         { name: 'cryptography', test: pathMatcher(CRYPTOGRAPHY) },
+        { name: 'helpers', test: pathMatcher(SHARED_WITH_KEY.helpers) },
         { name: 'direct', test: pathMatcher(DIRECT) },
+        { name: 'sha2', test: pathMatcher(SHARED_WITH_KEY.sha2) },
+        { name: 'room-key', test: (id) => isRoomKey(id) || (isPage && isPasswordFilter(id)) },
         { name: 'later', test: (id) => isLater(id) && (isPage || !isOptional(id)) },
         ...Object.entries(OPTIONAL).map(([name, pattern]) => ({
           name,

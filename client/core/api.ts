@@ -421,8 +421,26 @@ export interface JoinOptions<Presence> extends CallOptions {
  */
 export interface Room<Presence extends object = Fields> extends Handle {
   readonly name: string
-  /** All other peers in the room. Each change produces a new array. */
+  /** All other peers in the room, with their presence. Each change produces a new array. */
   readonly peers: readonly Peer<Presence>[]
+  /** You, as the other peers see you. Each change produces a new object. */
+  readonly self: RoomSelf<Presence>
+  /**
+   * The peer that has been connected to the room for the longest time, which may be you. Let it do
+   * whatever only one peer should do, such as running a game. The `host` event reports changes.
+   *
+   * @example
+   * if (room.host.isSelf) await room.channel('game').send('start')
+   */
+  readonly host: RoomHost
+  /**
+   * Returns the edge's time in milliseconds since 1970, which is the same for all peers whatever
+   * their devices' clocks say. It is accurate to about the network's latency, and never goes back.
+   *
+   * @example
+   * const round = { endsAt: room.now() + 10_000 }
+   */
+  now(): number
   /**
    * Your own claims in this room, which the other peers see as `peer.claims`. Undefined if your
    * server has set none.
@@ -483,6 +501,25 @@ export interface Room<Presence extends object = Fields> extends Handle {
   readonly on: On<RoomEvents<Presence>>
 }
 
+/** Your own entry in a room. */
+export interface RoomSelf<Presence extends object = Fields> extends Contact {
+  readonly connectionId: string
+  readonly presence: Partial<Presence>
+}
+
+/** The host of a room. Pass it as `to` in order to address the host. */
+export interface RoomHost {
+  readonly id: PeerId
+  readonly connectionId: string
+  /**
+   * Higher than the term of any earlier host of the room, even after the edge has restarted. Terms
+   * are not consecutive. Send the term with whatever you decide as the host, so that the others can
+   * ignore a host that has been replaced and does not know it yet.
+   */
+  readonly term: number
+  readonly isSelf: boolean
+}
+
 /** The events of `room.on()`. */
 export interface RoomEvents<Presence extends object> extends HandleEvents {
   /**
@@ -500,9 +537,14 @@ export interface RoomEvents<Presence extends object> extends HandleEvents {
   /** Your own presence changed, through this handle or another one. */
   presence(presence: Partial<Presence>): void
   /**
+   * The room has another host or a new term, because the host left or lost its connection, or the
+   * edge restarted. A host that was replaced while it was offline gets this event when it is back.
+   */
+  host(host: RoomHost): void
+  /**
    * Some of the peer's room-wide messages may have been lost, because this client was disconnected
-   * for too long or fell too far behind. `peer` is undefined if an unknown sender may have joined
-   * and left in the meantime, for example after the edge has restarted.
+   * for too long or fell too far behind. `peer` is undefined if we cannot tell whose
+   * messages they were, for example after the edge has restarted.
    *
    * @example
    * room.on('missed', async (peer = room.peers[0]) => {

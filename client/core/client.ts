@@ -9,10 +9,15 @@ import { isReservedName, isRoomName } from '../../protocol/core/base/names.ts'
 import { lazy } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { VERSION } from '../../protocol/core/base/version.ts'
+import { hasContent } from '../../protocol/core/channels/messages.ts'
 import { LATE_ATTEMPT_MS } from '../../protocol/core/reconnecting-socket/limits.ts'
 import { JOIN_WITHIN_MS, TIMEOUT_MAX_MS } from '../../protocol/core/room/client/limits.ts'
 import { lacks } from '../../protocol/core/room/client/roster.ts'
-import { DENIED, SERVICE_FEATURE, SERVICE_ROOM } from '../../protocol/core/wire/frame-registry.ts'
+import {
+  DENIED,
+  SERVICE_FEATURE,
+  SERVICE_ROOM_KEY,
+} from '../../protocol/core/wire/frame-registry.ts'
 import type {
   ChannelOptions,
   ClientEvents,
@@ -35,9 +40,9 @@ import { addressOf, belongsTo, type ClientReport, type Endpoint } from './base/t
 import { Channels } from './channels/channels.ts'
 import {
   type ChannelOwner,
-  decodeMessage,
   type OwnerSendOptions,
   type ReceivedMessage,
+  readMessage,
   reject,
   tryDecodeCbor,
 } from './channels/messages.ts'
@@ -87,11 +92,13 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   readonly extraSendOptions = ROUTER_OPTIONS
   readonly wantsReceipts: boolean
   readonly formerRooms = new FormerRooms()
-  presenceVersion = 0
+  updateCounter = 0
   readonly views = new Map<string, RoomView<Fields>>()
   readonly channels = new Channels<Contact>(this)
   readonly listeners = new Listeners<ClientEvents>('waypost', ['status', 'keychange', 'close'])
   readonly #leaving = new Map<ActiveRoom, Promise<void>>()
+  /** The views of all rooms that have not ended, including those that we are leaving. */
+  readonly #keyHolders = new Map<ActiveRoom, RoomView<Fields>>()
   readonly #openFeatures: () => Promise<unknown>
   #loadTimer: ReturnType<typeof setTimeout> | undefined
   readonly #stopWatching: readonly (() => void)[]
@@ -108,7 +115,6 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     this.#stopWatching = [
       watchNetwork(() => this.#networkChanged('networkChanged')),
       watchPageHide(() => {
-        for (const view of this.views.values()) view.pageHidden()
         for (const connection of this.connections) connection.dispatch({ kind: 'pageHidden' })
       }),
     ]
@@ -188,6 +194,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     known?.updatePresence(presence)
     const view = known ?? new RoomView(room, this, presence)
     this.views.set(name, view)
+    this.#keyHolders.set(room, view)
     const handle = view.open()
     clients.set(handle, this)
     if (known === undefined) room.show(view)
@@ -220,6 +227,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
 
   roomEnded(room: ActiveRoom): void {
     this.connections.delete(room.connection)
+    this.#keyHolders.delete(room)
     this.#forget(room)
   }
 
@@ -257,10 +265,9 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     const sender = { id: from.id, userId: from.access?.userId }
     const deliver = (handling: Handling) =>
       this.channels.receive({ ...message, handling, from: sender })
-    const [, id] = message.values
     const router = this.features?.extensions.messageRouter
-    if (router === undefined || !(id instanceof Uint8Array)) deliver(handling)
-    else router.receive({ ...message, from: sender, id, data: bytes }, deliver)
+    if (router === undefined || !hasContent(message)) deliver(handling)
+    else router.receive({ ...message, from: sender, data: bytes }, deliver)
   }
 
   /** Returns undefined if the message is rejected. */
@@ -271,7 +278,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     handling: Handling,
   ): ReceivedMessage | undefined {
     if (this.links.blocked.has(from.id)) return void reject(this, { handling }, 'unwanted')
-    const message = decodeMessage(from, bytes, via, handling)
+    const message = readMessage(from, bytes, via, handling)
     if (message === undefined) return void reject(this, { handling }, 'invalid')
     const isDenied = isForClientChannel(message) && lacks(from, DENIED.mail)
     return isDenied ? void reject(this, message, 'not-allowed') : message
@@ -293,17 +300,25 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
         features?.receive(from, bytes)
         consumed()
       })
-    else if (bytes[0] === SERVICE_ROOM) {
+    else {
       consumed()
-      const [room, repair] = tryDecodeCbor(bytes.subarray(1))
-      const view = this.views.get(room as string)
-      if (view === undefined) this.dropped('wrong-room')
-      else view.receiveRepair(from, repair, bytes.length)
-    } else
-      void import('./room/broadcasts.ts')
-        .then((code) => code.receiveKey(this, from, bytes))
-        .catch(() => this.dropped('no-key')) // The room requests the key again when it is needed.
-        .then(consumed)
+      this.#receiveKeyMessage(from, bytes)
+    }
+  }
+
+  #receiveKeyMessage(from: PeerLink, bytes: Uint8Array): void {
+    const [room, message] = tryDecodeCbor(bytes.subarray(1))
+    if (bytes[0] !== SERVICE_ROOM_KEY || !(message instanceof Uint8Array)) {
+      return this.dropped('malformed')
+    }
+
+    // While we leave a room, its members may still need the key of our last messages.
+    const view = [...this.#keyHolders.values()].findLast((each) => each.room === room)
+    if (view === undefined) {
+      return this.dropped('wrong-room')
+    }
+
+    view.keys.receive(from, message)
   }
 
   // ---- channels of the client -------------------------------------------------------------------
@@ -514,10 +529,7 @@ function reportOf({ parts, links, rooms, streams, features, drops }: WaypostClie
   }
 }
 
-/**
- * True for a message or a request outside any room. Replies do not count; they carry a request
- * number instead of a channel name.
- */
-export function isForClientChannel({ room, values }: ReceivedMessage): boolean {
-  return room === '' && typeof values[0] === 'string'
+/** True for a message or a request outside any room. */
+export function isForClientChannel(message: ReceivedMessage): boolean {
+  return message.room === '' && hasContent(message)
 }

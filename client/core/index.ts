@@ -91,7 +91,6 @@ export { Channels } from './channels/channels.ts'
 export { edgeErrorOf, edgeUrl, readEdgeError, responseError } from './edge/edge-info.ts'
 export { refusalError } from './edge/socket-error.ts'
 export { solve, solveChallenge } from './edge/proof-of-work.ts'
-export { openEd25519 } from './base/ed25519.ts'
 export { openSuite } from './identity/identity.ts'
 
 // Direct connections other than the core's own, such as TCP in Node and calls.

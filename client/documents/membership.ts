@@ -8,9 +8,9 @@
 import { concat, equalBytes, Writer } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import {
-  type DocumentSuite,
   EpochKeys,
   type MemberKeys,
   memberRecord,
@@ -73,7 +73,7 @@ export class Membership {
   /** The keys of each epoch, indexed by epoch number. */
   epochs: EpochKeys[] = []
   onChange = () => {}
-  readonly #suite: DocumentSuite
+  readonly #suite: Suite
   readonly #device: DeviceLog
   /** The slot and epoch for which `epochs` was last decrypted. */
   #opened = ''
@@ -83,7 +83,7 @@ export class Membership {
   #lastEdit = ZERO_HASH
 
   constructor(
-    suite: DocumentSuite,
+    suite: Suite,
     { id, self, invitation, former = [] }: DocumentAccess,
     device: DeviceLog,
   ) {

@@ -5,7 +5,6 @@ import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { lazy } from '../../protocol/core/base/promises.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
 import type { SocketEnd } from '../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
 import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
@@ -18,7 +17,6 @@ import {
   type Endpoint,
   type FeatureHost,
   oncePer,
-  openEd25519,
   REAL_TIME,
   wallClockMs,
 } from '../core/index.ts'
@@ -306,7 +304,7 @@ export class OpenDocuments {
     const name = toBase64url(access.id)
     const scope = access.creation?.salt === CATALOGUE_SALT ? undefined : DOCUMENT_SCOPE + name
     const ports = {
-      suite: { ...suite, ed25519: lazy(openEd25519) },
+      suite,
       storage: { ...storage, commit: (changes: Changes) => this.#commitWithNotes(changes) },
       dropped,
       time: REAL_TIME,

@@ -17,8 +17,8 @@ import { WireError } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
+import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { AppendSchedule } from '../../protocol/documents/append-schedule.ts'
-import type { DocumentSuite } from '../../protocol/documents/crypto/keys.ts'
 import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
 import { type DocumentFrame, documentFrame } from '../../protocol/documents/frames.ts'
 import {
@@ -45,7 +45,7 @@ const DOCUMENT_SWEEP_MS = 15_000
 const diverged = new WeakSet<Y.Doc>()
 
 export interface ReplicaPorts extends SyncPorts {
-  readonly suite: DocumentSuite
+  readonly suite: Suite
   readonly storage: Storage
   random(): number
   freeStorage(): Promise<boolean>

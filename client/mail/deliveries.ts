@@ -7,6 +7,7 @@ import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import * as t from '../../protocol/core/base/codec.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SerialQueue, sleep } from '../../protocol/core/base/promises.ts'
+import { readFlags } from '../../protocol/core/channels/messages.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { OWN_COPY } from '../../protocol/mail/envelope-content.ts'
 import {
@@ -25,9 +26,6 @@ import type { UserLookups } from './user-lookups.ts'
 
 /** How many messages and receipts a tab remembers, because a new leader repeats the latest ones. */
 const RECENT_MAX = 4_096
-/** The flags in the first byte of a message id. */
-const FOR_ALL_TABS = 1
-const WANTS_RECEIPTS = 2
 
 export interface TabContext {
   readonly host: FeatureHost
@@ -117,13 +115,13 @@ export class Deliveries {
     const { tabs, users, links } = this.#context
     const peer = from.id as PeerId
     const id = toBase64url(idBytes)
-    const flags = idBytes[0] ?? 0
+    const flags = readFlags(idBytes)
 
     // The room has named the user, but only a lookup stores it, which lets us reply while offline.
     if (from.userId !== undefined) {
       void users.recipientOf(peer)
     }
-    if (flags & FOR_ALL_TABS) {
+    if (flags.isForAllEndpoints) {
       // Another tab may have received the sender's previous message.
       await tabs.drain()
       tabs.post({
@@ -133,7 +131,7 @@ export class Deliveries {
     }
 
     return observe(handling, (fate) => {
-      if (fate === 'read' && flags & WANTS_RECEIPTS) {
+      if (fate === 'read' && flags.wantsReceipt) {
         links.send(endpoint, { kind: 'handled', id })
       }
     })

@@ -1,10 +1,9 @@
 // The channels of private routes. They reuse the client's ordinary channels, but send over private
 // routes instead of links, and support neither streams nor files.
 
-import { unlessMalformed } from '../../protocol/core/base/basic-codecs.ts'
-import { decodeCbor } from '../../protocol/core/base/cbor.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { decodeMessage } from '../../protocol/core/channels/messages.ts'
 import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
 import { type PrivateAddress, tryDecodeAddress } from '../../protocol/private/address.ts'
 import { BODY_ID_BYTES, type EnvelopeBody } from '../../protocol/private/crypto/envelope.ts'
@@ -95,10 +94,10 @@ export class PrivateChannels {
 
   /** Returns a promise if the application handles the message asynchronously. */
   receive({ from, data }: EnvelopeBody, via: Via): Promise<unknown> | undefined {
-    const values = unlessMalformed(() => decodeCbor(data).slice(1))
-    if (values === undefined) return void this.#context.host.dropped('malformed')
+    const decoded = decodeMessage(data)
+    if (decoded === undefined) return void this.#context.host.dropped('malformed')
     const sender = { endpoint: recipientOf(from, true), from: { id: from.id }, room: '' }
-    const message = { ...sender, values, via, size: data.length, position: undefined }
+    const message = { ...decoded, ...sender, via, size: data.length, position: undefined }
     // A private route cannot report the outcome to the sender, so it only needs to know when the
     // message is done with.
     return new Promise<void>((finish) => {

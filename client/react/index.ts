@@ -11,6 +11,8 @@ import type {
   Peer,
   Room,
   RoomChannel,
+  RoomHost,
+  RoomSelf,
   Status,
   Waypost,
 } from '../index.ts'
@@ -97,6 +99,33 @@ export function usePresence<Presence extends object>(
     if (changes !== undefined) update(changes)
   }, [update])
   return [useValue(room, 'presence', ({ presence }) => presence) ?? NOTHING, update]
+}
+
+/**
+ * Returns the room's host, and re-renders when it changes. It is undefined until the room is open.
+ *
+ * @example
+ * const host = useHost(room)
+ * return host?.isSelf ? <p>You are the host</p> : <p>Waiting for the host</p>
+ */
+export function useHost<Presence extends object>(
+  room: Room<Presence> | undefined,
+): RoomHost | undefined {
+  return useValue(room, 'host', ({ host }) => host)
+}
+
+/**
+ * Returns your own entry in the room, and re-renders when your presence changes. It is undefined
+ * until the room is open.
+ *
+ * @example
+ * const self = useSelf(room)
+ * const players = [...(self ? [self] : []), ...usePeers(room)]
+ */
+export function useSelf<Presence extends object>(
+  room: Room<Presence> | undefined,
+): RoomSelf<Presence> | undefined {
+  return useValue(room, 'presence', ({ self }) => self)
 }
 
 const PEER_EVENTS = ['join', 'leave', 'update', 'state'] as const

@@ -70,8 +70,8 @@ export interface TopicSendOptions extends SendOptions {
 /** The events of a topic. */
 export interface TopicEvents<Message> extends HandleEvents {
   /**
-   * A message arrived. Each message is delivered once, but one that was recovered from a neighbour
-   * may arrive out of order.
+   * A message arrived. Each message is delivered once, but one that was recovered from a neighbour,
+   * or sent again after its publisher slept, may arrive out of order.
    */
   message(message: Message, info: TopicMessageInfo): void
   /**

@@ -5,8 +5,7 @@
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { Ed25519 } from '../../protocol/core/crypto/ed25519.ts'
-import { SIZES } from '../../protocol/core/crypto/suite.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { TopicCipher } from '../../protocol/topics/crypto/password.ts'
 import {
   type SigningSession,
@@ -23,6 +22,7 @@ import {
 import {
   type MessageFlags,
   messageHeader,
+  NONCE_BYTES,
   type PublisherKey,
   partsOf,
   type TopicMessage,
@@ -31,6 +31,9 @@ import { type Contact, compress, decompress, type FeatureHost, type Schema } fro
 
 /** A publisher key is replaced this long before it expires. */
 const RENEWAL_MS = 60_000
+
+/** What a message decodes to if it has no value, and only names its predecessor. */
+export const NO_VALUE = Symbol('no value')
 
 export interface Checked {
   readonly verdict: Verdict
@@ -43,10 +46,10 @@ export class TopicCodec {
   readonly #schema: Schema<unknown> | undefined
   readonly #signatures: TopicSignatures
   /**
-   * The public keys of the closed edges that have admitted us. On an open edge the list is empty,
-   * and any peer may publish.
+   * The public key of the closed edge that admitted us last. On an open edge it is empty, and any
+   * peer may publish.
    */
-  readonly #edgeKeys: Uint8Array[] = []
+  #edgeKey: Uint8Array = NO_BYTES
   readonly #users = new WeakMap<PublisherKey, Omit<Contact, 'id'>>()
   #key: SigningSession | undefined
   #lastTimeMs = 0
@@ -55,14 +58,13 @@ export class TopicCodec {
     host: FeatureHost,
     name: string,
     cipher: TopicCipher,
-    ed25519: Ed25519,
     schema: Schema<unknown> | undefined,
   ) {
     this.#host = host
     this.#cipher = cipher
     this.#schema = schema
     const topic = { network: host.network, name, tag: cipher.tag }
-    this.#signatures = new TopicSignatures(ed25519, host.suite, topic)
+    this.#signatures = new TopicSignatures(host.suite, topic)
   }
 
   /** The session id that our own messages carry. */
@@ -70,9 +72,15 @@ export class TopicCodec {
     return this.#key?.publisherKey.session
   }
 
+  /** Replaces the key that must endorse publishers. The old one may have been stolen. */
   trust(edgeKey: Uint8Array): void {
-    if (edgeKey.length > 0 && !this.#edgeKeys.some((known) => equalBytes(known, edgeKey)))
-      this.#edgeKeys.unshift(edgeKey)
+    if (equalBytes(edgeKey, this.#edgeKey)) {
+      return
+    }
+
+    this.#edgeKey = edgeKey
+    // Our own publisher key needs a new endorsement too.
+    this.#key = undefined
   }
 
   /**
@@ -85,6 +93,7 @@ export class TopicCodec {
     compressFromBytes: number,
     nowMs: number,
     previousId?: string,
+    originalId?: string,
   ): Promise<{ readonly publisherKey: PublisherKey; readonly message: TopicMessage }> {
     const compressed = plain.length >= compressFromBytes ? await compress(plain) : undefined
     const key = await this.#keyAt(nowMs)
@@ -97,6 +106,7 @@ export class TopicCodec {
         isCompressed: compressed !== undefined,
       },
       previousId,
+      originalId,
     )
     const body = await this.#cipher.seal(header, compressed ?? plain)
     if (body.length > BODY_BYTES_MAX) throw tooLarge(plain.length)
@@ -105,12 +115,19 @@ export class TopicCodec {
 
   async checkPublisherKey(publisherKey: PublisherKey): Promise<Checked> {
     if (!(await this.#signatures.isPublisherKey(publisherKey))) return { verdict: 'forged' }
-    for (const edgeKey of this.#edgeKeys) {
-      if (!(await this.#signatures.isEndorsed(publisherKey, edgeKey))) continue
-      this.#users.set(publisherKey, JSON.parse(userOf(publisherKey)))
+
+    const edgeKey = this.#edgeKey
+    if (edgeKey.length === 0) {
       return { verdict: 'valid' }
     }
-    return { verdict: this.#edgeKeys.length === 0 ? 'valid' : 'invalid' }
+
+    const isEndorsed = await this.#signatures.isEndorsed(publisherKey, edgeKey)
+    if (!isEndorsed || edgeKey !== this.#edgeKey) {
+      return { verdict: 'invalid' }
+    }
+
+    this.#users.set(publisherKey, JSON.parse(userOf(publisherKey)))
+    return { verdict: 'valid' }
   }
 
   async checkMessage(publisherKey: PublisherKey, message: TopicMessage): Promise<Checked> {
@@ -123,7 +140,12 @@ export class TopicCodec {
     const plain = message.isCompressed
       ? await decompress(opened, INFLATED_BYTES_MAX)
       : opened.slice()
-    const [value] = decodeCbor(plain)
+    const values = decodeCbor(plain)
+    if (values.length === 0) {
+      return { verdict: 'valid', value: NO_VALUE }
+    }
+
+    const [value] = values
     const result = (await this.#schema?.['~standard'].validate(value)) ?? { value }
     const checked = result as { readonly value?: unknown; readonly issues?: unknown }
     return checked.issues === undefined
@@ -146,12 +168,9 @@ export class TopicCodec {
     )
       return this.#key
     const { self, suite } = this.#host
-    // WebKitGTK refuses a seed that begins with a zero byte (2026-12, https://webkit.org/b/307095).
-    const seed = suite.random(SIZES.signatureSeed)
-    seed[0] ||= 1
     this.#key = await this.#signatures.makePublisherKey(
       self,
-      seed,
+      suite.random(NONCE_BYTES),
       nowMs + PUBLISHER_KEY_LIFETIME_MS,
     )
     this.#lastTimeMs = 0

@@ -7,7 +7,6 @@ import {
   checkOptions,
   type Handle,
   hostOf,
-  openEd25519,
   openHandle,
   subtleFor,
   type Waypost,
@@ -56,9 +55,9 @@ export async function openTopic<Message = unknown>(
       gossip: gossip && JSON.stringify({ ...GOSSIP_DEFAULTS, ...gossip }),
     },
     create: async (resource) => {
-      const [found, ed25519] = await Promise.all([cipher, openEd25519()])
+      const found = await cipher
       resource.closed.throwIfAborted()
-      return new Subscription(host, name, found, ed25519, options, resource).opened
+      return new Subscription(host, name, found, options, resource).opened
     },
     api: (subscription, handle) => subscription.apiOf(handle),
   }) as Promise<Topic<Message>>

@@ -9,7 +9,8 @@ import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { FULL, take } from '../../protocol/core/base/token-bucket.ts'
 import type { GossipEffect, GossipInput } from '../../protocol/topics/gossip/types.ts'
-import { costOf, INFLATED_BYTES_MAX, PUBLISH_RATE } from '../../protocol/topics/limits.ts'
+import { costOf, INFLATED_BYTES_MAX, PUBLISH_RATE, rateFor } from '../../protocol/topics/limits.ts'
+import type { MessageFlags, TopicMessage } from '../../protocol/topics/message.ts'
 import { checkChoice, checkOptions, nowMs, within } from '../core/index.ts'
 import type { TopicSendOptions } from './api.ts'
 import { type TopicCodec, tooLarge } from './codec.ts'
@@ -22,9 +23,21 @@ export interface PublisherPorts {
   edgeTime(): Promise<number>
   compressFromBytes(): number
   dispatch(input: GossipInput): void
+  dropped(reason: string): void
 }
 
-interface Answer extends PromiseWithResolvers<void> {
+/** The pause before an announcement that has failed is tried again. */
+const ANNOUNCE_RETRY_MS = 1_000
+
+interface Outgoing extends PromiseWithResolvers<void> {
+  readonly plain: Uint8Array
+  readonly flags: Omit<MessageFlags, 'isCompressed'>
+  /** Aborted when the caller stops waiting. */
+  ended?: AbortSignal
+  /** Undefined until the message has been signed. */
+  id?: string
+  /** The id that the message had first, if it has been dated again. */
+  originalId?: string
   /** The number of peers that must confirm the message. */
   readonly needed: number
   /** The number of peers that have confirmed it. Undefined until the relay has accepted it. */
@@ -33,7 +46,7 @@ interface Answer extends PromiseWithResolvers<void> {
 
 export class Publisher {
   readonly #ports: PublisherPorts
-  readonly #confirmations = new Map<string, Answer>()
+  readonly #confirmations = new Map<string, Outgoing>()
   readonly #pending = new Set<Promise<void>>()
   /**
    * The id of our last confirmed reliable message, followed by the ids of later reliable messages
@@ -42,6 +55,7 @@ export class Publisher {
   #chain: string[] = []
   readonly #signing = new SerialQueue()
   #paidUntilMs = FULL
+  #isAnnouncing = false
 
   constructor(ports: PublisherPorts) {
     this.#ports = ports
@@ -58,33 +72,104 @@ export class Publisher {
     this.#ports.closed.throwIfAborted()
     const plain = encodeCbor([value], 'message')
     if (plain.length > INFLATED_BYTES_MAX) throw tooLarge(plain.length)
-    const { priority = 'normal', reliable = true, timeoutMs = DEFAULT_TIMEOUT_MS, signal } = options
-    const { codec, closed, edgeTime, compressFromBytes, dispatch } = this.#ports
-    const answer: Answer = { ...Promise.withResolvers<void>(), needed }
-    let id: string | undefined
-    const publish = async (ended: AbortSignal) => {
-      const timeMs = await edgeTime()
-      const flags = { priority, isReliable: reliable }
-      const signed = await codec.sign(plain, flags, compressFromBytes(), timeMs, this.#chain.at(-1))
-      if (ended.aborted) return
-      this.#charge(costOf(signed.message))
-      id = signed.message.id
-      this.#confirmations.set(id, answer)
-      if (reliable) this.#chain.push(id)
-      dispatch({ kind: 'publish', ...signed })
+    await this.#publish(plain, options)
+  }
+
+  /**
+   * Publishes a message without a value, after a switch to another edge. It names our last message
+   * as its predecessor, so the subscribers here notice if they lack what we sent at the other edge.
+   */
+  async announceLastMessage(): Promise<void> {
+    if (this.#chain.length === 0 || this.#isAnnouncing) {
+      return
     }
-    const late = () => timedOut(timeoutMs, answer)
+
+    const { closed, dropped } = this.#ports
+    this.#isAnnouncing = true
+    while (!closed.aborted) {
+      try {
+        await this.#publish(encodeCbor([], 'message'), {})
+        break
+      } catch (error) {
+        const code = error instanceof WaypostError ? error.code : undefined
+        if (code !== 'timeout' && code !== 'rate-limited') {
+          if (!closed.aborted) dropped(code ?? 'internal')
+          break
+        }
+        await new Promise((resolve) => setTimeout(resolve, ANNOUNCE_RETRY_MS))
+      }
+    }
+    this.#isAnnouncing = false
+  }
+
+  async #publish(plain: Uint8Array, options: TopicSendOptions): Promise<void> {
+    const { priority = 'normal', reliable = true, timeoutMs = DEFAULT_TIMEOUT_MS, signal } = options
+    const { closed, dispatch } = this.#ports
+    const outgoing: Outgoing = {
+      ...Promise.withResolvers<void>(),
+      plain,
+      flags: { priority, isReliable: reliable },
+      needed: options.confirmations ?? 0,
+    }
+
+    const late = () => timedOut(timeoutMs, outgoing)
     const sent = within('send', { timeoutMs, signal, closed, late }, (ended) => {
-      this.#signing.run(() => publish(ended)).catch(answer.reject)
-      return answer.promise
+      outgoing.ended = ended
+      this.#signInTurn(outgoing)
+      return outgoing.promise
     })
     this.#pending.add(sent)
+
     await sent.finally(() => {
       this.#pending.delete(sent)
+      const { id } = outgoing
       if (id === undefined || !this.#confirmations.delete(id)) return
-      if (answer.count === undefined) this.#unchain(id)
+      if (outgoing.count === undefined) this.#unchain(id)
       dispatch({ kind: 'cancel', id })
     })
+  }
+
+  #signInTurn(outgoing: Outgoing): void {
+    this.#signing.run(() => this.#signAndDispatch(outgoing)).catch(outgoing.reject)
+  }
+
+  async #signAndDispatch(outgoing: Outgoing): Promise<void> {
+    const { codec, edgeTime, compressFromBytes, dispatch } = this.#ports
+    const { plain, flags, originalId } = outgoing
+    const timeMs = await edgeTime()
+    const previousId = this.#chain.at(-1)
+    const signed = await codec.sign(
+      plain,
+      flags,
+      compressFromBytes(),
+      timeMs,
+      previousId,
+      originalId,
+    )
+    if (outgoing.ended?.aborted) {
+      return
+    }
+
+    const { id } = signed.message
+    this.#charge(signed.message)
+    outgoing.id = id
+    this.#confirmations.set(id, outgoing)
+    if (flags.isReliable) {
+      this.#chain.push(id)
+    }
+    dispatch({ kind: 'publish', ...signed })
+  }
+
+  /** Sends a message again whose date the relay does not accept, as happens after a sleep. */
+  dateAgain(id: string): void {
+    const outgoing = this.#confirmations.get(id)
+    this.#confirmations.delete(id)
+    this.#unchain(id)
+
+    if (outgoing !== undefined) {
+      outgoing.originalId ??= id
+      this.#signInTurn(outgoing)
+    }
   }
 
   answered(effect: Extract<GossipEffect, { kind: 'sent' | 'confirmed' | 'refused' }>): void {
@@ -118,8 +203,8 @@ export class Publisher {
     this.#chain = this.#chain.filter((other) => other !== id)
   }
 
-  #charge(cost: number): void {
-    const paid = take(this.#paidUntilMs, PUBLISH_RATE, cost, nowMs())
+  #charge(message: TopicMessage): void {
+    const paid = take(this.#paidUntilMs, rateFor(PUBLISH_RATE, message), costOf(message), nowMs())
     if (!paid.ok)
       throw new WaypostError(
         'rate-limited',
@@ -140,22 +225,12 @@ function refusalError(
     return new WaypostError(reason, `send: the topic '${topic}' is at its rate limit`, {
       retryAfterMs,
     })
-  if (reason === 'not-allowed')
-    return new WaypostError(
-      reason,
-      `send: this user has read-only access to the topic '${topic}'`,
-      {
-        hint: "The user's access must include the right 'send', and must not list the topic in `readOnly`.",
-      },
-    )
-  return new WaypostError(
-    'timeout',
-    `send: the relay refused the message as stale; this device was asleep, or its clock disagrees with the edge's`,
-    { hint: 'The client corrects its clock automatically. Send the message again.' },
-  )
+  return new WaypostError(reason, `send: this user has read-only access to the topic '${topic}'`, {
+    hint: "The user's access must include the right 'send', and must not list the topic in `readOnly`.",
+  })
 }
 
-function timedOut(timeoutMs: number, { needed, count }: Answer): WaypostError {
+function timedOut(timeoutMs: number, { needed, count }: Outgoing): WaypostError {
   if (count !== undefined)
     return new WaypostError(
       'timeout',

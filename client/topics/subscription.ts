@@ -2,7 +2,6 @@
 // application.
 
 import { SerialQueue, withDeadline } from '../../protocol/core/base/promises.ts'
-import type { Ed25519 } from '../../protocol/core/crypto/ed25519.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import type { TopicCipher } from '../../protocol/topics/crypto/password.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
@@ -29,7 +28,7 @@ import {
   wallClockMs,
 } from '../core/index.ts'
 import type { Topic, TopicEvents, TopicMessageInfo, TopicOptions, TopicSendOptions } from './api.ts'
-import { type Checked, TopicCodec } from './codec.ts'
+import { type Checked, NO_VALUE, TopicCodec } from './codec.ts'
 import { Neighbours } from './neighbours.ts'
 import { Publisher } from './publisher.ts'
 
@@ -58,7 +57,8 @@ export class RelaySocket {
   readonly #listener: RelayListener
   /** The wall clock minus the monotonic clock, as of the last welcome. */
   #skewMs = wallClockMs() - nowMs()
-  #endTimeWait: (() => void) | undefined
+  /** Set while we wait for a welcome to tell us the edge's time. */
+  #timeWait: PromiseWithResolvers<void> | undefined
 
   constructor(host: FeatureHost, name: string, tag: string, listener: RelayListener) {
     this.#listener = listener
@@ -82,16 +82,28 @@ export class RelaySocket {
    */
   async checkTime(): Promise<void> {
     const skewMs = wallClockMs() - nowMs()
-    if (Math.abs(skewMs - this.#skewMs) < SLEEP_MIN_MS) return
-    this.#skewMs = skewMs
-    const { promise, resolve } = Promise.withResolvers<void>()
-    this.#endTimeWait = resolve
+    if (Math.abs(skewMs - this.#skewMs) >= SLEEP_MIN_MS) {
+      this.#skewMs = skewMs
+      this.reconnectForTime()
+    }
+
+    if (this.#timeWait !== undefined) {
+      await withDeadline(this.#timeWait.promise, TIME_WAIT_MS, () => this.#endTimeWait())
+    }
+  }
+
+  reconnectForTime(): void {
+    this.#timeWait ??= Promise.withResolvers<void>()
     this.socket.reconnect()
-    await withDeadline(promise, TIME_WAIT_MS, () => {})
+  }
+
+  #endTimeWait(): void {
+    this.#timeWait?.resolve()
+    this.#timeWait = undefined
   }
 
   close(): void {
-    this.#endTimeWait?.()
+    this.#endTimeWait()
     this.socket.close()
   }
 
@@ -108,7 +120,7 @@ export class RelaySocket {
 
   #welcomed(welcome: Extract<TopicFrame, { kind: 'welcome' }>): void {
     this.#skewMs = wallClockMs() - nowMs()
-    this.#endTimeWait?.()
+    this.#endTimeWait()
     this.socket.accepted(TOPIC_PING_MS, welcome.pass)
   }
 }
@@ -182,12 +194,13 @@ export class Subscription {
   readonly #inboxOf = oncePer((handle: OpenHandle<Events>) => new Inbox(handle))
   /** Signature checks run sequentially, so that messages stay in order. */
   readonly #checks = new SerialQueue()
+  /** True from a switch to another edge until its relay has welcomed us. */
+  #hasMoved = false
 
   constructor(
     host: FeatureHost,
     name: string,
     cipher: TopicCipher,
-    ed25519: Ed25519,
     options: TopicOptions<unknown>,
     resource: Resource<Events>,
   ) {
@@ -196,7 +209,7 @@ export class Subscription {
     this.#resource = resource
     // Unlike `resource.closed`, this signal waits until the last messages have been sent.
     const closing = new AbortController()
-    this.#codec = new TopicCodec(host, name, cipher, ed25519, options.schema)
+    this.#codec = new TopicCodec(host, name, cipher, options.schema)
     this.#relay = new RelaySocket(host, name, cipher.tag, {
       received: (frames) => this.#fromRelay(frames),
       withPing: () => this.#sweep(),
@@ -221,6 +234,7 @@ export class Subscription {
     this.#publisher = new Publisher({
       name,
       codec: this.#codec,
+      dropped: host.dropped,
       closed: closing.signal,
       edgeTime: async () => {
         await this.#relay.checkTime()
@@ -230,7 +244,10 @@ export class Subscription {
         options.compress === false ? Number.POSITIVE_INFINITY : this.#neighbours.compressFromBytes,
       dispatch: (input) => this.#runner.dispatch(input),
     })
-    const stopWatching = host.edges.on('moved', () => this.#runner.dispatch({ kind: 'moved' }))
+    const stopWatching = host.edges.on('moved', () => {
+      this.#hasMoved = true
+      this.#runner.dispatch({ kind: 'moved' })
+    })
     resource.timeoutError = () => this.#relay.socket.errorOf('unreachable')
     resource.onEnd = async (error) => {
       if (error === undefined)
@@ -273,13 +290,22 @@ export class Subscription {
     this.#runner.dispatch({ kind: 'frames', from: RELAY, frames })
     for (const frame of frames) {
       this.#neighbours.fromRelay(frame)
-      if (frame.kind === 'welcome') this.#codec.trust(frame.edgeKey)
+      if (frame.kind === 'welcome') this.#welcomed(frame.edgeKey)
       if (frame.kind !== 'size') continue
       const hasChanged = frame.size !== this.#size
       this.#size = frame.size
       this.#resource.setState('connected')
       this.#opening.resolve(this)
       if (hasChanged) this.#resource.emit('size', frame.size)
+    }
+  }
+
+  #welcomed(edgeKey: Uint8Array): void {
+    this.#codec.trust(edgeKey)
+
+    if (this.#hasMoved) {
+      this.#hasMoved = false
+      void this.#publisher.announceLastMessage()
     }
   }
 
@@ -294,7 +320,7 @@ export class Subscription {
         void this.#checks.run(() => this.#check(effect))
         return
       case 'deliver': {
-        if (this.#host.isBlocked(effect.publisherKey.peer)) return
+        if (effect.value === NO_VALUE || this.#host.isBlocked(effect.publisherKey.peer)) return
         const named = this.#codec.contactOf(effect.publisherKey)
         const from = this.#host.client.hasOtherKey(named.userId, named.id)
           ? { ...named, userId: undefined }
@@ -309,10 +335,12 @@ export class Subscription {
       case 'confirmed':
       case 'refused':
         return this.#publisher.answered(effect)
+      case 'stale':
+        return this.#publisher.dateAgain(effect.id)
       case 'drop':
         return this.#host.dropped(effect.reason)
       case 'reconnect':
-        return this.#relay.socket.reconnect()
+        return this.#relay.reconnectForTime()
     }
   }
 

@@ -12,6 +12,7 @@ import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
 import { joinSubprotocols } from '../../protocol/core/room/upgrade-headers.ts'
 import {
   CLOSE_CODE_BASE,
+  CLOSE_NORMAL,
   KEEP_ALIVE_PING,
   KEEP_ALIVE_PONG,
   SUBPROTOCOL,
@@ -175,7 +176,7 @@ function pingThrough(path: string, subprotocols: string[]): Promise<SocketTimes 
     const end = (times?: SocketTimes) => {
       clearTimeout(timer)
       resolve(times)
-      socket.close()
+      socket.close(CLOSE_NORMAL)
     }
     const timer = setTimeout(end, SOCKET_MS)
     const ping = () => {

@@ -5,7 +5,7 @@
 import { type RoomLists, settingOfRoom } from '../../protocol/agreement/settings.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { PASSWORD_MARK } from '../../protocol/core/wire/frame-registry.ts'
+import { hasPasswordProof } from '../../protocol/core/room/key/credentials.ts'
 import type { ObservedRoom, Refusal, RoomObserver } from '../core/feature.ts'
 
 /**
@@ -39,8 +39,8 @@ export function enforceBans(room: ObservedRoom): RoomObserver | undefined {
     )
   return {
     observe() {},
-    admit({ peer, metadata }, lease) {
-      if (metadata[0] === PASSWORD_MARK) return NO_PASSWORDS
+    admit({ peer, stay }, lease) {
+      if (stay && hasPasswordProof(stay.credentials)) return NO_PASSWORDS
       return isBanned(peer, lease) ? BANNED : undefined
     },
     call(changes) {

@@ -2,10 +2,12 @@
 // and a text note that the monitoring feature uses for its metrics, so that both survive
 // hibernation.
 
+import type { Lease } from '../../protocol/core/access/lease.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { isRegion, type Region } from '../../protocol/core/edge/regions.ts'
-import type { Members } from '../../protocol/core/room/server/machine.ts'
+import type { Members } from '../../protocol/core/room/server/host-interface.ts'
 import {
   type Member,
   packMember,
@@ -14,8 +16,9 @@ import {
 } from '../../protocol/core/room/server/member.ts'
 import { REGION_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
+import { encode } from '../../protocol/core/wire/frames.ts'
 import { slotOf } from '../../protocol/core/wire/member-address.ts'
-import { type Closure, LeasedSockets, type SocketSettings, type Upgrade } from './sockets.ts'
+import { LeasedSockets, type SocketOptions, type SocketSettings, type Upgrade } from './sockets.ts'
 
 export interface Connection {
   readonly member: Member
@@ -27,6 +30,8 @@ export interface Connection {
   unreadBytes: number
   /** Frames waiting to be sent as one message (see frame-batcher.ts). */
   queue: Uint8Array[]
+  /** True if the next flush includes this connection. */
+  isWaiting: boolean
   /** The sequence number of the last event in which a frame was sent to the member. */
   turn: number
   /** True if the member's record has changed since it was last saved to the attachment. */
@@ -49,7 +54,7 @@ export class Connections implements Members {
   constructor(
     ctx: DurableObjectState,
     env: SocketSettings,
-    beforeClose: (connection: Connection, closure: Closure) => void,
+    callbacks: Pick<SocketOptions<Connection>, 'beforeClose' | 'onPeerClosed'>,
   ) {
     this.#ctx = ctx
     this.sockets = new LeasedSockets(ctx, env, {
@@ -60,7 +65,7 @@ export class Connections implements Members {
         if (member !== undefined && note !== undefined) this.#notes.set(member, note)
         return member && this.#connect(member, socket)
       },
-      beforeClose,
+      ...callbacks,
     })
   }
 
@@ -97,6 +102,12 @@ export class Connections implements Members {
 
   unreadBytes(member: Member): number {
     return this.connectionOf(member)?.unreadBytes ?? 0
+  }
+
+  accessOf(member: Member): Uint8Array {
+    const socket = this.connectionOf(member)?.socket
+    const lease = socket && this.sockets.leaseOf(socket)
+    return lease === undefined ? NO_BYTES : accessFrame(member, lease)
   }
 
   connectionOf(member: Member): Connection | undefined {
@@ -168,6 +179,7 @@ export class Connections implements Members {
       socket,
       unreadBytes: 0,
       queue: [],
+      isWaiting: false,
       turn: 0,
       stale: false,
       record: undefined,
@@ -176,4 +188,8 @@ export class Connections implements Members {
     this.#lastSockets.set(member, socket)
     return connection
   }
+}
+
+export function accessFrame({ session }: Pick<Member, 'session'>, lease: Lease): Uint8Array {
+  return encode({ kind: 'access', session, denied: lease.denied, user: lease.user })
 }

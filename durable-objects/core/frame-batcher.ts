@@ -6,6 +6,10 @@
 // that timer costs as much as a message and saves nothing. The batcher therefore starts using the
 // timer when events arrive close together, and continues for as long as the timer saves enough
 // messages to be worth its cost.
+//
+// In a large room, sending one frame to everyone occupies the object for milliseconds. Such frames
+// are therefore held back for a moment after each round, and go out together in the next one. A
+// frame for a single member is never held back, and takes that member's held frames with it.
 
 import { UNREAD_BYTES_CEILING, UNREAD_BYTES_MAX } from '../../protocol/core/room/server/limits.ts'
 import { BATCH_FRAMES_MAX, messagesOf } from '../../protocol/core/wire/batch.ts'
@@ -31,6 +35,13 @@ const NEAR_EVENTS_MAX = 64
  * about half this time.
  */
 const WAIT_MS_MAX = 100
+/** From this size on, a room paces the frames that go to everyone. */
+const PACED_MEMBERS_MIN = 64
+/**
+ * The pause after each round, for each member. A message takes about 13 µs, so the rounds use at
+ * most an eighth of the object's time. In a room of 1,000, a frame waits for up to 100 ms.
+ */
+const PAUSE_MS_PER_MEMBER = 0.1
 
 export class FrameBatcher {
   readonly #connections: Connections
@@ -48,6 +59,8 @@ export class FrameBatcher {
   /** How many closely spaced events must arrive before we try a timer again. */
   #nearEvents = 1
   #nearUntilTry = 1
+  #pausedUntilMs = 0
+  #isRoundScheduled = false
   #packedFrames: readonly Uint8Array[] = []
   #packedMessages: readonly Uint8Array[] = []
 
@@ -70,12 +83,16 @@ export class FrameBatcher {
   }
 
   send(connection: Connection, frame: Uint8Array): void {
-    connection.unreadBytes += frame.length
     this.#wait(connection)
     if (connection.turn !== this.#turn) {
       connection.turn = this.#turn
       this.#saved++
     }
+    this.#enqueue(connection, frame)
+  }
+
+  #enqueue(connection: Connection, frame: Uint8Array): void {
+    connection.unreadBytes += frame.length
     connection.queue.push(frame)
     // The batch is full, so there is no benefit in waiting longer.
     if (connection.queue.length === BATCH_FRAMES_MAX) this.#flush(connection)
@@ -87,13 +104,47 @@ export class FrameBatcher {
    * had too many unread bytes.
    */
   sendAll(except: Connection | undefined, frame: Uint8Array, lossy: boolean): number {
+    const connections = this.#connections.every()
+    const isHeld = connections.size >= PACED_MEMBERS_MIN && this.#holdForNextRound(connections.size)
+
     let skipped = 0
-    for (const connection of this.#connections.every().values()) {
+    for (const connection of connections.values()) {
       if (connection === except) continue
       if (lossy && connection.unreadBytes + frame.length > UNREAD_BYTES_MAX) skipped++
+      else if (isHeld) this.#enqueue(connection, frame)
       else this.send(connection, frame)
     }
     return skipped
+  }
+
+  /** Returns false if the pause is over, in which case this frame starts a round. */
+  #holdForNextRound(members: number): boolean {
+    const pauseMs = members * PAUSE_MS_PER_MEMBER
+    if (this.#isRoundScheduled) {
+      return true
+    }
+    if (this.#turnMs >= this.#pausedUntilMs) {
+      this.#pausedUntilMs = this.#turnMs + pauseMs
+      return false
+    }
+
+    this.#isRoundScheduled = true
+    setTimeout(
+      () => this.#sendRound(pauseMs),
+      Math.min(pauseMs, this.#pausedUntilMs - this.#turnMs),
+    )
+    return true
+  }
+
+  #sendRound(pauseMs: number): void {
+    this.#isRoundScheduled = false
+    this.#pausedUntilMs = Date.now() + pauseMs
+    for (const connection of this.#connections.every().values()) {
+      if (connection.queue.length > 0) {
+        this.#wait(connection)
+      }
+    }
+    this.#flushAll()
   }
 
   /**
@@ -126,7 +177,8 @@ export class FrameBatcher {
   }
 
   #wait(connection: Connection): void {
-    if (connection.queue.length > 0 || connection.stale) return
+    if (connection.isWaiting) return
+    connection.isWaiting = true
     if (this.#waiting.length === 0) {
       this.#waitingSinceMs = this.#turnMs
       this.#saved = 0
@@ -146,6 +198,7 @@ export class FrameBatcher {
     const waiting = this.#waiting
     this.#waiting = []
     for (const connection of waiting) {
+      connection.isWaiting = false
       if (connection.queue.length > 0) this.#flush(connection)
       if (connection.stale) this.#connections.save(connection)
     }

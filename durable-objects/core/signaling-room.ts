@@ -14,22 +14,19 @@ import {
   type RoomSettings,
   roomConfig,
 } from '../../protocol/core/room/server/config.ts'
-import {
-  type RoomEffect,
-  type RoomInput,
-  RoomMachine,
-} from '../../protocol/core/room/server/machine.ts'
+import type { RoomEffect, RoomInput } from '../../protocol/core/room/server/host-interface.ts'
+import { RoomMachine } from '../../protocol/core/room/server/machine.ts'
 import type { Member } from '../../protocol/core/room/server/member.ts'
 import { JOIN_HEADER, NEW_PASS_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { tryDecodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
-import { CLOSE_RECONNECTING } from '../../protocol/core/wire/frame-registry.ts'
 import { encode, type JoinFrame, tryDecode } from '../../protocol/core/wire/frames.ts'
-import { type Connection, Connections } from './connections.ts'
+import { accessFrame, type Connection, Connections } from './connections.ts'
 import { EdgeObject } from './edge-object.ts'
 import type { Refusal, RoomObserver } from './feature.ts'
 import { FrameBatcher } from './frame-batcher.ts'
 import { renewedPassFrame } from './pass-renewal.ts'
 import {
+  ABNORMAL_CLOSURE,
   BAD_REQUEST,
   BUSY,
   type Closure,
@@ -52,10 +49,15 @@ export class SignalingRoom extends SocketObject<Settings> {
   readonly #drops = new DropCounts()
   /** The features that observe this room, keyed by name. */
   readonly #observers = new Map<string, RoomObserver>()
+  #awakeUntilMs = 0
+  #awakeTimer: ReturnType<typeof setTimeout> | undefined
 
   constructor(ctx: DurableObjectState, env: Settings) {
     super(ctx, env)
-    this.#connections = new Connections(ctx, env, (each, closure) => this.#leave(each, closure))
+    this.#connections = new Connections(ctx, env, {
+      beforeClose: (connection, closure) => this.#closed(connection, closure),
+      onPeerClosed: (peer) => this.#receive({ kind: 'ban', peer }),
+    })
     this.sockets = this.#connections.sockets
     const name = ctx.id.name ?? ''
     const network = networkOfRoom(name)
@@ -99,7 +101,8 @@ export class SignalingRoom extends SocketObject<Settings> {
       const refusal = observer.admit?.(join, lease)
       if (refusal !== undefined) return refusal
     }
-    this.#receive({ kind: 'join', join }, upgrade)
+    const access = lease && accessFrame(join, lease)
+    this.#receive({ kind: 'join', join, access }, upgrade)
     return undefined
   }
 
@@ -144,13 +147,13 @@ export class SignalingRoom extends SocketObject<Settings> {
     this.#receive({ kind: 'message', from: connection.member, bytes: new Uint8Array(message) })
   }
 
-  #leave(
-    { member }: Connection,
-    { refusal, retryAfterMs = 0, code, wasClean = false }: Closure,
-  ): void {
-    if (refusal !== undefined) this.#receive({ kind: 'close', member, code: refusal, retryAfterMs })
-    else
-      this.#receive({ kind: 'disconnect', member, clean: wasClean && code !== CLOSE_RECONNECTING })
+  #closed({ member }: Connection, closure: Closure): void {
+    const { refusal, retryAfterMs = 0, code = ABNORMAL_CLOSURE } = closure
+    if (refusal === undefined) {
+      this.#receive({ kind: 'disconnect', member, code })
+    } else {
+      this.#receive({ kind: 'close', member, code: refusal, retryAfterMs })
+    }
   }
 
   /** Called by the health route to check that objects of this class are working. */
@@ -166,6 +169,21 @@ export class SignalingRoom extends SocketObject<Settings> {
     this.#batcher.end()
     if ('from' in input) this.#reportToAdmissions(input.from, effects)
     this.#observe(effects, nowMs)
+    this.#stayAwake(nowMs)
+  }
+
+  /** A pending timer prevents hibernation. That time is billed, so the machine rarely asks. */
+  #stayAwake(nowMs: number): void {
+    const untilMs = this.#machine.awakeUntilMs
+    if (untilMs === this.#awakeUntilMs) {
+      return
+    }
+
+    this.#awakeUntilMs = untilMs
+    if (this.#awakeTimer !== undefined) {
+      clearTimeout(this.#awakeTimer)
+    }
+    this.#awakeTimer = untilMs > nowMs ? setTimeout(() => {}, untilMs - nowMs) : undefined
   }
 
   /**
@@ -227,7 +245,7 @@ export class SignalingRoom extends SocketObject<Settings> {
       }
       case 'sendAll': {
         const skipped = this.#batcher.sendAll(
-          this.#connections.connectionOf(effect.except),
+          effect.except && this.#connections.connectionOf(effect.except),
           effect.frame,
           effect.lossy,
         )
@@ -272,10 +290,6 @@ export class SignalingRoom extends SocketObject<Settings> {
         return this.#drops.count(effect.reason)
     }
   }
-}
-
-function accessFrame({ session }: Member, { denied, user }: Lease): Uint8Array {
-  return encode({ kind: 'access', session, denied, user })
 }
 
 function joinOf(headers: Headers): JoinFrame | undefined {

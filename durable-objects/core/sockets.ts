@@ -85,6 +85,8 @@ export interface SocketOptions<State> {
   beforeClose?(state: State, closure: Closure): void
   /** Called after a socket has been removed. */
   onClose?(socket: WebSocket, state: State, closure: Closure): void
+  /** Called after the sockets of a banned peer have been closed, even if it had none. */
+  onPeerClosed?(peer: Uint8Array): void
 }
 
 /**
@@ -376,6 +378,7 @@ export class Sockets<State> {
   closePeer(peer: Uint8Array, { code, retryAfterMs }: Refusal): void {
     for (const socket of this.find('peer', toBase64url(peer)))
       this.close(socket, code, retryAfterMs)
+    this.#options.onPeerClosed?.(peer)
   }
 
   /** Closes a socket that was accepted before the blacklist was checked, if its peer is banned. */

@@ -12,7 +12,7 @@ import { toHex } from '../../protocol/core/base/encoding.ts'
 import { addMetric, type SourceState } from '../../protocol/core/edge/metrics.ts'
 import type { Span } from '../../protocol/core/edge/trace/otlp.ts'
 import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
-import type { RoomEffect } from '../../protocol/core/room/server/machine.ts'
+import type { RoomEffect } from '../../protocol/core/room/server/host-interface.ts'
 import type { Member } from '../../protocol/core/room/server/member.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import { type ReportedSpan, tryDecodeReport } from '../../protocol/monitoring/client-report.ts'
@@ -35,6 +35,7 @@ const RELAYED: ReadonlySet<number | undefined> = new Set([
   FRAME.relay,
   FRAME.signal,
   FRAME.broadcast,
+  FRAME.logged,
 ])
 /**
  * Minimum interval at which a busy room saves its counts. The interval is short, because a pending

@@ -201,7 +201,7 @@ export class TopicRelay extends SocketObject<Settings> {
       subscribers: [...this.sockets.all],
       stored,
     })
-    this.#signatures = new TopicSignatures(nativeEd25519(subtle), suite, topic)
+    this.#signatures = new TopicSignatures({ ...suite, ed25519: nativeEd25519(subtle) }, topic)
     this.#reporter = node === ROOT ? new TopicReporter(env, topic) : undefined
   }
 

@@ -1,24 +1,14 @@
-// Live cursors, with which people vote by pointing. Pixels would mean something else on every
-// screen, so a position is a fraction of the square board, which looks the same at any size.
-// app.css turns it back into pixels and smooths the movement.
-import { type CSSProperties, type PointerEvent, StrictMode, useRef } from 'react'
+// A game with live cursors: point at the dish that is ordered before the round ends. game.ts has
+// the rules. Pixels would mean something else on every screen, so a position is a fraction of the
+// square board, which looks the same at any size. app.css turns it back into pixels and smooths the
+// movement.
+import { type CSSProperties, type PointerEvent, StrictMode, useMemo, useRef } from 'react'
 import { createRoot } from 'react-dom/client'
-import { connect } from 'waypost'
-import { usePeers, usePresence, useRoom } from 'waypost/react'
+import { connect, type Room } from 'waypost'
+import { useHost, usePeers, usePresence, useRoom, useSelf } from 'waypost/react'
 import { Header } from '../shared/header.tsx'
 import { $, guestName, lookOf } from '../shared/ui.ts'
-
-interface Presence {
-  name: string
-  cursor: { x: number; y: number } | null
-}
-
-const CHOICES = [
-  { label: 'Pizza', emoji: '🍕', x: 0.25, y: 0.25 },
-  { label: 'Sushi', emoji: '🍣', x: 0.75, y: 0.25 },
-  { label: 'Tacos', emoji: '🌮', x: 0.25, y: 0.75 },
-  { label: 'Salad', emoji: '🥗', x: 0.75, y: 0.75 },
-]
+import { DISHES, dishAt, type Game, type Presence, ROUND_MS, useGame } from './game.ts'
 
 const waypost = connect('/edge')
 const name = guestName()
@@ -28,10 +18,8 @@ function Cursors() {
   const [me, updatePresence] = usePresence(room)
   const peers = usePeers(room)
   const everyone = [{ name, ...me }, ...peers.map((peer) => peer.presence)]
-  const votesAt = (x: number, y: number) =>
-    everyone.filter(
-      ({ cursor }) => cursor && Math.abs(cursor.x - x) < 0.25 && Math.abs(cursor.y - y) < 0.25,
-    ).length
+  const pointingAt = (dish: number) => everyone.filter((each) => dishAt(each) === dish).length
+  const game = useGame(room)
 
   // The client throttles presence, so it is fine to update it on every event.
   const board = useRef<HTMLDivElement>(null)
@@ -50,22 +38,24 @@ function Cursors() {
     <>
       <Header title="Cursors" names={everyone.map(({ name }) => name)} status={status} />
       <main className="card" onPointerMove={move} onPointerDown={move} onPointerLeave={leave}>
-        <h2>What’s for lunch?</h2>
+        <h2>{game ? `${DISHES[game.order]?.label}, please!` : 'Waiting for an order…'}</h2>
         <p className="muted">
-          {peers.length > 0 ? 'Point to vote.' : 'Open a second window, and point to vote.'}
+          {game && <span id="round">Round {game.round}. </span>}
+          {peers.length > 0 ? 'Point at it in time.' : 'Open a second window to play.'}
         </p>
+        {room && game && <Countdown key={game.endsAt} room={room} game={game} />}
         <div className="stage">
           <div className="board" ref={board}>
-            {CHOICES.map(({ label, emoji, x, y }) => (
+            {DISHES.map(({ label, emoji, x, y }, dish) => (
               <button
                 key={label}
                 type="button"
-                data-votes={votesAt(x, y)}
+                data-votes={pointingAt(dish)}
                 onFocus={({ target }) =>
                   target.matches(':focus-visible') && updatePresence({ cursor: { x, y } })
                 }
               >
-                <span aria-hidden>{emoji}</span> {label} <small>{votesAt(x, y)} pointing</small>
+                <span aria-hidden>{emoji}</span> {label} <small>{pointingAt(dish)} pointing</small>
               </button>
             ))}
             {peers.map(({ connectionId, presence }) => (
@@ -73,8 +63,43 @@ function Cursors() {
             ))}
           </div>
         </div>
+        <Scores room={room} game={game} />
       </main>
     </>
+  )
+}
+
+/** Shows what is left of the round, so a player who joins late sees the same as the others. */
+function Countdown({ room, game }: { room: Room<Presence>; game: Game }) {
+  const style = useMemo(() => {
+    const elapsedMs = ROUND_MS - (game.endsAt - room.now())
+    return { animationDuration: `${ROUND_MS}ms`, animationDelay: `${-elapsedMs}ms` }
+  }, [room, game])
+  return <div className="countdown" style={style} />
+}
+
+function Scores({ room, game }: { room: Room<Presence> | undefined; game: Game | undefined }) {
+  const self = useSelf(room)
+  const host = useHost(room)
+  const peers = usePeers(room)
+  const players = [...(self ? [self] : []), ...peers].map(({ connectionId, presence }) => ({
+    connectionId,
+    look: lookOf(presence.name),
+    points: Number(game?.scores[connectionId] ?? 0),
+  }))
+  players.sort((one, other) => other.points - one.points)
+
+  return (
+    <ol className="scores" aria-label="Scores">
+      {players.map(({ connectionId, look, points }) => (
+        <li key={connectionId} data-self={connectionId === self?.connectionId}>
+          <span aria-hidden>{look.face}</span>
+          {connectionId === self?.connectionId ? 'You' : look.name}
+          {connectionId === host?.connectionId && <small>host</small>}
+          <b>{points}</b>
+        </li>
+      ))}
+    </ol>
   )
 }
 

@@ -3,8 +3,15 @@
 // All senders share one token bucket. When the bucket is empty, quiet senders may overdraw it by
 // one extra burst, while busy senders must wait until the debt is repaid. A sender counts as quiet
 // while it uses less than half of its fair share.
+//
+// Unreliable messages are refused first. They never empty the bucket, and they do not make their
+// sender count as busy.
 
 import { FULL, type Rate, take } from '../core/base/token-bucket.ts'
+import { rateFor } from './limits.ts'
+import type { MessageFlags } from './message.ts'
+
+type Reliability = Pick<MessageFlags, 'isReliable'>
 
 /** Maximum number of tracked senders. Beyond that, the least recently active one is evicted. */
 const SENDERS_MAX = 4_096
@@ -35,9 +42,9 @@ export class FairRate {
    * Returns 0 if the message is allowed, and otherwise the number of milliseconds that the sender
    * must wait.
    */
-  take(sender: string, cost: number, nowMs: number): number {
-    const { perSecond, burst } = this.#rate
-    const isQuiet = this.#isQuiet(sender, cost, nowMs)
+  take(sender: string, message: Reliability, cost: number, nowMs: number): number {
+    const { perSecond, burst } = rateFor(this.#rate, message)
+    const isQuiet = message.isReliable && this.#isQuiet(sender, cost, nowMs)
     const taken = take(
       this.#paidUntilMs,
       { perSecond, burst: isQuiet ? 2 * burst : burst },
@@ -53,8 +60,8 @@ export class FairRate {
    * Charges for a message that another relay object admitted. Such messages can use only half of
    * the extra burst, so that the other half remains for this object's quiet senders.
    */
-  count(cost: number, nowMs: number): void {
-    const { perSecond, burst } = this.#rate
+  count(message: Reliability, cost: number, nowMs: number): void {
+    const { perSecond, burst } = rateFor(this.#rate, message)
     const taken = take(this.#paidUntilMs, { perSecond, burst: 1.5 * burst }, cost, nowMs)
     if (taken.ok) this.#paidUntilMs = taken.paidUntilMs
   }

@@ -10,16 +10,16 @@ export const BODY_BYTES_MAX = 60 * 1_024
 /** Maximum size of a body after decompression. Subscribers drop messages that inflate beyond it. */
 export const INFLATED_BYTES_MAX = 2 ** 20
 /**
- * Lifetime of a publisher key. To forge messages, an attacker would have to break the Ed25519 key
- * within this time.
+ * Lifetime of a publisher key. On a closed edge, a user who has lost access can publish through
+ * other subscribers for this long.
  */
 export const PUBLISHER_KEY_LIFETIME_MS = 3_600_000
 /**
- * Maximum number of publisher keys (5.3 kB each) that a relay object or subscriber caches. An
+ * Maximum number of publisher keys that a relay object or subscriber caches. An
  * evicted key is requested again when needed.
  */
 export const PUBLISHER_KEYS_MAX = 1_000
-/** The relay refuses messages older than this, so publishers stop resending at the same age. */
+/** The relay refuses messages older than this, so publishers then date them again. */
 export const RELAYED_AGE_MAX_MS = 60_000
 /**
  * The relay refuses messages that are timestamped more than this far in the future. Publishers
@@ -66,4 +66,17 @@ export const PEER_BATCH_MAX = { bytes: 512 * 1_024, frames: 512, lists: 16 } as 
  */
 export function costOf({ bytes }: { readonly bytes: Uint8Array }): number {
   return Math.max(1, bytes.length / 1_024)
+}
+
+/**
+ * Returns the part of a rate limit that a message may use. Unreliable messages leave half of the
+ * burst untouched, so they get only the capacity that reliable messages do not need.
+ */
+export function rateFor(rate: Rate, { isReliable }: { readonly isReliable: boolean }): Rate {
+  return isReliable ? rate : { perSecond: rate.perSecond, burst: rate.burst / 2 }
+}
+
+/** Returns true if a relay accepts a message with this timestamp. */
+export function isRelayable(timeMs: number, edgeMs: number): boolean {
+  return timeMs >= edgeMs - RELAYED_AGE_MAX_MS && timeMs <= edgeMs + RELAYED_AHEAD_MAX_MS
 }

@@ -1,17 +1,21 @@
 // The formats of publisher keys and of the messages that they sign. Numbers are sizes in bytes.
 //
-//   key      session 8, peer 32, expiry 8, Ed25519 key 32, identity key 1952, ML-DSA signature 3309
+//   key      session 8, peer 32, expiry 8, nonce 8, preimage of the peer id 65
 //            on a closed edge also: the edge's signature 64, the user as JSON
-//   message  session 8, time 4, flags 1, id of the previous message 12, body, Ed25519 signature 64
+//   message  session 8, time 4, flags 1, id of the previous message 12, body, compact signature 64
+//            a message that was dated again has its original id (12) before the body
+//
+// A publisher key needs no signature of its own. The preimage shows which Ed25519 key belongs to
+// the peer, and the signature of each message covers the publisher key.
 //
 // A session is the lifetime of one publisher key. The session id and the time together form the
 // message id. The time is on the edge's clock, in ms modulo 2^32, and increases with each message
 // of a session. Each message also names the publisher's previous reliable message, so that
 // subscribers can detect gaps. That field is all zeros if there is no previous message.
 
-import { Reader, WireError } from '../core/base/bytes.ts'
+import { concat, Reader, WireError } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
-import { toHex } from '../core/base/encoding.ts'
+import { fromHex, toHex } from '../core/base/encoding.ts'
 import { PRIORITIES, type Priority } from '../core/base/priority-queue.ts'
 import { SIZES } from '../core/crypto/suite.ts'
 import { peerIdCodec } from '../core/identity/peer-id-codec.ts'
@@ -19,23 +23,19 @@ import { BODY_BYTES_MAX } from './limits.ts'
 
 export const SESSION_ID_BYTES = 8
 export const ID_BYTES = SESSION_ID_BYTES + 4
-export const ED25519 = { publicKey: 32, signature: 64 } as const
-/**
- * The size of a publisher key's claim, which consists of the session id, peer id, expiry and
- * Ed25519 key. The peer and the edge sign the claim.
- */
-export const CLAIM_BYTES = SESSION_ID_BYTES + SIZES.hash + 8 + ED25519.publicKey
+/** The nonce gives each tab of an identity its own session. */
+export const NONCE_BYTES = 8
+export const PREIMAGE_AT = SESSION_ID_BYTES + SIZES.hash + 8 + NONCE_BYTES
 /** The size of a publisher key without the edge's endorsement. */
-export const PUBLISHER_KEY_BYTES = CLAIM_BYTES + SIZES.signaturePublicKey + SIZES.signature
+export const PUBLISHER_KEY_BYTES = PREIMAGE_AT + SIZES.idPreimage
 const PREVIOUS_AT = ID_BYTES + 1
-const BODY_AT = PREVIOUS_AT + ID_BYTES
-const FLAG = { priority: 3, unreliable: 4, compressed: 8 } as const
+const HEADER_BYTES = PREVIOUS_AT + ID_BYTES
+const FLAG = { priority: 3, unreliable: 4, compressed: 8, redated: 16 } as const
 
 const CLAIM = t.record({
   session: t.hex(SESSION_ID_BYTES),
   peer: peerIdCodec,
   expiresAtMs: t.u64,
-  key: t.bytes(ED25519.publicKey),
 })
 const HEADER = t.record({
   session: t.hex(SESSION_ID_BYTES),
@@ -68,7 +68,7 @@ export function parsePublisherKey(bytes: Uint8Array): PublisherKey {
 
 /** Parses without verifying the signature. Throws a WireError for malformed input. */
 export function parseMessage(bytes: Uint8Array): TopicMessage {
-  const bodyBytes = bytes.length - BODY_AT - ED25519.signature
+  const bodyBytes = bytes.length - bodyAt(bytes) - SIZES.compactSignature
   if (bodyBytes < 0 || bodyBytes > BODY_BYTES_MAX) throw new WireError('bad-value')
   const id = toHex(bytes.subarray(0, ID_BYTES))
   const flags = bytes[ID_BYTES] as number
@@ -88,12 +88,35 @@ export function messageHeader(
   timeMs: number,
   { priority, isReliable, isCompressed }: MessageFlags,
   previousId = NO_ID,
+  originalId?: string,
 ): Uint8Array {
   const flags =
     PRIORITIES.indexOf(priority) |
     (isReliable ? 0 : FLAG.unreliable) |
-    (isCompressed ? FLAG.compressed : 0)
-  return t.encode(HEADER, { session, time: timeMs % 2 ** 32, flags, previousId }, BODY_AT)
+    (isCompressed ? FLAG.compressed : 0) |
+    (originalId === undefined ? 0 : FLAG.redated)
+  const header = t.encode(
+    HEADER,
+    { session, time: timeMs % 2 ** 32, flags, previousId },
+    HEADER_BYTES,
+  )
+  return originalId === undefined ? header : concat([header, fromHex(originalId)])
+}
+
+function isRedated(bytes: Uint8Array): boolean {
+  return ((bytes[ID_BYTES] ?? 0) & FLAG.redated) !== 0
+}
+
+function bodyAt(bytes: Uint8Array): number {
+  return isRedated(bytes) ? HEADER_BYTES + ID_BYTES : HEADER_BYTES
+}
+
+/**
+ * A publisher dates a message again if it became stale, which gives it a new id. Returns the id
+ * that such a message had first, under which some subscribers may have received it.
+ */
+export function originalIdOf({ bytes }: TopicMessage): string | undefined {
+  return isRedated(bytes) ? toHex(bytes.subarray(HEADER_BYTES, bodyAt(bytes))) : undefined
 }
 
 /**
@@ -101,7 +124,7 @@ export function messageHeader(
  * one.
  */
 export function previousIdOf({ bytes }: TopicMessage): string | undefined {
-  const id = bytes.subarray(PREVIOUS_AT, BODY_AT)
+  const id = bytes.subarray(PREVIOUS_AT, HEADER_BYTES)
   return id.some((byte) => byte !== 0) ? toHex(id) : undefined
 }
 
@@ -110,7 +133,8 @@ export function sessionOf(id: string): string {
 }
 
 export function partsOf({ bytes }: TopicMessage): { header: Uint8Array; body: Uint8Array } {
-  return { header: bytes.subarray(0, BODY_AT), body: bytes.subarray(BODY_AT, -ED25519.signature) }
+  const at = bodyAt(bytes)
+  return { header: bytes.subarray(0, at), body: bytes.subarray(at, -SIZES.compactSignature) }
 }
 
 /**

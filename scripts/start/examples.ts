@@ -14,7 +14,7 @@ export const GALLERY: readonly Example[] = [
     hasServer: true,
   },
   { name: 'chat', summary: 'Messages, reactions and typing indicators in a room.' },
-  { name: 'cursors', summary: 'Live pointers that agree on a desktop and on a phone.' },
+  { name: 'cursors', summary: 'A game with live pointers, a host and late joiners.' },
   { name: 'editor', summary: 'An encrypted document that accepts edits offline.' },
   { name: 'video-call', summary: 'Audio and video between browsers.' },
   { name: 'file-drop', summary: 'File transfers to everyone who has the link.' },

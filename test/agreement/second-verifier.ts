@@ -8,12 +8,18 @@ export interface Verified {
   readonly value: Buffer
 }
 
-const KEY = 1952
+const KEY = 1985
+const KEY_HEADER = 33
 const SIGNATURE = 3309
 const COMMIT = 2
 
 const sha256 = async (...parts: Uint8Array[]) =>
   Buffer.from(await crypto.subtle.digest('SHA-256', Buffer.concat(parts)))
+
+async function peerIdOf(key: Buffer): Promise<Buffer> {
+  const mlDsaKeyHash = await sha256(key.subarray(KEY_HEADER))
+  return sha256(Buffer.from('waypost/1 peer id'), key.subarray(0, KEY_HEADER), mlDsaKeyHash)
+}
 
 function need(condition: boolean): void {
   if (!condition) throw new RangeError('invalid proof')
@@ -69,9 +75,11 @@ async function isSigned(key: Buffer, signature: Buffer, message: Buffer): Promis
     'importKey' | 'verify',
     (...all: unknown[]) => Promise<unknown>
   >
-  const imported = await subtle.importKey('raw-public', key, 'ML-DSA-65', false, ['verify'])
+  const mlDsaKey = key.subarray(KEY_HEADER)
+  const imported = await subtle.importKey('raw-public', mlDsaKey, 'ML-DSA-65', false, ['verify'])
   const algorithm = { name: 'ML-DSA-65', context: Buffer.from('waypost/1 vote') }
-  return (await subtle.verify(algorithm, imported, signature, message)) === true
+  const signed = Buffer.concat([key.subarray(0, KEY_HEADER), message])
+  return (await subtle.verify(algorithm, imported, signature, signed)) === true
 }
 
 async function check(proof: Buffer, id: string): Promise<Verified | undefined> {
@@ -92,7 +100,7 @@ async function check(proof: Buffer, id: string): Promise<Verified | undefined> {
     let previous = ''
     for (let each = 0; each < count; each++) {
       const [key, signature] = [take(KEY), take(SIGNATURE)]
-      const signer = (await sha256(Uint8Array.of(0x91, 0x24), key)).toString('hex')
+      const signer = (await peerIdOf(key)).toString('hex')
       need(signer > previous && signers.includes(signer))
       need(await isSigned(key, signature, Buffer.concat([epoch.id, header, vertex.id])))
       previous = signer

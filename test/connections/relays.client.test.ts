@@ -72,7 +72,6 @@ it('members without a direct path talk through a third one while the edge is dow
   await edge.kill()
   await say('sent as the edge dies')
   await expect.poll(() => relaysOf(ada.waypost), patiently).toMatchObject([{ peer: bob.id }])
-  // A peer in this state has no grace period running, so it stays for as long as the relay works.
   await expect
     .poll(() => ada.room.peers.find(({ id }) => id === bob.id))
     .toMatchObject({ state: 'connected', via: 'relay' })

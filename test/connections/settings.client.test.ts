@@ -49,22 +49,23 @@ it('refuses messages beyond queueMessagesMax, delivers the accepted ones in orde
   await expect.poll(() => seen.numbers).toEqual(accepted)
 })
 
-it('tells a member that it missed a room-wide message for which its queue had no space', async () => {
+it("logs a room-wide message for which a member's queue has no space", async () => {
   const { waypost, numbers, seen, resume } = await withSlowMember()
   await configure(waypost, { queueMessagesMax: 100 })
-  const sends = Array.from({ length: 150 }, (_, i) => codeOf(numbers.send(i)))
-  expect(await sends.at(-1)).toBe('queue-full')
+  const sent = Array.from({ length: 150 }, (_, i) => i)
+  await Promise.all(sent.map((number) => numbers.send(number)))
+
   resume()
-  await Promise.all(sends)
-  await expect.poll(() => seen.missed).toBeGreaterThan(0)
+  await expect.poll(() => seen).toEqual({ numbers: sent, missed: 0 })
 })
 
-it("drops a room-wide message after messageTtlMs and reports it as missed, but never before the call's timeout", async () => {
+it("drops a room-wide message that is too long for the log after messageTtlMs and reports it as missed, but never before the call's timeout", async () => {
   const { waypost, bobId, numbers, seen, resume } = await withSlowMember()
   await configure(waypost, { messageTtlMs: 1_000 })
   const probe = numbers.send('probe', { to: bobId })
   const patient = numbers.send('patient', { timeoutMs: 60_000 })
-  expect(await codeOf(numbers.send('expired', { timeoutMs: 50 }))).toBe('timeout')
+  const expired = numbers.send('expired'.repeat(10_000), { timeoutMs: 50 })
+  expect(await codeOf(expired)).toBe('timeout')
   // The probe is in flight, so only the patient message remains in the queue.
   await expect.poll(() => reportOf(waypost).links[0]?.waitingMessages).toBe(1)
 

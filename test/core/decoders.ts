@@ -6,8 +6,10 @@ import { parseOffer } from '../../client/core/channels/files/offer.ts'
 import { mappedAddress } from '../../client/core/webrtc/node-stun.ts'
 import { readChallenge } from '../../protocol/core/admission/challenge.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
+import * as t from '../../protocol/core/base/codec.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { parseJsonFields } from '../../protocol/core/base/json.ts'
+import { decodeMessage, readFlags, readSentAtMs } from '../../protocol/core/channels/messages.ts'
 import {
   parseAttemptInfo,
   parseIceServers,
@@ -17,13 +19,10 @@ import {
 import { parseEdges } from '../../protocol/core/edge/settings/filter-lists.ts'
 import { parseTraceparent } from '../../protocol/core/edge/trace/trace-context.ts'
 import { decodeEvent } from '../../protocol/core/edge/tunnel/events.ts'
-import { readFrame, readService, unpad } from '../../protocol/core/group-encryption/frames.ts'
 import { DatagramReceiver, DatagramSender } from '../../protocol/core/link/redundancy.ts'
-import {
-  isPosition,
-  isRepairRequest,
-  isStatus,
-} from '../../protocol/core/room/delivery/messages.ts'
+import { decodeLogged, readPosition } from '../../protocol/core/room/delivery/messages.ts'
+import { readFrame, unpad } from '../../protocol/core/room/key/frames.ts'
+import { KEY_MESSAGE } from '../../protocol/core/room/key/messages.ts'
 import { readOrigin } from '../../protocol/core/room/origin.ts'
 import { offeredJoin, offeredPass } from '../../protocol/core/room/upgrade-headers.ts'
 import {
@@ -59,18 +58,18 @@ export const decoders: Decoders = {
     parsePathInfo: ofJson(parsePathInfo),
     parseAttemptInfo: ofJson(parseAttemptInfo),
   },
+  'protocol/core/channels/messages.ts': { decodeMessage, readFlags, readSentAtMs },
   'protocol/core/edge/settings/filter-lists.ts': { parseEdges: ofJson(parseEdges) },
   'protocol/core/edge/trace/trace-context.ts': { parseTraceparent: ofText(parseTraceparent) },
   'protocol/core/edge/tunnel/events.ts': { decodeEvent: ofText(decodeEvent) },
-  'protocol/core/group-encryption/frames.ts': { readFrame, readService, unpad },
+  'protocol/core/room/key/frames.ts': { readFrame, unpad },
+  'protocol/core/room/key/messages.ts': { keyMessage: (bytes) => t.tryDecode(KEY_MESSAGE, bytes) },
   'protocol/core/link/redundancy.ts': {
     datagram: (bytes) => new DatagramReceiver().unpack(bytes, new DatagramSender()).data,
   },
   'protocol/core/room/delivery/messages.ts': {
-    repair: (bytes) =>
-      decodeCbor(bytes).find(
-        (value) => isPosition(value) || isRepairRequest(value) || isStatus(value),
-      ),
+    position: (bytes) => readPosition(decodeCbor(bytes)[0]),
+    decodeLogged,
   },
   'protocol/core/room/origin.ts': { readOrigin },
   'protocol/core/room/upgrade-headers.ts': {

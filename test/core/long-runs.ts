@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { balanceReport } from '../../bench/load-balancing/report.ts'
 import { simulateRouting } from '../../bench/routing/simulation.ts'
 import { root } from '../../scripts/paths.ts'
-import { firstMessage } from '../sim/clients/crowded-room.ts'
+import { crowdedRoom } from '../sim/clients/crowded-room.ts'
 import { clientSchedules, clientTrace } from '../sim/clients/schedules.ts'
 import { playSchedules } from '../sim/play-schedules.ts'
 import type { LongRun, LongRunResult, LongRuns } from '../support/long-run.ts'
@@ -47,8 +47,8 @@ export const runs: LongRuns = {
   clients: clientSchedules,
   /** Prints a full trace of the `clients` schedule that has the given seed. */
   'client-trace': clientTrace,
-  /** A member on a slow connection sends its first message to a room of this size. */
-  'first-message': firstMessage,
+  /** Measures what a room of N members costs. We publish the results for 100, 300 and 1,000. */
+  'crowded-room': crowdedRoom,
   /**
    * The next three entries run random schedules for encrypted links in one room, for links in
    * several rooms, and for streams.

@@ -19,11 +19,20 @@ export const KEY_EXCHANGE: Resources = ['#answers', { '#paths': ['#paths', '#acc
 
 export const GROUP_SESSION: Resources = ['#openingBytes', { '#budget': ['#bytes'] }]
 
-export const ROOM_OUTBOX: Resources = ['#unsettled', '#unconfirmed', '#unsent']
+export const ROOM_OUTBOX: Resources = [
+  '#unsettled',
+  '#unconfirmed',
+  '#unsent',
+  '#deadlines',
+  '#appends',
+  '#appendBytes',
+  { '#streams.*': ['kept'] },
+  { '#members.*': ['pendingBytes'] },
+]
 
-export const ROOM_INBOX: Resources = ['#repairs', '#frameBytes']
+export const ROOM_INBOX: Resources = ['#stuck', '#waitingBytes']
 
-export const MEMBERSHIP: Resources = ['#held', '#heldBytes']
+export const MEMBERSHIP: Resources = ['#held', '#heldBytes', '#awaited']
 
 const CHANNELS: Resources = [
   'unsent',
@@ -37,6 +46,7 @@ const CHANNELS: Resources = [
 const ROOM_DELIVERY: Resources = [
   '#pending',
   '#unfinished',
+  { '#frames': ['#opening', '#appends'] },
   { '#outbox.#machine': ROOM_OUTBOX, '#inbox.#machine': ROOM_INBOX },
 ]
 

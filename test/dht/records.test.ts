@@ -41,7 +41,7 @@ describe('record encoding', () => {
     expect(hex(bytes.subarray(0, 38))).toBe(`02${hex(utf8('WPM1'))}010001${terms}aa`)
     expect(bytes.length).toBe(37 + PUBLIC_KEY_BYTES + SIGNATURE_BYTES)
     expect(digest(bytes)).toMatchInlineSnapshot(
-      `"5298 8d4b2c5ad1bf331f5f7b5908747c3eaab63dda477e9362c3ad941abdbb64d7b7 0257504d310100010102030405060708..bbbbbbbbbbbbbbbb"`,
+      `"5331 91dbb002bdba6b29bc9f7167526209a08e0be1221afe94ae8365878b29a1fbef 0257504d310100010102030405060708..bbbbbbbbbbbbbbbb"`,
     )
   })
 
@@ -51,7 +51,7 @@ describe('record encoding', () => {
       `"0257504d310200010102030405060708000001a3185c500000000e100000027b7daaaaaa"`,
     )
     expect(digest(bytes)).toMatchInlineSnapshot(
-      `"5294 f3d7d4a08de305d86ca640fc703a92533b012ae12e8af6b40e42ddbd52e11d48 0257504d310200010102030405060708..bbbbbbbbbbbbbbbb"`,
+      `"5327 664680e048ca3d60aefd3408fe1f3e5e8b42b776e0acbaa9ed5a545d0ea755fd 0257504d310200010102030405060708..bbbbbbbbbbbbbbbb"`,
     )
   })
 
@@ -69,7 +69,7 @@ describe('record encoding', () => {
       `"57504b310001000001a3185c50000001518004776575720002ccccccccccccccccccccccccccccccccccccccccccccccccccccccccccccccccaa"`,
     )
     expect(digest(head)).toMatchInlineSnapshot(
-      `"5318 d003e69786d377f270cc6aa99921d2c15c3026de6ae9b3d85fd8547da2dca328 57504b310001000001a3185c50000001..bbbbbbbbbbbbbbbb"`,
+      `"5351 4dc4c8315e0c33dc26fb328c70c6e76120b13e2a3d539c94a48bb5e19f72ec89 57504b310001000001a3185c50000001..bbbbbbbbbbbbbbbb"`,
     )
     const list = encodeList(head, [filled(32, 1), filled(32, 2)])
     expect(hex(list)).toBe(`${hex(head)}${'01'.repeat(32)}${'02'.repeat(32)}`)

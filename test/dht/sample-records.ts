@@ -14,7 +14,7 @@ import type {
 } from '../../protocol/dht/types.ts'
 
 const SIGNATURE_BYTES = 3_309
-const PUBLIC_KEY_BYTES = 1_952
+const PUBLIC_KEY_BYTES = 1_985
 
 /** Marks a record as verified without checking it. */
 export function verified<T>(record: T): Verified<T> {

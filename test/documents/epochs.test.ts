@@ -15,9 +15,8 @@ import { ZERO_HASH } from '../../protocol/documents/entry.ts'
 import { DocumentRoster, type RosterSlot } from '../../protocol/documents/roster.ts'
 import { oneRoundKey, oneRoundPlatform } from '../core/crypto/one-round.ts'
 import { suiteOf } from '../core/crypto/suites.ts'
-import { ed25519 } from '../core/group-encryption/members.ts'
 
-const suite = { ...(await suiteOf('native')), ed25519: async () => ed25519 }
+const suite = await suiteOf('native')
 const newKeys = (isWriter = true) => EpochKeys.from(suite, suite.random(64), isWriter)
 const update = utf8('an update')
 
@@ -59,9 +58,9 @@ it("a member who was added directly needs its identity's published key", async (
 })
 
 it('a reader refuses a live edit if the platform cannot verify its signature', async () => {
-  const failing = { ...ed25519, verify: () => Promise.reject(new Error('invalid key')) }
+  const failing = { ...suite.ed25519, verify: () => Promise.reject(new Error('invalid key')) }
   const secret = suite.random(64)
-  const reader = await EpochKeys.from({ ...suite, ed25519: async () => failing }, secret, false)
+  const reader = await EpochKeys.from({ ...suite, ed25519: failing }, secret, false)
   const frame = await (await EpochKeys.from(suite, secret, true)).sealLive(update, true)
   expect(await reader.openLive(frame)).toBeUndefined()
 })

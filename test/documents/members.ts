@@ -5,19 +5,19 @@ import { memoryStorage } from '../../client/core/identity/memory-storage.ts'
 import { DeviceLog } from '../../client/documents/device-log.ts'
 import { type DocumentAccess, Membership } from '../../client/documents/membership.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import { pureEd25519 } from '../../protocol/core/crypto/pure-ed25519.ts'
-import { type DocumentSuite, memberKeys } from '../../protocol/documents/crypto/keys.ts'
+import type { Suite } from '../../protocol/core/crypto/suite.ts'
+import { memberKeys } from '../../protocol/documents/crypto/keys.ts'
 import { documentId } from '../../protocol/documents/crypto/signatures.ts'
 import { type DocumentRole, encodeLogEntry, type LogEntry } from '../../protocol/documents/entry.ts'
 import { fixedSuite } from '../core/crypto/golden.ts'
 
 export class Members {
-  readonly suite: DocumentSuite
+  readonly suite: Suite
   readonly #all: Membership[] = []
   #id: Uint8Array = NO_BYTES
 
   constructor(seed: string) {
-    this.suite = { ...fixedSuite(seed), ed25519: async () => pureEd25519 }
+    this.suite = fixedSuite(seed)
   }
 
   async create(): Promise<Membership> {

@@ -114,6 +114,33 @@ it('the cursors example shows a pointer over the same choice on a screen of anot
   await expectAccessible(phone)
 })
 
+it('the cursors example shows a late joiner the scores, and goes on when its host leaves', async () => {
+  const host = await open('cursors/')
+  await shows(host, '.scores [data-self=true]', 'host')
+  const player = await open('cursors/')
+  await shows(player, '#round', 'Round')
+
+  const ownPoints = async () => Number(await player.locator('[data-self=true] b').textContent())
+  const followOrder = async () => {
+    const [dish] = (await player.locator('h2').innerText()).split(',')
+    await player.getByRole('button', { name: dish ?? '' }).hover()
+    return ownPoints()
+  }
+  await expect.poll(followOrder).toBeGreaterThan(0)
+
+  const late = await open('cursors/')
+  await shows(late, '.scores [data-self=false] b', /[1-9]/)
+
+  await host.close()
+  await shows(player, '.scores [data-self=true]', 'host')
+  const points = await ownPoints()
+  expect(points).toBeGreaterThan(0)
+  await expect.poll(followOrder).toBeGreaterThan(points)
+  await expect
+    .poll(async () => Number(await late.locator('[data-self=false] b').textContent()))
+    .toBeGreaterThan(points)
+})
+
 it('the editor example shows the text and the cursor on another device that opens the invite URL', async () => {
   const one = await open('editor/')
   await one.getByRole('textbox').fill('Hello')

@@ -61,13 +61,6 @@ const receipts = (...states: string[]) =>
   states.map((state): Step => [3, { type: 'receipt', client: 'ada', id: 'id', state }])
 const TOPIC = [...succeeds(0, 'bob:1', 'open-topic'), ...succeeds(1, 'ada:1', 'topic')]
 
-const LEAVE_AFTER_MESSAGE = [
-  ...outage(1, 29, 'ada'),
-  ...succeeds(30, 'bob:1', 'unicast', { to: 'ada' }),
-  receives(30, 'ada', 'bob:1', 'unicast'),
-  sees(31, 'ada', 'leave', 'bob'),
-]
-
 function brokenRules(steps: readonly Step[]): string[] {
   const all = [
     started('ada'),
@@ -155,11 +148,6 @@ it.each<[string, string, Step[]]>([
     ],
   ],
   [
-    'lost-broadcast',
-    'a loss from a known sender that is reported only as that of a visitor',
-    [...BROADCAST, [9, { type: 'missed-visitor', client: 'bob' }]],
-  ],
-  [
     'peer-event-order',
     'an update after a leave',
     [ended(1, 'bob', 'closed'), sees(1, 'ada', 'leave', 'bob'), sees(2, 'ada', 'update', 'bob')],
@@ -169,7 +157,11 @@ it.each<[string, string, Step[]]>([
     'a leave at the start of an outage',
     [...outage(1, 40, 'bob'), sees(2, 'ada', 'leave', 'bob')],
   ],
-  ['early-leave', 'a leave just after a message', LEAVE_AFTER_MESSAGE],
+  [
+    'early-leave',
+    'a leave of a healthy peer, seen by a client that has lost the edge',
+    [...outage(1, 40, 'ada'), roomIs(1, 'reconnecting'), sees(31, 'ada', 'leave', 'bob')],
+  ],
   [
     'late-leave',
     'a grace period after close()',
@@ -229,8 +221,8 @@ it.each<[string, Step[]]>([
     ],
   ],
   [
-    'a leave from a room that stayed unreachable, while another room relayed',
-    [roomIs(1, 'reconnecting'), ...LEAVE_AFTER_MESSAGE],
+    'a lost broadcast that the room reports as a gap in its log',
+    [...BROADCAST, [9, { type: 'missed-log', client: 'bob' }]],
   ],
   [
     'a file that reaches the reloaded page',

@@ -197,14 +197,11 @@ function* lostBroadcast(timeline: Timeline) {
         ({ event, atMs }) =>
           (event === 'missed' || event === 'leave') && atMs >= call.atMs && atMs <= untilMs,
       )
-      // A `missed` event without a peer covers only senders that the member did not know at the
-      // time.
-      const wasNotifiedOfVisitor =
-        before === undefined &&
-        timeline
-          .all('missed-visitor')
-          .some(({ client, atMs }) => client === member && atMs >= call.atMs && atMs <= untilMs)
-      if (!wasNotified && !wasNotifiedOfVisitor && before?.event !== 'leave')
+      // A `missed` event without a peer means that a part of the room's log was lost.
+      const wasNotifiedOfGap = timeline
+        .all('missed-log')
+        .some(({ client, atMs }) => client === member && atMs >= call.atMs && atMs <= untilMs)
+      if (!wasNotified && !wasNotifiedOfGap && before?.event !== 'leave')
         yield `${timeline.describe(call)} never reached ${member}`
     }
 }
@@ -287,8 +284,8 @@ function* peerEventOrder(timeline: Timeline) {
 }
 
 /**
- * A peer that has not closed may be removed only after a fault, and only a full grace period after
- * its last delivered message.
+ * A peer that has not closed may be removed only a full grace period after a fault of its own. The
+ * edge decides that, so the observer's faults are no excuse, and a direct link keeps nobody.
  */
 function* earlyLeave(timeline: Timeline) {
   for (const leave of timeline.all('peer')) {
@@ -305,36 +302,14 @@ function* earlyLeave(timeline: Timeline) {
     // Peers at different edges cannot reach each other.
     if (timeline.wereAtDifferentEdges(peer, leave.client, graceStartMs, graceStartMs + SLACK_MS))
       continue
-    const faults = [peer, leave.client].flatMap((each) =>
-      timeline.faultsOf(each, graceStartMs - RECOVERY_MS, graceStartMs),
-    )
-    const last = timeline
-      .deliveriesBetween(peer, leave.client)
-      .findLast(({ kind, atMs }) => ROOM_MESSAGES.includes(kind) && atMs < leave.atMs)
-    const call = last && timeline.calls.get(last.key)!
-    const roomOf = (name: ClientName, untilMs: number) =>
-      timeline
-        .all('state')
-        .findLast(({ of, client, atMs }) => of === 'room' && client === name && atMs <= untilMs)
-    // Two peers use one link for all their rooms, so another room can relay their messages while
-    // this one is still unreachable.
-    const room = roomOf(leave.client, leave.atMs)
-    const wasCutOff = room?.state === 'reconnecting' && room.atMs <= graceStartMs
-    if (wasCutOff && last?.via === 'relay' && faults.length > 0) continue
-    // On a closed edge, a direct link does not keep a peer that the edge has reported as missing.
-    // We cannot hear of its return while we are cut off ourselves.
-    const wasMissing =
-      roomOf(peer, graceStartMs)?.state === 'reconnecting' && room?.state === 'reconnecting'
-    if (
-      timeline.clients.get(peer)?.hasLogin &&
-      wasMissing &&
-      last?.via === 'direct' &&
-      faults.length > 0
-    )
-      continue
-    if (faults.length === 0) yield `${text}, although neither had a fault a grace period earlier`
-    else if (call !== undefined && call.atMs > graceStartMs + SLACK_MS)
-      yield `${text}, soon after ${timeline.describe(call)}`
+
+    // An observer that was cut off learns of a leave only when it is back.
+    const ownFaults = timeline.faultsOf(leave.client, leave.atMs - RECOVERY_MS, leave.atMs)
+    const unawareSinceMs = Math.min(leave.atMs, ...ownFaults.map(({ atMs }) => atMs))
+    const earliestMs = unawareSinceMs - RECONNECT_GRACE_MS - RECOVERY_MS
+    if (timeline.faultsOf(peer, earliestMs, graceStartMs).length === 0) {
+      yield `${text}, although ${peer} had no fault a grace period earlier`
+    }
   }
 }
 
@@ -349,8 +324,8 @@ function* lateLeave(timeline: Timeline) {
     const faults = [end.client, leave.client].flatMap((each) =>
       timeline.faultsOf(each, end.atMs - RECOVERY_MS, leave.atMs),
     )
-    // `close()` waits up to two seconds for its last messages. A direct link to a crashed peer
-    // takes a few seconds to be detected as dead.
+    // `close()` waits up to two seconds for its last messages. The edge may notice the end of a
+    // grace period only at the next sweep.
     const allowedMs = 2 * SLACK_MS + (end.how === 'killed' ? RECONNECT_GRACE_MS + 10_000 : 0)
     if (
       faults.every(({ kind }) => kind === 'crash') &&

@@ -93,7 +93,7 @@ export type ClientEvent =
       readonly event: 'present' | 'join' | 'update' | 'leave' | 'missed'
     } & PeerSighting)
   /** The room emitted `missed` without a peer. */
-  | { readonly type: 'missed-visitor' }
+  | { readonly type: 'missed-log' }
   | { readonly type: 'topic-missed' }
   /**
    * The client's event loop did not run for this long, because it was frozen or the machine was

@@ -218,16 +218,17 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
   },
 
   /**
-   * Ada is disconnected from the edge for longer than the grace period. Bob must receive everything
-   * that she sends over the direct link.
+   * Ada alone is disconnected from the edge. Bob must receive everything that she sends over the
+   * direct link during her grace period, and see her leave after it.
    */
   async 'direct-lost'(stage) {
     const [ada, bob] = await stage.members(2, { isDirect: true })
-    const seconds = Array.from({ length: RECONNECT_GRACE_MS / 1_000 + 5 }, (_, second) => second)
+    const seconds = Array.from({ length: RECONNECT_GRACE_MS / 1_000 - 10 }, (_, second) => second)
     ada.proxy.refuse()
     for (const second of seconds)
       await Promise.all([ada.chat.send(second, { to: ada.room.peers[0]! }), sleep(1_000)])
     assert.deepEqual(bob.received, seconds)
+    await until('Ada has left', () => bob.room.peers.length === 0)
   },
 
   async 'direct-stream'(stage) {
@@ -274,15 +275,16 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
   },
 
   /**
-   * While Ada is offline, her broadcasts must fail, both before and after Bob has been removed from
-   * her list of peers.
+   * While Ada is offline, her broadcasts must fail, both before and after her grace period has
+   * ended. She keeps her list of peers.
    */
   async 'offline-send'(stage) {
-    const [ada] = await stage.members(2)
+    const [ada, bob] = await stage.members(2)
     ada.proxy.refuse()
     await sleep(1_000)
     const early = outcomeOf(ada.chat.send('early'))
-    await until('Bob has left', () => ada.room.peers.length === 0, 60_000)
+    await until('Ada has left', () => bob.room.peers.length === 0, 60_000)
+    assert.equal(ada.room.peers.length, 1)
     const late = outcomeOf(ada.chat.send('late', { timeoutMs: 3_000 }))
     for (const outcome of [await early, await late])
       assert.match(outcome, /^(timeout|peer-unreachable)$/)
@@ -345,8 +347,8 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
   },
 
   /**
-   * Ada and Bob send each other a file, and Bob is offline until both have left the other's room
-   * and given up their streams.
+   * Ada and Bob send each other a file, and Bob is offline until he has left the room and both have
+   * given up their streams.
    */
   async 'file-outage'(stage) {
     const [ada, bob] = await stage.members(2)
@@ -362,7 +364,7 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
       assert.ok(bytes.equals(new Uint8Array(await (await receiving).arrayBuffer())))
     })
     assert.equal(await within(3 * RECONNECT_GRACE_MS, Promise.race(transfers)), 'late')
-    assert.deepEqual([ada.room.peers, bob.room.peers], [[], []])
+    assert.deepEqual(ada.room.peers, [])
     bob.proxy.recover()
     assert.notEqual(await within(60_000, Promise.all(transfers)), 'late')
   },

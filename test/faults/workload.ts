@@ -367,7 +367,7 @@ export class Workload {
     for (const event of ['join', 'update', 'leave'] as const)
       room.on(event, (peer) => this.#record({ ...sighting(peer), event }))
     room.on('missed', (peer) =>
-      this.#record(peer ? { ...sighting(peer), event: 'missed' } : { type: 'missed-visitor' }),
+      this.#record(peer ? { ...sighting(peer), event: 'missed' } : { type: 'missed-log' }),
     )
     room.on('state', this.#recordState('room'))
     // Unicasts, broadcasts and requests share one channel, because their order is guaranteed across

@@ -2,6 +2,7 @@
 
 export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
   'The fuzzed decoders are built from it, or it only calls formats that are fuzzed.': [
+    'client/core/room/key-session.ts',
     'client/dag/index.ts',
     'client/dag/open-dag.ts',
     'client/dht/mesh/mesh.ts',
@@ -14,6 +15,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
     'protocol/core/base/codec.ts',
     'protocol/core/base/frame-splitter.ts',
     'protocol/core/base/read-stream.ts',
+    'protocol/core/room/key/crypto/frame-cipher.ts',
     'protocol/dag/crypto/wire.ts#decodeValue',
     'protocol/mail/crypto/decryption.ts',
     'protocol/mail/crypto/layout.ts',
@@ -48,6 +50,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
     'protocol/core/identity/storage/entry-encryption.ts',
     'protocol/core/identity/storage/passphrase-encryption.ts',
     'protocol/core/room/server/member.ts',
+    'protocol/core/room/server/shares.ts',
     'protocol/mail/crypto/prekeys.ts',
     'protocol/mail/crypto/session.ts',
     'protocol/topics/address.ts',

@@ -9,7 +9,7 @@ import { proofOfWorkBinding } from '../../protocol/core/admission/proof-of-work.
 import { nonceSearcher, sha256Block } from '../../protocol/core/admission/proof-of-work-solver.ts'
 import { concat } from '../../protocol/core/base/bytes.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
-import { SIZES, type SigningKey } from '../../protocol/core/crypto/suite.ts'
+import { type IdentityKey, SIZES } from '../../protocol/core/crypto/suite.ts'
 import { nativeHash, nativeSignatures } from '../../protocol/core/crypto/webcrypto.ts'
 import { peerIdOf } from '../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
@@ -36,7 +36,7 @@ const hash = nativeHash(subtle)
 const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
 
 export interface MailOwner {
-  readonly key: SigningKey
+  readonly key: IdentityKey
   readonly id: Uint8Array
   readonly text: PeerId
   readonly network: string

@@ -128,7 +128,7 @@ describe('the SQLite mailbox store', () => {
       const access = rowsOf(storage, (counted) => storesOver(counted).owner.setAccess(rules))
       const prekeys = Array.from({ length: 64 }, (_, id) => noise(id, 1_417))
       const publishing = rowsOf(storage, (counted) =>
-        storesOver(counted).owner.publish(noise(1, 6_522), prekeys, true),
+        storesOver(counted).owner.publish(noise(1, 6_555), prekeys, true),
       )
       const drawing = rowsOf(storage, (counted) => storesOver(counted).owner.drawOneTime(DRAW))
       expect({

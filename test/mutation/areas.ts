@@ -90,26 +90,12 @@ export const AREAS: Readonly<Record<string, Area>> = {
       'if any bit is flipped',
     ],
   },
-  groups: {
-    mutate: within(
-      'protocol/core/group-encryption',
-      'certificate.ts',
-      'group-session.ts',
-      'key-chain.ts',
-      'receiver.ts',
-      'sender.ts',
-    ),
-    tests: [
-      'test/core/group-encryption/{golden,erasure,boundaries,certificate,group-session,attacks,frame-buffer}.test.ts',
+  'room-key': {
+    mutate: [
+      ...within('protocol/core/room/key', 'chain.ts', 'key-server.ts', 'key-store.ts'),
+      ...within('protocol/core/room/key/crypto', 'frame-cipher.ts', 'schedule.ts'),
     ],
-    skip: [
-      'with pure',
-      'with mixed',
-      'random bytes',
-      'any bit',
-      'BROADCAST_GENERATION_MAX broadcasts',
-      'in total size across',
-    ],
+    tests: ['test/core/room-key/{golden,frames,machine,attacks}.test.ts'],
   },
   mail: {
     mutate: within('protocol/mail/crypto', 'ratchet.ts', 'decryption.ts', 'initial-message.ts'),

@@ -3,7 +3,15 @@
 // detects wrong keys and corrupted bytes, but offers no protection against forgery.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
-import { type AeadKey, SIZES, type Suite } from '../../protocol/core/crypto/suite.ts'
+import type { Ed25519 } from '../../protocol/core/crypto/ed25519.ts'
+import { identitySignatures, KEY_HEADER_BYTES } from '../../protocol/core/crypto/identity-keys.ts'
+import {
+  type AeadKey,
+  type Hash,
+  type MlDsa,
+  SIZES,
+  type Suite,
+} from '../../protocol/core/crypto/suite.ts'
 import { toySuite } from './toy-suite.ts'
 
 /**
@@ -62,13 +70,14 @@ export type KeySizes = Readonly<
 
 export function cheapSuite(random: (length: number) => Uint8Array, sizes: KeySizes = SIZES): Suite {
   const toy = toySuite(random)
+  const hash: Hash = {
+    ...toy.hash,
+    sha256: async (...parts) => checksum(parts),
+    hmac: async (...parts) => checksum(parts),
+  }
   return {
     ...toy,
-    hash: {
-      ...toy.hash,
-      sha256: async (...parts) => checksum(parts),
-      hmac: async (...parts) => checksum(parts),
-    },
+    hash,
     aead: { key: async (key) => aeadKey(key) },
     kem: {
       async keyPair(seed) {
@@ -83,18 +92,35 @@ export function cheapSuite(random: (length: number) => Uint8Array, sizes: KeySiz
         return { ciphertext, sharedSecret: checksum([nameOf(publicKey), nameOf(ciphertext)]) }
       },
     },
-    signatures: {
-      async signingKey(seed) {
-        const publicKey = checksum([seed], sizes.signaturePublicKey)
-        return {
-          publicKey,
-          sign: async (context, message) =>
-            checksum([nameOf(publicKey), context, message], sizes.signature),
-        }
-      },
-      verify: async (publicKey, context, message, signature) =>
-        signature.length === sizes.signature &&
-        equalBytes(checksum([nameOf(publicKey), context, message]), nameOf(signature)),
-    },
+    signatures: identitySignatures(hash, cheapMlDsa(sizes), cheapEd25519),
+    ed25519: cheapEd25519,
   }
+}
+
+function cheapMlDsa(sizes: KeySizes): MlDsa {
+  return {
+    async signingKey(seed) {
+      const publicKey = checksum([seed], sizes.signaturePublicKey - KEY_HEADER_BYTES)
+      return {
+        publicKey,
+        sign: async (context, message) =>
+          checksum([nameOf(publicKey), context, message], sizes.signature),
+      }
+    },
+    verify: async (publicKey, context, message, signature) =>
+      signature.length === sizes.signature &&
+      equalBytes(checksum([nameOf(publicKey), context, message]), nameOf(signature)),
+  }
+}
+
+const cheapEd25519: Ed25519 = {
+  async signingKey(seed) {
+    const publicKey = checksum([seed])
+    return {
+      publicKey,
+      sign: async (bytes) => checksum([publicKey, bytes], SIZES.compactSignature),
+    }
+  },
+  verify: async (publicKey, signature, signed) =>
+    equalBytes(signature, checksum([publicKey, signed], SIZES.compactSignature)),
 }

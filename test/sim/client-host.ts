@@ -125,7 +125,7 @@ export class Client {
   }
 
   broadcasts(payload: Uint8Array): void {
-    this.#dispatch({ kind: 'broadcast', token: 0, payload })
+    this.#dispatch({ kind: 'broadcast', payload })
   }
 
   /** Returns false if the recipient is not in the room. */

@@ -3,17 +3,20 @@
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { DropCounts } from '../../protocol/core/base/drops.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { RoomConfig } from '../../protocol/core/room/server/config.ts'
+import type {
+  Members,
+  RoomEffect,
+  RoomInput,
+} from '../../protocol/core/room/server/host-interface.ts'
 import { UNREAD_BYTES_CEILING, UNREAD_BYTES_MAX } from '../../protocol/core/room/server/limits.ts'
-import {
-  type Members,
-  type RoomEffect,
-  type RoomInput,
-  RoomMachine,
-} from '../../protocol/core/room/server/machine.ts'
+import { RoomMachine } from '../../protocol/core/room/server/machine.ts'
 import { type Member, packMember, unpackMember } from '../../protocol/core/room/server/member.ts'
 import {
   CLOSE_CODE_BASE,
+  CLOSE_NORMAL,
+  CLOSE_RECONNECTING,
   REFUSAL,
   type RefusalCode,
 } from '../../protocol/core/wire/frame-registry.ts'
@@ -32,6 +35,7 @@ export interface RoomSocketPort {
 interface Connection {
   member: Member
   readonly socket: RoomSocketPort
+  attachment: Uint8Array
   lastPingMs: number
   unreadBytes: number
 }
@@ -72,17 +76,30 @@ export class RoomHost implements Members {
     if (connection !== undefined) connection.lastPingMs = nowMs
   }
 
-  gone(socket: RoomSocketPort, clean: boolean, nowMs: number): void {
-    const member = this.#connections.get(socket)?.member
-    if (member !== undefined) this.#receive({ kind: 'disconnect', member, clean }, nowMs)
+  gone(socket: RoomSocketPort, isLeaving: boolean, nowMs: number): void {
+    this.closed(socket, isLeaving ? CLOSE_NORMAL : CLOSE_RECONNECTING, nowMs)
   }
 
-  /**
-   * Evicts the object from memory and restores it, using only the serialized state of its members.
-   */
+  closed(socket: RoomSocketPort, code: number, nowMs: number): void {
+    const member = this.#connections.get(socket)?.member
+    if (member !== undefined) this.#receive({ kind: 'disconnect', member, code }, nowMs)
+  }
+
+  ban(peer: Uint8Array, nowMs: number): void {
+    for (const member of this.ofPeer(peer)) {
+      this.#receive({ kind: 'close', member, code: 'blacklisted', retryAfterMs: 0 }, nowMs)
+    }
+    this.#receive({ kind: 'ban', peer }, nowMs)
+  }
+
+  get awakeUntilMs(): number {
+    return this.#machine.awakeUntilMs
+  }
+
+  /** Evicts the object from memory and restores it, using only what the machine has saved. */
   evict(): void {
     for (const connection of this.#connections.values()) {
-      const member = unpackMember(packMember(connection.member).slice())
+      const member = unpackMember(connection.attachment.slice())
       if (member === undefined) throw new Error('a serialized member could not be deserialized')
       connection.member = member
     }
@@ -130,6 +147,10 @@ export class RoomHost implements Members {
     return this.#connectionOf(member)?.unreadBytes ?? 0
   }
 
+  accessOf(): Uint8Array {
+    return NO_BYTES
+  }
+
   #receive(input: RoomInput, nowMs: number, joining?: RoomSocketPort): void {
     for (const effect of this.#machine.receive(input, nowMs)) {
       this.#watch(effect)
@@ -168,8 +189,13 @@ export class RoomHost implements Members {
           connection.unreadBytes = Math.max(0, connection.unreadBytes - effect.bytes)
         return
       }
-      case 'save':
-        return // There is nothing to store, because `evict` serializes the members.
+      case 'save': {
+        const connection = this.#connectionOf(effect.member)
+        if (connection !== undefined) {
+          connection.attachment = packMember(effect.member, connection.attachment)
+        }
+        return
+      }
       case 'drop':
         return this.drops.count(effect.reason)
     }
@@ -189,7 +215,13 @@ export class RoomHost implements Members {
       this.#remove(before)
       refuseAndClose(before.socket, 'superseded')
     }
-    const connection = { member, socket, lastPingMs: 0, unreadBytes: 0 }
+    const connection = {
+      member,
+      socket,
+      attachment: packMember(member),
+      lastPingMs: 0,
+      unreadBytes: 0,
+    }
     this.#connections.set(socket, connection)
     this.#bySlot.set(slotOf(member.address), connection)
   }

@@ -1,24 +1,33 @@
 // Reconstructs a member's view of a room purely from the frames that it received. It throws if the
-// room announces a member twice, or removes one that was not there (invariant 3 of
-// protocol/core/room/server/machine.ts). It uses no platform API, so tests in Node, in workerd and
-// in the simulator can share it.
+// room announces a member twice, removes one that was not there, or skips an entry of its log
+// (invariant 3 of protocol/core/room/server/machine.ts). It uses no platform API, so tests in Node,
+// in workerd and in the simulator can share it.
 
 import { isOwnEntry } from '../../protocol/core/room/origin.ts'
-import { SMALL_ROOM_PEERS_MAX } from '../../protocol/core/webrtc/negotiation/limits.ts'
 import type { Frame, FrameOf, RosterMember } from '../../protocol/core/wire/frames.ts'
 import { toHex } from '../core/wire/notation.ts'
 
 export class RosterView {
+  /** The connected members. */
   readonly members = new Map<number, RosterMember>()
+  readonly reconnecting = new Map<number, RosterMember>()
   readonly #connections = new Set<string>()
   address: number | undefined
   complete = false
   resumed = false
+  logId = 0
+  position = 0
 
   receive(frame: Frame): void {
+    const isReplayed =
+      !this.complete && ['joined', 'left', 'logged', 'appended'].includes(frame.kind)
+    if (isReplayed) {
+      return // The roster that follows already reflects this entry.
+    }
+
     switch (frame.kind) {
       case 'welcome':
-        return this.#begin(frame.address, frame.resumed)
+        return this.#begin(frame)
       case 'roster':
         if (this.address === undefined || this.complete)
           throw new Error(
@@ -28,9 +37,22 @@ export class RosterView {
         this.complete = frame.last
         return
       case 'joined':
-        return this.#join(frame.member)
+        this.#advance(frame.member.joinPosition)
+        return this.#add(frame.member)
       case 'left':
+        this.#advance(frame.position)
         return this.#remove(frame)
+      case 'logged':
+        this.#known(frame.address)
+        return this.#advance(frame.position)
+      case 'appended':
+        return this.#advance(frame.position)
+      case 'reconnecting':
+        this.reconnecting.set(frame.address, this.#known(frame.address))
+        this.members.delete(frame.address)
+        return
+      case 'returned':
+        return this.#returned(frame.member)
       case 'metadata':
         this.members.set(frame.address, { ...this.#known(frame.address), metadata: frame.metadata })
         return
@@ -51,7 +73,10 @@ export class RosterView {
     return [...this.members.values()].map(describeMember).sort()
   }
 
-  #begin(address: number, resumed: boolean): void {
+  #begin({ address, resumed, logId, position }: FrameOf<'welcome'>): void {
+    this.logId = logId
+    this.position = position
+    this.reconnecting.clear()
     this.members.clear()
     this.#connections.clear()
     this.address = address
@@ -59,13 +84,20 @@ export class RosterView {
     this.resumed = resumed
   }
 
-  /** A large room announces a member again when it resumes. */
-  #join(member: RosterMember): void {
-    const known = this.members.get(member.address)
-    const isLarge = this.members.size >= SMALL_ROOM_PEERS_MAX
-    if (isLarge && known && connectionOf(known) === connectionOf(member))
-      this.members.set(member.address, member)
-    else this.#add(member)
+  #advance(position: number): void {
+    if (position !== this.position + 1) {
+      throw new Error(`entry ${position} of the log followed entry ${this.position}`)
+    }
+    this.position = position
+  }
+
+  #returned(member: RosterMember): void {
+    const known = this.reconnecting.get(member.address) ?? this.#known(member.address)
+    if (connectionOf(known) !== connectionOf(member)) {
+      throw new Error(`another connection returned to address ${member.address}`)
+    }
+    this.reconnecting.delete(member.address)
+    this.members.set(member.address, member)
   }
 
   #add(member: RosterMember): void {
@@ -73,19 +105,21 @@ export class RosterView {
       throw new Error('a member was announced before the welcome frame arrived')
     if (isOwnEntry(member) && member.address === this.address) return
     if (member.address === this.address) throw new Error('a member was announced to itself')
-    if (this.members.has(member.address))
+    if (this.members.has(member.address) || this.reconnecting.has(member.address))
       throw new Error(`address ${member.address} was announced twice`)
     const connection = connectionOf(member)
     if (this.#connections.has(connection)) throw new Error('a connection was announced twice')
     this.#connections.add(connection)
-    this.members.set(member.address, member)
+    const list = member.connectedAtMs === 0 ? this.reconnecting : this.members
+    list.set(member.address, member)
   }
 
   #remove({ address, reason }: FrameOf<'left'>): void {
-    const member = this.members.get(address)
+    const member = this.members.get(address) ?? this.reconnecting.get(address)
     if (member === undefined)
       throw new Error(`address ${address} left (${reason}) but was not in the room`)
     this.members.delete(address)
+    this.reconnecting.delete(address)
     this.#connections.delete(connectionOf(member))
   }
 
@@ -97,7 +131,12 @@ export class RosterView {
   }
 }
 
-export function describeMember({ address, peer, session, metadata }: RosterMember): string {
+export function describeMember({
+  address,
+  peer,
+  session,
+  metadata,
+}: Pick<RosterMember, 'address' | 'peer' | 'session' | 'metadata'>): string {
   return [address, ...[peer, session, metadata].map(toHex)].join(' ')
 }
 

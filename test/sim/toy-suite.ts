@@ -5,9 +5,13 @@
 
 import { hash } from 'node:crypto'
 import { concat, equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
+import type { Ed25519 } from '../../protocol/core/crypto/ed25519.ts'
+import { identitySignatures } from '../../protocol/core/crypto/identity-keys.ts'
 import {
   type AeadKey,
+  type Hash,
   type KemKeyPair,
+  type MlDsa,
   SIZES,
   type SigningKey,
   type Suite,
@@ -20,15 +24,32 @@ const [KEM, SIGN, SEAL, MAC] = ['toy kem', 'toy signature', 'toy seal', 'toy mac
   Uint8Array,
 ]
 
+const toyHash: Hash = {
+  sha256: async (...parts) => sha256(parts),
+  hmac: async (key, ...parts) => mac(key, parts),
+  extract: async (salt, secret) => mac(salt, [secret]),
+  expand: async (key, info, length) => stretched(key, info, length),
+}
+
+const toyMlDsa: MlDsa = {
+  signingKey: async (seed) => signingKey(seed),
+  verify: async (publicKey, context, message, signature) =>
+    equalBytes(signature, signed(publicKey, context, message)),
+}
+
+const toyEd25519: Ed25519 = {
+  async signingKey(seed) {
+    const publicKey = sha256([SIGN, seed])
+    return { publicKey, sign: async (bytes) => signedCompactly(publicKey, bytes) }
+  },
+  verify: async (publicKey, signature, bytes) =>
+    equalBytes(signature, signedCompactly(publicKey, bytes)),
+}
+
 /** Returns a suite that is deterministic if `random` is. */
 export function toySuite(random: (length: number) => Uint8Array): Suite {
   return {
-    hash: {
-      sha256: async (...parts) => sha256(parts),
-      hmac: async (key, ...parts) => mac(key, parts),
-      extract: async (salt, secret) => mac(salt, [secret]),
-      expand: async (key, info, length) => stretched(key, info, length),
-    },
+    hash: toyHash,
     aead: { key: async (bytes) => aeadKey(bytes.slice()) },
     kem: {
       keyPair: async (seed) => kemKeyPair(seed),
@@ -37,11 +58,8 @@ export function toySuite(random: (length: number) => Uint8Array): Suite {
         return { ciphertext, sharedSecret: sha256([KEM, publicKey, ciphertext]) }
       },
     },
-    signatures: {
-      signingKey: async (seed) => signingKey(seed),
-      verify: async (publicKey, context, message, signature) =>
-        equalBytes(signature, signed(publicKey, context, message)),
-    },
+    signatures: identitySignatures(toyHash, toyMlDsa, toyEd25519),
+    ed25519: toyEd25519,
     random,
     status: { hash: 'pure', aead: 'pure', kem: 'pure', signature: 'pure' },
   }
@@ -57,12 +75,16 @@ function kemKeyPair(seed: Uint8Array): KemKeyPair {
 }
 
 function signingKey(seed: Uint8Array): SigningKey {
-  const publicKey = padded(sha256([SIGN, seed]), SIZES.signaturePublicKey)
+  const publicKey = padded(sha256([SIGN, seed]), SIZES.mlDsaPublicKey)
   return { publicKey, sign: async (context, message) => signed(publicKey, context, message) }
 }
 
 function signed(publicKey: Uint8Array, context: Uint8Array, message: Uint8Array): Uint8Array {
   return padded(sha256([SIGN, publicKey, context, message]), SIZES.signature)
+}
+
+function signedCompactly(publicKey: Uint8Array, bytes: Uint8Array): Uint8Array {
+  return padded(sha256([SIGN, publicKey, bytes]), SIZES.compactSignature)
 }
 
 /**

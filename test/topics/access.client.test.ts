@@ -2,7 +2,6 @@
 // frames.
 
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
-import { openEd25519 } from '../../client/core/base/ed25519.ts'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { type Access, createToken } from '../../client/token.ts'
 import { TopicCodec } from '../../client/topics/codec.ts'
@@ -39,7 +38,7 @@ async function attacker(name: string, access: Access) {
   onTestFinished(() => relay.close())
   relay.socket.start()
   await expect.poll(() => frames[0]?.kind).toBe('welcome')
-  const codec = new TopicCodec(host, name, PUBLIC, await openEd25519(), undefined)
+  const codec = new TopicCodec(host, name, PUBLIC, undefined)
   const signed = await codec.sign(
     encodeCbor(['spam'], 'message'),
     { priority: 'normal', isReliable: true },

@@ -329,3 +329,52 @@ it.each([
     expect(sent().filter((each) => each.startsWith('confirmed'))).toEqual(expected)
   },
 )
+
+it("fetches publisher keys again once the edge's key has been replaced", () => {
+  const { clock, receive, next, of, sent } = subscriber()
+  const edgeKey = new Uint8Array(32).fill(1)
+  receive(RELAY, { kind: 'welcome', nowMs: clock.nowMs, node: '', edgeKey, pass: '' })
+  receive('a', next())
+
+  expect(of('deliver')).toEqual([])
+  expect(sent()).toContain('wantPublisherKey a')
+})
+
+it.each([
+  ['reconnects first if its own clock is wrong', 0, 1],
+  ['does not reconnect if it has corrected its clock already', 3_600_000, 0],
+])('has a stale message dated again, and %s', (_, correctionMs, reconnects) => {
+  const { publisherKey, clock, dispatch, receive, reconnect, next, of } = subscriber()
+  const { message } = next()
+  dispatch({ kind: 'publish', publisherKey, message })
+  reconnect(clock.nowMs + correctionMs)
+  receive(RELAY, { kind: 'refused', id: message.id, reason: 'stale', retryAfterMs: 0 })
+
+  expect(of('stale')).toEqual([{ kind: 'stale', id: message.id }])
+  expect(of('refused')).toEqual([])
+  expect(of('reconnect')).toHaveLength(reconnects)
+})
+
+it.each(['original', 'redated'] as const)(
+  'delivers a message that was dated again only once, if the %s copy arrives first',
+  (first) => {
+    const { receive, wait, next, of } = subscriber()
+    const original = next()
+    const copies = { original, redated: next({ originalId: original.message.id }) }
+    receive('a', copies[first], copies.original, copies.redated)
+    wait(2 * REPAIR_MS)
+
+    expect(of('deliver')).toHaveLength(1)
+    expect(of('missed')).toEqual([])
+  },
+)
+
+it('does not let a publisher suppress a message of another by claiming to have dated it again', () => {
+  const { clock, receive, next, of } = subscriber()
+  const genuine = next()
+  const publisherKey = toyPublisherKey(7, clock.nowMs)
+  const message = toyMessage(publisherKey, clock.nowMs, { originalId: genuine.message.id })
+  receive(RELAY, { kind: 'publisherKey', publisherKey }, { kind: 'message', message }, genuine)
+
+  expect(of('deliver')).toMatchObject([{ message }, { message: genuine.message }])
+})

@@ -11,14 +11,14 @@ import { relayObjectName } from '../../protocol/topics/address.ts'
 import { TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import { PUBLISHER_KEY_LIFETIME_MS } from '../../protocol/topics/limits.ts'
-import { messageHeader } from '../../protocol/topics/message.ts'
+import { messageHeader, NONCE_BYTES } from '../../protocol/topics/message.ts'
 import { HIBERNATED_LOG_BYTES_MAX } from '../../protocol/topics/relay/machine.ts'
 import { fetchEdge, ORIGIN } from '../support/edge/request.ts'
 import { joinOf, newPeer } from '../support/edge/socket.ts'
 import { hash, offerOf } from '../support/passes.ts'
 
 const subtle = crypto.subtle as unknown as Subtle
-const suite = { hash, signatures: nativeSignatures(subtle) }
+const suite = { hash, signatures: nativeSignatures(subtle), ed25519: nativeEd25519(subtle) }
 const FLAGS = { priority: 'normal', isReliable: true, isCompressed: false } as const
 const { TOPIC_RELAYS } = env as unknown as { TOPIC_RELAYS: DurableObjectNamespace }
 
@@ -58,10 +58,10 @@ it('creates regional objects that still forward messages and publisher keys afte
   await expect.poll(() => moved.map(({ got }) => got.closed)).toEqual(Array(8).fill('edge-busy'))
 
   const { id: bytes, key } = await identityFromSeed(suite, newPeer())
-  const signatures = new TopicSignatures(nativeEd25519(subtle), suite, topic)
+  const signatures = new TopicSignatures(suite, topic)
   const { publisherKey, sign } = await signatures.makePublisherKey(
     { bytes, key },
-    newPeer(),
+    new Uint8Array(NONCE_BYTES),
     Date.now() + PUBLISHER_KEY_LIFETIME_MS / 2,
   )
   const publisher = await subscriber(topic.name, 'EU', bytes)
@@ -105,10 +105,10 @@ it('stops counting a silent subscriber when a sweep wakes an idle topic', async 
 it('keeps the replay log through hibernation, even if the socket whose attachment stores the log closes in the meantime', async () => {
   const topic = { network: 'default', name: 'quiet', tag: '' }
   const { id: bytes, key } = await identityFromSeed(suite, newPeer())
-  const signatures = new TopicSignatures(nativeEd25519(subtle), suite, topic)
+  const signatures = new TopicSignatures(suite, topic)
   const { publisherKey, sign } = await signatures.makePublisherKey(
     { bytes, key },
-    newPeer(),
+    new Uint8Array(NONCE_BYTES),
     Date.now() + PUBLISHER_KEY_LIFETIME_MS / 2,
   )
   const oldest = await subscriber(topic.name, 'NA')
@@ -143,12 +143,12 @@ it.each([
   async (_, leavesAsleep, bodyBytes) => {
     const topic = { network: 'default', name: crypto.randomUUID(), tag: '' }
     const hibernate = () => evictDurableObject(TOPIC_RELAYS.getByName(relayObjectName(topic, '')))
-    const signatures = new TopicSignatures(nativeEd25519(subtle), suite, topic)
+    const signatures = new TopicSignatures(suite, topic)
     const publisher = async () => {
       const { id: bytes, key } = await identityFromSeed(suite, newPeer())
       const made = await signatures.makePublisherKey(
         { bytes, key },
-        newPeer(),
+        new Uint8Array(NONCE_BYTES),
         Date.now() + PUBLISHER_KEY_LIFETIME_MS / 2,
       )
       return { ...made, ...(await subscriber(topic.name, 'NA', bytes)) }

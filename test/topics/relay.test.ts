@@ -130,8 +130,9 @@ it('accepts every message from an occasional sender while fifty other senders fl
   const rate = new FairRate({ perSecond: 100, burst: 200 })
   const passed = { flood: 0, quiet: 0 }
   for (let ms = 0; ms < 30_000; ms++) {
-    if (rate.take(`${ms % 50}`, 1, ms) === 0) passed.flood++
-    if (ms >= 2_000 && ms % 2_000 === 0 && rate.take('quiet', 1, ms) === 0) passed.quiet++
+    if (rate.take(`${ms % 50}`, { isReliable: true }, 1, ms) === 0) passed.flood++
+    if (ms >= 2_000 && ms % 2_000 === 0 && rate.take('quiet', { isReliable: true }, 1, ms) === 0)
+      passed.quiet++
   }
   expect(passed.quiet).toBe(14)
   expect(passed.flood).toBeLessThanOrEqual(30 * 100 + 400)

@@ -2,10 +2,10 @@
 // of a signature says whether the message is forged.
 
 import { concat, Writer } from '../../protocol/core/base/bytes.ts'
+import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { PUBLISHER_KEY_LIFETIME_MS } from '../../protocol/topics/limits.ts'
 import {
-  ED25519,
   type MessageFlags,
   messageHeader,
   PUBLISHER_KEY_BYTES,
@@ -19,6 +19,7 @@ export interface ToyOptions extends Partial<MessageFlags> {
   readonly bodyBytes?: number
   readonly isForged?: boolean
   readonly previousId?: string | undefined
+  readonly originalId?: string
 }
 
 const idBytes = (number: number) => concat([new Writer().u32(number).done(), new Uint8Array(28)])
@@ -45,11 +46,12 @@ export function toyMessage(
     timeMs,
     { priority, isReliable, isCompressed: false },
     options.previousId,
+    options.originalId,
   )
   return parseMessage(
     concat([
       header,
-      new Uint8Array(bodyBytes + ED25519.signature - 1),
+      new Uint8Array(bodyBytes + SIZES.compactSignature - 1),
       Uint8Array.of(Number(isForged)),
     ]),
   )

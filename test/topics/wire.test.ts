@@ -13,6 +13,7 @@ import { relayKeys, TopicSignatures } from '../../protocol/topics/crypto/signatu
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import {
   messageHeader,
+  NONCE_BYTES,
   parseMessage,
   parsePublisherKey,
   timeOf,
@@ -21,7 +22,11 @@ import { START_TIME_MS } from '../sim/simulator.ts'
 import { toyMessage, toyPublisherKey } from './toy-messages.ts'
 
 const subtle = crypto.subtle as unknown as Subtle
-const suite = { hash: nativeHash(subtle), signatures: nativeSignatures(subtle) }
+const suite = {
+  hash: nativeHash(subtle),
+  signatures: nativeSignatures(subtle),
+  ed25519: nativeEd25519(subtle),
+}
 const TOPIC = { network: 'default', name: 'news', tag: '' }
 const seed = (byte: number) => new Uint8Array(32).fill(byte)
 const flipped = (bytes: Uint8Array, at: number) => bytes.with(at, (bytes.at(at) as number) ^ 1)
@@ -71,12 +76,12 @@ it("reads a message's time correctly when its 32-bit timestamp wraps around", ()
   expect(timeOf(id, wrapMs + 5)).toBe(wrapMs - 5)
 })
 
-it('rejects a modified publisher key, message or endorsement, and a key that was signed for another topic', async () => {
-  const signatures = new TopicSignatures(nativeEd25519(subtle), suite, TOPIC)
+it('rejects a modified publisher key, message or endorsement, and a message that was signed for another topic', async () => {
+  const signatures = new TopicSignatures(suite, TOPIC)
   const { id: bytes, key } = await identityFromSeed(suite, seed(1))
   const { publisherKey, sign } = await signatures.makePublisherKey(
     { bytes, key },
-    seed(2),
+    new Uint8Array(NONCE_BYTES),
     START_TIME_MS,
   )
   const flags = { priority: 'normal', isReliable: true, isCompressed: false } as const
@@ -90,7 +95,7 @@ it('rejects a modified publisher key, message or endorsement, and a key that was
   expect(await signatures.isMessageOf(publisherKey, message)).toBe(true)
   expect(await signatures.isEndorsed(endorsed, edgeKey.publicKey)).toBe(true)
   const invalid = [
-    ...[0, 10, 47, 60, 100, 3_000].map((at) =>
+    ...[0, 10, 47, 50, 56, 60, 100].map((at) =>
       signatures.isPublisherKey(parsePublisherKey(flipped(publisherKey.bytes, at))),
     ),
     ...[0, 11, 12, 14, -1].map((at) =>
@@ -100,9 +105,8 @@ it('rejects a modified publisher key, message or endorsement, and a key that was
       signatures.isEndorsed(parsePublisherKey(flipped(endorsed.bytes, at)), edgeKey.publicKey),
     ),
     signatures.isEndorsed(publisherKey, edgeKey.publicKey),
-    new TopicSignatures(nativeEd25519(subtle), suite, { ...TOPIC, name: 'other' }).isPublisherKey(
-      publisherKey,
-    ),
+    signatures.isMessageOf(parsePublisherKey(flipped(publisherKey.bytes, 47)), message),
+    new TopicSignatures(suite, { ...TOPIC, name: 'other' }).isMessageOf(publisherKey, message),
   ]
   expect(await Promise.all(invalid)).not.toContain(true)
 })

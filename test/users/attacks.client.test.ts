@@ -177,6 +177,9 @@ it("does not take a peer for a user when the edge lists the user's key under tha
     address: 99,
     peer,
     session,
+    joinPosition: 1,
+    connectedAtMs: 1,
+    credentials: new Uint8Array(),
     metadata: new Uint8Array(),
   }))
     listener.arrived(member)

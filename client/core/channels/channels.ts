@@ -2,13 +2,24 @@
 // that wait for a listener.
 
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
-import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import { lazy } from '../../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'
+import {
+  type Cancel,
+  CHANNEL_NAME_LENGTH_MAX,
+  type ContentMessage,
+  encodeMessage,
+  MESSAGE_ID_BYTES,
+  type MessageFlags,
+  messageId,
+  type Reply as ReplyMessage,
+  type Request,
+  readSentAtMs,
+} from '../../../protocol/core/channels/messages.ts'
 import { LINK_MESSAGE_BYTES_MAX, LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
 import { POSITION_BYTES_MAX } from '../../../protocol/core/room/delivery/messages.ts'
 import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
@@ -97,7 +108,7 @@ class Requests {
         ['aborted', 'timeout'].includes((error as WaypostError).code) &&
         !this.#owner.cancelsSilently
       )
-        this.#send(endpoint, [null, number])
+        this.#send(endpoint, { kind: 'cancel', requestNumber: number })
       throw error
     } finally {
       cancelDeadline()
@@ -105,15 +116,21 @@ class Requests {
     }
   }
 
-  settle({ endpoint, values, handling }: ReceivedMessage): void {
+  settle({
+    endpoint,
+    requestNumber,
+    hasFailed,
+    value,
+    handling,
+  }: ReceivedMessage<ReplyMessage>): void {
     handling.finish()
-    const request = this.#waiting.get(values[0] as number)
+    const request = this.#waiting.get(requestNumber)
     if (
       request?.endpoint.id !== endpoint.id ||
       request.endpoint.connectionId !== endpoint.connectionId
     )
       return this.#owner.dropped('stale')
-    if (values.length > 1) request.resolve(values[1])
+    if (!hasFailed) request.resolve(value)
     else
       request.reject(
         new WaypostError('declined', 'request: the listener of the peer threw an error'),
@@ -121,21 +138,21 @@ class Requests {
   }
 
   /** Starts tracking a peer's request, and returns the signal for its listeners. */
-  begin({ endpoint, values }: ReceivedMessage): AbortSignal {
-    const key = keyOf(endpoint, values[3])
+  begin({ endpoint, requestNumber }: ReceivedMessage<Request>): AbortSignal {
+    const key = keyOf(endpoint, requestNumber)
     const controller = new AbortController()
     if (this.#cancelledEarly.get(key)) controller.abort()
     else this.#unanswered.set(key, controller)
     return controller.signal
   }
 
-  forget({ endpoint, values, signal }: ChannelMessage<unknown>): void {
-    if (signal) this.#unanswered.delete(keyOf(endpoint, values[3]))
+  forget({ endpoint, requestNumber }: ReceivedMessage<Request>): void {
+    this.#unanswered.delete(keyOf(endpoint, requestNumber))
   }
 
-  cancel({ endpoint, values, handling }: ReceivedMessage): void {
+  cancel({ endpoint, requestNumber, handling }: ReceivedMessage<Cancel>): void {
     handling.finish()
-    const key = keyOf(endpoint, values[1])
+    const key = keyOf(endpoint, requestNumber)
     if (this.#unanswered.has(key))
       this.#abort(key, 'aborted', 'the peer has stopped waiting for an answer')
     else this.#cancelledEarly.set(key, true)
@@ -149,17 +166,17 @@ class Requests {
   }
 
   /** Replies to a request with the first listener result that is not undefined. */
-  reply(message: ChannelMessage<unknown>, results: readonly unknown[]): void {
-    const { endpoint, values, signal } = message
+  reply(message: ChannelMessage<unknown, Request>, results: readonly unknown[]): void {
+    const { endpoint, requestNumber, signal } = message
     if (signal?.aborted) return
     this.forget(message)
     const reply = results.find((result) => result !== undefined && result !== FAILED)
     const hasFailed = reply === undefined && results.includes(FAILED)
     try {
-      this.#send(endpoint, hasFailed ? [values[3]] : [values[3], reply])
+      this.#send(endpoint, { kind: 'reply', requestNumber, hasFailed, value: reply })
     } catch (error) {
       // The listener returned something that cannot be sent, so the request fails.
-      this.#send(endpoint, [values[3]])
+      this.#send(endpoint, { kind: 'reply', requestNumber, hasFailed: true })
       report(error)
     }
   }
@@ -168,8 +185,8 @@ class Requests {
    * Sends a reply or a cancellation. We do not know how long the peer will wait, so it gets the
    * maximum timeout that a link allows.
    */
-  #send(to: Endpoint, values: readonly unknown[]): void {
-    const bytes = encodeCbor([this.#owner.room, ...values], 'reply')
+  #send(to: Endpoint, body: ReplyMessage | Cancel): void {
+    const bytes = encodeMessage(this.#owner.room, body)
     if (bytes.length > LINK_MESSAGE_BYTES_MAX - POSITION_BYTES_MAX)
       throw new WaypostError(
         'too-large',
@@ -196,17 +213,6 @@ class Requests {
   }
 }
 
-/** Maximum length of a channel's name. Every message carries that name. */
-const NAME_LENGTH_MAX = 128
-/** Channels whose names have this prefix are reserved for the client itself. */
-const RESERVED = 'waypost/'
-/**
- * A message id has ten random bytes, so that several endpoints of one sender need no coordination,
- * and ends with the time of sending in milliseconds. That way `sentAt` takes no extra space, and is
- * the same on every path.
- */
-const MESSAGE_ID_BYTES = 16
-const SENT_AT_OFFSET = 10
 /**
  * Maximum number of bytes that are buffered for channels without a listener, per peer and in total.
  * Further messages are rejected. The limit for one peer is smaller, so that a single peer cannot
@@ -228,19 +234,6 @@ const loadCompression = lazy(() => import('./compression.ts').catch(loadFailed))
 
 const loadTransfers = () => import('./transfers.ts').catch(loadFailed)
 
-export function isReservedChannel(name: string): boolean {
-  return name.startsWith(RESERVED)
-}
-
-/**
- * On the wire, the room's name is followed by these values:
- *
- * - a message: channel, id, message
- * - a request: channel, id, message, number
- * - a compressed message or request: channel, id, compressed message, number or undefined, true
- * - a reply: number, reply. If the listener failed, only the number is sent.
- * - the cancellation of a request: null, number
- */
 export class Channels<From extends Contact> {
   readonly #owner: ChannelOwner
   readonly byName = new Map<string, NamedChannel<From>>()
@@ -282,10 +275,8 @@ export class Channels<From extends Contact> {
     const { schema, compress = false } = options
     if (typeof compress !== 'boolean') throw new TypeError('channel: compress must be a boolean')
     if (typeof name !== 'string') throw new TypeError('channel: the name must be a string')
-    if (name === '' || name.length > NAME_LENGTH_MAX)
-      throw new RangeError(`channel: the name must have 1 to ${NAME_LENGTH_MAX} characters`)
-    if (isReservedChannel(name))
-      throw new RangeError(`channel: names that begin with ${RESERVED} are reserved`)
+    if (name === '' || name.length > CHANNEL_NAME_LENGTH_MAX)
+      throw new RangeError(`channel: the name must have 1 to ${CHANNEL_NAME_LENGTH_MAX} characters`)
     const chargedTo = this.#chargedTo.get(name)
     if (chargedTo !== undefined) this.#hold(chargedTo, -CHANNEL_BYTES)
     this.#chargedTo.delete(name)
@@ -306,33 +297,39 @@ export class Channels<From extends Contact> {
     return (handle ? channel.viewOf(handle) : channel.api) as RoomChannel<Message, Reply, From>
   }
 
-  /** Opens an internal channel, which applications cannot access. */
-  openReserved(name: string): RoomChannel<unknown, unknown, From> {
-    return this.#channel(RESERVED + name).api
+  receive(message: ChannelMessage<From>): void {
+    switch (message.kind) {
+      case 'message':
+      case 'request':
+        return this.#receiveContent(message)
+      case 'reply':
+        return this.#requests.settle(message)
+      case 'cancel':
+        return this.#requests.cancel(message)
+      default:
+        return reject(this.#owner, message, 'invalid')
+    }
   }
 
-  receive(message: ChannelMessage<From>): void {
-    const [channel, id, , number] = message.values
-    if (typeof channel === 'number') return this.#requests.settle(message)
-    if (channel === null && typeof id === 'number') return this.#requests.cancel(message)
-    const isRequest = typeof number === 'number'
-    const isWellFormed =
-      (isRequest || number === undefined) &&
-      typeof channel === 'string' &&
-      channel.length <= NAME_LENGTH_MAX
-    if (!isWellFormed || !(id instanceof Uint8Array) || id.length !== MESSAGE_ID_BYTES)
-      return this.#reject(message, 'invalid')
-    this.#owner.tracer?.traceMessage?.(channel, id, message.via)
-    if (isReservedChannel(channel) && !this.byName.has(channel))
-      return this.#reject(message, 'invalid')
-    const named = this.admit(channel, message.from)
-    if (named === undefined) return this.#reject(message, 'overloaded')
-    if (isRequest) message.signal = this.#requests.begin(message)
+  #receiveContent(message: ReceivedContent<From>): void {
+    const { channel, id, via, from } = message
+    this.#owner.tracer?.traceMessage?.(channel, id, via)
+
+    const named = this.admit(channel, from)
+    if (named === undefined) {
+      return this.#reject(message, 'overloaded')
+    }
+
+    if (message.kind === 'request') {
+      message.signal = this.#requests.begin(message)
+    }
     named.receive(message)
   }
 
-  #reject(message: ChannelMessage<From>, reason: Rejection): void {
-    this.#requests.forget(message)
+  #reject(message: ReceivedContent<From>, reason: Rejection): void {
+    if (message.kind === 'request') {
+      this.#requests.forget(message)
+    }
     reject(this.#owner, message, reason)
     if (reason === 'overloaded') this.#owner.overflowed?.(message)
   }
@@ -407,16 +404,23 @@ export class Channels<From extends Contact> {
    * reject the promise instead of throwing.
    */
   #send(channel: string, message: unknown, options: SendOptions & { readonly to?: To } = {}) {
-    const counted = Number(options?.reliable !== false && !isReservedChannel(channel))
-    const isForAllEndpoints = !(options?.to as Partial<Endpoint> | undefined)?.connectionId
-    const id = newMessageId(
-      Number(isForAllEndpoints) + (this.#owner.wantsReceipts ? 2 * counted : 0),
-    )
+    const isCounted = options?.reliable !== false
+    const counted = isCounted ? 1 : 0
+    const id = newMessageId({
+      isForAllEndpoints: !(options?.to as Partial<Endpoint> | undefined)?.connectionId,
+      wantsReceipt: isCounted && this.#owner.wantsReceipts === true,
+    })
     const idText = toBase64url(id)
     const send = async (): Promise<Receipt> => {
       checkSendOptions('send', options, this.#owner.extraSendOptions)
       this.#owner.checkRight(options.to)
-      const bytes = encodeCbor([this.#owner.room, channel, id, message], 'message')
+      const bytes = encodeMessage(this.#owner.room, {
+        kind: 'message',
+        channel,
+        id,
+        value: message,
+        isCompressed: false,
+      })
       checkSize('send', bytes, options)
       this.unsent += counted
       const sending = this.#transmit(channel, bytes, options, id, channel)
@@ -435,17 +439,23 @@ export class Channels<From extends Contact> {
     options: SendOptions & { readonly to: To } = {} as never,
   ): Promise<unknown> {
     checkSendOptions('request', options)
-    if (!isReservedChannel(channel)) this.#owner.checkRight(options.to)
+    this.#owner.checkRight(options.to)
     if (options.to === undefined) throw new TypeError('request: `to` is missing; name a peer')
     const endpoint = this.#owner.endpointOf(options.to)
     const number = ++this.#lastRequest
-    const id = newMessageId(0)
-    const bytes = encodeCbor([this.#owner.room, channel, id, message, number], 'message')
+    const id = newMessageId({ isForAllEndpoints: false, wantsReceipt: false })
+    const bytes = encodeMessage(this.#owner.room, {
+      kind: 'request',
+      channel,
+      id,
+      value: message,
+      isCompressed: false,
+      requestNumber: number,
+    })
     checkSize('request', bytes, options)
     const sending = this.#transmit(channel, bytes, {
       ...options,
       to: endpoint,
-      isUnordered: isReservedChannel(channel),
     })
     this.#owner.tracer?.traceMessage?.(channel, id, sending)
     return this.#requests.waitForReply({ endpoint, number, sending }, options)
@@ -464,17 +474,19 @@ export class Channels<From extends Contact> {
 
 type ChannelCalls<From> = Omit<RoomChannel<unknown, unknown, From>, 'on'>
 
+type ReceivedContent<From> = ChannelMessage<From, ContentMessage>
+
 interface ChannelPort<From> {
-  reply(message: ChannelMessage<From>, results: readonly unknown[]): void
+  reply(message: ChannelMessage<From, Request>, results: readonly unknown[]): void
   hold(from: From, bytes: number): boolean
   readonly busy: Set<Handling>
   onListen(event: string): void
   isClosed(): boolean
-  reject(message: ChannelMessage<From>, reason: Rejection): void
+  reject(message: ReceivedContent<From>, reason: Rejection): void
 }
 
 interface WaitingMessage<From> {
-  readonly message: ChannelMessage<From>
+  readonly message: ReceivedContent<From>
   /**
    * The schema that is validating the message, or has validated it. Null until validation begins.
    */
@@ -559,7 +571,7 @@ class NamedChannel<From> {
     return view
   }
 
-  receive(message: ChannelMessage<From>): void {
+  receive(message: ReceivedContent<From>): void {
     const waiting = { message, schema: null }
     this.#waiting.add(waiting)
     if (!this.listeners.has('message')) {
@@ -567,7 +579,7 @@ class NamedChannel<From> {
     }
     // A transport that stores messages limits only their compressed size, so they stay compressed
     // until a listener can take them.
-    if (message.handling.isStored && message.values[4]) this.#deliverMessages()
+    if (message.handling.isStored && message.isCompressed) this.#deliverMessages()
     else this.#check(waiting)
   }
 
@@ -584,11 +596,11 @@ class NamedChannel<From> {
     waiting.checked = undefined
     const { message } = waiting
     const check = (value: unknown) => validate(schema, value)
-    const result = message.values[4]
+    const result = message.isCompressed
       ? loadPersistently(loadCompression, this.#port.isClosed).then(
           (code) => code?.validateCompressed(message, check) ?? {},
         )
-      : check(message.values[2])
+      : check(message.value)
     if (result instanceof Promise) void result.then(done)
     else done(result)
   }
@@ -633,9 +645,8 @@ class NamedChannel<From> {
     this.#isDelivering = false
   }
 
-  #deliver(message: ChannelMessage<From>, value: unknown): void {
-    const { from, to, via, values, handling } = message
-    const id = values[1] as Uint8Array
+  #deliver(message: ReceivedContent<From>, value: unknown): void {
+    const { from, to, via, id, handling } = message
     let { signal } = message
     if (signal?.aborted) return handling.finish()
     handling.accept()
@@ -644,14 +655,14 @@ class NamedChannel<From> {
       via,
       to,
       id: toBase64url(id),
-      sentAt: new Date(id.slice(SENT_AT_OFFSET).reduce((ms, byte) => ms * 256 + byte)),
+      sentAt: new Date(readSentAtMs(id)),
       // Few listeners of plain messages read the signal, so theirs is created on demand.
       get signal() {
         signal ??= new AbortController().signal
         return signal
       },
     })
-    const isRequest = values[3] !== undefined
+    const isRequest = message.kind === 'request'
     if (!isRequest && !results.some(isThenable)) return handling.finish()
     this.#port.busy.add(handling)
     void Promise.all(results).then((results) => {
@@ -696,15 +707,9 @@ function checkSize(what: string, { length }: Uint8Array, { reliable }: SendOptio
     )
 }
 
-/**
- * The flags are the two lowest bits of the first byte. 1 asks the receiving endpoint to forward the
- * message to the peer's other endpoints, and 2 asks it for receipts.
- */
-function newMessageId(flags: number): Uint8Array {
-  const id = crypto.getRandomValues(new Uint8Array(MESSAGE_ID_BYTES))
-  id[0] = ((id[0] as number) << 2) | flags
-  for (let at = MESSAGE_ID_BYTES, ms = wallClockMs(); at > SENT_AT_OFFSET; ms /= 256) id[--at] = ms
-  return id
+function newMessageId(flags: MessageFlags): Uint8Array {
+  const randomBytes = crypto.getRandomValues(new Uint8Array(MESSAGE_ID_BYTES))
+  return messageId(randomBytes, wallClockMs(), flags)
 }
 
 function checkSendOptions(what: string, options: SendOptions, more: readonly string[] = []): void {

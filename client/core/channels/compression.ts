@@ -10,6 +10,12 @@ import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'
+import {
+  type ContentMessage,
+  decodeMessage,
+  encodeMessage,
+  hasContent,
+} from '../../../protocol/core/channels/messages.ts'
 import { LINK_MESSAGE_BYTES_MAX } from '../../../protocol/core/link/limits.ts'
 import type { Via } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
@@ -61,10 +67,13 @@ export async function sendCompressed(
 }
 
 async function pack(bytes: Uint8Array): Promise<Uint8Array> {
-  if (bytes.length < COMPRESS_FROM_BYTES) return bytes
-  const [room, channel, id, message, number] = decodeCbor(bytes)
-  const body = await compress(encodeCbor([message], 'message'))
-  return body ? encodeCbor([room, channel, id, body, number, true], 'message') : bytes
+  const message = bytes.length < COMPRESS_FROM_BYTES ? undefined : decodeMessage(bytes)
+  if (message === undefined || !hasContent(message)) {
+    return bytes
+  }
+
+  const value = await compress(encodeCbor([message.value], 'message'))
+  return value ? encodeMessage(message.room, { ...message, value, isCompressed: true }) : bytes
 }
 
 /**
@@ -72,10 +81,10 @@ async function pack(bytes: Uint8Array): Promise<Uint8Array> {
  * bounds the memory that it can claim.
  */
 export async function validateCompressed<Result>(
-  message: ReceivedMessage,
+  message: ReceivedMessage<ContentMessage>,
   validate: (value: unknown) => Result,
 ) {
-  const [, , body] = message.values
+  const body = message.value
   const queue = queueOf(message.endpoint)
   if (!(body instanceof Uint8Array) || queue.bytes > BACKLOG_BYTES_MAX) return { issues: true }
   const cost = body.length + BACKLOG_OVERHEAD_BYTES

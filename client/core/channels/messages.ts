@@ -4,7 +4,11 @@
 import { unlessMalformed } from '../../../protocol/core/base/basic-codecs.ts'
 import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
-import { isPosition, type Position } from '../../../protocol/core/room/delivery/messages.ts'
+import {
+  decodeMessage,
+  type MessageBody,
+  type MessageHeader,
+} from '../../../protocol/core/channels/messages.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Contact, Peer, SendOptions, To, Via } from '../api.ts'
 import type { Endpoint } from '../base/types.ts'
@@ -66,17 +70,17 @@ export interface ChannelOwner {
   dropped(reason: DropReason): void
 }
 
-export interface ReceivedMessage {
+/** How a message reached us. */
+interface Transport {
   readonly endpoint: Endpoint
-  readonly room: string
-  /** The values after the room's name: see `Channels`. */
-  readonly values: readonly unknown[]
-  /** The message's position in its sender's sequence. Set only for reliable messages in a room. */
-  readonly position: Position | undefined
   readonly via: Via
   readonly size: number
   readonly handling: Handling
 }
+
+export type ReceivedMessage<Body extends MessageBody = MessageBody> = Body &
+  MessageHeader &
+  Transport
 
 /** An incoming message, stream or call that can only be processed once its sender is a member. */
 export interface Arrival {
@@ -84,11 +88,13 @@ export interface Arrival {
   readonly bytes: number
   /** True if the sender's `join` event must be emitted before this item is processed. */
   readonly followsJoin: boolean
+  /** True if it came through the edge, which vouches that its sender was a member then. */
+  readonly isFrame?: boolean
   proceed(sender: { readonly endpoint: Endpoint; readonly peer: Peer<object> }): void
   refuse(reason: Rejection): void
 }
 
-export interface ChannelMessage<From> extends ReceivedMessage {
+interface Parties<From> {
   readonly from: From
   /** Set on a copy of a message that our own identity has sent to this recipient. */
   readonly to?: Contact | undefined
@@ -98,19 +104,18 @@ export interface ChannelMessage<From> extends ReceivedMessage {
   signal?: AbortSignal
 }
 
+export type ChannelMessage<From, Body extends MessageBody = MessageBody> = ReceivedMessage<Body> &
+  Parties<From>
+
 /** Returns undefined if the bytes are not a valid message. */
-export function decodeMessage(
+export function readMessage(
   endpoint: Endpoint,
   bytes: Uint8Array,
   via: Via,
   handling: Handling,
 ): ReceivedMessage | undefined {
-  const all = tryDecodeCbor(bytes)
-  const position = isPosition(all[0]) ? all[0] : undefined
-  const [room, ...values] = position === undefined ? all : all.slice(1)
-  return typeof room === 'string'
-    ? { endpoint, room, values, position, via, size: bytes.length, handling }
-    : undefined
+  const message = decodeMessage(bytes)
+  return message && { ...message, endpoint, via, size: bytes.length, handling }
 }
 
 /** Returns no values if the bytes are malformed. */

@@ -5,7 +5,6 @@ import { equalBytes, utf8 } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import { LINK_OVERHEAD_BYTES, STRANGER_WAITS_MS } from '../../../protocol/core/link/limits.ts'
-import { UNPROVEN_BYTES_MAX } from '../../../protocol/core/room/client/limits.ts'
 import { type KnownMember, lacks } from '../../../protocol/core/room/client/roster.ts'
 import {
   encodeFeatureMessage,
@@ -28,6 +27,9 @@ import { edgeAccess, edgeDirectory } from './edge-directory.ts'
 import type { FeatureHost, RoomControl } from './feature-host.ts'
 import { attachMeter, linkControl } from './link-control.ts'
 import { roomAccess } from './room-access.ts'
+
+/** Maximum size of the messages that wait for their sender to join one of our rooms. */
+const STRANGER_BYTES_MAX = 65_536
 
 interface HeldMessages {
   readonly messages: [Uint8Array, Via, Handling][]
@@ -55,7 +57,7 @@ class EarlyMessages {
     }
     this.#held.set(from, held)
     held.bytes += bytes.length + LINK_OVERHEAD_BYTES
-    if (held.bytes > UNPROVEN_BYTES_MAX) reject(this.#client, { handling }, 'unwanted')
+    if (held.bytes > STRANGER_BYTES_MAX) reject(this.#client, { handling }, 'unwanted')
     else held.messages.push([bytes.slice(), via, handling])
   }
 
@@ -385,14 +387,24 @@ function restrictedIdentity({
   key,
   ...rest
 }: Identity): FeatureHost['self'] {
-  const sign = async (context: Uint8Array, message: Uint8Array) => {
-    if (Object.values(CONTEXTS).some((reserved) => equalBytes(reserved, context)))
-      throw new RangeError(
-        'sign: this context is reserved for the core; define a separate context for the feature',
-      )
-    return key.sign(context, message)
+  return {
+    ...rest,
+    key: {
+      publicKey: key.publicKey,
+      preimage: key.preimage,
+      sign: async (context, message) => key.sign(unreserved(context), message),
+      signCompact: async (context, message) => key.signCompact(unreserved(context), message),
+    },
   }
-  return { ...rest, key: { publicKey: key.publicKey, sign } }
+}
+
+function unreserved(context: Uint8Array): Uint8Array {
+  if (Object.values(CONTEXTS).some((reserved) => equalBytes(reserved, context))) {
+    throw new RangeError(
+      'sign: this context is reserved for the core; define a separate context for the feature',
+    )
+  }
+  return context
 }
 
 export const streamLabel = (feature: string) => `waypost/${feature}`

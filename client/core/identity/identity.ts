@@ -5,7 +5,7 @@ import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { lazy } from '../../../protocol/core/base/promises.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
-import { SIZES, type SigningKey, type Suite } from '../../../protocol/core/crypto/suite.ts'
+import { type IdentityKey, SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'
 import { nativeSuite } from '../../../protocol/core/crypto/webcrypto.ts'
 import {
   identityFromSeed,
@@ -41,7 +41,7 @@ function loadSuite(): Promise<Suite> {
 export interface Identity {
   readonly id: PeerId
   readonly bytes: Uint8Array
-  readonly key: SigningKey
+  readonly key: IdentityKey
   /** Identifies this endpoint. It stays the same across reconnects, and changes with a reload. */
   readonly session: Uint8Array
   /** The session id, encoded as text. */
@@ -121,7 +121,7 @@ export interface ManagedClient {
 /** Returns an ephemeral identity, which lasts as long as the client. */
 export async function newIdentity(suite: Suite): Promise<Omit<OpenIdentity, 'storage'>> {
   const seed = suite.random(SIZES.signatureSeed)
-  const peer = await identityFromSeed(suite, seed)
+  const peer = await identityFromSeed(suite, seed, 'ephemeral')
   seed.fill(0)
   return { identity: await withSession(suite, peer), release: async () => {} }
 }

@@ -52,8 +52,9 @@ export class Circuit implements Relay {
       address: 0,
       metadata: new Uint8Array(),
       attendance: 'present',
-      graceUntilMs: 0,
-      isLinked: false,
+      credentials: new Uint8Array(),
+      joinPosition: 0,
+      connectedAtMs: 0,
     }
     this.network = network
     this.#links = links

@@ -364,6 +364,14 @@ export class PeerLink implements Endpoint, ConnectableLink {
     return [...this.#rooms.values()].find((path) => path !== undefined)
   }
 
+  /**
+   * All rooms share the link, so each of them must permit its use. Frames are dropped until then,
+   * and the link retransmits them like any others that were lost.
+   */
+  #isPermitted(): boolean {
+    return [...this.#rooms.keys()].every((room) => room.permitsLink?.(this.connectionId) ?? true)
+  }
+
   arrived(room: Relay): void {
     if (!this.#rooms.has(room)) this.#rooms.set(room, undefined)
     this.roomChanged()
@@ -468,6 +476,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
   /** Abandons all messages that the endpoint has not acknowledged. */
   abandon(): void {
+    this.#early = []
     this.#runner.dispatch({ kind: 'abandon' })
   }
 
@@ -511,6 +520,9 @@ export class PeerLink implements Endpoint, ConnectableLink {
   #perform(effect: LinkEffect): void {
     switch (effect.kind) {
       case 'transmit':
+        if (!this.#isPermitted()) {
+          return
+        }
         for (const { length } of effect.frame) this.#options.counts.sentBytes += length
         return this.secure.transmit(effect.path, effect.channel, effect.frame)
       case 'deliver':
@@ -574,7 +586,9 @@ export class PeerLink implements Endpoint, ConnectableLink {
     return {
       frame: (path, bytes) => {
         this.#options.counts.receivedBytes += bytes.length
-        this.#runner.dispatch({ kind: 'frame', path, bytes })
+        if (this.#isPermitted()) {
+          this.#runner.dispatch({ kind: 'frame', path, bytes })
+        }
       },
       pathUp: (path, roundTripMs) => {
         if (path === 'relay') this.#runner.dispatch({ kind: 'pathUp', path, roundTripMs })

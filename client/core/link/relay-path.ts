@@ -23,6 +23,8 @@ export interface Relay {
   /** Returns undefined if the member cannot be reached through this relay right now. */
   pathTo(connectionId: string): RelayPath | undefined
   dispatch(input: RoomClientInput): void
+  /** See `RoomListener.permitsLink`. */
+  permitsLink?(connectionId: string): boolean
   /** See `Path.expect`. */
   expect?(record: Promise<unknown>): void
 }

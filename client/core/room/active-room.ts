@@ -4,20 +4,21 @@
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
-import type { BroadcastReport, EndReason } from '../../../protocol/core/room/client/machine.ts'
+import type { LogEntry, Resumption } from '../../../protocol/core/room/client/log-reader.ts'
+import type { EndReason } from '../../../protocol/core/room/client/machine.ts'
 import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
+import { hasPasswordProof, newCredentials } from '../../../protocol/core/room/key/credentials.ts'
 import { makeHello } from '../../../protocol/core/session/handshake/initiator.ts'
-import { PASSWORD_MARK, PRESENCE_CERTIFICATE } from '../../../protocol/core/wire/frame-registry.ts'
 import type { HandleState } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
 import { setDeadline } from '../base/deadline.ts'
 import { loadFailed } from '../base/lazy-code.ts'
 import type { RoomStatus } from '../base/types.ts'
 import { roomErrorOf } from '../edge/socket-error.ts'
-import type { BroadcastOwner } from './broadcasts.ts'
 import { RoomConnection, type RoomListener, wrongPasswordError } from './room-connection.ts'
+import type { Membership, RoomKeysOwner } from './room-keys-interface.ts'
 
-export interface RoomOwner extends BroadcastOwner {
+export interface RoomOwner extends RoomKeysOwner {
   readonly features: { checkUser(room: RoomConnection, member: KnownMember): void } | undefined
   readonly streams: { closeRoom(room: string): Promise<void> } | undefined
   /**
@@ -37,12 +38,17 @@ export interface RoomObserver {
   reachChanged(member: KnownMember): void
   /** The member's entry in the roster changed. */
   described(member: KnownMember): void
-  receiveCertificate(member: KnownMember, payload: Uint8Array): void
+  /** The member has sent us something through the relay. */
+  heard(member: KnownMember): void
+  resumed(resumption: Resumption): void
+  logged(entry: LogEntry): void
+  receiveUnreliable(member: KnownMember, payload: Uint8Array): void
+  /** Resolves when the members that were in the room before us are listed. */
+  readonly ready: Promise<void>
   /** If the room closed although we did not leave it, `error` is the cause. */
   stateChanged(state: HandleState, error?: WaypostError): void
   readonly delivery: {
-    receiveFrame(member: KnownMember, payload: Uint8Array): void
-    report(report: BroadcastReport): void
+    throttled(): void
     end(error: WaypostError): void
   }
 }
@@ -59,6 +65,7 @@ export class ActiveRoom {
   readonly #timeoutMs: number
   readonly password: string | undefined
   readonly connection: RoomConnection
+  readonly membership: Membership
   state: HandleState = 'connecting'
   readonly #owner: RoomOwner
   readonly #entering = Promise.withResolvers<void>()
@@ -77,13 +84,16 @@ export class ActiveRoom {
     this.#timeoutMs = timeoutMs
     this.password = password
     this.#owner = owner
-    const { network, identity, edges } = owner.parts
+    const { network, identity, edges, suite } = owner.parts
+    const credentials = newCredentials(suite, identity.key.preimage)
+    this.membership = { name, credentials }
     this.connection = new RoomConnection(
       {
         name,
         network,
         identity,
         edges,
+        credentials,
         metadata: new Uint8Array(),
         firstJoinWithinMs: Number.POSITIVE_INFINITY,
         onConnecting: () => owner.links.prepareDirect(),
@@ -144,7 +154,9 @@ export class ActiveRoom {
     this.#waiting++
 
     const cancelDeadline = setDeadline({ timeoutMs, signal }, (reason) => {
-      if (reason === 'timeout') {
+      if (reason === 'timeout' && this.state === 'connected') {
+        resolve() // The members whose presence is still missing will cause `join` events.
+      } else if (reason === 'timeout') {
         reject(this.#timeoutError(timeoutMs))
       } else {
         const message = `joining '${this.name}' was aborted`
@@ -157,7 +169,10 @@ export class ActiveRoom {
       }
     })
 
-    void this.#entering.promise.then(resolve, reject).finally(cancelDeadline)
+    void this.#entering.promise
+      .then(() => this.#view?.ready)
+      .then(resolve, reject)
+      .finally(cancelDeadline)
     return promise
   }
 
@@ -214,7 +229,7 @@ export class ActiveRoom {
         // a single member could lock an open room.
         const isLocked =
           this.members.length > 0 &&
-          this.members.every(({ metadata }) => metadata[0] === PASSWORD_MARK)
+          this.members.every(({ credentials }) => hasPasswordProof(credentials))
         if (!again && this.password === undefined && isLocked)
           return this.fail(wrongPasswordError(this.name))
         links.roomChanged()
@@ -257,14 +272,19 @@ export class ActiveRoom {
         links.roomChanged(member.connectionId)
         this.#view?.reachChanged(member)
       },
-      broadcastReported: (report) => this.#view?.delivery.report(report),
+      resumed: (resumption) => this.#view?.resumed(resumption),
+      logged: (entry) => this.#view?.logged(entry),
+      throttled: () => this.#view?.delivery.throttled(),
       received: (as, member, payload) => {
         const link = links.all.get(member.connectionId)
-        if (as === 'relay') return link?.relayed(this.connection, payload)
-        if (payload[0] === PRESENCE_CERTIFICATE)
-          return this.#view?.receiveCertificate(member, payload)
-        if (as === 'signal') return link?.signalled(payload)
-        this.#view?.delivery.receiveFrame(member, payload)
+        if (as === 'relay') {
+          this.#view?.heard(member)
+          link?.relayed(this.connection, payload)
+        } else if (as === 'signal') {
+          link?.signalled(payload)
+        } else {
+          this.#view?.receiveUnreliable(member, payload)
+        }
       },
       dropped,
       ended: (end, cause, edge) => {

@@ -3,8 +3,8 @@
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import type { LogEntry, Resumption } from '../../../protocol/core/room/client/log-reader.ts'
 import {
-  type BroadcastReport,
   type EndReason,
   type RoomClientEffect,
   type RoomClientInput,
@@ -28,6 +28,15 @@ export interface RoomListener {
   readonly proven?: Iterable<KnownMember>
   /** Set while the socket is in the room but the listener is holding up the join. */
   readonly delayError?: WaypostError | undefined
+  /** Called on each new socket, before the missed entries are replayed. `entered` follows them. */
+  resumed?(resumption: Resumption): void
+  /** Called for each entry of the room's log, in order, whether it is live or replayed. */
+  logged?(entry: LogEntry): void
+  /**
+   * Called before a link to a member carries a frame. Returns false, and asks the member for a
+   * proof, until the member has shown that it knows the room's password now.
+   */
+  permitsLink?(connectionId: string): boolean
   entered(again: boolean): void
   interrupted(): void
   /** `hello` is the joining member's first handshake message. */
@@ -36,7 +45,8 @@ export interface RoomListener {
   described(member: KnownMember): void
   returned(member: KnownMember): void
   reachChanged(member: KnownMember): void
-  broadcastReported?(report: BroadcastReport): void
+  /** We exceeded a rate limit, and the room dropped one of our messages. */
+  throttled?(): void
   received(as: 'relay' | 'signal' | 'broadcast', from: KnownMember, payload: Uint8Array): void
   dropped(reason: DropReason): void
   /** `cause` is the last failure before the connection ended, if there was one. */
@@ -48,6 +58,7 @@ export interface RoomConnectionOptions {
   readonly name: string
   readonly identity: Identity
   readonly edges: Edges
+  readonly credentials?: Uint8Array
   readonly metadata: Uint8Array
   readonly firstJoinWithinMs: number
   readonly dropsLostMembers?: boolean
@@ -62,6 +73,7 @@ const COLLECTED: ReadonlySet<RoomClientInput['kind']> = new Set([
   'relay',
   'signal',
   'broadcast',
+  'append',
   'describe',
 ])
 
@@ -105,6 +117,7 @@ export class RoomConnection implements Relay {
       peer: identity.bytes,
       session: identity.session,
       sessionSecret: identity.sessionSecret,
+      credentials: options.credentials,
       metadata,
       random: Math.random,
       firstJoinWithinMs,
@@ -112,6 +125,10 @@ export class RoomConnection implements Relay {
     })
     this.load = new HandshakeLoad(this.machine.roster)
     this.#runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))
+  }
+
+  permitsLink(connectionId: string): boolean {
+    return this.listener.permitsLink?.(connectionId) ?? true
   }
 
   /** Returns undefined if the member cannot be reached through this room now. */
@@ -196,6 +213,10 @@ export class RoomConnection implements Relay {
         return this.#open(effect)
       case 'passRenewed':
         return this.#socket.renewed(effect.pass)
+      case 'resumed':
+        return this.listener.resumed?.(effect.resumption)
+      case 'logged':
+        return this.listener.logged?.(effect.entry)
       case 'entered':
         return this.#entered(effect)
       case 'interrupted':
@@ -211,11 +232,8 @@ export class RoomConnection implements Relay {
         return this.listener.returned(effect.member)
       case 'reachChanged':
         return this.listener.reachChanged(effect.member)
-      case 'accepted':
-      case 'skipped':
       case 'throttled':
-      case 'missedUnknownSender':
-        return this.listener.broadcastReported?.(effect)
+        return this.listener.throttled?.()
       case 'received':
         return this.listener.received(effect.as, effect.from, effect.payload)
       case 'drop':

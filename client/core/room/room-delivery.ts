@@ -1,10 +1,10 @@
 // Runs the outbox and the inbox of one room (protocol/core/room/delivery/README.md), and connects
-// them to the links, to broadcast encryption and to the promises that senders wait for.
+// them to the links, to the room's log and to the promises that senders wait for.
 
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
-import type { BroadcastReport } from '../../../protocol/core/room/client/machine.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import {
   type InboxEffect,
@@ -12,51 +12,48 @@ import {
   RoomInbox,
 } from '../../../protocol/core/room/delivery/inbox.ts'
 import {
-  encodeRepair,
-  isRepairRequest,
-  isStatus,
-  type RepairRequest,
-  type Status,
-  type StreamStatus,
+  encodeLogged,
+  isStream,
+  type LoggedMessage,
 } from '../../../protocol/core/room/delivery/messages.ts'
 import {
-  type FirstNumbers,
+  type Handover,
   type LinkMessage,
   type LinkOutcome,
+  newHandover,
   type OutboxEffect,
   type OutboxInput,
   RoomOutbox,
+  type SealRequest,
   type SendOutcome,
   UNCONFIRMED_MAX,
 } from '../../../protocol/core/room/delivery/outbox.ts'
-import type { Reach } from '../../../protocol/core/room/membership/machine.ts'
+import type { FrameContent, FrameLabel } from '../../../protocol/core/room/key/types.ts'
 import type { Lane } from '../../../protocol/core/wire/frames.ts'
 import type { Via } from '../api.ts'
 import { setDeadline } from '../base/deadline.ts'
-import { loadPersistently } from '../base/lazy-code.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import type { Endpoint } from '../base/types.ts'
-import { decodeMessage, type ReceivedMessage } from '../channels/messages.ts'
+import { type ReceivedMessage, readMessage, reject } from '../channels/messages.ts'
 import { type LinkSendOptions, UNACKNOWLEDGED } from '../link/peer-link.ts'
-import type { BroadcastOwner, Broadcasts } from './broadcasts.ts'
 import type { RoomConnection } from './room-connection.ts'
+import type { FramesClient, RoomFrames } from './room-frames.ts'
 
 /** Maximum number of rooms whose message sequence numbers are remembered after we leave them. */
 const FORMER_ROOMS_MAX = 16
 
-export interface DeliveryClient extends BroadcastOwner {
+export interface DeliveryClient extends FramesClient {
   readonly formerRooms: FormerRooms
 }
 
 interface DeliveryListener {
-  /** Receives a message from a frame that has just been decrypted. */
-  receive(message: ReceivedMessage): void
   /**
    * Receives a message once all earlier messages from its sender have been delivered or skipped.
    */
   deliver(message: ReceivedMessage): void
-  /** Reports that messages were lost. `member` is undefined if we never saw the sender. */
-  missed(member?: string): void
+  missed(connectionId: string): void
+  /** Returns our presence as a channel message. */
+  encodePresence(): Uint8Array
 }
 
 type TimedOptions = LinkSendOptions & { readonly timeoutMs: number }
@@ -69,9 +66,8 @@ interface PendingSend {
   error?: WaypostError
 }
 
-interface RoomNumbers {
-  readonly counts: readonly number[]
-  readonly uninformed?: FirstNumbers
+interface FormerRoom {
+  handover: Handover
   readonly inbox: RoomInbox<ReceivedMessage>
 }
 
@@ -80,96 +76,104 @@ interface RoomNumbers {
  * continue from where they stopped.
  */
 export class FormerRooms {
-  readonly #rooms = new BoundedMap<string, RoomNumbers>(FORMER_ROOMS_MAX, ({ counts }) => {
-    this.#floor = Math.max(this.#floor, ...counts)
+  readonly #rooms = new BoundedMap<string, FormerRoom>(FORMER_ROOMS_MAX, ({ handover }) => {
+    this.#floor = Math.max(this.#floor, ...handover.streams.map(({ count }) => count))
   })
   /** An upper bound on the message numbers used in rooms that have been evicted from `#rooms`. */
   #floor = 0
 
-  take(room: string): RoomNumbers {
-    const numbers = this.#rooms.get(room) ?? {
-      counts: PRIORITIES.map(() => this.#floor),
-      inbox: new RoomInbox(),
-    }
+  take(room: string, connectionId: string): FormerRoom {
+    const former = this.#rooms.get(room)
     this.#rooms.delete(room)
-    return numbers
+    return former ?? { handover: newHandover(this.#floor), inbox: new RoomInbox(connectionId) }
   }
 
-  store(room: string, numbers: RoomNumbers): void {
-    this.#rooms.set(room, numbers)
+  store(room: string, former: FormerRoom): void {
+    this.#rooms.set(room, former)
   }
 }
 
 export class RoomDelivery {
   readonly #connection: RoomConnection
+  readonly #frames: RoomFrames
   readonly #client: DeliveryClient
   readonly #listener: DeliveryListener
-  readonly #numbers: () => RoomNumbers
+  readonly #outboxMachine: RoomOutbox
+  readonly #inboxMachine: RoomInbox<ReceivedMessage>
   readonly #outbox: MachineRunner<OutboxInput, OutboxEffect>
   readonly #inbox: MachineRunner<InboxInput<ReceivedMessage>, InboxEffect<ReceivedMessage>>
-  readonly #members = new Map<string, Endpoint>()
   readonly #pending = new Map<number, PendingSend>()
   /** The sends that are still in progress and should finish before we leave. */
   readonly #unfinished = new Set<Promise<unknown>>()
-  /** Undefined until the first broadcast frame is sent or received. */
-  #broadcasts: Promise<Broadcasts | undefined> | undefined
+  /** Aborts the frames that are waiting for a key. */
+  #seals = new AbortController()
+  /** Set while we are leaving, and wait for the outbox to become idle. */
+  #onIdle: (() => void) | undefined
+  /** What we stored for our next stay in the room when we stopped receiving. */
+  #stored: FormerRoom | undefined
   #lastToken = 0
-  #isReceiving = true
   #hasEnded = false
 
-  constructor(connection: RoomConnection, client: DeliveryClient, listener: DeliveryListener) {
+  constructor(
+    connection: RoomConnection,
+    frames: RoomFrames,
+    client: DeliveryClient,
+    listener: DeliveryListener,
+  ) {
     this.#connection = connection
+    this.#frames = frames
     this.#client = client
     this.#listener = listener
-    const { counts, uninformed, inbox } = client.formerRooms.take(connection.name)
-    const outbox = new RoomOutbox(counts, Math.random, uninformed)
-    this.#numbers = () => ({ counts: outbox.counts, uninformed: outbox.uninformed, inbox })
-    this.#outbox = new MachineRunner(outbox, (effect) => this.#performOutbox(effect))
-    this.#inbox = new MachineRunner(inbox, (effect) => this.#performInbox(effect))
+
+    const former = client.formerRooms.take(connection.name, client.parts.identity.connectionId)
+    this.#outboxMachine = new RoomOutbox(former.handover, Math.random)
+    this.#inboxMachine = former.inbox
+    this.#outbox = new MachineRunner(this.#outboxMachine, (effect) => this.#performOutbox(effect))
+    this.#inbox = new MachineRunner(former.inbox, (effect) => this.#performInbox(effect))
   }
 
   // ---- members and the edge ---------------------------------------------------------------------
 
-  added(endpoint: KnownMember): void {
-    const member = endpoint.connectionId
-    this.#members.set(member, endpoint)
-    void this.#broadcasts?.then((broadcasts) => broadcasts?.arrived(endpoint))
-    this.#outbox.dispatch({ kind: 'added', member })
-    if (endpoint.joinedWhileOffline) this.#inbox.dispatch({ kind: 'joinedWhileOffline', member })
+  added({ connectionId, credentials }: KnownMember): void {
+    // The credentials contain a number that the member draws for each join.
+    this.#dispatch({ kind: 'added', member: connectionId, stay: toBase64url(credentials) })
   }
 
   /** Stops sending to the member. */
-  removed(member: string, hasLeft: boolean): void {
-    this.#members.delete(member)
-    void this.#broadcasts?.then((broadcasts) => broadcasts?.departed(member))
+  removed(member: string, hasTimedOut: boolean): void {
     // If the edge has removed us, all members are reported as departed before the room closes. The
     // outbox must not mistake that for an empty room.
-    if (this.#connection.machine.state === 'ended')
-      this.#outbox.dispatch({ kind: 'online', isOnline: false })
-    this.#outbox.dispatch({ kind: 'removed', member, hasLeft })
+    if (this.#connection.machine.state === 'ended') {
+      this.#dispatch({ kind: 'online', isOnline: false })
+    }
+    this.#dispatch({ kind: 'removed', member, hasTimedOut })
   }
 
   /** Stops expecting messages from the member. */
-  forget(member: string, isBlocked: boolean): void {
-    this.#inbox.dispatch({ kind: 'removed', member, isBlocked })
+  forget(member: Endpoint, isBlocked: boolean): void {
+    this.#inbox.dispatch({ kind: 'removed', sender: senderName(member), isBlocked })
   }
 
-  reachChanged(member: string, reach: Reach): void {
-    this.#outbox.dispatch({ kind: 'linkOnly', member, isLinkOnly: reach === 'link' })
-  }
-
-  returned(member: string): void {
-    this.#inbox.dispatch({ kind: 'returned', member })
+  setHasBlocked(hasBlocked: boolean): void {
+    this.#dispatch({ kind: 'blockedChanged', hasBlocked })
   }
 
   setOnline(isOnline: boolean): void {
-    this.#outbox.dispatch({ kind: 'online', isOnline })
-    if (!isOnline) this.#inbox.dispatch({ kind: 'interrupted', members: [...this.#members.keys()] })
+    this.#dispatch({ kind: 'online', isOnline })
+    this.#inbox.dispatch({ kind: 'online', isOnline })
   }
 
-  report(report: BroadcastReport): void {
-    if (report.kind === 'missedUnknownSender') this.#listener.missed()
-    else this.#outbox.dispatch(report)
+  logGap(): void {
+    this.#inbox.dispatch({ kind: 'logGap' })
+  }
+
+  appended(append: number): void {
+    this.#dispatch({ kind: 'appended', append })
+  }
+
+  throttled(): void {
+    this.#frames.forgetAppends()
+    this.#dispatch({ kind: 'throttled' })
   }
 
   // ---- sending ----------------------------------------------------------------------------------
@@ -181,7 +185,7 @@ export class RoomDelivery {
   sendAll(data: Uint8Array, options: TimedOptions): Promise<Via> {
     const { timeoutMs, signal } = options
     const { token, stream, sending } = this.#begin(options)
-    this.#outbox.dispatch({ kind: 'sendAll', token, stream, data })
+    this.#dispatch({ kind: 'sendAll', token, stream, data })
 
     const cancelDeadline = setDeadline(options, (reason) => {
       const isJoined = this.#connection.machine.state === 'joined'
@@ -192,7 +196,7 @@ export class RoomDelivery {
           : 'send was aborted; the message may still arrive'
 
       this.#take(token)?.reject(new WaypostError(reason, message, { cause: signal?.reason }))
-      this.#outbox.dispatch({ kind: 'cancel', token })
+      this.#dispatch({ kind: 'cancel', token })
     })
 
     return this.#track(sending).finally(cancelDeadline)
@@ -204,7 +208,7 @@ export class RoomDelivery {
    */
   sendTo(member: string, data: Uint8Array, options: TimedOptions): Promise<Via> {
     const { token, stream, sending } = this.#begin(options)
-    this.#outbox.dispatch({ kind: 'sendTo', member, token, stream, data })
+    this.#dispatch({ kind: 'sendTo', member, token, stream, data })
     return sending
   }
 
@@ -243,22 +247,42 @@ export class RoomDelivery {
     return sending
   }
 
+  #dispatch(input: OutboxInput): void {
+    this.#outbox.dispatch(input)
+    if (this.#onIdle !== undefined && this.#outboxMachine.isIdle) {
+      this.#onIdle()
+    }
+  }
+
   #performOutbox(effect: OutboxEffect): void {
     switch (effect.kind) {
       case 'sendByLink':
         return this.#sendByLink(effect.message, effect.bytes)
-      case 'sendFrame':
-        return void this.#track(
-          this.openBroadcasts().then((broadcasts) => broadcasts?.send(effect.bytes, effect.token)),
-        )
-      case 'sendStatus': {
-        const { member } = effect
-        const settled = (isDelivered: boolean) => () =>
-          this.#outbox.dispatch({ kind: 'statusSettled', member, isDelivered })
-        return void this.#sendRepair(member, effect.status).then(settled(true), settled(false))
-      }
+      case 'seal':
+        void this.#seal(effect)
+        return
+      case 'cancelSeals':
+        this.#seals.abort()
+        this.#seals = new AbortController()
+        return
+      case 'append':
+        return this.#frames.append(effect.append, effect.frame)
       case 'settled':
         return this.#settle(this.#take(effect.token), effect.outcome)
+    }
+  }
+
+  async #seal(request: SealRequest): Promise<void> {
+    const { append, stream, number, withoutFormerMembers } = request
+    const { signal } = this.#seals
+    const presence = request.isIntroduction ? this.#listener.encodePresence() : undefined
+    const plaintext = encodeLogged({ ...request, presence })
+
+    await this.#client.links.settings.shaper?.broadcastTurn(plaintext.length)
+    const content = { kind: 'reliable', stream, counter: number, plaintext } as const
+    const frame = await this.#frames.keys.seal(content, { withoutFormerMembers, signal })
+    if (frame !== undefined) {
+      this.#dispatch({ kind: 'sealed', append, frame })
     }
   }
 
@@ -275,30 +299,24 @@ export class RoomDelivery {
         pending?.options.timeoutMs ?? 0,
       ),
     }
+
     const settled = (outcome: LinkOutcome) =>
-      this.#outbox.dispatch({ kind: 'linkSettled', message, outcome })
+      this.#dispatch({ kind: 'linkSettled', message, outcome })
     this.sendUnordered(member, bytes, options, 'control').then(
       (via) => {
-        settled('delivered')
         pending?.resolve(via)
+        settled('delivered')
       },
       (error: WaypostError) => {
-        const { code, cause } = error
-        if (pending !== undefined) pending.error = error
-        settled(
-          cause === 'not-in-room'
-            ? 'absent'
-            : code === 'declined' || code === 'not-allowed'
-              ? 'rejected'
-              : 'failed',
-        )
-        if (!isRoomWide) pending?.reject(error)
+        if (pending !== undefined) {
+          pending.error = error
+        }
+        settled(linkOutcome(error))
+        if (!isRoomWide) {
+          pending?.reject(error)
+        }
       },
     )
-  }
-
-  #sendRepair(member: string, message: RepairRequest | Status): Promise<unknown> {
-    return this.sendUnordered(member, encodeRepair(this.#connection.name, message), {}, 'service')
   }
 
   #settle(pending: PendingSend | undefined, outcome: SendOutcome): void {
@@ -328,120 +346,129 @@ export class RoomDelivery {
 
   // ---- receiving --------------------------------------------------------------------------------
 
-  receive(message: ReceivedMessage): void {
-    const { endpoint, position, size, handling } = message
-    if (position === undefined) return this.#listener.deliver(message)
-    const frameBytes = handling === UNACKNOWLEDGED ? size : undefined
+  receiveByLink(message: ReceivedMessage): void {
+    const { endpoint, position } = message
+    if (position === undefined) {
+      this.#listener.deliver(message)
+    } else if (message.handling === UNACKNOWLEDGED) {
+      // A datagram counts against no window, so nothing would limit how many wait in the inbox.
+      reject(this.#client, message, 'invalid')
+    } else {
+      this.#inbox.dispatch({ kind: 'linkMessage', sender: senderName(endpoint), position, message })
+    }
+  }
+
+  receiveLogged(from: Endpoint, frame: FrameContent, logged: LoggedMessage): void {
+    const { stream, counter: number, plaintext } = frame
+    if (!isStream(stream) || logged.previous > number) {
+      return this.#client.dropped('malformed')
+    }
+
+    const message = logged.data && this.#read(from, logged.data)
+    const position = { kind: 'roomWide', stream, number, isFirst: false } as const
     this.#inbox.dispatch({
-      kind: 'message',
-      member: endpoint.connectionId,
-      position,
-      message,
-      frameBytes,
+      kind: 'frame',
+      sender: senderName(from),
+      stream,
+      number,
+      previous: logged.previous,
+      byLink: logged.byLink,
+      message: message && { ...message, position },
+      bytes: plaintext.length,
     })
   }
 
-  receiveRepair(from: Endpoint, value: unknown): void {
-    const member = from.connectionId
-    if (isRepairRequest(value))
-      return this.#outbox.dispatch({ kind: 'requested', member, next: value[1] })
-    if (!isStatus(value)) return this.#client.dropped('malformed')
-    const [kind, alias, streams] = value
-    const decoded = streams.map(
-      ([first, through, repairs], stream): StreamStatus<ReceivedMessage | undefined> => [
-        first,
-        through,
-        repairs.map(([number, bytes]) => {
-          const message = this.#decode(from, bytes)
-          return [number, message && { ...message, position: [stream, number, []] }]
-        }),
-      ],
-    )
-    const dispatch = () =>
-      this.#inbox.dispatch({ kind: 'status', member, status: [kind, alias, decoded] })
-    if (kind === 'status' || this.#broadcasts === undefined) return dispatch()
-    // Once the response to a repair request is processed, all messages that are still missing count
-    // as lost. The response must therefore wait for frames that are still being decrypted.
-    void this.#broadcasts.then((broadcasts) => broadcasts?.drain()).then(dispatch)
+  receiveUnreliable(from: Endpoint, { counter, plaintext }: FrameContent): void {
+    const message = this.#read(from, plaintext)
+    if (message !== undefined) {
+      this.#inbox.dispatch({ kind: 'unreliable', sender: senderName(from), counter, message })
+    }
   }
 
-  receiveFrame(member: Endpoint, payload: Uint8Array): void {
-    if (this.#isReceiving)
-      void this.openBroadcasts().then((broadcasts) => broadcasts?.receive(member, payload))
+  skipUnreadable(from: Endpoint, { stream, counter: number }: FrameLabel, isForUs: boolean): void {
+    if (isStream(stream)) {
+      const sender = senderName(from)
+      this.#inbox.dispatch({ kind: 'unreadable', sender, stream, number, isForUs })
+    }
   }
 
-  #decode(endpoint: Endpoint, bytes: Uint8Array): ReceivedMessage | undefined {
-    const message = decodeMessage(
-      endpoint,
-      bytes,
-      this.#client.links.all.get(endpoint.connectionId)?.via ?? 'relay',
-      UNACKNOWLEDGED,
-    )
-    return message?.room === this.#connection.name
-      ? message
-      : void this.#client.dropped('malformed')
+  #read(from: Endpoint, bytes: Uint8Array): ReceivedMessage | undefined {
+    const message = readMessage(from, bytes, 'relay', UNACKNOWLEDGED)
+    if (message?.kind === 'message' && message.room === this.#connection.name) {
+      return message
+    }
+
+    this.#client.dropped('malformed')
+    return undefined
   }
 
   #performInbox(effect: InboxEffect<ReceivedMessage>): void {
     switch (effect.kind) {
       case 'deliver':
         return this.#listener.deliver(effect.message)
-      case 'discard':
-        return effect.message.handling.refuse('unwanted')
+      case 'repeat':
+        return effect.message.handling.finish()
+      case 'overtaken':
+        return reject(this.#client, effect.message, 'unwanted')
       case 'missed':
-        return this.#listener.missed(effect.member)
-      case 'request':
-        // A failure can be ignored, because the inbox repeats the request until it gets an answer.
-        return void this.#sendRepair(effect.member, effect.request).catch(() => {})
+        return this.#listener.missed(effect.sender.slice(0, effect.sender.indexOf(' ')))
     }
-  }
-
-  // ---- broadcast encryption ---------------------------------------------------------------------
-
-  /** Resolves to undefined if the room has ended before the code has loaded. */
-  openBroadcasts(): Promise<Broadcasts | undefined> {
-    if (this.#broadcasts !== undefined) return this.#broadcasts
-    // Later changes are applied when the code has loaded.
-    const members = [...this.#members.values()]
-    this.#broadcasts = loadPersistently(
-      () => import('./broadcasts.ts'),
-      () => this.#hasEnded,
-    ).then((code) =>
-      code?.Broadcasts.open(this.#client, members, {
-        connection: this.#connection,
-        delivery: this,
-        receive: (from, bytes) => {
-          const message = this.#decode(from, bytes)
-          if (message !== undefined) this.#listener.receive({ ...message, via: 'relay' })
-        },
-        lost: (member) =>
-          this.#members.has(member) && this.#inbox.dispatch({ kind: 'frameLost', member }),
-      }),
-    )
-    return this.#broadcasts
   }
 
   // ---- closing ----------------------------------------------------------------------------------
 
-  /** Resolves when every pending send has either been delivered or failed. */
+  /**
+   * Gives the log what members have not acknowledged yet. Resolves when every pending send has
+   * either been delivered or failed.
+   */
   async flush(): Promise<void> {
-    // Loop, because encrypting a frame can queue further key messages.
-    while (this.#unfinished.size > 0 && !this.#hasEnded) await Promise.allSettled(this.#unfinished)
+    await new Promise<void>((resolve) => {
+      this.#onIdle = resolve
+      this.#dispatch({ kind: 'closing' })
+    })
+
+    while (this.#unfinished.size > 0 && !this.#hasEnded) {
+      await Promise.allSettled(this.#unfinished)
+    }
   }
 
   stopReceiving(): void {
-    this.#isReceiving = false
     this.#inbox.dispatch({ kind: 'close' })
     this.#inbox.stop()
-    this.#client.formerRooms.store(this.#connection.name, this.#numbers())
+    this.#stored = { handover: this.#outboxMachine.handOver(), inbox: this.#inboxMachine }
+    this.#client.formerRooms.store(this.#connection.name, this.#stored)
   }
 
   /** Called when the room's socket has closed permanently. */
   end(error: WaypostError): void {
     this.#hasEnded = true
     this.#outbox.stop()
-    void this.#broadcasts?.then((broadcasts) => broadcasts?.close())
-    for (const { reject } of this.#pending.values()) reject(error)
+    this.#frames.keys.close()
+    this.#onIdle?.()
+
+    if (this.#stored !== undefined) {
+      // Our next stay need not repeat what has been confirmed since we began to leave.
+      this.#stored.handover = this.#outboxMachine.handOver()
+    }
+
+    for (const { reject } of this.#pending.values()) {
+      reject(error)
+    }
     this.#pending.clear()
   }
+}
+
+function linkOutcome({ code, cause }: WaypostError): LinkOutcome {
+  if (cause === 'not-in-room') {
+    return 'absent'
+  }
+  return code === 'declined' || code === 'not-allowed' ? 'rejected' : 'failed'
+}
+
+/**
+ * The inbox knows a sender by both of its ids, because a malicious edge can give a connection id to
+ * another peer.
+ */
+function senderName({ connectionId, id }: Endpoint): string {
+  return `${connectionId} ${id}`
 }

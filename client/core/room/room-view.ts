@@ -1,6 +1,7 @@
 // Implements the public `Room` interface. This class makes no decisions about members itself: it is
-// a view of the membership machine (protocol/core/room/membership/machine.ts), and leaves the
-// ordering and repair of messages to room-delivery.ts.
+// a view of the membership machine (protocol/core/room/membership/machine.ts), and leaves the order
+// of messages to room-delivery.ts, and the room key to room-frames.ts. Its table of members is the
+// only one in the client.
 //
 // A received message passes through three stages. `admit` holds it until its sender is a member,
 // the inbox holds it until all earlier messages have been delivered, and `#deliver` hands it to its
@@ -11,37 +12,47 @@ import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import {
+  decodeMessage,
+  encodeMessage,
+  hasContent,
+} from '../../../protocol/core/channels/messages.ts'
+import type { LogEntry, Resumption } from '../../../protocol/core/room/client/log-reader.ts'
+import {
   type Departure,
   type KnownMember,
   lacks,
 } from '../../../protocol/core/room/client/roster.ts'
+import { decodeLogged } from '../../../protocol/core/room/delivery/messages.ts'
+import type { FrameContent } from '../../../protocol/core/room/key/types.ts'
 import {
   type MembershipEffect,
   type MembershipInput,
   MembershipMachine,
-  type Reach,
 } from '../../../protocol/core/room/membership/machine.ts'
-import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
+import { DENIED, type Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Handle, HandleState, Peer, PeerState, Room, RoomEvents, To, Via } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
 import { OpenHandle, Shared } from '../base/handles.ts'
-import { loadPersistently } from '../base/lazy-code.ts'
 import { MachineRunner, oncePerMicrotask } from '../base/machine-runner.ts'
 import { checkOptions } from '../base/options.ts'
 import { addressOf, belongsTo, contactOf, type Endpoint } from '../base/types.ts'
-import { Channels, isReservedChannel } from '../channels/channels.ts'
+import { Channels } from '../channels/channels.ts'
 import {
   type Arrival,
   type ChannelOwner,
   type OwnerSendOptions,
   type ReceivedMessage,
   reject,
+  tryDecodeCbor,
 } from '../channels/messages.ts'
 import type { ClientFeatures } from '../extensions.ts'
+import { UNACKNOWLEDGED } from '../link/peer-link.ts'
 import type { PeerStream } from '../streams/stream.ts'
 import type { ActiveRoom, RoomObserver } from './active-room.ts'
 import { type DeliveryClient, RoomDelivery } from './room-delivery.ts'
-import type { RosterPresence } from './roster-presence.ts'
+import { RoomFrames } from './room-frames.ts'
+import type { RoomKeys } from './room-keys.ts'
+import { RoomRoles } from './room-roles.ts'
 
 /**
  * Maximum size of a peer's presence data. The data is sent in full with each change, and must fit
@@ -74,19 +85,8 @@ export function mergePresence<Presence extends object>(
   return merged
 }
 
-/**
- * Delay of a timer that is started on `pagehide`. If the timer ever fires, the page must have been
- * restored from the back/forward cache.
- */
-const PAGE_GONE_MS = 1_000
-
 export interface RoomClient extends DeliveryClient {
   readonly features: ClientFeatures | undefined
-  /**
-   * The latest version number of this client's presence. It keeps growing across joins, because
-   * members may remember an earlier one.
-   */
-  presenceVersion: number
   loadFeatures(): Promise<ClientFeatures | undefined>
   openStream(endpoint: Endpoint): Promise<PeerStream>
 }
@@ -106,8 +106,11 @@ interface Member<Presence extends object> {
 export class RoomView<Presence extends object> implements ChannelOwner, RoomObserver {
   readonly room: string
   readonly delivery: RoomDelivery
+  readonly frames: RoomFrames
+  readonly #ready = Promise.withResolvers<void>()
   readonly #active: ActiveRoom
   readonly #client: RoomClient
+  readonly #roles: RoomRoles<Presence>
   readonly #machine = new MembershipMachine<Arrival>()
   readonly #runner = new MachineRunner<MembershipInput<Arrival>, MembershipEffect<Arrival>>(
     this.#machine,
@@ -123,8 +126,8 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   readonly channels = new Channels<Peer<Presence>>(this)
   #presence: Partial<Presence> = {}
   #version = 0
-  /** Undefined until the room first becomes large. */
-  #roster: Promise<RosterPresence | undefined> | undefined
+  /** The connection ids of the members that hold the room key although we have blocked them. */
+  readonly #blocked = new Set<string>()
   #isExcluded: (endpoint: Endpoint) => boolean = () => false
   #hasMissedUnknownSender = false
   /**
@@ -137,16 +140,41 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     this.room = active.name
     this.#active = active
     this.#client = client
-    this.delivery = new RoomDelivery(active.connection, client, {
-      receive: (message) => this.receive(message),
+    // The event waits until the list of peers reflects whatever has caused the change.
+    this.#roles = new RoomRoles(active.connection, client.parts.identity, (host) =>
+      queueMicrotask(() => this.#roles.host === host && this.shared.emit('host', host)),
+    )
+    this.frames = new RoomFrames(active, client, {
+      opened: (sender, frame) => this.#receiveFrame(sender, frame),
+      unreadable: (sender, label, isForUs) =>
+        this.#admitFrame(sender, 0, () => this.delivery.skipUnreadable(sender, label, isForUs)),
+      appended: (id) => this.delivery.appended(id),
+      gap: () => {
+        this.delivery.logGap()
+        this.#missed()
+      },
+      resealPresence: () => this.#dispatch({ kind: 'republish' }),
+    })
+    this.delivery = new RoomDelivery(active.connection, this.frames, client, {
       deliver: (message) => this.#deliver(message),
       missed: (member) => this.#missed(member),
+      encodePresence: () => this.#encodePresence(),
     })
+    this.#ready.promise.catch(() => {}) // The error is reported to each caller of `join()`.
     this.#setPresence(presence)
-    const events = ['join', 'leave', 'update', 'presence', 'missed', 'media'] as const
+    const events = ['join', 'leave', 'update', 'presence', 'host', 'missed', 'media'] as const
     this.shared = new Shared<RoomEvents<Presence>>(`the room '${this.room}'`, events, () =>
       this.close(),
     )
+  }
+
+  /** Resolves when the members that were here before us are listed, or have had their chance. */
+  get ready(): Promise<void> {
+    return this.#ready.promise
+  }
+
+  get keys(): RoomKeys {
+    return this.frames.keys
   }
 
   /** Returns a new handle for `join()`. */
@@ -161,6 +189,13 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
         view.#peers ??= [...view.#listed].map(({ peer }) => peer)
         return handle.signal.aborted ? none : view.#peers
       },
+      get self() {
+        return view.#roles.self(view.#presence)
+      },
+      get host() {
+        return view.#roles.host
+      },
+      now: () => this.#active.connection.machine.edgeTimeMs(nowMs()),
       get claims() {
         return view.#active.connection.machine.roster.access.get(
           view.#client.parts.identity.connectionId,
@@ -197,45 +232,91 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   // ---- what the room's connection reports -------------------------------------------------------
 
   arrived(endpoint: KnownMember): void {
-    const member = endpoint.connectionId
     // The endpoint has no link if a malicious edge has assigned it the connection id of another
     // peer's link.
-    if (this.#state === 'closed' || this.#isHidden(endpoint) || !this.#client.links.to(endpoint))
+    const { links } = this.#client
+    if (this.#state === 'closed' || this.#isExcluded(endpoint) || !links.to(endpoint)) {
       return
-    this.#members.set(member, {
-      endpoint,
-      peer: this.#snapshot(endpoint, 'connected', {}),
-      receivedAtMs: 0,
-    })
+    }
+
+    const { id: peer, connectionId: member } = endpoint
+    this.#roles.add(endpoint)
+    this.#setBlocked(member, links.blocked.has(peer))
+    if (links.blocked.has(peer)) {
+      this.delivery.forget(endpoint, true)
+      return this.frames.joined(endpoint)
+    }
+
+    // The outbox learns of the member first, so that it can withdraw frames that wait for a key.
     this.delivery.added(endpoint)
-    this.#dispatch({ kind: 'arrived', member, reach: reachOf(endpoint) })
-    this.linkChanged(member)
+    this.frames.joined(endpoint)
+
+    const snapshot = this.#snapshot(endpoint, 'connected', {})
+    this.#dispatch({ kind: 'replacing', member })
+    this.#members.set(member, { endpoint, peer: snapshot, receivedAtMs: 0 })
+    this.#dispatch({
+      kind: 'arrived',
+      member,
+      peer,
+      isReachable: this.#isReachable(endpoint),
+      hasPresence: !lacks(endpoint, DENIED.presence),
+    })
     this.#readRoster(endpoint)
     this.#client.features?.membersChanged()
   }
 
   departed(endpoint: KnownMember, departure: Departure): void {
-    if (!this.#isMember(endpoint.connectionId)) return
-    this.delivery.removed(endpoint.connectionId, departure === 'left')
-    this.channels.endpointLeft(endpoint)
-    this.#dispatch({
-      kind: 'departed',
-      member: endpoint.connectionId,
-      hasLeft: departure === 'left',
-    })
-    this.#client.features?.membersChanged()
+    this.#roles.departed(endpoint)
+    this.frames.left(endpoint, departure)
+    this.#setBlocked(endpoint.connectionId, false)
+    this.#remove(endpoint, departure)
+  }
+
+  #remove(endpoint: KnownMember, departure: Departure): void {
+    const member = endpoint.connectionId
+    this.delivery.removed(member, departure === 'timeout')
+    if (this.#isMember(member)) {
+      this.channels.endpointLeft(endpoint)
+      this.#dispatch({ kind: 'departed', member, hasLeft: departure === 'left' })
+      this.#client.features?.membersChanged()
+    }
+  }
+
+  #setBlocked(member: string, isBlocked: boolean): void {
+    const hadBlocked = this.#blocked.size > 0
+    if (isBlocked) {
+      this.#blocked.add(member)
+    } else {
+      this.#blocked.delete(member)
+    }
+
+    if (hadBlocked !== this.#blocked.size > 0) {
+      this.delivery.setHasBlocked(!hadBlocked)
+    }
   }
 
   reachChanged(endpoint: KnownMember): void {
-    const reach = reachOf(endpoint)
-    this.delivery.reachChanged(endpoint.connectionId, reach)
-    this.#dispatch({ kind: 'reachChanged', member: endpoint.connectionId, reach })
-    this.pathChanged(endpoint.connectionId)
+    this.#roles.changed(endpoint)
+    this.frames.reachChanged(endpoint)
+    this.linkChanged(endpoint.connectionId)
   }
 
   returned(endpoint: KnownMember): void {
     this.reachChanged(endpoint)
-    this.delivery.returned(endpoint.connectionId)
+  }
+
+  heard({ connectionId: member }: KnownMember): void {
+    if (this.#machine.isAwaited(member)) {
+      this.#dispatch({ kind: 'heard', member })
+    }
+  }
+
+  resumed(resumption: Resumption): void {
+    this.frames.resumed(resumption)
+  }
+
+  logged(entry: LogEntry): void {
+    this.frames.logged(entry)
   }
 
   described(endpoint: KnownMember): void {
@@ -274,32 +355,49 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     return link?.via === 'direct' && !link.isDirectAlive ? undefined : link?.via
   }
 
-  /**
-   * Records in the roster whether we reach this member directly or through another member. Such a
-   * link keeps the member listed even if the member loses its socket to the edge.
-   */
-  linkChanged(connectionId: string): void {
-    const { connection } = this.#active
-    const link = this.#client.links.all.get(connectionId)
-    const isLinked =
-      this.#isMember(connectionId) && !!(link?.isDirectAlive || link?.confirmedCircuit)
-    if (connection.machine.roster.of(connectionId)?.isLinked === !isLinked)
-      connection.dispatch({ kind: 'linked', connectionId, isLinked })
-    this.pathChanged(connectionId)
+  /** Called when the member's socket or our direct link to it has changed. */
+  linkChanged(member: string): void {
+    const endpoint = this.#members.get(member)?.endpoint
+    if (endpoint !== undefined) {
+      this.#dispatch({ kind: 'reachChanged', member, isReachable: this.#isReachable(endpoint) })
+      this.pathChanged(member)
+    }
+  }
+
+  /** A member without a socket can still be reached directly, or through another member. */
+  #isReachable(endpoint: KnownMember): boolean {
+    const link = this.#client.links.to(endpoint)
+    const isLinked = link !== undefined && (link.isDirectAlive || !!link.confirmedCircuit)
+    return endpoint.attendance === 'present' || isLinked
   }
 
   stateChanged(state: HandleState, error?: WaypostError): void {
-    if (state === this.#state || this.#state === 'closed') return
-    this.#state = state
-    if (state === 'closed') this.#stop(error ?? this.shared.closedError())
-    else {
-      this.delivery.setOnline(state === 'connected')
-      this.#dispatch({ kind: state === 'connected' ? 'entered' : 'interrupted' })
+    if (state === this.#state || this.#state === 'closed') {
+      return
     }
-    for (const endpoint of this.everyone)
-      if (state === 'reconnecting') this.reachChanged(endpoint)
-      else this.pathChanged(endpoint.connectionId)
-    if (state === this.#state) this.shared.setState(state, error)
+
+    this.#state = state
+    if (state === 'closed') {
+      this.#stop(error ?? this.shared.closedError())
+    } else if (state === 'connected') {
+      this.#roles.entered()
+      this.frames.entered()
+      this.#dispatch({ kind: 'entered' })
+      this.#runner.dispatch({ kind: 'endOfTurn' }) // Our presence precedes our waiting messages.
+      this.delivery.setOnline(true)
+    } else {
+      this.#roles.interrupted()
+      this.keys.interrupted()
+      this.#dispatch({ kind: 'interrupted' })
+      this.delivery.setOnline(false)
+    }
+
+    for (const { connectionId } of this.everyone) {
+      this.linkChanged(connectionId)
+    }
+    if (state === this.#state) {
+      this.shared.setState(state, error)
+    }
   }
 
   // ---- the membership machine -------------------------------------------------------------------
@@ -310,17 +408,35 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   #perform(effect: MembershipEffect<Arrival>): void {
-    if (effect.kind === 'release') return this.admit(effect.message)
-    if (effect.kind === 'refuse') return effect.message.refuse(effect.reason)
-    if (effect.kind === 'publishPresence')
-      return void this.#openRoster().then((roster) =>
-        roster?.publish([this.#version, this.#presence]),
-      )
+    switch (effect.kind) {
+      case 'ready':
+        return this.#ready.resolve()
+      case 'release':
+        return this.admit(effect.message)
+      case 'refuse':
+        return effect.message.refuse(effect.reason)
+      case 'publishPresence':
+        void this.frames.publishPresence(this.#version, this.#presence)
+        return
+      case 'sendDatagrams':
+        for (const { connectionId } of this.everyone) {
+          this.#sendDatagram(connectionId, effect.data)
+        }
+        return
+      case 'sendUnreliableFrame':
+        void this.frames.sendUnreliable(effect.data)
+        return
+      case 'dropUnreliable':
+        return this.dropped('rate-limited')
+    }
+
     const member = this.#members.get(effect.member)
-    if (member === undefined) return // A listener has closed the room.
+    if (member === undefined) {
+      return // A listener has closed the room.
+    }
+
     const { endpoint } = member
     switch (effect.kind) {
-      case 'listed':
       case 'join':
       case 'update': {
         const presence = lacks(endpoint, DENIED.presence) ? {} : effect.presence
@@ -328,27 +444,37 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
         member.access = endpoint.access
         this.#listed.add(member)
         this.#peers = undefined
-        return void (effect.kind !== 'listed' && this.shared.emit(effect.kind, member.peer))
+        this.shared.emit(effect.kind, member.peer)
+        return
       }
       case 'leave':
         this.#listed.delete(member)
         this.#peers = undefined
-        return void this.shared.emit('leave', member.peer)
+        this.shared.emit('leave', member.peer)
+        return
       case 'silenced':
-        return this.delivery.forget(effect.member, this.#isHidden(endpoint))
+        return this.#afterFrames(member, () =>
+          this.delivery.forget(endpoint, this.#isHidden(endpoint)),
+        )
       case 'forgotten':
-        return void this.#members.delete(effect.member)
-      case 'evict':
-        return this.#active.connection.dispatch({ kind: 'forget', connectionId: effect.member })
+        return this.#afterFrames(member, () => this.#members.delete(effect.member))
       case 'sendPresence':
-        return this.#sendPresence(endpoint, effect.as)
+        return this.#sendPresence(effect.member, effect.as)
     }
   }
 
+  /** Calls `next` when a departed member's last frames have been opened, unless it is back. */
+  #afterFrames(member: Member<Presence>, next: () => void): void {
+    const { connectionId } = member.endpoint
+    this.frames.afterFrames(connectionId, () => {
+      if (this.#members.get(connectionId) === member) {
+        next()
+      }
+    })
+  }
+
   #isMember(connectionId: string): boolean {
-    return (
-      this.#members.has(connectionId) && (this.#machine.stateOf(connectionId) ?? 'left') !== 'left'
-    )
+    return this.#members.has(connectionId) && this.#machine.has(connectionId)
   }
 
   #missed(connectionId?: string): void {
@@ -372,10 +498,14 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   refilter(isExcluded = this.#isExcluded): void {
     this.#isExcluded = isExcluded
     for (const endpoint of this.#active.members) {
-      if (this.#isHidden(endpoint)) {
+      if (isExcluded(endpoint)) {
         this.departed(endpoint, 'revoked')
-        this.linkChanged(endpoint.connectionId)
-      } else if (!this.#isMember(endpoint.connectionId)) this.arrived(endpoint)
+      } else if (this.#isHidden(endpoint)) {
+        this.#setBlocked(endpoint.connectionId, true)
+        this.#remove(endpoint, 'revoked')
+      } else if (!this.#isMember(endpoint.connectionId)) {
+        this.arrived(endpoint)
+      }
     }
   }
 
@@ -387,106 +517,120 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
 
   updatePresence(changes: Partial<Presence>): void {
     this.#setPresence(changes)
-    this.#dispatch({ kind: 'ownPresenceChanged' })
+    this.#dispatch({ kind: 'ownPresenceChanged', otherSenders: this.#otherSenders })
     this.shared.emit('presence', this.#presence)
   }
 
   #setPresence(changes: Partial<Presence>): void {
     this.#presence = mergePresence(this.#presence, changes)
-    this.#version = ++this.#client.presenceVersion
+    this.#version = ++this.#client.updateCounter
   }
 
-  /**
-   * Presence is sent on the channel whose name is the empty string. A message holds the version,
-   * the presence, and a flag that requests the receiver's presence.
-   */
-  #sendPresence({ connectionId: member }: Endpoint, as: 'datagram' | 'message' | 'request'): void {
-    const bytes = encodeCbor(
-      [this.room, '', this.#version, this.#presence, as === 'request'],
-      'presence',
-    )
-    if (as === 'datagram') return this.#sendDatagram(member, bytes)
+  get #otherSenders(): number {
+    return this.#active.connection.machine.activeSenders(nowMs())
+  }
+
+  #encodePresence(): Uint8Array {
+    const update = { kind: 'presence', version: this.#version, presence: this.#presence } as const
+    return encodeMessage(this.room, update)
+  }
+
+  #sendPresence(member: string, as: 'datagram' | 'message'): void {
+    const bytes = this.#encodePresence()
+    if (as === 'datagram') {
+      return this.#sendDatagram(member, bytes)
+    }
+
     // Presence is sent ahead of all other messages, so that peers already have our presence when
     // our first message arrives.
+    const known = this.#members.get(member)
+    const settled = (isDelivered: boolean) => () => {
+      if (this.#members.get(member) === known) {
+        this.#dispatch({ kind: 'presenceSettled', member, isDelivered })
+      }
+    }
     this.delivery
-      .sendUnordered(member, bytes, { priority: 'critical', timeoutMs: DEFAULT_TIMEOUT_MS })
-      .catch(({ cause }) =>
-        this.#dispatch({ kind: 'presenceFailed', member, isAbsent: cause === 'not-in-room' }),
-      )
+      .sendUnordered(member, bytes, { priority: 'critical' })
+      .then(settled(true), settled(false))
   }
 
-  #receivePresence(message: ReceivedMessage): void {
-    const [, version, presence, isRequest] = message.values
-    if (typeof version !== 'number' || typeof presence !== 'object')
-      return reject(this, message, 'invalid')
-    message.handling.finish()
-    this.#dispatch({
-      kind: 'presence',
-      member: message.endpoint.connectionId,
-      version,
-      presence,
-      isRequest: isRequest === true,
-    })
-  }
-
-  /**
-   * Reads the presence that a member has published in its roster entry. The first byte of the entry
-   * is reserved for `PASSWORD_MARK`.
-   */
+  /** Reads the presence that a member has published in its roster entry. */
   #readRoster(endpoint: KnownMember): void {
-    if (endpoint.metadata.length <= 1 || !this.#isMember(endpoint.connectionId)) return
-    void this.#openRoster().then((roster) =>
-      roster?.receive(endpoint, endpoint.metadata.subarray(1)),
-    )
+    if (endpoint.metadata.length > 0 && this.#isMember(endpoint.connectionId)) {
+      void this.frames.open('presence', endpoint, endpoint.metadata)
+    }
   }
 
-  receiveCertificate(endpoint: KnownMember, payload: Uint8Array): void {
-    void this.#openRoster().then((roster) => roster?.receiveCertificate(endpoint, payload))
-  }
-
-  /** Resolves to undefined if the room closes before the code has loaded. */
-  #openRoster(): Promise<RosterPresence | undefined> {
-    const isClosed = () => this.#state === 'closed'
-    this.#roster ??= loadPersistently(() => import('./roster-presence.ts'), isClosed).then((code) =>
-      code?.openRosterPresence(this, this.#client, this.#active.connection),
-    )
-    return this.#roster
+  #receiveSealedPresence(from: Endpoint, version: number, presence: unknown): void {
+    const member = from.connectionId
+    if (typeof presence !== 'object' || presence === null) {
+      this.dropped('malformed')
+    } else if (this.#members.get(member)?.endpoint.id === from.id) {
+      this.#dispatch({ kind: 'presence', member, version, presence, source: 'edge' })
+    }
   }
 
   // ---- receiving --------------------------------------------------------------------------------
 
+  /** Receives a message from a link. */
   receive(message: ReceivedMessage): void {
-    const [channel] = message.values
-    const isPresence = channel === ''
+    const proceed = () => {
+      if (message.kind !== 'presence') {
+        return this.delivery.receiveByLink(message)
+      }
+
+      const { endpoint, version, presence, handling } = message
+      const member = endpoint.connectionId
+      handling.finish()
+      this.#dispatch({ kind: 'presence', member, version, presence, source: 'link' })
+    }
+
     this.admit({
       from: message.endpoint,
       bytes: message.size,
-      // Replies and internal channels do not wait for the `join` event, because a peer that joins a
-      // large room needs them to publish its presence.
-      followsJoin:
-        message.position !== undefined ||
-        (typeof channel === 'string' && !isPresence && !isReservedChannel(channel)),
-      proceed: () =>
-        isPresence && !message.position
-          ? this.#receivePresence(message)
-          : this.delivery.receive(message),
+      followsJoin: message.kind !== 'presence',
+      proceed,
       refuse: (reason) => reject(this, message, reason),
     })
   }
 
-  /**
-   * Receives either a request to resend lost messages (a repair request) or a sender's status
-   * message.
-   */
-  receiveRepair(from: Endpoint, value: unknown, bytes: number): void {
-    const proceed = () => this.delivery.receiveRepair(from, value)
-    this.admit({
-      from,
-      bytes,
-      followsJoin: true,
-      proceed,
-      refuse: () => this.dropped('not-a-member'),
-    })
+  receiveUnreliable(from: KnownMember, frame: Uint8Array): void {
+    void this.frames.open('unreliable', from, frame)
+  }
+
+  /** Receives a frame that has been verified and decrypted. */
+  #receiveFrame(from: KnownMember, frame: FrameContent): void {
+    const { kind, counter, plaintext } = frame
+    if (kind === 'presence') {
+      return this.#receiveSealedPresence(from, counter, tryDecodeCbor(plaintext)[0])
+    }
+    if (kind === 'unreliable') {
+      return this.#admitFrame(from, plaintext.length, () =>
+        this.delivery.receiveUnreliable(from, frame),
+      )
+    }
+
+    const logged = decodeLogged(plaintext)
+    if (logged === undefined) {
+      return this.dropped('malformed')
+    }
+
+    const introduction = logged.presence && decodeMessage(logged.presence)
+    if (introduction?.kind === 'presence') {
+      this.#receiveSealedPresence(from, introduction.version, introduction.presence)
+    }
+    this.#admitFrame(from, plaintext.length, () => this.delivery.receiveLogged(from, frame, logged))
+  }
+
+  #admitFrame(from: KnownMember, bytes: number, proceed: () => void): void {
+    const refuse = (reason: Rejection) => {
+      reject(this, { handling: UNACKNOWLEDGED }, reason)
+      if (reason === 'overloaded') {
+        this.#missed()
+      }
+    }
+
+    this.admit({ from, bytes, followsJoin: true, isFrame: true, proceed, refuse })
   }
 
   /**
@@ -495,41 +639,48 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
    */
   admit(arrival: Arrival): void {
     const { id, connectionId: member } = arrival.from
-    if (this.#state === 'closed') return arrival.refuse('not-in-room')
-    if (this.#isHidden(arrival.from)) return arrival.refuse('unwanted')
+    if (this.#state === 'closed') {
+      return arrival.refuse('not-in-room')
+    }
+    if (this.#isHidden(arrival.from)) {
+      return arrival.refuse('unwanted')
+    }
+
     const state = this.#machine.stateOf(member)
     const known = this.#members.get(member)
-    // If the edge has not announced the sender, our socket may be dead.
-    if (state === undefined) this.#active.connection.dispatch({ kind: 'suspected' })
-    if (state === undefined || (state === 'arriving' && arrival.followsJoin))
+    const isStranger = state === undefined && !arrival.isFrame
+    if (isStranger) {
+      // The edge has not announced the sender, so our socket may be dead.
+      this.#active.connection.dispatch({ kind: 'suspected' })
+    }
+
+    if (isStranger || (state === 'arriving' && arrival.followsJoin)) {
       this.#dispatch({ kind: 'hold', member, message: arrival, bytes: arrival.bytes })
-    else if (known?.endpoint.id === id) arrival.proceed(known)
-    else arrival.refuse('not-in-room')
+    } else if (known?.endpoint.id === id) {
+      arrival.proceed(known)
+    } else {
+      arrival.refuse('not-in-room')
+    }
   }
 
   #deliver(message: ReceivedMessage): void {
     const member = this.#members.get(message.endpoint.connectionId)
     if (member?.endpoint.id !== message.endpoint.id) return reject(this, message, 'not-in-room')
     if (this.#isHidden(member.endpoint)) return reject(this, message, 'unwanted')
-    // A member without the right to send may still answer requests, and request the presence key.
-    const [channel] = message.values
-    if (
-      lacks(member.endpoint, DENIED.send) &&
-      typeof channel === 'string' &&
-      !isReservedChannel(channel)
-    )
+    // A member without the right to send may still answer requests.
+    if (lacks(member.endpoint, DENIED.send) && hasContent(message))
       return reject(this, message, 'not-allowed')
     member.receivedAtMs = nowMs()
     this.channels.receive({ ...message, from: member.peer })
     // A member's last requests can arrive after it has left.
-    if (message.values[3] !== undefined && !this.#isMember(member.endpoint.connectionId))
+    if (message.kind === 'request' && !this.#isMember(member.endpoint.connectionId))
       this.channels.endpointLeft(member.endpoint)
   }
 
   overflowed({ endpoint, position }: ReceivedMessage): void {
     // The sender of a room-wide message is not notified when one member rejects it, so we report
     // the loss to our own application.
-    if (position?.length === 3) this.#missed(endpoint.connectionId)
+    if (position?.kind === 'roomWide') this.#missed(endpoint.connectionId)
   }
 
   // ---- sending ----------------------------------------------------------------------------------
@@ -548,7 +699,13 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     links.messageAtMs = nowMs()
     if (options.reliable === false) {
       const endpoints = to === undefined ? this.everyone : this.#endpointsOf(to)
-      for (const { connectionId } of endpoints) this.#sendDatagram(connectionId, bytes)
+      if (to === undefined) {
+        this.#dispatch({ kind: 'unreliable', data: bytes, otherSenders: this.#otherSenders })
+      } else {
+        for (const { connectionId } of endpoints) {
+          this.#sendDatagram(connectionId, bytes)
+        }
+      }
       return links.all.get(endpoints[0]?.connectionId ?? '')?.via ?? 'relay'
     }
     const limits = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
@@ -556,9 +713,10 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     const method = options.isUnordered ? 'sendUnordered' : 'sendTo'
     // A peer id or a user can refer to several endpoints. The message goes to all of them, and the
     // first confirmation is enough.
-    const sending = this.#endpointsOf(to).map(({ connectionId }) =>
-      this.delivery[method](connectionId, bytes, limits),
-    )
+    const sending = this.#endpointsOf(to).map(({ connectionId: member }) => {
+      this.#dispatch({ kind: 'addressing', member })
+      return this.delivery[method](member, bytes, limits)
+    })
     return Promise.any(sending).catch(({ errors }: AggregateError) => Promise.reject(errors[0]))
   }
 
@@ -587,9 +745,9 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   /** Returns the peer's reachable endpoint from which we most recently received something. */
   endpointOf(to: To): Endpoint {
     const rank = (endpoint: KnownMember) =>
-      reachOf(endpoint) === 'none'
-        ? -1
-        : (this.#members.get(endpoint.connectionId)?.receivedAtMs ?? 0)
+      this.#isReachable(endpoint)
+        ? (this.#members.get(endpoint.connectionId)?.receivedAtMs ?? 0)
+        : -1
     return this.#endpointsOf(to).reduce((best, endpoint) =>
       rank(endpoint) > rank(best) ? endpoint : best,
     )
@@ -625,31 +783,10 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
    */
   async close(sending?: Promise<void>, error?: WaypostError): Promise<void> {
     if (this.#state === 'closed') return
-    this.#sayGoodbye()
     // Release the room's name first, because a `state` listener may join the room again.
     const leaving = this.#active.leave(Promise.all([this.delivery.flush(), sending]))
     this.stateChanged('closed', error)
     await leaving
-  }
-
-  /**
-   * Called when the page is closed or put into the back/forward cache. If the page resumes, a newer
-   * presence update cancels our leave notification.
-   */
-  pageHidden(): void {
-    this.#sayGoodbye()
-    setTimeout(() => this.updatePresence({}), PAGE_GONE_MS)
-  }
-
-  /**
-   * Notifies linked members that we are leaving. Otherwise a member that is disconnected from the
-   * edge would keep listing us for as long as the link lasts.
-   */
-  #sayGoodbye(): void {
-    const goodbye = encodeCbor([this.room, '', ++this.#client.presenceVersion, null], 'presence')
-    // On failure, the member detects the closed link.
-    for (const { connectionId } of this.everyone.filter(({ isLinked }) => isLinked))
-      this.delivery.sendUnordered(connectionId, goodbye, {}).catch(() => {})
   }
 
   #stop(error: WaypostError): void {
@@ -659,13 +796,8 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     this.#runner.dispatch({ kind: 'close' })
     queueMicrotask(() => this.#runner.stop())
     this.delivery.stopReceiving()
-    void this.#roster?.then((roster) => roster?.close())
+    this.#ready.reject(error)
     this.channels.close(error)
     this.#client.features?.membersChanged()
   }
-}
-
-function reachOf({ attendance, isLinked }: KnownMember): Reach {
-  if (attendance === 'present') return 'edge'
-  return isLinked ? 'link' : 'none'
 }

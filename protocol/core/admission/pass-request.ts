@@ -1,6 +1,6 @@
 // The request that a client signs to get a pass. pass-issuer.ts verifies it.
 //
-//   challenge 32 ‖ proof of work 64 ‖ public key 1952 ‖ signature 3309 = 5357 bytes, exactly
+//   challenge 32 ‖ proof of work 64 ‖ public key 1985 ‖ signature 3309 = 5390 bytes, exactly
 //   signature: of challenge 32 ‖ audience 32 ‖ socket, in the context "waypost/1 pass"
 //
 // The request is sent either as the body of POST /v1/passes, or instead of a pass in a room's

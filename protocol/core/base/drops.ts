@@ -17,12 +17,12 @@ export type DropReason =
   | 'stranger' // an application message from a peer that only a feature is connected to
 
   // Handshakes
-  | 'not-a-key' // an invalid encapsulation key or ciphertext
+  | 'not-a-key' // an invalid encapsulation key, ciphertext or room key
   | 'wrong-peer' // a different peer answered
   | 'signature' // a handshake, broadcast or presence has an invalid signature
   | 'mac' // a request to add a path has the wrong MAC
 
-  // Handshakes, records and encrypted broadcasts
+  // Handshakes, records and a room's frames
   | 'unopened' // decryption failed: the message was modified, or encrypted with other keys
   | 'replayed' // a repeated path number or record, or a record older than the replay window
 
@@ -31,19 +31,15 @@ export type DropReason =
   | 'epoch' // the record's keys are not known yet, or have been erased
   | 'out-of-order' // not the next record on an ordered channel
 
-  // Encrypted broadcasts
-  | 'wrong-room' // a key or key request for another room
-  | 'not-a-member' // the sender did not appear in the room's roster in time
-  | 'no-key' // the key did not arrive in time
+  // Rooms and their keys
+  | 'wrong-room' // a message for a room that we are not in
+  | 'not-a-member' // the sender did not appear in the room's roster in time, or lacks the password
+  | 'no-key' // an unreliable frame could not be sent, because we have no acceptable key yet
   | 'too-much-held' // too many messages are waiting for a key, or for their sender to join
   | 'overloaded' // frames arrive faster than they can be decrypted
-  | 'earlier' // sent before our copy of the key chain starts, probably before we joined
-  | 'passed' // this frame or a later one has already been received
-  | 'too-far' // too many preceding broadcasts were lost
-  | 'key-erased' // the frame's key has been replaced and erased
-  | 'key-unsent' // our own key or key request did not reach the member
-  | 'key-known' // a key that we already have
-  | 'unwanted' // a key request from a former member, or too soon, or while we have no key
+  | 'passed' // a later presence of the same member has already arrived
+  | 'key-unsent' // our key request or our answer did not reach the member
+  | 'unwanted' // the sender is blocked, or nobody here wants its message
 
 export class DropCounts {
   readonly #counts = new Map<string, number>()

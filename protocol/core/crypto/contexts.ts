@@ -4,7 +4,7 @@
 
 import { utf8 } from '../base/bytes.ts'
 
-/** ML-DSA contexts. */
+/** The signature contexts of the core. Features cannot sign with them. */
 export const CONTEXTS = {
   // The edge chooses what is signed, so the signature must not be valid for any other purpose.
   pass: utf8('waypost/1 pass'),
@@ -12,6 +12,8 @@ export const CONTEXTS = {
   // other side's signature.
   handshakeResponder: utf8('waypost/1 handshake responder'),
   handshakeInitiator: utf8('waypost/1 handshake initiator'),
+  // This one is for compact signatures.
+  roomFrame: utf8('waypost/1 room frame'),
 } as const
 
 // Labels for HKDF and hashes. The labels for links are in
@@ -30,6 +32,10 @@ export const EDGE_SECRET_LABEL = /* @__PURE__ */ utf8('waypost/1 edge secret')
 export const CHALLENGE_KEY_LABEL = /* @__PURE__ */ utf8('waypost/1 challenge key')
 /** Passes use a different key from challenges, which the edge hands out to anyone. */
 export const PASS_KEY_LABEL = /* @__PURE__ */ utf8('waypost/1 pass key')
+/** These two labels derive the seeds of an identity's signing keys. */
+export const ML_DSA_SEED_LABEL = /* @__PURE__ */ utf8('waypost/1 ml-dsa seed')
+export const ED25519_SEED_LABEL = /* @__PURE__ */ utf8('waypost/1 ed25519 seed')
+export const PEER_ID_LABEL = /* @__PURE__ */ utf8('waypost/1 peer id')
 export const AUDIENCE_LABEL = /* @__PURE__ */ utf8('waypost/1 audience')
 export const NETWORK_LABEL = /* @__PURE__ */ utf8('waypost/1 network')
 /**

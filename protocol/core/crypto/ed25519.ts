@@ -25,6 +25,8 @@ export function nativeEd25519(subtle: Subtle): Ed25519 {
     async signingKey(seed) {
       const pkcs8 = concat([fromHex(PKCS8_PREFIX), seed])
       const key = await subtle.importKey('pkcs8', pkcs8, 'Ed25519', true, ['sign'])
+      pkcs8.fill(0)
+
       const { x } = (await subtle.exportKey('jwk', key)) as { readonly x: string }
       return {
         publicKey: fromBase64url(x) as Uint8Array,

@@ -6,7 +6,7 @@ import { sha3_256, shake256 } from '@noble/hashes/sha3.js'
 import { ml_dsa65 } from '@noble/post-quantum/ml-dsa.js'
 import { ml_kem768 } from '@noble/post-quantum/ml-kem.js'
 import { concat } from '../base/bytes.ts'
-import { type Aead, checkSize, SIZES, type Signatures } from './suite.ts'
+import { type Aead, checkSize, type MlDsa, SIZES } from './suite.ts'
 
 export const pureAead: Aead = {
   key: async (bytes) => {
@@ -26,7 +26,7 @@ export const pureAead: Aead = {
   },
 }
 
-export function pureSignatures(random: (length: number) => Uint8Array): Signatures {
+export function pureMlDsa(random: (length: number) => Uint8Array): MlDsa {
   return {
     signingKey: async (seed) => {
       checkSize(seed, SIZES.signatureSeed)
@@ -38,7 +38,7 @@ export function pureSignatures(random: (length: number) => Uint8Array): Signatur
       }
     },
     verify: async (publicKey, context, message, signature) => {
-      if (publicKey.length !== SIZES.signaturePublicKey || signature.length !== SIZES.signature)
+      if (publicKey.length !== SIZES.mlDsaPublicKey || signature.length !== SIZES.signature)
         return false
       try {
         return ml_dsa65.verify(signature, message, publicKey, { context })

@@ -5,8 +5,8 @@
 import { utf8 } from '../base/bytes.ts'
 import { toHex } from '../base/encoding.ts'
 import type { Subtle } from './subtle-crypto.ts'
-import { CryptoError, type Hash, type Signatures, type Suite } from './suite.ts'
-import { nativeHash, nativeSignatures } from './webcrypto.ts'
+import { CryptoError, type Hash, type MlDsa, type Suite } from './suite.ts'
+import { nativeHash, nativeMlDsa, nativeSignatures } from './webcrypto.ts'
 
 const SEED = Uint8Array.from({ length: 32 }, (_, i) => i)
 
@@ -16,13 +16,13 @@ async function passesHashTest(hash: Hash): Promise<boolean> {
   return hex(await hash.sha256(utf8('a'), utf8('bc')), okm) === KNOWN.hash
 }
 
-async function passesSignatureTest(signatures: Signatures): Promise<boolean> {
-  const key = await signatures.signingKey(SEED)
+async function passesSignatureTest(mlDsa: MlDsa): Promise<boolean> {
+  const key = await mlDsa.signingKey(SEED)
   if (hex(key.publicKey.subarray(0, 8), key.publicKey.subarray(-8)) !== KNOWN.signature)
     return false
   const signature = await key.sign(utf8('context'), utf8('message'))
-  const good = await signatures.verify(key.publicKey, utf8('context'), utf8('message'), signature)
-  const bad = await signatures.verify(key.publicKey, utf8('another'), utf8('message'), signature)
+  const good = await mlDsa.verify(key.publicKey, utf8('context'), utf8('message'), signature)
+  const bad = await mlDsa.verify(key.publicKey, utf8('another'), utf8('message'), signature)
   return good && !bad
 }
 
@@ -44,7 +44,7 @@ export async function platformSuite(subtle: Subtle): Promise<PlatformSuite> {
   const suite = { hash: nativeHash(subtle), signatures: nativeSignatures(subtle) }
   const right = await Promise.all([
     passesHashTest(suite.hash),
-    passesSignatureTest(suite.signatures),
+    passesSignatureTest(nativeMlDsa(subtle)),
   ]).catch(() => [false])
   if (right.includes(false))
     throw new CryptoError(

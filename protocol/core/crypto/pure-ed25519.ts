@@ -11,10 +11,14 @@ const { Point } = ed25519
 const POINT_BYTES = 32
 
 export const pureEd25519: Ed25519 = {
-  signingKey: async (seed) => ({
-    publicKey: ed25519.getPublicKey(seed),
-    sign: async (bytes) => ed25519.sign(bytes, seed),
-  }),
+  async signingKey(seed) {
+    // The caller may erase its seed.
+    const secretKey = seed.slice()
+    return {
+      publicKey: ed25519.getPublicKey(secretKey),
+      sign: async (bytes) => ed25519.sign(bytes, secretKey),
+    }
+  },
   // RFC 8032 (section 5.1.7) allows two verification equations. WebCrypto uses the one without the
   // cofactor, and noble's `verify` uses the other, which accepts more. A publisher could exploit
   // that with a message that we forward and our neighbours hold against us as forged.

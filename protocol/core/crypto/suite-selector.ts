@@ -1,11 +1,13 @@
 // Chooses an implementation for each algorithm. It uses WebCrypto for the algorithms that the
 // platform supports, and JavaScript for the rest.
 
+import { type Ed25519, nativeEd25519 } from './ed25519.ts'
 import { curveKey, mixedKem, nativeLattice } from './hybrid-kem.ts'
-import { nobleLattice, pureAead, pureSignatures } from './noble.ts'
+import { identitySignatures } from './identity-keys.ts'
+import { nobleLattice, pureAead, pureMlDsa } from './noble.ts'
 import type { Subtle } from './subtle-crypto.ts'
-import type { Backend, Hash, Kem, Signatures, Suite } from './suite.ts'
-import { nativeAead, nativeHash, nativeKem, nativeSignatures } from './webcrypto.ts'
+import { type Backend, type Hash, type Kem, type MlDsa, PROBE, type Suite } from './suite.ts'
+import { nativeAead, nativeHash, nativeKem, nativeMlDsa } from './webcrypto.ts'
 
 export interface SuiteOptions {
   readonly subtle: Subtle | undefined
@@ -17,32 +19,30 @@ interface Chosen<Part> {
   readonly backend: Backend
 }
 
-/** Any 32 bytes are a valid key for each algorithm. */
-const PROBE = /* @__PURE__ */ new Uint8Array(32)
-
 /** Creating a key is not enough, because Deno 2.9 has ML-DSA but refuses to sign with a context. */
-const signProbe = async (signatures: Signatures) =>
-  (await signatures.signingKey(PROBE)).sign(PROBE, PROBE)
+const signProbe = async (mlDsa: MlDsa) => (await mlDsa.signingKey(PROBE)).sign(PROBE, PROBE)
 
 export async function chooseSuite({ subtle, random }: SuiteOptions): Promise<Suite> {
   // Probe all algorithms in parallel, because the platform runs them on several threads.
-  const [hash, aead, signatures, kem] = await Promise.all([
+  const [hash, aead, mlDsa, ed25519, kem] = await Promise.all([
     chooseHash(subtle),
     choose(subtle, nativeAead, (aead) => aead.key(PROBE), pureAead),
-    choose(subtle, nativeSignatures, signProbe, pureSignatures(random)),
+    choose(subtle, nativeMlDsa, signProbe, pureMlDsa(random)),
+    chooseEd25519(subtle),
     chooseKem(subtle, random),
   ])
   return {
     hash: hash.part,
     aead: aead.part,
     kem: kem.part,
-    signatures: signatures.part,
+    signatures: identitySignatures(hash.part, mlDsa.part, ed25519),
+    ed25519,
     random,
     status: {
       hash: hash.backend,
       aead: aead.backend,
       kem: kem.backend,
-      signature: signatures.backend,
+      signature: mlDsa.backend,
     },
   }
 }
@@ -50,6 +50,11 @@ export async function chooseSuite({ subtle, random }: SuiteOptions): Promise<Sui
 async function chooseHash(subtle: Subtle | undefined): Promise<Chosen<Hash>> {
   if (subtle !== undefined) return { part: nativeHash(subtle), backend: 'native' }
   return { part: (await import('./noble-classical.ts')).pureHash, backend: 'pure' }
+}
+
+async function chooseEd25519(subtle: Subtle | undefined): Promise<Ed25519> {
+  const native = await tryPlatform(subtle, nativeEd25519, (ed25519) => ed25519.signingKey(PROBE))
+  return native ?? (await import('./pure-ed25519.ts')).pureEd25519
 }
 
 async function choose<Part>(

@@ -1,6 +1,8 @@
 // The interfaces of all cryptographic primitives that the protocol uses. webcrypto.ts and noble.ts
 // implement them.
 
+import type { Ed25519 } from './ed25519.ts'
+
 export const ALGORITHMS = ['hash', 'aead', 'kem', 'signature'] as const
 export type Algorithm = (typeof ALGORITHMS)[number]
 
@@ -20,9 +22,19 @@ export const SIZES = {
   kemCiphertext: 1120,
   sharedSecret: 32,
   signatureSeed: 32,
-  signaturePublicKey: 1952,
+  mlDsaPublicKey: 1952,
+  /** The public key of an identity, which contains its ML-DSA key. See identity-keys.ts. */
+  signaturePublicKey: 1985,
   signature: 3309,
+  idPreimage: 65,
+  compactSignature: 64,
 } as const
+
+/**
+ * A valid key for each algorithm, with which we test whether the platform supports it. WebKitGTK
+ * would refuse zeros as an Ed25519 seed.
+ */
+export const PROBE = /* @__PURE__ */ new Uint8Array(32).fill(1)
 
 /** SHA-256, with HMAC and HKDF based on it. */
 export interface Hash {
@@ -75,7 +87,7 @@ export interface SigningKey {
 }
 
 /** ML-DSA-65. */
-export interface Signatures {
+export interface MlDsa {
   signingKey(seed: Uint8Array): Promise<SigningKey>
   verify(
     publicKey: Uint8Array,
@@ -85,11 +97,28 @@ export interface Signatures {
   ): Promise<boolean>
 }
 
+/** An ephemeral identity lasts as long as its client. The peer id commits to the kind. */
+export type IdentityKind = 'ephemeral' | 'persistent'
+
+export interface IdentityKey extends SigningKey {
+  /** The bytes from which the peer id is hashed. Others need them to verify compact signatures. */
+  readonly preimage: Uint8Array
+  /** Signs with Ed25519. The signature has only 64 bytes, but it is not post-quantum. */
+  signCompact(context: Uint8Array, message: Uint8Array): Promise<Uint8Array>
+}
+
+/** The signatures of identities. Each is valid only for the signer's whole public key. */
+export interface Signatures extends MlDsa {
+  /** The default kind is `persistent`. */
+  signingKey(seed: Uint8Array, kind?: IdentityKind): Promise<IdentityKey>
+}
+
 export interface Suite {
   readonly hash: Hash
   readonly aead: Aead
   readonly kem: Kem
   readonly signatures: Signatures
+  readonly ed25519: Ed25519
   readonly random: (length: number) => Uint8Array
   readonly status: Readonly<Record<Algorithm, Backend>>
 }

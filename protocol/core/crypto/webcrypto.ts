@@ -4,12 +4,16 @@
 import { BoundedMap } from '../base/bounded-map.ts'
 import { concat } from '../base/bytes.ts'
 import { fromBase64url, toMapKey } from '../base/encoding.ts'
+import { nativeEd25519 } from './ed25519.ts'
+import { identitySignatures } from './identity-keys.ts'
 import type { Subtle, SubtleKey } from './subtle-crypto.ts'
 import {
   type Aead,
   checkSize,
   type Hash,
   type Kem,
+  type MlDsa,
+  PROBE,
   SIZES,
   type Signatures,
   type Suite,
@@ -20,14 +24,20 @@ import {
  * the client loads suite-selector.ts.
  */
 export async function nativeSuite(subtle: Subtle, random: Suite['random']): Promise<Suite> {
-  const [aead, kem, signatures] = [nativeAead(subtle), nativeKem(subtle), nativeSignatures(subtle)]
-  const probe = new Uint8Array(32) // Any 32 bytes are a valid key for each algorithm.
-  // Creating a key is not enough for signatures, because Deno 2.9 has ML-DSA but refuses to sign
-  // with a context.
-  const signing = signatures.signingKey(probe).then((key) => key.sign(probe, probe))
-  await Promise.all([aead.key(probe), kem.keyPair(probe), signing])
+  const hash = nativeHash(subtle)
+  const aead = nativeAead(subtle)
+  const kem = nativeKem(subtle)
+  const mlDsa = nativeMlDsa(subtle)
+  const ed25519 = nativeEd25519(subtle)
+
+  // Creating a key is not enough for ML-DSA, because Deno 2.9 has it but refuses to sign with a
+  // context.
+  const signing = mlDsa.signingKey(PROBE).then((key) => key.sign(PROBE, PROBE))
+  await Promise.all([aead.key(PROBE), kem.keyPair(PROBE), ed25519.signingKey(PROBE), signing])
+
+  const signatures = identitySignatures(hash, mlDsa, ed25519)
   const status = { hash: 'native', aead: 'native', kem: 'native', signature: 'native' } as const
-  return { hash: nativeHash(subtle), aead, kem, signatures, random, status }
+  return { hash, aead, kem, signatures, ed25519, random, status }
 }
 
 /**
@@ -164,6 +174,10 @@ async function xwingPublicKey(subtle: Subtle, key: object): Promise<Uint8Array> 
 const MLDSA = 'ML-DSA-65'
 
 export function nativeSignatures(subtle: Subtle): Signatures {
+  return identitySignatures(nativeHash(subtle), nativeMlDsa(subtle), nativeEd25519(subtle))
+}
+
+export function nativeMlDsa(subtle: Subtle): MlDsa {
   return {
     signingKey: async (seed) => {
       checkSize(seed, SIZES.signatureSeed)
@@ -176,7 +190,7 @@ export function nativeSignatures(subtle: Subtle): Signatures {
       }
     },
     verify: async (publicKey, context, message, signature) => {
-      if (publicKey.length !== SIZES.signaturePublicKey || signature.length !== SIZES.signature)
+      if (publicKey.length !== SIZES.mlDsaPublicKey || signature.length !== SIZES.signature)
         return false
       try {
         const key = await subtle.importKey('raw-public', publicKey, MLDSA, false, ['verify'])

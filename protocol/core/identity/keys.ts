@@ -1,19 +1,26 @@
-// The keys of a peer's identity. The peer id is the hash of the public signing key.
+// The keys of a peer's identity. The peer id is a hash of its kind and of both its public keys
+// (crypto/identity-keys.ts).
 
 import { equalBytes } from '../base/bytes.ts'
-import { SESSION_LABEL } from '../crypto/contexts.ts'
-import { checkSize, type Hash, SIZES, type SigningKey, type Suite } from '../crypto/suite.ts'
+import { PEER_ID_LABEL, SESSION_LABEL } from '../crypto/contexts.ts'
+import { preimageOf } from '../crypto/identity-keys.ts'
+import {
+  checkSize,
+  type Hash,
+  type IdentityKey,
+  type IdentityKind,
+  SIZES,
+  type Suite,
+} from '../crypto/suite.ts'
 import { SESSION_BYTES } from '../wire/frame-registry.ts'
-
-/**
- * The multicodec `mldsa-65-pub` (0x1211) as a varint. This prefix is hashed with the key, so that a
- * key of another signature scheme never gets the same id.
- */
-const KEY_CODEC = Uint8Array.of(0x91, 0x24)
 
 export async function peerIdOf(hash: Hash, publicKey: Uint8Array): Promise<Uint8Array> {
   checkSize(publicKey, SIZES.signaturePublicKey)
-  return hash.sha256(KEY_CODEC, publicKey)
+  return peerIdOfPreimage(hash, await preimageOf(hash, publicKey))
+}
+
+export function peerIdOfPreimage(hash: Hash, preimage: Uint8Array): Promise<Uint8Array> {
+  return hash.sha256(PEER_ID_LABEL, preimage)
 }
 
 /**
@@ -41,7 +48,7 @@ export async function sessionOf(
 }
 
 export interface Identity {
-  readonly key: SigningKey
+  readonly key: IdentityKey
   /** The 32 bytes of the PeerId. */
   readonly id: Uint8Array
 }
@@ -49,7 +56,8 @@ export interface Identity {
 export async function identityFromSeed(
   suite: Pick<Suite, 'hash' | 'signatures'>,
   seed: Uint8Array,
+  kind?: IdentityKind,
 ): Promise<Identity> {
-  const key = await suite.signatures.signingKey(seed)
-  return { key, id: await peerIdOf(suite.hash, key.publicKey) }
+  const key = await suite.signatures.signingKey(seed, kind)
+  return { key, id: await peerIdOfPreimage(suite.hash, key.preimage) }
 }

@@ -1,4 +1,4 @@
-// A peer id is the SHA-256 hash of the peer's public signing key. It takes 32 bytes on the wire. As
+// A peer id is a SHA-256 hash of the peer's public signing keys. It takes 32 bytes on the wire. As
 // text, it is the multibase base32 form of that multihash, which is how IPFS tools print it.
 
 declare const peerIdBrand: unique symbol

@@ -394,7 +394,11 @@ export class ReconnectingSocket {
     if (!this.#isCurrent(socket)) return
     const refusal = nameOf(REFUSAL, code - CLOSE_CODE_BASE)
     const isLateAttempt = refusal === 'superseded' && nowMs < this.#lateAttemptUntilMs
-    if (FINAL.includes(refusal) && !isLateAttempt) return this.#end(refusal as SocketEnd)
+    // Others may have taken our place while we were disconnected, so we wait for a free one.
+    const isWaitingForPlace = refusal === 'room-full' && this.#wasAccepted
+    if (FINAL.includes(refusal) && !isLateAttempt && !isWaitingForPlace) {
+      return this.#end(refusal as SocketEnd)
+    }
     // A token can expire on its way to the edge, so we give up only if the next token has expired
     // too.
     if (refusal === 'token-expired' && ++this.#expiredTokens > 1) return this.#end('not-allowed')

@@ -65,10 +65,70 @@ const linkData: t.Codec<LinkDataFrame> = {
 
 const peer = t.bytes(PEER_ID_BYTES)
 const session = t.bytes(SESSION_BYTES)
-const member = t.record({ address: t.u32, peer, session, metadata: t.sized(t.rest) })
+export const ROSTER_MEMBER = t.record({
+  address: t.u32,
+  peer,
+  session,
+  /** The position of the member's join in the room's log. */
+  joinPosition: t.u32,
+  /**
+   * Since when the member has been connected without interruption, by the edge's clock. No two
+   * members have the same value. It is 0 while the member is reconnecting.
+   */
+  connectedAtMs: t.u48,
+  /** Opaque to the room, and fixed for the member's stay. */
+  credentials: t.sized(t.rest, t.u8),
+  metadata: t.sized(t.rest),
+})
+const member = ROSTER_MEMBER
 const rejectedMessage = t.record({ seq: t.u32, reason: t.code(REJECTION) })
 const forwarded = { address: t.u32, payload: t.rest }
 const description = { connection: t.u32, round: t.u32, sdp: t.text }
+
+/** What a client tells a room about its stay. Other objects have no use for it. */
+const stay = t.record({
+  /** The log that the client has read up to `position`, or 0 if it wants no replay. */
+  logId: t.u48,
+  position: t.u32,
+  /** The address from which the client has appended to that log. */
+  address: t.u32,
+  /** The highest `connectedAtMs` that the client has seen, which later terms must exceed. */
+  term: t.u48,
+  credentials: t.rest,
+})
+
+const joinStart = t.record({
+  version: t.u8,
+  peer,
+  /**
+   * The client sends its session secret here, and the Worker replaces it with the session id (see
+   * `sessionOf`).
+   */
+  session,
+  /** The first handshake message, which the room forwards to every member. It may be empty. */
+  hello: t.sized(t.rest),
+})
+
+interface Join extends t.Infer<typeof joinStart> {
+  readonly stay?: t.Infer<typeof stay>
+  readonly metadata: Uint8Array
+}
+
+const stayBytes = t.sized(t.rest, t.u8)
+
+const join: t.Codec<Join> = {
+  write: (frame, to) => {
+    joinStart.write(frame, to)
+    stayBytes.write(frame.stay ? t.encode(stay, frame.stay) : NO_BYTES, to)
+    to.bytes(frame.metadata)
+  },
+  read: (from) => {
+    const start = joinStart.read(from)
+    const bytes = stayBytes.read(from)
+    const optional = bytes.length > 0 && { stay: t.decode(stay, bytes) }
+    return { ...start, ...optional, metadata: from.rest() }
+  },
+}
 
 const welcome = t.record({
   version: t.u8,
@@ -83,34 +143,29 @@ const welcome = t.record({
   tokensBurst: t.u32,
   bytesPerSecond: t.u32,
   bytesBurst: t.u32,
-  /** See ../room/departures.ts. */
-  departures: t.u32,
-  departed: t.sized(t.rest),
+  logId: t.u48,
+  /** The position of the newest entry. The replay ends there, and the roster is as of then. */
+  position: t.u32,
+  joinPosition: t.u32,
+  connectedAtMs: t.u48,
+  nowMs: t.u48,
 })
 
 const FRAMES = t.union(
   {
     batch: { frames: t.list(t.sized(t.rest)) },
     refusal: { code: t.code(REFUSAL), refusedType: t.u8, retryAfterMs: t.u32 },
-    join: {
-      version: t.u8,
-      peer,
-      /**
-       * The client sends its session secret here, and the Worker replaces it with the session id
-       * (see `sessionOf`).
-       */
-      session,
-      /** The first handshake message, which the room forwards to every member. It may be empty. */
-      hello: t.sized(t.rest),
-      metadata: t.rest,
-    },
+    join,
     welcome: t.extensible(welcome),
     roster: { last: t.flag, members: t.list(member) },
     /** `hello` is empty in large rooms. */
     joined: { member, hello: t.rest },
-    left: { address: t.u32, reason: t.code(LEFT) },
+    left: { position: t.u32, address: t.u32, reason: t.code(LEFT) },
+    reconnecting: { address: t.u32, graceMs: t.u32 },
+    returned: { member },
     metadata: { address: t.u32, metadata: t.rest },
     sweep: {},
+    swept: { nowMs: t.u48 },
     drained: { bytes: t.u32 },
     passWanted: {},
     pass: { pass: t.text },
@@ -119,7 +174,9 @@ const FRAMES = t.union(
     relay: forwarded,
     broadcast: forwarded,
     signal: forwarded,
-    accepted: { token: t.u32 },
+    append: { token: t.u32, payload: t.rest },
+    appended: { position: t.u32, token: t.u32 },
+    logged: { position: t.u32, address: t.u32, payload: t.rest },
     undeliverable: { address: t.u32, reason: t.code(UNDELIVERABLE) },
     linkData,
     linkAck: {

@@ -3,7 +3,7 @@
 //
 //   1 tag (2) ‖ "WPM1" ‖ 1 kind ‖ 1 flags (0) ‖ 1 suite (1) ‖ 8 sequence ‖ 8 created in ms
 //   ‖ 4 TTL in seconds ‖ 1 length ‖ salt ‖ 2 length ‖ value
-//   ‖ 1952 public key ‖ 3309 signature over all before it but the tag
+//   ‖ 1985 public key ‖ 3309 signature over all before it but the tag
 
 import { concat } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -29,7 +29,7 @@ export type SignedKind = keyof typeof SIGNED_KIND
 const MAGIC = 'WPM1'
 /** Offset of the kind in a record. `recordBytesMax` reads it before the record is parsed. */
 export const SIGNED_KIND_AT = 1 + MAGIC.length
-// 5,292
+// 5,325
 const FIXED_BYTES = SIGNED_KIND_AT + 3 + 8 + 8 + 4 + 1 + 2 + PUBLIC_KEY_BYTES + SIGNATURE_BYTES
 const VALUE_BYTES_MAX = {
   name: DHT_NAME_BYTES_MAX,

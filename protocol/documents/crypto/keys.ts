@@ -10,7 +10,6 @@
 import { concat, equalBytes, utf8 } from '../../core/base/bytes.ts'
 import { lazy } from '../../core/base/promises.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
-import type { Ed25519 } from '../../core/crypto/ed25519.ts'
 import * as hpke from '../../core/crypto/hpke.ts'
 import { passphraseKey } from '../../core/crypto/passphrase-key.ts'
 import type { Subtle } from '../../core/crypto/subtle-crypto.ts'
@@ -26,14 +25,6 @@ import { KEY_ENVELOPE_BYTES, type MemberRecord, ROLES } from '../entry.ts'
 import type { DocumentRoster, RosterSlot } from '../roster.ts'
 
 const KEY_BYTES = SIZES.aeadKey
-
-export interface DocumentSuite extends Suite {
-  /**
-   * Called only in documents that have readers, because some platforms have to download the
-   * algorithm.
-   */
-  ed25519(): Promise<Ed25519>
-}
 
 /** Used as associated data, so that one kind of ciphertext cannot be passed off as another. */
 type Use = 'edit' | 'checkpoint' | 'live' | 'awareness' | 'peer' | 'previous key'
@@ -108,7 +99,7 @@ const envelopeContext = ({ id, role }: Recipient, previous: Uint8Array) => ({
 })
 
 export class EpochKeys {
-  readonly #suite: DocumentSuite
+  readonly #suite: Suite
   readonly readKey: Uint8Array
   /**
    * The write key or, for a reader, the public key that verifies live edits. It is empty for
@@ -127,30 +118,21 @@ export class EpochKeys {
   readonly #signer = lazy(async () => {
     const seed = await deriveDocumentKey(this.#suite, this.#roleKey, 'live signing')
     // WebKitGTK refuses a seed that begins with a zero byte (2026-12, https://webkit.org/b/307095).
-    return (await this.#suite.ed25519()).signingKey(seed.fill(1, 0, 1))
+    return this.#suite.ed25519.signingKey(seed.fill(1, 0, 1))
   })
 
   /**
    * `secret` is the read key, followed by the write key if `isWriter` is set, and by the public key
    * for live edits if it is not.
    */
-  static async from(
-    suite: DocumentSuite,
-    secret: Uint8Array,
-    isWriter: boolean,
-  ): Promise<EpochKeys> {
+  static async from(suite: Suite, secret: Uint8Array, isWriter: boolean): Promise<EpochKeys> {
     const cipher = await suite.aead.key(
       await deriveDocumentKey(suite, secret.slice(0, KEY_BYTES), 'content'),
     )
     return new EpochKeys(suite, secret, isWriter, cipher)
   }
 
-  private constructor(
-    suite: DocumentSuite,
-    secret: Uint8Array,
-    isWriter: boolean,
-    cipher: AeadKey,
-  ) {
+  private constructor(suite: Suite, secret: Uint8Array, isWriter: boolean, cipher: AeadKey) {
     this.#suite = suite
     this.readKey = secret.slice(0, KEY_BYTES)
     this.#roleKey = secret.slice(KEY_BYTES)
@@ -197,9 +179,7 @@ export class EpochKeys {
     if (update === undefined) return undefined
     const isAuthentic = this.#isWriter
       ? await (await this.#mac()).open(sealed.slice(0, SIZES.nonce), update, mac)
-      : await (await this.#suite.ed25519())
-          .verify(this.#roleKey, signature, sealed)
-          .catch(() => false)
+      : await this.#suite.ed25519.verify(this.#roleKey, signature, sealed).catch(() => false)
     return isAuthentic ? update : undefined
   }
 
@@ -228,7 +208,7 @@ export class EpochKeys {
  * decrypts the read key of the epoch before it.
  */
 export async function openEpochs(
-  suite: DocumentSuite,
+  suite: Suite,
   roster: DocumentRoster,
   slot: RosterSlot,
   member: MemberKeys,

@@ -17,9 +17,9 @@ import { isInTree, leafOf, PATH_BYTES, treeOf } from './merkle-tree.ts'
 
 const MAGIC = utf8('WPP1')
 const COVERED_BYTES = MAGIC.length + 1 + 4 + 4 + SIZES.kemPublicKey + SIZES.hash // 1261
-export const HEAD_BYTES = COVERED_BYTES + SIZES.signaturePublicKey + SIZES.signature // 6522
+export const HEAD_BYTES = COVERED_BYTES + SIZES.signaturePublicKey + SIZES.signature // 6555
 export const ONE_TIME_BYTES = 1 + ID_BYTES + SIZES.kemPublicKey + PATH_BYTES // 1417
-export const PUBLICATION_BYTES_MAX = HEAD_BYTES + MAIL_ONE_TIME_MAX * ONE_TIME_BYTES // 97,210
+export const PUBLICATION_BYTES_MAX = HEAD_BYTES + MAIL_ONE_TIME_MAX * ONE_TIME_BYTES // 97,243
 
 /** The fields that the owner signs. They come directly after the magic bytes. */
 const TERMS = {

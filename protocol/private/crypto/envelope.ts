@@ -2,7 +2,7 @@
 // with HPKE to the prekey in the recipient's address. Every envelope is 16,384 bytes long, and can
 // be opened without a session.
 //
-//   identity key 1952 ‖ signature 3309 ‖ body ‖ zeros    a loop has zeros as key and signature
+//   identity key 1985 ‖ signature 3309 ‖ body ‖ zeros    a loop has zeros as key and signature
 //   body     kind 1 ‖ id 16 ‖ time 8 ‖ sender's address 1348 ‖ length 2 ‖ data
 //   signed   recipient 32 ‖ body
 

@@ -1,7 +1,7 @@
 // A hop record holds a hop's encryption key for one period. The hop signs it, so the edge can
 // publish the record but cannot replace the key.
 //
-//   X-Wing key 1216 ‖ period 4 ‖ identity key 1952 ‖ signature 3309 of key and period
+//   X-Wing key 1216 ‖ period 4 ‖ identity key 1985 ‖ signature 3309 of key and period
 
 import { concat, utf8 } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'

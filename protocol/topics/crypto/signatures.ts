@@ -4,15 +4,22 @@
 import { concat, equalBytes, Reader, utf8, Writer } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
 import { toHex } from '../../core/base/encoding.ts'
-import { type Ed25519, type Ed25519Key, nativeEd25519 } from '../../core/crypto/ed25519.ts'
+import { type Ed25519Key, nativeEd25519 } from '../../core/crypto/ed25519.ts'
 import type { Subtle } from '../../core/crypto/subtle-crypto.ts'
-import { type Hash, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
-import { isKeyOf } from '../../core/identity/keys.ts'
+import {
+  checkSize,
+  type Hash,
+  type IdentityKey,
+  SIZES,
+  type Suite,
+} from '../../core/crypto/suite.ts'
+import { type CompactVerifier, compactVerifier } from '../../core/identity/compact-signatures.ts'
+import { parsePeerId } from '../../core/identity/peer-id-codec.ts'
 import type { TopicAddress } from '../address.ts'
 import { GROUP_BYTES } from '../frames.ts'
 import {
-  CLAIM_BYTES,
-  ED25519,
+  NONCE_BYTES,
+  PREIMAGE_AT,
   PUBLISHER_KEY_BYTES,
   type PublisherKey,
   parseMessage,
@@ -61,7 +68,8 @@ export async function relayKeys(
   }
 }
 
-const PUBLISHER_KEY_CONTEXT = /* @__PURE__ */ utf8('waypost/1 topic publisher key')
+const MESSAGE_CONTEXT = /* @__PURE__ */ utf8('waypost/1 topic message')
+const USER_AT = PUBLISHER_KEY_BYTES + SIZES.compactSignature
 
 export interface SigningSession {
   readonly publisherKey: PublisherKey
@@ -73,66 +81,64 @@ export interface SigningSession {
  * `isEndorsed` has resolved to true.
  */
 export function userOf({ bytes }: PublisherKey): string {
-  return t.decode(t.text, bytes.subarray(PUBLISHER_KEY_BYTES + ED25519.signature))
+  return t.decode(t.text, bytes.subarray(USER_AT))
 }
 
-export class TopicSignatures {
-  readonly #ed25519: Ed25519
-  readonly #suite: Pick<Suite, 'hash' | 'signatures'>
-  /**
-   * Identifies the topic. The signature on each publisher key covers this value, so that the key is
-   * valid for this topic only.
-   */
-  readonly #scope: Uint8Array
+type TopicSuite = Pick<Suite, 'hash' | 'ed25519'>
 
-  constructor(ed25519: Ed25519, suite: Pick<Suite, 'hash' | 'signatures'>, topic: TopicAddress) {
-    this.#ed25519 = ed25519
+export class TopicSignatures {
+  readonly #suite: TopicSuite
+  /** Identifies the topic. Each signature covers this value, so it is valid for this topic only. */
+  readonly #scope: Uint8Array
+  readonly #verifiers = new WeakMap<PublisherKey, CompactVerifier>()
+
+  constructor(suite: TopicSuite, topic: TopicAddress) {
     this.#suite = suite
     this.#scope = utf8(JSON.stringify([topic.network, topic.name, topic.tag]))
   }
 
-  /** Generates an Ed25519 key from the random seed, and signs it with the peer's identity key. */
+  /** Starts a session, whose messages are signed with the identity's Ed25519 key. */
   async makePublisherKey(
-    identity: { readonly bytes: Uint8Array; readonly key: SigningKey },
-    seed: Uint8Array,
+    identity: { readonly bytes: Uint8Array; readonly key: IdentityKey },
+    nonce: Uint8Array,
     expiresAtMs: number,
   ): Promise<SigningSession> {
-    const key = await this.#ed25519.signingKey(seed)
-    const fields = new Writer().bytes(identity.bytes).u64(expiresAtMs).bytes(key.publicKey).done()
-    const claim = concat([await this.#sessionOf(fields), fields])
-    const signature = await identity.key.sign(PUBLISHER_KEY_CONTEXT, concat([this.#scope, claim]))
+    checkSize(nonce, NONCE_BYTES)
+    const { bytes: peer, key } = identity
+    const fields = new Writer().bytes(peer).u64(expiresAtMs).bytes(nonce).bytes(key.preimage).done()
+    const publisherKey = parsePublisherKey(concat([await this.#sessionOf(fields), fields]))
+
     return {
-      publisherKey: parsePublisherKey(concat([claim, identity.key.publicKey, signature])),
-      async sign(header, body) {
-        const signed = concat([header, body])
-        return parseMessage(concat([signed, await key.sign(signed)]))
+      publisherKey,
+      sign: async (header, body) => {
+        const content = concat([header, body])
+        const signature = await key.signCompact(
+          MESSAGE_CONTEXT,
+          this.#covered(publisherKey, content),
+        )
+        return parseMessage(concat([content, signature]))
       },
     }
   }
 
-  /** Resolves to true if the peer named in the publisher key has signed that key for this topic. */
-  async isPublisherKey({ bytes }: PublisherKey): Promise<boolean> {
-    const reader = new Reader(bytes)
-    const claim = reader.bytes(CLAIM_BYTES)
-    const [identityKey, signature] = [
-      reader.bytes(SIZES.signaturePublicKey),
-      reader.bytes(SIZES.signature),
-    ]
-    const fields = claim.subarray(SESSION_ID_BYTES)
-    const { hash, signatures } = this.#suite
+  /**
+   * Resolves to true if the session id and the preimage match the rest of the key. Anyone can make
+   * such a key for any peer, but only that peer can sign messages with it.
+   */
+  async isPublisherKey(publisherKey: PublisherKey): Promise<boolean> {
+    const { bytes } = publisherKey
+    const session = await this.#sessionOf(bytes.subarray(SESSION_ID_BYTES, PUBLISHER_KEY_BYTES))
     return (
-      equalBytes(claim.subarray(0, SESSION_ID_BYTES), await this.#sessionOf(fields)) &&
-      (await isKeyOf(hash, fields.subarray(0, SIZES.hash), identityKey)) &&
-      signatures.verify(identityKey, PUBLISHER_KEY_CONTEXT, concat([this.#scope, claim]), signature)
+      equalBytes(bytes.subarray(0, SESSION_ID_BYTES), session) &&
+      (await this.#verifierOf(publisherKey)) !== undefined
     )
   }
 
-  isMessageOf({ key }: PublisherKey, { bytes }: TopicMessage): Promise<boolean> {
-    return this.#verify(
-      key,
-      bytes.subarray(-ED25519.signature),
-      bytes.subarray(0, -ED25519.signature),
-    )
+  async isMessageOf(publisherKey: PublisherKey, { bytes }: TopicMessage): Promise<boolean> {
+    const verifier = await this.#verifierOf(publisherKey)
+    const covered = this.#covered(publisherKey, bytes.subarray(0, -SIZES.compactSignature))
+    const signature = bytes.subarray(-SIZES.compactSignature)
+    return verifier?.verify(MESSAGE_CONTEXT, covered, signature) ?? false
   }
 
   /**
@@ -140,32 +146,46 @@ export class TopicSignatures {
    * belongs to this user, who may publish.
    */
   async endorse(
-    { bytes }: PublisherKey,
+    publisherKey: PublisherKey,
     edgeKey: Ed25519Key,
     userJson: string,
   ): Promise<PublisherKey> {
     const user = utf8(userJson)
-    const signature = await edgeKey.sign(
-      concat([this.#scope, bytes.subarray(0, CLAIM_BYTES), user]),
-    )
-    return parsePublisherKey(concat([bytes.subarray(0, PUBLISHER_KEY_BYTES), signature, user]))
+    const signature = await edgeKey.sign(this.#covered(publisherKey, user))
+    const unendorsed = publisherKey.bytes.subarray(0, PUBLISHER_KEY_BYTES)
+    return parsePublisherKey(concat([unendorsed, signature, user]))
   }
 
-  isEndorsed({ bytes }: PublisherKey, edgeKey: Uint8Array): Promise<boolean> {
-    const userAt = PUBLISHER_KEY_BYTES + ED25519.signature
-    const signed = concat([this.#scope, bytes.subarray(0, CLAIM_BYTES), bytes.subarray(userAt)])
-    return this.#verify(edgeKey, bytes.subarray(PUBLISHER_KEY_BYTES, userAt), signed)
+  isEndorsed(publisherKey: PublisherKey, edgeKey: Uint8Array): Promise<boolean> {
+    const { bytes } = publisherKey
+    const signature = bytes.subarray(PUBLISHER_KEY_BYTES, USER_AT)
+    const covered = this.#covered(publisherKey, bytes.subarray(USER_AT))
+    return this.#suite.ed25519.verify(edgeKey, signature, covered).catch(() => false)
+  }
+
+  /**
+   * A message has only 32 bits of its time. Its signature covers the key's full expiry, so that it
+   * cannot be replayed when those bits repeat.
+   */
+  #covered({ bytes }: PublisherKey, content: Uint8Array): Uint8Array {
+    return concat([this.#scope, bytes.subarray(0, PUBLISHER_KEY_BYTES), content])
   }
 
   async #sessionOf(fields: Uint8Array): Promise<Uint8Array> {
     return (await this.#suite.hash.sha256(fields)).subarray(0, SESSION_ID_BYTES)
   }
 
-  /**
-   * Resolves to false for any invalid key or signature, including those for which the
-   * implementation throws.
-   */
-  #verify(publicKey: Uint8Array, signature: Uint8Array, signed: Uint8Array): Promise<boolean> {
-    return this.#ed25519.verify(publicKey, signature, signed).catch(() => false)
+  async #verifierOf(publisherKey: PublisherKey): Promise<CompactVerifier | undefined> {
+    const known = this.#verifiers.get(publisherKey)
+    if (known !== undefined) {
+      return known
+    }
+
+    const preimage = publisherKey.bytes.subarray(PREIMAGE_AT, PUBLISHER_KEY_BYTES)
+    const verifier = await compactVerifier(this.#suite, parsePeerId(publisherKey.peer), preimage)
+    if (verifier !== undefined) {
+      this.#verifiers.set(publisherKey, verifier)
+    }
+    return verifier
   }
 }

@@ -129,8 +129,8 @@ interface Held {
 
 /**
  * Caches a topic's verified publisher keys, and holds messages whose key has not arrived yet. A
- * signed key takes 5.3 kB, so it is not sent with each message. Instead, we request it from whoever
- * sent us a message with an unknown key.
+ * key is larger than a typical message, so it is not sent with each one. Instead, we request it
+ * from whoever sent us a message with an unknown key.
  */
 export class PublisherKeys {
   readonly #wants: Wants
@@ -171,6 +171,15 @@ export class PublisherKeys {
     this.#wants.found(publisherKey.session)
     for (const arrival of this.#release(publisherKey.session))
       this.#emit({ kind: 'check', publisherKey, ...arrival })
+  }
+
+  /** Forgets all other keys, so that they are fetched and verified again. */
+  keepOnly(sessions: ReadonlySet<string>): void {
+    for (const session of [...this.#known.keys()]) {
+      if (!sessions.has(session)) {
+        this.#known.delete(session)
+      }
+    }
   }
 
   /** Asks the host to verify the message, either now or as soon as its publisher key is known. */

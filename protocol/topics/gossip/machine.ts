@@ -18,11 +18,18 @@ import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { equalBytes } from '../../core/base/bytes.ts'
 import type { Machine, Random } from '../../core/base/machine-interface.ts'
 import { FULL, type Rate, take } from '../../core/base/token-bucket.ts'
-import { NEVER } from '../../core/base/units.ts'
+import { NEVER, NO_BYTES } from '../../core/base/units.ts'
 import { FairRate } from '../fair-rate.ts'
 import { idFrames, type TopicFrame } from '../frames.ts'
-import { costOf, PUBLISH_RATE, PUBLISHER_KEY_LIFETIME_MS } from '../limits.ts'
-import { type PublisherKey, previousIdOf, type TopicMessage, timeOf } from '../message.ts'
+import { costOf, PUBLISH_RATE, PUBLISHER_KEY_LIFETIME_MS, rateFor } from '../limits.ts'
+import {
+  originalIdOf,
+  type PublisherKey,
+  previousIdOf,
+  sessionOf,
+  type TopicMessage,
+  timeOf,
+} from '../message.ts'
 import { Confirmations } from './confirmations.ts'
 import { Continuity } from './continuity.ts'
 import { PublisherKeys, Wants } from './fetching.ts'
@@ -57,6 +64,8 @@ const PROBE = { bytesMax: 4_096, afterMs: 5_000 } as const
  * default timeout of `send`.
  */
 const INVALID_IDS_MAX = 4_096
+/** How many of the messages that were dated again are remembered by their original id. */
+const REDATED_IDS_MAX = 4_096
 
 export interface GossipOptions {
   readonly settings: GossipSettings
@@ -86,6 +95,13 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   readonly #confirmations: Confirmations
   /** Messages that were seen but not delivered, and must therefore not be confirmed. */
   readonly #invalid = new BoundedMap<string, true>(INVALID_IDS_MAX)
+  /**
+   * The original ids of messages that arrived with a new date. Each entry includes the publisher,
+   * who could otherwise suppress the messages of others.
+   */
+  readonly #redated = new BoundedMap<string, true>(REDATED_IDS_MAX)
+  /** The key with which the edge endorses publishers, as of the latest welcome. */
+  #edgeKey: Uint8Array = NO_BYTES
   /**
    * Messages that a neighbour delivered first, each with the deadline for the relay to deliver it
    * too. The entries are ordered by deadline.
@@ -127,6 +143,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       neighbours: this.#neighbours,
       emit: this.#emit,
       publisherKeyOf: (session) => this.#publisherKeys.get(session),
+      edgeTime: (nowMs) => this.edgeTime(nowMs),
       share: (message, as) => this.#shareOwn(message, as),
     })
   }
@@ -218,7 +235,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         for (const id of frame.ids) this.#outbox.confirmed(id, nowMs)
         return
       case 'refused':
-        return this.#outbox.refused(frame)
+        return this.#outbox.refused(frame, nowMs)
       case 'publisherKey':
         return this.#publisherKeys.received(RELAY, frame.publisherKey, nowMs)
       case 'wantPublisherKey':
@@ -227,6 +244,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         this.#outbox.size = frame.size
         return
       case 'welcome':
+        this.#trust(frame.edgeKey)
         return this.#welcomed(frame.nowMs, nowMs)
       case 'replayed':
         return this.#continuity.replayed(nowMs)
@@ -252,6 +270,14 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     if (!this.#continuity.isLive) return
     this.#continuity.interrupted()
     this.#emit({ kind: 'reconnect' })
+  }
+
+  /** When the edge's key changes, what the old key endorsed no longer counts. */
+  #trust(edgeKey: Uint8Array): void {
+    if (!equalBytes(edgeKey, this.#edgeKey)) {
+      this.#edgeKey = edgeKey
+      this.#publisherKeys.keepOnly(this.#outbox.sessions)
+    }
   }
 
   #welcomed(edgeMs: number, nowMs: number): void {
@@ -328,8 +354,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     }
   }
 
-  #charge(neighbour: Neighbour, cost: number, nowMs: number): boolean {
-    const paid = take(neighbour.paidUntilMs, MESH_RATE, cost, nowMs)
+  #charge(neighbour: Neighbour, cost: number, nowMs: number, rate = MESH_RATE): boolean {
+    const paid = take(neighbour.paidUntilMs, rate, cost, nowMs)
     if (paid.ok) neighbour.paidUntilMs = paid.paidUntilMs
     else this.#emit({ kind: 'drop', reason: 'rate-limited' })
     return paid.ok
@@ -348,7 +374,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     const known = this.#store.get(id)
     if (known !== undefined && known !== message && !equalBytes(known.bytes, message.bytes)) return
     this.#wants.answered(id, from)
-    if (!this.#charge(neighbour, costOf(message), nowMs)) return
+    if (!this.#charge(neighbour, costOf(message), nowMs, rateFor(MESH_RATE, message))) return
     if (this.#store.has(id)) this.#outbox.seenByNeighbour(id)
     else if (!this.#isTimely(id, nowMs)) this.#emit({ kind: 'drop', reason: 'stale' })
     else if (this.#isSinceSubscription(id, nowMs))
@@ -407,22 +433,24 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     const lifeMs = publisherKey.expiresAtMs - timeMs
     if (lifeMs < 0 || lifeMs > PUBLISHER_KEY_LIFETIME_MS)
       return this.#emit({ kind: 'drop', reason: 'stale' })
-    if (from !== RELAY && this.#meshRate.take(publisherKey.peer, costOf(message), nowMs) > 0) {
+    if (
+      from !== RELAY &&
+      this.#meshRate.take(publisherKey.peer, message, costOf(message), nowMs) > 0
+    ) {
       if (message.isReliable) this.#continuity.expect(id, nowMs)
       return this.#emit({ kind: 'drop', reason: 'rate-limited' })
     }
     this.#store.see(id, edgeMs)
     this.#wants.found(id)
     this.#continuity.found(id)
-    const previousId = previousIdOf(message)
-    if (previousId !== undefined && !this.#store.has(previousId))
-      this.#continuity.skipped(previousId, timeOf(previousId, edgeMs), nowMs)
+    const isFirstCopy = this.#noteDates(publisherKey, message, nowMs)
+    this.#checkPredecessor(publisherKey, message, nowMs)
     const isFromPublisher = this.#neighbours.get(from)?.peer === publisherKey.peer
     if (verdict === 'invalid') {
       this.#invalid.set(id, true)
       return this.#emit({ kind: 'drop', reason: 'malformed' })
     }
-    this.#emit({ kind: 'deliver', publisherKey, message, from, value })
+    if (isFirstCopy) this.#emit({ kind: 'deliver', publisherKey, message, from, value })
     const isRepair = from !== RELAY && !isUnrelayed && !isFromPublisher
     if (isRepair && this.#outbox.isConnected && timeMs > this.#connectedAtMs)
       this.#gaps.set(id, nowMs + this.#settings.gapMs)
@@ -431,10 +459,42 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     if (nowMs >= this.#nextProbeAtMs) this.#planProbe(message, nowMs)
   }
 
+  /** Returns false if we may already have delivered the message with another date. */
+  #noteDates({ peer }: PublisherKey, message: TopicMessage, nowMs: number): boolean {
+    const originalId = originalIdOf(message)
+    if (this.#redated.has(`${peer} ${originalId ?? message.id}`)) {
+      return false
+    }
+    if (originalId === undefined) {
+      return true
+    }
+
+    this.#redated.set(`${peer} ${originalId}`, true)
+    if (this.#publisherKeys.get(sessionOf(originalId))?.peer === peer) {
+      this.#continuity.found(originalId)
+    }
+    if (!this.#store.has(originalId)) {
+      return true
+    }
+
+    // A message may be lost if we say so, but it must never be delivered twice.
+    if (!this.#store.hasCertainly(originalId)) {
+      this.#continuity.lost(nowMs)
+    }
+    return false
+  }
+
+  #checkPredecessor({ peer }: PublisherKey, message: TopicMessage, nowMs: number): void {
+    const id = previousIdOf(message)
+    if (id !== undefined && !this.#store.has(id) && !this.#redated.has(`${peer} ${id}`)) {
+      this.#continuity.skipped(id, timeOf(id, this.edgeTime(nowMs)), nowMs)
+    }
+  }
+
   #submitForNeighbour(publisherKey: PublisherKey, message: TopicMessage, nowMs: number): void {
     const paid = take(
       this.#submitPaidUntilMs,
-      SUBMIT_RATE,
+      rateFor(SUBMIT_RATE, message),
       costOf(publisherKey) + costOf(message),
       nowMs,
     )

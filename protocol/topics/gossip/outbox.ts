@@ -9,10 +9,17 @@
 
 import { NEVER } from '../../core/base/units.ts'
 import type { TopicFrame } from '../frames.ts'
-import { costOf, PUBLISH_RATE, RELAYED_AGE_MAX_MS, SMALL_TOPIC_BELOW } from '../limits.ts'
-import type { PublisherKey, TopicMessage } from '../message.ts'
+import {
+  costOf,
+  isRelayable,
+  PUBLISH_RATE,
+  RELAYED_AGE_MAX_MS,
+  SMALL_TOPIC_BELOW,
+} from '../limits.ts'
+import { type PublisherKey, type TopicMessage, timeOf } from '../message.ts'
 import type { GossipSettings } from './limits.ts'
 import { type Emit, type Neighbour, RELAY } from './types.ts'
+import { UnreliablePacer } from './unreliable-pacer.ts'
 
 /**
  * A relay that restarts may lose its most recent messages, so after reconnecting, a publisher
@@ -25,6 +32,7 @@ export interface OutboxPorts {
   readonly neighbours: ReadonlyMap<string, Neighbour>
   readonly emit: Emit
   publisherKeyOf(session: string): PublisherKey | undefined
+  edgeTime(nowMs: number): number
   /**
    * Makes the message available to neighbours. If `as` is given, also sends it to all of them in a
    * frame of that kind.
@@ -48,13 +56,14 @@ interface Entry {
 }
 
 export class Outbox {
-  wakeAtMs = NEVER
   /** True while the relay is connected. */
   isConnected = false
   /** The number of subscribers, as the relay last counted them. */
   size = 0
   readonly #ports: OutboxPorts
   readonly #entries = new Map<string, Entry>()
+  #entriesDueAtMs = NEVER
+  readonly #pacer = new UnreliablePacer()
   /**
    * Both fields are session ids. The first identifies the publisher key that we have sent on this
    * socket, and the second identifies the key that signed our last confirmed message.
@@ -68,7 +77,34 @@ export class Outbox {
     this.#ports = ports
   }
 
+  get wakeAtMs(): number {
+    return Math.min(this.#entriesDueAtMs, this.#pacer.wakeAtMs)
+  }
+
+  /** The sessions of the messages that we may have to send again. */
+  get sessions(): ReadonlySet<string> {
+    return new Set([...this.#entries.values()].map(({ message }) => message.session))
+  }
+
   publish(message: TopicMessage, nowMs: number): void {
+    if (message.isReliable) {
+      this.#send(message, nowMs)
+      return
+    }
+
+    this.#pacer.offer(message)
+    this.#sendUnreliable(nowMs)
+    this.#ports.emit({ kind: 'sent', id: message.id })
+  }
+
+  #sendUnreliable(nowMs: number): void {
+    const message = this.#pacer.takeDue(nowMs)
+    if (message !== undefined) {
+      this.#send(message, nowMs)
+    }
+  }
+
+  #send(message: TopicMessage, nowMs: number): void {
     const flags = { isEchoed: false, isConfirmed: false, isFlooded: false, isSettled: false }
     const entry: Entry = { message, publishedAtMs: nowMs, dueAtMs: NEVER, ...flags }
     this.#entries.set(message.id, entry)
@@ -81,7 +117,6 @@ export class Outbox {
       for (const each of this.#entries.values()) if (!each.isEchoed) this.#flood(each, 'message')
     if (message.isReliable)
       return this.#schedule(entry, nowMs + this.#ports.settings.relayTimeoutMs)
-    this.#settle(entry)
     this.#entries.delete(message.id)
   }
 
@@ -114,12 +149,31 @@ export class Outbox {
     this.#schedule(entry, nowMs + this.#ports.settings.echoTimeoutMs)
   }
 
-  refused(frame: Extract<TopicFrame, { kind: 'refused' }>): void {
-    const entry = this.#entries.get(frame.id)
-    this.#entries.delete(frame.id)
-    if (entry === undefined || entry.isSettled) return
-    this.#ports.emit(frame)
-    if (frame.reason === 'stale') this.#ports.emit({ kind: 'reconnect' })
+  refused(
+    { id, reason, retryAfterMs }: Extract<TopicFrame, { kind: 'refused' }>,
+    nowMs: number,
+  ): void {
+    if (reason === 'rate-limited') {
+      this.#pacer.refused(id, nowMs)
+    }
+
+    const entry = this.#entries.get(id)
+    this.#entries.delete(id)
+    if (entry === undefined || entry.isSettled) {
+      return
+    }
+
+    if (reason !== 'stale') {
+      this.#ports.emit({ kind: 'refused', id, reason, retryAfterMs })
+      return
+    }
+
+    // If the date looks right to us, our estimate of the edge's clock is wrong.
+    const edgeMs = this.#ports.edgeTime(nowMs)
+    if (isRelayable(timeOf(id, edgeMs), edgeMs)) {
+      this.#ports.emit({ kind: 'reconnect' })
+    }
+    this.#ports.emit({ kind: 'stale', id })
   }
 
   /**
@@ -141,12 +195,21 @@ export class Outbox {
   }
 
   wake(nowMs: number): void {
-    if (nowMs < this.wakeAtMs) return
-    this.wakeAtMs = NEVER
+    this.#sendUnreliable(nowMs)
+
+    if (nowMs < this.#entriesDueAtMs) return
+    this.#entriesDueAtMs = NEVER
     for (const [id, entry] of this.#entries) {
       const dueAtMs = entry.dueAtMs <= nowMs ? this.#tryLinks(entry) : entry.dueAtMs
-      if (dueAtMs <= nowMs) this.#entries.delete(id)
-      else this.#schedule(entry, dueAtMs)
+      if (dueAtMs > nowMs) {
+        this.#schedule(entry, dueAtMs)
+        continue
+      }
+
+      this.#entries.delete(id)
+      if (!entry.isSettled) {
+        this.#ports.emit({ kind: 'stale', id })
+      }
     }
   }
 
@@ -202,6 +265,6 @@ export class Outbox {
 
   #schedule(entry: Entry, dueAtMs: number): void {
     entry.dueAtMs = dueAtMs
-    this.wakeAtMs = Math.min(this.wakeAtMs, dueAtMs)
+    this.#entriesDueAtMs = Math.min(this.#entriesDueAtMs, dueAtMs)
   }
 }

@@ -41,6 +41,12 @@ export class MessageStore {
     return upToMs !== undefined && timeOf(id, upToMs) <= upToMs
   }
 
+  /** Unlike `has`, this is false for an id that only lies below a high-water mark. */
+  hasCertainly(id: string): boolean {
+    const upToMs = this.#forgottenUpToMs.get(sessionOf(id))
+    return this.#seen.has(id) || (upToMs !== undefined && timeOf(id, upToMs) === upToMs)
+  }
+
   get(id: string): TopicMessage | undefined {
     return this.#bodies.get(id)
   }

@@ -1,6 +1,6 @@
 // The inputs and effects of the gossip machine. Its times are on the host's monotonic clock.
 
-import type { TopicFrame } from '../frames.ts'
+import type { RefusalReason, TopicFrame } from '../frames.ts'
 import type { PublisherKey, TopicMessage } from '../message.ts'
 
 /**
@@ -78,7 +78,14 @@ export type GossipEffect =
   | { readonly kind: 'sent'; readonly id: string }
   /** Another peer has confirmed our message. `count` peers have done so by now. */
   | { readonly kind: 'confirmed'; readonly id: string; readonly count: number }
-  | Extract<TopicFrame, { kind: 'refused' }>
+  | {
+      readonly kind: 'refused'
+      readonly id: string
+      readonly reason: Exclude<RefusalReason, 'stale'>
+      readonly retryAfterMs: number
+    }
+  /** The relay does not accept our message's date. The host should date it again and publish it. */
+  | { readonly kind: 'stale'; readonly id: string }
   | { readonly kind: 'conduct'; readonly neighbour: string; readonly conduct: Conduct }
   | { readonly kind: 'drop'; readonly reason: string }
   /**

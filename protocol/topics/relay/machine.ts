@@ -29,11 +29,10 @@ import type { RefusalReason, TopicFrame } from '../frames.ts'
 import { groupCount } from '../groups.ts'
 import {
   costOf,
+  isRelayable,
   PUBLISH_RATE,
   PUBLISHER_KEY_LIFETIME_MS,
   PUBLISHER_KEYS_MAX,
-  RELAYED_AGE_MAX_MS,
-  RELAYED_AHEAD_MAX_MS,
   SMALL_TOPIC_BELOW,
 } from '../limits.ts'
 import { PUBLISHER_KEY_BYTES, type PublisherKey, type TopicMessage, timeOf } from '../message.ts'
@@ -46,8 +45,8 @@ const CALL_PAUSE_MS = 1
 /** Interval between attempts to notify another object that messages for it were lost. */
 const LOSS_NOTICE_EVERY_MS = 5_000
 /**
- * How much of the replay log survives hibernation. A socket's attachment holds 16 KiB, of which a
- * publisher key takes up to 6.5 KiB.
+ * How much of the replay log survives hibernation. A socket's attachment holds 16 KiB, and the keys
+ * of the log's publishers need the rest.
  */
 export const HIBERNATED_LOG_BYTES_MAX = 8 * 1_024
 /**
@@ -55,6 +54,8 @@ export const HIBERNATED_LOG_BYTES_MAX = 8 * 1_024
  * emits `missed` if it needs a key that did not fit.
  */
 const ATTACHED_BYTES_MAX = 15 * 1_024
+/** What the parsed fields of a publisher key add to its size in an attachment. */
+const ATTACHED_KEY_FIELDS_BYTES = 160
 /**
  * A publisher key younger than this is pushed to all subscribers before its first message. Older
  * keys are sent on request.
@@ -67,7 +68,7 @@ const NEW_PUBLISHER_KEY_MS = 10_000
 const SOCKET_RATE: Rate = { perSecond: 2 * PUBLISH_RATE.perSecond, burst: 5 * PUBLISH_RATE.burst }
 /**
  * The rate-limit cost of frames other than messages. A new publisher key is expensive because it
- * needs an ML-DSA verification.
+ * evicts another one from a full cache.
  */
 const FRAME_COST = {
   newPublisherKey: 50,
@@ -565,7 +566,10 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     if (socket === undefined) return
     const subscriber = this.subscribers.get(socket) as Subscriber
     subscriber.log = this.#log.snapshot(nowMs, HIBERNATED_LOG_BYTES_MAX)
-    const usedBytes = subscriber.log.bytes.length + (subscriber.publisherKey?.bytes.length ?? 0)
+    const usedBytes =
+      subscriber.log.bytes.length +
+      (subscriber.publisherKey?.bytes.length ?? 0) +
+      ATTACHED_KEY_FIELDS_BYTES
     subscriber.absentPublisherKeys = this.#absentPublisherKeys(
       ATTACHED_BYTES_MAX - usedBytes,
       nowMs,
@@ -594,7 +598,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     )
     let freeBytes = bytesMax
     return publisherKeys.filter(({ bytes }) => {
-      freeBytes -= bytes.length
+      freeBytes -= bytes.length + ATTACHED_KEY_FIELDS_BYTES
       return freeBytes >= 0
     })
   }
@@ -667,8 +671,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     // Check the timestamp before requesting the key. A closed edge never accepts the key of a
     // publisher whose clock is ahead, so that publisher must be told that its message is stale.
     const timeMs = timeOf(id, nowMs)
-    if (timeMs < nowMs - RELAYED_AGE_MAX_MS || timeMs > nowMs + RELAYED_AHEAD_MAX_MS)
-      return refuse('stale')
+    if (!isRelayable(timeMs, nowMs)) return refuse('stale')
     if (known === undefined)
       return this.#subscribers.write(socket, [{ kind: 'wantPublisherKey', session }])
     const { publisherKey, isAnnounced } = known
@@ -680,11 +683,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       publisherKey.peer === subscriber.peer
         ? subscriber.address
         : `${subscriber.address} for others`
-    const waitMs = this.#rate.take(
-      sender,
-      costOf(message) + (isAnnounced ? 0 : costOf(publisherKey)),
-      nowMs,
-    )
+    const cost = costOf(message) + (isAnnounced ? 0 : costOf(publisherKey))
+    const waitMs = this.#rate.take(sender, message, cost, nowMs)
     if (waitMs > 0) return refuse('rate-limited', waitMs)
     this.#effects.push({ kind: 'verify', socket, publisherKey, message })
   }
@@ -728,7 +728,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       // A duplicate means that the caller timed out and retried. The caller will not retry again,
       // so this object marks itself as active in order to detect its own crash.
       this.#isActive ||= this.#log.has(message.id)
-      this.#rate.count(costOf(message), nowMs)
+      this.#rate.count(message, costOf(message), nowMs)
       this.#enqueue(message, publisherKeys.get(message.session) as KnownPublisherKey, call, nowMs)
     }
     // Restore the log last, because it contains this call's messages, which would otherwise count

@@ -6,6 +6,7 @@
 // it. A small snapshot of the log is saved on a socket's attachment to survive hibernation. A new
 // child object is sent a full snapshot.
 
+import { BoundedMap } from '../../core/base/bounded-map.ts'
 import * as t from '../../core/base/codec.ts'
 import { MESSAGE } from '../frames.ts'
 import { REPLAY_MS } from '../limits.ts'
@@ -33,27 +34,33 @@ export class ReplayLog {
    * messages may bypass the object.
    */
   completeSinceMs: number
-  /** The logged messages by id, oldest first. */
+  /** The reliable messages by id, oldest first. */
   readonly #entries = new Map<string, Entry>()
   #bytes = 0
+  /** Unreliable messages are never replayed. Their ids serve to recognize duplicates. */
+  readonly #unreliableIds = new BoundedMap<string, true>(REPLAY_MAX.messages)
 
   constructor(completeSinceMs: number) {
     this.completeSinceMs = completeSinceMs
   }
 
   has(id: string): boolean {
-    return this.#entries.has(id)
+    return this.#entries.has(id) || this.#unreliableIds.has(id)
   }
 
   add(message: TopicMessage, atMs: number): void {
+    if (!message.isReliable) {
+      this.#unreliableIds.set(message.id, true)
+      return
+    }
+
     this.#entries.set(message.id, { message, atMs })
     this.#bytes += message.bytes.length
     for (const [id, oldest] of this.#entries) {
       if (this.#entries.size <= REPLAY_MAX.messages && this.#bytes <= REPLAY_MAX.bytes) break
       this.#entries.delete(id)
       this.#bytes -= oldest.message.bytes.length
-      if (oldest.message.isReliable)
-        this.completeSinceMs = Math.max(this.completeSinceMs, oldest.atMs + 1)
+      this.completeSinceMs = Math.max(this.completeSinceMs, oldest.atMs + 1)
     }
   }
 
@@ -68,7 +75,7 @@ export class ReplayLog {
   since(sinceMs: number, nowMs: number): TopicMessage[] {
     const fromMs = Math.max(sinceMs, nowMs - REPLAY_MS)
     return [...this.#entries.values()]
-      .filter(({ message, atMs }) => message.isReliable && atMs >= fromMs)
+      .filter(({ atMs }) => atMs >= fromMs)
       .sort((a, b) => a.atMs - b.atMs)
       .map(({ message }) => message)
   }
@@ -79,7 +86,7 @@ export class ReplayLog {
     let bytes = 0
     const included: Entry[] = []
     for (const entry of [...this.#entries.values()].reverse()) {
-      if (!entry.message.isReliable || entry.atMs < nowMs - REPLAY_MS) continue
+      if (entry.atMs < nowMs - REPLAY_MS) continue
       bytes += ENTRY_HEADER_BYTES + entry.message.bytes.length
       if (bytes <= bytesMax) included.push(entry)
       else completeSinceMs = Math.max(completeSinceMs, entry.atMs + 1)

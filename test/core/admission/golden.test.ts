@@ -44,13 +44,17 @@ const audience = sha256(
   u16(NETWORK.length),
   NETWORK,
 )
-const id = sha256(Uint8Array.of(0x91, 0x24), key.publicKey)
+const id = sha256(
+  'waypost/1 peer id',
+  key.publicKey.subarray(0, 33),
+  sha256(key.publicKey.subarray(33)),
+)
 const made = () =>
   makeChallenge(hash, keys, { scope: SCOPE.pass, resource: audience }, 6, NOW_MS + 999, (n) =>
     counting(n, 7),
   )
 
-it('a peer id is the hash of the multicodec prefix and the public key', async () => {
+it('a peer id is the hash of the kind, the Ed25519 key and the hash of the ML-DSA key', async () => {
   expect(hex(await peerIdOf(hash, key.publicKey))).toBe(hex(id))
   expect(hex(id)).toBe(GOLDEN.id)
 })
@@ -101,8 +105,8 @@ it('a pass request is signed over the challenge and the audience', async () => {
   const bid = await bidForPass(hash, ORIGIN, NETWORK, key.publicKey)
   const proofOfWork = proofOfWorkOf(challenge, bid.binding)
   const request = await encodePassRequest(challenge, bid.audience, proofOfWork, key)
-  expect(request.length).toBe(5_357)
-  expect(hex(request.subarray(0, 32 + 64 + 1952))).toBe(
+  expect(request.length).toBe(5_390)
+  expect(hex(request.subarray(0, 32 + 64 + 1985))).toBe(
     hex(Buffer.concat([bytes, proofOfWork, key.publicKey])),
   )
   const signed = Buffer.concat([bytes, audience])
@@ -139,10 +143,10 @@ it('every use of a signature has its own context string', () => {
 })
 
 const GOLDEN = {
-  id: '539cbd716cf6ad4cf0fd249978ca36697032a6b431e181a81a335de7d1791d42',
+  id: '879b9264086f37d49d76dcac2e2cdd19c28ff0c087f942d0877a36add53d1438',
   identity: '0784bbb6070f4a7b23e144e48d0531de2712e0564458cad4cc833d9cfb4eb2cd',
   challenge: '6b0187c0010610000708090a505bdfd0f17a38cbef06e4f05de95e65aca0e07a',
   proofOfWork:
-    '0000000c00000081000000540000000f000000020000002300000025000000b600000042000000040000001c0000000d0000002a00000060000000800000003a',
-  pass: 'AVOcvXFs9q1M8P0kmXjKNmlwMqa0MeGBqBozXefReR1CAnCKYfgRRi1YQmsBldCyMAcX3hmy7bVgUgs_PtAg',
+    '000000a5000000090000000b000000180000000d00000070000001300000001c0000002a0000000c0000001b00000011000000ba000000b10000000000000056',
+  pass: 'AYebkmQIbzfUnXbcrC4s3RnCj_DAh_lC0Id6Nq3VPRQ4AnCKYfgRRi1YQmsBldCBtOC4muuSXH9EHARujrmU',
 }

@@ -281,7 +281,7 @@ describe('a public key', () => {
     const id = await peerIdOf(hash, key.publicKey)
     expect(await isKeyOf(hash, id, key.publicKey)).toBe(true)
     expect(await isKeyOf(hash, changed(id, 0), key.publicKey)).toBe(false)
-    expect(await isKeyOf(hash, id, changed(key.publicKey, 1_951))).toBe(false)
+    expect(await isKeyOf(hash, id, changed(key.publicKey, 1_984))).toBe(false)
     expect(await isKeyOf(hash, id, key.publicKey.subarray(1))).toBe(false)
   })
 })

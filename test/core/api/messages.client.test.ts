@@ -122,7 +122,6 @@ describe('a message', () => {
     expect(() => ada.channel('chat', { compress: loosely('no') })).toThrow(
       'compress must be a boolean',
     )
-    expect(() => ada.channel('waypost/presence-key')).toThrow(/reserved/)
   })
 
   it('is rejected with a specific error code if it cannot be sent', async () => {

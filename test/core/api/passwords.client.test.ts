@@ -5,10 +5,7 @@ import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, v
 import { clientOf } from '../../../client/core/client.ts'
 import { hostOf } from '../../../client/core/host/feature-registry.ts'
 import type { Channel, Room, Waypost } from '../../../client/index.ts'
-import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
-import { PASSWORD_SIGNAL } from '../../../protocol/core/crypto/room-password.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
-import { PASSWORD_MARK } from '../../../protocol/core/wire/frame-registry.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { NodeMember, newJoin } from '../../support/node-member.ts'
@@ -44,21 +41,12 @@ function inboxOf(owner: { channel(name: string): Pick<Channel, 'on'> }): unknown
 }
 
 /** Joins as a member that claims to have the password. */
-async function attack(room: string) {
-  const member = await NodeMember.join(edge.url, room, {
-    ...newJoin(),
-    metadata: Uint8Array.of(PASSWORD_MARK),
-  })
+async function attack(room: string, credentials: Uint8Array = new Uint8Array(113)) {
+  const stay = { logId: 0, position: 0, address: 0, term: 0, credentials }
+  const member = await NodeMember.join(edge.url, room, { ...newJoin(), stay })
   attackers.push(member)
   await member.next('roster')
   return member
-}
-
-async function nextSignal(member: NodeMember, kind: keyof typeof PASSWORD_SIGNAL) {
-  for (;;) {
-    const signal = await member.next('signal')
-    if (signal.payload[0] === PASSWORD_SIGNAL[kind]) return signal
-  }
 }
 
 describe('room passwords', { timeout: 90_000 }, () => {
@@ -98,60 +86,78 @@ describe('room passwords', { timeout: 90_000 }, () => {
     expect(codes.slice(2).sort()).toEqual(['none', 'wrong-password'])
   })
 
-  it.each(['reflected', 'copied'])(
-    'deny a link to a peer with a %s proof, and do not let that peer keep new members out',
-    async (how) => {
+  it("deny a link to a peer that has copied a member's credentials", async () => {
+    const name = newRoom()
+    const members = [await enter(name, 'Ada'), await enter(name, 'Bob')]
+    const { credentials } = clientOf(members[0]!.waypost).rooms.get(name)!.membership
+    const eve = await attack(name, credentials)
+
+    const cy = await enter(name, 'Cy')
+    await sees(cy.room, ['Ada', 'Bob'])
+    for (const { waypost } of [...members, cy]) {
+      await drops(waypost, 'mac').toBe(1)
+      await expect.poll(() => clientOf(waypost).links.all.size).toBe(2)
+    }
+    expect(eve.frames.filter(({ kind }) => kind === 'relay')).toEqual([])
+  })
+
+  it.each([false, true])(
+    "keep link traffic from a thief who replays a former member's credentials (linked through another room: %s)",
+    async (isLinked) => {
       const name = newRoom()
-      const members = [await enter(name, 'Ada'), await enter(name, 'Bob')]
-      const eve = await attack(name)
-      const first = await nextSignal(eve, 'challenge')
-      let other = first
-      while (how === 'copied' && other.address === first.address)
-        other = await nextSignal(eve, 'challenge')
-      eve.send({ ...first, address: other.address })
-      const proof = await nextSignal(eve, 'proof')
-      eve.send({ ...proof, address: first.address })
-      await expect
-        .poll(() => members.some(({ waypost }) => clientOf(waypost).drops.of('mac') > 0), SLOW)
-        .toBe(true)
-      const entering = enter(name, 'Cy')
-      const { address } = (await eve.next('joined')).member
-      let challenge = first
-      while (challenge.address !== address) challenge = await nextSignal(eve, 'challenge')
-      const nonce = challenge.payload.subarray(1)
-      eve.send({
-        ...proof,
-        address,
-        payload: Uint8Array.of(...proof.payload.slice(0, -nonce.length), ...nonce),
-      })
-      const cy = await entering
-      await sees(cy.room, ['Ada', 'Bob'])
-      await drops(cy.waypost, 'mac').toBe(1)
-      for (const { waypost } of [...members, cy]) expect(clientOf(waypost).links.all.size).toBe(2)
-      expect(eve.frames.filter(({ kind }) => kind === 'relay')).toEqual([])
+      const eve = await enter(name, 'Eve')
+      const { credentials } = clientOf(eve.waypost).rooms.get(name)!.membership
+      await eve.room.close()
+
+      const ada = await enter(name, 'Ada')
+      const adasInbox = inboxOf(ada.room)
+      if (isLinked) {
+        const lobby = newRoom()
+        const pings = inboxOf(await ada.waypost.join(lobby))
+        await (await eve.waypost.join(lobby)).channel('chat').send('ping')
+        await expect.poll(() => pings).toEqual(['ping'])
+      }
+
+      // The thief has Eve's identity and her old credentials, but not the password. Its client
+      // stays in the room only if it sees a member that does not advertise a password.
+      await attack(name, new Uint8Array())
+      const stolen = clientOf(eve.waypost).makeRoom(name)
+      stolen.membership.credentials = credentials
+      stolen.connection.dispatch({ kind: 'identify', credentials })
+      const thiefsRoom = await eve.waypost.join(name)
+      const thiefsInbox = inboxOf(thiefsRoom)
+      await expect.poll(() => ada.room.peers.map(({ id }) => id), SLOW).toEqual([eve.waypost.id])
+
+      const codes = await Promise.all([
+        codeOf(ada.room.channel('chat').send('secret', { to: eve.waypost.id, timeoutMs: 2_000 })),
+        codeOf(thiefsRoom.channel('chat').send('lie', { to: ada.waypost.id, timeoutMs: 2_000 })),
+      ])
+      expect([codes, thiefsInbox, adasInbox]).toEqual([['timeout', 'timeout'], [], []])
     },
   )
 
-  it('make join() time out if an existing member never answers the password challenge', async () => {
+  it('work between members that already have a link through another room', async () => {
+    const { clients, rooms } = await openRoom(edge.url, [{}, {}])
+    const [ada, bob] = clients as [Waypost, Waypost]
+    const pings = inboxOf(rooms[0]!)
+    await rooms[1]!.channel('chat').send('before')
+
     const name = newRoom()
-    const silent = await attack(name)
-    const waypost = await openClient(edge.url)
-    const abort = new AbortController()
-    const patient = codeOf(
-      waypost.join(name, { password, timeoutMs: 80_000, signal: abort.signal }),
-    )
-    // The timed call starts after the challenge, because deriving the key can take any amount of
-    // time.
-    await expect
-      .poll(() => clientOf(waypost).rooms.get(name)?.connection.machine.state, { timeout: 80_000 })
-      .toBe('joined')
-    await expect(waypost.join(name, { password, timeoutMs: 3_000 })).rejects.toMatchObject({
-      code: 'timeout',
-      message: expect.stringContaining('did not confirm the password'),
-    })
-    abort.abort()
-    expect(await patient).toBe('aborted')
-    await nextSignal(silent, 'challenge')
+    const inbox = inboxOf(await ada.join(name, { password }))
+    await (await bob.join(name, { password })).channel('chat').send('hello', { to: ada.id })
+    await rooms[1]!.channel('chat').send('after')
+    await expect.poll(() => [inbox, pings], SLOW).toEqual([['hello'], ['before', 'after']])
+  })
+
+  it('do not let an intruder keep new members out once it is the oldest member', async () => {
+    const name = newRoom()
+    const ada = await enter(name, 'Ada')
+    await attack(name)
+    const bob = await enter(name, 'Bob')
+    await ada.room.close()
+    await sees(bob.room, [])
+
+    await sees((await enter(name, 'Cy')).room, ['Bob'])
   })
 
   it('do not blame the edge if join() times out while the key is being derived', async () => {
@@ -182,7 +188,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     await rooms[1]!.channel('ping').request('', { to: ada.id })
     expect(inboxes).toEqual([[], []])
     expect(room.peers).toEqual([])
-    expect(evesRoom.peers.find(({ id }) => id === ada.id)?.presence).toEqual({})
+    await expect.poll(() => evesRoom.peers.find(({ id }) => id === ada.id)?.presence).toEqual({})
   })
 
   it('do not let a peer impersonate a member, even if the edge assigns it that member’s session', async () => {
@@ -232,7 +238,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
   })
 })
 
-it('a peer that is linked only by a feature cannot deliver messages, broadcasts or streams to the application', async () => {
+it('a peer that is linked only by a feature cannot deliver messages or streams to the application', async () => {
   const name = newRoom()
   const [ada, eve] = [await openClient(edge.url), await openClient(edge.url)]
   const inbox = inboxOf(ada)
@@ -241,8 +247,7 @@ it('a peer that is linked only by a feature cannot deliver messages, broadcasts 
   await eve.join(name)
   expect(await codeOf(eve.channel('chat').send('hello', { to: ada.id }))).toBe('declined')
   await drops(ada, 'stranger').toBe(1)
-  const message = encodeCbor(['', 'chat', new Uint8Array(16), 'hello'], 'message')
-  await (await clientOf(eve).views.get(name)!.delivery.openBroadcasts())!.send(message, 0)
+  // Eve asks Ada for the room's key, which Ada does not have.
   await drops(ada, 'wrong-room').toBeGreaterThan(0)
   expect(await codeOf(eve.channel('chat').open({ to: ada.id }))).toBe('declined')
   expect(inbox).toEqual([])

@@ -3,11 +3,11 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { clientOf } from '../../../client/core/client.ts'
-import type { Peer, Room, Waypost } from '../../../client/index.ts'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import type { Peer, Room, RoomHost, Waypost } from '../../../client/index.ts'
 import { typeOf } from '../../../protocol/core/session/handshake/layout.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
+import { FlakyProxy } from '../../support/flaky-proxy.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { NodeMember } from '../../support/node-member.ts'
 
@@ -42,6 +42,49 @@ describe('joining a room', () => {
     expect(typeOf(hello)).toBe('m1')
     expect((await member.next('relay')).payload).toEqual(hello)
   })
+})
+
+describe('the host', () => {
+  it('is the first peer, can be addressed, and is succeeded by the next one', async () => {
+    const { ada, bob } = await pair()
+    const [first, second] = ada.host.isSelf ? [ada, bob] : [bob, ada]
+    const { term } = first.host
+    const { id, connectionId } = first.self
+    expect(second.host).toEqual({ id, connectionId, term, isSelf: false })
+
+    first.channel('questions').on('message', () => first.self.presence.name)
+    const answer = await second.channel('questions').request('who?', { to: second.host })
+    expect(answer).toBe(first.presence.name)
+
+    const change = new Promise<RoomHost>((resolve) => second.on('host', resolve))
+    await first.close()
+    expect(await change).toMatchObject({ connectionId: second.self.connectionId, isSelf: true })
+    expect(second.host.term).toBeGreaterThan(term)
+  })
+
+  it('is told when it was replaced during an outage', async () => {
+    const proxy = await FlakyProxy.before(edge.port)
+    onTestFinished(() => proxy.close())
+    const name = newRoom()
+    const ada = await (await openClient(proxy.url)).join(name)
+    const bob = await (await openClient(edge.url)).join(name)
+    const change = new Promise<RoomHost>((resolve) => ada.on('host', resolve))
+
+    proxy.refuse()
+    await expect.poll(() => bob.host.isSelf).toBe(true)
+    expect(ada.host.isSelf).toBe(true)
+    expect(ada.host.term).toBeLessThan(bob.host.term)
+
+    proxy.recover()
+    expect(await change).toEqual({ ...bob.host, isSelf: false })
+  })
+})
+
+it('room.now() follows the edge’s clock', async () => {
+  const beforeMs = Date.now()
+  const { ada } = await pair()
+  expect(ada.now()).toBeGreaterThanOrEqual(beforeMs)
+  expect(ada.now()).toBeGreaterThanOrEqual(ada.host.term - 1)
 })
 
 describe('presence', () => {
@@ -230,15 +273,7 @@ describe('two tabs of one identity', () => {
 describe('a large room', () => {
   it('shows a new member the presence of all others, although the new member has a link to only one of them', async () => {
     const people = Array.from({ length: 14 }, (_, i) => ({ name: `Person ${i}` }))
-    const { name, rooms, clients } = await openRoom<Person>(edge.url, people)
-    // On a slow machine, members create several presence keys before they agree on one. We wait for
-    // that agreement, because a new member would otherwise need a link to fetch each key.
-    const members = () =>
-      clients.flatMap((client) => clientOf(client).rooms.get(name)?.members ?? [])
-    const keyIds = () => [
-      ...new Set(members().map(({ metadata }) => metadata.subarray(0, 8).join())),
-    ]
-    await expect.poll(keyIds).toEqual([expect.stringContaining(',')])
+    const { name, rooms } = await openRoom<Person>(edge.url, people)
     const namesOf = (room: Room<Person>) => room.peers.map(({ presence }) => presence.name).sort()
     const waypost = await openClient(edge.url)
     const room = await waypost.join<Person>(name, { presence: { name: 'Ada' } })

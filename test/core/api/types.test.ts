@@ -19,7 +19,9 @@ async function useTypes(waypost: Waypost): Promise<void> {
   expectTypeOf(room.updatePresence).parameter(0).toEqualTypeOf<Partial<Person>>()
   expectTypeOf(room.on)
     .parameter(0)
-    .toEqualTypeOf<'join' | 'leave' | 'update' | 'presence' | 'missed' | 'media' | 'state'>()
+    .toEqualTypeOf<
+      'join' | 'leave' | 'update' | 'presence' | 'host' | 'missed' | 'media' | 'state'
+    >()
 
   const cursors = room.channel<Cursor>('cursor')
   await cursors.send({ x: 1, y: 2 })

@@ -11,28 +11,27 @@ beforeAll(async () => {
 })
 afterAll(() => edge.stop())
 
-it.for([
-  ['emits `missed` without a peer if another member joined and left in the meantime', true],
-  ['does not emit `missed` if nobody joined in the meantime', false],
-] as const)('a room that reconnects %s', async ([, hasVisitor]) => {
+it('gives a room that reconnects the message of a visitor that has come and gone', async () => {
   const proxy = await FlakyProxy.before(Number(new URL(edge.url).port))
   onTestFinished(() => proxy.close())
   const name = newRoom()
   await (await openClient(edge.url)).join(name)
   const room = await (await openClient(proxy.url)).join(name)
-  const missed: unknown[] = []
-  room.on('missed', (peer) => missed.push(peer))
-  const isBack = new Promise<void>((resolve) =>
-    room.on('state', (state) => state === 'connected' && resolve()),
-  )
+
+  const seen: string[] = []
+  room.on('missed', () => seen.push('missed'))
+  room.on('join', ({ presence }) => seen.push(`${presence.name} joined`))
+  room
+    .channel('chat')
+    .on('message', (text, { from }) => seen.push(`${from.presence.name}: ${text}`))
+
   proxy.goSilent()
-  if (hasVisitor) {
-    const visit = await (await openClient(edge.url)).join(name)
-    await visit.channel('chat').send('hello')
-    await visit.close()
-  }
+  const visit = await (await openClient(edge.url)).join(name, { presence: { name: 'Eve' } })
+  await visit.channel('chat').send('hello')
+  await visit.close()
   proxy.cut()
   proxy.speak()
-  await isBack
-  await expect.poll(() => missed).toEqual(hasVisitor ? [undefined] : [])
+
+  await expect.poll(() => seen).toEqual(['Eve joined', 'Eve: hello'])
+  await expect.poll(() => room.peers.length).toBe(1)
 })

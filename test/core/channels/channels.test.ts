@@ -6,9 +6,9 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { Contact } from '../../../client/core/api.ts'
 import type { Endpoint } from '../../../client/core/base/types.ts'
 import { Channels } from '../../../client/core/channels/channels.ts'
-import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'
+import { decodeMessage, type MessageBody } from '../../../protocol/core/channels/messages.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { flushPromises } from '../../sim/simulator.ts'
 
@@ -19,11 +19,14 @@ function endpointOf(number: number): Endpoint {
 const bob = endpointOf(1)
 
 class Room {
-  #lastRequest: unknown
+  #lastRequest = 0
   readonly channels = new Channels<Contact>({
     room: 'lobby',
     send: async (bytes) => {
-      this.#lastRequest = decodeCbor(bytes)[4]
+      const message = decodeMessage(bytes)
+      if (message?.kind === 'request') {
+        this.#lastRequest = message.requestNumber
+      }
       return 'relay'
     },
     endpointOf: () => bob,
@@ -35,7 +38,8 @@ class Room {
   /** Receives messages until one is refused, and returns how many were accepted. */
   fill(from: Endpoint, channelOf = (_index: number) => 'chat', size = MIB): number {
     for (let index = 0; index < 10_000; index++) {
-      if (!this.#receive(from, [channelOf(index), new Uint8Array(16), 'hello'], size)) {
+      const content = { channel: channelOf(index), id: new Uint8Array(16), value: 'hello' }
+      if (!this.#receive(from, { kind: 'message', ...content, isCompressed: false }, size)) {
         return index
       }
     }
@@ -44,7 +48,11 @@ class Room {
   }
 
   receiveReply(from: Endpoint, reply: string): void {
-    this.#receive(from, [this.#lastRequest, reply], reply.length)
+    this.#receive(
+      from,
+      { kind: 'reply', requestNumber: this.#lastRequest, hasFailed: false, value: reply },
+      reply.length,
+    )
   }
 
   /** Listens until the waiting messages have been delivered, and returns their number. */
@@ -56,7 +64,7 @@ class Room {
     return delivered
   }
 
-  #receive(from: Endpoint, values: unknown[], size: number): boolean {
+  #receive(from: Endpoint, body: MessageBody, size: number): boolean {
     let isAccepted = true
     const refuse = () => {
       isAccepted = false
@@ -66,8 +74,7 @@ class Room {
       from,
       endpoint: from,
       room: 'lobby',
-      values,
-      position: undefined,
+      ...body,
       via: 'relay',
       size,
       handling: { accept: () => {}, finish: () => {}, refuse },

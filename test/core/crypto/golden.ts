@@ -3,8 +3,10 @@
 // difference.
 
 import { createHash } from 'node:crypto'
-import { pureAead, pureSignatures } from '../../../protocol/core/crypto/noble.ts'
+import { identitySignatures } from '../../../protocol/core/crypto/identity-keys.ts'
+import { pureAead, pureMlDsa } from '../../../protocol/core/crypto/noble.ts'
 import { pureHash, pureKem } from '../../../protocol/core/crypto/noble-classical.ts'
+import { pureEd25519 } from '../../../protocol/core/crypto/pure-ed25519.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 
 /** Returns pseudorandom bytes that are the same in each run. */
@@ -24,7 +26,8 @@ export function fixedSuite(name: string): Suite {
     hash: pureHash,
     aead: pureAead,
     kem: pureKem(random),
-    signatures: pureSignatures(random),
+    signatures: identitySignatures(pureHash, pureMlDsa(random), pureEd25519),
+    ed25519: pureEd25519,
     random,
     status: { hash: 'pure', aead: 'pure', kem: 'pure', signature: 'pure' },
   }

@@ -1,11 +1,10 @@
-// Compares the keys and proofs that come from a password with Node's own PBKDF2 and HMAC.
+// Compares the keys that come from a password with Node's own PBKDF2.
 
-import { createHmac, pbkdf2Sync } from 'node:crypto'
+import { pbkdf2Sync } from 'node:crypto'
 import { expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { passphraseKey } from '../../../protocol/core/crypto/passphrase-key.ts'
-import { passwordProof, roomPasswordKey } from '../../../protocol/core/crypto/room-password.ts'
-import { hash } from '../../support/passes.ts'
+import { roomPasswordKey } from '../../../protocol/core/crypto/room-password.ts'
 import { isErased } from './erasure.ts'
 import { oneRoundKey, oneRoundPlatform } from './one-round.ts'
 import { platformWith } from './suites.ts'
@@ -33,15 +32,4 @@ it('derives the same key from both Unicode encodings of a passphrase, and erases
 it("salts a room's password with the network and the room", async () => {
   const key = await roomPasswordKey(oneRoundPlatform, 'secret', 'demo', 'lobby')
   expect(key).toEqual(oneRoundKey('secret', 'waypost/1 room password["demo","lobby"]'))
-})
-
-it('binds the proof of a password to both endpoints and to the nonce', async () => {
-  const [from, to] = [
-    { id: 'ada', connectionId: '1' },
-    { id: 'bob', connectionId: '2' },
-  ]
-  const expected = createHmac('sha256', 'key').update('["ada","1","bob","2"]nonce').digest()
-  expect(await passwordProof(hash, utf8('key'), from, to, utf8('nonce'))).toEqual(
-    new Uint8Array(expected),
-  )
 })

@@ -6,11 +6,13 @@ import { join } from 'node:path'
 import { ml_dsa65 } from '@noble/post-quantum/ml-dsa.js'
 import { beforeAll, describe, expect, it } from 'vitest'
 import { concat } from '../../../protocol/core/base/bytes.ts'
-import { nobleLattice } from '../../../protocol/core/crypto/noble.ts'
+import { nobleLattice, pureMlDsa } from '../../../protocol/core/crypto/noble.ts'
 import { pureHash } from '../../../protocol/core/crypto/noble-classical.ts'
+import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import type { Backend, Suite } from '../../../protocol/core/crypto/suite.ts'
+import { nativeMlDsa } from '../../../protocol/core/crypto/webcrypto.ts'
 import { needs, VECTORS_FOLDER } from '../../support/requirements.ts'
-import { BACKENDS, suiteOf } from './suites.ts'
+import { BACKENDS, random, suiteOf } from './suites.ts'
 
 const hex = (text = '') => Uint8Array.from(Buffer.from(text, 'hex'))
 
@@ -32,16 +34,16 @@ describe('public test vectors', needs('the public test vectors'), () => {
     for (const backend of BACKENDS) suites[backend] = await suiteOf(backend)
   })
 
-  it.each(BACKENDS)(
-    'ML-DSA-65 (%s) verifies the signatures of the test vectors',
-    async (backend) => {
-      for (const { group, test } of cases('mldsa_65_verify_test')) {
-        const { verify } = suites[backend].signatures
-        const good = await verify(hex(group.publicKey), hex(test.ctx), hex(test.msg), hex(test.sig))
-        expect({ id: test.tcId, good }).toEqual({ id: test.tcId, good: test.result === 'valid' })
-      }
-    },
-  )
+  it.each([
+    ['native', nativeMlDsa(crypto.subtle as unknown as Subtle)],
+    ['pure', pureMlDsa(random)],
+  ])('ML-DSA-65 (%s) verifies the signatures of the test vectors', async (_, mlDsa) => {
+    for (const { group, test } of cases('mldsa_65_verify_test')) {
+      const { verify } = mlDsa
+      const good = await verify(hex(group.publicKey), hex(test.ctx), hex(test.msg), hex(test.sig))
+      expect({ id: test.tcId, good }).toEqual({ id: test.tcId, good: test.result === 'valid' })
+    }
+  })
 
   it('ML-DSA-65 signs deterministically from a seed', () => {
     let signed = 0

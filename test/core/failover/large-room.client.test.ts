@@ -1,5 +1,5 @@
 // In a room of twelve, broadcasts are not acknowledged individually. A frozen edge loses some of
-// them, and members must request them again.
+// them, and their senders must repeat them at the next edge.
 
 import { expect, it } from 'vitest'
 import { Crowd } from './crowd.ts'

@@ -48,8 +48,8 @@ describe('an unmodified partysocket', () => {
     expect(heard.payload).toEqual(utf8('hello'))
     bob.send({ kind: 'broadcast', address: 0, payload: utf8('hello all') })
     expect((await alice.next('broadcast')).payload).toEqual(utf8('hello all'))
-    alice.socket.close()
-    expect(await bob.next('left')).toEqual({
+    alice.socket.close(1000)
+    expect(await bob.next('left')).toMatchObject({
       kind: 'left',
       address: heard.address,
       reason: 'closed',

@@ -99,7 +99,7 @@ describe('a client whose network fails', () => {
     await expect.poll(() => bob.room.state, { timeout: 20_000 }).toBe('reconnecting')
     proxy.speak()
     await sending
-    expect(heard).toEqual(['before', 'after the cut', 'after the silence'])
+    await expect.poll(() => heard).toEqual(['before', 'after the cut', 'after the silence'])
     await expect.poll(() => idsIn(alice)).toEqual([bob.waypost.id])
     await bob.waypost.close()
     await proxy.close()

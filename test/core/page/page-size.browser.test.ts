@@ -114,8 +114,8 @@ it('a file arrives although the receiver at first fails to load the code for it'
 it('a page loads the JavaScript implementation of cryptography only on demand', async () => {
   const files = await bundlePageClient()
   const early = files.filter(({ name }) =>
-    ['waypost', 'direct', 'later', 'identity-manager', 'mail'].includes(name),
+    ['waypost', 'direct', 'room-key', 'later', 'identity-manager', 'mail'].includes(name),
   )
-  expect(early).toHaveLength(5)
+  expect(early).toHaveLength(6)
   expect(early.flatMap(({ imports }) => imports).join()).not.toContain('cryptography')
 })

@@ -27,3 +27,24 @@ it("does not give a member another member's batch that begins with the same broa
   expect(ada.received).toEqual(messagesOf([broadcast, forAda]))
   expect(bob.received).toEqual(messagesOf([broadcast, forBob]))
 })
+
+it('sends a large room’s frames in rounds, but holds back no frame for a single member', async () => {
+  const members = Array.from({ length: 1_000 }, newMember)
+  const all = new Map(members.map(({ connection }) => [connection.socket, connection]))
+  const batcher = new FrameBatcher({ every: () => all } as unknown as Connections, vi.fn())
+  const [ada, bob] = [members[0]!, members[1]!]
+  const [first, second, third, forAda] = [2, 3, 4, 5].map((type) => Uint8Array.of(type))
+
+  for (const [index, frame] of [first!, second!, third!].entries()) {
+    batcher.begin(1_000 + 20 * index)
+    batcher.sendAll(undefined, frame, false)
+    batcher.end()
+  }
+  batcher.begin(1_060)
+  batcher.send(ada.connection, forAda!)
+  batcher.end()
+
+  expect(ada.received).toEqual([first, ...messagesOf([second!, third!, forAda!])])
+  expect(bob.received).toEqual([first])
+  await expect.poll(() => bob.received).toEqual([first, ...messagesOf([second!, third!])])
+})

@@ -5,6 +5,8 @@ import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { SHARE_BYTES_MAX } from '../../../protocol/core/room/server/limits.ts'
+import { CLOSE_RECONNECTING } from '../../../protocol/core/wire/frame-registry.ts'
 import { allSettled, newPeer, RoomSocket } from '../../support/edge/socket.ts'
 import { freezeClock } from '../../support/frozen-clock.ts'
 import { Conversation, type FrameStep, PEOPLE, type Step } from './conversation.edge.ts'
@@ -144,7 +146,7 @@ describe('hibernation', () => {
     })
   })
 
-  it('members that stopped pinging before hibernation are removed afterwards', async () => {
+  it('members that stopped pinging before hibernation are noticed afterwards', async () => {
     // The runtime stamps pings with the real time, so the test starts in the past.
     const clock = freezeClock(Date.now() - 1_050)
     await deployedWith({ PRESENCE_TIMEOUT_MS: 1_000 }, async () => {
@@ -157,9 +159,41 @@ describe('hibernation', () => {
       alice.sendBytes('ping')
       await alice.nextText()
       alice.send({ kind: 'sweep' })
-      expect(await alice.next('left')).toMatchObject({ reason: 'vanished' })
+      expect(await alice.next('reconnecting')).toMatchObject({ address: bob.view.address })
       expect(await bob.closing()).toMatchObject({ reason: 'vanished' })
     })
+  })
+
+  it('keeps the log and the reconnecting members, even after the sender has left', async () => {
+    const room = 'replayed'
+    const [alice, bob, carol] = [
+      await RoomSocket.join(room),
+      await RoomSocket.join(room),
+      await RoomSocket.join(room),
+    ]
+    await carol.welcomed()
+    await allSettled([alice, bob])
+    const { logId, position, address = 0 } = bob.view
+    bob.close(CLOSE_RECONNECTING)
+    await carol.next('reconnecting')
+    await evictDurableObject(roomObject(room))
+
+    // This nearly fills a share, so the attachment is about as large as the log can make it.
+    const payload = new Uint8Array(SHARE_BYTES_MAX - 1_000).fill(7)
+    alice.send({ kind: 'append', token: 1, payload })
+    await alice.next('appended')
+    await evictDurableObject(roomObject(room))
+
+    const stay = { logId, position, address, term: 0, credentials: new Uint8Array() }
+    const dave = await RoomSocket.join(room)
+    await dave.welcomed()
+    alice.close()
+    await carol.next('left')
+    await evictDurableObject(roomObject(room))
+
+    const again = await RoomSocket.join(room, bob.peer, { secret: bob.secret, stay })
+    expect(await again.next('welcome')).toMatchObject({ resumed: true, logId, address })
+    expect((await again.next('logged')).payload).toEqual(payload)
   })
 
   it('does not reset the rate limit', async () => {

@@ -89,11 +89,20 @@ export class Hostile {
       ? random.u32()
       : random.pick([...this.targets, this.#address])
     const small = random.bytes(random.below(40))
-    const member = { address, peer: random.bytes(32), session: random.bytes(16), metadata: small }
+    const member = {
+      address,
+      peer: random.bytes(32),
+      session: random.bytes(16),
+      joinPosition: 1,
+      connectedAtMs: 1,
+      credentials: small,
+      metadata: small,
+    }
     return random.pick<() => Frame>([
       () => ({ kind: 'relay', address, payload: small }),
       () => ({ kind: 'signal', address, payload: small }),
       () => ({ kind: 'broadcast', address, payload: small }),
+      () => ({ kind: 'append', token: address, payload: small }),
       () => ({
         kind: 'metadata',
         address: 0,
@@ -111,7 +120,7 @@ export class Hostile {
         hello: small,
         metadata: small,
       }),
-      () => ({ kind: 'left', address, reason: 'closed' }),
+      () => ({ kind: 'left', position: 1, address, reason: 'closed' }),
       () => ({ kind: 'joined', member, hello: small }),
       () => ({ kind: 'roster', last: random.chance(0.5), members: [member, member] }),
       () => ({ kind: 'refusal', code: 'flooding', refusedType: 0, retryAfterMs: random.u32() }),

@@ -9,7 +9,7 @@ import { freezeClock } from '../../support/frozen-clock.ts'
 import { deployedWith } from './rooms.edge.ts'
 
 describe('a reconnecting peer', () => {
-  it('keeps its room address if it uses the same session, and the other members are not notified', async () => {
+  it('keeps its room address if it uses the same session, and the others see no leave', async () => {
     const alice = await RoomSocket.join('resume')
     await alice.welcomed()
     const before = await RoomSocket.join('resume', newPeer(), { metadata: utf8('bob') })
@@ -23,12 +23,17 @@ describe('a reconnecting peer', () => {
     })
     expect((await refusedFor(before)).closed).toMatchObject({ code: 4006, reason: 'superseded' })
     await allSettled([alice, bob])
-    expect(alice.frames.map(({ kind }) => kind)).toEqual(['welcome', 'roster', 'joined'])
+    expect(alice.frames.map(({ kind }) => kind)).toEqual([
+      'welcome',
+      'roster',
+      'joined',
+      'returned',
+    ])
     alice.send({ kind: 'relay', address, payload: utf8('hello again') })
     expect((await bob.next('relay')).payload).toEqual(utf8('hello again'))
   })
 
-  it('is announced to the other members only as a metadata update if its metadata has changed', async () => {
+  it('is announced to the other members with its new metadata', async () => {
     const alice = await RoomSocket.join('resume changed')
     await alice.welcomed()
     const before = await RoomSocket.join('resume changed', newPeer(), { metadata: utf8('old') })
@@ -39,7 +44,9 @@ describe('a reconnecting peer', () => {
     })
     await bob.welcomed()
     await allSettled([alice, bob])
-    expect(alice.frames.slice(3)).toEqual([{ kind: 'metadata', address, metadata: utf8('new') }])
+    expect(alice.frames.slice(3)).toMatchObject([
+      { kind: 'returned', member: { address, metadata: utf8('new') } },
+    ])
   })
 
   it('becomes a second member if it uses another session', async () => {
@@ -148,13 +155,13 @@ describe('a peer’s connection', () => {
 
 describe('a socket that a client closes', () => {
   it.each([
-    [undefined, undefined, 1000, ''],
+    [null, undefined, 1000, ''],
     [1000, 'done', 1000, 'done'],
     [3000, '', 3000, ''],
     [4999, 'my own reason', 4999, 'my own reason'],
     [4001, 'é'.repeat(61), 4001, 'é'.repeat(61)],
   ])(
-    'with code %s and reason %s gets an immediate close response, and the member is removed',
+    'with code %s and reason %s gets an immediate close response, and is a leave only with the code 1000',
     async (code, reason, seen, said) => {
       const room = `close ${code} ${reason?.length}`
       const alice = await RoomSocket.join(room)
@@ -163,7 +170,7 @@ describe('a socket that a client closes', () => {
       const { address } = await bob.welcomed()
       bob.close(code, reason)
       expect(await bob.closing()).toEqual({ code: seen, reason: said, wasClean: true })
-      expect(await alice.next('left')).toEqual({ kind: 'left', address, reason: 'closed' })
+      expect(await alice.next(code === 1000 ? 'left' : 'reconnecting')).toMatchObject({ address })
     },
   )
 })
@@ -171,7 +178,7 @@ describe('a socket that a client closes', () => {
 describe('a member that stops pinging', () => {
   const PRESENCE_TIMEOUT_MS = 1_000
 
-  it('is removed at the first sweep after the timeout, while members that ping stay', async () => {
+  it('loses its socket at the first sweep after the timeout, while members that ping stay', async () => {
     // The runtime stamps pings with the real time, so the test starts in the past.
     const clock = freezeClock(Date.now() - PRESENCE_TIMEOUT_MS)
     await deployedWith({ PRESENCE_TIMEOUT_MS }, async () => {
@@ -184,31 +191,31 @@ describe('a member that stops pinging', () => {
       const bob = await RoomSocket.join('vanish')
       const { address } = await bob.welcomed()
 
-      const hasLeftAfter = async (ms: number) => {
+      const isLostAfter = async (ms: number) => {
         clock.advance(ms)
         alice.sendBytes('ping')
         await alice.nextText()
         alice.send({ kind: 'sweep' })
         await alice.settled()
-        return alice.frames.some(({ kind }) => kind === 'left')
+        return alice.frames.some(({ kind }) => kind === 'reconnecting')
       }
-      expect(await hasLeftAfter(PRESENCE_TIMEOUT_MS - 1)).toBe(false)
-      expect(await hasLeftAfter(2)).toBe(true)
+      expect(await isLostAfter(PRESENCE_TIMEOUT_MS - 1)).toBe(false)
+      expect(await isLostAfter(2)).toBe(true)
 
       expect(await bob.closing()).toEqual({ code: 4009, reason: 'vanished', wasClean: true })
-      expect(await alice.next('left')).toEqual({ kind: 'left', address, reason: 'vanished' })
+      expect(await alice.next('reconnecting')).toMatchObject({ address })
       expect(alice.closed).toBeUndefined()
     })
   })
 
-  it('is not shown to members that join after the timeout', async () => {
+  it('is shown as reconnecting to members that join after the timeout', async () => {
     const clock = freezeClock()
     await deployedWith({ PRESENCE_TIMEOUT_MS }, async () => {
       const ghost = await RoomSocket.join('ghost')
       await ghost.welcomed()
       clock.advance(PRESENCE_TIMEOUT_MS + 50)
       const alice = await RoomSocket.join('ghost')
-      expect((await alice.welcomed()).roster).toEqual([])
+      expect((await alice.welcomed()).roster).toMatchObject([{ connectedAtMs: 0 }])
       expect(await ghost.closing()).toMatchObject({ reason: 'vanished' })
     })
   })

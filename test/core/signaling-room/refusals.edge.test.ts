@@ -142,7 +142,7 @@ describe('refused frames', () => {
     ['text instead of binary', 'hello', { code: 'malformed', refusedType: 0 }],
     [
       'a type that only the room may send',
-      Uint8Array.of(FRAME.left, 0, 0, 0, 0, 1),
+      Uint8Array.of(FRAME.left, 0, 0, 0, 1, 0, 0, 0, 0, 1),
       { code: 'unexpected', refusedType: FRAME.left },
     ],
     [
@@ -197,7 +197,7 @@ describe('refused frames', () => {
 })
 
 describe('a member that ignores refusals', () => {
-  it('is removed with a reason, and the others see it leave', async () => {
+  it('loses its socket, and the others see it reconnecting', async () => {
     freezeClock()
     await deployedWith(FEW_TOKENS, async () => {
       const [alice, bob] = await pair('flood')
@@ -205,7 +205,7 @@ describe('a member that ignores refusals', () => {
       for (let i = 0; i < 3 * REFUSALS_BURST; i++) bob.sendBytes(Uint8Array.of(0xee))
       expect(await bob.closing()).toEqual(fatal('flooding').closed)
       expect(bob.frames.at(-1)).toMatchObject({ kind: 'refusal', code: 'flooding' })
-      expect(await alice.next('left')).toEqual({ kind: 'left', address, reason: 'expelled' })
+      expect(await alice.next('reconnecting')).toMatchObject({ address })
     })
   })
 })

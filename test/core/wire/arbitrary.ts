@@ -15,6 +15,7 @@ import type { Frame, RosterMember } from '../../../protocol/core/wire/frames.ts'
 
 export const u8 = fc.integer({ min: 0, max: 0xff })
 export const u32 = fc.integer({ min: 0, max: 0xffff_ffff })
+const u48 = fc.integer({ min: 0, max: 2 ** 48 - 1 })
 export const bytes = fc.uint8Array({ maxLength: 40 })
 const exactly = (length: number) => fc.uint8Array({ minLength: length, maxLength: length })
 const oneOf = <Name extends string>(table: Readonly<Record<Name, number>>) =>
@@ -26,6 +27,9 @@ export const member: fc.Arbitrary<RosterMember> = fc.record({
   address: u32,
   peer: exactly(32),
   session: exactly(16),
+  joinPosition: u32,
+  connectedAtMs: u48,
+  credentials: bytes,
   metadata: bytes,
 })
 
@@ -59,6 +63,10 @@ export const FRAMES: { readonly [Kind in FrameKind]: fc.Arbitrary<FrameOf<Kind>>
     peer: exactly(32),
     session: exactly(16),
     hello: bytes,
+    stay: fc.record(
+      { logId: u48, position: u32, address: u32, term: u48, credentials: bytes },
+      { noNullPrototype: true },
+    ),
     metadata: bytes,
   }),
   welcome: frame<'welcome'>({
@@ -74,8 +82,11 @@ export const FRAMES: { readonly [Kind in FrameKind]: fc.Arbitrary<FrameOf<Kind>>
     tokensBurst: u32,
     bytesPerSecond: u32,
     bytesBurst: u32,
-    departures: u32,
-    departed: bytes,
+    logId: u48,
+    position: u32,
+    joinPosition: u32,
+    connectedAtMs: u48,
+    nowMs: u48,
   }),
   roster: frame<'roster'>({
     kind: kind('roster'),
@@ -83,7 +94,10 @@ export const FRAMES: { readonly [Kind in FrameKind]: fc.Arbitrary<FrameOf<Kind>>
     members: fc.array(member, { maxLength: 4 }),
   }),
   joined: frame<'joined'>({ kind: kind('joined'), member, hello: bytes }),
-  left: frame<'left'>({ kind: kind('left'), address: u32, reason: oneOf(LEFT) }),
+  left: frame<'left'>({ kind: kind('left'), position: u32, address: u32, reason: oneOf(LEFT) }),
+  reconnecting: frame<'reconnecting'>({ kind: kind('reconnecting'), address: u32, graceMs: u32 }),
+  returned: frame<'returned'>({ kind: kind('returned'), member }),
+  swept: frame<'swept'>({ kind: kind('swept'), nowMs: u48 }),
   metadata: frame<'metadata'>({ kind: kind('metadata'), address: u32, metadata: bytes }),
   sweep: frame<'sweep'>({ kind: kind('sweep') }),
   drained: frame<'drained'>({ kind: kind('drained'), bytes: u32 }),
@@ -92,7 +106,9 @@ export const FRAMES: { readonly [Kind in FrameKind]: fc.Arbitrary<FrameOf<Kind>>
   access: frame<'access'>({ kind: kind('access'), session: exactly(16), denied: u8, user: text }),
   relay: frame<'relay'>({ kind: kind('relay'), address: u32, payload: bytes }),
   broadcast: frame<'broadcast'>({ kind: kind('broadcast'), address: u32, payload: bytes }),
-  accepted: frame<'accepted'>({ kind: kind('accepted'), token: u32 }),
+  append: frame<'append'>({ kind: kind('append'), token: u32, payload: bytes }),
+  appended: frame<'appended'>({ kind: kind('appended'), position: u32, token: u32 }),
+  logged: frame<'logged'>({ kind: kind('logged'), position: u32, address: u32, payload: bytes }),
   undeliverable: frame<'undeliverable'>({
     kind: kind('undeliverable'),
     address: u32,

@@ -41,12 +41,14 @@ function expectRefusedOrCanonical(bytes: Uint8Array): void {
 /** Sizes of the fixed-length frames. Such a frame is refused if it has any other length. */
 const SIZES: Partial<Record<FrameKind, number>> = {
   refusal: 7,
-  left: 6,
+  left: 10,
+  reconnecting: 9,
+  swept: 7,
   sweep: 1,
   drained: 5,
   passWanted: 1,
   undeliverable: 6,
-  accepted: 5,
+  appended: 9,
   linkPing: 5,
   linkPong: 5,
   decline: 6,
@@ -54,11 +56,14 @@ const SIZES: Partial<Record<FrameKind, number>> = {
 /** Minimum sizes of the variable-length frames. */
 const LEAST_SIZES: Partial<Record<FrameKind, number>> = {
   batch: 1,
-  join: 42,
-  welcome: 39,
+  join: 53,
+  welcome: 62,
   roster: 2,
   linkAck: 14,
-  joined: 47,
+  joined: 66,
+  returned: 66,
+  append: 5,
+  logged: 9,
   metadata: 5,
   pass: 1,
   access: 18,
@@ -123,7 +128,15 @@ describe.each(KINDS)('%s', (kind) => {
 describe('length fields', () => {
   const peer = new Uint8Array(32)
   const session = new Uint8Array(16)
-  const member = { address: 1, peer, session, metadata: new Uint8Array([1, 2, 3]) }
+  const member = {
+    address: 1,
+    peer,
+    session,
+    joinPosition: 1,
+    connectedAtMs: 1,
+    credentials: new Uint8Array(),
+    metadata: new Uint8Array([1, 2, 3]),
+  }
   it.each([
     ['a frame in a batch', { kind: 'batch', frames: [new Uint8Array([FRAME.sweep, 0, 0])] }, 1],
     [
@@ -138,7 +151,7 @@ describe('length fields', () => {
       },
       50,
     ],
-    ['metadata in a roster', { kind: 'roster', last: true, members: [member] }, 54],
+    ['metadata in a roster', { kind: 'roster', last: true, members: [member] }, 65],
     ['a candidate', { kind: 'candidates', connection: 1, candidates: ['abc'] }, 5],
   ] as const)(
     '%s is refused if its declared length is too long, and never decodes to the same frame if it is too short',

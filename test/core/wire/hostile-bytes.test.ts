@@ -6,7 +6,6 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { newestDepartures } from '../../../protocol/core/room/departures.ts'
 import { newMember, packMember, unpackMember } from '../../../protocol/core/room/server/member.ts'
 import { offeredJoin, offersWaypost } from '../../../protocol/core/room/upgrade-headers.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
@@ -23,7 +22,7 @@ import { anyFrame, bytes, frameLike, member } from './arbitrary.ts'
 const records = fc.oneof(
   frameLike,
   fc.tuple(member, fc.nat(), bytes).map(([entry, nowMs, more]) => {
-    const record = packMember(newMember(entry, newestDepartures([], nowMs), nowMs))
+    const record = packMember(newMember(entry, nowMs))
     return Uint8Array.from([...record, ...more])
   }),
 )

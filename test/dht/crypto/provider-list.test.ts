@@ -99,7 +99,7 @@ describe('provider list', () => {
     const fixed = fixedSuite('dht provided')
     const three = await signProvided(await identityNo(fixed, 1), keys.slice(0, 3), HOW)
     expect(digest(three)).toMatchInlineSnapshot(
-      `"5414 cf05816bf85ce81a00248ada281896cf8c59f84934b43418ae705635c6c22bdd 57504b310001000001a3185c50000001..0ac11174d6e068bd"`,
+      `"5447 e289a1c2f01eae1706c35a21fc74f09633822ea03a89fffefead8d33f0e309be 57504b310001000001a3185c50000001..0ac11174d6e068bd"`,
     )
     expect(hex(treeOf(keys.slice(0, 3).toSorted(compareBytes)).root)).toMatchInlineSnapshot(
       `"d1b8bf1502d3eee335ac3ca693e6d34acd318f4c6c23b8ad597d61bd411aa38b"`,

@@ -102,10 +102,10 @@ describe('signed record', () => {
     const fixed = fixedSuite('dht records')
     const record = await signRecord(fixed, await identityNo(fixed, 1), NAME)
     expect(hex(record.key)).toMatchInlineSnapshot(
-      `"b7b6d759873f922b1fea8ff3698e8eb3aaad319afbe3c77786b1bd057e69b257"`,
+      `"d2e56d9c610d0045563d0a462a5762e645f1df5b99e8a7138a7dad58d6369632"`,
     )
     expect(digest(record.bytes)).toMatchInlineSnapshot(
-      `"5312 114e55ac3f261a6a786b71d60788b97afa1c273a2306cfd8aeea864d869f8136 0257504d310100010000000000000007..0000050b1015191e"`,
+      `"5345 477155638374743a7fca93dbb63c9fe5360896adb52f6081f98bd4d98a9523fe 0257504d310100010000000000000007..00000a0e161e232a"`,
     )
   })
 

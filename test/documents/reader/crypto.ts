@@ -2,6 +2,7 @@
 
 import { createHash, createHmac, pbkdf2Sync } from 'node:crypto'
 import { chacha20poly1305 } from '@noble/ciphers/chacha.js'
+import { ed25519 } from '@noble/curves/ed25519.js'
 import { ml_kem768_x25519 as xWing } from '@noble/post-quantum/hybrid.js'
 import { ml_dsa65 } from '@noble/post-quantum/ml-dsa.js'
 
@@ -35,7 +36,25 @@ export function fieldsOf(bytes: Buffer) {
   return { take, number, list }
 }
 
-export const memberId = (signingKey: Uint8Array) => sha256(Uint8Array.of(0x91, 0x24), signingKey)
+/** A public signing key begins with the kind and the Ed25519 key. The ML-DSA key follows. */
+const headerOf = (signingKey: Uint8Array) => signingKey.subarray(0, 33)
+const mlDsaKeyOf = (signingKey: Uint8Array) => signingKey.subarray(33)
+
+function signingKeys(seed: Uint8Array) {
+  const expand = (label: string) =>
+    createHmac('sha256', seed)
+      .update(join(label, uint(1, 1)))
+      .digest()
+  const mlDsa = ml_dsa65.keygen(expand('waypost/1 ml-dsa seed'))
+  const ed25519Seed = expand('waypost/1 ed25519 seed')
+  ed25519Seed[0] ||= 1
+
+  const publicKey = join(uint(1, 1), ed25519.getPublicKey(ed25519Seed), mlDsa.publicKey)
+  return { publicKey, secretKey: mlDsa.secretKey }
+}
+
+export const memberId = (signingKey: Uint8Array) =>
+  sha256('waypost/1 peer id', headerOf(signingKey), sha256(mlDsaKeyOf(signingKey)))
 export const documentId = (creator: Uint8Array, salt: Uint8Array) =>
   sha256('waypost/1 document id', creator, salt)
 
@@ -65,7 +84,7 @@ function hpkeCipher(sharedSecret: Uint8Array, info: Buffer) {
 }
 
 export function memberOf(seed: Uint8Array) {
-  const signing = ml_dsa65.keygen(derive(seed, 'signing'))
+  const signing = signingKeys(derive(seed, 'signing'))
   const sealing = xWing.keygen(derive(seed, 'sealing'))
   const [id, accessKey] = [memberId(signing.publicKey), derive(seed, 'access')]
   const info = (previous: Buffer, role: number) =>
@@ -76,7 +95,9 @@ export function memberOf(seed: Uint8Array) {
     signingKey: signing.publicKey,
     record: join(id, signing.publicKey, sealing.publicKey, sha256(accessKey)),
     sign: (context: string, message: Uint8Array) =>
-      ml_dsa65.sign(message, signing.secretKey, { context: join(context) }),
+      ml_dsa65.sign(join(headerOf(signing.publicKey), message), signing.secretKey, {
+        context: join(context),
+      }),
     envelopeOf(keys: Uint8Array, previous: Buffer, role: number): Buffer {
       const { cipherText, sharedSecret } = xWing.encapsulate(sealing.publicKey)
       return join(cipherText, hpkeCipher(sharedSecret, info(previous, role)).encrypt(keys))
@@ -96,7 +117,10 @@ export const isSigned = (
   message: Uint8Array,
   signature: Uint8Array,
 ) =>
-  signature.length === 3309 && ml_dsa65.verify(signature, message, key, { context: join(context) })
+  signature.length === 3309 &&
+  ml_dsa65.verify(signature, join(headerOf(key), message), mlDsaKeyOf(key), {
+    context: join(context),
+  })
 
 export const unseal = (readKey: Uint8Array, use: string, sealed: Buffer) =>
   chacha20poly1305(derive(readKey, 'content'), sealed.subarray(0, 12), join(use)).decrypt(

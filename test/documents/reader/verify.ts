@@ -25,7 +25,7 @@ export const KIND = {
   replace: 9,
 }
 const ROLE = { read: 0, write: 1, admin: 2 }
-const RECORD_BYTES = 32 + 1952 + 1216 + 32
+const RECORD_BYTES = 32 + 1985 + 1216 + 32
 const ENVELOPE_BYTES = 1200
 
 export function parseEntry(id: Buffer, bytes: Buffer) {
@@ -147,7 +147,7 @@ export class Roster {
   }
 
   #add(from: number, role: number, record: Buffer, isInvitation = false): Slot {
-    const [id, key] = [record.subarray(0, 32), record.subarray(32, 32 + 1952)]
+    const [id, key] = [record.subarray(0, 32), record.subarray(32, 32 + 1985)]
     check(memberId(key).equals(id), 'the id in a member record does not match its key')
     const slot = { id, key, role, isInvitation, from, until: Number.POSITIVE_INFINITY }
     this.slots.push(slot)

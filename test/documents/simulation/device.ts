@@ -6,14 +6,14 @@ import type { LogSocket, SocketListener } from '../../../client/documents/log-sy
 import type { DocumentAccess } from '../../../client/documents/membership.ts'
 import type { SyncPeer } from '../../../client/documents/peer-sync.ts'
 import { Replica } from '../../../client/documents/replica.ts'
-import type { DocumentSuite } from '../../../protocol/documents/crypto/keys.ts'
+import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Random } from '../../sim/random.ts'
 import type { ScheduledEvent, World } from '../../sim/simulator.ts'
 import { orderedLine, type SimulatedEdge } from './edge.ts'
 
 export interface Setting {
   readonly world: World
-  readonly suite: DocumentSuite
+  readonly suite: Suite
   readonly edge: SimulatedEdge
   readonly random: Random
 }

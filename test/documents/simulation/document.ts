@@ -4,18 +4,15 @@
 import type { RosterTask } from '../../../client/documents/log-sync.ts'
 import type { DocumentAccess } from '../../../client/documents/membership.ts'
 import type { Replica } from '../../../client/documents/replica.ts'
-import {
-  type DocumentSuite,
-  type MemberKeys,
-  memberKeys,
-} from '../../../protocol/documents/crypto/keys.ts'
+import type { Suite } from '../../../protocol/core/crypto/suite.ts'
+import { type MemberKeys, memberKeys } from '../../../protocol/documents/crypto/keys.ts'
 import { documentId } from '../../../protocol/documents/crypto/signatures.ts'
 import type { DocumentRole } from '../../../protocol/documents/entry.ts'
+import { cheapSuite } from '../../sim/cheap-suite.ts'
 import { Random } from '../../sim/random.ts'
 import { World } from '../../sim/simulator.ts'
 import { type Setting, SimulatedDevice } from './device.ts'
 import { SimulatedEdge } from './edge.ts'
-import { cheapDocumentSuite } from './suite.ts'
 
 const SETTLE_MS = 300_000
 
@@ -31,12 +28,12 @@ async function flushPromises(): Promise<void> {
 export class SimulatedDocument implements Setting {
   readonly world: World
   readonly random: Random
-  readonly suite: DocumentSuite
+  readonly suite: Suite
   readonly edge: SimulatedEdge
   readonly owner: SimulatedDevice
 
   static async create(seed: number): Promise<SimulatedDocument> {
-    const suite = cheapDocumentSuite(new Random(seed).bytes)
+    const suite = cheapSuite(new Random(seed).bytes)
     const [self, salt] = [await memberKeys(suite, suite.random(32)), suite.random(32)]
     const id = await documentId(suite.hash, self.id, salt)
     const document = new SimulatedDocument(seed, { id, self, creation: { salt, role: 'admin' } })
@@ -47,7 +44,7 @@ export class SimulatedDocument implements Setting {
   constructor(seed: number, owner: DocumentAccess) {
     this.world = new World(seed)
     this.random = this.world.random('schedule')
-    this.suite = cheapDocumentSuite(this.random.bytes)
+    this.suite = cheapSuite(this.random.bytes)
     this.edge = new SimulatedEdge(this.world, this.suite, owner.id)
     this.owner = new SimulatedDevice(this, 'ada', owner)
   }

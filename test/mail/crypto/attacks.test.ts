@@ -25,7 +25,7 @@ const FIRST = {
   slot: 33,
   address: 1_153,
   introduction: 2_317,
-  body: 8_852,
+  body: 8_885,
 } as const
 
 /**

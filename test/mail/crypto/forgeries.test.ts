@@ -29,7 +29,7 @@ beforeAll(async () => {
  */
 const posing = (mallory: Identity, as: Identity): Identity => ({
   id: as.id,
-  key: { publicKey: as.key.publicKey, sign: mallory.key.sign },
+  key: { ...as.key, sign: mallory.key.sign },
 })
 
 /**
@@ -97,10 +97,10 @@ describe('an unknown sender', () => {
     expect(await bob.reads(envelope)).toBe('(misaddressed)')
     // Mallory does not have Alice's signature over the correct transcript.
     const initialMessage = phase.introduction!.initialMessage
-    const signature = initialMessage.slice(1_952, 1_952 + 3_309)
+    const signature = initialMessage.slice(1_985, 1_985 + 3_309)
     const replaying = {
       id: alice.id,
-      key: { publicKey: alice.identity.key.publicKey, sign: async () => signature },
+      key: { ...alice.identity.key, sign: async () => signature },
     }
     const me = { identity: replaying, mailbox: alice.mailbox }
     const again = await seal(suite, me, newSessionRecord(bob.id, NOW), utf8('x'), {

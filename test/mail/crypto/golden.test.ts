@@ -33,8 +33,8 @@ describe('mail encryption', () => {
   it('matches the golden bytes of a prekey publication', () => {
     expect([bob.publication, bob.head].map(digest)).toMatchInlineSnapshot(`
       [
-        "9356 5485df0ddb78b6d484778c66c83d28a3f20c79bad6df7ae304621df70a156372 57505031020007a1200007c3581c7328..bb651d45810c5a1f",
-        "6522 62eb2a4df17c87f56154e86468537d96d5faf2a59dfc8a1704c7ca4e1423fd50 57505031020007a1200007c3581c7328..0000080c151e2529",
+        "9389 5cc5284d4db0d6d931ce98fe3df549a0884c6f6639eab63d26ba52cd5efb85cf 57505031020007a1200007c3581c7328..bb651d45810c5a1f",
+        "6555 b57701c1574dbb92b0fc769c5900030a51aed6396751ff5bb194200d755acacb 57505031020007a1200007c3581c7328..0000090e151e2123",
       ]
     `)
   })
@@ -42,10 +42,10 @@ describe('mail encryption', () => {
   it('matches the golden bytes of a first message, a reply, a larger message, and a first message without a one-time prekey', () => {
     expect(envelopes.map(digest)).toMatchInlineSnapshot(`
       [
-        "16384 f7ef4662ba32a0dbbe2b0a08f1f60211bcbb756805bc80a91febf5204224cbc7 01055cc05df1642873a1dfab549f6ea3..7ddee1e12e793f60",
-        "4096 0d577fbc58917eb7d82ef3d39c82463ae7b8e7715c9074693466dbb34d790bce 01da3a931bd024567ce3bc96443032be..0f56009c5f775309",
-        "16384 16c8a6a3f2ef4a3030b1a2d0d6ee47a74d67df728985a4431549ef62aea02cb3 0141169f6c18f9ef339acfa93db2156b..4aab28188f2406c1",
-        "16384 bb0a3869633a809241cbe4344a5215701fc1b336d9865c4b7888260a8ab7b47c 01bc364fae57a500f08a09f5806a12bb..c9b0f4378cfd7453",
+        "16384 8fc01821a0fd4eb3da032572f3a487254bfcc4bd5018be341ec900973f0cd2dc 01055cc05df1642873a1dfab549f6ea3..008f64893b2f0a90",
+        "4096 c718e61d29fc0fbcfcb03c87b9b5b7fe231d8469711dadf5c1201be01089b164 01da3a931bd024567ce3bc96443032be..3113cb4e44f82c67",
+        "16384 9a599816de4697e6a1ab3c5402b5f0ed8f6151cc706bd9f17502c8a806c3d758 0141169f6c18f9ef339acfa93db2156b..105faabc41b36e8d",
+        "16384 ee456ad8bfd879c05c5a37e6e3d05730a9015f56fee5b852a36640d72d322c9c 01bc364fae57a500f08a09f5806a12bb..0543dc059ae0672c",
       ]
     `)
   })
@@ -65,13 +65,13 @@ describe('mail encryption', () => {
     }
     expect([...sent, ...one.kept().book, ...other.kept().book].map(digest)).toMatchInlineSnapshot(`
       [
-        "16384 92abbce77ff92a239e993cf27fe1c0b696e85205ce634986091216fa99bfb769 01875249a4ebb4fb0778d96942e92047..b9244a5ac15285a3",
-        "16384 20b65486a22beef6fbaffdf4d2775eb380cee239ef576bd592c9b84030e86749 0153071ea35b57d3c9d6d8e2761856cb..2a8f4085b425838c",
-        "4096 eab2990f9b3ead976292d93ffb6874af94c2a6aa1ea59c72d689b63f353bd8d7 01cd858d42e3042c4bcf3204dd1fcb15..49e2ca40557b6a4b",
-        "4096 f8d816c827f95c2ea5d0be135bcb4ac554288b2943c1737bc96dbbb5b5c7bc19 01e35d75b05c348a52a0aac93ee68422..a6de0cfd2a410082",
-        "4096 c502b41d8599f6f4e363463a87c6e0bf0b2084db3aa7381f64ef8c2ff24a20f3 01617df8d819f4bed60f1077391c72da..53e2f932b931ab32",
-        "1433 2316f8bfeb85c5b30f88c494d3044bd87074eb5b94d86c8dc3649c792a02824f 01668847a794c8144b69e09095c7de6f..7113000000010000",
-        "2783 4f942c871ca268d389778fee852de2365f1e4682cb8db9eaebf2368d97f7466d 0148dbea384a3d2999c105a51443f5ea..4d83000000010000",
+        "16384 1513af51f2f9af4526e67e71473e02c1f11ac9131c3a94513d2f0c2529c32476 01875249a4ebb4fb0778d96942e92047..ae90bc28cce78ab9",
+        "16384 ac98d2e7bba6e79c682adb393d2d251f067c57de757e54eb5abe988ef4ca2d55 0153071ea35b57d3c9d6d8e2761856cb..d23ef4d242594a43",
+        "4096 2fbd66f22611f55bb85cc19f8fbebf50e8268bb6b9cb4087031a62c0c7e8ebd8 01cd858d42e3042c4bcf3204dd1fcb15..8dfa283bc290e7b4",
+        "4096 77cd0acc8e5fffd8f0d9c8e18f42c3a8dbb076e4ec9b50e9647795e63a32088b 01e35d75b05c348a52a0aac93ee68422..bd63c79ff6e1e715",
+        "4096 18aea566ea718a31561cd621ea224fd0aad9d1847456de3a65e3e702f190404f 01617df8d819f4bed60f1077391c72da..37256ab284a2a37f",
+        "1433 7e5dbc0f33bf5127eb70a7203305849260f29618f2fa070fc26e164a49418ba4 0185c9a7eac64ee7027de1f54c762a80..a02c000000010000",
+        "2783 7ec62e65370a92429375028639db44dc31bd9cd9299f6e875f8443f52a7cf4d6 0185c89281bb1abccc1ac8a2666d4c93..b41f000000010000",
       ]
     `)
   })
@@ -81,9 +81,9 @@ describe('mail encryption', () => {
       [...alice.book, ...bob.book].map(({ sessions }) => hex(sessions[0]!.id)),
     ).toMatchInlineSnapshot(`
       [
-        "8cb6eb28ab7e82716840698c1e3a6427",
-        "3fc0c9b2d7b4915e0be9760ab7e5989e",
-        "8cb6eb28ab7e82716840698c1e3a6427",
+        "08b921a961a7c3a385a0304d7222a24f",
+        "6a715297531068b285ba8d0ff057ef21",
+        "08b921a961a7c3a385a0304d7222a24f",
       ]
     `)
   })
@@ -93,9 +93,9 @@ describe('mail encryption', () => {
     expect(kept.map(digest)).toMatchInlineSnapshot(`
       [
         "95 51574e367675f81c2924fc5abd205d88177ad8cd64dbe606a069d92674ecb7c5 010001416ce19a3007ca9a873ffa5191..ab430007c6d00000",
-        "2751 18f66fe056c30eb8f1ae4a7b93ad2afa86676cc8daa4c76015626559922d91da 01668847a794c8144b69e09095c7de6f..95ca000000010000",
-        "11480 67b917fe24daf855029420b1ea71d8b9e114edc8d548e28bbc29884f299c8c3c 014907afbe80f2b472cf4bf26f6222f7..17d9d553c2cc0000",
-        "2719 6443e6bb796ccead4a0031e7fb465cab3a48334b281c588c799d7f3961947806 0148dbea384a3d2999c105a51443f5ea..86e1000000010000",
+        "2751 a6ca80b18a9d30db1ef5638197722b477d9aaeddd7a25f1def1983fec482ed05 0185c9a7eac64ee7027de1f54c762a80..d51d000000010000",
+        "11513 963b222cadbec17c85d8bd0d9faa4e30bfa5ea3ba31f0a4d01b7e4b33a567876 0164ec5238bdadcaaf5ac72618d1b782..b979c034b7570000",
+        "2719 db1e041a5decbf3c7ddaa58ee7c45aeda620208067ee6aca69115b11c54e4a7b 0185c89281bb1abccc1ac8a2666d4c93..9b22000000010000",
       ]
     `)
   })
@@ -109,9 +109,9 @@ describe('an envelope', () => {
     ])
     expect(all).toEqual([
       [undefined, 1_677],
-      [7_512, 12_845],
-      [56_664, 61_997],
-      [253_272, 258_605],
+      [7_479, 12_845],
+      [56_631, 61_997],
+      [253_239, 258_605],
     ])
   })
 
@@ -124,9 +124,9 @@ describe('an envelope', () => {
       else expect((await next).length).toBe(MAIL_ENVELOPE_CLASSES[i + 1])
     }
     const carol = await Correspondent.no(suite, 4, 0)
-    await expect(bob.writes(carol, new Uint8Array(253_273))).rejects.toThrow(RangeError)
-    const largest = await bob.writes(carol, new Uint8Array(253_272).fill(7))
-    expect([largest.length, (await carol.reads(largest)).length]).toEqual([256 * 1_024, 253_272])
+    await expect(bob.writes(carol, new Uint8Array(253_240))).rejects.toThrow(RangeError)
+    const largest = await bob.writes(carol, new Uint8Array(253_239).fill(7))
+    expect([largest.length, (await carol.reads(largest)).length]).toEqual([256 * 1_024, 253_239])
   })
 })
 
@@ -188,14 +188,14 @@ describe('a first message', () => {
       const parts = [other.id, signedPrekey, oneTimeKey, oneTimeId, ciphertext, one.id]
       const transcript = createHash('sha256')
         .update('waypost/1 mail transcript')
-        .update(Buffer.concat([...parts, initialMessage.subarray(1_952 + 3_309)]))
+        .update(Buffer.concat([...parts, initialMessage.subarray(1_985 + 3_309)]))
         .digest()
       expect([psk, session!.root].map(hex)).toEqual(
         [expand(secret, 'first psk', []), expand(secret, 'first root', [transcript])].map(hex),
       )
       const messageKey = expand(expand(secret, 'first chain', [transcript]), 'message', [])
-      const [salt, before] = [envelope.subarray(1, 17), envelope.subarray(0, 8_852)]
-      const body = unseal(messageKey, 'body', salt, before, envelope.subarray(8_852))
+      const [salt, before] = [envelope.subarray(1, 17), envelope.subarray(0, 8_885)]
+      const body = unseal(messageKey, 'body', salt, before, envelope.subarray(8_885))
       expect(body.subarray(0, 9).toString('latin1')).toBe('\0\0\0\x05hello')
     },
   )

@@ -61,7 +61,7 @@ async function judged(publication: Uint8Array, owner = bob.id, nowMs = NOW) {
  * Byte offsets of the fields in a publication's head, and of the fields in its first one-time
  * prekey.
  */
-const AT = { made: 5, end: 9, key: 13, root: 1_229, owner: 1_261, signature: 3_213 } as const
+const AT = { made: 5, end: 9, key: 13, root: 1_229, owner: 1_261, signature: 3_246 } as const
 const ONE = {
   index: HEAD_BYTES,
   id: HEAD_BYTES + 1,
@@ -70,9 +70,9 @@ const ONE = {
 } as const
 
 describe('a prekey publication', () => {
-  it('has a length that depends on its number of prekeys, up to 97,210 bytes', async () => {
+  it('has a length that depends on its number of prekeys, up to 97,243 bytes', async () => {
     expect(bob.publication.length).toBe(HEAD_BYTES + 3 * ONE_TIME_BYTES)
-    expect(PUBLICATION_BYTES_MAX).toBe(97_210)
+    expect(PUBLICATION_BYTES_MAX).toBe(97_243)
     const { publication } = await makePrekeys(suite, bob.identity, NOW)
     expect(publication.length).toBe(PUBLICATION_BYTES_MAX)
     expect(await judged(publication)).toEqual([undefined, 'bundle'])
@@ -255,6 +255,7 @@ describe('a malicious edge', () => {
     expect(names).toEqual(
       new Set([
         'protocol/core/crypto/contexts.ts',
+        'protocol/core/crypto/identity-keys.ts',
         'protocol/core/identity/keys.ts',
         'protocol/mail/crypto/layout.ts',
         'protocol/mail/crypto/labels.ts',

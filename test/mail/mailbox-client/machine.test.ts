@@ -210,7 +210,7 @@ describe('a mailbox client that receives messages', () => {
 
   it('drops and counts frames that are meant for rooms, and does not close the socket on a refusal frame', () => {
     const scene = ownerSocket()
-    scene.sends(encode({ kind: 'left', address: 1, reason: 'lost' }))
+    scene.sends(encode({ kind: 'left', position: 1, address: 1, reason: 'closed' }))
     scene.sends(encode({ kind: 'refusal', code: 'malformed', refusedType: 0x66, retryAfterMs: 0 }))
     expect([scene.told, scene.machine.state]).toEqual([['ready 3 50', 'drop unexpected'], 'joined'])
   })

@@ -65,6 +65,7 @@ export interface Observer {
   started(call: Call): void
   settled(call: Call): void
   received(membership: Membership, number: number, from: Peer<Presence>): void
+  joined(membership: Membership): void
   missedUnknownSender(membership: Membership): void
   peerEvent(
     membership: Membership,
@@ -290,6 +291,7 @@ export class Membership {
     this.room = room
     this.joinedAtMs = this.client.nowMs
     for (const peer of room.peers) observer.peerEvent(this, 'join', peer)
+    observer.joined(this)
     for (const event of ['join', 'update', 'leave'] as const)
       room.on(event, (peer) => observer.peerEvent(this, event, peer))
     room.on('missed', (peer) =>

@@ -37,7 +37,8 @@ const REPLACED: readonly (readonly [RegExp, string])[] = [
   [
     /\/webcrypto\.ts$/,
     `export const nativeHash = () => toyCrypto.hash, nativeAead = () => toyCrypto.aead, nativeKem = () => toyCrypto.kem,
-       nativeSignatures = () => toyCrypto.signatures, hmacImport = () => undefined, cachedHmacKeys = hmacImport,
+       nativeSignatures = () => toyCrypto.signatures, nativeMlDsa = undefined,
+       hmacImport = () => undefined, cachedHmacKeys = hmacImport,
        nativeSuite = async () => toyCrypto, rawPublicKey = undefined`,
   ],
   [/\/platform-suite\.ts$/, 'export const platformSuite = async () => toyCrypto'],
@@ -50,7 +51,7 @@ const REPLACED: readonly (readonly [RegExp, string])[] = [
 export const KEY_SIZES: KeySizes = {
   kemPublicKey: 32,
   kemCiphertext: 32,
-  signaturePublicKey: 32,
+  signaturePublicKey: 65,
   signature: 64,
 }
 

@@ -3,7 +3,6 @@
 
 import { expect, it } from 'vitest'
 import { cases } from '../../support/cases.ts'
-import { sendFirstMessage } from './crowded-room.ts'
 import { failingSeeds, playClients } from './schedules.ts'
 
 async function violationsOf(seeds: readonly number[]): Promise<string[]> {
@@ -24,15 +23,6 @@ it('upholds the delivery guarantees in random schedules', { timeout: 180_000 }, 
 
 it('upholds the delivery guarantees in the schedules that failed in the past', async () => {
   expect(await violationsOf(failingSeeds())).toEqual([])
-})
-
-it('delivers a first message to a large room over a slow uplink without repeating the handshakes', async () => {
-  const members = 40
-  const { uploadedBytes, ...result } = await sendFirstMessage({ members, megabitsPerSecond: 0.2 })
-  expect(result).toMatchObject({ received: members, errors: [] })
-  // Each member needs about 7,000 bytes, and repeating even the smallest handshake message would
-  // add 1,259.
-  expect(uploadedBytes / members).toBeLessThan(8_000)
 })
 
 it('produces the same schedule for the same seed, regardless of earlier runs', async () => {

@@ -7,8 +7,11 @@
 
 import type { Peer } from '../../../client/core/api.ts'
 import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
-import { PONG_TIMEOUT_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
-import { CUT_OFF_STRANGER_WAITS_MS } from '../../../protocol/core/room/membership/machine.ts'
+import {
+  CUT_OFF_STRANGER_WAITS_MS,
+  JOIN_PATIENCE_MS,
+  PRESENCE_WAIT_MS,
+} from '../../../protocol/core/room/membership/machine.ts'
 import { KEEP_ALIVE_MS, PRESENCE_TIMEOUT_MS } from '../../../protocol/core/room/server/limits.ts'
 import {
   type Call,
@@ -20,8 +23,8 @@ import {
   type Presence,
 } from './application.ts'
 import type { Faults } from './faults.ts'
+import type { Page } from './network.ts'
 import type { Stage } from './realm.ts'
-import { hasSteadyDirectPath } from './webrtc.ts'
 
 /** Tolerance for slightly late timers and for lazily loaded code. */
 const SLACK_MS = 500
@@ -32,14 +35,15 @@ const PROMPTLY_MS = 4_000
  * value covers the longest retransmission delay.
  */
 const PROGRESS_MS = 10_000
-/** A direct connection that has worked for this long counts as alive. */
-const STEADY_MS = 20_000
 /**
  * Time needed to detect a page that died without closing its socket. The page must first miss its
  * pings, and then another member must query the room about it.
  */
 const CRASH_NOTICED_MS = PRESENCE_TIMEOUT_MS + 2 * KEEP_ALIVE_MS
-const NOTICED_LATER_MS = PRESENCE_TIMEOUT_MS - KEEP_ALIVE_MS - PONG_TIMEOUT_MS
+/** The edge has no timer, so it announces the end of a grace period when a member asks. */
+const SWEEP_MS = 1_500
+/** A longer message does not fit into the log. */
+const LOGGED_BYTES_MAX = 60_000
 
 export type Unmet = readonly [rule: string, what: string]
 
@@ -82,6 +86,10 @@ export class Contract implements Observer {
     return this.#stage.world.nowMs
   }
 
+  get #pages(): Page[] {
+    return [...this.clients.values()].map(({ page }) => page)
+  }
+
   // ---- every promise settles --------------------------------------------------------------------
 
   started(call: Call): void {
@@ -97,8 +105,8 @@ export class Contract implements Observer {
     this.#stage.count(error === undefined ? 'calls resolved' : `calls rejected: ${error.code}`)
     // docs/guarantees.md (4): each of a stream's three steps may take one grace period longer while
     // the peer is reconnecting.
-    const pages = [...this.clients.values()].map(({ page }) => page)
-    const isExtended = what.startsWith('stream') && this.#faults.affected(pages, call.startedAtMs)
+    const isExtended =
+      what.startsWith('stream') && this.#faults.affected(this.#pages, call.startedAtMs)
     if (waitedMs > timeoutMs + (isExtended ? 3 * RECONNECT_GRACE_MS : 0) + SLACK_MS)
       broken('late result', `took ${waitedMs} ms, with a timeout of ${timeoutMs} ms`)
     if (error?.code === 'not-allowed')
@@ -139,29 +147,65 @@ export class Contract implements Observer {
     lastNumbers.set(lane, number)
   }
 
-  #unmetOf({ call, from, to, audience, receivers, number, kind }: Message): Unmet | undefined {
-    if (call.settledAtMs === NEVER || call.error !== undefined) return undefined
-    for (const membership of audience) {
-      if (receivers.has(membership.client)) continue
+  #unmetOf(message: Message): Unmet | undefined {
+    const { call, from, to, audience, receivers, number, kind } = message
+    if (call.settledAtMs === NEVER || call.error !== undefined) {
+      return undefined
+    }
+
+    for (const membership of audience.filter(({ client }) => !receivers.has(client))) {
       const what = `${kind} #${number} of ${nameOf(from)} resolved, but ${nameOf(membership)} never got it`
-      if (to !== undefined) {
-        if (!this.#closedBeforeDelivery(membership, call)) return ['acknowledged but lost', what]
-      } else if (membership.isOpen && membership.joinedAtMs <= call.startedAtMs) {
-        // A member knows that it may have missed messages if it got a `missed` event, saw the
-        // sender leave, or saw the sender join only after the message was sent.
-        const { missedAtMs, joinedAtMs, peer } = this.#historyOf(membership, from.client)
-        const gotMissedEvent =
-          (this.#missedUnknownSenderAtMs.get(membership) ?? 0) >= call.startedAtMs
-        if (joinedAtMs === NEVER && !gotMissedEvent) return ['unknown sender missed silently', what]
-        const knewSender =
-          peer !== undefined && joinedAtMs <= Math.max(call.startedAtMs, membership.joinedAtMs)
-        const hasAlwaysBeenHealthy =
-          from.isOpen && !this.#faults.affected([from.client.page, membership.client.page], 0)
-        if ((knewSender || hasAlwaysBeenHealthy) && missedAtMs < call.startedAtMs)
-          return ['room-wide message lost silently', what]
+      if (to !== undefined && !this.#closedBeforeDelivery(membership, call)) {
+        return ['acknowledged but lost', what]
+      }
+      if (to === undefined && this.#isLostSilently(message, membership)) {
+        return ['room-wide message lost silently', what]
       }
     }
     return undefined
+  }
+
+  /** A member that lacks a room-wide message must have got `missed` since it was sent. */
+  #isLostSilently({ call, from }: Message, receiver: Membership): boolean {
+    const { startedAtMs } = call
+    if (!receiver.isOpen || receiver.joinedAtMs > startedAtMs) {
+      return false
+    }
+
+    // The sender may still have listed the receiver's previous stay in the room.
+    const isUnknownStay = receiver.client.memberships.some(
+      ({ name, endedAtMs }) =>
+        name === receiver.name &&
+        endedAtMs <= startedAtMs &&
+        this.#faults.affected([from.client.page], endedAtMs, startedAtMs),
+    )
+
+    const missedAtMs = Math.max(
+      this.#historyOf(receiver, from.client).missedAtMs,
+      this.#missedUnknownSenderAtMs.get(receiver) ?? 0,
+    )
+    return missedAtMs < startedAtMs && !isUnknownStay && !this.#leftUnlogged(from, receiver, call)
+  }
+
+  /**
+   * docs/guarantees.md (2): a message that a member has acknowledged is lost for the others if its
+   * sender goes before it can reach the log. That takes a crash, or a sender that lacks the edge or
+   * the room key. A fault of the receiver alone is no excuse.
+   */
+  #leftUnlogged(from: Membership, receiver: Membership, { startedAtMs }: Call): boolean {
+    const { endedAtMs, joinedAtMs, client } = from
+    if (endedAtMs === NEVER) {
+      return false
+    }
+
+    const others = this.#pages.filter((page) => page !== receiver.client.page)
+    const hasCrashedSoon = client.page.isDead && client.endedAtMs - startedAtMs < PROMPTLY_MS
+    const wasNewcomer = endedAtMs - joinedAtMs < JOIN_PATIENCE_MS
+    return (
+      hasCrashedSoon ||
+      wasNewcomer ||
+      this.#faults.affected(others, startedAtMs, endedAtMs + PROMPTLY_MS)
+    )
   }
 
   /**
@@ -305,7 +349,7 @@ export class Contract implements Observer {
     if (event === 'missed') {
       known.missedAtMs = this.#nowMs
       if (!this.#mayMiss(membership, other))
-        broken('needless missed', 'came although no fault had affected either peer')
+        broken('needless missed', 'came although the log covered every fault of both peers')
       return
     }
     if ((event === 'join') !== (known.peer === undefined))
@@ -319,10 +363,19 @@ export class Contract implements Observer {
         `from ${known.peer?.presence.version} to ${peer.presence.version}`,
       )
     if (event === 'join') known.joinedAtMs = this.#nowMs
+    if (
+      event === 'join' &&
+      peer.presence.version === undefined &&
+      !this.#mayLackPresence(membership, other)
+    ) {
+      broken('listed without presence', 'came before its presence')
+    }
     if (event === 'leave') this.#checkLeave(membership, other, known, broken)
     const { page } = membership.client
+    // A member that joined during the grace period does not know when it ends.
+    const sweepMs = known.reconnectingSinceMs === known.joinedAtMs ? KEEP_ALIVE_MS : SWEEP_MS
     if (
-      this.#nowMs - known.reconnectingSinceMs > RECONNECT_GRACE_MS + SLACK_MS &&
+      this.#nowMs - known.reconnectingSinceMs > RECONNECT_GRACE_MS + sweepMs &&
       !this.#faults.affected([page], known.reconnectingSinceMs)
     )
       broken(
@@ -337,56 +390,70 @@ export class Contract implements Observer {
     this.#changed.add(membership)
   }
 
+  /** A peer is listed without its presence only if that could not arrive in time. */
+  #mayLackPresence({ name }: Membership, other: Client): boolean {
+    const hasLeft = other.memberships.some((each) => each.name === name && each.endedAtMs !== NEVER)
+    return hasLeft || this.#isDisturbed(this.#nowMs - 2 * PRESENCE_WAIT_MS)
+  }
+
+  /** Returns true if any client has had a fault since then, or has crashed. */
+  #isDisturbed(sinceMs: number): boolean {
+    const pages = this.#pages
+    return this.#faults.affected(pages, sinceMs) || pages.some(({ isDead }) => isDead)
+  }
+
+  /** On a healthy network, `join()` resolves with everyone who was there before. */
+  joined(membership: Membership): void {
+    if (this.#isDisturbed(0)) {
+      return
+    }
+
+    const listed = new Set(membership.room?.peers.map(({ id }) => id))
+    for (const [id, client] of this.clients) {
+      const theirs = client.lastMembership(membership.name)
+      if (theirs?.isOpen && theirs.joinedAtMs < membership.startedAtMs && !listed.has(id)) {
+        this.#stage.violation(
+          'incomplete join',
+          `join() of ${nameOf(membership)} resolved without ${nameOf(theirs)}`,
+        )
+      }
+    }
+  }
+
   missedUnknownSender(membership: Membership): void {
     this.#stage.log?.(nameOf(membership), `event missed() in ${membership.name}`)
     this.#stage.count('events: missed without a peer')
     this.#missedUnknownSenderAtMs.set(membership, this.#nowMs)
-    // In a room with a password, the event also reports a member that left before its proof of the
-    // password arrived.
-    const unproven = [...this.clients.values()].filter(({ memberships }) =>
-      memberships.some(
-        ({ name, plan, isOpen }) =>
-          name === membership.name && plan.password !== undefined && !isOpen,
-      ),
-    )
-    // A client that has rejoined cannot rule out that a member which left or was cut off still
-    // trusted it, and sent without a proof.
-    const hasRejoined =
-      membership.client.memberships.filter(({ name }) => name === membership.name).length > 1
-    const isGone = (other: Client) =>
-      other !== membership.client &&
-      (unproven.includes(other) || this.#faults.affected([other.page], 0))
-    if (
-      hasRejoined &&
-      membership.plan.password !== undefined &&
-      [...this.clients.values()].some(isGone)
-    )
-      return
-    if (
-      !this.#faults.affected(
-        [membership.client, ...unproven].map(({ page }) => page),
-        0,
-      )
-    )
+
+    if (!this.#faults.mayHaveGap(membership.client.page)) {
       this.#stage.violation(
         'needless missed',
-        `missed() at ${nameOf(membership)} came although it was never cut off`,
+        `missed() at ${nameOf(membership)} came although the log covered all of its faults`,
       )
+    }
   }
 
+  /** An undisturbed room emits no `missed`, and neither does a reconnect that the log covers. */
   #mayMiss(membership: Membership, sender: Client): boolean {
+    const pages = [membership.client.page, sender.page]
+    if (pages.some((page) => this.#faults.mayHaveGap(page))) {
+      return true
+    }
+
+    // A sender that leaves can take with it a key, or a message that only its links could carry.
     const hasLeft = (client: Client) =>
       client.memberships.some(({ endedAtMs }) => endedAtMs !== NEVER)
+    const hasLongMessage = this.messages.some(
+      ({ from, to, bytes }) => from.client === sender && !to && bytes > LOGGED_BYTES_MAX,
+    )
     return (
-      hasLeft(sender) ||
-      hasLeft(membership.client) ||
-      this.#faults.affected([membership.client.page, sender.page], 0)
+      (hasLeft(sender) || hasLeft(membership.client)) && (hasLongMessage || this.#isDisturbed(0))
     )
   }
 
   /**
-   * A peer that did not leave voluntarily may be removed only after it was unreachable for the
-   * whole grace period.
+   * The edge removes a peer that did not leave voluntarily only after it was unreachable for the
+   * whole grace period. Our own faults never remove it.
    */
   #checkLeave(
     membership: Membership,
@@ -395,62 +462,29 @@ export class Contract implements Observer {
     broken: (rule: string, how: string) => void,
   ): void {
     const nowMs = this.#nowMs
-    const pages = [membership.client.page, other.page] as const
     known.leftAtMs.push(nowMs)
+
     const departures = other.memberships.filter(
       ({ name, endedAtMs }) => name === membership.name && endedAtMs !== NEVER,
     )
-    if (departures.length > known.ownLeaves) return void known.ownLeaves++
-    // docs/guarantees.md (5) allows a leave that was seen over a direct link to be repeated once,
-    // when the edge's delayed reports arrive.
-    const lastLeftAtMs = departures.at(-1)?.endedAtMs ?? NEVER
-    const isRepeated =
-      known.leftAtMs.filter((atMs) => atMs >= lastLeftAtMs).length === 2 &&
-      known.joinedAtMs >= nowMs - SLACK_MS &&
-      this.#faults.affected([membership.client.page], lastLeftAtMs, lastLeftAtMs + SLACK_MS) &&
-      this.#faults.affected([membership.client.page], nowMs - SLACK_MS)
-    if (isRepeated) return
-    const theirs = other.lastMembership(membership.name)
-    if (!theirs?.isOpen) return
-    // If the peer has removed this client, or joined while this client was offline, it says so over
-    // the direct link. This client then removes the peer too.
-    const isStrangerToIt = this.#historyOf(theirs, membership.client).peer === undefined
-    if (isStrangerToIt && this.#faults.affected(pages, nowMs - PROMPTLY_MS)) return
-    // The edge detects a dead connection later than the affected peer does, and that delay counts
-    // towards the grace period.
-    const wasAnnouncedLate = known.reconnectingSinceMs === known.joinedAtMs
-    const wasSilent = this.#faults.affected(
-      [other.page],
-      0,
-      known.reconnectingSinceMs - NOTICED_LATER_MS,
-    )
-    // A WebRTC connection becomes a link only after the handshake, which goes through the edge.
-    // Presence is the first message on a link, so a known presence shows that the handshake has
-    // finished.
-    const hasKeys = known.peer?.presence.version !== undefined
-    const graceBeganAtMs = nowMs - RECONNECT_GRACE_MS + SLACK_MS
-    if (
-      !this.#faults.affected(pages, graceBeganAtMs - RECONNECT_GRACE_MS, graceBeganAtMs) ||
-      !this.#faults.affected(pages, nowMs - PROMPTLY_MS)
-    )
-      broken(
+    if (departures.length > known.ownLeaves) {
+      known.ownLeaves++
+      return
+    }
+    if (!other.lastMembership(membership.name)?.isOpen) {
+      return
+    }
+
+    if (!this.#faults.mayHaveTimedOut(other.page)) {
+      return broken(
         'reconnect taken for a leave',
         'came although the peer was not offline for the grace period',
       )
-    else if (
-      !wasAnnouncedLate &&
-      known.reconnectingSinceMs > graceBeganAtMs + (wasSilent ? NOTICED_LATER_MS : 0)
-    )
-      broken(
-        'grace period cut short',
-        'came before the peer had been reconnecting for the grace period',
-      )
-    else if (
-      hasKeys &&
-      hasSteadyDirectPath(...pages, nowMs - STEADY_MS) &&
-      known.joinedAtMs < nowMs - STEADY_MS
-    )
-      broken('leave despite a direct link', 'came while the direct connection worked')
+    }
+
+    if (!this.#faults.affected([other.page], 0, nowMs - RECONNECT_GRACE_MS + SLACK_MS)) {
+      broken('grace period cut short', 'came less than a grace period after the peer lost the edge')
+    }
   }
 
   /**

@@ -1,8 +1,8 @@
-// Simulates a member's first message to a room of hundreds, for which it needs a handshake with
-// every other member. Unlike the random schedules, this uses keys and signatures of their real
-// sizes, because the sender's bandwidth is what limits it.
+// Measures what a crowded room costs when all of its members have presence and talk. Unlike the
+// random schedules, this uses keys and signatures of their real sizes. Every member is relayed, has
+// an uplink of 5 Mbit/s, and is 5 to 72 ms away from the edge. Computation takes no time.
 
-import type { Room } from '../../../client/index.ts'
+import type { Room, Waypost } from '../../../client/index.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import type { LongRun } from '../../support/long-run.ts'
 import { World } from '../simulator.ts'
@@ -14,79 +14,313 @@ import type { Product } from './schedule.ts'
 import { CORE_ENTRY } from './schedules.ts'
 import { Edge } from './workerd.ts'
 
-const JOIN_INTERVAL_MS = 100
-const SETTLE_MS = 15_000
-const DELIVERY_MS_MAX = 180_000
+const UPLINK_BYTES_PER_SECOND = 625_000
+const FILL_MS = 10_000
+/** Long enough for the room key to change after a leave. */
+const LEAVE_MS = 35_000
+const CURSOR_MS = 5_000
+const CURSOR_INTERVAL_MS = 50
+const WAIT_MS_MAX = 300_000
 
-interface CrowdedRoom {
-  /** The number of members apart from the sender. */
-  readonly members: number
-  /** The sender's uplink. Its downlink is four times as fast. */
-  readonly megabitsPerSecond: number
+/** Per member. The first ten members link with each other, which weighs more in a smaller room. */
+const GOALS = { filling: { handshakes: 1.5, messages: 12 }, restart: { messages: 4 } }
+const GOALS_AT_30 = { filling: { handshakes: 2.5, messages: 24 }, restart: { messages: 7 } }
+
+interface Cursor {
+  readonly name: string
+  readonly x: number
 }
 
-export async function sendFirstMessage({ members, megabitsPerSecond }: CrowdedRoom) {
-  const instantiate = await compileProduct(CORE_ENTRY, SIZES)
-  const product = instantiate({ ...PLATFORM, toyCrypto: toyCrypto(SIZES) }) as Product
-  const world = new World(1)
-  const result = { received: 0, lastAfterMs: 0, errors: [] as string[] }
-  const failed = (error: unknown) => void result.errors.push(`${error}`)
-  const stage: Stage = {
-    world,
-    modules: product.modules,
-    log: undefined,
-    count() {},
-    violation: (_, what) => failed(what),
-  }
-  const edge = new Edge(stage, product)
-  const pages = Array.from({ length: members }, (_, at) => new Page(`c${at}`, stage, edge))
-  const sender = new Page('sender', stage, edge)
-  const rooms = new Map<Page, Room>()
-  let sentAtMs = 0
-  for (const page of [...pages, sender]) {
-    page.after(0, async () => {
-      const room = await (await product.connect('https://edge.test', { relayOnly: true })).join(
-        'main',
-      )
-      rooms.set(page, room)
-      room.on('state', (state) => failed(`the room of ${page.name} became ${state}`))
-      room.channel('chat').on('message', () => {
-        result.received++
-        result.lastAfterMs = world.nowMs - sentAtMs
-      })
-    })
-    await world.runsWithPromises(JOIN_INTERVAL_MS)
-  }
-  await world.runsWithPromises(SETTLE_MS)
-
-  sender.uplink.bytesPerSecond = (megabitsPerSecond * 1e6) / 8
-  sender.downlink.bytesPerSecond = 4 * sender.uplink.bytesPerSecond
-  sender.uplink.totalBytes = 0
-  sentAtMs = world.nowMs
-  sender.after(0, () => rooms.get(sender)?.channel('chat').send('Hello').catch(failed))
-  while (result.received < members && world.nowMs < sentAtMs + DELIVERY_MS_MAX)
-    await world.runsWithPromises(1_000)
-  await world.runsWithPromises(SETTLE_MS)
-  return { ...result, uploadedBytes: sender.uplink.totalBytes }
+interface Member {
+  readonly page: Page
+  waypost?: Waypost
+  room?: Room<Cursor>
 }
 
-/**
- * Fails if a member does not receive the message, or if anyone loses the connection. Decision 71
- * explains the results.
- */
-export const firstMessage: LongRun = {
-  size: 100,
-  async run(members, { print }) {
-    const faults: string[] = []
-    for (const megabitsPerSecond of [100, 5, 0.75, 0.4]) {
-      const { errors, ...result } = await sendFirstMessage({ members, megabitsPerSecond })
-      print(`${megabitsPerSecond} Mbit/s: ${JSON.stringify(result)}`)
-      faults.push(...errors)
-      if (result.received < members)
-        faults.push(
-          `at ${megabitsPerSecond} Mbit/s, only ${result.received} members received the message`,
-        )
+interface Traffic {
+  readonly handshakes: number
+  /** WebSocket messages to the edge, without pings. */
+  readonly messages: number
+  readonly bytes: number
+}
+
+export class CrowdedRoom {
+  /** Failed calls, lost or repeated messages, and peers that were listed without presence. */
+  readonly problems: string[] = []
+  missedEvents = 0
+  unreliableMessages = 0
+  readonly #world = new World(1)
+  readonly #stage: Stage
+  readonly #edge: Edge
+  readonly #product: Product
+  readonly #cryptoMs: number
+  readonly #pages: Page[] = []
+  #members: Member[] = []
+  readonly #counts = new Map<string, number>()
+  /** For each message, the number of members that have received it. */
+  readonly #receivers = new Map<string, number>()
+  #cursorMoves = 0
+
+  private constructor(product: Product, cryptoMs: number) {
+    this.#product = product
+    this.#cryptoMs = cryptoMs
+    this.#stage = {
+      world: this.#world,
+      modules: product.modules,
+      log: undefined,
+      count: (what, amount = 1) => this.#counts.set(what, (this.#counts.get(what) ?? 0) + amount),
+      violation: (_rule, what) => this.problems.push(what),
     }
-    return { faults, counts: { members } }
-  },
+    this.#edge = new Edge(this.#stage, product)
+  }
+
+  /** Each cryptographic operation takes up to `cryptoMs`. */
+  static async create(cryptoMs = 0): Promise<CrowdedRoom> {
+    const instantiate = await compileProduct(CORE_ENTRY, SIZES)
+    const product = instantiate({ ...PLATFORM, toyCrypto: toyCrypto(SIZES) }) as Product
+    return new CrowdedRoom(product, cryptoMs)
+  }
+
+  // ---- the measurements -------------------------------------------------------------------------
+
+  /** The members join within ten seconds, and say hello. Returns the traffic per member. */
+  async fill(size: number): Promise<Traffic> {
+    const before = this.#traffic()
+    for (let joined = 0; joined < size; joined++) {
+      this.#join()
+      await this.#wait(Math.round(FILL_MS / size))
+    }
+
+    await this.#waitUntil(() => this.#members.every((member) => this.#seesEveryone(member)))
+    await this.#wait(3_000)
+    return this.#perMemberSince(before)
+  }
+
+  /** Each speaker sends one message. Returns how long it takes until all others have them. */
+  talk(speakers = this.#members): Promise<number> {
+    const texts = speakers.map((member) => this.#say(member))
+    const listeners = this.#members.length - 1
+    return this.#waitUntil(() => texts.every((text) => this.#receivers.get(text) === listeners))
+  }
+
+  /** Measures a newcomer, until it sees everyone and everyone who is awake has its hello. */
+  async newcomer(frozen = 0) {
+    const before = this.#traffic()
+    const listeners = this.#members.length - frozen
+    const member = this.#join()
+
+    const hello = `hello from ${member.page.name}`
+    const ms = await this.#waitUntil(
+      () => this.#seesEveryone(member) && (this.#receivers.get(hello) ?? 0) >= listeners,
+    )
+    await this.#wait(3_000)
+
+    const handshakes = this.#traffic().handshakes - before.handshakes
+    return { ms, handshakes, bytes: transferredBytes(member.page) }
+  }
+
+  /** The member that the next newcomer asks for the room key is frozen. */
+  async newcomerWithFrozenMember() {
+    const parent = this.#members[Math.floor((this.#members.length - 1) / 8)] as Member
+    parent.page.sleep(8_000, false)
+
+    const result = await this.newcomer(1)
+    await this.#wait(8_000)
+    return result
+  }
+
+  /** Returns how many positions of one cursor, moving at 20 Hz, reach a member per second. */
+  async cursorHz(): Promise<number> {
+    const { page, room } = this.#members.at(-1) as Member
+    this.#cursorMoves = 0
+    for (let atMs = 0; atMs < CURSOR_MS; atMs += CURSOR_INTERVAL_MS) {
+      page.after(atMs, () => room?.updatePresence({ x: atMs + 1 }))
+    }
+
+    await this.#wait(CURSOR_MS + 1_000)
+    return this.#cursorMoves / (this.#members.length - 1) / (CURSOR_MS / 1_000)
+  }
+
+  /** Returns how long a round of messages takes while everyone sends unreliable ones at 60 Hz. */
+  async talkDuringFlood(): Promise<number> {
+    for (const { page, room } of this.#members) {
+      for (let atMs = 0; atMs < 4_000; atMs += 16) {
+        page.after(atMs, () => void room?.channel('moves').send(atMs, { reliable: false }))
+      }
+      page.after(0, () => room?.channel('moves').on('message', () => this.unreliableMessages++))
+    }
+
+    await this.#wait(2_000)
+    return this.talk()
+  }
+
+  /** Returns the traffic per member from a leave until the room key has changed. */
+  async leave(): Promise<Traffic> {
+    const before = this.#traffic()
+    const [leaver] = this.#members.splice(3, 1) as [Member]
+    leaver.page.after(0, () => leaver.waypost?.close())
+
+    await this.#wait(LEAVE_MS)
+    return this.#perMemberSince(before)
+  }
+
+  /** Returns the traffic per member from a restart of the edge until the room has settled. */
+  async restart(): Promise<Traffic & { readonly ms: number }> {
+    const before = this.#traffic()
+    this.#world.after(0, () => this.#edge.restart(500))
+    await this.#wait(500)
+
+    const ms = await this.#waitUntil(() => this.#members.every((each) => this.#seesEveryone(each)))
+    await this.#wait(5_000)
+    return { ...this.#perMemberSince(before), ms }
+  }
+
+  /** A few of the members, from all over the room. */
+  get sample(): Member[] {
+    const step = Math.ceil(this.#members.length / 20)
+    return this.#members.filter((_, index) => index % step === 0)
+  }
+
+  // ---- the members ------------------------------------------------------------------------------
+
+  #join(): Member {
+    const page = new Page(`c${this.#pages.length}`, this.#stage, this.#edge)
+    page.cryptoMs = this.#cryptoMs
+    page.uplink.bytesPerSecond = UPLINK_BYTES_PER_SECOND
+    page.downlink.bytesPerSecond = 4 * UPLINK_BYTES_PER_SECOND
+
+    const member: Member = { page }
+    this.#pages.push(page)
+    this.#members.push(member)
+    page.after(0, () => this.#enter(member).catch((error) => this.problems.push(`${error}`)))
+    return member
+  }
+
+  async #enter(member: Member): Promise<void> {
+    const { name } = member.page
+    member.waypost = await this.#product.connect('https://edge.test', { relayOnly: true })
+    const room = await member.waypost.join<Cursor>('hall', { presence: { name, x: 0 } })
+    member.room = room
+
+    room.on('missed', () => this.missedEvents++)
+    room.on('update', ({ presence }) => {
+      this.#cursorMoves += presence.x ? 1 : 0
+    })
+    room.on('join', ({ presence }) => {
+      if (presence.name === undefined && this.#cryptoMs === 0) {
+        this.problems.push(`${name} listed a peer without its presence`)
+      }
+    })
+
+    const chat = room.channel<string>('chat')
+    chat.on('message', (text) => {
+      this.#receivers.set(text, (this.#receivers.get(text) ?? 0) + 1)
+    })
+    await chat.send(`hello from ${name}`, { timeoutMs: WAIT_MS_MAX })
+  }
+
+  #say({ page, room }: Member): string {
+    const text = `${page.name} at ${this.#world.nowMs}`
+    page.after(0, () =>
+      room
+        ?.channel('chat')
+        .send(text)
+        .catch((error) => this.problems.push(`${error}`)),
+    )
+    return text
+  }
+
+  #seesEveryone({ room }: Member): boolean {
+    return (
+      room?.state === 'connected' &&
+      room.peers.length === this.#members.length - 1 &&
+      room.peers.every(({ state, presence }) => state === 'connected' && presence.name)
+    )
+  }
+
+  // ---- time and traffic -------------------------------------------------------------------------
+
+  #wait(ms: number): Promise<unknown> {
+    return this.#world.runsWithPromises(ms, () => new Promise((next) => process.nextTick(next)))
+  }
+
+  /** Returns how long it took. */
+  async #waitUntil(isDone: () => boolean): Promise<number> {
+    const startMs = this.#world.nowMs
+    while (!isDone()) {
+      const waitedMs = this.#world.nowMs - startMs
+      if (waitedMs > WAIT_MS_MAX) {
+        this.problems.push(`gave up waiting for ${isDone}`)
+        break
+      }
+      await this.#wait(waitedMs < 5_000 ? 20 : 500)
+    }
+    return this.#world.nowMs - startMs
+  }
+
+  #traffic(): Traffic {
+    return {
+      handshakes: this.#counts.get('handshakes') ?? 0,
+      messages: this.#counts.get('messages to the edge') ?? 0,
+      bytes: this.#pages.reduce((sum, page) => sum + transferredBytes(page), 0),
+    }
+  }
+
+  #perMemberSince(before: Traffic): Traffic {
+    const now = this.#traffic()
+    const perMember = (name: keyof Traffic) =>
+      Number(((now[name] - before[name]) / this.#members.length).toFixed(2))
+
+    return {
+      handshakes: perMember('handshakes'),
+      messages: perMember('messages'),
+      bytes: Math.round(perMember('bytes')),
+    }
+  }
+}
+
+function transferredBytes({ uplink, downlink }: Page): number {
+  return uplink.totalBytes + downlink.totalBytes
+}
+
+/** Measures a room of this size, and lists the goals that it misses as faults. */
+export async function measureRoom(size: number, print: (line: string) => void = () => {}) {
+  const room = await CrowdedRoom.create()
+  const faults = room.problems
+  const check = <Result extends object>(what: string, result: Result, limits: Partial<Result>) => {
+    print(`${what}: ${JSON.stringify(result)}`)
+    for (const [name, limit] of Object.entries<number>(limits as Record<string, number>)) {
+      const value = result[name as keyof Result] as number
+      if (value > limit) {
+        faults.push(`${what}: ${value} ${name}, but the goal is ${limit}`)
+      }
+    }
+  }
+
+  const goals = size >= 100 ? GOALS : GOALS_AT_30
+  check('filling, per member', await room.fill(size - 2), goals.filling)
+  await room.talk(room.sample)
+
+  const ms = size < 1_000 ? 1_000 : 2_000
+  check('a newcomer', await room.newcomer(), { ms, handshakes: 1, bytes: 20_000 + 350 * size })
+  check('with a frozen member', await room.newcomerWithFrozenMember(), { ms: ms + 1_500 })
+
+  const hz = await room.cursorHz()
+  print(`one cursor: ${hz.toFixed(1)} Hz`)
+  if (size <= 100 && hz < 15) {
+    faults.push(`one cursor moves at ${hz} Hz, but the goal is 15`)
+  }
+
+  check('a leave, per member', await room.leave(), { messages: 6 })
+  await room.talk(room.sample)
+  check('before the restart', { missed: room.missedEvents }, { missed: 0 })
+
+  check('an edge restart, per member', await room.restart(), goals.restart)
+  await room.talk(room.sample)
+  return faults
+}
+
+export const crowdedRoom: LongRun = {
+  size: 100,
+  run: async (size, { print }) => ({ faults: await measureRoom(size, print), counts: { size } }),
 }

@@ -20,6 +20,9 @@ const RECONNECT_MS = 2_000
  * silently.
  */
 const NOTICE_MS = Math.max(KEEP_ALIVE_MS + PONG_TIMEOUT_MS, JOIN_TIMEOUT_MS)
+/** Outages that add up to less than this end within the grace period, including the reconnect. */
+const COVERED_MS = 24_000
+const RETRY_IN_GRACE_MS = 4_000
 const CLOCK_JUMPS_MS = [3_000, 45_000, 600_000, 86_400_000]
 
 export const FAULTS = [
@@ -52,6 +55,9 @@ interface Trouble {
   readonly page: Page | undefined
   readonly fromMs: number
   readonly untilMs: number
+  /** How long the fault itself lasted, and how long it could then go unnoticed. */
+  readonly ms: number
+  readonly noticeMs: number
 }
 
 export class Faults {
@@ -62,6 +68,8 @@ export class Faults {
   readonly #pages: readonly Page[]
   readonly #random: Random
   readonly #periods: Trouble[] = []
+  readonly #hibernationsAtMs: number[] = []
+  #hasRestarted = false
 
   constructor(stage: Stage, edge: Edge, pages: readonly Page[]) {
     this.#stage = stage
@@ -83,6 +91,23 @@ export class Faults {
         period.untilMs >= fromMs &&
         (!period.page || pages.includes(period.page)),
     )
+  }
+
+  /** Returns true if the page may have been away for long enough to lose its place in a room. */
+  mayHaveTimedOut(page: Page): boolean {
+    const outages = this.#periods.filter((period) => !period.page || period.page === page)
+    const lastsMs = outages.reduce((sum, { ms, noticeMs }) => sum + ms + noticeMs, 0)
+    const retriesMs = (outages.length - 1) * RETRY_IN_GRACE_MS
+    return lastsMs + retriesMs >= COVERED_MS
+  }
+
+  /**
+   * Returns true if the room's log may not have covered everything that the page missed. The log
+   * survives hibernation only in the sockets that are open at the time.
+   */
+  mayHaveGap(page: Page): boolean {
+    const hasHibernated = this.#hibernationsAtMs.some((atMs) => this.affected([page], atMs, atMs))
+    return this.#hasRestarted || hasHibernated || this.mayHaveTimedOut(page)
   }
 
   inject(fault: Fault, page: Page, ms: number): void {
@@ -125,8 +150,10 @@ export class Faults {
         page.dateErrorMs += this.#random.pick(CLOCK_JUMPS_MS) * this.#random.pick([1, -1])
         return log?.(page.name, `  the date is now wrong by ${page.dateErrorMs} ms`)
       case 'hibernation':
+        this.#hibernationsAtMs.push(world.nowMs)
         return this.#edge.hibernate()
       case 'edge restart':
+        this.#hasRestarted = true
         this.#edge.restart(ms)
         return this.#trouble(undefined, ms, 0)
       case 'edge freeze':
@@ -178,6 +205,8 @@ export class Faults {
     this.#periods.push({
       page,
       fromMs: nowMs,
+      ms,
+      noticeMs,
       untilMs: endMs + noticeMs + backoffMs + RECONNECT_MS,
     })
   }

@@ -253,8 +253,12 @@ export class FakeWebSocket {
       throw new DOMException('Still in CONNECTING state', 'InvalidStateError')
     if (this.readyState !== OPEN) return
     const message = typeof data === 'string' ? data : data.slice().buffer
-    if (message === KEEP_ALIVE_PING) this.#connection.toEdge(() => this.#server?.pinged())
-    else this.#connection.toEdge(() => this.#server?.received(message), sizeOf(message))
+    if (message === KEEP_ALIVE_PING) {
+      return this.#connection.toEdge(() => this.#server?.pinged())
+    }
+
+    this.#connection.page.stage.count('messages to the edge')
+    this.#connection.toEdge(() => this.#server?.received(message), sizeOf(message))
   }
 
   close(code = 1005, reason = ''): void {

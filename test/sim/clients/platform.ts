@@ -34,13 +34,20 @@ function expand(key: Uint8Array, info: Uint8Array, length: number): Uint8Array {
 
 export function toyCrypto(sizes = KEY_SIZES): Suite {
   const suite = cheapSuite((length) => realm().random.bytes(length), sizes)
-  const { hash, aead, signatures } = suite
+  const { hash, aead, kem, signatures, ed25519 } = suite
   return {
     ...suite,
     hash: {
       ...hash,
       extract: hash.hmac,
       expand: async (key, info, length) => expand(key, info, length),
+    },
+    kem: {
+      ...kem,
+      encapsulate(...what) {
+        realm().stage.count('handshakes')
+        return delayed(kem.encapsulate(...what))
+      },
     },
     aead: {
       async key(bytes) {
@@ -52,11 +59,21 @@ export function toyCrypto(sizes = KEY_SIZES): Suite {
       },
     },
     signatures: {
-      ...signatures,
+      async signingKey(seed, kind) {
+        const key = await signatures.signingKey(seed, kind)
+        return { ...key, signCompact: (...what) => delayed(key.signCompact(...what)) }
+      },
       verify(...what) {
         realm().stage.count('signatures verified')
         return delayed(signatures.verify(...what))
       },
+    },
+    ed25519: {
+      async signingKey(seed) {
+        const key = await ed25519.signingKey(seed)
+        return { ...key, sign: (bytes) => delayed(key.sign(bytes)) }
+      },
+      verify: (...what) => delayed(ed25519.verify(...what)),
     },
   }
 }

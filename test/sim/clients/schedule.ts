@@ -61,16 +61,21 @@ const RELEASE_WAITS_MS = [2_000, CONVERGE_MS, LINK_LINGER_MS, 700, 700]
 /** More events than this at a single instant indicate an endless timer loop. */
 const EVENTS_AT_ONCE_MAX = 50_000
 
+const LARGE_SIZES = [7, 8, 9, 9, 10, 10, 11, 11, 12, 14, 20, 30]
+
 /**
  * Randomly chooses the parameters that apply to all clients of a schedule. Most rooms are small,
  * because a large one takes twenty times as long to simulate.
  */
 function drawSetting(random: Random) {
-  const isLarge = random.chance(0.03)
+  const isLarge = random.chance(0.04)
+  const size = random.pick(isLarge ? LARGE_SIZES : [2, 2, 2, 2, 3, 3, 3, 4])
   return {
-    // As members join and leave, rooms of ten to twelve members cross the size limit for small
-    // rooms in both directions.
-    size: isLarge ? SMALL_ROOM_PEERS_MAX + random.below(3) : random.pick([2, 2, 2, 2, 3, 3, 3, 4]),
+    size,
+    isLarge,
+    // These members come and go in the middle of the schedule, so that the room crosses the size
+    // limit for small rooms in both directions.
+    visitors: isLarge && size <= SMALL_ROOM_PEERS_MAX ? SMALL_ROOM_PEERS_MAX + 2 - size : 0,
     directShare: random.pick(isLarge ? [0, 0, 0.3] : [0, 0, 0.7, 1]),
     password: random.chance(0.15) ? 'open sesame' : undefined,
     rooms: !isLarge && random.chance(0.15) ? ['main', 'side'] : ['main'],
@@ -92,6 +97,8 @@ function drawLightSetting(random: Random): ReturnType<typeof drawSetting> {
   return {
     ...drawSetting(random),
     size: random.pick([2, 2, 2, 2, 3]),
+    isLarge: false,
+    visitors: 0,
     directShare: random.pick([0, 0, 0, 1]),
     faultCount: random.pick([1, 1, 2]),
     lingers: false,
@@ -155,13 +162,12 @@ export class Schedule implements Stage {
     this.#edge = new Edge(this, product)
     this.#faults = new Faults(this, this.#edge, this.#pages)
     this.#contract = new Contract(this, this.#faults)
-    this.#workloads =
-      this.#setting.size >= SMALL_ROOM_PEERS_MAX
-        ? []
-        : features.flatMap(
-            (feature, at) =>
-              feature.begin(product, this, this.#faults, world.random(`feature ${at}`)) ?? [],
-          )
+    this.#workloads = this.#setting.isLarge
+      ? []
+      : features.flatMap(
+          (feature, at) =>
+            feature.begin(product, this, this.#faults, world.random(`feature ${at}`)) ?? [],
+        )
   }
 
   violation(rule: string, what: string): void {
@@ -175,17 +181,16 @@ export class Schedule implements Stage {
 
   async play(): Promise<Outcome> {
     const { world } = this
-    const { size, faultCount, lingers } = this.#setting
+    const { size, isLarge, faultCount, lingers } = this.#setting
     this.log?.('', `seed ${world.seed}: ${JSON.stringify(this.#setting)}`)
-    this.count(
-      size >= SMALL_ROOM_PEERS_MAX ? 'schedules with large rooms' : 'schedules with small rooms',
-    )
+    this.count(isLarge ? 'schedules with large rooms' : 'schedules with small rooms')
     for (let made = 0; made < size; made++)
       this.#plan(this.#random.below(600), () => this.#addClient())
     let atMs = this.#random.pick([0, 1_500, 1_500, 4_000])
     this.#planActions(atMs, 2_000, 6)
     for (let planned = 0; planned < faultCount; planned++)
       atMs = this.#planFault(atMs + this.#random.below(2_500))
+    this.#planVisitors(atMs)
     do await this.#run(this.#busyUntilMs - world.nowMs)
     while (this.#busyUntilMs > world.nowMs && this.#violation === undefined)
     await this.#converge()
@@ -243,6 +248,31 @@ export class Schedule implements Stage {
     return atMs + (random.chance(0.33) ? random.below(ms) : ms)
   }
 
+  /** Plans for the visitors to join within this time, and for as many members to leave after it. */
+  #planVisitors(withinMs: number): void {
+    const random = this.#random
+    const { visitors } = this.#setting
+    if (visitors === 0) {
+      return
+    }
+
+    this.count('schedules that cross the size of ten')
+    const joinAtMs = random.below(withinMs + 1)
+    const leaveAtMs = joinAtMs + 2_000 + random.below(withinMs - joinAtMs + 2_000)
+    for (let planned = 0; planned < visitors; planned++) {
+      this.#plan(joinAtMs + random.below(1_000), () => this.#addClient())
+      this.#plan(leaveAtMs + random.below(1_000), () => {
+        const client = this.#someClient()
+        if (client !== undefined && !client.page.isAsleep) {
+          client.page.run(() => client.close())
+        }
+      })
+    }
+
+    this.#planActions(joinAtMs, 1_500, 8)
+    this.#planActions(leaveAtMs, 1_500, 8)
+  }
+
   #someClient(): Client | undefined {
     const running = this.#clients.filter(({ isRunning }) => isRunning)
     return running.length === 0 ? undefined : this.#random.pick(running)
@@ -292,10 +322,7 @@ export class Schedule implements Stage {
     if (random.chance(0.2)) return membership.updatePresence()
     // Consecutive messages test ordering. A flood sends more messages than a receiver buffers while
     // it has no listener.
-    const isFlood =
-      this.#setting.hasLateListeners &&
-      this.#setting.size < SMALL_ROOM_PEERS_MAX &&
-      random.chance(0.02)
+    const isFlood = this.#setting.hasLateListeners && !this.#setting.isLarge && random.chance(0.02)
     const lane = {
       channel: random.pick(CHANNELS),
       priority: random.chance(0.9) ? 'normal' : 'high',
@@ -359,7 +386,7 @@ export class Schedule implements Stage {
   }
 
   #probe(client: Client): void {
-    if (this.#setting.size >= SMALL_ROOM_PEERS_MAX && this.#random.chance(0.6)) return
+    if (this.#setting.isLarge && this.#random.chance(0.6)) return
     for (const membership of client.memberships) {
       if (!membership.isOpen) continue
       const plan = {

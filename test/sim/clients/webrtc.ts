@@ -28,22 +28,6 @@ export function openPeerConnections(page: Page): readonly FakePeerConnection[] {
   return all.filter((each) => each.page === page && each.connectionState !== 'closed')
 }
 
-/**
- * Returns true if the pages have had an uninterrupted direct connection from `sinceMs` until now.
- */
-export function hasSteadyDirectPath(one: Page, other: Page, sinceMs: number): boolean {
-  const disturbedUntilMs = Math.max(
-    one.directCutUntilMs.get(other) ?? 0,
-    one.wakesAtMs,
-    other.wakesAtMs,
-  )
-  return (
-    disturbedUntilMs < sinceMs &&
-    !other.isDead &&
-    all.some((each) => each.page === one && each.connects(other, sinceMs))
-  )
-}
-
 /** Makes a page's connections detect that the peer has stopped responding. */
 export function directPathDisturbed(page: Page): void {
   for (const connection of openPeerConnections(page)) {
@@ -81,7 +65,6 @@ export class FakePeerConnection {
   readonly #world = this.page.stage.world
   readonly #channels = new Map<string, FakeDataChannel>()
   #openedAtMs = Number.POSITIVE_INFINITY
-  #closedAtMs = Number.POSITIVE_INFINITY
   #silentSinceMs: number | undefined
 
   createDataChannel(label: string, { ordered = true } = {}): FakeDataChannel {
@@ -139,7 +122,6 @@ export class FakePeerConnection {
   close(): void {
     if (this.#isClosed) return
     const { peer } = this
-    this.#closedAtMs = this.#world.nowMs
     this.connectionState = 'closed'
     for (const channel of this.#channels.values()) channel.readyState = 'closed'
     if (peer === undefined || this.#openedAtMs > this.#world.nowMs) return
@@ -152,15 +134,6 @@ export class FakePeerConnection {
    * Returns true if this connection to `other` has been open since `sinceMs`. A close in the
    * current millisecond is ignored.
    */
-  connects(other: Page, sinceMs: number): boolean {
-    const { peer } = this
-    return (
-      peer?.page === other &&
-      this.#openedAtMs <= sinceMs &&
-      Math.min(this.#closedAtMs, peer.#closedAtMs) >= this.#world.nowMs
-    )
-  }
-
   /** Updates the connection state once a second until the peer responds again. */
   watch(): void {
     if (this.#silentSinceMs !== undefined || this.#openedAtMs > this.#world.nowMs) return

@@ -7,6 +7,7 @@ import { equalBytes, utf8 } from '../../../protocol/core/base/bytes.ts'
 import { sessionOf } from '../../../protocol/core/identity/keys.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
 import {
+  CLOSE_NORMAL,
   type FrameKind,
   type RefusalCode,
   SESSION_BYTES,
@@ -35,6 +36,7 @@ export interface JoinOptions {
   readonly secret?: Uint8Array
   readonly metadata?: Uint8Array
   readonly version?: number
+  readonly stay?: NonNullable<JoinFrame['stay']>
 }
 
 let created = 0
@@ -54,6 +56,7 @@ export function joinOf(peer = newPeer(), options: Omit<JoinOptions, 'network'> =
     peer,
     session: options.secret ?? crypto.getRandomValues(new Uint8Array(SESSION_BYTES)),
     hello: new Uint8Array(),
+    ...(options.stay && { stay: options.stay }),
     metadata: options.metadata ?? new Uint8Array(),
   }
 }
@@ -139,8 +142,9 @@ export class RoomSocket {
     this.#socket.send(bytes)
   }
 
-  close(code?: number, reason?: string): void {
-    this.#socket.close(code, reason)
+  /** By default, the member leaves. With `null`, the close frame has no code. */
+  close(code: number | null = CLOSE_NORMAL, reason?: string): void {
+    this.#socket.close(code ?? undefined, reason)
   }
 
   /**
@@ -203,10 +207,17 @@ export class RoomSocket {
    */
   transcript(): string[] {
     return this.frames.map((frame) => {
-      // Mask the departure log, which may differ between runs: it is initialized from the clock,
-      // and an empty room loses it on hibernation.
-      if (frame.kind === 'welcome')
-        return `welcome ${toHex(encode({ ...frame, departures: 0, departed: frame.departed.map(() => 0) }))}`
+      // Leave out what derives from the clock, and the log's numbers, which restart in an empty
+      // room.
+      if (frame.kind === 'welcome') {
+        const masked = { logId: 0, position: 0, joinPosition: 0, connectedAtMs: 0, nowMs: 0 }
+        return `welcome ${toHex(encode({ ...frame, ...masked }))}`
+      }
+      if (frame.kind === 'joined' || frame.kind === 'returned') {
+        return `${frame.kind} ${describeMember(frame.member)}`
+      }
+      if (frame.kind === 'left') return `left ${frame.address} ${frame.reason}`
+      if (frame.kind === 'swept') return 'swept'
       if (frame.kind !== 'roster') return `${frame.kind} ${toHex(encode(frame))}`
       return [`roster ${frame.last}`, ...frame.members.map(describeMember).sort()].join('; ')
     })

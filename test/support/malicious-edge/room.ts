@@ -61,6 +61,9 @@ export class MaliciousRoom extends SignalingRoom {
         address: 0,
         peer: peer.slice(),
         session: session.slice(),
+        joinPosition: 0,
+        connectedAtMs: 0,
+        credentials: join.stay?.credentials.slice() ?? new Uint8Array(),
         metadata: metadata.slice(),
       },
       overtaken: undefined,
@@ -98,15 +101,18 @@ export class MaliciousRoom extends SignalingRoom {
 
   #carry(frame: Frame, to: Tap): void {
     switch (frame.kind) {
-      case 'welcome':
-        to.self = { ...to.self, address: frame.address }
+      case 'welcome': {
+        const { address, joinPosition, connectedAtMs } = frame
+        to.self = { ...to.self, address, joinPosition, connectedAtMs }
         return sendTo(to, frame)
+      }
       case 'roster':
         return sendTo(to, {
           ...frame,
           members: frame.members.map((member) => this.#renamed(member)),
         })
       case 'joined':
+      case 'returned':
         return sendTo(to, { ...frame, member: this.#renamed(frame.member) })
       case 'signal': {
         const from = this.#at(frame.address)

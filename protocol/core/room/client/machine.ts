@@ -1,6 +1,6 @@
 // The client's side of a room. It joins, rejoins after a lost socket, keeps the roster up to date,
-// and paces outgoing frames. The socket itself is managed by protocol/core/reconnecting-socket/.
-// README.md shows the states.
+// and paces outgoing frames. log-reader.ts applies the room's log. The socket itself is managed by
+// protocol/core/reconnecting-socket/. README.md shows the states.
 //
 // Invariants
 // 1. `arrived` and `departed` alternate for each endpoint, even across lost sockets.
@@ -8,11 +8,8 @@
 // 3. Waking the machine at `wakeAtMs` always changes its state, whatever the edge has sent, so it
 //    cannot enter a busy loop.
 
-import { equalBytes } from '../../base/bytes.ts'
-import type { DropReason } from '../../base/drops.ts'
 import type { Machine, Random } from '../../base/machine-interface.ts'
-import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'
-import { PONG_TIMEOUT_MS } from '../../reconnecting-socket/limits.ts'
+import { NEVER, NO_BYTES } from '../../base/units.ts'
 import {
   ReconnectingSocket,
   type SocketEffect,
@@ -31,21 +28,28 @@ import {
 import {
   encode,
   type Frame,
-  type FrameOf,
   type JoinFrame,
-  type RosterMember,
   relayInPlace,
   tryDecode,
   type WelcomeFrame,
 } from '../../wire/frames.ts'
-import { knowsAllDeparted } from '../departures.ts'
 import { READ_REPORT_BYTES, SWEEPERS } from '../server/limits.ts'
-import { type KnownMember, Roster, type RosterChange } from './roster.ts'
+import { EdgeClock } from './edge-clock.ts'
+import { type LogEvent, LogReader, type OwnEntry, type RosterFrame } from './log-reader.ts'
+import { RecentSenders } from './recent-senders.ts'
+import type { KnownMember, Roster } from './roster.ts'
 import { SendQueue } from './send-queue.ts'
 import { FINAL_MESSAGES, SendWindow } from './send-window.ts'
 
 /** Upper bound on the retry delay that a refusal may specify. */
 const RETRY_AFTER_MAX_MS = 60_000
+/** Minimum interval between the sweeps that we send because a grace period has ended. */
+const GRACE_SWEEP_INTERVAL_MS = 1_000
+/**
+ * After this many consecutive sockets have broken between the welcome and the end of the roster, we
+ * ask for no replay. It may be more than our connection can download within the join timeout.
+ */
+const UNFINISHED_REPLAYS_MAX = 2
 
 export interface RoomClientConfig {
   readonly peer: Uint8Array
@@ -55,6 +59,7 @@ export interface RoomClientConfig {
    * secret.
    */
   readonly sessionSecret: Uint8Array
+  readonly credentials?: Uint8Array | undefined
   readonly metadata: Uint8Array
   readonly random: Random
   /**
@@ -63,8 +68,8 @@ export interface RoomClientConfig {
    */
   readonly firstJoinWithinMs: number
   /**
-   * If true, a member that loses its socket departs immediately, with no grace period. This suits
-   * features that use a room only to find peers.
+   * If true, a member that loses its socket departs immediately, and the log is not replayed. This
+   * suits features that use a room only to find peers.
    */
   readonly dropsLostMembers?: boolean
 }
@@ -78,16 +83,13 @@ export type RoomClientInput =
    */
   | { readonly kind: 'relay'; readonly to: string; readonly payload: Uint8Array }
   | { readonly kind: 'signal'; readonly to: string; readonly payload: Uint8Array }
-  /** The room confirms the broadcast by echoing its token, unless the token is 0. */
-  | { readonly kind: 'broadcast'; readonly token: number; readonly payload: Uint8Array }
+  /** Sends a frame to all members, without any guarantee of delivery. */
+  | { readonly kind: 'broadcast'; readonly payload: Uint8Array }
+  /** Adds a frame to the room's log. It is dropped if the socket is lost before it is sent. */
+  | { readonly kind: 'append'; readonly token: number; readonly payload: Uint8Array }
+  /** Sets our credentials. This must precede `start`, because they are fixed for the stay. */
+  | { readonly kind: 'identify'; readonly credentials: Uint8Array }
   | { readonly kind: 'describe'; readonly metadata: Uint8Array }
-  /** Our direct link to the member has come up or gone down. */
-  | { readonly kind: 'linked'; readonly connectionId: string; readonly isLinked: boolean }
-  /**
-   * The member has announced over its link that it has left. This takes effect only while the edge
-   * does not list the member.
-   */
-  | { readonly kind: 'forget'; readonly connectionId: string }
   /**
    * The page is being closed or put into the back/forward cache. We leave the room, and rejoin if
    * the page resumes.
@@ -113,7 +115,7 @@ export type RoomClientEffect =
    * is true if the members received our hello.
    */
   | { readonly kind: 'entered'; readonly again: boolean; readonly greeted: boolean }
-  | Exclude<RosterChange, { kind: 'arrived' }>
+  | Exclude<LogEvent, { kind: 'arrived' }>
   /** In small rooms, `hello` is the first message of the joining member's handshake. */
   | { readonly kind: 'arrived'; readonly member: KnownMember; readonly hello?: Uint8Array }
   | {
@@ -122,8 +124,8 @@ export type RoomClientEffect =
       readonly from: KnownMember
       readonly payload: Uint8Array
     }
-  | BroadcastReport
-  | { readonly kind: 'drop'; readonly reason: DropReason }
+  /** We exceeded a rate limit, and the room dropped one of our messages. */
+  | { readonly kind: 'throttled' }
   /**
    * The edge has banned this peer for `retryAfterMs`, or indefinitely if that is 0. An `ended`
    * effect follows.
@@ -131,19 +133,6 @@ export type RoomClientEffect =
   | { readonly kind: 'blocked'; readonly retryAfterMs: number }
   /** The client left, or cannot join. This is the last effect. */
   | { readonly kind: 'ended'; readonly reason: EndReason }
-
-/** Feedback from the room about our broadcasts. */
-export type BroadcastReport =
-  | { readonly kind: 'accepted'; readonly token: number }
-  /** The member reads too slowly, so the room may have skipped it when forwarding our frames. */
-  | { readonly kind: 'skipped'; readonly member: string }
-  /** We exceeded a rate limit, and the room dropped one of our messages. */
-  | { readonly kind: 'throttled' }
-  /**
-   * A member may have joined and left again while we were disconnected. Its messages cannot be
-   * recovered.
-   */
-  | { readonly kind: 'missedUnknownSender' }
 
 export type EndReason = 'left' | SocketEnd
 
@@ -155,30 +144,37 @@ export type EndReason = 'left' | SocketEnd
 const REPLY_MS = 100
 
 export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEffect> {
-  readonly roster = new Roster()
+  readonly roster: Roster
   readonly outgoing = new SendQueue()
   readonly #config: RoomClientConfig
   readonly #socket: ReconnectingSocket
+  readonly #reader: LogReader
+  readonly #clock = new EdgeClock()
+  readonly #senders = new RecentSenders()
   #window = new SendWindow()
+  #credentials: Uint8Array
   #metadata: Uint8Array
   /** The metadata that we sent in our last join, which may differ from the current one. */
   #joinedMetadata: Uint8Array
   #lastWelcome: WelcomeFrame | undefined
-  #hasConnected = false
-  #hasJoined = false
-  /**
-   * Members that appear before this time may have joined while we were offline. Such members can
-   * appear late, because a member that is itself reconnecting is missing from our new roster.
-   */
-  #offlineUntilMs = Number.NEGATIVE_INFINITY
+  /** What a new socket has received so far. It is applied when the roster is complete. */
+  #entryFrames: Frame[] = []
+  #unfinishedReplays = 0
+  /** The highest `connectedAtMs` that we have seen. */
+  #highestTerm = 0
+  /** When the grace period of each reconnecting member ends, by its address. */
+  readonly #graceEndsMs = new Map<number, number>()
+  #graceSweptAtMs = Number.NEGATIVE_INFINITY
+  #nowMs = 0
   #receivedAtMs = Number.NEGATIVE_INFINITY
-  /** The room's departure count as of the last departure that we saw. */
-  #departures: number | undefined
   #unreported = 0
   #effects: RoomClientEffect[] = []
 
   constructor(config: RoomClientConfig) {
     this.#config = config
+    this.#reader = new LogReader(config.session, config.dropsLostMembers ?? false)
+    this.roster = this.#reader.roster
+    this.#credentials = config.credentials ?? NO_BYTES
     this.#metadata = config.metadata
     this.#joinedMetadata = config.metadata
     this.#socket = new ReconnectingSocket(config.random, config.firstJoinWithinMs, {
@@ -186,7 +182,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       connect: (socket, pass) => this.#connect(socket, pass),
       replacePing: (socket) => this.#sweep(socket),
       wantPass: () => this.#sendUrgently({ kind: 'passWanted' }),
-      interrupted: (nowMs) => this.#interrupted(nowMs),
+      interrupted: () => this.#interrupted(),
       ended: (reason) => this.#ended(reason),
     })
   }
@@ -200,6 +196,26 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     return this.state === 'joined' ? this.#lastWelcome?.address : undefined
   }
 
+  /** The log that we follow, and the newest entry that we have read. The id is 0 at first. */
+  get log(): { readonly id: number; readonly position: number } {
+    return this.#reader.log
+  }
+
+  /** Our own entry in the roster, as of the last time that we entered the room. */
+  get self(): OwnEntry | undefined {
+    return this.#reader.self
+  }
+
+  /** Estimates the room's clock, in milliseconds since 1970. It is 0 until the first welcome. */
+  edgeTimeMs(nowMs: number): number {
+    return this.#clock.read(nowMs)
+  }
+
+  /** The number of other members that have recently sent metadata or unreliable broadcasts. */
+  activeSenders(nowMs: number): number {
+    return this.#senders.count(nowMs)
+  }
+
   canReach(connectionId: string): boolean {
     const member = this.roster.of(connectionId)
     return this.state === 'joined' && member?.attendance === 'present'
@@ -207,8 +223,10 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
   get wakeAtMs(): number | undefined {
     if (this.state === 'ended') return undefined
-    const times: (number | undefined)[] = [this.#socket.wakeAtMs, this.roster.nextOverdueMs()]
-    if (this.state === 'joined') times.push(this.#sendAtMs)
+    const times: (number | undefined)[] = [this.#socket.wakeAtMs]
+    if (this.state === 'joined') {
+      times.push(this.#sendAtMs, this.#graceSweepAtMs, this.roster.awaitedUntilMs)
+    }
     const next = Math.min(...times.filter((time) => time !== undefined))
     return next === Number.POSITIVE_INFINITY ? undefined : next
   }
@@ -221,7 +239,16 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     return this.#window.available > 0 ? this.outgoing.wakeAtMs() : undefined
   }
 
+  get #graceSweepAtMs(): number {
+    let firstEndMs = NEVER
+    for (const endMs of this.#graceEndsMs.values()) {
+      firstEndMs = Math.min(firstEndMs, endMs)
+    }
+    return Math.max(firstEndMs, this.#graceSweptAtMs + GRACE_SWEEP_INTERVAL_MS)
+  }
+
   receive(input: RoomClientInput, nowMs: number): readonly RoomClientEffect[] {
+    this.#nowMs = nowMs
     this.#effects = []
     if (this.state !== 'ended') this.#receive(input, nowMs)
     return this.#effects
@@ -232,8 +259,10 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       case 'socketMessage':
         return this.#message(input.socket, input.bytes, nowMs)
       case 'socketText':
-        if (this.#socket.received(input.socket) && input.text === KEEP_ALIVE_PONG)
+        if (this.#socket.received(input.socket) && input.text === KEEP_ALIVE_PONG) {
           this.#window.pongReceived()
+          this.#clock.answered(nowMs)
+        }
         return this.#flush(nowMs)
       case 'relay':
       case 'signal': {
@@ -244,18 +273,17 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         return this.outgoing.push(encode({ kind, address, payload }), true)
       }
       case 'broadcast':
-        return this.outgoing.push(
-          encode({ kind: 'broadcast', address: input.token, payload: input.payload }),
-        )
+        return this.outgoing.pushUnreliable(encode({ ...input, address: 0 }))
+      case 'append':
+        return this.state === 'joined' ? this.outgoing.push(encode(input)) : undefined
+      case 'identify':
+        this.#credentials = input.credentials
+        return
       case 'describe':
         this.#metadata = input.metadata
         if (this.state === 'joined')
           this.#sendUrgently({ kind: 'metadata', address: 0, metadata: input.metadata })
         return
-      case 'linked':
-        return this.#changed(this.roster.setLinked(input.connectionId, input.isLinked, nowMs))
-      case 'forget':
-        return this.#changed(this.roster.forget(input.connectionId))
       case 'pageHidden':
         this.#flush(nowMs, FINAL_MESSAGES)
         return this.state === 'joined' ? this.#socket.renew(nowMs, true) : undefined
@@ -276,37 +304,81 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #connect(socket: number, pass: string): void {
     const { peer, sessionSecret: session } = this.#config
     const metadata = this.#metadata
-    this.#hasConnected = true
+    this.#entryFrames = []
     this.#window = new SendWindow()
     this.#unreported = 0
     this.#joinedMetadata = metadata
     this.#lastWelcome = undefined
     // The hello is left empty here. The host may replace it with the first handshake message.
     const hello = new Uint8Array()
-    const join: JoinFrame = { kind: 'join', version: WIRE_VERSION, peer, session, hello, metadata }
+    const stay = this.#stay()
+    const join: JoinFrame = {
+      kind: 'join',
+      version: WIRE_VERSION,
+      peer,
+      session,
+      hello,
+      stay,
+      metadata,
+    }
     this.#emit({ kind: 'openSocket', socket, join, pass })
   }
 
-  #interrupted(nowMs: number): void {
-    // This is needed even if we had not entered the room yet, because part of a roster may have
-    // arrived.
-    this.roster.socketLost(nowMs)
-    if (this.#hasJoined) this.#offlineUntilMs = Number.POSITIVE_INFINITY
-    // Other members may have seen us join on a socket whose welcome never arrived, so we may have
-    // missed their messages. A real departure count is never near 0 (see departures.ts), so this
-    // value makes the next welcome cause a `missedUnknownSender` effect.
-    else if (this.#hasConnected) this.#departures = 0
+  #stay(): NonNullable<JoinFrame['stay']> {
+    const wantsReplay =
+      !this.#config.dropsLostMembers && this.#unfinishedReplays < UNFINISHED_REPLAYS_MAX
+    return {
+      logId: wantsReplay ? this.log.id : 0,
+      position: this.log.position,
+      address: this.self?.address ?? 0,
+      term: this.#highestTerm,
+      credentials: this.#credentials,
+    }
+  }
+
+  #interrupted(): void {
+    if (this.#entryFrames.some(({ kind }) => kind === 'welcome')) {
+      this.#unfinishedReplays++
+    }
+    this.#entryFrames = []
+    this.#graceEndsMs.clear()
+    this.roster.socketLost()
     this.outgoing.socketGone()
   }
 
   #wake(nowMs: number): void {
-    for (const change of this.roster.departOverdue(nowMs)) this.#emit(change)
     this.#socket.wake(nowMs)
+    if (this.state === 'joined' && nowMs >= this.roster.awaitedUntilMs) {
+      this.#changed(this.roster.departAwaited())
+    }
+    if (nowMs >= this.#graceSweepAtMs) {
+      this.#graceEnded(nowMs)
+    }
     this.#flush(nowMs)
+  }
+
+  /** Prompts the room, which has no timer, to announce the leave on time. */
+  #graceEnded(nowMs: number): void {
+    this.#graceSweptAtMs = nowMs
+    for (const [address, endMs] of this.#graceEndsMs) {
+      if (endMs <= nowMs) {
+        this.#graceEndsMs.delete(address)
+      }
+    }
+
+    if (this.#isOurTurnToSweep()) {
+      this.#sendUrgently({ kind: 'sweep' })
+      this.#socket.pinged(nowMs)
+    }
+  }
+
+  #isOurTurnToSweep(): boolean {
+    return this.roster.size > 0 && this.#config.random() * (this.roster.present + 1) <= SWEEPERS
   }
 
   #ping(socket: number): void {
     this.#window.pingSent()
+    this.#clock.pinged(this.#nowMs)
     this.#emit({ kind: 'sendText', socket, text: KEEP_ALIVE_PING })
   }
 
@@ -318,9 +390,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
    * could not tell two pongs apart.
    */
   #sweep(socket: number): boolean {
-    const others = this.roster.present
-    const isOurTurn = others > 0 && this.#config.random() * (others + 1) <= SWEEPERS
-    if (!isOurTurn && !this.#window.awaitsPong) return false
+    if (!this.#isOurTurnToSweep() && !this.#window.awaitsPong) return false
+    this.#clock.pinged(this.#nowMs)
     this.#emit({ kind: 'sendMessage', socket, message: encode({ kind: 'sweep' }) })
     return true
   }
@@ -355,39 +426,32 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   }
 
   #frame(frame: Frame, nowMs: number): void {
+    if (this.state === 'connecting' && frame.kind !== 'pass' && frame.kind !== 'refusal') {
+      return this.#receiveWhileEntering(frame, nowMs)
+    }
+
     switch (frame.kind) {
-      case 'welcome':
-        return this.#welcome(frame)
-      case 'roster':
-        for (const member of frame.members) this.#memberSeen(member, nowMs)
-        if (frame.last) this.#entered(nowMs)
-        return
       case 'joined':
-        return this.#memberSeen(frame.member, nowMs, frame.hello)
       case 'left':
-        if (this.#departures !== undefined) this.#departures++
-        return this.#changed(this.#left(frame, nowMs))
+      case 'logged':
+      case 'appended':
+      case 'reconnecting':
+      case 'returned':
       case 'metadata':
-        return this.#changed(this.roster.describe(frame.address, frame.metadata))
+      case 'access':
+        return this.#read(frame, nowMs)
       case 'relay':
       case 'signal':
       case 'broadcast': {
         const from = this.roster.at(frame.address)
         if (from === undefined) return this.#emit({ kind: 'drop', reason: 'unknown-peer' })
+        if (frame.kind === 'broadcast') this.#senders.note(frame.address, nowMs)
         return this.#emit({ kind: 'received', as: frame.kind, from, payload: frame.payload })
       }
-      case 'sweep':
-        return // This is the response to our own sweep.
-      case 'accepted':
-        return this.#emit(frame)
-      case 'undeliverable': {
-        // Only the reason `slow` needs handling, because links resend their own frames and the
-        // roster shows whether a member is gone.
-        const member = frame.reason === 'slow' ? this.roster.at(frame.address) : undefined
-        return member && this.#emit({ kind: 'skipped', member: member.connectionId })
-      }
-      case 'access':
-        return this.#changed(this.roster.setAccess(frame))
+      case 'swept':
+        return this.#clock.answered(nowMs, frame.nowMs)
+      case 'undeliverable':
+        return // Links resend their own frames, and the roster shows whether a member is gone.
       case 'pass':
         return this.#emit({ kind: 'passRenewed', pass: frame.pass })
       case 'refusal':
@@ -410,56 +474,63 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     if (socket !== undefined) this.#socket.receive({ kind: 'socketClosed', socket, code }, nowMs)
   }
 
-  #left({ address, reason }: FrameOf<'left'>, nowMs: number): readonly RosterChange[] {
-    if (reason === 'closed') return this.roster.leave(address, 'left')
-    if (reason === 'revoked') return this.roster.leave(address, 'revoked')
-    if (this.#config.dropsLostMembers) return this.roster.leave(address, 'timeout')
-    // The room detects a dead connection later than the disconnected member does. Shorten the grace
-    // period by that difference, so that the period ends at the same time for us and for the
-    // member.
-    const { presenceTimeoutMs = 0, keepAliveMs = 0 } =
-      reason === 'vanished' ? (this.#lastWelcome ?? {}) : {}
-    const elapsedMs = Math.max(0, presenceTimeoutMs - keepAliveMs - PONG_TIMEOUT_MS)
-    return this.roster.miss(address, nowMs + RECONNECT_GRACE_MS - elapsedMs)
+  #read(frame: RosterFrame, nowMs: number): void {
+    if (frame.kind === 'metadata') {
+      // Every newcomer publishes its presence once, which does not make it an active sender.
+      const isUpdate = (this.roster.at(frame.address)?.metadata.length ?? 0) > 0
+      if (isUpdate) {
+        this.#senders.note(frame.address, nowMs)
+      }
+    } else if (frame.kind === 'reconnecting' && !this.#config.dropsLostMembers) {
+      this.#graceEndsMs.set(frame.address, nowMs + frame.graceMs)
+    } else if (frame.kind === 'returned') {
+      this.#graceEndsMs.delete(frame.member.address)
+    } else if (frame.kind === 'left') {
+      this.#graceEndsMs.delete(frame.address)
+    }
+
+    const hello = frame.kind === 'joined' && frame.hello.length > 0 ? frame.hello : undefined
+    this.#changed(this.#reader.read(frame), hello)
   }
 
-  #welcome(welcome: WelcomeFrame): void {
-    if (this.state !== 'connecting') return this.#emit({ kind: 'drop', reason: 'unexpected' })
-    this.#lastWelcome = welcome
+  #receiveWhileEntering(frame: Frame, nowMs: number): void {
+    this.#entryFrames.push(frame)
+    if (frame.kind === 'welcome') {
+      this.#lastWelcome = frame
+      this.#clock.welcomed(frame.nowMs, nowMs)
+    } else if (frame.kind === 'roster' && frame.last && this.#lastWelcome !== undefined) {
+      this.#enter(this.#lastWelcome, nowMs)
+    }
+  }
+
+  #enter(welcome: WelcomeFrame, nowMs: number): void {
+    const frames = this.#entryFrames
+    this.#entryFrames = []
+    this.#unfinishedReplays = 0
+    this.#highestTerm = Math.max(this.#highestTerm, welcome.connectedAtMs)
+    this.#socket.joined(welcome.keepAliveMs, nowMs)
     this.outgoing.allow(
       { perSecond: welcome.tokensPerSecond, burst: welcome.tokensBurst },
       { perSecond: welcome.bytesPerSecond, burst: welcome.bytesBurst },
     )
-  }
 
-  #entered(nowMs: number): void {
-    if (this.state !== 'connecting' || this.#lastWelcome === undefined) return
-    this.#socket.joined(this.#lastWelcome.keepAliveMs, nowMs)
-    this.roster.rosterComplete(nowMs)
-    if (this.#hasJoined) this.#offlineUntilMs = nowMs + RECONNECT_GRACE_MS
-    this.#emit({ kind: 'entered', again: this.#hasJoined, greeted: this.#lastWelcome.greeted })
-    this.#hasJoined = true
-    const known = [this.#config, ...this.roster.members()]
-    const { departures } = this.#lastWelcome
-    if (!knowsAllDeparted(this.#lastWelcome, this.#departures ?? departures, known))
-      this.#emit({ kind: 'missedUnknownSender' })
-    this.#departures = departures
+    const again = this.log.id !== 0
+    this.#changed(this.#reader.enter(welcome, frames, nowMs))
+    this.#emit({ kind: 'entered', again, greeted: welcome.greeted })
+
     if (this.#joinedMetadata !== this.#metadata)
       this.#sendUrgently({ kind: 'metadata', address: 0, metadata: this.#metadata })
     this.#flush(nowMs)
   }
 
-  /** Adds a member to the roster, unless it is our own entry. */
-  #memberSeen(member: RosterMember, nowMs: number, hello?: Uint8Array): void {
-    if (equalBytes(member.session, this.#config.session)) return
-    for (const change of this.roster.see(member)) {
-      if (change.kind === 'arrived') change.member.joinedWhileOffline = nowMs < this.#offlineUntilMs
-      this.#emit(change.kind === 'arrived' && hello?.length ? { ...change, hello } : change)
+  /** `hello` is the first handshake message of a member that has just joined. */
+  #changed(events: readonly LogEvent[], hello?: Uint8Array): void {
+    for (const event of events) {
+      if (event.kind === 'arrived' || event.kind === 'returned') {
+        this.#highestTerm = Math.max(this.#highestTerm, event.member.connectedAtMs)
+      }
+      this.#emit(event.kind === 'arrived' && hello ? { ...event, hello } : event)
     }
-  }
-
-  #changed(changes: readonly RosterChange[]): void {
-    for (const change of changes) this.#emit(change)
   }
 
   #sendUrgently(frame: Frame): void {
@@ -468,7 +539,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
   #pause(retryAfterMs: number, nowMs: number): void {
     this.outgoing.holdUntil(nowMs + Math.min(retryAfterMs, RETRY_AFTER_MAX_MS))
-    // The dropped message may have contained our metadata or a broadcast.
+    // The dropped message may have contained our metadata or an append.
     if (this.#joinedMetadata !== this.#metadata)
       this.#sendUrgently({ kind: 'metadata', address: 0, metadata: this.#metadata })
     this.#emit({ kind: 'throttled' })

@@ -1,16 +1,8 @@
-// The members of a room as this client knows them. Only this module decides when a member is gone,
-// and the only timeout that it applies is the grace period for reconnecting.
+// The members of a room, as the edge has reported them. The edge decides who leaves, so the list
+// does not change while our own socket is lost.
 //
-// A member is `present` while the edge lists it. A member that is not present is missing, in one of
-// two ways:
-//
-// - `unconfirmed`: our own socket is lost, so we cannot tell whether the member is still there.
-// - `absent`: the edge has reported that the member lost its socket, or has sent a roster without
-//   it.
-//
-// A missing member departs when its grace period ends, unless its direct link is alive. On a closed
-// edge, an `absent` member departs even if its direct link is alive, because a member without a
-// socket cannot renew its access.
+// There is one exception. An edge that has restarted knows nobody, and cannot announce that a
+// former member has not returned. We keep such members for one grace period, and then remove them.
 
 import { equalBytes } from '../../base/bytes.ts'
 import { toBase64url } from '../../base/encoding.ts'
@@ -41,16 +33,19 @@ export interface KnownMember {
   readonly connectionId: string
   readonly peer: Uint8Array
   readonly session: Uint8Array
+  /** What the member presented when it joined. It is fixed for the member's stay. */
+  readonly credentials: Uint8Array
   address: number
+  /** The position of the member's join in the log. 0 until it has returned after a restart. */
+  joinPosition: number
+  /** Since when the member has been connected, by the edge's clock. 0 while it is reconnecting. */
+  connectedAtMs: number
   metadata: Uint8Array
   access?: MemberAccess | undefined
+  /**
+   * `absent` means that the member has lost its socket, and `unconfirmed` that we have lost ours.
+   */
   attendance: 'present' | 'unconfirmed' | 'absent'
-  /** When the grace period ends. The value is unused while the member is present. */
-  graceUntilMs: number
-  /** True while our direct link to the member is alive. */
-  isLinked: boolean
-  /** True if the member may have joined while we were disconnected. */
-  joinedWhileOffline?: boolean
 }
 
 /**
@@ -65,17 +60,12 @@ export type RosterChange =
   | { readonly kind: 'described'; readonly member: KnownMember }
   /** Either the member or this client has reconnected. The member's address may have changed. */
   | { readonly kind: 'returned'; readonly member: KnownMember }
-  /** The member lost its socket, or its direct link came up or went down. */
+  /** The member has lost its socket. */
   | { readonly kind: 'reachChanged'; readonly member: KnownMember }
 
 /** Returns true if the member lacks a right, which is given as a bit of `DENIED`. */
 export function lacks({ access }: Pick<KnownMember, 'access'>, right: number): boolean {
   return ((access?.denied ?? 0) & right) !== 0
-}
-
-function deadlineOf({ attendance, isLinked, access, graceUntilMs }: KnownMember): number {
-  const isRetainedByLink = isLinked && (attendance === 'unconfirmed' || access === undefined)
-  return attendance === 'present' || isRetainedByLink ? NEVER : graceUntilMs
 }
 
 export class Roster {
@@ -85,7 +75,10 @@ export class Roster {
    */
   readonly access = new Map<string, MemberAccess>()
   readonly #byConnection = new Map<string, KnownMember>()
+  /** The members that the current log knows. The others have not returned since a restart. */
   readonly #byAddress = new Map<number, KnownMember>()
+  readonly #present = new Set<KnownMember>()
+  #awaitedUntilMs = NEVER
 
   get size(): number {
     return this.#byConnection.size
@@ -105,46 +98,95 @@ export class Roster {
 
   /** Number of members that can be reached now. */
   get present(): number {
-    return this.#byAddress.size
+    return this.#present.size
   }
 
+  /** When we give up on the members that have not returned since a restart, if there are any. */
+  get awaitedUntilMs(): number {
+    return this.#byAddress.size < this.size ? this.#awaitedUntilMs : NEVER
+  }
+
+  /** Adds or updates a member. */
   see(entry: RosterMember): RosterChange[] {
     const connectionId = toBase64url(entry.session)
-    const known = this.#byConnection.get(connectionId)
+    const known = this.of(connectionId)
+    if (known === undefined) {
+      return this.#add(connectionId, entry)
+    }
+
     // Two different peers can have the same session only if the edge is lying.
-    if (known !== undefined)
-      return equalBytes(known.peer, entry.peer) ? this.#seeAgain(known, entry) : []
+    if (!equalBytes(known.peer, entry.peer)) {
+      return []
+    }
+    if (equalBytes(known.credentials, entry.credentials)) {
+      return this.#update(known, entry)
+    }
+
+    // The endpoint has left and joined again, and its new rights have already arrived.
+    const access = this.access.get(connectionId)
+    const departure = this.#depart(known, 'left')
+    if (access !== undefined) {
+      this.access.set(connectionId, access)
+    }
+    return [departure, ...this.#add(connectionId, entry)]
+  }
+
+  /** Makes the list equal to the edge's, apart from members that we await after a restart. */
+  match(entries: readonly RosterMember[]): RosterChange[] {
+    const listed = new Set(entries.map(({ session }) => toBase64url(session)))
+    const gone = [...this.#byAddress.values()].filter((each) => !listed.has(each.connectionId))
+    const departures = gone.map((member) => this.#depart(member, 'timeout'))
+    return [...departures, ...entries.flatMap((entry) => this.#match(entry))]
+  }
+
+  #match(entry: RosterMember): RosterChange[] {
+    const known = this.at(entry.address)
+    const isUpToDate =
+      known?.attendance === 'present' &&
+      known.connectedAtMs === entry.connectedAtMs &&
+      known.joinPosition === entry.joinPosition
+    return isUpToDate ? this.describe(entry.address, entry.metadata) : this.see(entry)
+  }
+
+  #add(connectionId: string, entry: RosterMember): RosterChange[] {
     // Copy the fields, because the entry is a view of the whole message.
     const member: KnownMember = {
       id: peerIdText(entry.peer),
       connectionId,
       peer: entry.peer.slice(),
       session: entry.session.slice(),
+      credentials: entry.credentials.slice(),
       address: entry.address,
+      joinPosition: 0,
+      connectedAtMs: 0,
       metadata: entry.metadata.slice(),
       access: this.access.get(connectionId),
-      attendance: 'present',
-      graceUntilMs: 0,
-      isLinked: false,
+      attendance: 'absent',
     }
-    // Removes any member that had this address before.
-    const changes = this.leave(entry.address, 'timeout')
     this.#byConnection.set(connectionId, member)
-    this.#byAddress.set(member.address, member)
-    return [...changes, { kind: 'arrived', member }]
+    return [...this.#place(member, entry), { kind: 'arrived', member }]
   }
 
-  #seeAgain(known: KnownMember, entry: RosterMember): RosterChange[] {
-    this.#vacate(known)
-    const changes = this.leave(entry.address, 'timeout')
-    known.address = entry.address
-    known.attendance = 'present'
-    this.#byAddress.set(known.address, known)
-    return [
-      ...changes,
-      { kind: 'returned', member: known },
-      ...this.describe(known.address, entry.metadata),
-    ]
+  #update(member: KnownMember, entry: RosterMember): RosterChange[] {
+    const displaced = this.#place(member, entry)
+    const kind = member.attendance === 'present' ? 'returned' : 'reachChanged'
+    return [...displaced, { kind, member }, ...this.describe(member.address, entry.metadata)]
+  }
+
+  /** Gives the member its place, and removes any other member that had the address before. */
+  #place(member: KnownMember, entry: RosterMember): RosterChange[] {
+    this.#vacate(member)
+    const displaced = this.leave(entry.address, 'timeout')
+
+    member.address = entry.address
+    member.joinPosition = entry.joinPosition
+    member.connectedAtMs = entry.connectedAtMs
+    member.attendance = entry.connectedAtMs === 0 ? 'absent' : 'present'
+    this.#byAddress.set(member.address, member)
+    if (member.attendance === 'present') {
+      this.#present.add(member)
+    }
+    return displaced
   }
 
   leave(address: number, departure: Departure): RosterChange[] {
@@ -152,35 +194,17 @@ export class Roster {
     return member === undefined ? [] : [this.#depart(member, departure)]
   }
 
-  /** Records that the member has lost its socket, and may come back until `untilMs`. */
-  miss(address: number, untilMs: number): RosterChange[] {
+  /** Records that the member has lost its socket. */
+  miss(address: number): RosterChange[] {
     const member = this.#byAddress.get(address)
-    if (member === undefined) return []
-    this.#vacate(member)
+    if (member === undefined) {
+      return []
+    }
+
+    this.#present.delete(member)
     member.attendance = 'absent'
-    // A direct link may have outlived the socket, in which case the grace period began only when
-    // that link went down.
-    member.graceUntilMs = Math.max(member.graceUntilMs, untilMs)
+    member.connectedAtMs = 0
     return [{ kind: 'reachChanged', member }]
-  }
-
-  /**
-   * Records the state of the direct link. If only that link kept the member in the room, the
-   * member's grace period starts when the link goes down.
-   */
-  setLinked(connectionId: string, isLinked: boolean, nowMs: number): RosterChange[] {
-    const member = this.of(connectionId)
-    if (member === undefined || member.isLinked === isLinked) return []
-    if (deadlineOf(member) === NEVER) member.graceUntilMs = nowMs + RECONNECT_GRACE_MS
-    member.isLinked = isLinked
-    return [{ kind: 'reachChanged', member }]
-  }
-
-  forget(connectionId: string): RosterChange[] {
-    const member = this.of(connectionId)
-    return member === undefined || member.attendance === 'present'
-      ? []
-      : [this.#depart(member, 'left')]
   }
 
   describe(address: number, metadata: Uint8Array): RosterChange[] {
@@ -216,46 +240,35 @@ export class Roster {
     return isSame ? [] : [{ kind: 'described', member }]
   }
 
-  /**
-   * Records that our socket is lost. Members depart unless a new roster lists them within the grace
-   * period.
-   */
-  socketLost(nowMs: number): void {
+  socketLost(): void {
+    for (const member of this.#present) {
+      member.attendance = 'unconfirmed'
+    }
+    this.#present.clear()
+  }
+
+  /** Records that the edge has restarted. Each member has the grace period to join the new log. */
+  logReplaced(nowMs: number): void {
     this.#byAddress.clear()
-    this.#startGrace('present', 'unconfirmed', nowMs)
-  }
-
-  /**
-   * Records that a new roster is complete. Members that it does not list may be reconnecting too,
-   * so their grace period starts now.
-   */
-  rosterComplete(nowMs: number): void {
-    this.#startGrace('unconfirmed', 'absent', nowMs)
-  }
-
-  #startGrace(from: KnownMember['attendance'], to: KnownMember['attendance'], nowMs: number): void {
+    this.#awaitedUntilMs = nowMs + RECONNECT_GRACE_MS
     for (const member of this.members()) {
-      if (member.attendance !== from) continue
-      member.attendance = to
-      member.graceUntilMs = nowMs + RECONNECT_GRACE_MS
+      member.attendance = 'absent'
+      member.joinPosition = 0
+      member.connectedAtMs = 0
     }
   }
 
-  departOverdue(nowMs: number): RosterChange[] {
-    const overdue = [...this.members()].filter((member) => deadlineOf(member) <= nowMs)
-    return overdue.map((member) => this.#depart(member, 'timeout'))
+  /** The members that have not returned since a restart. */
+  awaited(): KnownMember[] {
+    return [...this.members()].filter((member) => this.at(member.address) !== member)
+  }
+
+  departAwaited(): RosterChange[] {
+    return this.awaited().map((member) => this.#depart(member, 'timeout'))
   }
 
   departAll(departure: Departure): RosterChange[] {
     return [...this.members()].map((member) => this.#depart(member, departure))
-  }
-
-  /** Returns when the next grace period ends, or Infinity if no member is in one. */
-  nextOverdueMs(): number {
-    let next = NEVER
-    if (this.present < this.size)
-      for (const member of this.members()) next = Math.min(next, deadlineOf(member))
-    return next
   }
 
   #depart(member: KnownMember, departure: Departure): RosterChange {
@@ -266,6 +279,7 @@ export class Roster {
   }
 
   #vacate(member: KnownMember): void {
+    this.#present.delete(member)
     if (this.#byAddress.get(member.address) === member) this.#byAddress.delete(member.address)
   }
 }

@@ -1,4 +1,5 @@
-// Queues frames for a room. It batches them into messages, sends urgent ones first, and stays
+// Queues frames for a room. It batches them into messages, sends urgent ones first and unreliable
+// ones last, and stays
 // within the room's rate limits. The room therefore refuses nothing, unless the network delivers
 // several seconds' worth of messages at once. The send window (send-window.ts) limits the size of
 // such a backlog.
@@ -9,6 +10,7 @@ import { MIB } from '../../base/units.ts'
 import { LINK_OVERHEAD_BYTES } from '../../link/limits.ts'
 import { BATCH_FRAMES_MAX, MESSAGE_BYTES_MAX, messagesOf } from '../../wire/batch.ts'
 import { FRAME } from '../../wire/frame-registry.ts'
+import { extraBytesOf, extraTokensOf } from '../prices.ts'
 import { TOKEN_COST } from '../server/limits.ts'
 
 /**
@@ -32,23 +34,28 @@ const BURST_SHARE = 0.5
  */
 const PART_PRICE_MAX = TOKEN_COST.message + TOKEN_COST.batchedFrame * (BATCH_FRAMES_MAX - 1)
 
-interface Waiting {
-  readonly frame: Uint8Array
-  /** True if the room forwards the frame to all members, and charges us for each recipient. */
-  readonly fansOut: boolean
-}
+/** Maximum number of queued unreliable broadcasts. Beyond it, the oldest one is dropped. */
+const UNRELIABLE_FRAMES_MAX = 64
 
 interface Part {
   readonly frames: Uint8Array[]
   /** The queue that each frame came from. Frames are always taken from the front. */
-  readonly from: Queue<Waiting>[]
+  readonly from: Queue<Uint8Array>[]
   bytes: number
+  /** The bytes that the room charges, which are more than `bytes` for appends. */
+  chargedBytes: number
   price: number
 }
 
 export class SendQueue {
-  readonly #urgent = new Queue<Waiting>()
-  readonly #relayed = new Queue<Waiting>()
+  readonly #urgent = new Queue<Uint8Array>()
+  /** At most one frame, because only the newest metadata needs to be sent. */
+  readonly #metadata = new Queue<Uint8Array>()
+  /** Relayed frames and appends. */
+  readonly #relayed = new Queue<Uint8Array>()
+  readonly #unreliable = new Queue<Uint8Array>()
+  /** True if the last message had metadata, and no relayed frames. */
+  #isRelayedOverdue = false
   #bytes = 0
   #relayedCost = 0
   #tokens: Rate = { perSecond: 1, burst: 1 }
@@ -71,17 +78,25 @@ export class SendQueue {
   }
 
   push(frame: Uint8Array, urgent = false): void {
-    const type = frame[0]
-    const broadcast = type === FRAME.broadcast
-    const fansOut = broadcast || type === FRAME.metadata
-    const waiting = { frame, fansOut }
-    if (urgent) {
-      if (fansOut) this.#replaceUrgent(type)
-      this.#urgent.push(waiting)
-    } else if (broadcast || this.#relayedCost <= WAITING_BYTES_MAX) {
-      this.#relayed.push(waiting)
-      this.#relayedCost += costOf(waiting)
-    } else return
+    if (frame[0] === FRAME.metadata) {
+      this.#bytes -= this.#metadata.shift()?.length ?? 0
+      this.#metadata.push(frame)
+    } else if (urgent) {
+      this.#urgent.push(frame)
+    } else if (frame[0] !== FRAME.relay || this.#relayedCost <= WAITING_BYTES_MAX) {
+      this.#relayed.push(frame)
+      this.#relayedCost += costOf(frame)
+    } else {
+      return
+    }
+    this.#bytes += frame.length
+  }
+
+  pushUnreliable(frame: Uint8Array): void {
+    if (this.#unreliable.length === UNRELIABLE_FRAMES_MAX) {
+      this.#bytes -= this.#unreliable.shift()?.length ?? 0
+    }
+    this.#unreliable.push(frame)
     this.#bytes += frame.length
   }
 
@@ -96,7 +111,9 @@ export class SendQueue {
    */
   socketGone(): void {
     this.#urgent.clear()
+    this.#metadata.clear()
     this.#relayed.clear()
+    this.#unreliable.clear()
     this.#relayedCost = 0
     this.#bytes = 0
   }
@@ -107,7 +124,7 @@ export class SendQueue {
     while (this.#ready && nowMs >= this.#notBeforeMs && messages.length < limit) {
       const part = this.#nextPart(members, nowMs)
       const tokens = take(this.#tokensPaidUntilMs, this.#tokens, part.price, nowMs)
-      const room = take(this.#bytesPaidUntilMs, this.#bytesRate, part.bytes, nowMs)
+      const room = take(this.#bytesPaidUntilMs, this.#bytesRate, part.chargedBytes, nowMs)
       if (!tokens.ok || !room.ok) {
         const waitMs = Math.max(
           tokens.ok ? 0 : tokens.retryAfterMs,
@@ -130,40 +147,49 @@ export class SendQueue {
 
   /** True if any frames are queued. */
   get #ready(): boolean {
-    return this.#urgent.length + this.#relayed.length > 0
+    return this.#bytes > 0
   }
 
   /**
-   * Assembles the next message. If it contains urgent frames, relayed frames are added only as long
-   * as the rate limit would not delay the message.
+   * Assembles the next message. Frames from a less urgent queue are added only as long as the rate
+   * limit would not delay the message. Metadata goes before relayed frames, but not twice in a row,
+   * so that a moving cursor cannot starve reliable messages.
    */
   #nextPart(members: number, nowMs: number): Part {
-    const part: Part = { frames: [], from: [], bytes: 1, price: TOKEN_COST.message }
-    for (const waiting of this.#urgent) {
-      if (!this.#add(part, waiting, this.#urgent, members)) return part
+    const part: Part = {
+      frames: [],
+      from: [],
+      bytes: 1,
+      chargedBytes: 1,
+      price: TOKEN_COST.message,
     }
-    const alongAtMs = part.frames.length > 0 ? nowMs : undefined
-    for (const waiting of this.#relayed)
-      if (!this.#add(part, waiting, this.#relayed, members, alongAtMs)) break
+    const queues = this.#isRelayedOverdue
+      ? [this.#urgent, this.#relayed, this.#metadata, this.#unreliable]
+      : [this.#urgent, this.#metadata, this.#relayed, this.#unreliable]
+
+    for (const queue of queues) {
+      const affordableAtMs = part.frames.length > 0 ? nowMs : undefined
+      for (const frame of queue) {
+        if (!this.#add(part, frame, queue, members, affordableAtMs)) {
+          return part
+        }
+      }
+    }
     return part
   }
 
   /** Returns false if the frame does not fit into the message, or costs too much. */
   #add(
     part: Part,
-    waiting: Waiting,
-    from: Queue<Waiting>,
+    frame: Uint8Array,
+    from: Queue<Uint8Array>,
     members: number,
     affordableAtMs?: number,
   ): boolean {
-    const { frame, fansOut } = waiting
     const alone = part.frames.length === 0
     const bytes = part.bytes + 2 + frame.length
-    const extra = fansOut
-      ? TOKEN_COST.delivery * members
-      : frame[0] === FRAME.passWanted
-        ? TOKEN_COST.pass
-        : 0
+    const chargedBytes = part.chargedBytes + 2 + frame.length + extraBytesOf(frame)
+    const extra = extraTokensOf(frame, () => members)
     const price = part.price + (alone ? 0 : TOKEN_COST.batchedFrame) + extra
     if (!alone) {
       if (
@@ -172,12 +198,13 @@ export class SendQueue {
         price > PART_PRICE_MAX
       )
         return false
-      if (affordableAtMs !== undefined && !this.#affordable(price, bytes, affordableAtMs))
+      if (affordableAtMs !== undefined && !this.#affordable(price, chargedBytes, affordableAtMs))
         return false
     }
     part.frames.push(frame)
     part.from.push(from)
     part.bytes = bytes
+    part.chargedBytes = chargedBytes
     part.price = price
     return true
   }
@@ -189,27 +216,18 @@ export class SendQueue {
     )
   }
 
-  /**
-   * Removes queued urgent frames of this type, because only the newest metadata needs to be sent.
-   */
-  #replaceUrgent(type: number | undefined): void {
-    this.#urgent.retain(({ frame }) => {
-      const replaced = frame[0] === type
-      if (replaced) this.#bytes -= frame.length
-      return !replaced
-    })
-  }
-
   #remove(part: Part): void {
     for (const queue of part.from) {
-      const gone = queue.shift() as Waiting
-      this.#bytes -= gone.frame.length
+      const gone = queue.shift() as Uint8Array
+      this.#bytes -= gone.length
       if (queue === this.#relayed) this.#relayedCost -= costOf(gone)
     }
+    this.#isRelayedOverdue =
+      part.from.includes(this.#metadata) && !part.from.includes(this.#relayed)
   }
 }
 
-function costOf({ frame }: Waiting): number {
+function costOf(frame: Uint8Array): number {
   return frame.length + LINK_OVERHEAD_BYTES
 }
 

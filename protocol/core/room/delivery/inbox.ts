@@ -1,390 +1,481 @@
-// The receiving half of message delivery in a room (README.md). It puts each member's reliable
-// messages in order, drops duplicates, requests missing messages, and reports lost ones.
+// The receiving half of message delivery in a room (README.md). It merges what arrives over links
+// with what arrives through the log, puts each sender's reliable messages in order, drops repeats,
+// and reports losses. It sends nothing.
 //
 // Invariants
 // 1. Each message is delivered or discarded exactly once. Messages with the same sender and
-//    priority are delivered in the order of their positions.
-// 2. A message is never skipped without a `missed` effect, unless it was sent while we were not in
-//    the room or had blocked the sender.
-// 3. Memory is bounded. Buffered link messages count against their link's window, and buffered
-//    broadcast frames have a separate limit.
+//    priority are delivered in the order of their numbers.
+// 2. A message that was meant for us is never skipped without a `missed` effect, unless we had
+//    blocked its sender.
+// 3. Memory is bounded. Waiting link messages count against their link's window, and waiting frames
+//    have a limit of their own.
 
 import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Machine } from '../../base/machine-interface.ts'
 import { PRIORITIES } from '../../base/priority-queue.ts'
 import { Queue } from '../../base/queue.ts'
 import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'
-import { MIB } from '../../base/units.ts'
-import type { Position, RepairRequest, Status } from './messages.ts'
-import { FORMER_MEMBERS_MAX } from './outbox.ts'
+import { MIB, NEVER } from '../../base/units.ts'
+import { LINK_TTL_MS } from '../../link/limits.ts'
+import type { Position, Recipient } from './messages.ts'
 
 /**
- * A gap usually closes by itself, because the missing message is just taking a slightly slower
- * path. If the gap is still open after this delay, we request a repair, and repeat the request with
- * exponential backoff.
+ * How long we wait for a message that the log appears to have lost. Its sender may still be
+ * resubmitting it, or a copy may be on its way over the link.
  */
-const REQUEST_AFTER_MS = 1_000
-const REQUEST_AFTER_MAX_MS = 8_000
+const LOST_WAIT_MS = 3_000
 /**
- * Timeout for a sender to respond to repair requests. A sender that is merely reconnecting has
- * either returned or departed by then.
+ * How long we wait for a message that is merely late. By then, whichever side lost its connection
+ * has either returned or left.
  */
-const ANSWER_WITHIN_MS = 2 * RECONNECT_GRACE_MS
+const LATE_WAIT_MS = 2 * RECONNECT_GRACE_MS
 /**
- * Maximum total size of frames that wait for earlier messages. Further frames are discarded and
- * repaired later.
+ * Maximum size of the frames that wait for earlier messages. Beyond it, the stream that holds
+ * the most stops waiting.
  */
-const FRAME_BYTES_MAX = 4 * MIB
+const WAITING_BYTES_MAX = 4 * MIB
 const FRAME_OVERHEAD_BYTES = 512
+/** Maximum number of departed senders whose counters we remember, to recognize their repeats. */
+const FORMER_SENDERS_MAX = 4_096
+
+interface FramePosition {
+  readonly sender: string
+  readonly stream: number
+  readonly number: number
+}
+
+interface ReceivedFrame<Message> extends FramePosition {
+  readonly kind: 'frame'
+  readonly previous: number
+  readonly byLink: readonly Recipient[]
+  /** Undefined if the frame is a placeholder. */
+  readonly message: Message | undefined
+  readonly bytes: number
+}
+
+interface ReceivedByLink<Message> {
+  readonly kind: 'linkMessage'
+  readonly sender: string
+  readonly position: Position
+  readonly message: Message
+}
+
+interface UnreadableFrame extends FramePosition {
+  readonly kind: 'unreadable'
+  /** False if the frame was sealed before its sender saw us join. */
+  readonly isForUs: boolean
+}
+
+interface UnreliableFrame<Message> {
+  readonly kind: 'unreliable'
+  readonly sender: string
+  readonly counter: number
+  readonly message: Message
+}
 
 export type InboxInput<Message> =
-  | {
-      readonly kind: 'message'
-      readonly member: string
-      readonly position: Position
-      readonly message: Message
-      /**
-       * The message's size if it arrived as a broadcast frame through the edge. Undefined if it
-       * arrived over the link.
-       */
-      readonly frameBytes: number | undefined
-    }
-  | {
-      readonly kind: 'status'
-      readonly member: string
-      readonly status: Status<Message | undefined>
-    }
-  /** Either the member or this client has reconnected. */
-  | { readonly kind: 'returned'; readonly member: string }
+  | ReceivedByLink<Message>
+  | ReceivedFrame<Message>
+  | UnreadableFrame
+  | UnreliableFrame<Message>
+  | { readonly kind: 'online'; readonly isOnline: boolean }
+  /** We could not read a part of the log. The host reports that loss itself. */
+  | { readonly kind: 'logGap' }
   /**
-   * The member joined while we were disconnected, so it may have sent messages without knowing
-   * about us.
+   * Nothing more will arrive from the sender. If we have blocked it, what it sends until it
+   * reappears does not count as lost.
    */
-  | { readonly kind: 'joinedWhileOffline'; readonly member: string }
-  /** A frame from the member could not be decrypted. */
-  | { readonly kind: 'frameLost'; readonly member: string }
-  /** Our socket is lost, so we may miss messages from these members until we have reconnected. */
-  | { readonly kind: 'interrupted'; readonly members: readonly string[] }
-  /**
-   * Nothing more will arrive from the member. `isBlocked` means that we have blocked the member, so
-   * we skip all of its messages until it reappears.
-   */
-  | { readonly kind: 'removed'; readonly member: string; readonly isBlocked: boolean }
+  | { readonly kind: 'removed'; readonly sender: string; readonly isBlocked: boolean }
   /** We are leaving the room. The inbox can be reused for the next join. */
   | { readonly kind: 'close' }
   | { readonly kind: 'wake' }
 
 export type InboxEffect<Message> =
-  | { readonly kind: 'deliver' | 'discard'; readonly message: Message }
-  | { readonly kind: 'missed'; readonly member: string }
-  | { readonly kind: 'request'; readonly member: string; readonly request: RepairRequest }
+  /**
+   * A `repeat` has been delivered or reported as missed before. A message to us alone is
+   * `overtaken` if we had stopped waiting for it, and delivering it now would break the order.
+   */
+  | { readonly kind: 'deliver' | 'repeat' | 'overtaken'; readonly message: Message }
+  | { readonly kind: 'missed'; readonly sender: string }
 
-interface Waiting<Message> {
-  readonly message: Message
-  /** The number of bytes that this message counts against `FRAME_BYTES_MAX`. */
+/** A room-wide message that waits for its turn. */
+interface Slot<Message> {
+  readonly number: number
+  /** The message that must be delivered first. The numbers in between may be skipped. */
+  readonly previous: number
+  /** `awaited` is a frame that tells us to wait for the copy over the link. */
+  readonly source: 'link' | 'log' | 'awaited'
+  readonly message: Message | undefined
+  /** The number of bytes that count against `WAITING_BYTES_MAX`. */
   readonly cost: number
 }
 
 /** The messages of one sender and priority. */
-interface Stream<Message> {
+class Stream<Message> {
+  readonly sender: string
+  /** The number of the next room-wide message. */
+  next = 1
   /**
-   * The number of the next room-wide message. It is 0 until the sender has announced the first
-   * number that is meant for us.
+   * Whether `next` is the next number that is meant for us. It is `unknown` until the first message
+   * of our stay, and `anywhere` while we have blocked the sender.
    */
-  next: number
-  /** The highest message number that is known to exist. */
-  highest: number
-  readonly roomWide: Map<number, Waiting<Message>>
-  readonly addressed: Queue<{ readonly after: number; readonly message: Message }>
-  /**
-   * Which messages may be skipped without reporting a loss: `before-first` skips those sent before
-   * we joined, and `backlog` skips everything before the next message that we see.
-   */
-  skips: 'nothing' | 'before-first' | 'backlog'
+  start: 'known' | 'unknown' | 'anywhere' = 'unknown'
+  /** The numbers that we skipped because the first frame that we saw came after them. */
+  skipped = { from: 0, through: 0 }
+  lastDelivered = 0
+  /** The highest number that the link has mentioned. No copy up to it is still on its way. */
+  linkThrough = 0
+  /** How many gaps the log had had when it last gave us a frame of this stream. */
+  logGaps = 0
+  readonly addressed = new Queue<{ readonly after: number; readonly message: Message }>()
+  readonly slots = new Map<number, Slot<Message>>()
+  /** The total cost of the slots. */
+  waitingBytes = 0
+  #lowest = NEVER
+
+  constructor(sender: string) {
+    this.sender = sender
+  }
+
+  /** The waiting room-wide message with the lowest number. */
+  get head(): Slot<Message> | undefined {
+    return this.slots.get(this.#lowest)
+  }
+
+  put(slot: Slot<Message>): void {
+    this.waitingBytes += slot.cost - (this.slots.get(slot.number)?.cost ?? 0)
+    this.slots.set(slot.number, slot)
+    this.#lowest = Math.min(this.#lowest, slot.number)
+  }
+
+  removeHead(): void {
+    this.waitingBytes -= this.head?.cost ?? 0
+    this.slots.delete(this.#lowest)
+    this.#lowest++
+    if (this.slots.has(this.#lowest)) {
+      return
+    }
+
+    this.#lowest = NEVER
+    for (const number of this.slots.keys()) {
+      this.#lowest = Math.min(this.#lowest, number)
+    }
+  }
 }
 
 interface Sender<Message> {
-  readonly id: string
   readonly streams: readonly Stream<Message>[]
-  /**
-   * The number that identifies us in the sender's broadcast frames. It is undefined until the
-   * sender's first status message arrives.
-   */
+  /** The number by which the sender's frames refer to us, once it has told us. */
   alias: number | undefined
-  /** True if the sender's latest messages may have been lost, even though we see no gap. */
-  mayHaveLostTail: boolean
-  /**
-   * True if either side reconnected before the sender's first status arrived, so no repair has been
-   * requested yet.
-   */
-  isRequestDeferred: boolean
-  /** True if the sender departed while we were disconnected from it. */
-  wasLostInOutage?: boolean
-}
-
-interface Repair {
-  requestAtMs: number
-  backoffMs: number
-  readonly giveUpAtMs: number
+  unreliableCounter: number
 }
 
 export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEffect<Message>> {
+  readonly #connectionId: string
   readonly #senders = new Map<string, Sender<Message>>()
-  /**
-   * Our read positions for senders that have departed, so that no message is delivered twice if a
-   * sender returns.
-   */
-  readonly #former = new BoundedMap<string, Sender<Message>>(FORMER_MEMBERS_MAX)
-  readonly #repairs = new Map<Sender<Message>, Repair>()
-  #frameBytes = 0
+  readonly #former = new BoundedMap<string, Sender<Message>>(FORMER_SENDERS_MAX)
+  /** The streams that wait for a missing message, and since when. */
+  readonly #stuck = new Map<Stream<Message>, number>()
+  #waitingBytes = 0
+  #logGaps = 0
+  #isOnline = false
+  #nowMs = 0
   #effects: InboxEffect<Message>[] = []
 
+  constructor(connectionId: string) {
+    this.#connectionId = connectionId
+  }
+
   get wakeAtMs(): number | undefined {
-    let next: number | undefined
-    for (const { requestAtMs } of this.#repairs.values())
-      next = Math.min(next ?? requestAtMs, requestAtMs)
-    return next
+    let next = NEVER
+    for (const [stream, sinceMs] of this.#stuck) {
+      next = Math.min(next, sinceMs + this.#patienceMs(stream))
+    }
+    return next === NEVER ? undefined : next
   }
 
   receive(input: InboxInput<Message>, nowMs: number): readonly InboxEffect<Message>[] {
     this.#effects = []
-    this.#receive(input, nowMs)
+    this.#nowMs = nowMs
+    this.#receive(input)
     return this.#effects
   }
 
-  #receive(input: InboxInput<Message>, nowMs: number): void {
+  #receive(input: InboxInput<Message>): void {
     switch (input.kind) {
-      case 'message': {
-        const sender = this.#senderOf(input.member)
-        this.#message(sender, input)
-        return this.#watch(sender, nowMs)
-      }
-      case 'status':
-        return this.#status(this.#senderOf(input.member), input.status, nowMs)
-      case 'returned': {
-        // No repair is requested from a member that has never sent a room-wide message, because the
-        // member will send a status together with its first such message.
-        const sender = this.#senderOf(input.member)
-        sender.isRequestDeferred = sender.alias === undefined
-        sender.mayHaveLostTail = !sender.isRequestDeferred
-        this.#repairs.delete(sender)
-        return this.#watch(sender, nowMs, 0)
-      }
-      case 'joinedWhileOffline':
-        // A member that departed during this outage still has our delivery state, and sends a
-        // status without a request. Requesting repairs from such members too would open links
-        // between all pairs of members after an outage.
-        if (this.#former.get(input.member)?.wasLostInOutage) return
-        for (const stream of this.#senderOf(input.member).streams) expectFromStart(stream)
-        return this.#suspectLoss(input.member, nowMs)
-      case 'frameLost':
-        return this.#suspectLoss(input.member, nowMs)
-      case 'interrupted':
-        for (const member of input.members) this.#senderOf(member).mayHaveLostTail = true
+      case 'linkMessage':
+        return this.#receiveByLink(input)
+      case 'frame':
+        return this.#receiveFrame(input)
+      case 'unreadable':
+        return this.#skipUnreadable(input)
+      case 'unreliable':
+        return this.#receiveUnreliable(input)
+      case 'online':
+        return this.#setOnline(input.isOnline)
+      case 'logGap':
+        this.#logGaps++
         return
       case 'removed':
-        return this.#remove(this.#senderOf(input.member), input.isBlocked ? 'backlog' : undefined)
+        return this.#remove(input.sender, input.isBlocked)
       case 'close':
-        for (const sender of [...this.#senders.values()]) this.#remove(sender, 'before-first')
-        for (const { streams } of this.#former.values())
-          for (const stream of streams) stream.skips = 'before-first'
-        return
+        return this.#close()
       case 'wake':
-        return this.#wake(nowMs)
+        return this.#expire()
     }
   }
 
-  #suspectLoss(member: string, nowMs: number): void {
-    const sender = this.#senderOf(member)
-    sender.mayHaveLostTail = true
-    this.#watch(sender, nowMs)
-  }
+  // ---- senders ----------------------------------------------------------------------------------
 
-  #senderOf(id: string): Sender<Message> {
-    const known = this.#senders.get(id)
-    if (known !== undefined) return known
-    const sender = this.#former.get(id) ?? {
-      id,
-      streams: PRIORITIES.map(newStream<Message>),
-      alias: undefined,
-      mayHaveLostTail: false,
-      isRequestDeferred: false,
-    }
+  #sender(id: string): Sender<Message> {
+    const sender = this.#senders.get(id) ??
+      this.#former.get(id) ?? {
+        streams: PRIORITIES.map(() => new Stream<Message>(id)),
+        alias: undefined,
+        unreliableCounter: 0,
+      }
+
     this.#former.delete(id)
     this.#senders.set(id, sender)
     return sender
   }
 
-  #remove(sender: Sender<Message>, skips: Stream<Message>['skips'] | undefined): void {
-    sender.wasLostInOutage = sender.mayHaveLostTail && skips === undefined
-    if (this.#giveUp(sender) && skips === undefined)
-      this.#effects.push({ kind: 'missed', member: sender.id })
-    for (const stream of sender.streams) stream.skips = skips ?? stream.skips
-    this.#senders.delete(sender.id)
-    if (
-      skips !== 'backlog' &&
-      !sender.wasLostInOutage &&
-      sender.streams.every(({ next }) => next === 0)
-    )
+  #stream(sender: string, index: number): Stream<Message> {
+    return this.#sender(sender).streams[index] as Stream<Message>
+  }
+
+  #remove(id: string, isBlocked: boolean): void {
+    if (!isBlocked && !this.#senders.has(id)) {
       return
-    this.#former.set(sender.id, sender)
+    }
+
+    const sender = this.#sender(id)
+    for (const stream of sender.streams) {
+      if (isBlocked) {
+        stream.start = 'anywhere'
+      }
+      while (this.#stuck.has(stream)) {
+        this.#stopWaiting(stream)
+      }
+    }
+
+    this.#senders.delete(id)
+    this.#former.set(id, sender)
+  }
+
+  #close(): void {
+    for (const id of [...this.#senders.keys()]) {
+      this.#remove(id, false)
+    }
+    for (const stream of [...this.#former.values()].flatMap(({ streams }) => streams)) {
+      stream.start = 'unknown'
+    }
+
+    // We will not see what is logged until our next join.
+    this.#logGaps++
+    this.#isOnline = false
+  }
+
+  // ---- arriving messages ------------------------------------------------------------------------
+
+  #receiveByLink({ sender, position, message }: ReceivedByLink<Message>): void {
+    const stream = this.#stream(sender, position.stream)
+    const previous = position.kind === 'addressed' ? position.after : position.number - 1
+
+    if (position.isFirst || stream.start === 'anywhere') {
+      stream.next = Math.max(stream.next, previous + 1)
+      stream.start = 'known'
+    }
+
+    if (position.kind === 'roomWide') {
+      stream.linkThrough = Math.max(stream.linkThrough, position.number)
+      this.#add(stream, { number: position.number, previous, source: 'link', message, cost: 0 })
+    } else {
+      this.#sender(sender).alias = position.alias
+      stream.linkThrough = Math.max(stream.linkThrough, previous)
+      stream.addressed.push({ after: previous, message })
+    }
+
+    this.#drain(stream)
+  }
+
+  #receiveFrame(frame: ReceivedFrame<Message>): void {
+    const { number, previous, message } = frame
+    const stream = this.#stream(frame.sender, frame.stream)
+    stream.logGaps = this.#logGaps
+
+    if (stream.start !== 'known') {
+      stream.skipped = { from: stream.next, through: previous }
+      stream.next = Math.max(stream.next, previous + 1)
+      stream.start = 'known'
+    } else if (number >= stream.skipped.from && number <= stream.skipped.through) {
+      // The edge dropped this frame at first, and we took its successor for the first one.
+      stream.skipped = { from: 0, through: 0 }
+      this.#reportLoss(stream)
+    }
+
+    const { alias } = this.#sender(frame.sender)
+    const isAwaited = frame.byLink.some((name) => name === alias || name === this.#connectionId)
+    const cost = frame.bytes + FRAME_OVERHEAD_BYTES
+    this.#add(stream, { number, previous, source: isAwaited ? 'awaited' : 'log', message, cost })
+    this.#drain(stream)
+
+    while (this.#waitingBytes > WAITING_BYTES_MAX && this.#stuck.size > 0) {
+      const heaviest = [...this.#stuck.keys()].reduce((most, each) =>
+        each.waitingBytes > most.waitingBytes ? each : most,
+      )
+      this.#stopWaiting(heaviest)
+    }
+  }
+
+  /** If a message has arrived both ways, the copy from the link is the one that is kept. */
+  #add(stream: Stream<Message>, slot: Slot<Message>): void {
+    const known = stream.slots.get(slot.number)
+    if (known === undefined) {
+      this.#waitingBytes += slot.cost
+      stream.put(slot)
+      return
+    }
+
+    const kept = slot.source === 'link' ? slot : known
+    this.#emit('repeat', kept === slot ? known.message : slot.message)
+    this.#waitingBytes += kept.cost - known.cost
+    stream.put({ ...kept, previous: Math.min(known.previous, slot.previous) })
+  }
+
+  #skipUnreadable({ sender, stream: index, number, isForUs }: UnreadableFrame): void {
+    const stream = this.#stream(sender, index)
+    const isBeforeOurStay = !isForUs && stream.start !== 'known'
+    if (isBeforeOurStay || number < stream.next || stream.slots.has(number)) {
+      return
+    }
+
+    this.#reportLoss(stream)
+    while ((stream.head?.number ?? NEVER) < number) {
+      this.#stopWaiting(stream)
+    }
+    stream.next = Math.max(stream.next, number + 1)
+    this.#drain(stream)
+  }
+
+  #receiveUnreliable({ sender: id, counter, message }: UnreliableFrame<Message>): void {
+    const sender = this.#sender(id)
+    this.#emit(counter > sender.unreliableCounter ? 'deliver' : 'repeat', message)
+    sender.unreliableCounter = Math.max(sender.unreliableCounter, counter)
   }
 
   // ---- order ------------------------------------------------------------------------------------
 
-  #message(
-    sender: Sender<Message>,
-    { position, message, frameBytes }: Extract<InboxInput<Message>, { kind: 'message' }>,
-  ): void {
-    const [index, number, byLink] = position
-    const stream = sender.streams[index] as Stream<Message>
-    if (stream.skips === 'backlog')
-      this.#skipBacklog(stream, byLink === undefined ? number + 1 : number)
-    stream.highest = Math.max(stream.highest, number)
-    const isFrame = frameBytes !== undefined
-    const cost = isFrame ? frameBytes + FRAME_OVERHEAD_BYTES : 0
-    if (byLink === undefined && !isFrame) stream.addressed.push({ after: number, message })
-    else {
-      const isDuplicate = number < stream.next || stream.roomWide.has(number)
-      const followsByLink = byLink?.some((alias) => alias === (sender.alias ?? alias)) ?? true
-      const isTooMuch =
-        isFrame && number !== stream.next && this.#frameBytes + cost > FRAME_BYTES_MAX
-      if (isDuplicate || followsByLink || isTooMuch)
-        return void this.#effects.push({ kind: 'discard', message })
-      stream.roomWide.set(number, { message, cost })
-      this.#frameBytes += cost
+  /** Delivers everything that no longer waits for an earlier message. */
+  #drain(stream: Stream<Message>): void {
+    const nextBefore = stream.next
+
+    for (let head = stream.head; head !== undefined; head = stream.head) {
+      const isCopyComing = head.source === 'awaited' && stream.linkThrough < head.number
+      if (head.number >= stream.next && (head.previous >= stream.next || isCopyComing)) {
+        break
+      }
+      this.#takeHead(stream, head)
     }
+    this.#deliverAddressed(stream)
+
+    if (stream.head === undefined && stream.addressed.length === 0) {
+      this.#stuck.delete(stream)
+    } else if (stream.next !== nextBefore || !this.#stuck.has(stream)) {
+      this.#stuck.set(stream, this.#nowMs)
+    }
+  }
+
+  #takeHead(stream: Stream<Message>, { number, source, message, cost }: Slot<Message>): void {
+    stream.removeHead()
+    this.#waitingBytes -= cost
+    if (number < stream.next) {
+      return this.#emit('repeat', message)
+    }
+
+    stream.next = number
+    this.#deliverAddressed(stream)
+    stream.next++
+    if (stream.start === 'unknown') {
+      stream.start = 'known'
+    }
+
+    if (message !== undefined) {
+      stream.lastDelivered = number
+      this.#emit('deliver', message)
+    } else if (source === 'awaited') {
+      this.#reportLoss(stream)
+    }
+  }
+
+  #deliverAddressed({ addressed, next, lastDelivered }: Stream<Message>): void {
+    for (let first = addressed.at(0); first && first.after < next; first = addressed.at(0)) {
+      addressed.shift()
+      this.#emit(first.after < lastDelivered ? 'overtaken' : 'deliver', first.message)
+    }
+  }
+
+  #emit(kind: 'deliver' | 'repeat' | 'overtaken', message: Message | undefined): void {
+    if (message !== undefined) {
+      this.#effects.push({ kind, message })
+    }
+  }
+
+  // ---- losses -----------------------------------------------------------------------------------
+
+  /** Returns how long a stream waits for the message that holds it up. */
+  #patienceMs(stream: Stream<Message>): number {
+    const { head } = stream
+    if (head?.source === 'awaited' && head.previous < stream.next) {
+      // A placeholder can stand for a message of many megabytes.
+      return head.message === undefined ? LINK_TTL_MS : LATE_WAIT_MS
+    }
+
+    const hasLogMovedOn = head !== undefined && head.source !== 'link'
+    const seemsLost = hasLogMovedOn || stream.logGaps < this.#logGaps
+    return seemsLost && this.#isOnline ? LOST_WAIT_MS : LATE_WAIT_MS
+  }
+
+  #setOnline(isOnline: boolean): void {
+    this.#isOnline = isOnline
+    for (const stream of this.#stuck.keys()) {
+      this.#stuck.set(stream, this.#nowMs)
+    }
+  }
+
+  #expire(): void {
+    for (const [stream, sinceMs] of [...this.#stuck]) {
+      if (sinceMs + this.#patienceMs(stream) <= this.#nowMs) {
+        this.#stopWaiting(stream)
+      }
+    }
+  }
+
+  /** Skips whatever the first waiting message waits for. */
+  #stopWaiting(stream: Stream<Message>): void {
+    const { head } = stream
+    const awaited = Math.min(head?.previous ?? NEVER, stream.addressed.at(0)?.after ?? NEVER)
+
+    if (awaited >= stream.next) {
+      this.#reportLoss(stream)
+      stream.next = awaited + 1
+    } else {
+      // The copies of the later frames would follow on the same link, so we give up on all of them.
+      for (const number of stream.slots.keys()) {
+        stream.linkThrough = Math.max(stream.linkThrough, number)
+      }
+    }
+
+    this.#stuck.delete(stream)
     this.#drain(stream)
   }
 
-  #drain(stream: Stream<Message>): void {
-    const { addressed, roomWide } = stream
-    for (;;) {
-      for (
-        let first = addressed.at(0);
-        first && first.after < Math.max(stream.next, 1);
-        first = addressed.at(0)
-      ) {
-        addressed.shift()
-        this.#effects.push({ kind: 'deliver', message: first.message })
-      }
-      const waiting = roomWide.get(stream.next)
-      if (waiting === undefined) return
-      roomWide.delete(stream.next++)
-      this.#frameBytes -= waiting.cost
-      this.#effects.push({ kind: 'deliver', message: waiting.message })
+  #reportLoss({ sender, start }: Stream<Message>): void {
+    const isReported = this.#effects.some(
+      (effect) => effect.kind === 'missed' && effect.sender === sender,
+    )
+    if (start !== 'anywhere' && !isReported) {
+      this.#effects.push({ kind: 'missed', sender })
     }
   }
-
-  /**
-   * Delivers the buffered messages before `target`, and continues from there. Returns true if any
-   * number was skipped.
-   */
-  #skipTo(stream: Stream<Message>, target: number): boolean {
-    if (stream.next >= target) return false
-    const waiting = [...stream.roomWide.keys()]
-      .filter((number) => number < target)
-      .sort((a, b) => a - b)
-    for (const number of [...waiting, target]) {
-      stream.next = Math.max(stream.next, number)
-      this.#drain(stream)
-    }
-    return true
-  }
-
-  #skipBacklog(stream: Stream<Message>, target: number): void {
-    this.#skipTo(stream, target)
-    stream.skips = 'nothing'
-  }
-
-  // ---- repairs ----------------------------------------------------------------------------------
-
-  #status(
-    sender: Sender<Message>,
-    [kind, alias, streams]: Status<Message | undefined>,
-    nowMs: number,
-  ): void {
-    sender.alias = alias
-    let hasMissed = false
-    for (const [index, [first, through, repairs]] of streams.entries()) {
-      const stream = sender.streams[index] as Stream<Message>
-      if (stream.skips === 'backlog') this.#skipBacklog(stream, through + 1)
-      if (this.#skipTo(stream, first) && stream.skips === 'nothing') hasMissed = true
-      stream.skips = 'nothing'
-      stream.highest = Math.max(stream.highest, through)
-      for (const [number, message] of repairs) {
-        if (message === undefined) continue
-        if (this.#skipTo(stream, number)) hasMissed = true
-        if (number === stream.next) stream.roomWide.set(number, { message, cost: 0 })
-        this.#drain(stream)
-      }
-      if (kind === 'answer' && this.#skipTo(stream, through + 1)) hasMissed = true
-    }
-    if (hasMissed) this.#effects.push({ kind: 'missed', member: sender.id })
-    if (kind === 'answer') {
-      sender.mayHaveLostTail = false
-      this.#repairs.delete(sender)
-    }
-    // The sender's first status may have been queued in the link during an outage, in which case
-    // the status does not cover the frames lost in that outage.
-    if (sender.isRequestDeferred && kind === 'status') sender.mayHaveLostTail = true
-    sender.isRequestDeferred = false
-    this.#watch(sender, nowMs)
-  }
-
-  /** Starts requesting repairs from the sender if something is missing, and stops if nothing is. */
-  #watch(sender: Sender<Message>, nowMs: number, waitMs = REQUEST_AFTER_MS): void {
-    if (!sender.mayHaveLostTail && !sender.streams.some(hasGap))
-      return void this.#repairs.delete(sender)
-    if (this.#repairs.has(sender)) return
-    this.#repairs.set(sender, {
-      requestAtMs: nowMs + waitMs,
-      backoffMs: REQUEST_AFTER_MS,
-      giveUpAtMs: nowMs + ANSWER_WITHIN_MS,
-    })
-  }
-
-  #wake(nowMs: number): void {
-    for (const [sender, repair] of this.#repairs) {
-      if (repair.requestAtMs > nowMs) continue
-      const { id: member, streams } = sender
-      // After the device has slept, the deadline can pass before we have sent enough requests to
-      // consider the sender unresponsive.
-      if (repair.giveUpAtMs <= nowMs && repair.backoffMs === REQUEST_AFTER_MAX_MS) {
-        if (this.#giveUp(sender)) this.#effects.push({ kind: 'missed', member })
-        continue
-      }
-      repair.backoffMs = Math.min(2 * repair.backoffMs, REQUEST_AFTER_MAX_MS)
-      repair.requestAtMs = nowMs + repair.backoffMs
-      this.#effects.push({
-        kind: 'request',
-        member,
-        request: ['request', streams.map(({ next }) => next)],
-      })
-    }
-  }
-
-  /** Delivers all buffered messages. Returns true if any messages were lost, or may have been. */
-  #giveUp(sender: Sender<Message>): boolean {
-    const gaps = sender.streams.filter(hasGap)
-    for (const stream of gaps) this.#skipTo(stream, stream.highest + 1)
-    const mayHaveMissed = gaps.length > 0 || sender.mayHaveLostTail
-    sender.mayHaveLostTail = false
-    this.#repairs.delete(sender)
-    return mayHaveMissed
-  }
-}
-
-function newStream<Message>(): Stream<Message> {
-  return { next: 0, highest: 0, roomWide: new Map(), addressed: new Queue(), skips: 'before-first' }
-}
-
-function expectFromStart(stream: Stream<unknown>): void {
-  if (stream.next > 0) return
-  stream.next = 1
-  stream.skips = 'nothing'
-}
-
-function hasGap({ next, highest }: Stream<unknown>): boolean {
-  return highest >= Math.max(next, 1)
 }

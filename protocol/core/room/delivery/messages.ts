@@ -1,86 +1,111 @@
-// The messages that a room's outbox and inbox exchange. README.md explains the protocol.
+// What a room's outbox tells its inboxes about the order of messages. README.md explains the
+// protocol.
 //
-// Each message is a sequence of CBOR values. A position is encoded as an array that precedes the
-// application's message. Requests and statuses travel on the link's service lane, so that a repair
-// is never stuck behind application messages that cannot be delivered without it.
+// On a link, a position is a CBOR array that precedes the application's message. In the room's log,
+// the stream and the number are in the signed header of the frame, and the rest is its plaintext.
 
+import { unlessMalformed } from '../../base/basic-codecs.ts'
 import { concat } from '../../base/bytes.ts'
-import { encodeCbor } from '../../base/cbor.ts'
+import { decodeCbor, encodeCbor } from '../../base/cbor.ts'
 import { PRIORITIES } from '../../base/priority-queue.ts'
-import { SERVICE_ROOM } from '../../wire/frame-registry.ts'
 
-/** Maximum encoded size of a position without aliases, and of each alias in it. */
-export const POSITION_BYTES_MAX = 16
-export const ALIAS_BYTES_MAX = 9
+/** Maximum encoded size of a position. */
+export const POSITION_BYTES_MAX = 17
+/** Maximum encoded size of one entry in `byLink`. */
+export const RECIPIENT_BYTES_MAX = 24
 
-/** A message's position in its sender's order. `stream` is the index of the message's priority. */
-export type Position =
+interface LinkPosition {
+  /** The index of the message's priority. Each priority has its own order. */
+  readonly stream: number
+  /** True if none of the sender's earlier room-wide messages in this stream is meant for us. */
+  readonly isFirst: boolean
+}
+
+/** The position of a copy of a room-wide message. */
+interface CopyPosition extends LinkPosition {
+  readonly kind: 'roomWide'
+  readonly number: number
+}
+
+/** The position of a message to one member. */
+interface AddressedPosition extends LinkPosition {
+  readonly kind: 'addressed'
+  /** The number of the room-wide message that precedes it, or 0 if there is none. */
+  readonly after: number
+  /** The random number by which the sender's frames will refer to us. */
+  readonly alias: number
+}
+
+export type Position = CopyPosition | AddressedPosition
+
+/** A member's alias, or its connection id if it does not know its alias yet. */
+export type Recipient = number | string
+
+/** The plaintext of a reliable frame in the log. */
+export interface LoggedMessage {
   /**
-   * A message to one member. It is delivered after the room-wide message numbered `after`, which is
-   * 0 if there has been none.
+   * The number of the sender's previous frame in this stream, or of a later message that is lost.
+   * The numbers in between were sent only over links.
    */
-  | readonly [stream: number, after: number]
+  readonly previous: number
+  /** The members that must wait for their copy of this message over the link. */
+  readonly byLink: readonly Recipient[]
+  /** Undefined in a placeholder, which stands for a message that travels only over links. */
+  readonly data: Uint8Array | undefined
   /**
-   * A message to everyone. Members whose aliases are in `byLink` ignore the broadcast frame, and
-   * wait for a copy over their link.
+   * The sender's encoded presence, in its first frame. The log does not hold presence, so a member
+   * that reads the frame after its sender has left could not learn it otherwise.
    */
-  | readonly [stream: number, number: number, byLink: readonly number[]]
-
-/** For each stream, the number that the receiver expects next, or 0 if it does not know yet. */
-export type RepairRequest = readonly ['request', next: readonly number[]]
-
-export type StreamStatus<Message = Uint8Array> = readonly [
-  /** The number of the first message that is meant for this member. */
-  first: number,
-  /** No message up to this number is still waiting in the link's queue. */
-  through: number,
-  repairs: readonly (readonly [number: number, message: Message])[],
-]
-
-/**
- * In a response to a repair request, any missing message up to `through` that is not among the
- * repairs is permanently lost.
- */
-export type Status<Message = Uint8Array> = readonly [
-  kind: 'status' | 'answer',
-  alias: number,
-  streams: readonly StreamStatus<Message>[],
-]
+  readonly presence?: Uint8Array | undefined
+}
 
 export function withPosition(position: Position, message: Uint8Array): Uint8Array {
-  return concat([encodeCbor([position], 'position'), message])
+  const { stream, isFirst } = position
+  const fields =
+    position.kind === 'addressed'
+      ? [stream, position.after, isFirst, position.alias]
+      : [stream, position.number, isFirst]
+
+  return concat([encodeCbor([fields], 'position'), message])
 }
 
-export function encodeRepair(room: string, message: RepairRequest | Status): Uint8Array {
-  return concat([Uint8Array.of(SERVICE_ROOM), encodeCbor([room, message], 'repair')])
+/** Returns undefined if the value is not a position. */
+export function readPosition(value: unknown): Position | undefined {
+  const [stream, number, isFirst, alias] = Array.isArray(value) ? value : []
+  if (!isStream(stream) || !isCount(number) || typeof isFirst !== 'boolean') {
+    return undefined
+  }
+
+  if (isCount(alias)) {
+    return { kind: 'addressed', stream, isFirst, after: number, alias }
+  }
+  return alias === undefined && number > 0
+    ? { kind: 'roomWide', stream, isFirst, number }
+    : undefined
 }
 
-export function isPosition(value: unknown): value is Position {
-  if (!Array.isArray(value)) return false
-  const [stream, number, byLink] = value
-  if (!isCount(stream) || stream >= PRIORITIES.length || !isCount(number)) return false
-  return value.length === 2 || (number > 0 && Array.isArray(byLink))
+export function encodeLogged({ previous, byLink, data, presence }: LoggedMessage): Uint8Array {
+  return encodeCbor([previous, byLink, data, presence], 'message')
 }
 
-export function isRepairRequest(value: unknown): value is RepairRequest {
-  return Array.isArray(value) && value[0] === 'request' && isPerStream(value[1], isCount)
+/** Returns undefined if the bytes are malformed. */
+export function decodeLogged(bytes: Uint8Array): LoggedMessage | undefined {
+  const [previous, byLink, data, presence] = unlessMalformed(() => decodeCbor(bytes)) ?? []
+  if (!isCount(previous) || !Array.isArray(byLink)) {
+    return undefined
+  }
+
+  return isBytesOrUndefined(data) && isBytesOrUndefined(presence)
+    ? { previous, byLink, data, presence }
+    : undefined
 }
 
-export function isStatus(value: unknown): value is Status {
-  if (!Array.isArray(value) || (value[0] !== 'status' && value[0] !== 'answer')) return false
-  const isRepair = (each: unknown) =>
-    Array.isArray(each) && isCount(each[0]) && each[1] instanceof Uint8Array
-  const isStream = (each: unknown) =>
-    Array.isArray(each) &&
-    isCount(each[0]) &&
-    isCount(each[1]) &&
-    Array.isArray(each[2]) &&
-    each[2].every(isRepair)
-  return isCount(value[1]) && isPerStream(value[2], isStream)
+export function isStream(value: unknown): value is number {
+  return isCount(value) && value < PRIORITIES.length
 }
 
-function isPerStream(value: unknown, isValid: (each: unknown) => boolean): boolean {
-  return Array.isArray(value) && value.length === PRIORITIES.length && value.every(isValid)
+function isBytesOrUndefined(value: unknown): value is Uint8Array | undefined {
+  return value === undefined || value instanceof Uint8Array
 }
 
 /** The upper bound ensures that a counter can still be incremented without losing precision. */

@@ -1,28 +1,26 @@
 // The sending half of message delivery in a room (README.md). It numbers our reliable messages,
-// chooses between a copy on each link and a single broadcast frame, decides when a room-wide send
-// has succeeded, and resends messages that members have missed.
+// sends them over links or through the room's log, and decides when a room-wide send has succeeded.
 //
 // Invariants
-// 1. A room-wide send is settled at most once. It succeeds only if the edge or a member has
-//    confirmed it, or if we are the only member of the room.
-// 2. A status never reports a message as lost while that message is still in the link's queue or on
-//    its way to the edge.
-// 3. A repair never gives a message to a member that joined after it was sent, or to the same
-//    member twice. A frame that the edge has not confirmed is repeated to the whole room, however.
-// 4. A slow member never delays messages to other members.
+// 1. A room-wide send is settled at most once. It succeeds only if the log or a member has the
+//    message, or if we are the only member of the room.
+// 2. A room-wide message is kept until the log has it or every member has answered its copy.
+// 3. Frames enter the log in the order of their numbers. So when a member reads a frame, it has
+//    acknowledged each earlier message or could read a frame about it.
+// 4. A message that was sent as copies is never logged for a member that was not sent one.
+// 5. A slow member never delays messages to other members.
 
-import { BoundedMap } from '../../base/bounded-map.ts'
 import { type Machine, type Random, randomU32 } from '../../base/machine-interface.ts'
 import { PRIORITIES } from '../../base/priority-queue.ts'
-import { Queue } from '../../base/queue.ts'
-import { MIB } from '../../base/units.ts'
-import { BROADCAST_BYTES_MAX } from '../../group-encryption/limits.ts'
+import { KIB, NEVER, NO_BYTES } from '../../base/units.ts'
+import { LINK_TTL_MS } from '../../link/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
+import { ROOM_PLAINTEXT_BYTES_MAX } from '../key/types.ts'
 import {
-  ALIAS_BYTES_MAX,
-  POSITION_BYTES_MAX,
-  type Status,
-  type StreamStatus,
+  type LoggedMessage,
+  type Position,
+  RECIPIENT_BYTES_MAX,
+  type Recipient,
   withPosition,
 } from './messages.ts'
 
@@ -31,24 +29,30 @@ import {
  * fail with `queue-full`.
  */
 export const UNCONFIRMED_MAX = 256
+/** If a member acknowledges nothing for this long, the copies that it lacks go to the log too. */
+export const ACKNOWLEDGE_WITHIN_MS = 1_000
 /**
- * How long frames are retained for repairs. This covers the time to notice a dead socket, plus the
- * grace periods that follow. The oldest frames are dropped earlier if there are too many.
+ * If more than this waits for a member, the log gets only placeholders. A bulk transfer to a slow
+ * member would otherwise be sent twice, and would push everything else out of the log.
  */
-const RETAINED_MS = 90_000
-const RETAINED_MAX = 4_096
-const RETAINED_BYTES_MAX = 4 * MIB
+const BACKLOG_BYTES_MAX = 256 * KIB
+/** Leaves room in a frame for its other fields, including our presence. */
+const FRAME_DATA_BYTES_MAX = ROOM_PLAINTEXT_BYTES_MAX - 1_280
+/** Limits on the frames that are being sealed or are on their way to the edge. */
+const APPENDS_MAX = 64
+const APPEND_BYTES_MAX = 128 * KIB
 /**
- * Maximum number of former members that are tracked, so that they can be notified of missed
- * messages if they return.
+ * A frame is readable by whoever is in the room when it is sealed. Once its caller has stopped
+ * waiting, a message is therefore shown to later members only up to this age.
  */
-export const FORMER_MEMBERS_MAX = 1_000
-
-/** For each member and stream, the number of the first message that is meant for that member. */
-export type FirstNumbers = ReadonlyMap<string, readonly number[]>
+const RESEAL_WITHIN_MS = 90_000
+/** Maximum number of kept messages per priority. Members that lack a dropped one get `missed`. */
+const KEPT_MAX = 10_000
+/** The token of a message from an earlier stay, for which no call is waiting. */
+const HANDED_OVER = 0
 
 interface Send {
-  /** Identifies the call. Tokens count up from 1, and fit into 32 bits. */
+  /** Identifies the call. Tokens count up from 1. */
   readonly token: number
   /** The index of the message's priority in `PRIORITIES`. */
   readonly stream: number
@@ -67,492 +71,709 @@ export interface LinkMessage {
   readonly after: number
   /** A sequence number across all link messages of this outbox. */
   readonly serial: number
+  readonly bytes: number
 }
 
 /**
- * `absent` means that the member responded that it does not share the room with us, and `failed`
- * that it did not respond at all.
+ * `rejected` means that the member does not want the message, and `absent` that it did not list us
+ * at the time. After `failed`, it may or may not have the message.
  */
-export type LinkOutcome = 'delivered' | 'absent' | 'rejected' | 'failed'
+export type LinkOutcome = 'delivered' | 'rejected' | 'absent' | 'failed'
 
 export type OutboxInput =
   | ({ readonly kind: 'sendAll' } & Send)
   | ({ readonly kind: 'sendTo'; readonly member: string } & Send)
   /** The caller has stopped waiting for the result. The message may still arrive. */
   | { readonly kind: 'cancel'; readonly token: number }
-  | { readonly kind: 'added'; readonly member: string }
-  | { readonly kind: 'removed'; readonly member: string; readonly hasLeft: boolean }
-  /**
-   * True while the member can be reached only over its direct link, so that frames through the edge
-   * do not reach it.
-   */
-  | { readonly kind: 'linkOnly'; readonly member: string; readonly isLinkOnly: boolean }
+  /** `stay` differs each time that the member's application joins the room. */
+  | { readonly kind: 'added'; readonly member: string; readonly stay: string }
+  | { readonly kind: 'removed'; readonly member: string; readonly hasTimedOut?: boolean }
+  /** Whether the room has members that we have blocked. They hold the room key too. */
+  | { readonly kind: 'blockedChanged'; readonly hasBlocked: boolean }
   | { readonly kind: 'online'; readonly isOnline: boolean }
   | { readonly kind: 'linkSettled'; readonly message: LinkMessage; readonly outcome: LinkOutcome }
-  | { readonly kind: 'statusSettled'; readonly member: string; readonly isDelivered: boolean }
-  | { readonly kind: 'requested'; readonly member: string; readonly next: readonly number[] }
-  | { readonly kind: 'accepted'; readonly token: number }
-  | { readonly kind: 'skipped'; readonly member: string }
+  | { readonly kind: 'sealed'; readonly append: number; readonly frame: Uint8Array }
+  | { readonly kind: 'appended'; readonly append: number }
+  /** The edge has dropped something that we sent. */
   | { readonly kind: 'throttled' }
+  /** We are about to leave, so members cannot count on our links any longer. */
+  | { readonly kind: 'closing' }
   | { readonly kind: 'wake' }
 
 /**
  * A send succeeds when a `member` or the `edge` has received the message, or when the room is
- * `empty`. `unreachable` means that nobody received it.
+ * `empty`. `unreachable` means that nobody confirmed it.
  */
 export type SendOutcome = 'member' | 'edge' | 'empty' | 'unreachable' | 'queue-full'
 
+export interface SealRequest extends LoggedMessage {
+  readonly kind: 'seal'
+  /** Identifies this attempt to append the message. */
+  readonly append: number
+  readonly stream: number
+  readonly number: number
+  /** True if no former member may be able to read the frame. */
+  readonly withoutFormerMembers: boolean
+  /** True for the first frame since we entered the room, which should carry our presence. */
+  readonly isIntroduction: boolean
+}
+
 export type OutboxEffect =
   | { readonly kind: 'sendByLink'; readonly message: LinkMessage; readonly bytes: Uint8Array }
-  | { readonly kind: 'sendFrame'; readonly token: number; readonly bytes: Uint8Array }
-  | { readonly kind: 'sendStatus'; readonly member: string; readonly status: Status }
+  | SealRequest
+  /** The frames that are being sealed are no longer needed. */
+  | { readonly kind: 'cancelSeals' }
+  | { readonly kind: 'append'; readonly append: number; readonly frame: Uint8Array }
   | { readonly kind: 'settled'; readonly token: number; readonly outcome: SendOutcome }
 
-/** The delivery state of one member for one priority. */
+/** The state of one member for one priority. */
 interface MemberStream {
-  first: number
-  /** Messages with a lower number are not resent to this member. */
-  repairFrom: number
+  /** The number of the first room-wide message that is meant for the member. */
+  readonly first: number
   /** The link messages that have no outcome yet, oldest first. */
   readonly pending: Set<LinkMessage>
-  /**
-   * The serial number of the last message that was addressed only to this member. The field is
-   * cleared once that message is known to have arrived.
-   */
-  blockedBy: number | undefined
-  /**
-   * The number of the newest room-wide message that the member may have missed, and that the link
-   * will not retransmit.
-   */
-  uncertain: number
+  /** The serial number of the last message that was addressed only to this member. */
+  lastAddressed: number
+  /** No link message up to this serial number can still arrive. */
+  answeredThrough: number
+  /** The number of the last room-wide message of which the member was sent a copy. */
+  lastCopied: number
 }
 
 interface Member {
   readonly id: string
+  readonly stay: string
   readonly alias: number
   readonly streams: readonly MemberStream[]
-  isLinkOnly: boolean
-  hasLeft: boolean
-  /**
-   * True once the member has been sent its alias and the number of its first message in each
-   * stream.
-   */
-  isIntroduced: boolean
-  needsStatus: boolean
-  statusesInFlight: number
+  knowsAlias: boolean
+  pendingBytes: number
 }
 
-interface RetainedFrame extends Send {
+/** A room-wide message that some member may still lack. */
+interface Kept extends Send {
   readonly number: number
-  readonly byLink: readonly number[]
-  readonly untilMs: number
-  isConfirmed: boolean
+  readonly sentAtMs: number
+  /** True if every member was sent a copy. Otherwise they depend on the log. */
+  readonly isCopied: boolean
+  /** True if the log may get only a placeholder. */
+  readonly isBulky: boolean
+  /** The members that were sent a copy and have not answered it. */
+  readonly unanswered: Map<Member, 'pending' | 'failed'>
+  /** The members that must first get an addressed message, with its serial number. */
+  readonly blockers: ReadonlyMap<Member, number>
+  /** The `previous` of the frame, which is fixed by the first attempt to append it. */
+  previous?: number
+  /** The current attempt to append it. */
+  append?: number | undefined
 }
 
-interface Unsettled {
-  /**
-   * The members whose link copies have no outcome yet. Undefined if a broadcast frame was sent,
-   * because the edge's confirmation then settles the send.
-   */
-  readonly waitingFor: Set<string> | undefined
-  readonly absent: Set<string>
+interface Append {
+  readonly message: Kept
+  readonly bytes: number
+  readonly isPlaceholder: boolean
+  isSealed: boolean
+}
+
+interface Stream {
+  /** The number of the last room-wide message. */
+  count: number
+  /** The number of the last message that was given to the log, or that is lost. */
+  lastLogged: number
+  /** The kept messages up to this number must go to the log. */
+  dueThrough: number
+  /** By number, oldest first. */
+  readonly kept: Map<number, Kept>
+}
+
+/**
+ * What the outbox of our next stay in the room starts with. Members may not notice at once that we
+ * left and joined again, so our numbers continue, and messages that they lack still go to the log.
+ */
+export interface Handover {
+  readonly streams: readonly Stream[]
+  /** The first numbers of each member, by its stay. */
+  readonly firsts: ReadonlyMap<string, readonly number[]>
+}
+
+export function newHandover(count: number): Handover {
+  return {
+    streams: PRIORITIES.map(() => ({ count, lastLogged: 0, dueThrough: 0, kept: new Map() })),
+    firsts: new Map(),
+  }
 }
 
 export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
-  /** For each stream, the number of the last room-wide message. */
-  readonly counts: number[]
   readonly #random: Random
+  readonly #streams: readonly Stream[]
+  readonly #earlierFirsts: Map<string, readonly number[]>
   readonly #members = new Map<string, Member>()
-  readonly #former = new BoundedMap<string, Member>(FORMER_MEMBERS_MAX)
-  readonly #unsettled = new Map<number, Unsettled>()
   /**
-   * The frames that the edge has not confirmed yet, oldest first. They stay here even after being
-   * evicted from `#retained`.
+   * Members whose grace period ended while we were away. If the rest of the replay shows them back,
+   * they keep their claim to what we sent meanwhile, because they could not know that we still
+   * addressed their earlier stay.
    */
-  readonly #unconfirmed = new Map<number, RetainedFrame>()
-  /** Sends that are deferred because we were disconnected and had no known members to send to. */
+  readonly #timedOut = new Set<string>()
+  /** The sends that have a number and no outcome yet, by token. */
+  readonly #unsettled = new Map<number, Kept>()
+  /** How many of them only the edge can confirm. */
+  #unconfirmed = 0
+  /** Sends that are deferred because we were disconnected and knew no member to send to. */
   #unsent: Send[] = []
-  readonly #retained = new Queue<RetainedFrame>()
-  #retainedBytes = 0
+  /** When each member that lacks a copy must have acknowledged something. */
+  readonly #deadlines = new Map<Member, number>()
+  readonly #appends = new Map<number, Append>()
+  #appendBytes = 0
+  #lastAppend = 0
   #serial = 0
   #isOnline = false
+  #isIntroduced = false
+  #hasBlocked = false
+  #nowMs = 0
   #effects: OutboxEffect[] = []
 
-  /**
-   * If we were in this room before, `counts` must continue from there, because members remember our
-   * numbers.
-   */
-  constructor(counts: readonly number[], random: Random, uninformed: FirstNumbers = new Map()) {
-    this.counts = [...counts]
+  constructor(handover: Handover, random: Random) {
     this.#random = random
-    for (const [id, firsts] of uninformed) {
-      const member = this.#newMember(id)
-      for (const [index, stream] of member.streams.entries())
-        stream.first = firsts[index] ?? stream.first
-      this.#former.set(id, member)
-    }
+    this.#streams = handover.streams
+    this.#earlierFirsts = new Map(handover.firsts)
   }
 
-  /**
-   * The members that may not yet know the number of their first message. If we rejoin the room, the
-   * new outbox must notify these members, because a member that was disconnected may never notice
-   * that we left.
-   */
-  get uninformed(): FirstNumbers {
-    const members = [...this.#former.values(), ...this.#members.values()].filter(
-      ({ id, hasLeft, needsStatus, statusesInFlight, isIntroduced, streams }) =>
-        (this.#members.has(id) || !hasLeft) &&
-        (needsStatus ||
-          statusesInFlight > 0 ||
-          (!isIntroduced && streams.some(({ first }, index) => first <= this.#countOf(index)))),
-    )
-    return new Map(
-      members
-        .slice(-FORMER_MEMBERS_MAX)
-        .map(({ id, streams }) => [id, streams.map(({ first }) => first)]),
-    )
+  /** True if every room-wide message has reached the log or all members. */
+  get isIdle(): boolean {
+    return this.#streams.every(({ kept }) => kept.size === 0)
+  }
+
+  /** Returns a copy of the state that our next stay in the room needs. */
+  handOver(): Handover {
+    const streams = this.#streams.map(({ count, lastLogged, kept }) => {
+      const copies = new Map<number, Kept>()
+      for (const [number, message] of kept) {
+        const unanswered: Kept['unanswered'] = new Map()
+        for (const member of message.unanswered.keys()) {
+          unanswered.set(member, 'failed')
+        }
+
+        // The log never gets the content of a bulky message, so it need not stay in memory.
+        const data = message.isBulky ? NO_BYTES : message.data
+        copies.set(number, { ...message, token: HANDED_OVER, data, append: undefined, unanswered })
+      }
+      return { count, lastLogged, dueThrough: count, kept: copies }
+    })
+
+    const firsts = new Map(this.#earlierFirsts)
+    for (const member of this.#members.values()) {
+      firsts.set(
+        member.stay,
+        member.streams.map(({ first }) => first),
+      )
+    }
+
+    return { streams, firsts }
   }
 
   get wakeAtMs(): number | undefined {
-    return this.#retained.at(0)?.untilMs
+    let next = NEVER
+    for (const atMs of this.#deadlines.values()) {
+      next = Math.min(next, atMs)
+    }
+    return next === NEVER ? undefined : next
   }
 
   receive(input: OutboxInput, nowMs: number): readonly OutboxEffect[] {
     this.#effects = []
-    this.#receive(input, nowMs)
-    this.#trim(nowMs)
+    this.#nowMs = nowMs
+    this.#receive(input)
+
+    if (this.#isOnline) {
+      for (const stream of this.#streams) {
+        this.#logDue(stream)
+      }
+    }
     return this.#effects
   }
 
-  #receive(input: OutboxInput, nowMs: number): void {
+  #receive(input: OutboxInput): void {
     switch (input.kind) {
       case 'sendAll':
-        return this.#sendAll(input, nowMs)
+        return this.#sendAll(input)
+      case 'sendTo':
+        return this.#sendTo(input.member, input)
       case 'cancel':
         this.#unsent = this.#unsent.filter(({ token }) => token !== input.token)
-        return this.#forget(input.token)
+        return this.#forgetSend(input.token)
       case 'added':
-        return this.#add(input.member)
+        return this.#add(input.member, input.stay)
+      case 'removed':
+        if (input.hasTimedOut && !this.#isOnline) {
+          this.#timedOut.add(input.member)
+          return
+        }
+        return this.#remove(input.member)
+      case 'blockedChanged':
+        this.#hasBlocked = input.hasBlocked
+        return this.#audienceChanged()
       case 'online':
-        this.#isOnline = input.isOnline
-        this.#resendFrames()
-        for (const send of input.isOnline ? this.#unsent.splice(0) : []) this.#sendAll(send, nowMs)
-        return
-      case 'throttled':
-        return this.#resendFrames()
-      case 'accepted':
-        return this.#accepted(input.token)
+        return this.#setOnline(input.isOnline)
       case 'linkSettled':
         return this.#linkSettled(input.message, input.outcome)
-      case 'statusSettled':
-        return this.#statusSettled(input.member, input.isDelivered)
-      case 'wake':
+      case 'sealed':
+        return this.#sealed(input.append, input.frame)
+      case 'appended':
+        return this.#appended(input.append)
+      case 'throttled':
+        return this.#restartAppends(() => true)
+      case 'closing':
+        for (const stream of this.#streams) {
+          stream.dueThrough = stream.count
+        }
         return
+      case 'wake':
+        return this.#expire()
     }
-    const member = this.#members.get(input.member)
-    if (member === undefined) {
-      if (input.kind === 'sendTo')
-        this.#effects.push({ kind: 'settled', token: input.token, outcome: 'unreachable' })
+  }
+
+  // ---- members and the edge ---------------------------------------------------------------------
+
+  #add(id: string, stay: string): void {
+    this.#timedOut.delete(id)
+    if (this.#members.get(id)?.stay === stay) {
       return
     }
-    switch (input.kind) {
-      case 'sendTo':
-        return this.#sendTo(member, input)
-      case 'removed':
-        return this.#remove(member, input.hasLeft)
-      case 'linkOnly':
-        member.isLinkOnly = input.isLinkOnly
-        // Frames sent since the member lost its connection to the edge can reach it only through a
-        // repair.
-        return input.isLinkOnly ? this.#suspectLoss(member) : undefined
-      case 'requested':
-        return this.#sendStatus(member, input.next)
-      case 'skipped':
-        return this.#suspectLoss(member)
+    this.#remove(id)
+
+    const firsts = this.#earlierFirsts.get(stay)
+    const streams = this.#streams.map(({ count }, index) => ({
+      first: firsts?.[index] ?? count + 1,
+      pending: new Set<LinkMessage>(),
+      lastAddressed: 0,
+      answeredThrough: 0,
+      lastCopied: 0,
+    }))
+
+    const alias = randomU32(this.#random)
+    this.#members.set(id, { id, stay, alias, streams, knowsAlias: false, pendingBytes: 0 })
+    this.#audienceChanged()
+  }
+
+  /** A frame that is still waiting for its key would become readable by the new member. */
+  #audienceChanged(): void {
+    const appends = [...this.#appends.values()]
+    if (appends.some(({ isSealed, message }) => !isSealed && message.isCopied)) {
+      this.#restartAppends(({ isSealed }) => !isSealed)
     }
   }
 
-  // ---- members ----------------------------------------------------------------------------------
-
-  #add(id: string): void {
-    if (this.#members.has(id)) return
-    const member = this.#former.get(id) ?? this.#newMember(id)
-    this.#former.delete(id)
-    this.#members.set(id, member)
-    const mayHaveMissed = member.streams.some(({ first }, index) => first <= this.#countOf(index))
-    for (const [index, stream] of member.streams.entries()) {
-      stream.repairFrom = this.#countOf(index) + 1
-      // A member that merely timed out keeps its first message number. The member may be unaware
-      // that we removed it, and the old number lets it detect the messages that it missed.
-      if (member.hasLeft) stream.first = stream.repairFrom
+  #remove(id: string): void {
+    const member = this.#members.get(id)
+    if (member === undefined) {
+      return
     }
-    member.isLinkOnly = false
-    member.isIntroduced = false
-    if (mayHaveMissed) this.#sendStatus(member)
-  }
 
-  #newMember(id: string): Member {
-    const streams = PRIORITIES.map((_, index) => {
-      const first = this.#countOf(index) + 1
-      return {
-        first,
-        repairFrom: first,
-        pending: new Set<LinkMessage>(),
-        blockedBy: undefined,
-        uncertain: 0,
+    this.#members.delete(id)
+    this.#deadlines.delete(member)
+    for (const message of this.#streams.flatMap(({ kept }) => [...kept.values()])) {
+      if (message.unanswered.delete(member)) {
+        this.#reviewCopies(message)
       }
-    })
-    const flags = { isLinkOnly: false, hasLeft: false, isIntroduced: false, needsStatus: false }
-    return { id, alias: randomU32(this.#random), streams, ...flags, statusesInFlight: 0 }
+    }
   }
 
-  #remove(member: Member, hasLeft: boolean): void {
-    member.hasLeft = hasLeft
-    this.#members.delete(member.id)
-    this.#former.set(member.id, member)
-    for (const { pending } of member.streams)
-      for (const { token } of pending) this.#copyFailed(token, member.id)
+  #removeTimedOut(): void {
+    for (const id of this.#timedOut) {
+      this.#remove(id)
+    }
+    this.#timedOut.clear()
+  }
+
+  #setOnline(isOnline: boolean): void {
+    this.#isOnline = isOnline
+    if (!isOnline) {
+      return
+    }
+
+    this.#removeTimedOut()
+
+    // The replay has confirmed the frames that arrived before we lost the socket.
+    this.#restartAppends(() => true)
+    this.#isIntroduced = false
+    this.#earlierFirsts.clear()
+
+    for (const send of this.#unsent.splice(0)) {
+      this.#sendAll(send)
+    }
   }
 
   // ---- sending ----------------------------------------------------------------------------------
 
-  #sendTo(member: Member, send: Send): void {
-    const after = this.#countOf(send.stream)
-    // The message is ordered after all earlier room-wide messages. That includes those not meant
-    // for this member, because their frames can still reach the member. The status shows the member
-    // which of those messages it can skip.
-    if (after > 0 && !member.isIntroduced) this.#sendStatus(member)
-    this.#sendByLink(
-      member,
-      send,
-      { isRoomWide: false, after },
-      withPosition([send.stream, after], send.data),
-    )
-    streamOf(member, send.stream).blockedBy = this.#serial
+  #sendAll(send: Send): void {
+    const { token } = send
+    this.#removeTimedOut()
+
+    if (this.#unconfirmed + this.#unsent.length >= UNCONFIRMED_MAX) {
+      this.#effects.push({ kind: 'settled', token, outcome: 'queue-full' })
+    } else if (!this.#isOnline && (this.#members.size === 0 || this.#unsent.length > 0)) {
+      this.#unsent.push(send)
+    } else if (this.#members.size === 0) {
+      this.#effects.push({ kind: 'settled', token, outcome: 'empty' })
+    } else {
+      this.#distribute(send)
+    }
   }
 
-  #sendAll(send: Send, nowMs: number): void {
-    const { token, stream, data } = send
+  #distribute({ token, stream: index, data }: Send): void {
     const members = [...this.#members.values()]
-    const settle = (outcome: SendOutcome) =>
-      void this.#effects.push({ kind: 'settled', token, outcome })
-    if (this.#unconfirmed.size + this.#unsent.length >= UNCONFIRMED_MAX) return settle('queue-full')
-    if (!this.#isOnline && (members.length === 0 || this.#unsent.length > 0))
-      return void this.#unsent.push(send)
-    // The message gets a number even in an empty room, so that a member that has timed out sees the
-    // gap when it returns.
-    const number = this.#countOf(stream) + 1
-    this.counts[stream] = number
-    if (members.length === 0) return settle('empty')
-    const blocked = members.filter((member) => streamOf(member, stream).blockedBy !== undefined)
-    const frameBytes = POSITION_BYTES_MAX + ALIAS_BYTES_MAX * blocked.length + data.length
-    const isFrame = members.length >= SMALL_ROOM_PEERS_MAX && frameBytes <= BROADCAST_BYTES_MAX
-    const copied = isFrame
-      ? new Set([...blocked, ...members.filter(({ isLinkOnly }) => isLinkOnly)])
-      : members
-    const waitingFor = isFrame ? undefined : new Set(members.map(({ id }) => id))
-    this.#unsettled.set(token, { waitingFor, absent: new Set() })
-    const effectsBefore = this.#effects.length
-    const bytes = withPosition([stream, number, []], data)
-    for (const member of copied)
-      this.#sendByLink(member, send, { isRoomWide: true, after: number - 1 }, bytes)
-    // A status must count the copies as pending, but is sent before them.
-    const copies = this.#effects.splice(effectsBefore)
+    const stream = this.#stream(index)
+
+    const blockers = new Map<Member, number>()
     for (const member of members) {
-      if (isFrame) streamOf(member, stream).uncertain = number
-      if (!member.isIntroduced) this.#sendStatus(member)
+      const { lastAddressed, answeredThrough } = memberStream(member, index)
+      if (lastAddressed > answeredThrough) {
+        blockers.set(member, lastAddressed)
+      }
     }
-    this.#effects = this.#effects.concat(copies)
-    if (!isFrame) return
-    const byLink = blocked.map(({ alias }) => alias)
-    const frame = {
+
+    const isLarge = members.length >= SMALL_ROOM_PEERS_MAX
+    const fitsFrame = data.length + RECIPIENT_BYTES_MAX * blockers.size <= FRAME_DATA_BYTES_MAX
+    const isCopied = !isLarge || !fitsFrame
+    const hasBacklog = members.some(({ pendingBytes }) => pendingBytes > BACKLOG_BYTES_MAX)
+    const message: Kept = {
       token,
-      stream,
+      stream: index,
       data,
-      number,
-      byLink,
-      untilMs: nowMs + RETAINED_MS,
-      isConfirmed: false,
+      number: ++stream.count,
+      sentAtMs: this.#nowMs,
+      isCopied,
+      isBulky: isCopied && (!fitsFrame || hasBacklog),
+      unanswered: new Map(),
+      blockers,
     }
-    this.#unconfirmed.set(token, frame)
-    this.#retained.push(frame)
-    this.#retainedBytes += data.length
-    this.#sendFrame(frame)
+
+    this.#keep(message)
+    this.#unsettled.set(token, message)
+    if (!isCopied) {
+      this.#unconfirmed++
+      stream.dueThrough = message.number
+    }
+    this.#sendCopies(message, isCopied ? members : [...blockers.keys()])
   }
 
-  #sendByLink(
-    member: Member,
-    { token, stream }: Send,
-    position: Pick<LinkMessage, 'isRoomWide' | 'after'>,
-    bytes: Uint8Array,
-  ): void {
-    const message = { member: member.id, token, stream, ...position, serial: ++this.#serial }
-    streamOf(member, stream).pending.add(message)
+  #keep(message: Kept): void {
+    const stream = this.#stream(message.stream)
+    stream.kept.set(message.number, message)
+
+    const [oldest] = stream.kept.values()
+    if (oldest !== undefined && stream.kept.size > KEPT_MAX) {
+      stream.lastLogged = Math.max(stream.lastLogged, oldest.number)
+      this.#release(oldest)
+    }
+  }
+
+  #sendCopies(message: Kept, members: readonly Member[]): void {
+    const { stream, number, data } = message
+    // The members share these bytes, because a message can be large.
+    const encodings = new Map<boolean, Uint8Array>()
+
+    for (const member of members) {
+      const state = memberStream(member, stream)
+      const isFirst = number === state.first
+      const position: Position = { kind: 'roomWide', stream, number, isFirst }
+      const bytes = encodings.get(isFirst) ?? withPosition(position, data)
+      encodings.set(isFirst, bytes)
+
+      state.lastCopied = number
+      message.unanswered.set(member, 'pending')
+      if (message.isCopied && !this.#deadlines.has(member)) {
+        this.#deadlines.set(member, this.#nowMs + ACKNOWLEDGE_WITHIN_MS)
+      }
+      this.#sendByLink(member, message.token, position, bytes)
+    }
+  }
+
+  #sendTo(id: string, { token, stream, data }: Send): void {
+    const member = this.#members.get(id)
+    if (member === undefined) {
+      this.#effects.push({ kind: 'settled', token, outcome: 'unreachable' })
+      return
+    }
+
+    // The message follows our earlier room-wide messages. Copies of those that the log does not
+    // have yet keep it from depending on our connection to the edge.
+    const state = memberStream(member, stream)
+    const { count, kept } = this.#stream(stream)
+    if (state.lastCopied < count) {
+      for (const message of kept.values()) {
+        const isOwed = message.number > state.lastCopied && message.number >= state.first
+        if (isOwed && message.data.length > 0) {
+          this.#sendCopies(message, [member])
+        }
+      }
+    }
+
+    const position: Position = {
+      kind: 'addressed',
+      stream,
+      after: count,
+      isFirst: count < state.first,
+      alias: member.alias,
+    }
+    this.#sendByLink(member, token, position, withPosition(position, data))
+    state.lastAddressed = this.#serial
+  }
+
+  #sendByLink(member: Member, token: number, position: Position, bytes: Uint8Array): void {
+    const message: LinkMessage = {
+      member: member.id,
+      token,
+      stream: position.stream,
+      isRoomWide: position.kind === 'roomWide',
+      after: position.kind === 'roomWide' ? position.number - 1 : position.after,
+      serial: ++this.#serial,
+      bytes: bytes.length,
+    }
+
+    memberStream(member, position.stream).pending.add(message)
+    member.pendingBytes += bytes.length
     this.#effects.push({ kind: 'sendByLink', message, bytes })
   }
 
-  #sendFrame({ token, stream, number, byLink, data }: RetainedFrame): void {
-    if (this.#isOnline)
-      this.#effects.push({
-        kind: 'sendFrame',
-        token,
-        bytes: withPosition([stream, number, byLink], data),
-      })
-  }
+  // ---- outcomes of link messages ----------------------------------------------------------------
 
-  #resendFrames(): void {
-    const frames = [...new Set([...this.#unconfirmed.values(), ...this.#retained])].filter(
-      ({ isConfirmed }) => !isConfirmed,
-    )
-    for (const frame of frames.sort((one, other) => one.token - other.token)) this.#sendFrame(frame)
-  }
-
-  #trim(nowMs: number): void {
-    for (let oldest = this.#retained.at(0); oldest !== undefined; oldest = this.#retained.at(0)) {
-      if (
-        oldest.untilMs > nowMs &&
-        this.#retained.length <= RETAINED_MAX &&
-        this.#retainedBytes <= RETAINED_BYTES_MAX
-      )
-        return
-      this.#retained.shift()
-      this.#retainedBytes -= oldest.data.length
+  #linkSettled(sent: LinkMessage, outcome: LinkOutcome): void {
+    if (outcome === 'delivered') {
+      this.#settle(sent.token, 'member')
     }
+
+    const member = this.#members.get(sent.member)
+    if (member === undefined || !memberStream(member, sent.stream).pending.delete(sent)) {
+      return
+    }
+
+    member.pendingBytes -= sent.bytes
+    if (outcome !== 'failed') {
+      this.#answered(member, sent)
+      member.knowsAlias ||= outcome === 'delivered' && !sent.isRoomWide
+    }
+
+    const stream = this.#stream(sent.stream)
+    const message = sent.isRoomWide ? stream.kept.get(sent.after + 1) : undefined
+    if (message === undefined) {
+      return
+    }
+
+    if (outcome === 'failed' || outcome === 'absent') {
+      message.unanswered.set(member, 'failed')
+      stream.dueThrough = Math.max(stream.dueThrough, message.number)
+    } else {
+      message.unanswered.delete(member)
+    }
+    this.#reviewCopies(message)
   }
 
-  // ---- outcomes ---------------------------------------------------------------------------------
-
-  #accepted(token: number): void {
-    for (let index = this.#retained.length - 1; index >= 0; index--) {
-      const frame = this.#retained.at(index) as RetainedFrame
-      if (frame.token !== token) continue
-      frame.isConfirmed = true
-      break
-    }
-    if (this.#unconfirmed.has(token)) this.#settle(token, 'edge')
-    for (const member of this.#members.values()) this.#sendStatusIfDue(member)
-  }
-
-  #linkSettled(message: LinkMessage, outcome: LinkOutcome): void {
-    const { token, member: id } = message
-    if (outcome === 'delivered') this.#settle(token, 'member')
-    else {
-      if (outcome === 'absent') this.#unsettled.get(token)?.absent.add(id)
-      this.#copyFailed(token, id)
-    }
-    const member = this.#members.get(id) ?? this.#former.get(id)
-    if (member === undefined) return
-    const stream = streamOf(member, message.stream)
-    stream.pending.delete(message)
+  #answered(member: Member, { stream, serial }: LinkMessage): void {
     // A link preserves order, so every earlier message has either arrived or never will.
-    if (outcome !== 'failed' && message.serial >= (stream.blockedBy ?? 0))
-      stream.blockedBy = undefined
-    if (message.isRoomWide && (outcome === 'failed' || outcome === 'absent')) {
-      stream.uncertain = Math.max(stream.uncertain, message.after + 1)
-      member.needsStatus = true
+    const state = memberStream(member, stream)
+    state.answeredThrough = Math.max(state.answeredThrough, serial)
+
+    if (member.pendingBytes === 0) {
+      this.#deadlines.delete(member)
+    } else if (this.#deadlines.has(member)) {
+      this.#deadlines.set(member, this.#nowMs + ACKNOWLEDGE_WITHIN_MS)
     }
-    this.#sendStatusIfDue(member)
   }
 
-  #copyFailed(token: number, member: string): void {
-    const send = this.#unsettled.get(token)
-    if (!send?.waitingFor?.delete(member) || send.waitingFor.size > 0) return
-    const isEmpty = this.#isOnline && [...this.#members.keys()].every((id) => send.absent.has(id))
-    this.#settle(token, isEmpty ? 'empty' : 'unreachable')
+  /** Drops a copied message once no member is left that could need it. */
+  #reviewCopies(message: Kept): void {
+    if (message.isCopied && message.unanswered.size === 0) {
+      const isEmpty = this.#isOnline && this.#members.size === 0
+      this.#settle(message.token, isEmpty ? 'empty' : 'unreachable')
+      this.#release(message)
+    }
+  }
+
+  #expire(): void {
+    for (const [member, atMs] of this.#deadlines) {
+      if (atMs > this.#nowMs) {
+        continue
+      }
+
+      this.#deadlines.delete(member)
+      for (const [index, { pending, lastCopied }] of member.streams.entries()) {
+        const stream = this.#stream(index)
+        if (pending.size > 0) {
+          stream.dueThrough = Math.max(stream.dueThrough, lastCopied)
+        }
+      }
+    }
+  }
+
+  // ---- the log ----------------------------------------------------------------------------------
+
+  #logDue(stream: Stream): void {
+    for (const message of stream.kept.values()) {
+      const isWindowFull =
+        this.#appends.size >= APPENDS_MAX || this.#appendBytes >= APPEND_BYTES_MAX
+      if (message.number > stream.dueThrough || isWindowFull) {
+        return
+      }
+
+      if (message.append !== undefined) {
+        continue
+      }
+      if (this.#isCoveredByNext(stream, message)) {
+        this.#release(message)
+      } else {
+        this.#startAppend(stream, message)
+      }
+    }
+  }
+
+  /** One placeholder is enough for a run of bulky messages whose copies are on their way. */
+  #isCoveredByNext({ kept, dueThrough }: Stream, message: Kept): boolean {
+    const next = kept.get(message.number + 1)
+    const isNextPlaceholder = next?.isBulky === true && next.number <= dueThrough
+    const isNew = message.previous === undefined
+    return message.isBulky && isNew && isNextPlaceholder && !hasFailedCopy(message)
+  }
+
+  #startAppend(stream: Stream, message: Kept): void {
+    const { number } = message
+    const data = this.#mayLogData(message) ? message.data : undefined
+    const waiting = this.#waitingForLink(message, data === undefined)
+    const canName = waiting.length * RECIPIENT_BYTES_MAX <= FRAME_DATA_BYTES_MAX
+    const isComingByLink = message.isCopied && canName && !hasFailedCopy(message)
+    const isLost = data === undefined && !isComingByLink
+
+    message.previous ??= stream.lastLogged
+    stream.lastLogged = Math.max(stream.lastLogged, number)
+
+    const append = ++this.#lastAppend
+    const bytes = data?.length ?? 0
+    message.append = append
+    this.#appends.set(append, { message, bytes, isPlaceholder: !data, isSealed: false })
+    this.#appendBytes += bytes
+
+    this.#effects.push({
+      kind: 'seal',
+      append,
+      stream: message.stream,
+      number,
+      previous: isLost ? number : message.previous,
+      byLink: isLost ? [] : waiting.map(recipientName),
+      data,
+      withoutFormerMembers: message.isCopied,
+      isIntroduction: !this.#isIntroduced,
+    })
+    this.#isIntroduced = true
+  }
+
+  /** Returns false if the log may get only a placeholder for the message. */
+  #mayLogData({ token, stream, number, sentAtMs, isCopied, isBulky }: Kept): boolean {
+    const ageMs = this.#unsettled.has(token) ? 0 : this.#nowMs - sentAtMs
+    if (ageMs >= LINK_TTL_MS) {
+      return false
+    }
+
+    // The room that we have joined again may have other members, and even another password.
+    if (!isCopied && token !== HANDED_OVER && ageMs < RESEAL_WITHIN_MS) {
+      return true
+    }
+
+    const members = [...this.#members.values()]
+    const hasNewcomer = members.some((member) => memberStream(member, stream).first > number)
+    return !isBulky && !hasNewcomer && !this.#hasBlocked
+  }
+
+  /** Returns the members whose links still carry something that must precede the frame. */
+  #waitingForLink(
+    { stream, number, blockers, unanswered }: Kept,
+    isPlaceholder: boolean,
+  ): Member[] {
+    if (isPlaceholder) {
+      return [...this.#members.values()].filter((member) => {
+        const [oldest] = memberStream(member, stream).pending
+        return oldest !== undefined && oldest.after < number
+      })
+    }
+
+    return [...blockers.keys()].filter(
+      (member) =>
+        unanswered.get(member) === 'pending' &&
+        memberStream(member, stream).answeredThrough < (blockers.get(member) ?? 0),
+    )
+  }
+
+  #sealed(id: number, frame: Uint8Array): void {
+    const append = this.#appends.get(id)
+    if (append !== undefined && this.#isOnline) {
+      append.isSealed = true
+      this.#effects.push({ kind: 'append', append: id, frame })
+    }
+  }
+
+  #appended(id: number): void {
+    const append = this.#appends.get(id)
+    if (append === undefined) {
+      return
+    }
+
+    const { message, isPlaceholder } = append
+    if (!isPlaceholder) {
+      this.#settle(message.token, 'edge')
+    } else if (![...message.unanswered.values()].includes('pending')) {
+      this.#settle(message.token, 'unreachable')
+    }
+    this.#release(message)
+  }
+
+  /** Abandons some attempts. `#logDue` then starts them again, with the current key. */
+  #restartAppends(isAbandoned: (append: Append) => boolean): void {
+    for (const append of [...this.#appends.values()].filter(isAbandoned)) {
+      this.#endAppend(append.message)
+      this.#isIntroduced = false
+    }
+    this.#effects.push({ kind: 'cancelSeals' })
+  }
+
+  #endAppend(message: Kept): void {
+    const id = message.append ?? 0
+    this.#appendBytes -= this.#appends.get(id)?.bytes ?? 0
+    this.#appends.delete(id)
+    message.append = undefined
+  }
+
+  // ---- bookkeeping ------------------------------------------------------------------------------
+
+  #release(message: Kept): void {
+    this.#endAppend(message)
+    this.#stream(message.stream).kept.delete(message.number)
   }
 
   #settle(token: number, outcome: SendOutcome): void {
-    if (this.#unsettled.has(token)) this.#effects.push({ kind: 'settled', token, outcome })
-    this.#forget(token)
+    if (this.#unsettled.has(token)) {
+      this.#effects.push({ kind: 'settled', token, outcome })
+    }
+    this.#forgetSend(token)
   }
 
-  #forget(token: number): void {
+  #forgetSend(token: number): void {
+    if (this.#unsettled.get(token)?.isCopied === false) {
+      this.#unconfirmed--
+    }
     this.#unsettled.delete(token)
-    this.#unconfirmed.delete(token)
   }
 
-  // ---- repairs ----------------------------------------------------------------------------------
-
-  /** Sends a status when possible, because the member may have missed frames without knowing it. */
-  #suspectLoss(member: Member): void {
-    member.needsStatus ||= member.streams.some(({ uncertain }) => uncertain > 0)
-    this.#sendStatusIfDue(member)
-  }
-
-  #statusSettled(id: string, isDelivered: boolean): void {
-    const member = this.#members.get(id) ?? this.#former.get(id)
-    if (member === undefined) return
-    member.statusesInFlight = Math.max(0, member.statusesInFlight - 1)
-    // Sending over a link fails only if its queue is full or the member is gone. We try again when
-    // the queue drains or the member returns.
-    if (isDelivered) this.#sendStatusIfDue(member)
-    else member.needsStatus = true
-  }
-
-  /**
-   * No status is needed while link messages are pending, because each of those messages reveals any
-   * earlier gap to the member.
-   */
-  #sendStatusIfDue(member: Member): void {
-    if (
-      !member.needsStatus ||
-      member.statusesInFlight > 0 ||
-      this.#members.get(member.id) !== member
-    )
-      return
-    const isWaiting = member.streams.some(
-      (stream, index) => stream.uncertain > this.#throughOf(stream, index),
-    )
-    if (!isWaiting) this.#sendStatus(member)
-  }
-
-  /** If `next` is given, the status answers a repair request and contains the missing messages. */
-  #sendStatus(member: Member, next?: readonly number[]): void {
-    member.needsStatus = false
-    const streams = member.streams.map((stream, index): StreamStatus => {
-      const through = Math.min(
-        this.#throughOf(stream, index),
-        next === undefined ? Number.POSITIVE_INFINITY : this.#confirmedThrough(index),
-      )
-      member.needsStatus ||= stream.uncertain > through
-      if (next === undefined) return [stream.first, through, []]
-      const from = Math.max(stream.repairFrom, next[index] ?? 0)
-      stream.repairFrom = Math.max(stream.repairFrom, through + 1)
-      const missing =
-        from > through
-          ? []
-          : [...this.#retained].filter(
-              (frame) => frame.stream === index && frame.number >= from && frame.number <= through,
-            )
-      return [stream.first, through, missing.map(({ number, data }) => [number, data])]
-    })
-    member.isIntroduced = true
-    member.statusesInFlight++
-    const status: Status = [next === undefined ? 'status' : 'answer', member.alias, streams]
-    this.#effects.push({ kind: 'sendStatus', member: member.id, status })
-  }
-
-  #throughOf({ pending }: MemberStream, index: number): number {
-    const [oldest] = pending
-    return oldest?.after ?? this.#countOf(index)
-  }
-
-  /**
-   * Returns the number of the last message before any unconfirmed frame. Frames on their way to the
-   * edge are not lost, and need no repair.
-   */
-  #confirmedThrough(stream: number): number {
-    const oldest = this.#isOnline
-      ? [...this.#unconfirmed.values()].find((frame) => frame.stream === stream)
-      : undefined
-    return oldest === undefined ? this.#countOf(stream) : oldest.number - 1
-  }
-
-  #countOf(stream: number): number {
-    return this.counts[stream] as number
+  #stream(index: number): Stream {
+    return this.#streams[index] as Stream
   }
 }
 
-function streamOf(member: Member, index: number): MemberStream {
+function memberStream(member: Member, index: number): MemberStream {
   return member.streams[index] as MemberStream
+}
+
+function hasFailedCopy({ unanswered }: Kept): boolean {
+  return [...unanswered.values()].includes('failed')
+}
+
+function recipientName({ knowsAlias, alias, id }: Member): Recipient {
+  return knowsAlias ? alias : id
 }

@@ -1,111 +1,51 @@
 // Membership and presence of one room, as the application sees them. The public `Room` is a view of
 // this machine.
 //
-// The roster (../client/roster.ts) reports who arrives, how each member can be reached, and who is
-// gone. This machine turns that into the events `join`, `update` and `leave`, exchanges presence
-// with the other members, and holds back messages from senders that have not been announced to the
-// application yet.
+// The edge decides who is in the room (../client/roster.ts). This machine turns that into the
+// events `join`, `update` and `leave`, sends our presence, and holds back messages from senders
+// that have not been announced to the application yet.
 //
-//   (unknown) ─ arrived ─► arriving ─ presence, or 3 s ─► connected ◄─► reconnecting
-//                             │                               │              │
-//                             └────────────── departed ───────┴──────────────┴─► left ─► (unknown)
+//   (unknown) ─ arrived ─► arriving ─ presence ─► connected ◄─► reconnecting
+//                             │                       │              │
+//                             └────── departed ───────┴──────────────┴─► left ─► (unknown)
 //
-// Members that were in the room before us skip `arriving`. The state `left` exists only after a
-// deliberate leave, because the member's last messages may still be on their way.
+// The state `left` exists only after a deliberate leave, because the member's last messages may
+// still be on their way over its link.
 //
-// In a small room, presence travels over the links. A large room would need too many links for
-// that, so each member publishes its presence in the edge's roster instead. Every presence update
-// carries the whole state and an increasing version number, so repeats and reordering are harmless.
+// Each member publishes its presence in the edge's roster, sealed with the room key. In a small
+// room it does that rarely, and sends every change over its links. An update carries the whole
+// state and an increasing version number, so repeats and reordering are harmless.
 //
 // Invariants
-// 1. A member's events are `join` (or `listed`), any number of `update`s, and `leave`, in that
-//    order.
-// 2. Each member has at most one deadline, whose meaning depends on its state. A change of state
-//    replaces the deadline.
-// 3. We keep retrying until each member has our newest presence and has sent us its own, so
-//    presence always converges.
+// 1. A member's events are `join`, any number of `update`s, and `leave`, in that order.
+// 2. A member is announced when its presence is known. Every member can read our messages, so one
+//    that withholds its presence is announced without it, even if it has left by then.
+// 3. Our newest presence reaches the roster eventually, so presence always converges.
 // 4. Each held message is released or refused exactly once, and messages from the same sender keep
 //    their order.
 
+import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Machine } from '../../base/machine-interface.ts'
 import { MIB, NEVER } from '../../base/units.ts'
 import { DEPARTED_GRACE_MS, STRANGER_WAITS_MS } from '../../link/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
 import type { Rejection } from '../../wire/frame-registry.ts'
-
-/** The minimum interval between presence updates, which matches a display refresh rate of 60 Hz. */
-const INTERVAL_MS = 1_000 / 60
-/**
- * Target limit on presence updates forwarded by the edge per second, when all members of a large
- * room update at once.
- */
-const DELIVERIES_PER_SECOND = 5_000
-/** The maximum interval between presence updates, however large the room is. */
-const INTERVAL_MAX_MS = 2_000
-/** Minimum interval between presence updates that are sent reliably. */
-const RELIABLE_INTERVAL_MS = 250
+import { BroadcastPacer, LinkPacer, sharedIntervalMs } from './pacing.ts'
 
 /**
- * Decides when changes to our own presence are sent. A cursor can move hundreds of times per
- * second, so changes are coalesced. Most changes travel as datagrams, so that a lost packet delays
- * nothing. The last change is always repeated reliably.
+ * `join()` waits for the presence of the members that are already there. It stops waiting when none
+ * of them has answered for this long, which leaves time to ask a second member for the room key.
  */
-class PresencePacer {
-  /** `unconfirmed` means that the newest state has been sent only as a datagram. */
-  #state: 'settled' | 'changed' | 'unconfirmed' = 'settled'
-  #sentAtMs = Number.NEGATIVE_INFINITY
-  #reliableAtMs = Number.NEGATIVE_INFINITY
-
-  changed(): void {
-    this.#state = 'changed'
-  }
-
-  /**
-   * `audience` is the number of members to whom the edge forwards each change. Returns Infinity if
-   * there is nothing to send.
-   */
-  dueAtMs(audience: number): number {
-    if (this.#state === 'settled') return Number.POSITIVE_INFINITY
-    if (this.#state === 'unconfirmed') return this.#reliableAtMs + RELIABLE_INTERVAL_MS
-    const forwardingMs = (audience ** 2 * 1_000) / DELIVERIES_PER_SECOND
-    return Math.max(
-      0,
-      this.#sentAtMs + Math.min(Math.max(INTERVAL_MS, forwardingMs), INTERVAL_MAX_MS),
-    )
-  }
-
-  /** Returns how to send the presence now, or undefined if it is not due. */
-  take(
-    audience: number,
-    nowMs: number,
-  ): { readonly isNew: boolean; readonly isReliable: boolean } | undefined {
-    if (this.dueAtMs(audience) > nowMs) return undefined
-    const isNew = this.#state === 'changed'
-    const isReliable = nowMs - this.#reliableAtMs >= RELIABLE_INTERVAL_MS
-    this.#state = isReliable ? 'settled' : 'unconfirmed'
-    this.#sentAtMs = nowMs
-    if (isReliable) this.#reliableAtMs = nowMs
-    return { isNew, isReliable }
-  }
-}
-
+export const JOIN_PATIENCE_MS = 1_400
+/** A member whose presence has not arrived after this time is announced without it. */
+export const PRESENCE_WAIT_MS = 10_000
+/** The same for a member that has already left, whose last frames may still be being opened. */
+const VISITOR_WAIT_MS = 2_000
 /**
- * A joining member is announced when its presence arrives, or after this timeout, which allows for
- * a slow handshake.
+ * Minimum interval between updates of the roster in a small room. They serve only newcomers that
+ * cannot reach us, and each one wakes the edge.
  */
-const PRESENCE_WAIT_MS = 3_000
-/**
- * Maximum backoff between attempts to exchange presence with a member. The backoff starts at
- * `PRESENCE_WAIT_MS` and doubles each time.
- */
-const RETRY_MAX_MS = 60_000
-/**
- * Near the size limit of small rooms, members can disagree on whether presence is sent over links
- * or through the roster. In rooms below this size, we therefore also request missing presence over
- * the link, after a delay.
- */
-const LATE_REQUEST_MEMBERS_MAX = 2 * SMALL_ROOM_PEERS_MAX
-const LATE_REQUEST_MS = 12_000
+const SMALL_ROOM_PUBLISH_MS = 30_000
 /**
  * How long messages from an unknown sender are held while we are disconnected from the room, since
  * the sender may well be a member. This is shorter than the sender's default timeout, so that the
@@ -117,31 +57,53 @@ export const CUT_OFF_STRANGER_WAITS_MS = 20_000
 const HELD_BYTES_MAX = 32 * MIB
 /** The overhead that is counted for each held message, to cover its bookkeeping. */
 const HELD_OVERHEAD_BYTES = 512
+/** Maximum number of departed members whose last presence we remember. */
+const FORMER_MEMBERS_MAX = 1_000
 
 export type MemberState = 'arriving' | 'connected' | 'reconnecting' | 'left'
-/**
- * `edge` means that the edge lists the member. `link` means that the edge does not, but our direct
- * link to the member is alive.
- */
-export type Reach = 'edge' | 'link' | 'none'
+
+interface Arrived {
+  readonly kind: 'arrived'
+  readonly member: string
+  readonly peer: string
+  readonly isReachable: boolean
+  /** False if the member lacks the right to have presence. */
+  readonly hasPresence: boolean
+}
+
+interface ReceivedPresence {
+  readonly kind: 'presence'
+  readonly member: string
+  readonly version: number
+  readonly presence: object
+  readonly source: 'link' | 'edge'
+}
 
 /** Members are identified by their connection ids. */
 export type MembershipInput<Held> =
-  | { readonly kind: 'arrived' | 'reachChanged'; readonly member: string; readonly reach: Reach }
+  | Arrived
+  /** A member is about to arrive, so the events of its earlier stay cannot wait any longer. */
+  | { readonly kind: 'replacing'; readonly member: string }
+  | { readonly kind: 'reachChanged'; readonly member: string; readonly isReachable: boolean }
   | { readonly kind: 'departed'; readonly member: string; readonly hasLeft: boolean }
   /** The member's user, rights or path have changed. */
   | { readonly kind: 'detailsChanged'; readonly member: string }
+  /** The member has sent us something, such as a step of a handshake. */
+  | { readonly kind: 'heard'; readonly member: string }
   /** We have entered or re-entered the room, and have its roster. */
   | { readonly kind: 'entered' }
   /** Our socket is lost, so we are not notified of new members. */
   | { readonly kind: 'interrupted' }
   | ReceivedPresence
-  /**
-   * Our presence did not reach the member. `isAbsent` is true if it answered that it does not share
-   * this room with us.
-   */
-  | { readonly kind: 'presenceFailed'; readonly member: string; readonly isAbsent: boolean }
-  | { readonly kind: 'ownPresenceChanged' }
+  /** The outcome of a `sendPresence` effect that asked for a reliable message. */
+  | { readonly kind: 'presenceSettled'; readonly member: string; readonly isDelivered: boolean }
+  /** `otherSenders` counts the members that have recently sent presence or unreliable frames. */
+  | { readonly kind: 'ownPresenceChanged'; readonly otherSenders: number }
+  /** Our entry in the roster must be sealed with a newer key. */
+  | { readonly kind: 'republish' }
+  | { readonly kind: 'unreliable'; readonly data: Uint8Array; readonly otherSenders: number }
+  /** We are about to send a message over the member's link. */
+  | { readonly kind: 'addressing'; readonly member: string }
   /** A message from a sender that is unknown or still arriving. */
   | {
       readonly kind: 'hold'
@@ -157,55 +119,44 @@ export type MembershipInput<Held> =
   | { readonly kind: 'wake' }
   | { readonly kind: 'close' }
 
-interface ReceivedPresence {
-  readonly kind: 'presence'
-  readonly member: string
-  readonly version: number
-  /** Null means that the member has closed the room. */
-  readonly presence: object | null
-  /** True if the member requests our presence. */
-  readonly isRequest: boolean
-}
-
 export type MembershipEffect<Held> =
-  /** `listed` is a `join` without an event, for a member that was in the room before us. */
   | {
-      readonly kind: 'listed' | 'join' | 'update'
+      readonly kind: 'join' | 'update'
       readonly member: string
       readonly state: 'connected' | 'reconnecting'
       readonly presence: object
     }
   /**
-   * Nothing more will arrive from the member, so deliver its buffered messages. This effect
-   * precedes `leave`, unless the member left deliberately.
+   * Nothing more will arrive over the member's link. This effect precedes `leave`, unless the
+   * member left deliberately.
    */
   | { readonly kind: 'silenced'; readonly member: string }
   | { readonly kind: 'leave'; readonly member: string }
   /** The last effect for the member. */
   | { readonly kind: 'forgotten'; readonly member: string }
-  /** The member left at a time when the edge could not notify us. The roster should remove it. */
-  | { readonly kind: 'evict'; readonly member: string }
-  | {
-      readonly kind: 'sendPresence'
-      readonly member: string
-      readonly as: 'datagram' | 'message' | 'request'
-    }
+  /** `join()` may resolve. */
+  | { readonly kind: 'ready' }
+  | { readonly kind: 'sendPresence'; readonly member: string; readonly as: 'datagram' | 'message' }
   | { readonly kind: 'publishPresence' }
+  /** An unreliable broadcast goes over the links, goes to the edge as one frame, or is dropped. */
+  | { readonly kind: 'sendDatagrams' | 'sendUnreliableFrame'; readonly data: Uint8Array }
+  | { readonly kind: 'dropUnreliable' }
   /** The host should process this held message as if it had just arrived. */
   | { readonly kind: 'release'; readonly message: Held }
   | { readonly kind: 'refuse'; readonly message: Held; readonly reason: Rejection }
 
 interface Member {
   readonly id: string
+  readonly peer: string
   state: MemberState
-  reach: Reach
-  /** The version of the member's presence, or -1 until the first one arrives. */
-  version: number
+  isReachable: boolean
+  /** Presence with a lower version is ignored. */
+  nextVersion: number
   presence: object
-  hasSaidGoodbye: boolean
-  /** True if we sent our presence when the member arrived. */
-  hasOurPresence: boolean
-  backoffMs: number
+  /** Set when the member departs. It may still be `arriving` then. */
+  departure?: 'left' | 'removed'
+  /** Whether we have ever sent it our presence over its link, and whether that is in progress. */
+  ourPresence: 'unsent' | 'sending' | 'sent'
 }
 
 interface HeldMessages<Held> {
@@ -219,185 +170,303 @@ export class MembershipMachine<Held>
   implements Machine<MembershipInput<Held>, MembershipEffect<Held>>
 {
   readonly #members = new Map<string, Member>()
-  /** The number of members, excluding those in the state `left`. */
+  /** The number of members that have not departed. */
   #count = 0
-  /**
-   * The deadline of each member. When it passes, an `arriving` member is announced, a member that
-   * has `left` is forgotten, and any other member is sent our presence again.
-   */
+  /** Keeps the edge from showing an old presence by making a member leave and join again. */
+  readonly #formerVersions = new BoundedMap<string, number>(FORMER_MEMBERS_MAX)
+  /** When each `arriving` member is announced, and when each one that has `left` is forgotten. */
   readonly #deadlines = new Map<Member, number>()
-  readonly #newMembers = new Set<Member>()
-  /** Members that will be sent our presence over their link as soon as they can be reached. */
+  /** The members whose presence `join()` is waiting for. */
+  readonly #awaited = new Set<Member>()
+  #isReady = false
+  #readyAtMs = NEVER
+  /** Members that will be sent our presence over their link as soon as that is possible. */
   readonly #presenceDue = new Set<Member>()
+  readonly #newMembers = new Set<Member>()
   readonly #held = new Map<string, HeldMessages<Held>>()
   #heldBytes = 0
-  readonly #pacer = new PresencePacer()
+  readonly #linkPacer = new LinkPacer()
+  readonly #broadcastPacer = new BroadcastPacer()
+  #otherSenders = 0
+  /** Whether the roster lacks our newest presence, and whether members depend on it. */
+  #roster: 'current' | 'behind' | 'needed' = 'needed'
+  #publishedAtMs = Number.NEGATIVE_INFINITY
   #hasEntered = false
   /** When our socket last entered the room. Infinity while we are disconnected. */
   #enteredAtMs = NEVER
-  #isPublished = false
+  #nowMs = 0
   #effects: MembershipEffect<Held>[] = []
 
   stateOf(member: string): MemberState | undefined {
     return this.#members.get(member)?.state
   }
 
+  /** True if the member has arrived and not departed. */
+  has(id: string): boolean {
+    const member = this.#members.get(id)
+    return member !== undefined && member.departure === undefined
+  }
+
+  /** True if `join()` is waiting for the member's presence. */
+  isAwaited(id: string): boolean {
+    return this.#awaited.has(this.#members.get(id) as Member)
+  }
+
   get wakeAtMs(): number | undefined {
-    let next = this.#hasEntered ? this.#pacer.dueAtMs(this.#audience) : NEVER
-    for (const atMs of this.#deadlines.values()) next = Math.min(next, atMs)
-    for (const held of this.#held.values()) next = Math.min(next, this.#endOf(held))
+    let next = this.#hasEntered
+      ? Math.min(this.#readyAtMs, this.#linkPacer.dueAtMs, this.#publishAtMs)
+      : NEVER
+
+    for (const atMs of this.#deadlines.values()) {
+      next = Math.min(next, atMs)
+    }
+    for (const held of this.#held.values()) {
+      next = Math.min(next, this.#holdEndsAtMs(held))
+    }
     return next === NEVER ? undefined : next
   }
 
   receive(input: MembershipInput<Held>, nowMs: number): readonly MembershipEffect<Held>[] {
     this.#effects = []
-    this.#receive(input, nowMs)
+    this.#nowMs = nowMs
+    this.#receive(input)
+    this.#checkReady()
     return this.#effects
   }
 
-  #receive(input: MembershipInput<Held>, nowMs: number): void {
+  #receive(input: MembershipInput<Held>): void {
     switch (input.kind) {
       case 'arrived':
-        return this.#arrived(input.member, input.reach, nowMs)
+        return this.#arrived(input)
       case 'hold':
-        return this.#hold(input.member, input.message, input.bytes + HELD_OVERHEAD_BYTES, nowMs)
+        return this.#hold(input.member, input.message, input.bytes + HELD_OVERHEAD_BYTES)
       case 'entered':
-        this.#hasEntered = true
-        this.#enteredAtMs = nowMs
-        return
+        return this.#entered()
       case 'interrupted':
         this.#enteredAtMs = NEVER
         return
       case 'ownPresenceChanged':
-        return this.#pacer.changed()
+        this.#otherSenders = input.otherSenders
+        return this.#ownPresenceChanged()
+      case 'republish':
+        this.#roster = 'needed'
+        return
+      case 'unreliable':
+        return this.#sendUnreliable(input.data, input.otherSenders)
       case 'wake':
-        this.#expire(nowMs)
-        return this.#sendPresence(nowMs)
+        this.#expire()
+        return this.#sendPresence()
       case 'endOfTurn':
-        return this.#sendPresence(nowMs)
+        return this.#sendPresence()
       case 'close':
-        for (const id of this.#held.keys()) this.#endHold(id, 'not-in-room')
+        for (const id of this.#held.keys()) {
+          this.#endHold(id, 'not-in-room')
+        }
         return
     }
+
     const member = this.#members.get(input.member)
-    if (member === undefined || member.state === 'left') return
+    if (member === undefined || member.state === 'left') {
+      return
+    }
+
     switch (input.kind) {
+      case 'replacing':
+        return member.departure === undefined ? undefined : this.#announce(member)
       case 'reachChanged':
-        return this.#reachChanged(member, input.reach)
+        return this.#reachChanged(member, input.isReachable)
       case 'departed':
-        return this.#departed(member, input.hasLeft, nowMs)
+        return this.#departed(member, input.hasLeft)
       case 'detailsChanged':
         return this.#update(member)
+      case 'heard':
+        return this.#heard(member)
       case 'presence':
-        return this.#presence(member, input)
-      case 'presenceFailed':
-        if (input.isAbsent && member.reach === 'link')
-          this.#effects.push({ kind: 'evict', member: member.id })
-        return this.#retryLater(member, nowMs)
+        return this.#receivePresence(member, input)
+      case 'presenceSettled':
+        return this.#presenceSettled(member, input.isDelivered)
+      case 'addressing':
+        // The member holds our message until it has our presence, and it may lack the room key.
+        return member.ourPresence === 'unsent' ? this.#sendReliably(member) : undefined
+    }
+  }
+
+  // ---- joining ----------------------------------------------------------------------------------
+
+  #entered(): void {
+    if (!this.#hasEntered) {
+      this.#readyAtMs = this.#nowMs + JOIN_PATIENCE_MS
+    }
+    this.#hasEntered = true
+    this.#enteredAtMs = this.#nowMs
+
+    // Members that saw us leave in the meantime take our presence from the roster.
+    if (this.#roster === 'behind') {
+      this.#roster = 'needed'
+    }
+  }
+
+  #heard(member: Member): void {
+    if (this.#hasEntered && this.#awaited.has(member)) {
+      this.#readyAtMs = this.#nowMs + JOIN_PATIENCE_MS
+    }
+  }
+
+  #checkReady(): void {
+    const isOver = this.#awaited.size === 0 || this.#readyAtMs <= this.#nowMs
+    if (this.#hasEntered && !this.#isReady && isOver) {
+      this.#isReady = true
+      this.#readyAtMs = NEVER
+      this.#awaited.clear()
+      this.#effects.push({ kind: 'ready' })
     }
   }
 
   // ---- membership -------------------------------------------------------------------------------
 
-  #arrived(id: string, reach: Reach, nowMs: number): void {
-    const known = this.#members.get(id)
-    if (known !== undefined && known.state !== 'left') return
-    if (known !== undefined) this.#deadlines.delete(known)
+  #arrived({ member: id, peer, isReachable, hasPresence }: Arrived): void {
+    const earlier = this.#members.get(id)
+    if (earlier !== undefined && earlier.departure === undefined) {
+      return
+    }
+    if (earlier !== undefined) {
+      this.#deadlines.delete(earlier)
+    }
+
     const member: Member = {
       id,
+      peer,
       state: 'arriving',
-      reach,
-      version: -1,
+      isReachable,
+      nextVersion: this.#formerVersions.get(peer + id) ?? 0,
       presence: {},
-      hasSaidGoodbye: false,
-      hasOurPresence: false,
-      backoffMs: PRESENCE_WAIT_MS,
+      ourPresence: 'unsent',
     }
     this.#members.set(id, member)
     this.#count++
     this.#newMembers.add(member)
-    if (!this.#hasEntered) return this.#announce(member, 'listed')
-    this.#deadlines.set(member, nowMs + PRESENCE_WAIT_MS)
+    if (!hasPresence) {
+      return this.#announce(member)
+    }
+
+    if (!this.#hasEntered) {
+      this.#awaited.add(member)
+    }
+    this.#deadlines.set(member, this.#nowMs + PRESENCE_WAIT_MS)
     this.#endHold(id) // The member's presence may be among the held messages.
   }
 
-  #announce(member: Member, kind: 'listed' | 'join'): void {
+  #announce(member: Member): void {
     this.#deadlines.delete(member)
-    this.#show(member, kind)
+    this.#show(member, 'join')
     this.#endHold(member.id)
+
+    if (member.departure !== undefined) {
+      // The held messages are released after these effects, so the member must not be forgotten
+      // yet.
+      this.#leave(member, true)
+    }
   }
 
   #update(member: Member): void {
-    if (member.state !== 'arriving') this.#show(member, 'update')
+    if (member.state !== 'arriving') {
+      this.#show(member, 'update')
+    }
   }
 
-  #show(member: Member, kind: 'listed' | 'join' | 'update'): void {
-    const state = member.reach === 'none' ? 'reconnecting' : 'connected'
+  #show(member: Member, kind: 'join' | 'update'): void {
+    const state = member.isReachable ? 'connected' : 'reconnecting'
     member.state = state
     this.#effects.push({ kind, member: member.id, state, presence: member.presence })
   }
 
-  #reachChanged(member: Member, reach: Reach): void {
-    const before = member.reach
-    if (reach === before) return
-    member.reach = reach
-    if (member.hasSaidGoodbye && reach !== 'edge')
-      return void this.#effects.push({ kind: 'evict', member: member.id })
-    // Without the edge, the member cannot read our presence from the roster. Its response over the
-    // link also shows whether it still considers us a member.
-    if (reach === 'link') this.#presenceDue.add(member)
-    if (reach === 'none' || before === 'none') this.#update(member)
+  #reachChanged(member: Member, isReachable: boolean): void {
+    if (isReachable !== member.isReachable) {
+      member.isReachable = isReachable
+      this.#update(member)
+    }
   }
 
-  #departed(member: Member, hasLeft: boolean, nowMs: number): void {
-    // A member that leaves immediately still gets a `join` event first. The member may have sent
-    // messages that were lost, and its `leave` event is then the only sign of the loss.
-    if (member.state === 'arriving' && hasLeft) this.#announce(member, 'join')
-    const wasAnnounced = member.state !== 'arriving'
-    member.state = 'left'
+  #departed(member: Member, hasLeft: boolean): void {
+    if (member.departure !== undefined) {
+      return
+    }
+
+    member.departure = hasLeft ? 'left' : 'removed'
     this.#count--
+    this.#awaited.delete(member)
     this.#newMembers.delete(member)
     this.#presenceDue.delete(member)
-    if (!hasLeft || !wasAnnounced) return this.#forget(member, wasAnnounced)
-    this.#deadlines.set(member, nowMs + DEPARTED_GRACE_MS)
-    this.#effects.push({ kind: 'leave', member: member.id })
+
+    if (member.state === 'arriving') {
+      const atMs = this.#deadlines.get(member) ?? NEVER
+      this.#deadlines.set(member, Math.min(atMs, this.#nowMs + VISITOR_WAIT_MS))
+    } else {
+      this.#leave(member, hasLeft)
+    }
   }
 
-  #forget(member: Member, emitsLeave = false): void {
-    this.#members.delete(member.id)
+  #leave(member: Member, lingers: boolean): void {
+    const { id } = member
+    member.state = 'left'
+    this.#formerVersions.set(member.peer + id, member.nextVersion - 1)
+
+    if (lingers) {
+      const lingerMs = member.departure === 'left' ? DEPARTED_GRACE_MS : 0
+      this.#deadlines.set(member, this.#nowMs + lingerMs)
+      this.#effects.push({ kind: 'leave', member: id })
+    } else {
+      this.#forget(member, true)
+    }
+  }
+
+  #forget(member: Member, emitsLeave: boolean): void {
+    const { id } = member
+    this.#members.delete(id)
     this.#deadlines.delete(member)
-    this.#endHold(member.id, 'not-in-room')
-    this.#effects.push({ kind: 'silenced', member: member.id })
-    if (emitsLeave) this.#effects.push({ kind: 'leave', member: member.id })
-    this.#effects.push({ kind: 'forgotten', member: member.id })
+
+    this.#effects.push({ kind: 'silenced', member: id })
+    if (emitsLeave) {
+      this.#effects.push({ kind: 'leave', member: id })
+    }
+    this.#effects.push({ kind: 'forgotten', member: id })
   }
 
-  #expire(nowMs: number): void {
+  #expire(): void {
     for (const [member, atMs] of [...this.#deadlines]) {
-      if (atMs > nowMs) continue
-      this.#deadlines.delete(member)
-      if (member.state === 'left') this.#forget(member)
-      else if (member.state === 'arriving' && this.#isLarge) {
-        this.#announce(member, 'join')
-        this.#requestLater(member, nowMs)
+      if (atMs > this.#nowMs) {
+        continue
+      }
+
+      if (member.state === 'left') {
+        this.#forget(member, false)
       } else {
-        if (member.state === 'arriving') this.#announce(member, 'join')
-        this.#presenceDue.add(member)
+        this.#awaited.delete(member)
+        this.#announce(member)
       }
     }
-    for (const [id, held] of this.#held)
-      if (this.#endOf(held) <= nowMs) this.#endHold(id, 'not-in-room')
+
+    for (const [id, held] of this.#held) {
+      if (this.#holdEndsAtMs(held) <= this.#nowMs) {
+        this.#endHold(id, 'not-in-room')
+      }
+    }
   }
 
   // ---- held messages ----------------------------------------------------------------------------
 
-  #hold(id: string, message: Held, bytes: number, nowMs: number): void {
+  #hold(id: string, message: Held, bytes: number): void {
     const state = this.stateOf(id)
-    if (state !== undefined && state !== 'arriving')
-      return void this.#effects.push({ kind: 'release', message })
-    if (this.#heldBytes + bytes > HELD_BYTES_MAX)
-      return void this.#effects.push({ kind: 'refuse', message, reason: 'overloaded' })
-    const sinceMs = state === undefined ? nowMs : NEVER
+    if (state !== undefined && state !== 'arriving') {
+      this.#effects.push({ kind: 'release', message })
+      return
+    }
+    if (this.#heldBytes + bytes > HELD_BYTES_MAX) {
+      this.#effects.push({ kind: 'refuse', message, reason: 'overloaded' })
+      return
+    }
+
+    const sinceMs = state === undefined ? this.#nowMs : NEVER
     const held = this.#held.get(id) ?? { messages: [], bytes: 0, sinceMs }
     this.#held.set(id, held)
     held.messages.push(message)
@@ -409,7 +478,7 @@ export class MembershipMachine<Held>
    * Returns when the held messages will be refused, unless their sender appears in the roster
    * first.
    */
-  #endOf({ sinceMs }: HeldMessages<Held>): number {
+  #holdEndsAtMs({ sinceMs }: HeldMessages<Held>): number {
     const currentSinceMs = Math.max(sinceMs, this.#enteredAtMs)
     return Math.min(currentSinceMs + STRANGER_WAITS_MS, sinceMs + CUT_OFF_STRANGER_WAITS_MS)
   }
@@ -419,93 +488,146 @@ export class MembershipMachine<Held>
     const { messages = [], bytes = 0 } = this.#held.get(id) ?? {}
     this.#held.delete(id)
     this.#heldBytes -= bytes
-    for (const message of messages)
+
+    for (const message of messages) {
       this.#effects.push(
         reason === undefined ? { kind: 'release', message } : { kind: 'refuse', message, reason },
       )
+    }
   }
 
-  // ---- presence ---------------------------------------------------------------------------------
+  // ---- the members' presence --------------------------------------------------------------------
+
+  #receivePresence(member: Member, { version, presence, source }: ReceivedPresence): void {
+    // The roster of a small room can be out of date, so `join()` prefers to hear from the member.
+    if (source === 'link' || this.#isLarge || !member.isReachable) {
+      this.#heard(member)
+      this.#awaited.delete(member)
+    }
+
+    // The member may have refused ours because it did not list us yet.
+    if (
+      source === 'link' &&
+      member.ourPresence === 'unsent' &&
+      !this.#isLarge &&
+      !member.departure
+    ) {
+      this.#presenceDue.add(member)
+    }
+
+    if (version < member.nextVersion) {
+      return
+    }
+
+    member.nextVersion = version + 1
+    member.presence = presence
+    if (member.state === 'arriving') {
+      this.#announce(member)
+    } else {
+      this.#update(member)
+    }
+  }
+
+  // ---- our presence and unreliable broadcasts ---------------------------------------------------
 
   get #isLarge(): boolean {
     return this.#count >= SMALL_ROOM_PEERS_MAX
   }
 
-  /** The number of members to whom the edge forwards each change of our presence. */
-  get #audience(): number {
-    return this.#isLarge ? this.#count : 0
+  get #publishAtMs(): number {
+    if (this.#roster === 'current' || this.#enteredAtMs === NEVER) {
+      return NEVER
+    }
+
+    const isUrgent = this.#isLarge || this.#roster === 'needed'
+    const intervalMs = isUrgent
+      ? sharedIntervalMs(this.#count, this.#otherSenders)
+      : SMALL_ROOM_PUBLISH_MS
+    return Math.max(0, this.#publishedAtMs + intervalMs)
   }
 
-  #presence(member: Member, { version, presence, isRequest }: ReceivedPresence): void {
-    const isFirst = member.version < 0
-    // Two members send each other their initial presence at the same time, so the presence that we
-    // have already sent answers the member's first request.
-    if (isRequest && !(isFirst && member.hasOurPresence)) this.#presenceDue.add(member)
-    if (version <= member.version) return
-    member.version = version
-    member.hasSaidGoodbye = presence === null
-    if (presence === null) {
-      if (member.reach !== 'edge') this.#effects.push({ kind: 'evict', member: member.id })
+  #ownPresenceChanged(): void {
+    if (this.#isLarge) {
+      this.#roster = 'needed'
       return
     }
-    member.presence = presence
-    // Our initial presence was not delivered or never sent, so the member still needs it.
-    if (isFirst && member.hasOurPresence === false && !this.#isLarge) this.#presenceDue.add(member)
-    if (isFirst) this.#deadlines.delete(member)
-    if (member.state === 'arriving') this.#announce(member, 'join')
-    else if (!isFirst || Object.keys(presence).length > 0) this.#update(member)
+
+    this.#linkPacer.changed()
+    if (this.#roster === 'current') {
+      this.#roster = 'behind'
+    }
   }
 
-  #retryLater(member: Member, nowMs: number): void {
-    member.hasOurPresence = false
-    this.#setRetry(member, nowMs)
-  }
+  #sendPresence(): void {
+    if (!this.#hasEntered) {
+      return
+    }
 
-  #setRetry(member: Member, nowMs: number): void {
-    if (this.#deadlines.has(member)) return
-    this.#deadlines.set(member, nowMs + member.backoffMs)
-    member.backoffMs = Math.min(2 * member.backoffMs, RETRY_MAX_MS)
-  }
+    if (this.#publishAtMs <= this.#nowMs) {
+      this.#roster = 'current'
+      this.#publishedAtMs = this.#nowMs
+      this.#effects.push({ kind: 'publishPresence' })
+    }
 
-  #requestLater(member: Member, nowMs: number): void {
-    const isNeeded =
-      member.version < 0 && this.#count < LATE_REQUEST_MEMBERS_MAX && !this.#deadlines.has(member)
-    if (isNeeded) this.#deadlines.set(member, nowMs + LATE_REQUEST_MS)
-  }
-
-  #sendPresence(nowMs: number): void {
-    if (!this.#hasEntered) return
-    const isLarge = this.#isLarge
-    for (const member of this.#newMembers) {
-      member.hasOurPresence = !isLarge
-      if (isLarge) this.#requestLater(member, nowMs)
-      else this.#presenceDue.add(member)
+    for (const member of this.#isLarge ? [] : this.#newMembers) {
+      if (member.ourPresence === 'unsent') {
+        this.#presenceDue.add(member)
+      }
     }
     this.#newMembers.clear()
-    const change = this.#pacer.take(this.#audience, nowMs)
-    if (isLarge && (change?.isNew || !this.#isPublished))
-      this.#effects.push({ kind: 'publishPresence' })
-    this.#isPublished = isLarge
-    if (change !== undefined) this.#sendChange(change.isReliable)
+
+    const change = this.#linkPacer.take(this.#nowMs)
+    if (change !== undefined && !this.#isLarge) {
+      this.#sendChange(change)
+    }
+
     for (const member of this.#presenceDue) {
-      if (member.reach === 'none') continue
-      this.#presenceDue.delete(member)
-      const lacksTheirs = member.version < 0
-      this.#effects.push({
-        kind: 'sendPresence',
-        member: member.id,
-        as: lacksTheirs ? 'request' : 'message',
-      })
-      if (lacksTheirs) this.#setRetry(member, nowMs)
+      if (member.isReachable && member.ourPresence !== 'sending') {
+        this.#sendReliably(member)
+      }
     }
   }
 
-  #sendChange(isReliable: boolean): void {
+  #sendChange(as: 'message' | 'datagram'): void {
     for (const member of this.#members.values()) {
-      if (member.state === 'left' || (this.#isLarge && member.reach !== 'link')) continue
-      if (isReliable) this.#presenceDue.add(member)
-      else if (member.reach !== 'none')
+      if (member.departure !== undefined) {
+        continue
+      }
+
+      // While an earlier update is unacknowledged, the next reliable one has to wait.
+      const isDatagram = as === 'datagram' || member.ourPresence === 'sending'
+      if (isDatagram && member.isReachable) {
         this.#effects.push({ kind: 'sendPresence', member: member.id, as: 'datagram' })
+      }
+      if (as === 'message') {
+        this.#presenceDue.add(member)
+      }
     }
+  }
+
+  #sendReliably(member: Member): void {
+    this.#presenceDue.delete(member)
+    member.ourPresence = 'sending'
+    this.#effects.push({ kind: 'sendPresence', member: member.id, as: 'message' })
+  }
+
+  #presenceSettled(member: Member, isDelivered: boolean): void {
+    member.ourPresence = isDelivered ? 'sent' : 'unsent'
+    if (!isDelivered && this.#roster === 'behind') {
+      this.#roster = 'needed'
+    }
+  }
+
+  #sendUnreliable(data: Uint8Array, otherSenders: number): void {
+    if (!this.#isLarge) {
+      this.#effects.push({ kind: 'sendDatagrams', data })
+      return
+    }
+
+    const intervalMs = sharedIntervalMs(this.#count, otherSenders)
+    const isAdmitted = this.#broadcastPacer.admits(intervalMs, this.#nowMs)
+    this.#effects.push(
+      isAdmitted ? { kind: 'sendUnreliableFrame', data } : { kind: 'dropUnreliable' },
+    )
   }
 }

@@ -5,8 +5,8 @@ import { KIB, MIB } from '../../base/units.ts'
 // ---- size ---------------------------------------------------------------------------------------
 
 /**
- * The default size limit of a room. With 1,000 members, the roster is 46 KB and one broadcast takes
- * 13 ms. Further joins are refused as `room-full`.
+ * The default size limit of a room. With 1,000 members, one broadcast takes 13 ms. Members that
+ * are reconnecting count too. Further joins are refused as `room-full`.
  */
 export const ROOM_PEERS_MAX = 1_000
 
@@ -36,6 +36,36 @@ export const METADATA_BYTES_MAX = 1_088
  */
 export const HELLO_BYTES_MAX = 1_536
 
+/** Maximum size of a member's credentials. Larger ones are refused as `too-large`. */
+export const CREDENTIALS_BYTES_MAX = 128
+
+// ---- the log ------------------------------------------------------------------------------------
+
+/**
+ * How long the log keeps an entry. This is twice as long as a silent member can stay in the room.
+ * A member that returns later is told of the gap.
+ */
+export const LOG_RETENTION_MS = 90_000
+
+/**
+ * Maximum size of the log in memory, which is enough for 3,000 chat messages. Beyond it, the member
+ * that occupies most of the log loses its oldest frames.
+ */
+export const LOG_BYTES_MAX = MIB
+
+/**
+ * The part of each socket's attachment that holds the log and the reconnecting members. An
+ * attachment has 16 KiB, of which the member's own record, its lease and the room's metrics can
+ * take about half. What fits into no attachment stays in memory only.
+ */
+export const SHARE_BYTES_MAX = 6 * KIB
+
+/**
+ * Maximum size of an appended payload, which must fit into one message with its header. A larger
+ * one is refused as `too-large`.
+ */
+export const APPEND_BYTES_MAX = 65_000
+
 // ---- presence -----------------------------------------------------------------------------------
 
 /** How often clients ping. Cloudflare answers pings without waking the Durable Object. */
@@ -43,7 +73,7 @@ export const KEEP_ALIVE_MS = 10_000
 
 /**
  * A member expires this long after its last ping or message. The timeout tolerates two lost pings.
- * The next sweep removes the member, at most 45 s after it disappeared.
+ * The next sweep closes its socket, and the member leaves 44 s after it was last heard.
  */
 export const PRESENCE_TIMEOUT_MS = 30_000
 
@@ -70,6 +100,12 @@ export const TOKENS_BURST = 200
  */
 export const BYTES_PER_SECOND = 4 * MIB
 export const BYTES_BURST = 8 * MIB
+
+/**
+ * Each appended byte counts this many times against the bandwidth limit. Every member must read the
+ * whole log or lose its socket, so no member may write faster than a 2 Mbit/s downlink can read.
+ */
+export const APPEND_BYTE_COST = 16
 
 export const TOKEN_COST = {
   /** The cost of a message of any size, which mainly reflects the time to wake the object. */
@@ -106,8 +142,9 @@ export const REFUSALS_PER_SECOND = 50
 export const UNREAD_BYTES_MAX = 4 * MIB
 
 /**
- * Joins, leaves and metadata are still sent to a slow reader until its unread bytes reach this
- * higher limit. Beyond that, the socket is closed as `slow-reader`.
+ * The log and the roster's changes are still sent to a slow reader until its unread bytes reach
+ * this higher limit. Beyond that, the socket is closed as `slow-reader`, and the member resumes on
+ * a new one.
  */
 export const UNREAD_BYTES_CEILING = 5 * MIB
 

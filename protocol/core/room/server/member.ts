@@ -1,12 +1,23 @@
-// A member of a room, and the binary record that its socket attachment holds while the Durable
-// Object hibernates.
+// A connected member of a room, and the binary record that its socket attachment holds while the
+// Durable Object hibernates.
 
-import { concat, equalBytes } from '../../base/bytes.ts'
+import { concat } from '../../base/bytes.ts'
 import { FULL } from '../../base/token-bucket.ts'
+import { NO_BYTES } from '../../base/units.ts'
 import { PEER_ID_BYTES } from '../../identity/peer-id.ts'
 import { SESSION_BYTES } from '../../wire/frame-registry.ts'
 import type { RosterMember } from '../../wire/frames.ts'
-import { DEPARTED_BYTES, type Departures } from '../departures.ts'
+
+/** The counters of a room (room-state.ts). */
+export interface RoomHeader {
+  readonly logId: number
+  /** Increases with every change of the other fields. */
+  readonly revision: number
+  readonly position: number
+  readonly lastConnectedAtMs: number
+  /** The number of members that are reconnecting. */
+  readonly reconnecting: number
+}
 
 /** The machine modifies the mutable fields in place, and then emits `save`. */
 export interface Member extends RosterMember {
@@ -20,7 +31,7 @@ export interface Member extends RosterMember {
   metadata: Uint8Array
   /**
    * Three token buckets: one for messages, one for bytes, and one for the refusals that we tolerate
-   * before removing the member.
+   * before closing the socket.
    */
   tokensPaidUntilMs: number
   bytesPaidUntilMs: number
@@ -30,66 +41,87 @@ export interface Member extends RosterMember {
    * `rate-limited` refusal before then.
    */
   refusedUntilMs: number
-  /**
-   * A possibly outdated copy of the room's departure record. It is saved in this member's
-   * attachment so that the record survives hibernation.
-   */
-  departures: number
-  departed: Uint8Array
+  /** A possibly outdated copy of the room's counters. */
+  header: RoomHeader
+  /** The part of the room's state that this member's attachment holds (shares.ts). */
+  share: Uint8Array
 }
 
-export function newMember(entry: RosterMember, departures: Departures, nowMs: number): Member {
+export function newMember(entry: RosterMember, nowMs: number): Member {
   return {
     ...entry,
-    ...departures,
     joinedAtMs: nowMs,
     activeAtMs: 0,
     tokensPaidUntilMs: FULL,
     bytesPaidUntilMs: FULL,
     refusalsPaidUntilMs: FULL,
     refusedUntilMs: 0,
+    header: { logId: 0, revision: 0, position: 0, lastConnectedAtMs: 0, reconnecting: 0 },
+    share: NO_BYTES,
   }
 }
 
-/**
- * Replaces the member's metadata, except for the leading origin that the edge wrote. Returns true
- * if the metadata changed.
- */
-export function setMetadata(member: Member, metadata: Uint8Array, originBytes: number): boolean {
-  const before = member.metadata
-  member.metadata = concat([before.subarray(0, originBytes), metadata])
-  return !equalBytes(before, member.metadata)
+/** Replaces the member's metadata, except for the leading origin that the edge wrote. */
+export function setMetadata(member: Member, metadata: Uint8Array, originBytes: number): void {
+  member.metadata = concat([member.metadata.subarray(0, originBytes), metadata])
 }
 
-export const RECORD_VERSION = 4
-const ADDRESS_AT = 1
-const PEER_AT = ADDRESS_AT + 4
+export const RECORD_VERSION = 5
+
+/** These fields, and then those of the header, are stored as 64-bit floats. */
+const NUMBERS = [
+  'address',
+  'joinPosition',
+  'connectedAtMs',
+  'joinedAtMs',
+  'activeAtMs',
+  'tokensPaidUntilMs',
+  'bytesPaidUntilMs',
+  'refusalsPaidUntilMs',
+  'refusedUntilMs',
+] as const
+const HEADER_NUMBERS = [
+  'logId',
+  'revision',
+  'position',
+  'lastConnectedAtMs',
+  'reconnecting',
+] as const
+
+const PEER_AT = 1
 const SESSION_AT = PEER_AT + PEER_ID_BYTES
-const TIMES_AT = SESSION_AT + SESSION_BYTES
-const DEPARTURES_AT = TIMES_AT + 6 * 8
-const FIXED_BYTES = DEPARTURES_AT + 4 + DEPARTED_BYTES
+const NUMBERS_AT = SESSION_AT + SESSION_BYTES
+const HEADER_AT = NUMBERS_AT + 8 * NUMBERS.length
+const CREDENTIALS_LENGTH_AT = HEADER_AT + 8 * HEADER_NUMBERS.length
+const METADATA_LENGTH_AT = CREDENTIALS_LENGTH_AT + 1
+const SHARE_LENGTH_AT = METADATA_LENGTH_AT + 2
+/** The credentials, the metadata and the share follow. */
+const FIXED_BYTES = SHARE_LENGTH_AT + 2
 
 /**
  * Serializes the member. Nearly every message changes the record, so the previous buffer is reused
  * if it has the right length.
  */
 export function packMember(member: Member, last?: Uint8Array): Uint8Array {
-  const length = FIXED_BYTES + member.metadata.length
+  const { credentials, metadata, share } = member
+  const metadataAt = FIXED_BYTES + credentials.length
+  const shareAt = metadataAt + metadata.length
+  const length = shareAt + share.length
   const record = last?.length === length ? last : new Uint8Array(length)
   const view = new DataView(record.buffer, record.byteOffset, length)
+
   view.setUint8(0, RECORD_VERSION)
-  view.setUint32(ADDRESS_AT, member.address)
   record.set(member.peer, PEER_AT)
   record.set(member.session, SESSION_AT)
-  view.setFloat64(TIMES_AT, member.joinedAtMs)
-  view.setFloat64(TIMES_AT + 8, member.tokensPaidUntilMs)
-  view.setFloat64(TIMES_AT + 16, member.bytesPaidUntilMs)
-  view.setFloat64(TIMES_AT + 24, member.refusalsPaidUntilMs)
-  view.setFloat64(TIMES_AT + 32, member.refusedUntilMs)
-  view.setFloat64(TIMES_AT + 40, member.activeAtMs)
-  view.setUint32(DEPARTURES_AT, member.departures)
-  record.set(member.departed, DEPARTURES_AT + 4)
-  record.set(member.metadata, FIXED_BYTES)
+  writeNumbers(view, NUMBERS_AT, NUMBERS, member)
+  writeNumbers(view, HEADER_AT, HEADER_NUMBERS, member.header)
+
+  view.setUint8(CREDENTIALS_LENGTH_AT, credentials.length)
+  view.setUint16(METADATA_LENGTH_AT, metadata.length)
+  view.setUint16(SHARE_LENGTH_AT, share.length)
+  record.set(credentials, FIXED_BYTES)
+  record.set(metadata, metadataAt)
+  record.set(share, shareAt)
   return record
 }
 
@@ -98,20 +130,44 @@ export function packMember(member: Member, last?: Uint8Array): Uint8Array {
  * member must join again.
  */
 export function unpackMember(record: Uint8Array): Member | undefined {
-  if (record.length < FIXED_BYTES || record[0] !== RECORD_VERSION) return undefined
-  const view = new DataView(record.buffer, record.byteOffset, record.length)
-  return {
-    address: view.getUint32(ADDRESS_AT),
-    peer: record.subarray(PEER_AT, SESSION_AT),
-    session: record.subarray(SESSION_AT, TIMES_AT),
-    joinedAtMs: view.getFloat64(TIMES_AT),
-    tokensPaidUntilMs: view.getFloat64(TIMES_AT + 8),
-    bytesPaidUntilMs: view.getFloat64(TIMES_AT + 16),
-    refusalsPaidUntilMs: view.getFloat64(TIMES_AT + 24),
-    refusedUntilMs: view.getFloat64(TIMES_AT + 32),
-    activeAtMs: view.getFloat64(TIMES_AT + 40),
-    departures: view.getUint32(DEPARTURES_AT),
-    departed: record.slice(DEPARTURES_AT + 4, FIXED_BYTES),
-    metadata: record.subarray(FIXED_BYTES),
+  if (record.length < FIXED_BYTES || record[0] !== RECORD_VERSION) {
+    return undefined
   }
+
+  const view = new DataView(record.buffer, record.byteOffset, record.length)
+  const metadataAt = FIXED_BYTES + view.getUint8(CREDENTIALS_LENGTH_AT)
+  const shareAt = metadataAt + view.getUint16(METADATA_LENGTH_AT)
+  if (record.length !== shareAt + view.getUint16(SHARE_LENGTH_AT)) {
+    return undefined
+  }
+
+  return {
+    peer: record.slice(PEER_AT, SESSION_AT),
+    session: record.slice(SESSION_AT, NUMBERS_AT),
+    ...readNumbers(view, NUMBERS_AT, NUMBERS),
+    header: readNumbers(view, HEADER_AT, HEADER_NUMBERS),
+    credentials: record.slice(FIXED_BYTES, metadataAt),
+    metadata: record.slice(metadataAt, shareAt),
+    share: record.subarray(shareAt),
+  }
+}
+
+function writeNumbers<Name extends string>(
+  view: DataView,
+  offset: number,
+  names: readonly Name[],
+  values: Readonly<Record<Name, number>>,
+): void {
+  for (const [index, name] of names.entries()) {
+    view.setFloat64(offset + 8 * index, values[name])
+  }
+}
+
+function readNumbers<Name extends string>(
+  view: DataView,
+  offset: number,
+  names: readonly Name[],
+): Record<Name, number> {
+  const entries = names.map((name, index) => [name, view.getFloat64(offset + 8 * index)])
+  return Object.fromEntries(entries)
 }

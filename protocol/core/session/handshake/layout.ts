@@ -26,8 +26,8 @@ export const COVERED = {
 
 export const LENGTH = {
   m1: HEAD + RANDOM_BYTES + SIZES.kemPublicKey, // 1254
-  m2: COVERED.m2 + BOX, // 6435
-  m3: COVERED.m3 + BOX, // 5283
+  m2: COVERED.m2 + BOX, // 6468
+  m3: COVERED.m3 + BOX, // 5316
   join: COVERED.join + HANDSHAKE_MAC_BYTES, // 88
   accept: COVERED.accept + HANDSHAKE_MAC_BYTES, // 88
 } as const

@@ -1,7 +1,7 @@
 // Tells the key exchanges of one room whether an overdue message is more likely to be queued than
 // lost.
 //
-// A member's first message to a large room starts a handshake with every other member. These
+// A member that sends to each peer of a large room by name starts a handshake with them all. These
 // handshakes wait for each other in that member's uplink, downlink and CPU, where retransmissions
 // would only lengthen the queue. The member itself can see that its other handshakes are advancing.
 // Its peers cannot, so they go by the size of the room. Decision 71 has the measurements.

@@ -13,6 +13,7 @@ import {
   decode,
   encode,
   type Frame,
+  type JoinFrame,
   type RosterMember,
   type WelcomeFrame,
 } from '../../../../protocol/core/wire/frames.ts'
@@ -31,8 +32,11 @@ export const WELCOME: WelcomeFrame = {
   tokensBurst: 200,
   bytesPerSecond: 4 * 2 ** 20,
   bytesBurst: 8 * 2 ** 20,
-  departures: 0,
-  departed: new Uint8Array(),
+  logId: 1,
+  position: 1,
+  joinPosition: 1,
+  connectedAtMs: 1_000,
+  nowMs: 1_000,
 }
 
 const bytesOf = (length: number, number: number) => new Uint8Array(length).fill(number)
@@ -46,6 +50,9 @@ export function member(peer: number, session = 1, address = (peer << 16) | sessi
     address: address >>> 0,
     peer: bytesOf(32, peer),
     session: Uint8Array.of(session, ...bytesOf(15, peer)),
+    joinPosition: 1,
+    connectedAtMs: peer,
+    credentials: new Uint8Array(),
     metadata: new Uint8Array(),
   }
 }
@@ -60,6 +67,11 @@ export const SELF = 0xff
 export class Scene extends KeptSocketScene<RoomClientMachine, RoomClientInput, RoomClientEffect> {
   readonly frames: Frame[] = []
   readonly here = new Set<string>()
+  /** What the client has read from the log. */
+  readonly read: string[] = []
+  /** The peers that were reported as having lost their sockets. */
+  readonly unreachable: unknown[] = []
+  stay: JoinFrame['stay']
   joinMetadata: Uint8Array | undefined
   /** The socket on which the client has entered the room, until that socket is lost. */
   #enteredSocket: number | undefined
@@ -88,6 +100,11 @@ export class Scene extends KeptSocketScene<RoomClientMachine, RoomClientInput, R
     return this.says(WELCOME, { kind: 'roster', last: true, members })
   }
 
+  /** Welcomes the client to a room that has restarted. */
+  welcomesAfterRestart(...members: RosterMember[]): this {
+    return this.says({ ...WELCOME, logId: 2 }, { kind: 'roster', last: true, members })
+  }
+
   says(...frames: Frame[]): this {
     for (const frame of frames) this.sends(encode(frame))
     return this
@@ -97,6 +114,18 @@ export class Scene extends KeptSocketScene<RoomClientMachine, RoomClientInput, R
     switch (effect.kind) {
       case 'openSocket':
         this.joinMetadata = effect.join.metadata
+        this.stay = effect.join.stay
+        return
+      case 'resumed':
+        this.read.push(
+          `${effect.resumption.log} log${effect.resumption.hasGap ? ' with a gap' : ''}`,
+        )
+        return
+      case 'reachChanged':
+        this.unreachable.push(effect.member.peer[0])
+        return
+      case 'logged':
+        this.read.push(`${effect.entry.kind} ${effect.entry.position}`)
         return
       case 'sendMessage':
         if (effect.socket !== this.socket) throw new Error('sent on a closed socket')
@@ -104,7 +133,9 @@ export class Scene extends KeptSocketScene<RoomClientMachine, RoomClientInput, R
           throw new Error('the client sent a frame before it had the welcome and the whole roster')
         }
         for (const frame of framesOf(effect.message)) this.frames.push(decode(frame))
-        this.echoes.push(...framesOf(effect.message).filter(([type]) => type === FRAME.sweep))
+        if (framesOf(effect.message).some(([type]) => type === FRAME.sweep)) {
+          this.echoes.push(encode({ kind: 'swept', nowMs: Math.floor(this.nowMs) }))
+        }
         return
       case 'arrived':
       case 'departed': {

@@ -27,14 +27,14 @@ import { joins, member, Scene, SELF, WELCOME } from './fake-room.ts'
 const joined = (...others: number[]) =>
   new Scene().starts().welcomes(...others.map((peer) => member(peer)))
 const broadcast = (scene: Scene, text: string) =>
-  scene.give({ kind: 'broadcast', token: 0, payload: new TextEncoder().encode(text) })
+  scene.give({ kind: 'broadcast', payload: new TextEncoder().encode(text) })
 const HOUR_MS = 3_600_000
 
 describe('a join', () => {
   it('is complete after the welcome and the whole roster', () => {
     const scene = new Scene().starts().says(WELCOME)
     scene.says({ kind: 'roster', last: false, members: [member(1)] })
-    expect(scene.told).toEqual(['arrived 1.1'])
+    expect(scene.told).toEqual([])
     expect(scene.machine.state).toBe('connecting')
     scene.says({ kind: 'roster', last: true, members: [member(2)] })
     expect(scene.told).toEqual(['arrived 1.1', 'arrived 2.1', 'entered'])
@@ -116,6 +116,12 @@ describe('a join', () => {
       .closes(CLOSE_CODE_BASE + REFUSAL[code])
       .after(RECONNECT_BASE_MS)
     expect(scene.opened).toEqual([1, 2])
+  })
+
+  it('is retried if the room has filled up during a reconnect', () => {
+    const scene = joined().closes().after(RECONNECT_BASE_MS)
+    scene.closes(CLOSE_CODE_BASE + REFUSAL['room-full']).after(2 * RECONNECT_BASE_MS)
+    expect(scene.welcomes().told.at(-1)).toBe('entered again')
   })
 
   it('opens only one socket, even if it is started twice', () => {
@@ -273,27 +279,30 @@ describe('the send window', () => {
    */
   function sendIntoBacklog(scene: Scene, messages: number): Scene {
     for (let sent = 0; sent < messages; sent++)
-      broadcast(scene, 'cursor').says({ kind: 'accepted', token: 1 }).after(20, 'dead')
+      scene
+        .give({ kind: 'append', token: sent, payload: new Uint8Array(6) })
+        .says({ kind: 'swept', nowMs: 1 })
+        .after(20, 'dead')
     return scene
   }
 
   it('keeps a backlog smaller than what the room would treat as flooding, and sends the rest after a pong', () => {
     const scene = sendIntoBacklog(joined(1), 1_000)
-    expect(scene.sent('broadcast').length).toBeLessThan(REFUSALS_BURST)
-    expect(pong(scene).after(1_000).sent('broadcast')).toHaveLength(1_000)
+    expect(scene.sent('append').length).toBeLessThan(REFUSALS_BURST)
+    expect(pong(scene).after(1_000).sent('append')).toHaveLength(1_000)
     expect(scene.opened).toHaveLength(1)
   })
 
   it('delays nothing on a healthy connection, and costs one ping per hundred messages', () => {
     const scene = joined(1)
     for (let round = 1; round <= 10; round++) {
-      expect(sendIntoBacklog(scene, 100).sent('broadcast')).toHaveLength(100 * round)
+      expect(sendIntoBacklog(scene, 100).sent('append')).toHaveLength(100 * round)
       expect(pong(scene).texts).toHaveLength(round)
     }
   })
 
   it.each(['leave', 'pageHidden'] as const)('does not hold back the last frames on %s', (kind) => {
-    expect(sendIntoBacklog(joined(1), 500).give({ kind }).sent('broadcast')).toHaveLength(500)
+    expect(sendIntoBacklog(joined(1), 500).give({ kind }).sent('append')).toHaveLength(500)
   })
 
   it('makes the client send sweeps instead of further pings while a ping is unanswered', () => {
@@ -308,14 +317,19 @@ describe('the send window', () => {
       .after(RECONNECT_BASE_MS)
       .welcomes(member(1))
     pong(sendIntoBacklog(scene, 300), 1).give({ kind: 'socketText', socket: 2, text: 'renew' })
-    expect(scene.sent('broadcast')).toHaveLength(2 * WINDOW_MESSAGES)
+    expect(scene.sent('append')).toHaveLength(2 * WINDOW_MESSAGES)
   })
 })
 
 describe('the roster', () => {
   it('is updated when the room announces joins and leaves', () => {
     const scene = joined()
-    scene.says(joins(member(1)), { kind: 'left', address: 0x0001_0001, reason: 'closed' })
+    scene.says(joins(member(1)), {
+      kind: 'left',
+      position: 2,
+      address: 0x0001_0001,
+      reason: 'closed',
+    })
     expect(scene.told).toEqual(['entered', 'arrived 1.1', 'departed 1.1'])
   })
 
@@ -332,38 +346,30 @@ describe('the roster', () => {
     expect(scene.machine.canReach(toBase64url(member(1).session))).toBe(true)
   })
 
-  it('removes members that do not return within the grace period after a reconnect', () => {
-    const scene = joined(1, 2).closes().after(RECONNECT_BASE_MS).welcomes(member(2))
+  it('removes members that do not return within the grace period after a restart', () => {
+    const scene = joined(1, 2).closes().after(RECONNECT_BASE_MS).welcomesAfterRestart(member(2))
     scene.after(RECONNECT_GRACE_MS - 1_000)
     expect(scene.told).not.toContain('departed 1.1')
     scene.after(1_000)
     expect(scene.told.at(-1)).toBe('departed 1.1')
   })
 
-  it('keeps members that return after a reconnect', () => {
-    const scene = joined(1).closes().after(RECONNECT_BASE_MS).welcomes()
+  it('keeps members that return after a restart', () => {
+    const scene = joined(1).closes().after(RECONNECT_BASE_MS).welcomesAfterRestart()
     scene.says(joins(member(1))).after(HOUR_MS)
     expect(scene.told).not.toContain('departed 1.1')
   })
 
   it('does not extend the grace period on another reconnect', () => {
     const scene = joined(1)
-    for (let passedMs = 0; passedMs <= RECONNECT_GRACE_MS; passedMs += 5_000)
-      scene
-        .closes()
-        .after(RECONNECT_BASE_MS * 8)
-        .welcomes()
-        .after(3_000)
+    for (let passedMs = 0; passedMs < RECONNECT_GRACE_MS; passedMs += 10_000) {
+      scene.closes().after(RECONNECT_BASE_MS).welcomesAfterRestart().after(10_000)
+    }
     expect(scene.told).toContain('departed 1.1')
   })
 
-  it('keeps its members for the grace period while our own socket is lost', () => {
-    const scene = joined(1)
-      .closes()
-      .after(RECONNECT_GRACE_MS - 1)
-    expect(scene.told).not.toContain('departed 1.1')
-    scene.after(1)
-    expect(scene.told).toContain('departed 1.1')
+  it('keeps its members for as long as our own socket is lost', () => {
+    expect(joined(1).closes().after(HOUR_MS).here.size).toBe(1)
   })
 
   it('drops stale members even if a socket broke in the middle of a roster', () => {
@@ -374,71 +380,26 @@ describe('the roster', () => {
     expect(scene.here.size).toBe(0)
   })
 
-  it.each(['lost', 'expelled'] as const)(
-    'keeps a member for the grace period if it left with the reason %s',
-    (reason) => {
-      const scene = joined(1).says({ kind: 'left', address: member(1).address, reason })
-      expect(scene.after(RECONNECT_GRACE_MS - 1).here.size).toBe(1)
-      expect(scene.after(1).here.size).toBe(0)
-    },
-  )
-
-  it('shortens a silent member’s grace period, so that it ends at the same time here as on that member’s side', () => {
-    const scene = joined(1).says({ kind: 'left', address: member(1).address, reason: 'vanished' })
-    const noticedEarlierMs = WELCOME.presenceTimeoutMs - (KEEP_ALIVE_MS + PONG_TIMEOUT_MS)
-    expect(scene.after(RECONNECT_GRACE_MS - noticedEarlierMs - 1).here.size).toBe(1)
-    expect(scene.after(1).here.size).toBe(0)
+  it('keeps a reconnecting member until the room announces its leave', () => {
+    const { address, session } = member(1)
+    const scene = joined(1).says({ kind: 'reconnecting', address, graceMs: RECONNECT_GRACE_MS })
+    expect(scene.after(HOUR_MS).here.size).toBe(1)
+    expect(scene.machine.canReach(toBase64url(session))).toBe(false)
+    expect(scene.says({ kind: 'left', position: 2, address, reason: 'timeout' }).here.size).toBe(0)
   })
 
-  it('keeps a member while its direct link is alive, and for the grace period after that', () => {
-    const connectionId = toBase64url(member(1).session)
-    const scene = joined(1).give({ kind: 'linked', connectionId, isLinked: true })
-    scene.says({ kind: 'left', address: member(1).address, reason: 'lost' }).after(HOUR_MS)
-    scene.give({ kind: 'linked', connectionId, isLinked: false })
-    expect(scene.after(RECONNECT_GRACE_MS - 1).here.size).toBe(1)
-    expect(scene.after(1).here.size).toBe(0)
+  it('asks the room to sweep when a member’s grace period ends', () => {
+    const scene = joined(1).says({ kind: 'reconnecting', address: member(1).address, graceMs: 700 })
+    expect(scene.after(699).sent('sweep')).toHaveLength(0)
+    expect(scene.after(1).sent('sweep')).toHaveLength(1)
   })
 
-  it('keeps the grace period that began when a direct link went down, if the room reports the member as silent later', () => {
-    const connectionId = toBase64url(member(1).session)
-    const scene = joined(1).give({ kind: 'linked', connectionId, isLinked: true })
-    scene.give({ kind: 'linked', connectionId, isLinked: false }).after(5_000)
-    scene.says({ kind: 'left', address: member(1).address, reason: 'vanished' })
-    expect(scene.after(RECONNECT_GRACE_MS - 5_001).here.size).toBe(1)
-    expect(scene.after(1).here.size).toBe(0)
-  })
-
-  it('removes a member at once if its access is revoked, even with a direct link', () => {
-    const scene = joined(1).give({
-      kind: 'linked',
-      connectionId: toBase64url(member(1).session),
-      isLinked: true,
-    })
-    expect(
-      scene.says({ kind: 'left', address: member(1).address, reason: 'revoked' }).here.size,
-    ).toBe(0)
-  })
-
-  it('removes a disconnected member despite a direct link if the edge requires access tokens', () => {
-    const { session, address } = member(1)
-    const scene = joined().says(
-      { kind: 'access', session, denied: 0, user: '{}' },
-      joins(member(1)),
-    )
-    scene.give({ kind: 'linked', connectionId: toBase64url(session), isLinked: true })
-    scene.says({ kind: 'left', address, reason: 'lost' })
-    expect(scene.after(RECONNECT_GRACE_MS).here.size).toBe(0)
-  })
-
-  it('flags new members that may have joined while we were offline', () => {
-    const scene = joined(1).closes().after(RECONNECT_BASE_MS).welcomes(member(1), member(2))
-    scene
-      .says(joins(member(3)))
-      .after(RECONNECT_GRACE_MS)
-      .says(joins(member(4)))
-    expect(
-      [...scene.machine.roster.members()].map(({ joinedWhileOffline }) => joinedWhileOffline),
-    ).toEqual([false, true, true, false])
+  it('lists only connected members in a room that is used just to find peers', () => {
+    const scene = new Scene({ dropsLostMembers: true }).starts()
+    scene.welcomes(member(1), { ...member(2), connectedAtMs: 0 })
+    scene.says({ kind: 'reconnecting', address: member(1).address, graceMs: RECONNECT_GRACE_MS })
+    scene.says({ kind: 'returned', member: member(2) })
+    expect(scene.told).toEqual(['arrived 1.1', 'entered', 'departed 1.1', 'arrived 2.1'])
   })
 
   it('has two entries for two tabs of a peer', () => {
@@ -482,6 +443,28 @@ describe('sent frames', () => {
     scene.give({ kind: 'endOfTurn' })
     expect(scene.sent('metadata').map(({ metadata }) => [...metadata])).toEqual([[999 & 255]])
     expect(scene.machine.outgoing.waitingBytes).toBe(0)
+  })
+
+  it('an append is not starved by broadcasts or metadata, even in a large room', () => {
+    const crowd = Array.from({ length: 1_000 }, (_, slot) => ({
+      ...member(1, 1, slot << 16),
+      session: Uint8Array.of(slot >> 8, slot & 255, ...new Uint8Array(14).fill(1)),
+    }))
+    const scene = new Scene().starts().says(WELCOME)
+    for (let from = 0; from < crowd.length; from += 500) {
+      scene.says({ kind: 'roster', last: from > 0, members: crowd.slice(from, from + 500) })
+    }
+    const moveCursor = (ms: number) => {
+      for (let elapsedMs = 0; elapsedMs < ms; elapsedMs += 20) {
+        broadcast(scene, 'cursor').give({ kind: 'describe', metadata: Uint8Array.of(elapsedMs) })
+        scene.give({ kind: 'endOfTurn' }).after(20)
+      }
+    }
+
+    moveCursor(3_000)
+    scene.give({ kind: 'append', token: 1, payload: new Uint8Array(100) })
+    moveCursor(500)
+    expect(scene.sent('append')).toHaveLength(1)
   })
 
   it('a broadcast is queued during a reconnect, and is sent afterwards', () => {

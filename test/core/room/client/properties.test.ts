@@ -59,7 +59,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
     arbitrary: someone.map(
       ({ address }): Step =>
         (scene) =>
-          scene.says({ kind: 'left', address, reason: 'closed' }),
+          scene.says({ kind: 'left', position: 2, address, reason: 'closed' }),
     ),
   },
   {
@@ -126,7 +126,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
     arbitrary: fc.uint8Array({ maxLength: 9 }).map(
       (payload): Step =>
         (scene) =>
-          scene.give({ kind: 'broadcast', token: 0, payload }),
+          scene.give({ kind: 'broadcast', payload }),
     ),
   },
   { weight: 2, arbitrary: fc.constant<Step>((scene) => scene.give({ kind: 'endOfTurn' })) },

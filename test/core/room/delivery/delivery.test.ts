@@ -1,295 +1,451 @@
-// Tests an outbox together with the inbox of one recipient. The tests manually delay or drop link
-// messages and frames.
+// Tests an outbox together with the inboxes of its recipients. Ada sends, and the tests decide when
+// her link messages and her frames arrive.
 
-import { describe, expect, it, onTestFinished } from 'vitest'
+import fc from 'fast-check'
+import { describe, expect, it } from 'vitest'
 import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/cbor.ts'
 import { type InboxInput, RoomInbox } from '../../../../protocol/core/room/delivery/inbox.ts'
 import {
-  isPosition,
-  isStatus,
+  decodeLogged,
   type Position,
-  type Status,
+  readPosition,
 } from '../../../../protocol/core/room/delivery/messages.ts'
 import {
-  type OutboxEffect,
+  ACKNOWLEDGE_WITHIN_MS,
+  type LinkMessage,
+  type LinkOutcome,
+  newHandover,
   type OutboxInput,
   RoomOutbox,
+  type SealRequest,
   UNCONFIRMED_MAX,
 } from '../../../../protocol/core/room/delivery/outbox.ts'
+import { cases } from '../../../support/cases.ts'
 import { expectReleased } from '../../../support/released.ts'
-import { ROOM_INBOX } from '../../resources.ts'
+import { ROOM_INBOX, ROOM_OUTBOX } from '../../resources.ts'
 
-type Sent<Kind> = Extract<OutboxEffect, { kind: Kind }>
+const NORMAL = 2
+const TOO_LONG_FOR_A_FRAME = 70_000
 
-/**
- * A room in which Ada sends and Bob receives. Status messages and requests arrive instantly, and
- * the other members never respond.
- */
-class Room {
-  /** The messages that Bob's application received. */
+interface Payload {
+  readonly text: string
+  /** Set if the message came over the link, which acknowledges it once it has been handled. */
+  readonly sent?: LinkMessage
+}
+
+class Member {
+  readonly inbox: RoomInbox<Payload>
+  /** What the application has seen: messages, and `missed` events. */
   readonly received: string[] = []
+  readonly link: { readonly message: LinkMessage; readonly bytes: Uint8Array }[] = []
+  /** The frames in the log that the member has not read yet. */
+  readonly unread: SealRequest[] = []
+
+  constructor(name: string) {
+    this.inbox = new RoomInbox(name)
+    this.inbox.receive({ kind: 'online', isOnline: true }, 0)
+  }
+}
+
+class Room {
+  readonly members = new Map<string, Member>()
   readonly outcomes: string[] = []
-  readonly frames: Sent<'sendFrame'>[] = []
-  readonly link: Sent<'sendByLink'>[] = []
-  readonly #outbox = new RoomOutbox([0, 0, 0, 0], () => ++this.#draws / 2 ** 32)
-  readonly #inbox = new RoomInbox<string>()
+  /** The frames that Ada has sealed and the edge has not received yet. */
+  readonly appends: SealRequest[] = []
+  readonly log: SealRequest[] = []
+  outbox = new RoomOutbox(newHandover(0), () => ++this.#draws / 2 ** 32)
   #draws = 0
   #token = 0
   #nowMs = 0
 
-  constructor(members: number) {
-    for (let index = 0; index < members; index++)
-      this.ada({ kind: 'added', member: index === 0 ? 'bob' : `m${index}` })
+  /** Bob is always there. The other members are called m1, m2 and so on. */
+  constructor(others: number) {
+    this.add('bob')
+    for (let index = 1; index <= others; index++) {
+      this.add(`m${index}`)
+    }
     this.ada({ kind: 'online', isOnline: true })
-    onTestFinished(() => this.#expectReleased())
   }
 
-  /** Lets everything that the test has left in transit arrive or expire. */
-  #expectReleased(): void {
-    this.ada({ kind: 'online', isOnline: true })
-    this.passLink().passFrames().after(300_000)
-
-    expectReleased(this.#outbox, ['#unconfirmed', '#unsent', '#retained', '#retainedBytes'])
-    expectReleased(this.#inbox, ROOM_INBOX)
+  get bob(): Member {
+    return this.member('bob')
   }
 
-  send(text: string, to?: string, stream = 2): this {
-    const send = { token: ++this.#token, stream, data: encodeCbor([text], 'text') }
-    return this.ada(
-      to === undefined ? { kind: 'sendAll', ...send } : { kind: 'sendTo', member: to, ...send },
-    )
+  member(name: string): Member {
+    return this.members.get(name) as Member
+  }
+
+  add(name: string): this {
+    this.members.set(name, new Member(name))
+    return this.ada({ kind: 'added', member: name, stay: name })
+  }
+
+  remove(name: string): this {
+    this.members.delete(name)
+    return this.ada({ kind: 'removed', member: name })
+  }
+
+  send(text: string, { to, bytes = 0 }: { to?: string; bytes?: number } = {}): this {
+    const data = encodeCbor([text, new Uint8Array(bytes)], 'text')
+    const send = { token: ++this.#token, stream: NORMAL, data }
+    return this.ada(to ? { kind: 'sendTo', member: to, ...send } : { kind: 'sendAll', ...send })
   }
 
   ada(input: OutboxInput): this {
-    for (const effect of this.#outbox.receive(input, this.#nowMs)) {
-      if (effect.kind === 'settled') this.outcomes.push(effect.outcome)
-      else if (effect.kind === 'sendFrame') this.frames.push(effect)
-      else if (effect.kind === 'sendByLink' && effect.message.member === 'bob')
-        this.link.push(effect)
-      else if (effect.kind === 'sendStatus' && effect.member === 'bob')
-        this.#passStatus(effect.status)
+    for (const effect of this.outbox.receive(input, this.#nowMs)) {
+      if (effect.kind === 'sendByLink') {
+        this.member(effect.message.member).link.push(effect)
+      } else if (effect.kind === 'seal') {
+        this.appends.push(effect)
+        this.ada({ kind: 'sealed', append: effect.append, frame: new Uint8Array() })
+      } else if (effect.kind === 'settled') {
+        this.outcomes.push(effect.outcome)
+      }
     }
     return this
   }
 
-  bob(input: InboxInput<string>): this {
-    for (const effect of this.#inbox.receive(input, this.#nowMs)) {
-      if (effect.kind === 'deliver') this.received.push(effect.message)
-      else if (effect.kind === 'missed') this.received.push('(missed)')
-      else if (effect.kind === 'request')
-        this.ada({ kind: 'requested', member: 'bob', next: effect.request[1] })
+  tell(name: string, input: InboxInput<Payload>): this {
+    const member = this.member(name)
+    for (const effect of member.inbox.receive(input, this.#nowMs)) {
+      if (effect.kind === 'missed') {
+        member.received.push('missed')
+        continue
+      }
+
+      if (effect.kind === 'deliver') {
+        member.received.push(effect.message.text)
+      }
+      if (effect.message.sent !== undefined) {
+        const outcome = effect.kind === 'overtaken' ? 'rejected' : 'delivered'
+        this.ada({ kind: 'linkSettled', message: effect.message.sent, outcome })
+      }
     }
     return this
   }
 
-  passFrames(): this {
-    for (const { bytes, token } of this.frames.splice(0))
-      this.#pass(bytes, bytes.length).ada({ kind: 'accepted', token })
+  passLink(name = 'bob', count = Number.POSITIVE_INFINITY): this {
+    for (const { message: sent, bytes } of this.member(name).link.splice(0, count)) {
+      const [fields, text] = decodeCbor(bytes) as [unknown, string]
+      const position = readPosition(fields) as Position
+      this.tell(name, { kind: 'linkMessage', sender: 'ada', position, message: { text, sent } })
+    }
     return this
   }
 
-  loseFrames(): this {
-    for (const { token } of this.frames.splice(0)) this.ada({ kind: 'accepted', token })
+  failLink(name: string, outcome: LinkOutcome): this {
+    for (const { message } of this.member(name).link.splice(0)) {
+      this.ada({ kind: 'linkSettled', message, outcome })
+    }
     return this
   }
 
-  passLink(): this {
-    for (const { bytes, message } of this.link.splice(0))
-      this.#pass(bytes, undefined).ada({ kind: 'linkSettled', message, outcome: 'delivered' })
+  /** The edge receives Ada's frames. */
+  append(count = Number.POSITIVE_INFINITY): this {
+    for (const frame of this.appends.splice(0, count)) {
+      this.log.push(frame)
+      for (const { unread } of this.members.values()) {
+        unread.push(frame)
+      }
+      this.ada({ kind: 'appended', append: frame.append })
+    }
     return this
   }
 
-  failLink(): this {
-    for (const { message } of this.link.splice(0))
-      this.ada({ kind: 'linkSettled', message, outcome: 'failed' })
+  readLog(name = 'bob', count = Number.POSITIVE_INFINITY): this {
+    for (const frame of this.member(name).unread.splice(0, count)) {
+      const message = frame.data && { text: decodeCbor(frame.data)[0] as string }
+      this.tell(name, { ...frame, kind: 'frame', sender: 'ada', message, bytes: 100 })
+    }
     return this
+  }
+
+  /** Ada loses her socket with the frames that were on their way, and returns. */
+  reconnect(): this {
+    this.appends.length = 0
+    return this.ada({ kind: 'online', isOnline: false }).ada({ kind: 'online', isOnline: true })
   }
 
   after(ms: number): this {
-    for (const untilMs = this.#nowMs + ms; this.#nowMs < untilMs; ) {
-      this.#nowMs += 500
-      this.ada({ kind: 'wake' }).bob({ kind: 'wake' })
+    this.#nowMs += ms
+    this.ada({ kind: 'wake' })
+    for (const name of this.members.keys()) {
+      this.tell(name, { kind: 'wake' })
     }
     return this
   }
 
-  #pass(bytes: Uint8Array, frameBytes: number | undefined): this {
-    const [position, message] = decodeCbor(bytes) as [Position, string]
-    return this.bob({ kind: 'message', member: 'ada', position, message, frameBytes })
-  }
-
-  #passStatus([kind, alias, streams]: Status): void {
-    const decoded = streams.map(
-      ([first, through, repairs]) =>
-        [
-          first,
-          through,
-          repairs.map(([number, bytes]) => [number, decodeCbor(bytes)[0] as string] as const),
-        ] as const,
-    )
-    this.bob({ kind: 'status', member: 'ada', status: [kind, alias, decoded] })
-    this.ada({ kind: 'statusSettled', member: 'bob', isDelivered: true })
+  /** Lets everything that is in transit arrive. */
+  settle(): this {
+    const isBusy = ({ link, unread }: Member) => link.length + unread.length > 0
+    while (this.appends.length > 0 || [...this.members.values()].some(isBusy)) {
+      this.append()
+      for (const name of this.members.keys()) {
+        this.readLog(name).passLink(name)
+      }
+    }
+    return this
   }
 }
 
-describe('message ordering in a large room', () => {
-  it('delays a message to one member until the broadcast that was sent before it has arrived', () => {
-    const room = new Room(12).send('all').send('you', 'bob').passLink()
-    expect(room.received).toEqual([])
-    expect(room.passFrames().received).toEqual(['all', 'you'])
+const smallRoom = () => new Room(1)
+const largeRoom = () => new Room(12)
+
+describe('a small room', () => {
+  it('sends copies over the links, and nothing to the log', () => {
+    const room = smallRoom().send('one').send('two').settle().after(60_000)
+    expect([room.bob.received, room.outcomes]).toEqual([
+      ['one', 'two'],
+      ['member', 'member'],
+    ])
+    expect([...room.log, ...room.appends]).toEqual([])
   })
 
-  it('does not let a broadcast overtake an earlier message to one member', () => {
-    const room = new Room(12).send('you', 'bob').send('all').passFrames()
-    expect(room.received).toEqual([])
-    expect(room.passLink().received).toEqual(['you', 'all'])
-    expect(room.send('next').link).toEqual([])
+  it('logs what a member does not acknowledge promptly, under a key without former members', () => {
+    const room = smallRoom().send('one').passLink('m1').after(ACKNOWLEDGE_WITHIN_MS).append()
+    expect(room.log).toMatchObject([{ number: 1, withoutFormerMembers: true }])
+    expect(room.readLog().bob.received).toEqual(['one'])
+    expect(room.settle().bob.received).toEqual(['one'])
   })
 
-  it('never delivers a broadcast from before a member joined once that member has received a newer message', () => {
-    const room = new Room(0)
-    for (let index = 0; index < 12; index++) room.ada({ kind: 'added', member: `m${index}` })
-    room
-      .send('old')
-      .ada({ kind: 'added', member: 'bob' })
-      .send('new', 'bob')
-      .passFrames()
-      .passLink()
-    expect(room.after(2_000).received).toEqual(['new'])
+  it('logs what is unacknowledged when the sender closes', () => {
+    const room = smallRoom().send('bye').passLink('m1').ada({ kind: 'closing' }).append()
+    expect([room.readLog().bob.received, room.outbox.isIdle]).toEqual([['bye'], true])
   })
 
-  it('does not delay messages of one priority for missing messages of another priority', () => {
-    expect(
-      new Room(12).send('low', undefined, 3).send('high', 'bob', 1).passLink().received,
-    ).toEqual(['high'])
+  it('logs nothing for a member that is slow but keeps acknowledging', () => {
+    const room = smallRoom().send('one').send('two').send('three').passLink('m1')
+    for (let passed = 0; passed < 3; passed++) {
+      room.after(ACKNOWLEDGE_WITHIN_MS - 1).passLink('bob', 1)
+    }
+    expect(room.appends).toEqual([])
+  })
+
+  it.each([
+    ['a newcomer', (room: Room) => room.add('eve')],
+    ['a blocked member', (room: Room) => room.ada({ kind: 'blockedChanged', hasBlocked: true })],
+  ])('logs only a placeholder if %s could read the message', (_, change) => {
+    const room = change(smallRoom().send('secret').passLink('m1'))
+    room.after(ACKNOWLEDGE_WITHIN_MS).append().readLog()
+    expect(room.log).toMatchObject([{ data: undefined, byLink: ['bob'] }])
+
+    room.tell('bob', { kind: 'removed', sender: 'ada', isBlocked: false })
+    expect(room.bob.received).toEqual(['missed'])
+  })
+
+  it('does not send a bulk transfer to a stalled member a second time', () => {
+    const room = smallRoom()
+    for (let sent = 0; sent < 100; sent++) {
+      room.send(`${sent}`, { bytes: 50_000 })
+    }
+    room.passLink('m1').after(ACKNOWLEDGE_WITHIN_MS)
+    while (room.appends.length > 0) {
+      room.append().readLog()
+    }
+
+    expect(room.log.length).toBeLessThan(10)
+    expect(room.settle().bob.received).toEqual(Array.from({ length: 100 }, (_, at) => `${at}`))
+  })
+
+  it('does not make a member wait for copies that it has refused', () => {
+    const room = smallRoom().ada({ kind: 'online', isOnline: false })
+    room.send('one', { to: 'bob' }).send('two').send('three').failLink('bob', 'absent')
+    room.ada({ kind: 'online', isOnline: true }).append().readLog()
+    expect(room.bob.received).toEqual(['two', 'three'])
+  })
+
+  it('waits only once for copies that fail after their frames were logged', () => {
+    const room = smallRoom().send('one', { to: 'bob' }).send('two').send('three')
+    room.after(ACKNOWLEDGE_WITHIN_MS).append().readLog().failLink('bob', 'absent')
+    expect(room.after(60_000).bob.received).toEqual(['two', 'three'])
+  })
+
+  it('still owes a message to a member that timed out and returned while the sender was away', () => {
+    const room = smallRoom().ada({ kind: 'online', isOnline: false }).send('one').after(5_000)
+    room.ada({ kind: 'removed', member: 'bob', hasTimedOut: true })
+    room.ada({ kind: 'added', member: 'bob', stay: 'bob' }).ada({ kind: 'online', isOnline: true })
+    expect(room.settle().bob.received).toEqual(['one'])
+  })
+
+  it('works without the edge', () => {
+    const room = smallRoom().ada({ kind: 'online', isOnline: false }).send('one').settle()
+    expect([room.bob.received, room.outcomes]).toEqual([['one'], ['member']])
+  })
+
+  it('fails a send that every member rejects', () => {
+    const room = smallRoom().send('one').failLink('bob', 'rejected').failLink('m1', 'rejected')
+    expect([room.outcomes, room.appends]).toEqual([['unreachable'], []])
+  })
+
+  it('defers a send while we are cut off and know nobody', () => {
+    const room = new Room(0).remove('bob').ada({ kind: 'online', isOnline: false }).send('one')
+    expect(room.outcomes).toEqual([])
+
+    room.add('bob').ada({ kind: 'online', isOnline: true }).settle()
+    expect(room.bob.received).toEqual(['one'])
   })
 })
 
-describe('loss recovery', () => {
-  it('fills a gap from the frames that the sender has retained', () => {
-    const room = new Room(12).send('a').passFrames().send('b').loseFrames().send('c').passFrames()
-    expect(room.after(1_000).received).toEqual(['a', 'b', 'c'])
+describe('a large room', () => {
+  it('sends one frame and uses no link', () => {
+    const room = largeRoom().send('one')
+    expect([...room.members.values()].flatMap(({ link }) => link)).toEqual([])
+    expect([room.settle().bob.received, room.outcomes]).toEqual([['one'], ['edge']])
   })
 
-  it.each<[string, (room: Room) => unknown]>([
-    ['a reconnect', (room) => room.bob({ kind: 'returned', member: 'ada' })],
-    [
-      'a frame that could not be decrypted',
-      (room) => room.bob({ kind: 'frameLost', member: 'ada' }),
-    ],
-    [
-      'the edge has skipped the recipient of a broadcast',
-      (room) => room.ada({ kind: 'skipped', member: 'bob' }),
-    ],
-  ])('recovers the last message after %s', (_, happen) => {
-    const room = new Room(12).send('a').passFrames().send('b').loseFrames()
-    happen(room)
-    expect(room.after(1_000).received).toEqual(['a', 'b'])
+  it('submits unconfirmed frames again after a reconnect, and delivers a repeated one once', () => {
+    const room = largeRoom().send('one').send('two')
+    room.bob.unread.push(room.appends[0] as SealRequest)
+    expect(room.reconnect().settle().bob.received).toEqual(['one', 'two'])
   })
 
-  it('reports messages as missed if the sender no longer has them', () => {
-    const room = new Room(12).send('a').passFrames().send('b').loseFrames().after(100_000)
-    expect(room.send('c').passFrames().after(1_000).received).toEqual(['a', 'c', '(missed)'])
+  it('reports a frame that the log has lost, and goes on', () => {
+    const room = largeRoom().send('one').send('two').send('three').append()
+    room.bob.unread.splice(1, 1)
+    expect(room.readLog().after(3_000).bob.received).toEqual(['one', 'missed', 'three'])
   })
 
-  it('reports a loss if the last message sent over a link failed', () => {
-    const room = new Room(3).send('a').passLink().send('b').failLink()
-    expect(room.after(1_000).received).toEqual(['a', '(missed)'])
-  })
-
-  it('does not report a message as lost while it is still queued on the link to a slow member', () => {
-    const room = new Room(3).send('a').passLink().send('b').bob({ kind: 'returned', member: 'ada' })
-    expect(room.after(120_000).passLink().received).toEqual(['a', 'b'])
-  })
-
-  it('reports missed messages to a member that timed out, but does not resend what was sent during its absence', () => {
-    const room = new Room(12).ada({ kind: 'removed', member: 'bob', hasLeft: false })
-    room.send('secret').loseFrames().ada({ kind: 'added', member: 'bob' })
-    expect(room.after(1_000).received).toEqual(['(missed)'])
-  })
-
-  it('reports missed messages to a member that timed out, even if the room was empty in the meantime', () => {
-    const room = new Room(1).ada({ kind: 'removed', member: 'bob', hasLeft: false })
-    expect(room.send('a').ada({ kind: 'added', member: 'bob' }).after(1_000).received).toEqual([
-      '(missed)',
+  it('reports a frame whose key is unavailable, but not one from before our join', () => {
+    const unreadable = { kind: 'unreadable', sender: 'ada', stream: NORMAL } as const
+    const room = largeRoom().tell('bob', { ...unreadable, number: 1, isForUs: false })
+    expect(room.bob.received).toEqual([])
+    expect(room.tell('bob', { ...unreadable, number: 2, isForUs: true }).bob.received).toEqual([
+      'missed',
     ])
   })
 
-  it('reports a loss to a member that was offline while a new member sent messages', () => {
-    const room = new Room(0).send('a').ada({ kind: 'added', member: 'bob' })
-    expect(room.bob({ kind: 'joinedWhileOffline', member: 'ada' }).after(1_000).received).toEqual([
-      '(missed)',
-    ])
+  it('does not deliver a frame that the edge replays after a false leave', () => {
+    const room = largeRoom().send('one').settle()
+    room.tell('bob', { kind: 'removed', sender: 'ada', isBlocked: false })
+    room.bob.unread.push(...room.log)
+    expect(room.readLog().bob.received).toEqual(['one'])
   })
 
-  it('retains every frame whose send is still pending, regardless of their total size', () => {
-    const room = new Room(12).ada({ kind: 'online', isOnline: false })
-    for (let count = 0; count < 120; count++) room.send('x'.repeat(50_000))
-    room
-      .ada({ kind: 'online', isOnline: true })
-      .bob({ kind: 'returned', member: 'ada' })
-      .after(2_000)
-      .passFrames()
-    expect([
-      room.outcomes.length,
-      room.received.length,
-      room.received.includes('(missed)'),
-    ]).toEqual([120, 120, false])
+  it('keeps messages to one member in order with frames, whichever is faster', () => {
+    const room = largeRoom().send('one').append().send('two', { to: 'bob' }).send('three').append()
+    expect(room.readLog().bob.received).toEqual(['one'])
+    expect(room.passLink().bob.received).toEqual(['one', 'two', 'three'])
+
+    room.send('four').append().send('five', { to: 'bob' }).passLink()
+    expect(room.readLog().bob.received.slice(3)).toEqual(['four', 'five'])
   })
 
-  it('reports a possible loss when a member leaves while we are offline', () => {
-    const room = new Room(3).bob({ kind: 'interrupted', members: ['ada'] })
-    expect(room.bob({ kind: 'removed', member: 'ada', isBlocked: false }).received).toEqual([
-      '(missed)',
-    ])
+  it('loses no message because the frames of another sender fill the inbox', () => {
+    const room = largeRoom()
+    const frame = { sender: 'eve', stream: NORMAL, previous: 0, message: undefined }
+    for (let number = 1; number <= 64; number++) {
+      room.tell('bob', { ...frame, kind: 'frame', number, byLink: ['bob'], bytes: 65_024 })
+    }
+
+    room.send('private', { to: 'bob' }).send('public').append().readLog().passLink()
+    expect(room.bob.received.filter((text) => text !== 'missed')).toEqual(['private', 'public'])
   })
 
-  it('handles a hostile member’s claim of a huge gap without iterating over the missing messages', () => {
-    const streams = Array(4).fill([1, 2 ** 47, []])
-    expect(
-      new Room(3).bob({ kind: 'status', member: 'ada', status: ['answer', 1, streams] }).received,
-    ).toEqual(['(missed)'])
+  it('names the recipient of a private message by an alias, once it knows that alias', () => {
+    const room = largeRoom().send('one', { to: 'bob' }).settle()
+    room.send('two', { to: 'bob' }).send('three')
+    expect(room.appends).toMatchObject([{ byLink: [expect.any(Number)] }])
   })
 
-  it('recognizes malformed positions and statuses', () => {
-    expect([[4, 1], [0, -1], [0, 0, []], [0, 1.5], [0, 1, 2], 'room'].filter(isPosition)).toEqual(
-      [],
-    )
-    expect(
-      [
-        ['answer', 1, []],
-        ['answer', 1, Array(4).fill([1, 1, [[1, 'text']]])],
-      ].filter(isStatus),
-    ).toEqual([])
-  })
-})
-
-describe('a room-wide send', () => {
-  it('waits for the edge’s confirmation, and resends the frame after a reconnect', () => {
-    const room = new Room(12).send('a')
-    room.frames.splice(0)
-    expect(room.ada({ kind: 'online', isOnline: false }).outcomes).toEqual([])
-    room.ada({ kind: 'online', isOnline: true }).passFrames()
-    expect([room.outcomes, room.received]).toEqual([['edge'], ['a']])
+  it('delivers a message to one member while the sender lacks the edge', () => {
+    const room = largeRoom().ada({ kind: 'online', isOnline: false })
+    room.send('one').send('two', { to: 'bob' }).passLink()
+    expect(room.bob.received).toEqual(['one', 'two'])
   })
 
-  it('succeeds in an empty room only while we are connected to it', () => {
-    const room = new Room(0).send('a').ada({ kind: 'online', isOnline: false }).send('b')
-    expect(room.outcomes).toEqual(['empty'])
-    room.ada({ kind: 'added', member: 'bob' }).ada({ kind: 'online', isOnline: true }).passLink()
-    expect([room.outcomes, room.received]).toEqual([['empty', 'member'], ['b']])
+  it('sends a message that is too long for a frame over the links, in its place', () => {
+    const room = largeRoom().send('one', { bytes: TOO_LONG_FOR_A_FRAME }).send('two').append()
+    expect(room.readLog().bob.received).toEqual([])
+    expect(room.passLink().bob.received).toEqual(['one', 'two'])
   })
 
-  it('fails if the members time out while we are offline', () => {
-    const room = new Room(1).ada({ kind: 'online', isOnline: false }).send('a')
-    expect(room.ada({ kind: 'removed', member: 'bob', hasLeft: false }).outcomes).toEqual([
-      'unreachable',
-    ])
-  })
-
-  it('fails when too many sends are waiting for the edge’s confirmation', () => {
-    const room = new Room(12)
-    for (let count = 0; count <= UNCONFIRMED_MAX; count++) room.send('a')
+  it('rejects sends beyond the limit of unconfirmed ones', () => {
+    const room = largeRoom()
+    for (let sent = 0; sent <= UNCONFIRMED_MAX; sent++) {
+      room.send(`${sent}`)
+    }
     expect(room.outcomes).toEqual(['queue-full'])
+    expect(room.settle().bob.received).toHaveLength(UNCONFIRMED_MAX)
   })
+
+  it('logs in its next stay what it could not log before it left', () => {
+    const room = largeRoom().send('one').settle().send('two')
+    room.appends.length = 0
+    room.outbox = new RoomOutbox(room.outbox.handOver(), Math.random)
+    for (const member of room.members.keys()) {
+      room.ada({ kind: 'added', member, stay: member })
+    }
+
+    room.ada({ kind: 'online', isOnline: true }).send('three').settle()
+    expect(room.bob.received).toEqual(['one', 'two', 'three'])
+  })
+
+  it("does not show an earlier stay's message to the members that it finds on its return", () => {
+    const room = largeRoom().send('secret')
+    room.appends.length = 0
+    room.outbox = new RoomOutbox(room.outbox.handOver(), Math.random)
+    room.members.clear()
+
+    room.add('eve').ada({ kind: 'online', isOnline: true }).settle()
+    expect([room.log[0]?.data, room.member('eve').received]).toEqual([undefined, []])
+  })
+
+  it('reports a message as missed instead of delivering it many minutes after its timeout', () => {
+    const room = largeRoom().send('one').settle().ada({ kind: 'online', isOnline: false })
+    room.send('stale').ada({ kind: 'cancel', token: 2 }).after(600_000)
+    room.ada({ kind: 'online', isOnline: true }).settle().after(3_000)
+    expect(room.bob.received).toEqual(['one', 'missed'])
+  })
+})
+
+describe('a room that crosses the size of ten', () => {
+  const STEPS: Record<string, (room: Room, text: string) => unknown> = {
+    broadcast: (room, text) => room.send(text),
+    longBroadcast: (room, text) => room.send(text, { bytes: TOO_LONG_FOR_A_FRAME }),
+    privateMessage: (room, text) => room.send(text, { to: 'bob' }),
+    passLink: (room) => room.passLink('bob', 1),
+    append: (room) => room.append(1),
+    readLog: (room) => room.readLog('bob', 1),
+    reconnect: (room) => room.reconnect(),
+    wait: (room) => room.after(600),
+    resize: (room, name) => {
+      const tenth = [...room.members.keys()][9]
+      return tenth === undefined ? room.add(name) : room.remove(tenth)
+    },
+    othersAnswer: (room) => {
+      for (const name of room.members.keys()) {
+        room.passLink(name, name === 'bob' ? 0 : undefined)
+      }
+    },
+  }
+  const SENDS = ['broadcast', 'longBroadcast', 'privateMessage']
+
+  it('delivers everything once and in order, however the links and the log interleave', () => {
+    const steps = fc.array(fc.constantFrom(...Object.keys(STEPS)), { maxLength: 80, size: 'max' })
+    const property = fc.property(steps, (names) => {
+      const room = new Room(8)
+      for (const [index, name] of names.entries()) {
+        STEPS[name]?.(room, `${index}`)
+      }
+      room.settle()
+
+      const sent = names.flatMap((name, index) => (SENDS.includes(name) ? [`${index}`] : []))
+      expect(room.bob.received).toEqual(sent)
+      expectReleased(room.outbox, ROOM_OUTBOX)
+      for (const { inbox, received } of room.members.values()) {
+        expect(received).not.toContain('missed')
+        expectReleased(inbox, ROOM_INBOX)
+      }
+    })
+
+    fc.assert(property, { numRuns: cases(200) })
+  })
+})
+
+it('recognizes malformed positions and frames', () => {
+  const positions = [[4, 1, true], [0, -1, true], [0, 0, true], [0, 1.5, true], [0, 1], 'room']
+  expect(positions.filter(readPosition)).toEqual([])
+
+  const frames = [[], [-1, []], [0, 'bob'], [0, [], 'text']]
+  expect(frames.filter((values) => decodeLogged(encodeCbor(values, 'frame')))).toEqual([])
 })

@@ -4,10 +4,13 @@
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { DEPARTED_GRACE_MS, STRANGER_WAITS_MS } from '../../../../protocol/core/link/limits.ts'
 import {
+  JOIN_PATIENCE_MS,
   type MembershipEffect,
   type MembershipInput,
   MembershipMachine,
+  PRESENCE_WAIT_MS,
 } from '../../../../protocol/core/room/membership/machine.ts'
+import { sharedIntervalMs } from '../../../../protocol/core/room/membership/pacing.ts'
 import { expectReleased } from '../../../support/released.ts'
 import { MEMBERSHIP } from '../../resources.ts'
 
@@ -18,7 +21,9 @@ class Scene {
   #nowMs = 1_000_000
 
   constructor(...earlierMembers: string[]) {
-    for (const member of earlierMembers) this.give({ kind: 'arrived', member, reach: 'edge' })
+    for (const member of earlierMembers) {
+      this.arrive(member)
+    }
     this.give({ kind: 'entered' })
 
     onTestFinished(() => {
@@ -33,8 +38,16 @@ class Scene {
     return this
   }
 
-  presence(member: string, version: number, presence: object | null, isRequest = false): this {
-    return this.give({ kind: 'presence', member, version, presence, isRequest })
+  arrive(member: string): this {
+    return this.give({ kind: 'arrived', member, peer: '', isReachable: true, hasPresence: true })
+  }
+
+  presence(member: string, version: number, source: 'link' | 'edge' = 'link'): this {
+    return this.give({ kind: 'presence', member, version, presence: { version }, source })
+  }
+
+  changePresence(otherSenders = 0): this {
+    return this.give({ kind: 'ownPresenceChanged', otherSenders })
   }
 
   after(ms: number): this {
@@ -65,110 +78,168 @@ function describeEffect(effect: MembershipEffect<string>): string {
   return 'member' in effect ? `${effect.kind} ${effect.member}` : effect.kind
 }
 
-function withBob(): Scene {
-  const scene = new Scene('bob').presence('bob', 1, { n: 1 })
+function alone(): Scene {
+  const scene = new Scene()
   scene.take()
   return scene
 }
 
-describe('the membership machine', () => {
-  it('announces a new member with its presence, before its first message', () => {
-    const scene = new Scene().give({ kind: 'arrived', member: 'bob', reach: 'edge' })
-    scene
-      .give({ kind: 'hold', member: 'bob', message: 'hello', bytes: 5 })
-      .presence('bob', 1, { n: 1 }, true)
-    expect(scene.take()).toEqual(['request to bob', 'join bob connected {"n":1}', 'release hello'])
+function withBob(): Scene {
+  const scene = new Scene('bob').presence('bob', 1)
+  scene.give({ kind: 'presenceSettled', member: 'bob', isDelivered: true }).take()
+  return scene
+}
+
+function largeRoom(size: number): Scene {
+  const names = Array.from({ length: size - 1 }, (_, index) => `m${index}`)
+  const scene = new Scene(...names)
+  for (const name of names) {
+    scene.presence(name, 1, 'edge')
+  }
+
+  scene.after(10_000).take()
+  return scene
+}
+
+describe('joining', () => {
+  it('is ready when the earlier members are listed with their presence', () => {
+    const scene = new Scene('bob')
+    expect(scene.take()).toEqual(['publishPresence', 'message to bob'])
+    expect(scene.presence('bob', 1).take()).toEqual(['join bob connected {"version":1}', 'ready'])
   })
 
-  it('announces a new member after three seconds even if its presence is missing, and keeps requesting the presence', () => {
-    const scene = new Scene().give({ kind: 'arrived', member: 'bob', reach: 'edge' })
-    expect(scene.after(3_000).take()).toEqual([
-      'request to bob',
-      'join bob connected {}',
-      'request to bob',
-    ])
-    expect(scene.after(60_000).take()).toEqual(Array(4).fill('request to bob'))
-    expect(scene.presence('bob', 1, { n: 1 }).after(600_000).take()).toEqual([
-      'update bob connected {"n":1}',
-    ])
+  it('lists a frozen member with the presence from the roster, and does not wait long for it', () => {
+    const scene = new Scene('bob').presence('bob', 1, 'edge')
+    expect(scene.take()).not.toContain('ready')
+    expect(scene.after(JOIN_PATIENCE_MS).take()).toEqual(['ready'])
   })
 
-  it('reports a member’s reconnect as two updates, and then sends that member only our newest presence', () => {
-    const scene = withBob().give({ kind: 'reachChanged', member: 'bob', reach: 'none' })
-    for (let change = 0; change < 10; change++)
-      scene.give({ kind: 'ownPresenceChanged' }).after(1_000)
-    scene.give({ kind: 'reachChanged', member: 'bob', reach: 'edge' })
+  it('waits longer for a member that is slow but answers', () => {
+    const scene = new Scene('bob').after(1_000).give({ kind: 'heard', member: 'bob' })
+    expect(scene.after(1_000).take()).not.toContain('ready')
+  })
+})
+
+describe('the events of a member', () => {
+  it('begin with its presence, before its first message', () => {
+    const scene = alone().arrive('bob')
+    scene.give({ kind: 'hold', member: 'bob', message: 'hello', bytes: 5 }).presence('bob', 1)
     expect(scene.take()).toEqual([
-      'update bob reconnecting {"n":1}',
-      'update bob connected {"n":1}',
+      'message to bob',
+      'join bob connected {"version":1}',
+      'release hello',
+    ])
+  })
+
+  it('reveal a member that listens without sending its presence', () => {
+    expect(alone().arrive('eve').after(PRESENCE_WAIT_MS).take()).toContain('join eve connected {}')
+  })
+
+  it('reveal a member that leaves before it has been announced', () => {
+    const scene = alone().arrive('eve').give({ kind: 'departed', member: 'eve', hasLeft: false })
+    expect(scene.after(PRESENCE_WAIT_MS).take()).toEqual([
+      'message to eve',
+      'join eve connected {}',
+      'leave eve',
+      'silenced eve',
+      'forgotten eve',
+    ])
+  })
+
+  it('show a reconnect as two updates, after which it gets only our newest presence', () => {
+    const scene = withBob().give({ kind: 'reachChanged', member: 'bob', isReachable: false })
+    for (let change = 0; change < 10; change++) {
+      scene.changePresence().after(1_000)
+    }
+
+    scene.give({ kind: 'reachChanged', member: 'bob', isReachable: true })
+    expect(scene.take()).toEqual([
+      'update bob reconnecting {"version":1}',
+      'update bob connected {"version":1}',
       'message to bob',
     ])
   })
 
-  it('resends our presence to a member that has lost it', () => {
-    expect(withBob().presence('bob', 1, { n: 1 }, true).take()).toEqual(['message to bob'])
-  })
+  it('never show an older presence, even after a leave and a join', () => {
+    const scene = withBob().presence('bob', 3).presence('bob', 2)
+    expect(scene.take()).toEqual(['update bob connected {"version":3}'])
 
-  it('sends our presence again if it did not arrive', () => {
-    const scene = withBob().give({ kind: 'presenceFailed', member: 'bob', isAbsent: false })
-    expect(scene.after(60_000).take()).toEqual(['message to bob'])
-  })
-
-  it('ignores a presence that is older than the one already received', () => {
-    expect(withBob().presence('bob', 3, { n: 3 }).presence('bob', 2, { n: 2 }).take()).toEqual([
-      'update bob connected {"n":3}',
+    scene.give({ kind: 'departed', member: 'bob', hasLeft: false }).arrive('bob').take()
+    expect(scene.presence('bob', 2, 'edge').presence('bob', 3, 'edge').take()).toEqual([
+      'join bob connected {"version":3}',
     ])
   })
 
-  it('emits no updates for a member that has left, but still delivers that member’s last messages', () => {
+  it('end with its leave, although its last messages are still delivered', () => {
     const scene = withBob().give({ kind: 'departed', member: 'bob', hasLeft: true })
-    scene
-      .presence('bob', 2, { n: 2 })
-      .give({ kind: 'hold', member: 'bob', message: 'bye', bytes: 3 })
+    scene.presence('bob', 2).give({ kind: 'hold', member: 'bob', message: 'bye', bytes: 3 })
     expect(scene.take()).toEqual(['leave bob', 'release bye'])
     expect(scene.after(DEPARTED_GRACE_MS).take()).toEqual(['silenced bob', 'forgotten bob'])
   })
 
-  it('keeps a member that has rejoined, even after the grace period of its earlier departure ends', () => {
+  it('are not ended by the grace period of its earlier stay', () => {
     const scene = withBob().give({ kind: 'departed', member: 'bob', hasLeft: true })
-    scene.give({ kind: 'arrived', member: 'bob', reach: 'edge' }).presence('bob', 2, {}).take()
+    scene.arrive('bob').presence('bob', 2).take()
     expect(scene.after(2 * DEPARTED_GRACE_MS).take()).toEqual([])
   })
+})
 
-  it('refuses the messages of a sender that never appears in the roster', () => {
-    const scene = new Scene().give({ kind: 'hold', member: 'eve', message: 'hello', bytes: 5 })
+describe('the messages of an unknown sender', () => {
+  it('are refused if it never appears in the roster', () => {
+    const scene = alone().give({ kind: 'hold', member: 'eve', message: 'hello', bytes: 5 })
     expect(scene.after(STRANGER_WAITS_MS).take()).toEqual(['refuse hello'])
   })
 
-  it('buffers messages from an unknown sender while we are offline, because the next roster may list that sender', () => {
-    const scene = new Scene().give({ kind: 'hold', member: 'bob', message: 'hello', bytes: 5 })
-    expect(
-      scene
-        .give({ kind: 'interrupted' })
-        .after(3 * STRANGER_WAITS_MS)
-        .take(),
-    ).toEqual([])
-    scene.give({ kind: 'arrived', member: 'bob', reach: 'edge' })
-    expect(scene.take()).toContain('release hello')
-  })
-
-  it('evicts a member that has announced its leave, once the edge no longer lists it', () => {
-    const scene = withBob().presence('bob', 2, null)
+  it('wait while we are offline, because the next roster may list it', () => {
+    const scene = alone().give({ kind: 'hold', member: 'bob', message: 'hello', bytes: 5 })
+    scene.give({ kind: 'interrupted' }).after(3 * STRANGER_WAITS_MS)
     expect(scene.take()).toEqual([])
-    expect(scene.give({ kind: 'reachChanged', member: 'bob', reach: 'link' }).take()).toEqual([
-      'evict bob',
-    ])
+    expect(scene.arrive('bob').take()).toContain('release hello')
+  })
+})
+
+describe('our presence', () => {
+  const publications = (scene: Scene) => scene.take().filter((each) => each === 'publishPresence')
+
+  function moveAt20Hz(scene: Scene, otherSenders: number): Scene {
+    for (let moves = 0; moves < 200; moves++) {
+      scene.changePresence(otherSenders).after(50)
+    }
+    return scene
+  }
+
+  it('rarely goes through the edge in a small room, but gets there in the end', () => {
+    const scene = moveAt20Hz(withBob(), 0)
+    expect(publications(scene)).toHaveLength(0)
+    expect(publications(scene.after(600_000))).toHaveLength(1)
   })
 
-  it('publishes presence through the edge in a large room, and over a link only to a member that has lost the edge', () => {
-    const scene = new Scene(...Array.from({ length: 30 }, (_, index) => `m${index}`))
-    expect(scene.take().filter((effect) => !effect.startsWith('listed'))).toEqual([
-      'publishPresence',
-    ])
-    scene.presence('m0', 1, {}).give({ kind: 'reachChanged', member: 'm0', reach: 'link' }).take()
-    expect(scene.give({ kind: 'ownPresenceChanged' }).after(60_000).take()).toEqual([
-      'publishPresence',
-      'message to m0',
-    ])
+  it('goes through the edge at once if a link cannot deliver it', () => {
+    const scene = withBob().after(1_000).changePresence()
+    scene.give({ kind: 'presenceSettled', member: 'bob', isDelivered: false })
+    expect(scene.take()).toEqual(['message to bob', 'publishPresence'])
   })
+
+  it('is paced in a large room by the number of members that are sending', () => {
+    expect(publications(moveAt20Hz(largeRoom(100), 0))).toHaveLength(200)
+    expect(publications(moveAt20Hz(largeRoom(100), 99)).length).toBeLessThanOrEqual(6)
+  })
+
+  it.each([11, 30, 100, 300, 1_000])('stays within the budget when %i members move', (size) => {
+    const updatesPerSecond = (size * 1_000) / sharedIntervalMs(size - 1, size - 1)
+    expect(updatesPerSecond).toBeLessThanOrEqual(260)
+  })
+})
+
+it('sends an unreliable broadcast as one frame in a large room, and drops the excess', () => {
+  const broadcast = { kind: 'unreliable', data: new Uint8Array(), otherSenders: 0 } as const
+  expect(withBob().give(broadcast).take()).toEqual(['sendDatagrams'])
+
+  const scene = largeRoom(30)
+  for (let sent = 0; sent < 100; sent++) {
+    scene.give(broadcast)
+  }
+
+  const effects = scene.take()
+  expect([effects[0], effects[99]]).toEqual(['sendUnreliableFrame', 'dropUnreliable'])
 })

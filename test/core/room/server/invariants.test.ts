@@ -4,9 +4,10 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
+import { RECONNECT_GRACE_MS } from '../../../../protocol/core/base/timeouts.ts'
 import type { RoomConfig } from '../../../../protocol/core/room/server/config.ts'
+import type { RoomEffect } from '../../../../protocol/core/room/server/host-interface.ts'
 import { REFUSALS_PER_SECOND } from '../../../../protocol/core/room/server/limits.ts'
-import type { RoomEffect } from '../../../../protocol/core/room/server/machine.ts'
 import { packMember, unpackMember } from '../../../../protocol/core/room/server/member.ts'
 import { cases } from '../../../support/cases.ts'
 import { toHex } from '../../wire/notation.ts'
@@ -39,6 +40,7 @@ function expectFullCapacity(room: Room): void {
     person.closes()
   }
   expect(room.host.count).toBe(0)
+  room.passes(RECONNECT_GRACE_MS)
 
   const newcomers = Array.from({ length: TIGHT.peersMax ?? 0 }, () =>
     new Person('newcomer').joins(room),
@@ -47,16 +49,28 @@ function expectFullCapacity(room: Room): void {
   expectAgreement(room)
 }
 
+function fitsIntoAttachments({ host }: Room): boolean {
+  const largestShare = Math.max(...[...host.all()].map(({ share }) => share.length))
+  return host.count > 0 && host.awakeUntilMs === 0 && largestShare < 1_000
+}
+
 /** Describes an effect as text, so that effects with different member objects can be compared. */
 function described(effect: RoomEffect): string {
   return Object.entries(effect)
     .map(([key, value]) => {
       if (value instanceof Uint8Array)
         return `${key} ${toHex(value.subarray(0, 64))} of ${value.length}`
-      if (typeof value === 'object') return `${key} ${toHex(packMember(value).subarray(0, 200))}`
+      // After an eviction, other members may hold the room's state.
+      if (typeof value === 'object')
+        return `${key} ${JSON.stringify(Object.entries({ ...value, share: 0, header: 0 }).sort())}`
       return `${key} ${value}`
     })
     .join(', ')
+}
+
+/** Leaves out the `save` effects, whose order depends on where the records are stored. */
+function visible({ effects }: Room): string[] {
+  return effects.filter(({ kind }) => kind !== 'save').map(described)
 }
 
 describe('under random sequences of actions', () => {
@@ -124,10 +138,9 @@ describe('under random sequences of actions', () => {
         const conversationsOf = [new Conversation(awake, 'same'), new Conversation(evicted, 'same')]
         for (const next of steps) {
           for (const conversation of conversationsOf) conversation.take(next)
-          evicted.host.evict()
-          // An empty room has nowhere to store its departure record.
-          if (awake.host.count === 0) awake.host.evict()
-          expect(evicted.effects.map(described)).toEqual(awake.effects.map(described))
+          // Without sockets, or with more entries than they hold, hibernation loses something.
+          if (fitsIntoAttachments(evicted)) evicted.host.evict()
+          expect(visible(evicted)).toEqual(visible(awake))
           awake.effects.length = 0
           evicted.effects.length = 0
         }

@@ -15,7 +15,7 @@ import {
 import { BATCH_FRAMES_MAX, MESSAGE_BYTES_MAX } from '../../../../protocol/core/wire/batch.ts'
 import { FRAME } from '../../../../protocol/core/wire/frame-registry.ts'
 import { encode, type Frame } from '../../../../protocol/core/wire/frames.ts'
-import { expectAgreement, expectClosed, expectGone, Person, Room } from './members.ts'
+import { expectAgreement, expectClosed, expectReconnecting, Person, Room } from './members.ts'
 
 function two(room = new Room()) {
   return { room, alice: new Person('alice').joins(room), bob: new Person('bob').joins(room) }
@@ -64,10 +64,10 @@ describe('invalid frames', () => {
   it('a frame that only the room or a peer may send is refused as unexpected', () => {
     const { room, alice, bob } = two()
     const frames: Frame[] = [
-      { kind: 'left', address: bob.address, reason: 'closed' },
+      { kind: 'left', position: 3, address: bob.address, reason: 'closed' },
       {
         kind: 'joined',
-        member: { address: 1, peer: bob.peer, session: bob.session, metadata: new Uint8Array() },
+        member: room.memberOf(bob)!,
         hello: new Uint8Array(),
       },
       { kind: 'refusal', code: 'internal', refusedType: 0, retryAfterMs: 0 },
@@ -181,13 +181,13 @@ describe('a member that exceeds its rate limit', () => {
     expect(bob.hears('broadcast').length).toBe(1)
   })
 
-  it('is removed with a reason if it keeps flooding, and the others see it leave', () => {
+  it('loses its socket if it keeps flooding', () => {
     const { room, alice, bob } = two()
     for (let i = 0; i < TOKENS_BURST + REFUSALS_BURST; i++) bob.tells(alice, 'much')
     expect(bob.isHere).toBe(true)
     bob.tells(alice, 'too much')
     expectClosed(bob, 4008, 'flooding')
-    expectGone(bob, 'expelled')
+    expectReconnecting(bob)
     expectAgreement(room)
   })
 
@@ -238,7 +238,7 @@ describe('a member that does not read its socket', () => {
     expect(again).toBe(Math.floor(UNREAD_BYTES_MAX / (chunk.length + 5)))
   })
 
-  it('still sees joins and leaves until the hard limit is reached, and is then removed', () => {
+  it('still sees joins and leaves until the hard limit is reached, and then loses its socket', () => {
     const { room, alice, bob } = two(new Room(generous))
     fill(alice, bob, UNREAD_BYTES_MAX)
     const carol = new Person('carol').joins(room)
@@ -248,7 +248,7 @@ describe('a member that does not read its socket', () => {
     for (let i = 0; i < needed; i++) carol.sends({ kind: 'metadata', address: 0, metadata })
     carol.metadata = metadata
     expectClosed(bob, 4013, 'slow-reader')
-    expectGone(bob, 'expelled')
+    expectReconnecting(bob)
     expectAgreement(room)
   })
 })

@@ -3,8 +3,10 @@
 
 import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../../../protocol/core/base/bytes.ts'
+import { RECONNECT_GRACE_MS } from '../../../../protocol/core/base/timeouts.ts'
 import {
   CONNECTIONS_OF_PEER_MAX,
+  CREDENTIALS_BYTES_MAX,
   HELLO_BYTES_MAX,
   KEEP_ALIVE_MS,
   METADATA_BYTES_MAX,
@@ -12,9 +14,20 @@ import {
   ROOM_PEERS_MAX,
 } from '../../../../protocol/core/room/server/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../../protocol/core/webrtc/negotiation/limits.ts'
-import { REFUSAL } from '../../../../protocol/core/wire/frame-registry.ts'
+import {
+  CLOSE_GOING_AWAY,
+  CLOSE_RECONNECTING,
+  REFUSAL,
+} from '../../../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../../../protocol/core/wire/frames.ts'
-import { expectAgreement, expectClosed, expectGone, Person, Room } from './members.ts'
+import {
+  expectAgreement,
+  expectClosed,
+  expectGone,
+  expectReconnecting,
+  Person,
+  Room,
+} from './members.ts'
 
 function meeting(room = new Room()) {
   const alice = new Person('alice').joins(room)
@@ -79,10 +92,10 @@ describe('a join', () => {
   it('to a full room replaces a member that stopped pinging', () => {
     const { room, bob } = meeting(new Room({ peersMax: 3 }))
     bob.vanishes()
-    room.passes(PRESENCE_TIMEOUT_MS + 1)
+    room.passes(PRESENCE_TIMEOUT_MS + RECONNECT_GRACE_MS)
     const dave = new Person('dave').joins(room)
     expect(dave.isHere).toBe(true)
-    expectGone(bob, 'vanished')
+    expectGone(bob, 'timeout')
     expectClosed(bob, 4009, 'vanished')
     expectAgreement(room)
   })
@@ -167,7 +180,7 @@ describe('a new member’s hello', () => {
 })
 
 describe('a reconnect', () => {
-  it('with the same session keeps the address, and the others notice nothing', () => {
+  it('with the same session keeps the address, and is no leave', () => {
     const { room, alice, bob, carol } = meeting()
     const { address, line: before } = bob
     for (const other of [alice, carol]) other.hears('joined')
@@ -187,18 +200,63 @@ describe('a reconnect', () => {
   it('with new metadata causes that metadata to be sent to the other members', () => {
     const { room, alice, bob } = meeting()
     bob.resumes(room, { metadata: utf8('moved') })
-    expect(alice.hears('metadata')).toEqual([
-      { kind: 'metadata', address: bob.address, metadata: utf8('moved') },
-    ])
+    expect(alice.hears('returned')).toMatchObject([{ member: { metadata: utf8('moved') } }])
     expectAgreement(room)
   })
 
-  it('is announced in a large room, so that the other members can resend missed broadcasts', () => {
+  it('within the grace period is neither a leave nor a join, even if the room is full', () => {
+    const { room, alice, bob } = meeting(new Room({ peersMax: 3 }))
+    const { address } = bob
+    const seen = alice.heard.length
+    bob.breaks()
+    room.passes(RECONNECT_GRACE_MS - 1)
+    room.host.evict()
+    expectClosed(new Person('dave').joins(room), 4005, 'room-full')
+
+    expect(bob.resumes(room).hears('welcome')).toMatchObject([{ resumed: true, address }])
+    expect(alice.heard.slice(seen).map(({ kind }) => kind)).toEqual(['reconnecting', 'returned'])
+    expectAgreement(room)
+  })
+
+  it('is awaited by members that join in the meantime too', () => {
+    const { room, bob } = meeting()
+    bob.breaks()
+    new Person('dave').joins(room)
+    expectReconnecting(bob)
+  })
+
+  it.each([false, true])('with other credentials is a leave and a join (lost: %s)', (isLost) => {
     const { room, alice, bob } = meeting()
-    for (let more = 3; more <= SMALL_ROOM_PEERS_MAX; more++) new Person(`guest ${more}`).joins(room)
-    alice.hears('joined')
-    bob.resumes(room)
-    expect(alice.hears('joined')).toMatchObject([{ member: { address: bob.address } }])
+    if (isLost) {
+      bob.breaks()
+    }
+    const credentials = new Uint8Array(CREDENTIALS_BYTES_MAX).fill(1)
+    bob.resumes(room, { credentials })
+
+    expect(alice.heard.slice(-2)).toMatchObject([{ kind: 'left' }, { member: { credentials } }])
+    expectAgreement(room)
+  })
+
+  it('makes the member the newest one, but only if the room has noticed the loss', () => {
+    const { room, alice, carol } = meeting()
+    const connectedAtMs = (person: Person) => room.memberOf(person)?.connectedAtMs ?? 0
+    alice.resumes(room)
+    expect(connectedAtMs(alice)).toBeLessThan(connectedAtMs(carol))
+
+    alice.breaks()
+    room.host.evict()
+    alice.resumes(room)
+    expect(connectedAtMs(alice)).toBeGreaterThan(connectedAtMs(carol))
+  })
+
+  it('after a restart gets a higher term even if the clock is behind, within a bound', () => {
+    const { room, alice, bob } = meeting()
+    const term = room.nowMs + 5_000
+    room.crashes()
+
+    expect(alice.resumes(room, { term }).hears('welcome')[0]?.connectedAtMs).toBe(term + 1)
+    const [welcome] = bob.resumes(room, { term: 2 ** 48 - 1 }).hears('welcome')
+    expect(welcome?.connectedAtMs).toBeLessThan(room.nowMs + 61_000)
   })
 
   it('restarts the presence timeout', () => {
@@ -210,7 +268,7 @@ describe('a reconnect', () => {
     expect(bob.isHere).toBe(true)
     room.passes(PRESENCE_TIMEOUT_MS + 1)
     alice.sweeps()
-    expectGone(bob, 'vanished')
+    expectReconnecting(bob)
   })
 
   it('does not reset the rate limit', () => {
@@ -254,12 +312,48 @@ describe('a reconnect', () => {
 })
 
 describe('a leave', () => {
-  it('is announced with its reason, which is closed, lost or vanished', () => {
-    const { room, alice, bob, carol } = meeting()
+  it('is announced when the grace period has ended', () => {
+    const { room, alice, bob } = meeting()
+    bob.breaks()
+    room.passes(RECONNECT_GRACE_MS - 1)
+    alice.sweeps()
+    expectReconnecting(bob)
+
+    room.host.evict()
+    room.passes(1)
+    alice.sweeps()
+    expectGone(bob, 'timeout')
+  })
+
+  it.each([CLOSE_GOING_AWAY, CLOSE_RECONNECTING, 1005, 1006])(
+    'is not caused by an abandoned handshake that closes with the code %i',
+    (code) => {
+      const { room, bob } = meeting()
+      bob.says('hello')
+      room.passes(1_000)
+      bob.resumes(room).closesWith(code)
+      expectReconnecting(bob)
+    },
+  )
+
+  it('is immediate when a browser closes the tab', () => {
+    const { room, bob } = meeting()
+    room.passes(KEEP_ALIVE_MS)
+    bob.closesWith(CLOSE_GOING_AWAY)
+    expectGone(bob, 'closed')
+  })
+
+  it('is immediate when a reconnecting member is banned', () => {
+    const { room, bob } = meeting()
+    bob.breaks()
+    room.host.ban(bob.peer, room.nowMs)
+    expectGone(bob, 'revoked')
+  })
+
+  it('is announced at once for a member that closes, but not for one that is silent', () => {
+    const { room, alice, bob } = meeting()
     bob.closes()
     expectGone(bob, 'closed')
-    carol.breaks()
-    expectGone(carol, 'lost')
     const dave = new Person('dave').joins(room)
     dave.vanishes()
     room.passes(PRESENCE_TIMEOUT_MS)
@@ -267,7 +361,7 @@ describe('a leave', () => {
     expect(dave.isHere).toBe(true)
     room.passes(1)
     alice.sweeps()
-    expectGone(dave, 'vanished')
+    expectReconnecting(dave)
     expectClosed(dave, 4009, 'vanished')
     expectAgreement(room)
   })
@@ -275,12 +369,10 @@ describe('a leave', () => {
   it('is announced only once, even if two sweeps in the same message detect it', () => {
     const { room, alice, bob, carol } = meeting()
     bob.vanishes()
-    room.passes(PRESENCE_TIMEOUT_MS + 1)
+    room.passes(PRESENCE_TIMEOUT_MS + RECONNECT_GRACE_MS)
     const sweep = encode({ kind: 'sweep' })
     alice.sends({ kind: 'batch', frames: [sweep, sweep] })
-    expect(carol.hears('left')).toEqual([
-      { kind: 'left', address: bob.address, reason: 'vanished' },
-    ])
+    expect(carol.hears('left')).toMatchObject([{ address: bob.address, reason: 'timeout' }])
     expectAgreement(room)
   })
 
@@ -303,7 +395,7 @@ describe('a leave', () => {
     room.passes(PRESENCE_TIMEOUT_MS)
     alice.sweeps()
     expect(bob.isHere).toBe(true)
-    expect(alice.hears('sweep')).toHaveLength(1)
+    expect(alice.hears('swept')).toHaveLength(1)
   })
 
   it('by timeout is postponed by any message, because pings can be queued behind a long upload', () => {

@@ -4,8 +4,8 @@
 import { expect } from 'vitest'
 import { equalBytes, utf8 } from '../../../../protocol/core/base/bytes.ts'
 import { type RoomConfig, roomConfig } from '../../../../protocol/core/room/server/config.ts'
+import type { RoomEffect } from '../../../../protocol/core/room/server/host-interface.ts'
 import { KEEP_ALIVE_MS } from '../../../../protocol/core/room/server/limits.ts'
-import type { RoomEffect } from '../../../../protocol/core/room/server/machine.ts'
 import type { Member } from '../../../../protocol/core/room/server/member.ts'
 import { framesOf } from '../../../../protocol/core/wire/batch.ts'
 import {
@@ -43,6 +43,17 @@ export class Room {
     }
   }
 
+  /** The object restarts: every socket breaks, and the room forgets everything. */
+  crashes(): void {
+    this.host.crash()
+    this.nowMs++
+    for (const { line } of this.people) {
+      if (line !== undefined) {
+        line.open = false
+      }
+    }
+  }
+
   memberOf(person: Person): Member | undefined {
     return this.host.ofPeer(person.peer).find(({ session }) => equalBytes(session, person.session))
   }
@@ -72,6 +83,9 @@ interface JoinsAs {
   metadata?: Uint8Array
   hello?: Uint8Array
   version?: number
+  credentials?: Uint8Array
+  /** The highest term that the person claims to know. */
+  term?: number
 }
 
 export class Person {
@@ -107,12 +121,18 @@ export class Person {
   }
 
   /** Reconnects with the same session, on a new socket. */
-  resumes(room: Room, as: { metadata?: Uint8Array } = {}): this {
+  resumes(room: Room, as: JoinsAs = {}): this {
     return this.#connects(room, as)
   }
 
   closes(): void {
     this.#goes(true)
+  }
+
+  closesWith(code: number): void {
+    const line = this.line as Line
+    line.open = false
+    this.room.host.closed(line, code, this.room.nowMs)
   }
 
   breaks(): void {
@@ -147,6 +167,10 @@ export class Person {
 
   says(text: string): void {
     this.sends({ kind: 'broadcast', address: 0, payload: utf8(text) })
+  }
+
+  appends(text: string, token = 1): void {
+    this.sends({ kind: 'append', token, payload: utf8(text) })
   }
 
   sweeps(): void {
@@ -196,13 +220,15 @@ export class Person {
     this.#read = 0
     this.view = new RosterView()
     const version = as.version ?? WIRE_VERSION
-    const { hello = new Uint8Array() } = as
+    const { hello = new Uint8Array(), credentials = new Uint8Array(), term = 0 } = as
+    const logId = line?.session === session ? view.logId : 0
     const join: JoinFrame = {
       kind: 'join',
       version,
       peer: this.peer,
       session,
       hello,
+      stay: { logId, position: view.position, address: view.address ?? 0, term, credentials },
       metadata: this.metadata,
     }
     this.line = this.#newLine()
@@ -248,7 +274,13 @@ export function expectGone(person: Person, reason: LeftReason): void {
   for (const other of others) {
     expect(other.view.members.has(address)).toBe(false)
     if (!other.knew(address)) continue // the other member joined after this person had left
-    expect(other.hears('left')).toContainEqual({ kind: 'left', address, reason })
+    expect(other.hears('left')).toContainEqual(expect.objectContaining({ address, reason }))
+  }
+}
+
+export function expectReconnecting(person: Person): void {
+  for (const other of person.room.present()) {
+    expect(other.view.reconnecting.has(person.address)).toBe(true)
   }
 }
 

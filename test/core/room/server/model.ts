@@ -29,6 +29,7 @@ const size = fc.oneof(
 const say = fc.oneof(
   fc.record({ say: fc.constantFrom('relay', 'signal'), to: who, past: fc.nat(3), bytes: size }),
   fc.record({ say: fc.constant('broadcast'), bytes: size }),
+  fc.record({ say: fc.constant('append'), bytes: fc.nat(20) }),
   fc.record({ say: fc.constant('metadata'), metadata }),
   fc.record({ say: fc.constant('sweep') }),
   fc.record({ say: fc.constant('drained'), bytes: fc.nat(UNREAD_BYTES_MAX) }),
@@ -146,6 +147,8 @@ export class Conversation {
       }
       case 'broadcast':
         return { kind: 'broadcast', address: 0, payload: new Uint8Array(said.bytes) }
+      case 'append':
+        return { kind: 'append', token: 1, payload: new Uint8Array(said.bytes) }
       case 'metadata':
         return { kind: 'metadata', address: 0, metadata: Uint8Array.from(said.metadata) }
       case 'sweep':

@@ -42,7 +42,7 @@ describe.each(PAIRS)('%s dials %s', (one, other) => {
       await dial(suites[one], alice, bob, { binding: DTLS }),
       await listen(suites[other], bob, { binding: DTLS }),
     )
-    expect([met.m1.length, met.m2.length, met.m3.length]).toEqual([1254, 6435, 5283])
+    expect([met.m1.length, met.m2.length, met.m3.length]).toEqual([1254, 6468, 5316])
     expect([met.m1, met.m2, met.m3].map(typeOf)).toEqual(['m1', 'm2', 'm3'])
     expectSame(met.alices, met.bobs)
     expect(met.alices).toMatchObject({ role: 'initiator' })
@@ -53,7 +53,7 @@ describe.each(PAIRS)('%s dials %s', (one, other) => {
 
 describe('message layouts', () => {
   it('handshake messages have their documented lengths', () => {
-    expect(LENGTH).toEqual({ m1: 1254, m2: 6435, m3: 5283, join: 88, accept: 88 })
+    expect(LENGTH).toEqual({ m1: 1254, m2: 6468, m3: 5316, join: 88, accept: 88 })
   })
 })
 

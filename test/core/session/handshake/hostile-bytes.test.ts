@@ -37,8 +37,8 @@ beforeAll(async () => {
 const edges = (...begins: readonly number[]) =>
   begins.flatMap((at) => [at * 8, at * 8 - 1]).filter((bit) => bit >= 0)
 const M1_EDGES = edges(0, 4, 5, 6, 38, 38 + 1184, 1254)
-const M2_EDGES = edges(0, 4, 5, 6, 38, 38 + 1088, 1158, 1158 + 1952, 6435 - 16, 6435)
-const M3_EDGES = edges(0, 4, 5, 6, 6 + 1952, 5283 - 16, 5283).filter((bit) => bit < 5283 * 8)
+const M2_EDGES = edges(0, 4, 5, 6, 38, 38 + 1088, 1158, 1158 + 1985, 6468 - 16, 6468)
+const M3_EDGES = edges(0, 4, 5, 6, 6 + 1985, 5316 - 16, 5316).filter((bit) => bit < 5316 * 8)
 
 const anyBit = (length: number) => fc.integer({ min: 0, max: length * 8 - 1 })
 const within = (bits: readonly number[], length: number) => bits.filter((bit) => bit < length * 8)

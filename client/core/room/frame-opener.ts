@@ -1,0 +1,229 @@
+// Verifies and decrypts the frames that a room receives, and bounds how many can wait for that.
+//
+// A frame's signature is checked first, so that only its real sender can make us fetch a key. Each
+// kind then waits differently. Reliable frames queue up per sender. Of a sender's presence frames,
+// only the newest one waits. Unreliable frames never wait for a key.
+
+import type { DropReason } from '../../../protocol/core/base/drops.ts'
+import { SerialQueue } from '../../../protocol/core/base/promises.ts'
+import type { Suite } from '../../../protocol/core/crypto/suite.ts'
+import {
+  type CompactVerifier,
+  compactVerifier,
+} from '../../../protocol/core/identity/compact-signatures.ts'
+import { preimageOf } from '../../../protocol/core/room/key/credentials.ts'
+import { type FrameCipher, recordOf } from '../../../protocol/core/room/key/crypto/frame-cipher.ts'
+import type { FrameKey } from '../../../protocol/core/room/key/crypto/schedule.ts'
+import { type Frame, readFrame } from '../../../protocol/core/room/key/frames.ts'
+import {
+  RESERVED_BYTES_PER_SENDER,
+  UNRELIABLE_FRAMES_MAX,
+  WAITING_BYTES_MAX,
+  WAITING_BYTES_PER_SENDER,
+} from '../../../protocol/core/room/key/limits.ts'
+import type { RoomKeyInput } from '../../../protocol/core/room/key/machine.ts'
+import type {
+  FrameKind,
+  KeyFailure,
+  LogPosition,
+  OpenResult,
+} from '../../../protocol/core/room/key/types.ts'
+import { nowMs } from '../base/clock.ts'
+import type { KeyMember } from './room-keys-interface.ts'
+
+/** What a waiting frame costs besides its bytes. */
+const FRAME_OVERHEAD_BYTES = 1_024
+
+interface Sender {
+  readonly hash: string
+  /** Undefined if the member's credentials do not belong to its id. */
+  readonly verifier: Promise<CompactVerifier | undefined>
+  readonly reliable: SerialQueue
+  waitingBytes: number
+  isOpeningPresence: boolean
+  nextPresence?: { readonly frame: Frame; resolve(result: Opening): void } | undefined
+}
+
+type Opening = OpenResult | Promise<OpenResult>
+
+const dropped = (reason: DropReason): OpenResult => ({ outcome: 'dropped', reason })
+
+export class FrameOpener {
+  readonly #suite: Suite
+  readonly #cipher: FrameCipher
+  readonly #dispatch: (input: RoomKeyInput) => void
+  readonly #senders = new WeakMap<KeyMember, Sender>()
+  /** Keeps the epoch records, including ours, in the order of the log while they are verified. */
+  readonly #records = new SerialQueue()
+  /** The callbacks of the frames that wait for a key, by token. */
+  readonly #lookups = new Map<number, (key: FrameKey | KeyFailure) => void>()
+  #lastToken = 0
+  #waitingBytes = 0
+  #unreliableFrames = 0
+  #isClosed = false
+
+  constructor(suite: Suite, cipher: FrameCipher, dispatch: (input: RoomKeyInput) => void) {
+    this.#suite = suite
+    this.#cipher = cipher
+    this.#dispatch = dispatch
+  }
+
+  async open(
+    member: KeyMember,
+    hash: string,
+    bytes: Uint8Array,
+    at: LogPosition | undefined,
+  ): Promise<OpenResult> {
+    // The bytes may be a view of a much larger message, which must not be kept alive.
+    const frame = readFrame(bytes.slice())
+    if (frame === undefined) {
+      return dropped('malformed')
+    }
+
+    const sender = this.#senderOf(member, hash)
+    switch (frame.header.kind) {
+      case 'reliable':
+        return this.#withinLimit(sender, bytes.length, () => this.#openReliable(sender, frame))
+      case 'presence':
+        return this.#openPresence(sender, frame)
+      case 'unreliable':
+        return this.#openUnreliable(sender, frame)
+      case 'epoch':
+        return at === undefined
+          ? dropped('unexpected')
+          : this.#withinLimit(sender, bytes.length, () => this.#openRecord(sender, frame, at))
+    }
+  }
+
+  ownRecordLogged(at: LogPosition): void {
+    void this.#records.run(() => this.#dispatch({ kind: 'ownRecord', at }))
+  }
+
+  keyChosen(token: number, key: FrameKey | KeyFailure): void {
+    const callback = this.#lookups.get(token)
+    this.#lookups.delete(token)
+    callback?.(key)
+  }
+
+  close(): void {
+    this.#isClosed = true
+    for (const token of this.#lookups.keys()) {
+      this.keyChosen(token, 'key-unavailable')
+    }
+  }
+
+  #senderOf(member: KeyMember, hash: string): Sender {
+    const sender = this.#senders.get(member) ?? {
+      hash,
+      verifier: compactVerifier(this.#suite, member.peer, preimageOf(member.credentials)),
+      reliable: new SerialQueue(),
+      waitingBytes: 0,
+      isOpeningPresence: false,
+    }
+
+    this.#senders.set(member, sender)
+    return sender
+  }
+
+  async #withinLimit(sender: Sender, length: number, open: () => Opening): Promise<OpenResult> {
+    const cost = length + FRAME_OVERHEAD_BYTES
+    const isRoomFull = this.#waitingBytes + cost > WAITING_BYTES_MAX
+    const allowedBytes = isRoomFull ? RESERVED_BYTES_PER_SENDER : WAITING_BYTES_PER_SENDER
+    if (sender.waitingBytes + cost > allowedBytes) {
+      return dropped('too-much-held')
+    }
+
+    sender.waitingBytes += cost
+    this.#waitingBytes += cost
+    try {
+      return await open()
+    } finally {
+      sender.waitingBytes -= cost
+      this.#waitingBytes -= cost
+    }
+  }
+
+  #openReliable(sender: Sender, frame: Frame): Promise<OpenResult> {
+    const arrivedAtMs = nowMs()
+    const verifying = this.#verify(sender, frame)
+
+    return sender.reliable.run(async () => {
+      const isSigned = await verifying
+      return isSigned ? this.#decrypt(sender, frame, 'reliable', arrivedAtMs) : dropped('signature')
+    })
+  }
+
+  async #openPresence(sender: Sender, frame: Frame): Promise<OpenResult> {
+    if (sender.isOpeningPresence) {
+      sender.nextPresence?.resolve(dropped('passed'))
+      return new Promise((resolve) => {
+        sender.nextPresence = { frame, resolve }
+      })
+    }
+
+    sender.isOpeningPresence = true
+    try {
+      const isSigned = await this.#verify(sender, frame)
+      return isSigned ? await this.#decrypt(sender, frame, 'presence') : dropped('signature')
+    } finally {
+      const next = sender.nextPresence
+      sender.nextPresence = undefined
+      sender.isOpeningPresence = false
+      next?.resolve(this.#openPresence(sender, next.frame))
+    }
+  }
+
+  async #openUnreliable(sender: Sender, frame: Frame): Promise<OpenResult> {
+    if (this.#unreliableFrames >= UNRELIABLE_FRAMES_MAX) {
+      return dropped('overloaded')
+    }
+
+    this.#unreliableFrames += 1
+    const isSigned = await this.#verify(sender, frame)
+    this.#unreliableFrames -= 1
+
+    return isSigned ? this.#decrypt(sender, frame, 'unreliable') : dropped('signature')
+  }
+
+  #openRecord(sender: Sender, frame: Frame, at: LogPosition): Promise<OpenResult> {
+    const verifying = this.#verify(sender, frame)
+
+    return this.#records.run(async () => {
+      if (!(await verifying)) {
+        return dropped('signature')
+      }
+
+      this.#dispatch({ kind: 'record', sender: sender.hash, record: recordOf(frame), at })
+      return { outcome: 'epoch-record' }
+    })
+  }
+
+  async #verify(sender: Sender, frame: Frame): Promise<boolean> {
+    const verifier = await sender.verifier
+    return verifier !== undefined && this.#cipher.verify(sender.hash, verifier, frame)
+  }
+
+  #decrypt(sender: Sender, frame: Frame, kind: FrameKind, arrivedAtMs = nowMs()): Opening {
+    if (this.#isClosed) {
+      return dropped('closed')
+    }
+
+    const { keyId, stream, counter, seen } = frame.header
+    const label = { kind, stream, counter, seen }
+    const decryptWith = async (key: FrameKey | KeyFailure): Promise<OpenResult> => {
+      if (typeof key === 'string') {
+        return this.#isClosed ? dropped('closed') : { outcome: key, ...label }
+      }
+
+      const plaintext = await this.#cipher.decrypt(sender.hash, key, frame)
+      return plaintext ? { outcome: 'opened', ...label, plaintext } : dropped('unopened')
+    }
+
+    return new Promise((resolve) => {
+      const token = ++this.#lastToken
+      this.#lookups.set(token, (key) => resolve(decryptWith(key)))
+      const lookup = { token, sender: sender.hash, frameKind: kind, keyId, seen, arrivedAtMs }
+      this.#dispatch({ kind: 'open', ...lookup })
+    })
+  }
+}

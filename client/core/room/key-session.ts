@@ -1,0 +1,296 @@
+// The host of a room's key machine (protocol/core/room/key/machine.ts). It carries the machine's
+// messages over links, and runs the cryptography for which the machine chooses the keys.
+
+import { concat } from '../../../protocol/core/base/bytes.ts'
+import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import * as t from '../../../protocol/core/base/codec.ts'
+import { SerialQueue } from '../../../protocol/core/base/promises.ts'
+import { FrameCipher } from '../../../protocol/core/room/key/crypto/frame-cipher.ts'
+import {
+  memberHash,
+  roomTag,
+  SECRET_BYTES,
+} from '../../../protocol/core/room/key/crypto/schedule.ts'
+import { readFrame } from '../../../protocol/core/room/key/frames.ts'
+import { FETCH_PATIENCES, PATIENCE_MAX_MS } from '../../../protocol/core/room/key/limits.ts'
+import {
+  type RoomKeyEffect,
+  type RoomKeyInput,
+  RoomKeyMachine,
+} from '../../../protocol/core/room/key/machine.ts'
+import type { MemberEntry } from '../../../protocol/core/room/key/members.ts'
+import { KEY_MESSAGE, type KeyMessage } from '../../../protocol/core/room/key/messages.ts'
+import {
+  type Continuity,
+  type FrameContent,
+  type LogPosition,
+  type OpenResult,
+  ROOM_PLAINTEXT_BYTES_MAX,
+} from '../../../protocol/core/room/key/types.ts'
+import { SERVICE_ROOM_KEY } from '../../../protocol/core/wire/frame-registry.ts'
+import { slotOf } from '../../../protocol/core/wire/member-address.ts'
+import { nowMs } from '../base/clock.ts'
+import { MachineRunner } from '../base/machine-runner.ts'
+import type { Endpoint } from '../base/types.ts'
+import { FrameOpener } from './frame-opener.ts'
+import type {
+  KeyMember,
+  Membership,
+  Placement,
+  RoomKeysOwner,
+  RoomKeysPort,
+  SealOptions,
+} from './room-keys-interface.ts'
+
+/** The machine gives up on a fetch before this, so the timeout only releases the link's queue. */
+const MESSAGE_TIMEOUT_MS = FETCH_PATIENCES * PATIENCE_MAX_MS
+
+type SealWith = Extract<RoomKeyEffect, { kind: 'sealWith' }>
+
+const endpointOf = ({ id, connectionId }: Pick<Endpoint, 'id' | 'connectionId'>) =>
+  `${connectionId} ${id}`
+
+export class KeySession {
+  readonly #owner: RoomKeysOwner
+  readonly #port: RoomKeysPort
+  readonly #room: string
+  readonly #self: string
+  readonly #machine: RoomKeyMachine
+  readonly #runner: MachineRunner<RoomKeyInput, RoomKeyEffect>
+  readonly #cipher: FrameCipher
+  readonly #opener: FrameOpener
+  readonly #hashes = new WeakMap<KeyMember, string>()
+  /** The members that are in the room now, by member hash and by endpoint. */
+  readonly #members = new Map<string, KeyMember>()
+  readonly #hashOfEndpoint = new Map<string, string>()
+  readonly #sealQueues = {
+    reliable: new SerialQueue(),
+    unreliable: new SerialQueue(),
+    presence: new SerialQueue(),
+  }
+  /** The callbacks of the frames that wait for a key to be sealed with, by token. */
+  readonly #sealing = new Map<number, (choice?: SealWith) => void>()
+  /** Cancels the messages that are still on their way when the room closes. */
+  readonly #closing = new AbortController()
+  #lastToken = 0
+
+  constructor(owner: RoomKeysOwner, membership: Membership, port: RoomKeysPort) {
+    const { suite, identity, network } = owner.parts
+    const { name, credentials, passwordKey } = membership
+    const tag = roomTag(network, name)
+    const self = memberHash({ peer: identity.bytes, session: identity.session, credentials })
+    const randomSecret = () => suite.random(SECRET_BYTES)
+
+    this.#owner = owner
+    this.#port = port
+    this.#room = name
+    this.#self = self
+    this.#machine = new RoomKeyMachine({ tag, self, random: Math.random, randomSecret })
+    this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
+    this.#cipher = new FrameCipher({ suite, tag, self, identity: identity.key, passwordKey })
+    this.#opener = new FrameOpener(suite, this.#cipher, (input) => this.#runner.dispatch(input))
+  }
+
+  // ---- the room's log ---------------------------------------------------------------------------
+
+  joined(member: KeyMember, placement: Placement): void {
+    const hash = this.#hashOf(member)
+    this.#members.set(hash, member)
+    this.#hashOfEndpoint.set(endpointOf(member), hash)
+    this.moved(member, placement)
+  }
+
+  moved(member: KeyMember, placement: Placement): void {
+    const hash = this.#hashOf(member)
+    if (this.#members.has(hash)) {
+      this.#runner.dispatch({ kind: 'member', member: entryOf(hash, member, placement) })
+    }
+  }
+
+  left(member: KeyMember, isRevoked: boolean, atMs: number): void {
+    const hash = this.#hashOf(member)
+    this.#members.delete(hash)
+    if (this.#hashOfEndpoint.get(endpointOf(member)) === hash) {
+      this.#hashOfEndpoint.delete(endpointOf(member))
+    }
+
+    this.#runner.dispatch({ kind: 'left', member: hash, isRevoked, atMs })
+  }
+
+  entered(placement: Placement, continuity: Continuity, atMs: number): void {
+    const self = entryOf(this.#self, this.#owner.parts.identity, placement)
+    this.#runner.dispatch({ kind: 'entered', self, continuity, atMs })
+  }
+
+  interrupted(atMs: number): void {
+    this.#runner.dispatch({ kind: 'interrupted', atMs })
+  }
+
+  recordAppended(at: LogPosition): void {
+    this.#opener.ownRecordLogged(at)
+  }
+
+  #hashOf(member: KeyMember): string {
+    const hash = this.#hashes.get(member) ?? memberHash(member)
+    this.#hashes.set(member, hash)
+    return hash
+  }
+
+  // ---- frames -----------------------------------------------------------------------------------
+
+  open(sender: KeyMember, frame: Uint8Array, at: LogPosition | undefined): Promise<OpenResult> {
+    return this.#opener.open(sender, this.#hashOf(sender), frame, at)
+  }
+
+  async seal(content: FrameContent, options: SealOptions): Promise<Uint8Array | undefined> {
+    if (content.plaintext.length > ROOM_PLAINTEXT_BYTES_MAX) {
+      throw new RangeError(`a frame holds at most ${ROOM_PLAINTEXT_BYTES_MAX} bytes`)
+    }
+
+    return this.#sealQueues[content.kind].run(async () => {
+      // A member may be banned while we encrypt.
+      let frame = await this.#sealOnce(content, options)
+      while (frame !== undefined && !this.#isSendable(frame, options)) {
+        frame = await this.#sealOnce(content, options)
+      }
+      return frame
+    })
+  }
+
+  #isSendable(frame: Uint8Array, { withoutFormerMembers = false }: SealOptions): boolean {
+    const keyId = readFrame(frame)?.header.keyId
+    return (
+      keyId !== undefined && this.#machine.maySendUnder(keyId, { withoutFormerMembers }, nowMs())
+    )
+  }
+
+  async #sealOnce(content: FrameContent, options: SealOptions): Promise<Uint8Array | undefined> {
+    const { withoutFormerMembers = false, signal } = options
+    if (signal?.aborted || this.#closing.signal.aborted) {
+      return undefined
+    }
+
+    const token = ++this.#lastToken
+    const sealed = Promise.withResolvers<Uint8Array | undefined>()
+    const cancel = () => {
+      this.#runner.dispatch({ kind: 'cancelSeal', token })
+      this.#sealing.get(token)?.()
+    }
+
+    this.#sealing.set(token, (choice) => {
+      this.#sealing.delete(token)
+      signal?.removeEventListener('abort', cancel)
+      sealed.resolve(choice?.key && this.#cipher.seal(choice.key, content, choice.seen))
+    })
+    signal?.addEventListener('abort', cancel)
+    this.#runner.dispatch({ kind: 'seal', token, frameKind: content.kind, withoutFormerMembers })
+
+    return sealed.promise
+  }
+
+  // ---- keys -------------------------------------------------------------------------------------
+
+  receive(from: Endpoint, bytes: Uint8Array): void {
+    const message = t.tryDecode(KEY_MESSAGE, bytes)
+    const endpoint = endpointOf(from)
+    const sender = this.#hashOfEndpoint.get(endpoint)
+
+    if (message === undefined) {
+      this.#owner.dropped('malformed')
+    } else if (message.kind === 'request') {
+      this.#runner.dispatch({ kind: 'request', endpoint, message })
+    } else if (sender === undefined) {
+      this.#owner.dropped('not-a-member')
+    } else {
+      this.#runner.dispatch({ kind: 'answer', from: sender, message })
+    }
+  }
+
+  /** Resolves to true once the member has the message. */
+  async #send(to: string, message: KeyMessage): Promise<boolean> {
+    const member = this.#members.get(to)
+    const link = member && this.#owner.links.all.get(member.connectionId)
+    // A malicious edge may have given the member's connection id to another peer in another room.
+    if (link === undefined || link.id !== member?.id) {
+      return false
+    }
+
+    const envelope = encodeCbor([this.#room, t.encode(KEY_MESSAGE, message)], 'room key')
+    const bytes = concat([Uint8Array.of(SERVICE_ROOM_KEY), envelope])
+    try {
+      const options = { timeoutMs: MESSAGE_TIMEOUT_MS, signal: this.#closing.signal }
+      await link.send('service', bytes, options)
+      return true
+    } catch {
+      // The member has left or cannot be reached. Whoever needs the key asks somebody else.
+      this.#owner.dropped('key-unsent')
+      return false
+    }
+  }
+
+  #perform(effect: RoomKeyEffect): void {
+    switch (effect.kind) {
+      case 'ask': {
+        const { to, message } = effect
+        void this.#send(to, message).then((isDelivered) => {
+          this.#runner.dispatch({ kind: 'requestSettled', to, wanted: message.wanted, isDelivered })
+        })
+        return
+      }
+      case 'answer':
+        void this.#send(effect.to, effect.message)
+        return
+      case 'appendRecord':
+        void this.#cipher.signRecord(effect.record).then((frame) => this.#append(frame))
+        return
+      case 'openWith':
+        return this.#opener.keyChosen(effect.token, effect.key)
+      case 'sealWith':
+        return this.#sealing.get(effect.token)?.(effect)
+      case 'resealPresence':
+        return this.#port.resealPresence()
+      case 'measure':
+        void this.#measure()
+        return
+      case 'drop':
+        return this.#owner.dropped(effect.reason)
+    }
+  }
+
+  #append(record: Uint8Array): void {
+    if (!this.#closing.signal.aborted) {
+      this.#port.append(record)
+    }
+  }
+
+  /** The result includes the time that the operation spent waiting behind others. */
+  async #measure(): Promise<void> {
+    const startedAtMs = nowMs()
+    await this.#owner.parts.suite.hash.sha256(new Uint8Array())
+    this.#runner.dispatch({ kind: 'measured', operationMs: nowMs() - startedAtMs })
+  }
+
+  close(): void {
+    this.#runner.dispatch({ kind: 'close' })
+    this.#closing.abort()
+    this.#opener.close()
+
+    for (const settle of this.#sealing.values()) {
+      settle()
+    }
+  }
+}
+
+function entryOf(
+  hash: string,
+  endpoint: Pick<Endpoint, 'id' | 'connectionId'>,
+  { address, log, joinPosition, isReachable }: Placement,
+): MemberEntry {
+  return {
+    hash,
+    endpoint: endpointOf(endpoint),
+    slot: slotOf(address),
+    joinedAt: { log, index: joinPosition },
+    isReachable,
+  }
+}

@@ -1,0 +1,247 @@
+// Connects the room key to the room's connection. Everything that we send to the whole room through
+// the edge is sealed here, and everything that arrives that way is opened here: the frames of the
+// log, unreliable broadcasts, and the presence in the roster.
+
+import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import type { DropReason } from '../../../protocol/core/base/drops.ts'
+import type { LogEntry, Resumption } from '../../../protocol/core/room/client/log-reader.ts'
+import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
+import type {
+  FrameContent,
+  FrameKind,
+  FrameLabel,
+  OpenResult,
+} from '../../../protocol/core/room/key/types.ts'
+import type { ClientParts } from '../client-parts.ts'
+import type { Links } from '../link/links.ts'
+import type { ActiveRoom } from './active-room.ts'
+import type { RoomConnection } from './room-connection.ts'
+import { RoomKeys } from './room-keys.ts'
+
+export interface FramesClient {
+  readonly parts: ClientParts
+  readonly links: Links
+  /**
+   * The latest number of this client's presence updates and unreliable frames. It keeps growing
+   * across joins, because members may remember an earlier one.
+   */
+  updateCounter: number
+  dropped(reason: DropReason): void
+}
+
+export interface FramesListener {
+  opened(sender: KnownMember, frame: FrameContent): void
+  /** A frame of the log has a valid signature, but we have no key for it. */
+  unreadable(sender: KnownMember, label: FrameLabel, isForUs: boolean): void
+  /** The log has the frame that was passed to `append` with this id. */
+  appended(id: number): void
+  /** We may have missed messages, and do not know from whom. */
+  gap(): void
+  resealPresence(): void
+}
+
+interface Opening {
+  /** A count, because a chain of promises would keep every frame that follows a stuck one. */
+  frames: number
+  readonly finished: PromiseWithResolvers<void>
+}
+
+export class RoomFrames {
+  readonly keys: RoomKeys
+  readonly #connection: RoomConnection
+  readonly #client: FramesClient
+  readonly #listener: FramesListener
+  /** The members that the room key has been told about. */
+  readonly #holders = new WeakSet<KnownMember>()
+  /** The senders whose frames from the log are being opened. */
+  readonly #opening = new Map<string, Opening>()
+  /** The caller's id for each unconfirmed append, by the token that the edge will confirm. */
+  readonly #appends = new Map<number, number>()
+  #lastToken = 0
+  /** The token of our newest epoch record. */
+  #recordToken: number | undefined
+  #resumption: Resumption = { log: 'first', hasGap: false }
+  #sealingPresence: AbortController | undefined
+
+  constructor(active: ActiveRoom, client: FramesClient, listener: FramesListener) {
+    const { connection } = active
+    this.#connection = connection
+    this.#client = client
+    this.#listener = listener
+    this.keys = new RoomKeys(client, active.membership, {
+      append: (frame) => {
+        this.#recordToken = this.#append(frame)
+      },
+      resealPresence: () => listener.resealPresence(),
+      logId: () => connection.machine.log.id,
+    })
+  }
+
+  // ---- members and the log ----------------------------------------------------------------------
+
+  joined(member: KnownMember): void {
+    if (!this.#holders.has(member)) {
+      this.#holders.add(member)
+      this.keys.joined(member)
+    }
+  }
+
+  left(member: KnownMember, departure: Departure): void {
+    if (this.#holders.delete(member)) {
+      this.keys.left(member, departure === 'revoked' ? 'revoked' : 'left')
+    }
+  }
+
+  reachChanged(member: KnownMember): void {
+    if (this.#holders.has(member)) {
+      this.keys.reachChanged(member)
+    }
+  }
+
+  resumed(resumption: Resumption): void {
+    this.#resumption = resumption
+    if (resumption.log === 'new' || (resumption.log === 'same' && resumption.hasGap)) {
+      this.#listener.gap()
+    }
+  }
+
+  entered(): void {
+    const { self } = this.#connection.machine
+    const { log, hasGap } = this.#resumption
+    const continuity = { first: 'first', same: 'continued', new: 'restarted' } as const
+
+    this.forgetAppends()
+    if (self !== undefined) {
+      this.keys.entered(self, hasGap ? 'gap' : continuity[log])
+    }
+  }
+
+  logged(entry: LogEntry): void {
+    switch (entry.kind) {
+      case 'frame':
+        return this.#openLogged(entry.member, entry.payload, entry.position)
+      case 'appended':
+        return this.#confirm(entry.token, entry.position)
+      case 'ownLeave':
+        // Our grace period ended, so the members stopped sending to us.
+        return this.#listener.gap()
+    }
+  }
+
+  // ---- receiving --------------------------------------------------------------------------------
+
+  #openLogged(sender: KnownMember, frame: Uint8Array, position: number): void {
+    const { connectionId } = sender
+    const opening = this.#opening.get(connectionId) ?? {
+      frames: 0,
+      finished: Promise.withResolvers<void>(),
+    }
+    opening.frames += 1
+    this.#opening.set(connectionId, opening)
+
+    void this.open('reliable', sender, frame, position).finally(() => {
+      opening.frames -= 1
+      if (opening.frames === 0) {
+        this.#opening.delete(connectionId)
+        opening.finished.resolve()
+      }
+    })
+  }
+
+  /**
+   * Passes the frame to the listener if it is of the kind that belongs on the path that it took.
+   */
+  async open(
+    kind: FrameKind,
+    sender: KnownMember,
+    frame: Uint8Array,
+    position?: number,
+  ): Promise<void> {
+    const result: OpenResult = await this.keys.open(sender, frame, position)
+    if (result.outcome === 'epoch-record') {
+      return
+    }
+
+    if (result.outcome === 'dropped') {
+      this.#client.dropped(result.reason)
+      if (kind === 'reliable' && result.reason === 'too-much-held') {
+        // No later frame may come that would reveal the loss.
+        this.#listener.gap()
+      }
+    } else if (result.kind !== kind) {
+      this.#client.dropped('malformed')
+    } else if (result.outcome === 'opened') {
+      this.#listener.opened(sender, result)
+    } else if (kind === 'reliable') {
+      this.#listener.unreadable(sender, result, result.outcome === 'key-unavailable')
+    } else if (kind === 'presence' && sender.metadata === frame && this.#holders.has(sender)) {
+      // The member was unreachable for longer than one fetch of its key lasts.
+      void this.open(kind, sender, frame)
+    }
+  }
+
+  /** Calls `next` once the sender's frames from the log have been opened, which may be at once. */
+  afterFrames(connectionId: string, next: () => void): void {
+    const opening = this.#opening.get(connectionId)
+    if (opening === undefined) {
+      next()
+    } else {
+      void opening.finished.promise.then(next)
+    }
+  }
+
+  // ---- sending ----------------------------------------------------------------------------------
+
+  append(id: number, frame: Uint8Array): void {
+    this.#appends.set(this.#append(frame), id)
+  }
+
+  /** Called when the frames that the edge has not confirmed yet will be appended again. */
+  forgetAppends(): void {
+    this.#appends.clear()
+  }
+
+  #append(payload: Uint8Array): number {
+    const token = ++this.#lastToken
+    this.#connection.dispatch({ kind: 'append', token, payload })
+    return token
+  }
+
+  #confirm(token: number, position: number): void {
+    const id = this.#appends.get(token)
+    this.#appends.delete(token)
+
+    if (id !== undefined) {
+      this.#listener.appended(id)
+    } else if (token === this.#recordToken) {
+      this.keys.recordAppended(position)
+    }
+  }
+
+  /**
+   * Replaces our presence in the roster. An earlier one that still waits for the key is dropped.
+   */
+  async publishPresence(version: number, presence: object): Promise<void> {
+    this.#sealingPresence?.abort()
+    const sealing = new AbortController()
+    this.#sealingPresence = sealing
+
+    const plaintext = encodeCbor([presence], 'presence')
+    const content = { kind: 'presence', stream: 0, counter: version, plaintext } as const
+    const metadata = await this.keys.seal(content, { signal: sealing.signal })
+    if (metadata !== undefined) {
+      this.#connection.dispatch({ kind: 'describe', metadata })
+    }
+  }
+
+  async sendUnreliable(plaintext: Uint8Array): Promise<void> {
+    const counter = ++this.#client.updateCounter
+    const payload = await this.keys.seal({ kind: 'unreliable', stream: 0, counter, plaintext })
+
+    if (payload === undefined) {
+      this.#client.dropped('no-key')
+    } else {
+      this.#connection.dispatch({ kind: 'broadcast', payload })
+    }
+  }
+}

@@ -1,0 +1,153 @@
+// A room's key, with which room-wide messages and presence are sealed and opened. The work is done
+// in key-session.ts, which is loaded on demand so that a page's first message does not wait for it.
+// Calls that come earlier are queued, and keep their order.
+
+import type { Continuity, FrameContent, OpenResult } from '../../../protocol/core/room/key/types.ts'
+import { nowMs } from '../base/clock.ts'
+import { loadPersistently } from '../base/lazy-code.ts'
+import type { Endpoint } from '../base/types.ts'
+import type { KeySession } from './key-session.ts'
+import type {
+  KeyMember,
+  Membership,
+  Placement,
+  RoomKeysOwner,
+  RoomKeysPort,
+  SealOptions,
+} from './room-keys-interface.ts'
+
+export class RoomKeys {
+  readonly #owner: RoomKeysOwner
+  readonly #membership: Membership
+  readonly #port: RoomKeysPort
+  readonly #code: Promise<typeof import('./key-session.ts') | undefined>
+  #session: KeySession | undefined
+  /** Each call receives undefined if the room has closed before the session could start. */
+  #queued: ((session: KeySession | undefined) => void)[] = []
+  #isStarting = false
+  #isClosed = false
+
+  /** `membership` is first read when we have entered the room. */
+  constructor(owner: RoomKeysOwner, membership: Membership, port: RoomKeysPort) {
+    this.#owner = owner
+    this.#membership = membership
+    this.#port = port
+    this.#code = loadPersistently(
+      () => import('./key-session.ts'),
+      () => this.#isClosed,
+    )
+  }
+
+  /** The member becomes a holder of the key, so the application must be told about it. */
+  joined(member: KeyMember): void {
+    const placement = this.#placementOf(member, member.attendance === 'present')
+    this.#run((session) => session?.joined(member, placement))
+  }
+
+  /** The member has lost or regained its socket, or has a new place after a restart. */
+  reachChanged(member: KeyMember): void {
+    const placement = this.#placementOf(member, member.attendance === 'present')
+    this.#run((session) => session?.moved(member, placement))
+  }
+
+  left(member: KeyMember, cause: 'left' | 'revoked'): void {
+    const atMs = nowMs()
+    this.#run((session) => session?.left(member, cause === 'revoked', atMs))
+  }
+
+  /** Call this after the members of the roster, or the replayed entries, have been reported. */
+  entered(self: Pick<KeyMember, 'address' | 'joinPosition'>, continuity: Continuity): void {
+    const atMs = nowMs()
+    const placement = this.#placementOf(self, true)
+    this.#run((session) => session?.entered(placement, continuity, atMs))
+
+    if (!this.#isStarting) {
+      this.#isStarting = true
+      void this.#start()
+    }
+  }
+
+  interrupted(): void {
+    const atMs = nowMs()
+    this.#run((session) => session?.interrupted(atMs))
+  }
+
+  recordAppended(position: number): void {
+    const at = { log: this.#port.logId(), index: position }
+    this.#run((session) => session?.recordAppended(at))
+  }
+
+  /**
+   * Encrypts and signs a frame, once there is a key that we may send under. Frames of one kind are
+   * returned in the order of the calls. Resolves to undefined if the room closes or the signal is
+   * aborted, and for an unreliable frame that would have to wait.
+   */
+  seal(content: FrameContent, options: SealOptions = {}): Promise<Uint8Array | undefined> {
+    if (this.#session === undefined && content.kind === 'unreliable') {
+      return Promise.resolve(undefined)
+    }
+
+    return new Promise((resolve) =>
+      this.#run((session) => resolve(session?.seal(content, options))),
+    )
+  }
+
+  /**
+   * Verifies and decrypts a frame, and fetches its key if necessary. The reliable frames of one
+   * sender are returned in the order of the calls. Pass `position` for an entry of the log.
+   */
+  open(sender: KeyMember, frame: Uint8Array, position?: number): Promise<OpenResult> {
+    const at = position === undefined ? undefined : { log: this.#port.logId(), index: position }
+
+    return new Promise((resolve) => {
+      this.#run((session) => {
+        resolve(session?.open(sender, frame, at) ?? { outcome: 'dropped', reason: 'closed' })
+      })
+    })
+  }
+
+  /** Receives a key request or an answer from a link. */
+  receive(from: Endpoint, message: Uint8Array): void {
+    this.#run((session) => session?.receive(from, message))
+  }
+
+  /** Erases all keys. */
+  close(): void {
+    this.#isClosed = true
+    this.#session?.close()
+    this.#session = undefined
+    this.#runQueued()
+  }
+
+  #placementOf(
+    member: Pick<KeyMember, 'address' | 'joinPosition'>,
+    isReachable: boolean,
+  ): Placement {
+    const { address, joinPosition } = member
+    return { address, joinPosition, log: this.#port.logId(), isReachable }
+  }
+
+  #run(call: (session: KeySession | undefined) => void): void {
+    if (this.#isClosed || (this.#session !== undefined && this.#queued.length === 0)) {
+      call(this.#session)
+    } else {
+      this.#queued.push(call)
+    }
+  }
+
+  async #start(): Promise<void> {
+    const code = await this.#code
+    if (code !== undefined && !this.#isClosed) {
+      this.#session = new code.KeySession(this.#owner, this.#membership, this.#port)
+      this.#runQueued()
+    }
+  }
+
+  #runQueued(): void {
+    // A call that is added meanwhile is reached by this loop too.
+    for (const call of this.#queued) {
+      call(this.#session)
+    }
+    this.#queued = []
+  }
+}

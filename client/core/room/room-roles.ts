@@ -1,0 +1,77 @@
+// Provides `room.self` and `room.host`. Both are snapshots that are replaced when they change, so
+// that React detects the change. protocol/core/room/host-election.ts chooses the host.
+
+import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
+import { type ElectionInput, HostElection } from '../../../protocol/core/room/host-election.ts'
+import type { RoomHost, RoomSelf } from '../api.ts'
+import type { Identity } from '../identity/identity.ts'
+import type { RoomConnection } from './room-connection.ts'
+
+export class RoomRoles<Presence extends object> {
+  /** Until we have entered the room, which is before `join()` resolves, this is a placeholder. */
+  host: RoomHost
+  readonly #connection: RoomConnection
+  readonly #identity: Identity
+  readonly #onHost: (host: RoomHost) => void
+  readonly #election = new HostElection()
+  readonly #members = new Map<string, KnownMember>()
+  #self: RoomSelf<Presence> | undefined
+
+  constructor(connection: RoomConnection, identity: Identity, onHost: (host: RoomHost) => void) {
+    this.#connection = connection
+    this.#identity = identity
+    this.#onHost = onHost
+    this.host = { id: identity.id, connectionId: identity.connectionId, term: 0, isSelf: true }
+  }
+
+  self(presence: Partial<Presence>): RoomSelf<Presence> {
+    const { id, connectionId } = this.#identity
+    const { userId, claims } = this.#connection.machine.roster.access.get(connectionId) ?? {}
+    const known = this.#self
+    if (known?.presence === presence && known.userId === userId && known.claims === claims) {
+      return known
+    }
+
+    this.#self = { id, connectionId, userId, claims, presence }
+    return this.#self
+  }
+
+  add(member: KnownMember): void {
+    this.#members.set(member.connectionId, member)
+    this.changed(member)
+  }
+
+  /** Called when a member loses its socket, or returns. */
+  changed({ connectionId, connectedAtMs }: KnownMember): void {
+    if (this.#members.has(connectionId)) {
+      this.#dispatch({ kind: 'member', member: connectionId, connectedAtMs })
+    }
+  }
+
+  departed({ connectionId }: KnownMember): void {
+    this.#members.delete(connectionId)
+    // When our own connection ends, all members depart, which must not make us the host.
+    if (this.#connection.machine.state !== 'ended') {
+      this.#dispatch({ kind: 'member', member: connectionId, connectedAtMs: 0 })
+    }
+  }
+
+  entered(): void {
+    const connectedAtMs = this.#connection.machine.self?.connectedAtMs ?? 0
+    this.#dispatch({ kind: 'member', member: this.#identity.connectionId, connectedAtMs })
+    this.#dispatch({ kind: 'entered' })
+  }
+
+  interrupted(): void {
+    this.#dispatch({ kind: 'interrupted' })
+  }
+
+  #dispatch(input: ElectionInput): void {
+    for (const { member, term } of this.#election.receive(input)) {
+      const isSelf = member === this.#identity.connectionId
+      const { id } = this.#members.get(member) ?? this.#identity
+      this.host = { id, connectionId: member, term, isSelf }
+      this.#onHost(this.host)
+    }
+  }
+}

@@ -1,0 +1,194 @@
+// The messages of channels. Each one is decoded once, here, and all other layers work with its
+// named fields. WIRE.md shows the encodings under "Messages of channels".
+
+import { unlessMalformed } from '../base/basic-codecs.ts'
+import { decodeCbor, encodeCbor } from '../base/cbor.ts'
+import { type Position, readPosition } from '../room/delivery/messages.ts'
+
+/** Maximum length of a channel's name. Every message carries that name. */
+export const CHANNEL_NAME_LENGTH_MAX = 128
+export const MESSAGE_ID_BYTES = 16
+
+/** Presence takes the place of a channel, under a name that no channel can have. */
+const PRESENCE_CHANNEL = ''
+
+interface Content {
+  readonly channel: string
+  readonly id: Uint8Array
+  /** The application's value, or its compressed encoding if `isCompressed` is true. */
+  readonly value: unknown
+  readonly isCompressed: boolean
+}
+
+export interface PlainMessage extends Content {
+  readonly kind: 'message'
+}
+
+export interface Request extends Content {
+  readonly kind: 'request'
+  readonly requestNumber: number
+}
+
+/** A message that is delivered to the listeners of a channel. */
+export type ContentMessage = PlainMessage | Request
+
+export interface Reply {
+  readonly kind: 'reply'
+  readonly requestNumber: number
+  /** True if the listener threw an error, or returned something that cannot be sent. */
+  readonly hasFailed: boolean
+  readonly value?: unknown
+}
+
+/** The sender has stopped waiting for the reply to its request. */
+export interface Cancel {
+  readonly kind: 'cancel'
+  readonly requestNumber: number
+}
+
+export interface PresenceUpdate {
+  readonly kind: 'presence'
+  readonly version: number
+  readonly presence: object
+}
+
+export type MessageBody = ContentMessage | Reply | Cancel | PresenceUpdate
+
+export interface MessageHeader {
+  /** The room's name, or '' for the client's own channels. */
+  readonly room: string
+  /** The message's position in its sender's order. Only reliable messages in a room have one. */
+  readonly position?: Position | undefined
+}
+
+export function hasContent<Message extends MessageBody>(
+  message: Message,
+): message is Extract<Message, ContentMessage> {
+  return message.kind === 'message' || message.kind === 'request'
+}
+
+/** Throws a `TypeError` if the application's value cannot be encoded. */
+export function encodeMessage(room: string, body: MessageBody): Uint8Array {
+  const description = body.kind === 'request' ? 'message' : body.kind
+  return encodeCbor([room, ...wireValues(body)], description)
+}
+
+function wireValues(body: MessageBody): readonly unknown[] {
+  switch (body.kind) {
+    case 'message':
+      return body.isCompressed
+        ? [body.channel, body.id, body.value, undefined, true]
+        : [body.channel, body.id, body.value]
+    case 'request':
+      return body.isCompressed
+        ? [body.channel, body.id, body.value, body.requestNumber, true]
+        : [body.channel, body.id, body.value, body.requestNumber]
+    case 'reply':
+      return body.hasFailed ? [body.requestNumber] : [body.requestNumber, body.value]
+    case 'cancel':
+      return [null, body.requestNumber]
+    case 'presence':
+      return [PRESENCE_CHANNEL, body.version, body.presence]
+  }
+}
+
+/** Returns undefined if the bytes are not a valid message. */
+export function decodeMessage(bytes: Uint8Array): (MessageHeader & MessageBody) | undefined {
+  const all = unlessMalformed(() => decodeCbor(bytes)) ?? []
+  const position = readPosition(all[0])
+  const [room, ...values] = position === undefined ? all : all.slice(1)
+
+  const body = readBody(values)
+  if (typeof room !== 'string' || body === undefined) {
+    return undefined
+  }
+
+  return { room, position, ...body }
+}
+
+function readBody(values: readonly unknown[]): MessageBody | undefined {
+  const [first, second] = values
+
+  if (typeof first === 'number') {
+    return { kind: 'reply', requestNumber: first, hasFailed: values.length === 1, value: second }
+  }
+  if (first === null && typeof second === 'number') {
+    return { kind: 'cancel', requestNumber: second }
+  }
+
+  return first === PRESENCE_CHANNEL ? readPresence(values) : readContent(values)
+}
+
+function readPresence(values: readonly unknown[]): PresenceUpdate | undefined {
+  const [, version, presence] = values
+  if (!Number.isSafeInteger(version) || typeof presence !== 'object' || presence === null) {
+    return undefined
+  }
+
+  return { kind: 'presence', version: version as number, presence }
+}
+
+function readContent(values: readonly unknown[]): ContentMessage | undefined {
+  const [channel, id, value, requestNumber, compressionFlag] = values
+  if (typeof channel !== 'string' || channel.length > CHANNEL_NAME_LENGTH_MAX) {
+    return undefined
+  }
+  if (!(id instanceof Uint8Array) || id.length !== MESSAGE_ID_BYTES) {
+    return undefined
+  }
+
+  const content = { channel, id, value, isCompressed: compressionFlag === true }
+  if (requestNumber === undefined) {
+    return { kind: 'message', ...content }
+  }
+  return typeof requestNumber === 'number'
+    ? { kind: 'request', ...content, requestNumber }
+    : undefined
+}
+
+// ---- message ids --------------------------------------------------------------------------------
+//
+// An id starts with ten random bytes, so that several endpoints of one sender need no coordination,
+// and ends with the time of sending in milliseconds. That way `sentAt` takes no extra space, and is
+// the same on every path. The two lowest bits of the first byte are flags.
+
+const SENT_AT_OFFSET = 10
+const FOR_ALL_ENDPOINTS = 0b01
+const WANTS_RECEIPT = 0b10
+
+export interface MessageFlags {
+  /** Asks the receiving endpoint to forward the message to the peer's other endpoints. */
+  readonly isForAllEndpoints: boolean
+  readonly wantsReceipt: boolean
+}
+
+/** `randomBytes` must have `MESSAGE_ID_BYTES` bytes. */
+export function messageId(
+  randomBytes: Uint8Array,
+  sentAtMs: number,
+  { isForAllEndpoints, wantsReceipt }: MessageFlags,
+): Uint8Array {
+  const id = randomBytes.slice()
+  const flags = (isForAllEndpoints ? FOR_ALL_ENDPOINTS : 0) | (wantsReceipt ? WANTS_RECEIPT : 0)
+  id[0] = ((id[0] ?? 0) << 2) | flags
+
+  let remaining = sentAtMs
+  for (let index = MESSAGE_ID_BYTES - 1; index >= SENT_AT_OFFSET; index--) {
+    id[index] = remaining % 256
+    remaining = Math.floor(remaining / 256)
+  }
+
+  return id
+}
+
+export function readFlags(id: Uint8Array): MessageFlags {
+  const flags = id[0] ?? 0
+  return {
+    isForAllEndpoints: (flags & FOR_ALL_ENDPOINTS) !== 0,
+    wantsReceipt: (flags & WANTS_RECEIPT) !== 0,
+  }
+}
+
+export function readSentAtMs(id: Uint8Array): number {
+  return id.subarray(SENT_AT_OFFSET).reduce((ms, byte) => ms * 256 + byte, 0)
+}

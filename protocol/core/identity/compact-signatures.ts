@@ -1,0 +1,41 @@
+// Verifies the signatures that a peer makes with `signCompact`. They need only the 65-byte preimage
+// of its id, and not its whole public key. See crypto/identity-keys.ts for the format.
+
+import { equalBytes } from '../base/bytes.ts'
+import { compactSignedBytes, KEY_HEADER_BYTES } from '../crypto/identity-keys.ts'
+import { SIZES, type Suite } from '../crypto/suite.ts'
+import { peerIdOfPreimage } from './keys.ts'
+
+export interface CompactVerifier {
+  /** Resolves to false, and never rejects, if the key or the signature is malformed. */
+  verify(context: Uint8Array, message: Uint8Array, signature: Uint8Array): Promise<boolean>
+}
+
+/**
+ * Resolves to undefined unless the preimage belongs to the id. Reuse the verifier for all of a
+ * peer's signatures, because it imports the key only once.
+ */
+export async function compactVerifier(
+  { hash, ed25519 }: Pick<Suite, 'hash' | 'ed25519'>,
+  id: Uint8Array,
+  preimage: Uint8Array,
+): Promise<CompactVerifier | undefined> {
+  if (preimage.length !== SIZES.idPreimage) {
+    return undefined
+  }
+
+  // A view would keep the whole frame in memory.
+  const checked = Uint8Array.from(preimage)
+  if (!equalBytes(await peerIdOfPreimage(hash, checked), id)) {
+    return undefined
+  }
+
+  const publicKey = checked.slice(1, KEY_HEADER_BYTES)
+  return {
+    verify: async (context, message, signature) =>
+      signature.length === SIZES.compactSignature &&
+      ed25519
+        .verify(publicKey, signature, compactSignedBytes(checked, context, message))
+        .catch(() => false),
+  }
+}

@@ -1,0 +1,46 @@
+// Estimates the room's clock, so that all members can use the same time.
+//
+// The room puts its time into each welcome and each answer to a sweep. Such a timestamp is late by
+// the time that it spent on the network, so the best of the recent ones is the one that gives the
+// latest estimate. We add half of the shortest round trip to it. The remaining error is half the
+// difference between the latencies of the two directions.
+
+/** Older timestamps are forgotten, because the two clocks drift apart. */
+const TIMESTAMPS_MAX = 8
+
+export class EdgeClock {
+  /** The room's time minus ours, for each recent timestamp. */
+  #offsetsMs: number[] = []
+  #roundTripMs: number | undefined
+  #pingedAtMs: number | undefined
+  #latestMs = 0
+
+  /** Starts afresh with a new socket, because our own clock may have stopped during a sleep. */
+  welcomed(edgeMs: number, nowMs: number): void {
+    this.#offsetsMs = [edgeMs - nowMs]
+    this.#roundTripMs = undefined
+    this.#pingedAtMs = undefined
+  }
+
+  /** Records that we have sent something that the edge answers at once. */
+  pinged(nowMs: number): void {
+    this.#pingedAtMs ??= nowMs
+  }
+
+  answered(nowMs: number, edgeMs?: number): void {
+    if (this.#pingedAtMs !== undefined) {
+      this.#roundTripMs = Math.min(this.#roundTripMs ?? Infinity, nowMs - this.#pingedAtMs)
+      this.#pingedAtMs = undefined
+    }
+    if (edgeMs !== undefined) {
+      this.#offsetsMs = [...this.#offsetsMs, edgeMs - nowMs].slice(-TIMESTAMPS_MAX)
+    }
+  }
+
+  /** Never goes backwards: after a correction, it stands still until the estimate catches up. */
+  read(nowMs: number): number {
+    const estimateMs = nowMs + Math.max(...this.#offsetsMs) + (this.#roundTripMs ?? 0) / 2
+    this.#latestMs = Math.max(this.#latestMs, estimateMs)
+    return this.#latestMs
+  }
+}

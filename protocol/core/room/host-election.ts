@@ -1,0 +1,71 @@
+// Chooses a room's host: the member that has been connected to the edge for the longest time.
+//
+// The edge gives each connected member a unique `connectedAtMs`, which is later than any before it,
+// also across restarts. The host's value is its *term*. Members therefore agree on the host without
+// exchanging a message, and a member that the edge has lost returns as the newest one. The choice
+// is made here rather than at the edge, which cannot tell who knows a room's password.
+//
+// Invariants
+// 1. The host changes only when the edge has lost its socket, when it leaves, or after a restart.
+// 2. Each host has a higher term than the one before.
+// 3. The host does not change while we are disconnected, because we cannot know its successor.
+
+import type { Machine } from '../base/machine-interface.ts'
+
+/** Members, including ourselves, are identified by their connection ids. */
+export type ElectionInput =
+  /** `connectedAtMs` is 0 if the member is reconnecting or has left. */
+  | { readonly kind: 'member'; readonly member: string; readonly connectedAtMs: number }
+  /** We have entered or re-entered the room, and have reported all of its members. */
+  | { readonly kind: 'entered' }
+  | { readonly kind: 'interrupted' }
+
+export interface ElectedHost {
+  readonly kind: 'elected'
+  readonly member: string
+  readonly term: number
+}
+
+export class HostElection implements Machine<ElectionInput, ElectedHost> {
+  readonly wakeAtMs = undefined
+  readonly #connectedAtMs = new Map<string, number>()
+  #host: ElectedHost | undefined
+  #isInRoom = false
+
+  receive(input: ElectionInput): readonly ElectedHost[] {
+    if (input.kind !== 'member') {
+      this.#isInRoom = input.kind === 'entered'
+      return this.#elect()
+    }
+
+    const { member, connectedAtMs } = input
+    if (connectedAtMs === 0) {
+      this.#connectedAtMs.delete(member)
+    } else {
+      this.#connectedAtMs.set(member, connectedAtMs)
+    }
+
+    // Anyone else who connects is newer than the host, so a join costs no search.
+    return member === this.#host?.member ? this.#elect() : []
+  }
+
+  #elect(): readonly ElectedHost[] {
+    if (!this.#isInRoom) {
+      return []
+    }
+
+    let oldest: ElectedHost | undefined
+    for (const [member, term] of this.#connectedAtMs) {
+      if (oldest === undefined || term < oldest.term) {
+        oldest = { kind: 'elected', member, term }
+      }
+    }
+
+    const isSame = oldest?.member === this.#host?.member && oldest?.term === this.#host?.term
+    if (oldest === undefined || isSame) {
+      return []
+    }
+    this.#host = oldest
+    return [oldest]
+  }
+}

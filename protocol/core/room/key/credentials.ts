@@ -1,0 +1,44 @@
+// The layout of the credentials that a member presents in the roster:
+//
+//   preimage of the peer id (65) ‖ nonce (16) ‖ password proof (32, only with a password)
+//
+// The preimage contains the key that verifies the member's frames. The nonce is new for each join,
+// so that the edge cannot replay the frames of an earlier stay.
+
+import { concat } from '../../base/bytes.ts'
+import { SIZES, type Suite } from '../../crypto/suite.ts'
+
+const NONCE_BYTES = 16
+const PROOF_AT = SIZES.idPreimage + NONCE_BYTES
+
+/** An endpoint in a room, with the credentials of its stay. */
+export interface Presenter {
+  readonly peer: Uint8Array
+  readonly session: Uint8Array
+  readonly credentials: Uint8Array
+}
+
+/** Returns credentials without a password proof. */
+export function newCredentials(suite: Pick<Suite, 'random'>, preimage: Uint8Array): Uint8Array {
+  return concat([preimage, suite.random(NONCE_BYTES)])
+}
+
+export function preimageOf(credentials: Uint8Array): Uint8Array {
+  return credentials.subarray(0, SIZES.idPreimage)
+}
+
+export function passwordProofOf(credentials: Uint8Array): Uint8Array {
+  return credentials.subarray(PROOF_AT)
+}
+
+/** True if the member claims to have a password. Only those who know it can check the claim. */
+export function hasPasswordProof(credentials: Uint8Array): boolean {
+  return credentials.length > PROOF_AT
+}
+
+/**
+ * The bytes that identify one stay of an endpoint. Both the member hash and the proof cover them.
+ */
+export function stayOf({ peer, session, credentials }: Presenter): Uint8Array {
+  return concat([peer, session, credentials.subarray(0, PROOF_AT)])
+}

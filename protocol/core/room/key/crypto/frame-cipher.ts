@@ -1,0 +1,94 @@
+// Encrypts and signs the frames of one room, and verifies and decrypts them.
+//
+// Every member has the key, so only the signature shows who sent a frame. Both the signature and
+// the ciphertext are bound to the room, the sender's member hash and the whole header. A member
+// therefore cannot even pass off another's ciphertext as its own.
+
+import { concat, utf8 } from '../../../base/bytes.ts'
+import * as t from '../../../base/codec.ts'
+import { CONTEXTS } from '../../../crypto/contexts.ts'
+import { type AeadKey, type IdentityKey, SIZES, type Suite } from '../../../crypto/suite.ts'
+import type { CompactVerifier } from '../../../identity/compact-signatures.ts'
+import { type Frame, HEADER, ID, pad, unpad } from '../frames.ts'
+import type { FrameContent, LogPosition } from '../types.ts'
+import { cipherKey, type FrameKey } from './schedule.ts'
+
+export interface FrameCipherOptions {
+  readonly suite: Pick<Suite, 'aead' | 'random'>
+  readonly tag: Uint8Array
+  /** Our own member hash. */
+  readonly self: string
+  readonly identity: Pick<IdentityKey, 'signCompact'>
+  readonly passwordKey?: Uint8Array | undefined
+}
+
+/** Announces an epoch by the ids of its first key and its presence key. */
+export interface EpochRecord {
+  readonly keyId: string
+  readonly presenceId: string
+  readonly seen: LogPosition
+}
+
+export class FrameCipher {
+  readonly #options: FrameCipherOptions
+  readonly #ciphers = new WeakMap<FrameKey, Promise<AeadKey>>()
+
+  constructor(options: FrameCipherOptions) {
+    this.#options = options
+  }
+
+  /** Reads the key's secret before it returns, so the key may be erased while this is pending. */
+  async seal(key: FrameKey, content: FrameContent, seen: LogPosition): Promise<Uint8Array> {
+    const { suite, self } = this.#options
+    const { kind, stream, counter, plaintext } = content
+    const nonce = suite.random(SIZES.nonce)
+    const header = t.encode(HEADER, { kind, keyId: key.id, stream, counter, seen, nonce })
+
+    const cipher = await this.#cipherOf(key)
+    const padded = kind === 'reliable' ? pad(plaintext) : plaintext
+    const body = await cipher.seal(nonce, this.#bind(self, header), padded)
+
+    return this.#sign(header, body)
+  }
+
+  signRecord({ keyId, presenceId, seen }: EpochRecord): Promise<Uint8Array> {
+    const nonce = new Uint8Array(SIZES.nonce)
+    const header = t.encode(HEADER, { kind: 'epoch', keyId, stream: 0, counter: 0, seen, nonce })
+    return this.#sign(header, t.encode(ID, presenceId))
+  }
+
+  verify(sender: string, verifier: CompactVerifier, frame: Frame): Promise<boolean> {
+    const signed = this.#bind(sender, frame.headerBytes, frame.body)
+    return verifier.verify(CONTEXTS.roomFrame, signed, frame.signature)
+  }
+
+  /** Does not check the signature. Like `seal`, it reads the key's secret before it returns. */
+  async decrypt(sender: string, key: FrameKey, frame: Frame): Promise<Uint8Array | undefined> {
+    const { header, headerBytes, body } = frame
+    const cipher = await this.#cipherOf(key)
+    const opened = await cipher.open(header.nonce, this.#bind(sender, headerBytes), body)
+
+    return opened !== undefined && header.kind === 'reliable' ? unpad(opened) : opened
+  }
+
+  async #sign(header: Uint8Array, body: Uint8Array): Promise<Uint8Array> {
+    const { identity, self } = this.#options
+    const signature = await identity.signCompact(CONTEXTS.roomFrame, this.#bind(self, header, body))
+    return concat([header, body, signature])
+  }
+
+  #bind(sender: string, ...parts: Uint8Array[]): Uint8Array {
+    return concat([this.#options.tag, utf8(sender), ...parts])
+  }
+
+  #cipherOf(key: FrameKey): Promise<AeadKey> {
+    const { suite, passwordKey } = this.#options
+    const cipher = this.#ciphers.get(key) ?? suite.aead.key(cipherKey(key, passwordKey))
+    this.#ciphers.set(key, cipher)
+    return cipher
+  }
+}
+
+export function recordOf({ header, body }: Frame): EpochRecord {
+  return { keyId: header.keyId, presenceId: t.decode(ID, body), seen: header.seen }
+}

@@ -1,0 +1,108 @@
+// The key schedule of a room. README.md in the parent folder has the formulas.
+//
+// It uses noble's SHA-256 instead of the platform's, because that one is synchronous. A join must
+// advance the key before the next entry of the log is handled, and a newcomer hashes up to a
+// thousand short inputs, for which WebCrypto's overhead is larger than the work.
+
+import { hmac } from '@noble/hashes/hmac.js'
+import { sha256 } from '@noble/hashes/sha2.js'
+import { concat, utf8 } from '../../../base/bytes.ts'
+import { toBase64url } from '../../../base/encoding.ts'
+import { NO_BYTES } from '../../../base/units.ts'
+import { type Presenter, stayOf } from '../credentials.ts'
+
+/** The size of a key id or a member hash. The program handles both as base64url text. */
+export const ID_BYTES = 16
+export const SECRET_BYTES = 32
+
+const label = (name: string) => utf8(`waypost/1 room ${name}\0`)
+const LABELS = {
+  tag: label('tag'),
+  member: label('member'),
+  list: label('holder list'),
+  epoch: label('epoch'),
+  holder: label('added holder'),
+  join: label('join'),
+  keyId: label('key id'),
+  presence: label('presence'),
+  presenceId: label('presence id'),
+  frames: label('frames'),
+  password: label('password proof'),
+  link: label('link proof'),
+}
+
+/** A secret under which frames are sealed. */
+export interface FrameKey {
+  readonly id: string
+  readonly secret: Uint8Array
+}
+
+export interface RoomKey extends FrameKey {
+  /** Commits to the room, the epoch's presence key, and everybody who may have this key. */
+  readonly holdersHash: Uint8Array
+}
+
+const hash = (...parts: Uint8Array[]) => sha256(concat(parts))
+const mac = (key: Uint8Array, ...parts: Uint8Array[]) => hmac(sha256, key, concat(parts))
+const toId = (digest: Uint8Array) => toBase64url(digest.subarray(0, ID_BYTES))
+
+/** Identifies a room in everything that is hashed or signed for it. */
+export function roomTag(network: string, room: string): Uint8Array {
+  return hash(LABELS.tag, utf8(JSON.stringify([network, room])))
+}
+
+export function memberHash(member: Presenter): string {
+  return toId(hash(LABELS.member, stayOf(member)))
+}
+
+/** Proves that a member knows the password. The password's key is already specific to the room. */
+export function passwordProof(passwordKey: Uint8Array, member: Presenter): Uint8Array {
+  return mac(passwordKey, LABELS.password, stayOf(member))
+}
+
+/**
+ * Proves the password to one member. Unlike the proof in the credentials, it covers that member's
+ * nonce, so it cannot have been recorded before the member joined.
+ */
+export function linkProof(passwordKey: Uint8Array, from: Presenter, to: Presenter): Uint8Array {
+  return mac(passwordKey, LABELS.link, stayOf(from), stayOf(to))
+}
+
+/** Hashes the sorted member hashes of an epoch's first holders. */
+export function listHash(founders: readonly string[]): string {
+  return toBase64url(hash(LABELS.list, utf8(founders.join(''))))
+}
+
+export function firstHoldersHash(tag: Uint8Array, presenceId: string, list: string): Uint8Array {
+  return hash(LABELS.epoch, tag, utf8(presenceId + list))
+}
+
+export function nextHoldersHash(holdersHash: Uint8Array, member: string): Uint8Array {
+  return hash(LABELS.holder, holdersHash, utf8(member))
+}
+
+export function roomKey(secret: Uint8Array, holdersHash: Uint8Array): RoomKey {
+  return { id: toId(mac(secret, LABELS.keyId, holdersHash)), secret, holdersHash }
+}
+
+/** Advances a key for a member that has joined. The result does not reveal the earlier key. */
+export function nextRoomKey(key: RoomKey, member: string): RoomKey {
+  const holdersHash = nextHoldersHash(key.holdersHash, member)
+  return roomKey(mac(key.secret, LABELS.join, holdersHash), holdersHash)
+}
+
+export function presenceSecret(epochSecret: Uint8Array): Uint8Array {
+  return mac(epochSecret, LABELS.presence)
+}
+
+export function presenceKey(secret: Uint8Array): FrameKey {
+  return { id: toId(mac(secret, LABELS.presenceId)), secret }
+}
+
+/**
+ * Derives the key of the cipher. It depends on the password, because the proof in the credentials
+ * can be replayed by someone who has stolen a member's identity.
+ */
+export function cipherKey(key: FrameKey, passwordKey: Uint8Array = NO_BYTES): Uint8Array {
+  return mac(key.secret, LABELS.frames, utf8(key.id), passwordKey)
+}

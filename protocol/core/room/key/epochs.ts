@@ -1,0 +1,388 @@
+// Decides which epoch is current, and when we start a new one.
+//
+// There is no leader. When an epoch is due, the members take turns by slot, and the first record in
+// the log wins. The others then fetch its key. An epoch becomes current only through such a record,
+// or as the answer to a newcomer's request. Nothing here can make a key acceptable to send under:
+// key-store.ts alone decides that, so a hostile record can delay us but cannot expose us.
+
+import { FULL, take } from '../../base/token-bucket.ts'
+import { NEVER } from '../../base/units.ts'
+import { KeyChain } from './chain.ts'
+import type { EpochRecord } from './crypto/frame-cipher.ts'
+import { Fetch } from './fetch.ts'
+import { deadlineOf, type Epoch, type KeyStore } from './key-store.ts'
+import {
+  DISAGREEMENT_PATIENCES,
+  DISTRUST_MS,
+  EPOCH_LEAD_MS,
+  EPOCH_PATIENCES,
+  EPOCH_USE_MS,
+  FORMER_HOLDER_MS,
+  RECORD_RATE,
+  SILENCE_PATIENCES,
+  UNEXPECTED_EPOCH_RATE,
+} from './limits.ts'
+import type { Member, MemberEntry, Members } from './members.ts'
+import { CURRENT } from './messages.ts'
+import { isAfter } from './position.ts'
+import type { LogPosition } from './types.ts'
+
+/** When an epoch is urgent, the members' turns follow each other this many times faster. */
+const URGENT_SPEEDUP = 4
+
+/** After this many announced keys in a row have not come, a blocked sender relies on its own. */
+const WITHHELD_KEYS_MAX = 2
+
+export interface EpochsOptions {
+  readonly tag: Uint8Array
+  readonly members: Members
+  readonly store: KeyStore
+  randomSecret(): Uint8Array
+}
+
+/** What the decisions depend on besides the keys. */
+export interface Situation {
+  readonly self: MemberEntry
+  /** The last join or record that we have seen. */
+  readonly seen: LogPosition
+  readonly patienceMs: number
+  readonly hasWaitingSender: boolean
+  readonly nowMs: number
+}
+
+/** The last record that won, for as long as we lack its key. */
+interface Announcement {
+  readonly record: EpochRecord
+  readonly announcer: Member
+  /** True if we joined after the record was made, and so cannot get the epoch's first key. */
+  readonly isBeforeOurJoin: boolean
+  fetch?: Fetch | undefined
+  /** Since when we have been fetching this key, or that of a record which it has replaced. */
+  awaitedSinceMs: number
+  isOverdue: boolean
+}
+
+interface Draft {
+  readonly epoch: Epoch
+  readonly seen: LogPosition
+  readonly sentAtMs: number
+}
+
+export class Epochs {
+  readonly #options: EpochsOptions
+  readonly #store: KeyStore
+  /** A newcomer's request for whichever key is current. */
+  #firstFetch: Fetch | undefined
+  #announcement: Announcement | undefined
+  #lastWinnerAt: LogPosition | undefined
+  #withheldKeys = 0
+  #unexpectedPaidUntilMs = FULL
+  /** Our own epoch, while its record is on the way to the log. */
+  #draft: Draft | undefined
+  /** When it is our turn to start the epoch that is due. */
+  #turn: { readonly atMs: number; readonly isUrgent: boolean } | undefined
+  #disagreedAtMs = NEVER
+  #wantsNoOutsiders = false
+  #wakeAtMs = NEVER
+  /** The number of epochs that have been current. */
+  count = 0
+
+  constructor(options: EpochsOptions) {
+    this.#options = options
+    this.#store = options.store
+  }
+
+  get wakeAtMs(): number {
+    return this.#wakeAtMs
+  }
+
+  get fetches(): Fetch[] {
+    return [this.#firstFetch, this.#announcement?.fetch].flatMap((fetch) => fetch ?? [])
+  }
+
+  /** True while a key is on its way that will probably become current. */
+  get isExpectingKey(): boolean {
+    const isAnnounced = this.#announcement?.fetch !== undefined && !this.#announcement.isOverdue
+    return isAnnounced || this.#firstFetch !== undefined
+  }
+
+  /** Restarts our fetches. A member without a key asks those that joined before it. */
+  entered({ self, nowMs }: Situation): void {
+    if (this.#announcement !== undefined) {
+      this.#announcement.fetch = undefined
+      this.#announcement.awaitedSinceMs = NEVER
+    }
+
+    // Asking only earlier members ensures that no two newcomers wait for each other.
+    const mayHold = ({ joinedAt }: MemberEntry) => !isAfter(joinedAt, self.joinedAt)
+    const hasEarlierMember = this.#options.members.reachable().some(mayHold)
+    this.#firstFetch =
+      this.#store.current === undefined && hasEarlierMember
+        ? new Fetch({ wanted: CURRENT, mayHold, madeAt: self.joinedAt }, nowMs)
+        : undefined
+  }
+
+  /** Makes an epoch due at once if anybody outside the room holds the current key. */
+  excludeOutsiders(): void {
+    this.#wantsNoOutsiders = true
+  }
+
+  /** Notes that a frame was sealed under one of an epoch's keys. */
+  used(epoch: Epoch, patienceMs: number, nowMs: number): void {
+    if (epoch.firstUsedAtMs === NEVER) {
+      epoch.firstUsedAtMs = nowMs
+      this.#wakeAtMs = Math.min(this.#wakeAtMs, nowMs + EPOCH_USE_MS - EPOCH_LEAD_MS)
+    }
+
+    const { current } = this.#store
+    const isOtherChain = current !== undefined && !epoch.chain.key(current.chain.newest.id)
+    if (isOtherChain && nowMs > epoch.sinceMs + DISAGREEMENT_PATIENCES * patienceMs) {
+      this.#disagreedAtMs = Math.min(this.#disagreedAtMs, nowMs)
+    }
+  }
+
+  recordLogged(announcer: Member, record: EpochRecord, at: LogPosition, situation: Situation) {
+    const { self, nowMs } = situation
+    const isPlausible = isAfter(at, record.seen) && nowMs >= announcer.distrustedUntilMs
+    if (!isPlausible || this.#hasLost(record.seen) || !takeRecord(announcer, nowMs)) {
+      return
+    }
+
+    // A record that names a key which we have already used announces nothing new.
+    const isBeforeOurJoin = isAfter(self.joinedAt, record.seen)
+    const [known] = this.#store.withKey(record.keyId)
+    if (known !== undefined && known.state !== 'spare') {
+      return
+    }
+
+    // A member must not be able to keep us waiting by replacing its record again and again.
+    const replaced = this.#announcement
+    const awaitedSinceMs = replaced?.isOverdue === false ? replaced.awaitedSinceMs : NEVER
+
+    // Nor may records push back our turn for ever, once their keys have failed to come.
+    if (this.#withheldKeys < WITHHELD_KEYS_MAX) {
+      this.#turn = undefined
+    }
+
+    this.#lastWinnerAt = at
+    this.#announcement = { record, announcer, isBeforeOurJoin, awaitedSinceMs, isOverdue: false }
+
+    const held = known ?? (isBeforeOurJoin ? this.#store.current : undefined)
+    if (held !== undefined) {
+      this.obtained(held, undefined, nowMs)
+    }
+  }
+
+  ownRecordLogged(at: LogPosition, nowMs: number): void {
+    const draft = this.#draft
+    this.#draft = undefined
+    if (draft?.epoch.state !== 'spare') {
+      return
+    }
+
+    const isStuck = this.#withheldKeys >= WITHHELD_KEYS_MAX && !this.#store.usable(nowMs)
+    if (isStuck || !this.#hasLost(draft.seen)) {
+      this.#lastWinnerAt = at
+      this.#announcement = undefined
+      this.#adopt(draft.epoch, nowMs)
+    }
+  }
+
+  /** True if a chain is a valid answer to one of our fetches. */
+  isAnswer(chain: KeyChain, fetch: Fetch): boolean {
+    return fetch === this.#firstFetch || this.#isAnnounced(chain)
+  }
+
+  /** Considers an epoch that we have just obtained. */
+  obtained(epoch: Epoch, fetch: Fetch | undefined, nowMs: number): void {
+    const isAnnounced = this.#isAnnounced(epoch.chain)
+    if (isAnnounced) {
+      this.#announcement = undefined
+    }
+
+    const isFirst = fetch !== undefined && fetch === this.#firstFetch
+    const isWorse = nowMs >= deadlineOf(epoch) && this.#store.usable(nowMs) !== undefined
+    if (epoch.state === 'spare' && (isFirst || isAnnounced) && !isWorse) {
+      this.#adopt(epoch, nowMs)
+    }
+  }
+
+  /** Does what has become due. Returns a record if we must append one to the log. */
+  advance(situation: Situation): EpochRecord | undefined {
+    this.#wakeAtMs = NEVER
+    if (this.#store.current?.outsiders.size === 0) {
+      this.#wantsNoOutsiders = false
+    }
+
+    this.#watchFirstFetch(situation)
+    this.#watchAnnouncement(situation)
+    if (!this.#isOurTurn(situation)) {
+      return undefined
+    }
+
+    const record = this.#startEpoch(situation)
+    // Sets the time at which we give up on the record.
+    this.#isOurTurn(situation)
+    return record
+  }
+
+  /** Returns true if the time has come, and otherwise arranges to be woken then. */
+  #hasCome(atMs: number, nowMs: number): boolean {
+    if (atMs > nowMs) {
+      this.#wakeAtMs = Math.min(this.#wakeAtMs, atMs)
+    }
+    return atMs <= nowMs
+  }
+
+  /** Members that are slow must not be mistaken for frozen ones, or each would start an epoch. */
+  #watchFirstFetch({ patienceMs, nowMs }: Situation): void {
+    const fetch = this.#firstFetch
+    if (fetch === undefined) {
+      return
+    }
+
+    const endsAtMs = fetch.hasReachedAnyone
+      ? fetch.failsAtMs(patienceMs)
+      : fetch.startedAtMs + SILENCE_PATIENCES * patienceMs
+    const hasNobodyToAsk =
+      fetch.isIdle && !this.#options.members.reachable().some(fetch.options.mayHold)
+    if (hasNobodyToAsk || this.#hasCome(endsAtMs, nowMs)) {
+      this.#firstFetch = undefined
+    }
+  }
+
+  #watchAnnouncement({ patienceMs, nowMs }: Situation): void {
+    const announcement = this.#announcement
+    if (announcement === undefined) {
+      return
+    }
+
+    announcement.fetch ??= this.#fetchAnnounced(announcement, nowMs)
+    const { fetch, announcer } = announcement
+    if (fetch === undefined) {
+      return
+    }
+
+    announcement.awaitedSinceMs = Math.min(announcement.awaitedSinceMs, fetch.startedAtMs)
+    const overdueAtMs = announcement.awaitedSinceMs + EPOCH_PATIENCES * patienceMs
+    if (!announcement.isOverdue && this.#hasCome(overdueAtMs, nowMs)) {
+      announcement.isOverdue = true
+      announcer.distrustedUntilMs = nowMs + DISTRUST_MS
+      this.#withheldKeys += 1
+    }
+
+    if (this.#hasCome(fetch.failsAtMs(patienceMs), nowMs)) {
+      this.#announcement = undefined
+    }
+  }
+
+  /** If we see no need for an epoch, we fetch only a few, so that records cannot flood the room. */
+  #fetchAnnounced(announcement: Announcement, nowMs: number): Fetch | undefined {
+    const isExpected = this.#dueAtMs() < nowMs + FORMER_HOLDER_MS
+    if (!isExpected) {
+      const allowance = take(this.#unexpectedPaidUntilMs, UNEXPECTED_EPOCH_RATE, 1, nowMs)
+      if (!allowance.ok) {
+        return undefined
+      }
+      this.#unexpectedPaidUntilMs = allowance.paidUntilMs
+    }
+
+    const { record, announcer, isBeforeOurJoin } = announcement
+    const { members } = this.#options
+    const options = {
+      wanted: record.keyId,
+      source: announcer.entry.hash,
+      mayHold: ({ joinedAt }: MemberEntry) => !isAfter(joinedAt, record.seen),
+      madeAt: record.seen,
+      expectedFounders: isBeforeOurJoin ? undefined : members.foundersAt(record.seen),
+    }
+    return new Fetch(options, nowMs)
+  }
+
+  #dueAtMs(): number {
+    const { current } = this.#store
+    if (current === undefined || this.#wantsNoOutsiders) {
+      return -NEVER
+    }
+
+    const deadlineMs = Math.min(deadlineOf(current), this.#disagreedAtMs + FORMER_HOLDER_MS)
+    return deadlineMs - EPOCH_LEAD_MS
+  }
+
+  #isOurTurn({ self, patienceMs, hasWaitingSender, nowMs }: Situation): boolean {
+    const isUsable = this.#store.usable(nowMs) !== undefined
+    const isStuck = hasWaitingSender && !isUsable && this.#withheldKeys >= WITHHELD_KEYS_MAX
+    const draftEndsAtMs = (this.#draft?.sentAtMs ?? -NEVER) + EPOCH_PATIENCES * patienceMs
+    const isWaiting = (this.isExpectingKey && !isStuck) || !this.#hasCome(draftEndsAtMs, nowMs)
+    if (isWaiting || !this.#hasCome(this.#dueAtMs(), nowMs)) {
+      this.#turn = undefined
+      return false
+    }
+
+    const isUrgent = !isUsable || this.#wantsNoOutsiders
+    if (this.#turn === undefined || (isUrgent && !this.#turn.isUrgent)) {
+      const turns = Math.log2(1 + this.#options.members.rankOf(self.slot))
+      const delayMs = (turns * patienceMs) / (isUrgent ? URGENT_SPEEDUP : 1)
+      this.#turn = { atMs: Math.min(nowMs + delayMs, this.#turn?.atMs ?? NEVER), isUrgent }
+    }
+
+    return this.#hasCome(this.#turn.atMs, nowMs)
+  }
+
+  #startEpoch({ self, seen, nowMs }: Situation): EpochRecord | undefined {
+    const { tag, members, randomSecret } = this.#options
+    const isAlone = members.size === 1
+
+    // The others would ignore a record beyond our rate, so we leave the turn to the next member.
+    if (!isAlone && !takeRecord(members.present(self.hash) as Member, nowMs)) {
+      this.#turn = { atMs: nowMs + 1_000 / RECORD_RATE.perSecond, isUrgent: true }
+      return undefined
+    }
+
+    const chain = KeyChain.found(tag, randomSecret(), members.foundersAt(seen))
+    const epoch = this.#store.add(chain, nowMs)
+    if (isAlone) {
+      this.#announcement = undefined
+      this.#adopt(epoch, nowMs)
+      return undefined
+    }
+
+    this.#draft = { epoch, seen, sentAtMs: nowMs }
+    return { keyId: chain.newest.id, presenceId: chain.presence.id, seen }
+  }
+
+  /** Of two records whose authors did not know of each other's, the later one in the log loses. */
+  #hasLost(seen: LogPosition): boolean {
+    return this.#lastWinnerAt !== undefined && isAfter(this.#lastWinnerAt, seen)
+  }
+
+  #isAnnounced(chain: KeyChain): boolean {
+    if (this.#announcement === undefined) {
+      return false
+    }
+
+    const { record, isBeforeOurJoin } = this.#announcement
+    return isBeforeOurJoin
+      ? chain.presence.id === record.presenceId
+      : chain.key(record.keyId) !== undefined
+  }
+
+  #adopt(epoch: Epoch, nowMs: number): void {
+    this.#store.setCurrent(epoch, nowMs)
+    this.count += 1
+    this.#firstFetch = undefined
+    this.#turn = undefined
+    this.#disagreedAtMs = NEVER
+    this.#withheldKeys = 0
+    this.#wantsNoOutsiders &&= epoch.outsiders.size > 0
+  }
+}
+
+/** Returns false if the member has started too many epochs recently. */
+function takeRecord(member: Member, nowMs: number): boolean {
+  const allowance = take(member.recordsPaidUntilMs, RECORD_RATE, 1, nowMs)
+  if (allowance.ok) {
+    member.recordsPaidUntilMs = allowance.paidUntilMs
+  }
+  return allowance.ok
+}

@@ -1,0 +1,118 @@
+// One attempt to obtain a key from other members. It decides whom to ask, and when.
+//
+// We first ask our parent in the tree of slots, so that nobody has to serve the whole room. After
+// 1, 2, 4, 8 and 16 patiences we ask one more member, while the earlier requests stay open. Each
+// request may cost a handshake, so a slow room must not make us ask faster.
+
+import type { Random } from '../../base/machine-interface.ts'
+import { pickOne } from '../../base/random.ts'
+import { NEVER } from '../../base/units.ts'
+import { CHILDREN_PER_MEMBER, FETCH_PATIENCES } from './limits.ts'
+import { ancestorOf, type MemberEntry } from './members.ts'
+import type { LogPosition } from './types.ts'
+
+/** One more request than this would be sent at the moment when the fetch fails. */
+const REQUESTS_MAX = 6
+
+/** Far from the root, we ask this many others before we add to the load on the key's source. */
+const REQUESTS_BEFORE_SOURCE = 3
+
+export interface FetchOptions {
+  /** A key id, or `CURRENT`. */
+  readonly wanted: string
+  /** The member that announced or used the key, and must therefore have it. */
+  readonly source?: string
+  /** Selects the members that should have the key too. */
+  mayHold(member: MemberEntry): boolean
+  /** The position from which we must advance the fetched key ourselves. */
+  readonly madeAt: LogPosition
+  readonly expectedFounders?: readonly string[] | undefined
+}
+
+export class Fetch {
+  readonly options: FetchOptions
+  readonly startedAtMs: number
+  /** True once any member has acknowledged a request, which shows that it is not frozen. */
+  hasReachedAnyone = false
+  readonly #asked = new Set<string>()
+  readonly #unanswered = new Set<string>()
+  #rounds = 0
+  #lastRoundAtMs: number
+  #needsReplacement = false
+
+  constructor(options: FetchOptions, nowMs: number) {
+    this.options = options
+    this.startedAtMs = nowMs
+    this.#lastRoundAtMs = nowMs
+  }
+
+  /** True if no request is waiting for an answer. */
+  get isIdle(): boolean {
+    return this.#unanswered.size === 0
+  }
+
+  failsAtMs(patienceMs: number): number {
+    return this.startedAtMs + FETCH_PATIENCES * patienceMs
+  }
+
+  nextRoundAtMs(patienceMs: number): number {
+    if (this.#rounds >= REQUESTS_MAX) {
+      return NEVER
+    }
+
+    // Counting from the last round keeps a tab that was suspended from catching up all at once.
+    const patiences = this.#rounds === 0 ? 0 : 2 ** Math.max(0, this.#rounds - 2)
+    return this.#lastRoundAtMs + patiences * patienceMs
+  }
+
+  /**
+   * Returns the member to ask now, if a round is due or if everybody that we asked has let us down.
+   * The caller must have checked `isDue`.
+   */
+  next(
+    ownSlot: number,
+    reachable: readonly MemberEntry[],
+    random: Random,
+    nowMs: number,
+  ): string | undefined {
+    if (!this.#needsReplacement) {
+      this.#rounds += 1
+      this.#lastRoundAtMs = nowMs
+    }
+    this.#needsReplacement = false
+
+    return this.#asked.size < REQUESTS_MAX ? this.#choose(ownSlot, reachable, random) : undefined
+  }
+
+  isDue(patienceMs: number, nowMs: number): boolean {
+    return this.#needsReplacement || this.nextRoundAtMs(patienceMs) <= nowMs
+  }
+
+  /** Closes the request to a member. Returns false if there was none, so each is answered once. */
+  close(member: string): boolean {
+    const wasOpen = this.#unanswered.delete(member)
+    this.#needsReplacement ||= wasOpen && this.#unanswered.size === 0
+    return wasOpen
+  }
+
+  #choose(ownSlot: number, reachable: readonly MemberEntry[], random: Random): string | undefined {
+    const { source, mayHold } = this.options
+    const fresh = reachable.filter(({ hash }) => !this.#asked.has(hash))
+    const candidates = fresh.filter(mayHold)
+
+    const parent = this.#asked.size === 0 ? ancestorOf(ownSlot, candidates) : undefined
+    const isTimeForSource =
+      this.#asked.size === 0 ||
+      this.#asked.size >= REQUESTS_BEFORE_SOURCE ||
+      ownSlot <= CHILDREN_PER_MEMBER
+    const origin = fresh.find(({ hash }) => hash === source)
+    const preferred = parent ?? (isTimeForSource ? origin : undefined)
+    const chosen = preferred ?? pickOne(candidates, random) ?? origin
+
+    if (chosen !== undefined) {
+      this.#asked.add(chosen.hash)
+      this.#unanswered.add(chosen.hash)
+    }
+    return chosen?.hash
+  }
+}

@@ -1,0 +1,87 @@
+// The one format of everything that a member says to a whole room:
+//
+//   kind (1) ‖ key id (16) ‖ stream (1) ‖ counter (6) ‖ position seen (6 + 4) ‖ nonce (12)
+//     ‖ body ‖ signature (64)
+//
+// The body is a ciphertext, except in an epoch record, where it is the id of the epoch's presence
+// key. crypto/frame-cipher.ts encrypts and signs.
+
+import * as t from '../../base/codec.ts'
+import { SIZES } from '../../crypto/suite.ts'
+import { ID_BYTES } from './crypto/schedule.ts'
+import { ROOM_PLAINTEXT_BYTES_MAX } from './types.ts'
+
+export const ID = t.base64url(ID_BYTES)
+
+export const HEADER = t.record({
+  kind: t.code({ reliable: 0xb5, unreliable: 0xb6, presence: 0xb7, epoch: 0xb8 }),
+  keyId: ID,
+  stream: t.u8,
+  counter: t.u48,
+  seen: t.record({ log: t.u48, index: t.u32 }),
+  nonce: t.bytes(SIZES.nonce),
+})
+const HEADER_BYTES = 46
+
+export type FrameHeader = t.Infer<typeof HEADER>
+
+/** A frame whose signature has not been checked. The byte fields are views of the input. */
+export interface Frame {
+  readonly header: FrameHeader
+  readonly headerBytes: Uint8Array
+  readonly body: Uint8Array
+  readonly signature: Uint8Array
+}
+
+export function readFrame(bytes: Uint8Array): Frame | undefined {
+  const signatureAt = bytes.length - SIZES.compactSignature
+  if (signatureAt < HEADER_BYTES + SIZES.tag) {
+    return undefined
+  }
+
+  const headerBytes = bytes.subarray(0, HEADER_BYTES)
+  const header = t.tryDecode(HEADER, headerBytes)
+  if (header === undefined) {
+    return undefined
+  }
+
+  const body = bytes.subarray(HEADER_BYTES, signatureAt)
+  if (header.kind === 'epoch' && body.length !== ID_BYTES) {
+    return undefined
+  }
+
+  return { header, headerBytes, body, signature: bytes.subarray(signatureAt) }
+}
+
+const LENGTH_BYTES = 2
+const PADDED_BYTES_MIN = 64
+const PADDED_BYTES_MAX = ROOM_PLAINTEXT_BYTES_MAX + LENGTH_BYTES
+
+function paddedSize(length: number): number {
+  const powerOfTwo = 2 ** Math.ceil(Math.log2(length + LENGTH_BYTES))
+  return Math.min(Math.max(powerOfTwo, PADDED_BYTES_MIN), PADDED_BYTES_MAX)
+}
+
+/** Pads a message to a power of two, because its exact length would reveal a lot about it. */
+export function pad(plaintext: Uint8Array): Uint8Array {
+  const padded = new Uint8Array(paddedSize(plaintext.length))
+  new DataView(padded.buffer).setUint16(0, plaintext.length)
+  padded.set(plaintext, LENGTH_BYTES)
+  return padded
+}
+
+/** Returns undefined unless the input is padded exactly as `pad` would pad it. */
+export function unpad(padded: Uint8Array): Uint8Array | undefined {
+  if (padded.length < PADDED_BYTES_MIN) {
+    return undefined
+  }
+
+  const length = new DataView(padded.buffer, padded.byteOffset).getUint16(0)
+  const end = LENGTH_BYTES + length
+  if (end > padded.length || paddedSize(length) !== padded.length) {
+    return undefined
+  }
+
+  const hasOnlyZeros = padded.subarray(end).every((byte) => byte === 0)
+  return hasOnlyZeros ? padded.slice(LENGTH_BYTES, end) : undefined
+}

@@ -1,0 +1,124 @@
+// Answers the key requests of other members.
+//
+// A key goes only to a member that is in the room now and that the key names as a holder, and never
+// from before that member's own step. A request that we cannot answer yet waits, because we are
+// probably fetching the same key, or are about to see the asker join.
+
+import { BoundedMap } from '../../base/bounded-map.ts'
+import { take } from '../../base/token-bucket.ts'
+import type { ChainSeed, KeyChain } from './chain.ts'
+import type { KeyStore } from './key-store.ts'
+import { ANSWER_RATE, WAITING_ASKERS_MAX, WAITING_REQUESTS_PER_ASKER } from './limits.ts'
+import type { Members } from './members.ts'
+import { CURRENT, type KeyAnswer, type KeyRequest } from './messages.ts'
+
+export type ServerEffect =
+  | { readonly kind: 'answer'; readonly to: string; readonly message: KeyAnswer }
+  | { readonly kind: 'drop'; readonly reason: 'rate-limited' }
+
+interface WaitingRequest {
+  readonly request: KeyRequest
+  readonly expiresAtMs: number
+}
+
+export class KeyServer {
+  readonly #members: Members
+  readonly #store: KeyStore
+  /** By the endpoint that sent them. */
+  readonly #waiting = new BoundedMap<string, WaitingRequest[]>(WAITING_ASKERS_MAX)
+
+  constructor(members: Members, store: KeyStore) {
+    this.#members = members
+    this.#store = store
+  }
+
+  add(endpoint: string, request: KeyRequest, expiresAtMs: number): void {
+    const earlier = this.#waiting.get(endpoint) ?? []
+    const others = earlier.filter((each) => each.request.wanted !== request.wanted)
+    const requests = [...others, { request, expiresAtMs }]
+    this.#waiting.set(endpoint, requests.slice(-WAITING_REQUESTS_PER_ASKER))
+  }
+
+  /** Answers what can be answered. `offered` is the chain that newcomers should get, if any. */
+  serve(offered: KeyChain | undefined, nowMs: number): ServerEffect[] {
+    const effects: ServerEffect[] = []
+
+    for (const [endpoint, requests] of this.#waiting) {
+      for (const waiting of [...requests]) {
+        const isExpired = waiting.expiresAtMs <= nowMs
+        const effect = isExpired ? undefined : this.#serve(endpoint, waiting, offered, nowMs)
+        if (effect !== undefined) {
+          effects.push(effect)
+        }
+        if (effect !== undefined || isExpired) {
+          requests.splice(requests.indexOf(waiting), 1)
+        }
+      }
+
+      if (requests.length === 0) {
+        this.#waiting.delete(endpoint)
+      }
+    }
+
+    return effects
+  }
+
+  #serve(
+    endpoint: string,
+    { request }: WaitingRequest,
+    offered: KeyChain | undefined,
+    nowMs: number,
+  ): ServerEffect | undefined {
+    const asker = this.#members.present(request.asker)
+    if (asker?.entry.endpoint !== endpoint) {
+      return undefined
+    }
+
+    const allowance = take(asker.answersPaidUntilMs, ANSWER_RATE, 1, nowMs)
+    if (!allowance.ok) {
+      return { kind: 'drop', reason: 'rate-limited' }
+    }
+
+    const message = this.#answerTo(request, offered)
+    if (message === undefined) {
+      return undefined
+    }
+
+    asker.answersPaidUntilMs = allowance.paidUntilMs
+    return { kind: 'answer', to: request.asker, message }
+  }
+
+  #answerTo(request: KeyRequest, offered: KeyChain | undefined): KeyAnswer | undefined {
+    const { wanted, asker } = request
+    if (wanted === CURRENT) {
+      const seed = offered?.seedFor(asker, offered.newest.id)
+      return offered && seed && this.#grant(request, offered, seed)
+    }
+
+    const presence = this.#store.presenceKey(wanted)
+    if (presence !== undefined) {
+      return { kind: 'presenceGrant', wanted, secret: presence.secret.slice() }
+    }
+
+    for (const { chain } of this.#store.withKey(wanted)) {
+      // A member that joined while an epoch was being announced asks for its first key, and gets
+      // the keys from its own step on.
+      const seed = chain.seedFor(asker, wanted) ?? chain.seedFor(asker, chain.newest.id)
+      if (seed !== undefined) {
+        return this.#grant(request, chain, seed)
+      }
+    }
+
+    return undefined
+  }
+
+  #grant({ wanted, expectedList }: KeyRequest, chain: KeyChain, seed: ChainSeed): KeyAnswer {
+    return {
+      kind: 'grant',
+      wanted,
+      ...seed,
+      founders: expectedList === chain.listHash ? [] : seed.founders,
+      olderPresence: wanted === CURRENT ? this.#store.rosterSecrets(chain.presence.id) : [],
+    }
+  }
+}

@@ -1,0 +1,252 @@
+// The keys that a member has, and the rule that decides whether it may send under them.
+//
+// The rule uses only our own clock and our own view of the room. We never send under a key with a
+// holder that was revoked, or that left more than 30 seconds ago. A holder that we never saw counts
+// as having left when we first entered. Without that last part, the edge could show its own peer to
+// one member, obtain the key from it, and read everybody else unseen.
+
+import { NEVER } from '../../base/units.ts'
+import type { KeyChain } from './chain.ts'
+import { type FrameKey, presenceKey } from './crypto/schedule.ts'
+import {
+  CHAINS_MAX,
+  EPOCH_USE_MS,
+  FORMER_HOLDER_MS,
+  PRESENCE_KEYS_PER_GRANT,
+  RETIRED_KEY_MS,
+} from './limits.ts'
+import type { Members } from './members.ts'
+import type { FrameKind } from './types.ts'
+
+export interface Epoch {
+  readonly chain: KeyChain
+  /** The holders that are not in the room, and from when each of them forbids sending. */
+  readonly outsiders: Map<string, number>
+  /** The earliest of those times. */
+  excludedAtMs: number
+  /** A spare epoch can still become current. We only read the frames of a retired one. */
+  state: 'spare' | 'current' | 'retired'
+  /** When it entered its state. */
+  sinceMs: number
+  firstUsedAtMs: number
+}
+
+interface StoredPresenceKey {
+  readonly key: FrameKey
+  lastNeededAtMs: number
+}
+
+function earliest(times: Iterable<number>): number {
+  return [...times].reduce((a, b) => Math.min(a, b), NEVER)
+}
+
+function addOutsider(epoch: Epoch, member: string, excludedAtMs: number): void {
+  epoch.outsiders.set(member, excludedAtMs)
+  epoch.excludedAtMs = Math.min(epoch.excludedAtMs, excludedAtMs)
+}
+
+/** The time from which we may no longer send under an epoch's keys. */
+export function deadlineOf({ chain, excludedAtMs, firstUsedAtMs }: Epoch): number {
+  return chain.isFull ? -NEVER : Math.min(excludedAtMs, firstUsedAtMs + EPOCH_USE_MS)
+}
+
+export class KeyStore {
+  readonly #members: Members
+  /** The oldest comes first. */
+  #epochs: Epoch[] = []
+  #current: Epoch | undefined
+  readonly #presenceKeys = new Map<string, StoredPresenceKey>()
+  #firstEnteredAtMs: number | undefined
+  #sweepAtMs = NEVER
+
+  constructor(members: Members) {
+    this.#members = members
+  }
+
+  get current(): Epoch | undefined {
+    return this.#current
+  }
+
+  /** When `sweep` next has something to erase. */
+  get sweepAtMs(): number {
+    return this.#sweepAtMs
+  }
+
+  /** Only the first entry counts. Otherwise the edge could extend a deadline by faking restarts. */
+  entered(nowMs: number): void {
+    this.#firstEnteredAtMs ??= nowMs
+  }
+
+  add(chain: KeyChain, nowMs: number): Epoch {
+    const unseenExcludedAtMs = (this.#firstEnteredAtMs ?? nowMs) + FORMER_HOLDER_MS
+    const outsiders = new Map<string, number>()
+    for (const holder of chain.holders()) {
+      if (this.#members.present(holder) === undefined) {
+        outsiders.set(holder, this.#members.known(holder)?.excludedAtMs ?? unseenExcludedAtMs)
+      }
+    }
+
+    // Fetching an epoch a second time must not renew its ten minutes.
+    const copies = this.#epochs.filter((each) => each.chain.presence.id === chain.presence.id)
+    const epoch: Epoch = {
+      chain,
+      outsiders,
+      excludedAtMs: earliest(outsiders.values()),
+      state: 'spare',
+      sinceMs: nowMs,
+      firstUsedAtMs: earliest(copies.map(({ firstUsedAtMs }) => firstUsedAtMs)),
+    }
+    this.#epochs.push(epoch)
+    this.addPresenceKey(chain.presence.secret.slice(), nowMs)
+
+    if (this.#epochs.length > CHAINS_MAX) {
+      // Other members can make us fetch spare epochs, so these must not displace the real history.
+      const others = this.#epochs.filter((each) => each !== epoch && each.state !== 'current')
+      this.#erase((others.find(({ state }) => state === 'spare') ?? others[0]) as Epoch)
+    }
+
+    return epoch
+  }
+
+  /** Retires the current epoch, and replaces it if another is given. */
+  setCurrent(epoch: Epoch | undefined, nowMs: number): void {
+    if (this.#current !== undefined) {
+      this.#current.state = 'retired'
+      this.#current.sinceMs = nowMs
+      this.#sweepLater(nowMs)
+    }
+
+    this.#current = epoch
+    if (epoch !== undefined) {
+      epoch.state = 'current'
+      epoch.sinceMs = nowMs
+    }
+  }
+
+  /** The epochs that contain a key, beginning with the current one. */
+  withKey(keyId: string): Epoch[] {
+    const found = this.#epochs.filter(({ chain }) => chain.key(keyId) !== undefined)
+    const current = found.filter(({ state }) => state === 'current')
+    return [...current, ...found.filter(({ state }) => state !== 'current')]
+  }
+
+  /** A presence key opens only presence, and the keys of a chain open everything else. */
+  keyFor(kind: FrameKind, keyId: string): FrameKey | undefined {
+    return kind === 'presence' ? this.presenceKey(keyId) : this.withKey(keyId)[0]?.chain.key(keyId)
+  }
+
+  /** Advances every chain, because a member may send under any of them until it has caught up. */
+  admit(member: string): void {
+    const excludedAtMs = this.#members.known(member)?.excludedAtMs
+
+    for (const epoch of this.#epochs) {
+      epoch.chain.admit(member)
+      if (excludedAtMs !== undefined) {
+        addOutsider(epoch, member, excludedAtMs)
+      } else if (epoch.outsiders.delete(member)) {
+        epoch.excludedAtMs = earliest(epoch.outsiders.values())
+      }
+    }
+  }
+
+  memberLeft(member: string, excludedAtMs: number, nowMs: number): void {
+    for (const epoch of this.#epochs) {
+      if (epoch.chain.isHeldBy(member)) {
+        addOutsider(epoch, member, excludedAtMs)
+      }
+    }
+
+    this.#sweepLater(nowMs)
+  }
+
+  /** Returns the current epoch if we may send under it. */
+  usable(nowMs: number): Epoch | undefined {
+    const current = this.#current
+    return current !== undefined && nowMs < deadlineOf(current) ? current : undefined
+  }
+
+  presenceKey(id: string): FrameKey | undefined {
+    return this.#presenceKeys.get(id)?.key
+  }
+
+  addPresenceKey(secret: Uint8Array, nowMs: number): void {
+    const key = presenceKey(secret)
+    const stored = this.#presenceKeys.get(key.id)
+    this.#presenceKeys.set(key.id, { key: stored?.key ?? key, lastNeededAtMs: nowMs })
+    this.#sweepLater(nowMs)
+  }
+
+  /** Copies of the presence keys that a newcomer needs to read the roster, apart from one. */
+  rosterSecrets(exceptId: string): Uint8Array[] {
+    return [...this.#rosterKeyIds()]
+      .filter((id) => id !== exceptId)
+      .flatMap((id) => this.presenceKey(id) ?? [])
+      .slice(0, PRESENCE_KEYS_PER_GRANT)
+      .map(({ secret }) => secret.slice())
+  }
+
+  /** Erases the epochs and presence keys that are no longer needed. */
+  sweep(nowMs: number): void {
+    this.#sweepAtMs = NEVER
+    const isExpired = (sinceMs: number) => {
+      const expiresAtMs = sinceMs + RETIRED_KEY_MS
+      if (expiresAtMs > nowMs) {
+        this.#sweepAtMs = Math.min(this.#sweepAtMs, expiresAtMs)
+      }
+      return expiresAtMs <= nowMs
+    }
+
+    for (const epoch of this.#epochs) {
+      if (epoch.state !== 'current' && isExpired(epoch.sinceMs)) {
+        this.#erase(epoch)
+      }
+    }
+
+    const needed = this.#rosterKeyIds()
+    for (const { chain } of this.#epochs) {
+      needed.add(chain.presence.id)
+    }
+    for (const [id, { key, lastNeededAtMs }] of this.#presenceKeys) {
+      if (!needed.has(id) && isExpired(lastNeededAtMs)) {
+        key.secret.fill(0)
+        this.#presenceKeys.delete(id)
+      }
+    }
+  }
+
+  /** Records which key a member's entry in the roster uses. */
+  presenceSealed(hash: string, presenceId: string, nowMs: number): void {
+    const member = this.#members.present(hash)
+    if (member !== undefined && member.presenceId !== presenceId) {
+      member.presenceId = presenceId
+      this.#sweepLater(nowMs)
+    }
+  }
+
+  eraseAll(): void {
+    for (const epoch of this.#epochs) {
+      this.#erase(epoch)
+    }
+    for (const { key } of this.#presenceKeys.values()) {
+      key.secret.fill(0)
+    }
+
+    this.#presenceKeys.clear()
+    this.#current = undefined
+    this.#sweepAtMs = NEVER
+  }
+
+  #rosterKeyIds(): Set<string> {
+    return new Set(this.#members.all().flatMap(({ presenceId }) => presenceId ?? []))
+  }
+
+  #sweepLater(nowMs: number): void {
+    this.#sweepAtMs = Math.min(this.#sweepAtMs, nowMs + RETIRED_KEY_MS)
+  }
+
+  #erase(epoch: Epoch): void {
+    epoch.chain.erase()
+    epoch.state = 'retired'
+    this.#epochs = this.#epochs.filter((each) => each !== epoch)
+  }
+}

@@ -1,0 +1,107 @@
+// The deadlines of room keys, and the limits on what other members can make a client hold or do.
+
+import type { Rate } from '../../base/token-bucket.ts'
+import { KIB, MIB, MINUTE_MS } from '../../base/units.ts'
+
+// Deadlines that protect secrecy. They are fixed, and nothing that others send can extend them.
+
+/** We stop sending under a key this long after one of its holders has left. */
+export const FORMER_HOLDER_MS = 30_000
+
+/** We stop sending under the keys of an epoch this long after we first saw one of them in use. */
+export const EPOCH_USE_MS = 10 * MINUTE_MS
+
+/** An epoch is due this long before either deadline, so that senders do not have to wait for it. */
+export const EPOCH_LEAD_MS = 10_000
+
+/**
+ * How long we keep the keys of an epoch that has been replaced. The log replays 90 seconds, and the
+ * member that reads them then needs time to fetch their keys from us.
+ */
+export const RETIRED_KEY_MS = 120_000
+
+// Waits for other members. They are multiples of the *patience*, which is one second on a device
+// that keeps up, and longer on one that is overloaded.
+
+export const PATIENCE_MIN_MS = 1_000
+export const PATIENCE_MAX_MS = 16_000
+
+/** A handshake, a request and its answer take about this many cryptographic operations. */
+export const OPERATIONS_PER_FETCH = 50
+
+/** A fetch that has had no valid answer after this many patiences fails. */
+export const FETCH_PATIENCES = 32
+
+/** A newcomer starts its own epoch after this many patiences if nobody has received its request. */
+export const SILENCE_PATIENCES = 8
+
+/** We wait this many patiences for an announced epoch's key, or for the log to take our record. */
+export const EPOCH_PATIENCES = 6
+
+/** A member that still uses another key after this many patiences disagrees with us. */
+export const DISAGREEMENT_PATIENCES = 10
+
+// Limits on memory, traffic and computation.
+
+/** The number of members that ask one member for a key, if all slots are occupied. */
+export const CHILDREN_PER_MEMBER = 8
+
+/** The most members that can found an epoch, which is the size of the largest possible room. */
+export const FOUNDERS_MAX = 30_000
+
+/** The most joins in one epoch. It bounds the hashing that one answer can cause. */
+export const STEPS_MAX = 4_096
+
+/** The most chains that we keep. Beyond that, the oldest is erased early. */
+export const CHAINS_MAX = 32
+
+/**
+ * The most former members that we remember. One that we have forgotten counts as a holder that we
+ * never saw.
+ */
+export const FORMER_MEMBERS_MAX = 4_096
+
+/** The most presence keys in one answer. The asker fetches any others one by one. */
+export const PRESENCE_KEYS_PER_GRANT = 64
+
+/**
+ * Our presence is sealed again after between one and two times this many epochs, so that the roster
+ * does not depend on ever more keys. Doing so in every epoch would cost n² bytes for each leave.
+ */
+export const PRESENCE_EPOCHS = 24
+
+/**
+ * The most keys that we fetch at once for frames. A fetch stops counting after a few patiences, so
+ * that keys which nobody has cannot hold up the others for long.
+ */
+export const FRAME_FETCHES_MAX = 2
+export const FRAME_FETCH_PATIENCES = 4
+
+/** How often the frames of one sender can start a fetch. Later ones wait. */
+export const FETCH_RATE: Rate = { perSecond: 0.1, burst: 4 }
+
+/** How often we fetch an announced key that we see no need for. Otherwise we wait for its use. */
+export const UNEXPECTED_EPOCH_RATE: Rate = { perSecond: 0.05, burst: 2 }
+
+/** How often one member can start an epoch. We ignore its further records. */
+export const RECORD_RATE: Rate = { perSecond: 0.2, burst: 10 }
+
+/** How long we ignore the records of a member whose last one led to no usable key. */
+export const DISTRUST_MS = MINUTE_MS
+
+/** How often we answer one member. Further requests are dropped. */
+export const ANSWER_RATE: Rate = { perSecond: 1, burst: 16 }
+
+/** Limits on the requests that wait for a key that we do not have yet. The oldest is dropped. */
+export const WAITING_ASKERS_MAX = 256
+export const WAITING_REQUESTS_PER_ASKER = 4
+
+/** Limits on the reliable frames that wait to be opened. Further frames are dropped. */
+export const WAITING_BYTES_PER_SENDER = 4 * MIB
+export const WAITING_BYTES_MAX = 32 * MIB
+
+/** Each sender may use this much even beyond the shared limit, so that others cannot silence it. */
+export const RESERVED_BYTES_PER_SENDER = 128 * KIB
+
+/** The most unreliable frames that are being opened at once. Further ones are dropped. */
+export const UNRELIABLE_FRAMES_MAX = 256

@@ -1,0 +1,591 @@
+// The machine behind a room's key. It follows the room's log, hands out the keys with which frames
+// are sealed and opened, and fetches and serves keys over links. README.md explains the design.
+//
+// It connects four parts: key-store.ts decides whether we may send under a key, epochs.ts which key
+// is current, waiting-frames.ts which other keys to fetch, and key-server.ts whom to answer.
+
+import { BoundedMap } from '../../base/bounded-map.ts'
+import type { DropReason } from '../../base/drops.ts'
+import type { Machine, Random } from '../../base/machine-interface.ts'
+import { NEVER } from '../../base/units.ts'
+import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
+import { KeyChain } from './chain.ts'
+import type { EpochRecord } from './crypto/frame-cipher.ts'
+import { type FrameKey, listHash, presenceKey } from './crypto/schedule.ts'
+import { Epochs, type Situation } from './epochs.ts'
+import type { Fetch } from './fetch.ts'
+import { KeyServer, type ServerEffect } from './key-server.ts'
+import { type Epoch, KeyStore } from './key-store.ts'
+import {
+  FETCH_PATIENCES,
+  FORMER_MEMBERS_MAX,
+  OPERATIONS_PER_FETCH,
+  PATIENCE_MAX_MS,
+  PATIENCE_MIN_MS,
+  PRESENCE_EPOCHS,
+} from './limits.ts'
+import { inLogOrder, type MemberEntry, Members } from './members.ts'
+import { CURRENT, type KeyAnswer, type KeyGrant, type KeyRequest } from './messages.ts'
+import { isAfter } from './position.ts'
+import type { Continuity, FrameKind, KeyFailure, LogPosition } from './types.ts'
+import { type WaitingFrame, WaitingFrames } from './waiting-frames.ts'
+
+/** The number of the room's earlier logs whose frames we recognize as being from our stay. */
+const KNOWN_LOGS_MAX = 8
+
+interface SendingRule {
+  readonly withoutFormerMembers: boolean
+}
+
+interface WaitingSender extends SendingRule {
+  readonly token: number
+  readonly frameKind: FrameKind
+}
+
+function satisfies(epoch: Epoch, { withoutFormerMembers }: SendingRule): boolean {
+  return !withoutFormerMembers || epoch.outsiders.size === 0
+}
+
+/** Inputs with `atMs` may have happened before the machine's code had loaded. */
+export type RoomKeyInput =
+  /** A member has joined, or its entry has changed. */
+  | { readonly kind: 'member'; readonly member: MemberEntry }
+  | {
+      readonly kind: 'left'
+      readonly member: string
+      readonly isRevoked: boolean
+      readonly atMs: number
+    }
+  | {
+      readonly kind: 'entered'
+      readonly self: MemberEntry
+      readonly continuity: Continuity
+      readonly atMs: number
+    }
+  | { readonly kind: 'interrupted'; readonly atMs: number }
+  /** An epoch record with a valid signature. Records must arrive in the order of the log. */
+  | {
+      readonly kind: 'record'
+      readonly sender: string
+      readonly record: EpochRecord
+      readonly at: LogPosition
+    }
+  | { readonly kind: 'ownRecord'; readonly at: LogPosition }
+  | ({ readonly kind: 'open' } & WaitingFrame)
+  | ({ readonly kind: 'seal' } & WaitingSender)
+  | { readonly kind: 'cancelSeal'; readonly token: number }
+  | { readonly kind: 'request'; readonly endpoint: string; readonly message: KeyRequest }
+  | { readonly kind: 'answer'; readonly from: string; readonly message: KeyAnswer }
+  /** A member's link has acknowledged our request, or has failed. */
+  | {
+      readonly kind: 'requestSettled'
+      readonly to: string
+      readonly wanted: string
+      readonly isDelivered: boolean
+    }
+  | { readonly kind: 'measured'; readonly operationMs: number }
+  | { readonly kind: 'wake' }
+  | { readonly kind: 'close' }
+
+/** The host must read a key's secret at once, because a later input may erase it. */
+export type RoomKeyEffect =
+  | ServerEffect
+  | { readonly kind: 'ask'; readonly to: string; readonly message: KeyRequest }
+  | { readonly kind: 'appendRecord'; readonly record: EpochRecord }
+  /** Only the first of these for a token counts. */
+  | { readonly kind: 'openWith'; readonly token: number; readonly key: FrameKey | KeyFailure }
+  | {
+      readonly kind: 'sealWith'
+      readonly token: number
+      /** Undefined for an unreliable frame that cannot be sent now. */
+      readonly key: FrameKey | undefined
+      readonly seen: LogPosition
+    }
+  | { readonly kind: 'resealPresence' }
+  /** Time one cryptographic operation, and report the result as `measured`. */
+  | { readonly kind: 'measure' }
+  | { readonly kind: 'drop'; readonly reason: DropReason }
+
+export interface RoomKeyOptions {
+  readonly tag: Uint8Array
+  /** Our own member hash. */
+  readonly self: string
+  readonly random: Random
+  /** Returns 32 bytes from a cryptographic source. */
+  randomSecret(): Uint8Array
+}
+
+export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
+  readonly #options: RoomKeyOptions
+  readonly #members: Members
+  readonly #store: KeyStore
+  readonly #epochs: Epochs
+  readonly #server: KeyServer
+  readonly #frames: WaitingFrames
+  #senders: WaitingSender[] = []
+  #effects: RoomKeyEffect[] = []
+
+  /** Undefined until we first enter the room. */
+  #self: MemberEntry | undefined
+  #isConnected = false
+  #interruptedAtMs = NEVER
+  /** Members that were reported while we were entering, whose order is not final until then. */
+  readonly #unadmitted = new Map<string, MemberEntry>()
+  #seen: LogPosition = { log: 0, index: 0 }
+  /** Where our stay began. A restart of the edge does not end a stay. */
+  #stayStart: LogPosition = this.#seen
+  readonly #knownLogs = new BoundedMap<number, true>(KNOWN_LOGS_MAX)
+
+  #patienceMs = PATIENCE_MIN_MS
+  #isMeasuring = false
+  #resealAtEpoch = NEVER
+  #wakeAtMs = NEVER
+  #isClosed = false
+
+  constructor(options: RoomKeyOptions) {
+    this.#options = options
+    this.#members = new Members(options.self)
+    this.#store = new KeyStore(this.#members)
+    this.#epochs = new Epochs({ ...options, members: this.#members, store: this.#store })
+    this.#server = new KeyServer(this.#members, this.#store)
+    this.#frames = new WaitingFrames(this.#members)
+  }
+
+  get wakeAtMs(): number | undefined {
+    return this.#wakeAtMs === NEVER ? undefined : this.#wakeAtMs
+  }
+
+  /** True if a frame that was sealed under this key may still be sent. */
+  maySendUnder(keyId: string, rule: SendingRule, nowMs: number): boolean {
+    const epoch = this.#store.usable(nowMs)
+    if (epoch === undefined || !satisfies(epoch, rule)) {
+      return false
+    }
+
+    return epoch.chain.presence.id === keyId || epoch.chain.key(keyId) !== undefined
+  }
+
+  receive(input: RoomKeyInput, nowMs: number): readonly RoomKeyEffect[] {
+    if (this.#isClosed) {
+      return []
+    }
+
+    this.#effects = []
+    if (input.kind === 'close') {
+      this.#isClosed = true
+      this.#wakeAtMs = NEVER
+      this.#store.eraseAll()
+      return []
+    }
+
+    this.#apply(input, nowMs)
+    this.#advance(nowMs)
+    return this.#effects
+  }
+
+  #apply(input: Exclude<RoomKeyInput, { kind: 'close' }>, nowMs: number): void {
+    switch (input.kind) {
+      case 'member':
+        return this.#memberChanged(input.member, nowMs)
+      case 'left':
+        return this.#left(input, nowMs)
+      case 'entered':
+        return this.#entered(input, nowMs)
+      case 'interrupted':
+        this.#isConnected = false
+        this.#interruptedAtMs = Math.min(this.#interruptedAtMs, input.atMs)
+        return
+      case 'record':
+        return this.#recordLogged(input, nowMs)
+      case 'ownRecord':
+        this.#see(input.at)
+        return this.#epochs.ownRecordLogged(input.at, nowMs)
+      case 'open':
+        return this.#open(input, nowMs)
+      case 'seal':
+        this.#senders.push(input)
+        return
+      case 'cancelSeal':
+        this.#senders = this.#senders.filter(({ token }) => token !== input.token)
+        return
+      case 'request': {
+        const expiresAtMs = nowMs + FETCH_PATIENCES * this.#patienceMs
+        return this.#server.add(input.endpoint, input.message, expiresAtMs)
+      }
+      case 'answer':
+        return this.#answered(input.from, input.message, nowMs)
+      case 'requestSettled':
+        return this.#requestSettled(input)
+      case 'measured': {
+        // One quick operation does not prove that an overload is over.
+        const patienceMs = Math.max(OPERATIONS_PER_FETCH * input.operationMs, this.#patienceMs / 2)
+        this.#patienceMs = Math.min(Math.max(patienceMs, PATIENCE_MIN_MS), PATIENCE_MAX_MS)
+        this.#isMeasuring = false
+        return
+      }
+      case 'wake':
+        return
+    }
+  }
+
+  // ---- the room's log ---------------------------------------------------------------------------
+
+  #memberChanged(member: MemberEntry, nowMs: number): void {
+    const isNew = this.#members.present(member.hash) === undefined
+    this.#members.set(member)
+
+    if (!member.isReachable) {
+      this.#stopWaitingFor(member.hash)
+    }
+
+    if (!this.#isConnected) {
+      if (isNew) {
+        this.#unadmitted.set(member.hash, member)
+      }
+      return
+    }
+
+    this.#see(member.joinedAt)
+    if (isNew) {
+      this.#store.admit(member.hash)
+      this.#settleFrames(nowMs)
+    }
+  }
+
+  #left({ member, isRevoked, atMs }: Extract<RoomKeyInput, { kind: 'left' }>, nowMs: number): void {
+    // A leave that we learn of when we reconnect may be as old as our interruption.
+    const leftAtMs = Math.min(atMs, this.#interruptedAtMs)
+    const excludedAtMs = this.#members.remove(member, leftAtMs, isRevoked)
+    if (excludedAtMs === undefined) {
+      return
+    }
+
+    this.#store.memberLeft(member, excludedAtMs, nowMs)
+    this.#stopWaitingFor(member)
+
+    // A small room may log a message only under a key that no former member holds. Its sender may
+    // be about to close, so that key must already be with the others by then.
+    if (this.#members.size <= SMALL_ROOM_PEERS_MAX) {
+      this.#epochs.excludeOutsiders()
+    }
+  }
+
+  #entered(input: Extract<RoomKeyInput, { kind: 'entered' }>, nowMs: number): void {
+    const { self, continuity, atMs } = input
+    const isNewStay = this.#self === undefined || isAfter(self.joinedAt, this.#self.joinedAt)
+    if (isNewStay) {
+      this.#stayStart = self.joinedAt
+    }
+
+    this.#self = self
+    this.#isConnected = true
+    this.#interruptedAtMs = NEVER
+    this.#knownLogs.set(self.joinedAt.log, true)
+    this.#members.set(self)
+    this.#store.entered(atMs)
+
+    if (this.#seen.log !== self.joinedAt.log) {
+      this.#seen = self.joinedAt
+    }
+    for (const { entry } of this.#members.all()) {
+      this.#see(entry.joinedAt)
+    }
+
+    for (const member of inLogOrder([...this.#unadmitted.values()])) {
+      this.#store.admit(member)
+    }
+    this.#unadmitted.clear()
+
+    // We may have missed a ban or an epoch, so we ask for the current key like a newcomer.
+    if (isNewStay || continuity === 'gap') {
+      this.#store.setCurrent(undefined, nowMs)
+    }
+
+    this.#epochs.entered(this.#situation(self, nowMs))
+    this.#frames.restart(nowMs)
+    this.#settleFrames(nowMs)
+  }
+
+  #recordLogged(input: Extract<RoomKeyInput, { kind: 'record' }>, nowMs: number): void {
+    const announcer = this.#members.known(input.sender)
+    if (announcer === undefined || this.#self === undefined) {
+      return
+    }
+
+    this.#see(input.at)
+    const situation = this.#situation(this.#self, nowMs)
+    this.#epochs.recordLogged(announcer, input.record, input.at, situation)
+  }
+
+  #see(position: LogPosition): void {
+    if (isAfter(position, this.#seen)) {
+      this.#seen = position
+    }
+  }
+
+  // ---- received frames --------------------------------------------------------------------------
+
+  #open(frame: WaitingFrame, nowMs: number): void {
+    if (frame.frameKind === 'presence') {
+      this.#store.presenceSealed(frame.sender, frame.keyId, nowMs)
+    }
+
+    if (this.#settle(frame, nowMs)) {
+      return
+    }
+
+    // An unreliable frame is given up at once, but its key is fetched for the sake of later ones.
+    this.#frames.add(frame, nowMs)
+    if (frame.frameKind === 'unreliable') {
+      this.#effects.push({ kind: 'openWith', token: frame.token, key: 'key-unavailable' })
+    }
+  }
+
+  #settleFrames(nowMs: number): void {
+    this.#frames.take((frame) => this.#settle(frame, nowMs))
+  }
+
+  /** Hands out the frame's key, or the reason why there is none. Returns false if it must wait. */
+  #settle(frame: WaitingFrame, nowMs: number): boolean {
+    const { token, frameKind, keyId } = frame
+    const key = this.#store.keyFor(frameKind, keyId) ?? this.#reasonNotToFetch(frame)
+    if (key === undefined) {
+      return false
+    }
+
+    const [epoch] = this.#store.withKey(keyId)
+    if (epoch !== undefined) {
+      this.#epochs.used(epoch, this.#patienceMs, nowMs)
+    }
+
+    this.#effects.push({ kind: 'openWith', token, key })
+    return true
+  }
+
+  #reasonNotToFetch({ sender, frameKind, keyId, seen }: WaitingFrame): KeyFailure | undefined {
+    // A member's presence stays in the roster, so its key is worth asking for again.
+    if (frameKind === 'presence') {
+      return undefined
+    }
+
+    const isBeforeOurStay = isAfter(this.#stayStart, seen) || !this.#knownLogs.has(seen.log)
+    if (this.#isConnected && isBeforeOurStay) {
+      return 'not-for-us'
+    }
+
+    // After one failure we ask only the sender, which is impossible if it has left.
+    const failedKeyId = this.#members.known(sender)?.unavailableKeyId
+    const hasNobodyToAsk = failedKeyId !== undefined && this.#members.present(sender) === undefined
+    return failedKeyId === keyId || hasNobodyToAsk ? 'key-unavailable' : undefined
+  }
+
+  #giveUp(frames: readonly WaitingFrame[]): void {
+    for (const { token, sender, keyId } of frames) {
+      const member = this.#members.known(sender)
+      if (member !== undefined) {
+        member.unavailableKeyId = keyId
+      }
+      this.#effects.push({ kind: 'openWith', token, key: 'key-unavailable' })
+    }
+  }
+
+  // ---- fetching ---------------------------------------------------------------------------------
+
+  get #fetches(): Fetch[] {
+    return [...this.#epochs.fetches, ...this.#frames.fetches]
+  }
+
+  #stopWaitingFor(member: string): void {
+    for (const fetch of this.#fetches) {
+      fetch.close(member)
+    }
+  }
+
+  #requestSettled(input: Extract<RoomKeyInput, { kind: 'requestSettled' }>): void {
+    const { to, wanted, isDelivered } = input
+    for (const fetch of this.#fetches.filter(({ options }) => options.wanted === wanted)) {
+      if (isDelivered) {
+        fetch.hasReachedAnyone = true
+      } else {
+        fetch.close(to)
+      }
+    }
+  }
+
+  #answered(from: string, answer: KeyAnswer, nowMs: number): void {
+    const { wanted } = answer
+    const fetch = this.#fetches.find((each) => each.options.wanted === wanted && each.close(from))
+    if (fetch === undefined) {
+      // Usually another member was faster.
+      this.#effects.push({ kind: 'drop', reason: 'stale' })
+      return
+    }
+
+    const isAccepted =
+      answer.kind === 'grant'
+        ? this.#acceptGrant(from, answer, fetch, nowMs)
+        : this.#acceptPresenceKey(answer.secret, wanted, nowMs)
+    if (!isAccepted) {
+      this.#effects.push({ kind: 'drop', reason: 'not-a-key' })
+    }
+    this.#settleFrames(nowMs)
+
+    const source = this.#members.known(fetch.options.source ?? '')
+    if (isAccepted && source !== undefined) {
+      source.unavailableKeyId = undefined
+    }
+
+    // If even the member that used a key cannot supply it, its frames need not wait for others.
+    if (from === fetch.options.source) {
+      this.#giveUp(this.#frames.take(({ sender, keyId }) => sender === from && keyId === wanted))
+    }
+  }
+
+  #acceptPresenceKey(secret: Uint8Array, wanted: string, nowMs: number): boolean {
+    const isWanted = presenceKey(secret).id === wanted
+    if (isWanted) {
+      this.#store.addPresenceKey(secret, nowMs)
+    }
+    return isWanted
+  }
+
+  #acceptGrant(from: string, grant: KeyGrant, fetch: Fetch, nowMs: number): boolean {
+    const { wanted, expectedFounders = [], madeAt } = fetch.options
+    const founders = grant.founders.length > 0 ? grant.founders : expectedFounders
+    if (founders.length > 2 * this.#members.size + FORMER_MEMBERS_MAX) {
+      return false
+    }
+
+    // The supplier must be a holder. Otherwise its departure would not make us replace the key.
+    const chain = KeyChain.from(this.#options.tag, { ...grant, founders })
+    if (!chain?.isHeldBy(from, grant.step) || !chain.isHeldBy(this.#options.self)) {
+      return false
+    }
+    if (chain.key(wanted) === undefined && !this.#epochs.isAnswer(chain, fetch)) {
+      return false
+    }
+
+    for (const member of this.#members.holdersSince(madeAt)) {
+      chain.admit(member)
+    }
+    for (const secret of wanted === CURRENT ? grant.olderPresence : []) {
+      this.#store.addPresenceKey(secret, nowMs)
+    }
+
+    this.#epochs.obtained(this.#store.add(chain, nowMs), fetch, nowMs)
+    return true
+  }
+
+  #ask(fetch: Fetch, self: MemberEntry, nowMs: number): void {
+    const to = fetch.next(self.slot, this.#members.reachable(), this.#options.random, nowMs)
+    if (to === undefined) {
+      return
+    }
+
+    const { wanted, expectedFounders } = fetch.options
+    const expectedList = expectedFounders && listHash(expectedFounders)
+    const message: KeyRequest = { kind: 'request', wanted, asker: self.hash, expectedList }
+    this.#effects.push({ kind: 'ask', to, message })
+    this.#measure()
+  }
+
+  #measure(): void {
+    if (!this.#isMeasuring) {
+      this.#isMeasuring = true
+      this.#effects.push({ kind: 'measure' })
+    }
+  }
+
+  // ---- doing what has become due ----------------------------------------------------------------
+
+  #advance(nowMs: number): void {
+    if (this.#store.sweepAtMs <= nowMs) {
+      this.#store.sweep(nowMs)
+    }
+
+    if (this.#senders.some(({ withoutFormerMembers }) => withoutFormerMembers)) {
+      this.#epochs.excludeOutsiders()
+    }
+
+    // While a measurement is pending, we do not know whether the others are slow or we are.
+    let wakeAtMs = NEVER
+    if (this.#isConnected && this.#self !== undefined && !this.#isMeasuring) {
+      wakeAtMs = this.#advanceTimers(this.#self, nowMs)
+    }
+
+    // Each member that we know of must be able to read what we send.
+    const usable = this.#unadmitted.size === 0 ? this.#store.usable(nowMs) : undefined
+    this.#serveSenders(usable, nowMs)
+
+    const offered = this.#epochs.isExpectingKey ? undefined : usable?.chain
+    this.#effects.push(...this.#server.serve(offered, nowMs))
+
+    if (this.#epochs.count >= this.#resealAtEpoch) {
+      this.#resealAtEpoch = NEVER
+      this.#effects.push({ kind: 'resealPresence' })
+    }
+
+    const nextEpochAtMs = this.#isConnected && !this.#isMeasuring ? this.#epochs.wakeAtMs : NEVER
+    this.#wakeAtMs = Math.min(wakeAtMs, nextEpochAtMs, this.#store.sweepAtMs)
+  }
+
+  /** Starts the epochs, fetches and requests that are due. Returns when the next one will be. */
+  #advanceTimers(self: MemberEntry, nowMs: number): number {
+    const patienceMs = this.#patienceMs
+    const record = this.#epochs.advance(this.#situation(self, nowMs))
+    if (record !== undefined) {
+      this.#effects.push({ kind: 'appendRecord', record })
+      this.#measure()
+    }
+
+    this.#giveUp(this.#frames.takeExpired(patienceMs, nowMs))
+    // A key that is already on its way will probably open the waiting frames too.
+    if (!this.#epochs.isExpectingKey) {
+      this.#frames.startFetches(patienceMs, nowMs)
+    }
+
+    let wakeAtMs = this.#frames.wakeAtMs(patienceMs, nowMs)
+    for (const fetch of this.#fetches) {
+      if (fetch.isDue(patienceMs, nowMs)) {
+        this.#ask(fetch, self, nowMs)
+      }
+      wakeAtMs = Math.min(wakeAtMs, Math.max(fetch.nextRoundAtMs(patienceMs), nowMs))
+    }
+
+    return wakeAtMs
+  }
+
+  #serveSenders(usable: Epoch | undefined, nowMs: number): void {
+    const waiting: WaitingSender[] = []
+
+    for (const sender of this.#senders) {
+      const { token, frameKind } = sender
+      const isAcceptable = usable !== undefined && satisfies(usable, sender)
+      if (isAcceptable || frameKind === 'unreliable') {
+        const key = isAcceptable ? this.#use(usable, frameKind, nowMs) : undefined
+        this.#effects.push({ kind: 'sealWith', token, key, seen: this.#seen })
+      } else {
+        waiting.push(sender)
+      }
+    }
+
+    this.#senders = waiting
+  }
+
+  #use(epoch: Epoch, frameKind: FrameKind, nowMs: number): FrameKey {
+    this.#epochs.used(epoch, this.#patienceMs, nowMs)
+    if (frameKind !== 'presence') {
+      return epoch.chain.newest
+    }
+
+    const { self, random } = this.#options
+    this.#store.presenceSealed(self, epoch.chain.presence.id, nowMs)
+    this.#resealAtEpoch = this.#epochs.count + PRESENCE_EPOCHS * (1 + random())
+    return epoch.chain.presence
+  }
+
+  #situation(self: MemberEntry, nowMs: number): Situation {
+    const hasWaitingSender = this.#senders.length > 0
+    return { self, seen: this.#seen, patienceMs: this.#patienceMs, hasWaitingSender, nowMs }
+  }
+}

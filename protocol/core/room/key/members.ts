@@ -1,0 +1,142 @@
+// The members that a client has seen in a room, including itself, and the tree along which they
+// pass keys to each other. Members are identified by their member hashes.
+
+import { BoundedMap } from '../../base/bounded-map.ts'
+import { FULL } from '../../base/token-bucket.ts'
+import { CHILDREN_PER_MEMBER, FORMER_HOLDER_MS, FORMER_MEMBERS_MAX } from './limits.ts'
+import { isAfter } from './position.ts'
+import type { LogPosition } from './types.ts'
+
+/** What the edge says about a member. */
+export interface MemberEntry {
+  readonly hash: string
+  /** The peer id and connection id that the member's link must have proved. */
+  readonly endpoint: string
+  readonly slot: number
+  readonly joinedAt: LogPosition
+  readonly isReachable: boolean
+}
+
+export interface Member {
+  entry: MemberEntry
+  /** For a former member, the time from which we may not send under a key that it holds. */
+  excludedAtMs?: number | undefined
+  /** The key of the member's entry in the roster. */
+  presenceId?: string
+  /** The last key that this member used and nobody gave us. */
+  unavailableKeyId?: string | undefined
+  distrustedUntilMs: number
+  /** Token buckets for its epoch records, the fetches that it causes, and our answers to it. */
+  recordsPaidUntilMs: number
+  fetchesPaidUntilMs: number
+  answersPaidUntilMs: number
+}
+
+export class Members {
+  readonly #self: string
+  readonly #present = new Map<string, Member>()
+  readonly #former = new BoundedMap<string, Member>(FORMER_MEMBERS_MAX)
+
+  constructor(self: string) {
+    this.#self = self
+  }
+
+  get size(): number {
+    return this.#present.size
+  }
+
+  /** Returns a member that is in the room now, even if it is reconnecting. */
+  present(hash: string): Member | undefined {
+    return this.#present.get(hash)
+  }
+
+  known(hash: string): Member | undefined {
+    return this.#present.get(hash) ?? this.#former.get(hash)
+  }
+
+  all(): Member[] {
+    return [...this.#present.values()]
+  }
+
+  /** Adds a member or updates its entry. Its rate limits survive a leave. */
+  set(entry: MemberEntry): void {
+    const member = this.known(entry.hash) ?? {
+      entry,
+      distrustedUntilMs: 0,
+      recordsPaidUntilMs: FULL,
+      fetchesPaidUntilMs: FULL,
+      answersPaidUntilMs: FULL,
+    }
+
+    member.entry = entry
+    member.excludedAtMs = undefined
+    this.#former.delete(entry.hash)
+    this.#present.set(entry.hash, member)
+  }
+
+  /** Returns from when the member must be excluded, or undefined if it is not in the room. */
+  remove(hash: string, leftAtMs: number, isRevoked: boolean): number | undefined {
+    const member = this.#present.get(hash)
+    if (member === undefined) {
+      return undefined
+    }
+
+    member.excludedAtMs = isRevoked ? leftAtMs : leftAtMs + FORMER_HOLDER_MS
+    this.#present.delete(hash)
+    this.#former.set(hash, member)
+    return member.excludedAtMs
+  }
+
+  /** The sorted hashes of the present members that had joined by the given position. */
+  foundersAt(position: LogPosition): string[] {
+    return this.all()
+      .filter(({ entry }) => !isAfter(entry.joinedAt, position))
+      .map(({ entry }) => entry.hash)
+      .sort()
+  }
+
+  /**
+   * The members for which a key must have been advanced, in the order of the log, if the key was
+   * made at the given position. Those that came and went since then have advanced it too.
+   */
+  holdersSince(position: LogPosition): string[] {
+    const visitors = [...this.#former.values()].filter(({ entry }) =>
+      isAfter(entry.joinedAt, position),
+    )
+
+    return inLogOrder([...this.all(), ...visitors].map(({ entry }) => entry))
+  }
+
+  /** The other members that we can reach through the edge. */
+  reachable(): MemberEntry[] {
+    return this.all()
+      .map(({ entry }) => entry)
+      .filter(({ hash, isReachable }) => isReachable && hash !== this.#self)
+  }
+
+  /** The number of reachable members that should start an epoch before we do. */
+  rankOf(slot: number): number {
+    return this.reachable().filter((entry) => entry.slot < slot).length
+  }
+}
+
+export function inLogOrder(entries: readonly MemberEntry[]): string[] {
+  return [...entries].sort((a, b) => a.joinedAt.index - b.joinedAt.index).map(({ hash }) => hash)
+}
+
+/** Returns the nearest candidate above the given slot in the tree of slots. */
+export function ancestorOf(
+  slot: number,
+  candidates: readonly MemberEntry[],
+): MemberEntry | undefined {
+  for (let child = slot; child > 0; ) {
+    const parentSlot = Math.floor((child - 1) / CHILDREN_PER_MEMBER)
+    const parent = candidates.find((candidate) => candidate.slot === parentSlot)
+    if (parent !== undefined) {
+      return parent
+    }
+    child = parentSlot
+  }
+
+  return undefined
+}

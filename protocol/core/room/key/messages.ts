@@ -1,0 +1,47 @@
+// The messages with which members request and hand over keys. They travel only over links, which
+// encrypt them and prove who is at the other end.
+
+import * as t from '../../base/codec.ts'
+import { SIZES } from '../../crypto/suite.ts'
+import { SECRET_BYTES } from './crypto/schedule.ts'
+import { ID } from './frames.ts'
+import { FOUNDERS_MAX, PRESENCE_KEYS_PER_GRANT, STEPS_MAX } from './limits.ts'
+
+/** Stands for the room's current key in place of a key id. It is the encoding of 16 zero bytes. */
+export const CURRENT = 'AAAAAAAAAAAAAAAAAAAAAA'
+
+/** Secrets are copied, because they outlive the message that they came in. */
+const SECRET = t.mapped(
+  t.bytes(SECRET_BYTES),
+  (secret): Uint8Array => secret.slice(),
+  (secret) => secret,
+)
+
+export const KEY_MESSAGE = t.union({
+  request: {
+    wanted: ID,
+    /** The asker's member hash, which tells its stays apart. */
+    asker: ID,
+    /** The hash of the list of founders that the asker expects, if it can guess one. */
+    expectedList: t.optional(t.base64url(SIZES.hash)),
+  },
+  grant: {
+    wanted: ID,
+    /** The first holders of the epoch. Empty if they are the ones that the asker expected. */
+    founders: t.list(ID, { count: t.u16, max: FOUNDERS_MAX }),
+    /** The members for which the key has been advanced since then, in order. */
+    added: t.list(ID, { count: t.u16, max: STEPS_MAX }),
+    /** How many of the added members `secret` has already been advanced for. */
+    step: t.u16,
+    secret: SECRET,
+    presence: SECRET,
+    /** The presence keys of earlier epochs that the roster still uses. */
+    olderPresence: t.list(SECRET, { max: PRESENCE_KEYS_PER_GRANT }),
+  },
+  presenceGrant: { wanted: ID, secret: SECRET },
+})
+
+export type KeyMessage = t.Infer<typeof KEY_MESSAGE>
+export type KeyRequest = Extract<KeyMessage, { kind: 'request' }>
+export type KeyGrant = Extract<KeyMessage, { kind: 'grant' }>
+export type KeyAnswer = Exclude<KeyMessage, KeyRequest>

@@ -1,0 +1,166 @@
+// The received frames that wait for a key, and the fetches that they cause. Each sender has at most
+// one frame of each kind here. The host holds its further reliable and presence frames.
+//
+// Any member can name a key that does not exist. So each sender causes one fetch at a time and only
+// a few per minute, and after one has failed we ask nobody but that sender.
+
+import { take } from '../../base/token-bucket.ts'
+import { NEVER } from '../../base/units.ts'
+import { Fetch } from './fetch.ts'
+import { FETCH_PATIENCES, FETCH_RATE, FRAME_FETCH_PATIENCES, FRAME_FETCHES_MAX } from './limits.ts'
+import type { Members } from './members.ts'
+import { isAfter } from './position.ts'
+import type { FrameKind, LogPosition } from './types.ts'
+
+/** A frame with a valid signature. */
+export interface WaitingFrame {
+  readonly token: number
+  readonly sender: string
+  readonly frameKind: FrameKind
+  readonly keyId: string
+  readonly seen: LogPosition
+  readonly arrivedAtMs: number
+}
+
+interface MissingKey {
+  frames: WaitingFrame[]
+  arrivedAtMs: number
+  /** Later than `arrivedAtMs` if the first frame was queued behind others of its sender. */
+  readonly addedAtMs: number
+  fetch?: Fetch | undefined
+}
+
+export class WaitingFrames {
+  readonly #members: Members
+  readonly #missing = new Map<string, MissingKey>()
+
+  constructor(members: Members) {
+    this.#members = members
+  }
+
+  get fetches(): Fetch[] {
+    return [...this.#missing.values()].flatMap(({ fetch }) => fetch ?? [])
+  }
+
+  add(frame: WaitingFrame, nowMs: number): void {
+    const { keyId, arrivedAtMs, sender, frameKind } = frame
+    const isSimilar = (other: WaitingFrame) =>
+      other.sender === sender && other.frameKind === frameKind
+    const hasSimilar = ({ frames }: MissingKey) => frames.some(isSimilar)
+    if (frameKind === 'unreliable' && [...this.#missing.values()].some(hasSimilar)) {
+      return
+    }
+
+    const missing = this.#missing.get(keyId) ?? { frames: [], arrivedAtMs, addedAtMs: nowMs }
+    missing.frames.push(frame)
+    this.#missing.set(keyId, missing)
+  }
+
+  /** Removes and returns the frames that pass a test. */
+  take(isSettled: (frame: WaitingFrame) => boolean): WaitingFrame[] {
+    const settled: WaitingFrame[] = []
+
+    for (const [keyId, missing] of this.#missing) {
+      const remaining: WaitingFrame[] = []
+      for (const frame of missing.frames) {
+        const list = isSettled(frame) ? settled : remaining
+        list.push(frame)
+      }
+
+      missing.frames = remaining
+      if (remaining.length === 0) {
+        this.#missing.delete(keyId)
+      }
+    }
+
+    return settled
+  }
+
+  /** Removes and returns the frames that have waited too long. */
+  takeExpired(patienceMs: number, nowMs: number): WaitingFrame[] {
+    const expired: WaitingFrame[] = []
+
+    for (const [keyId, missing] of this.#missing) {
+      if (expiryOf(missing, patienceMs) <= nowMs) {
+        expired.push(...missing.frames)
+        this.#missing.delete(keyId)
+      }
+    }
+
+    return expired
+  }
+
+  /** Begins all waits again, because nobody could answer while our socket was lost. */
+  restart(nowMs: number): void {
+    for (const missing of this.#missing.values()) {
+      missing.arrivedAtMs = nowMs
+      missing.fetch = undefined
+    }
+  }
+
+  /** Starts as many fetches as the limits allow, for the keys that have waited longest. */
+  startFetches(patienceMs: number, nowMs: number): void {
+    const { fetches } = this
+    const busySenders = new Set(fetches.map(({ options }) => options.source))
+    const recentSinceMs = nowMs - FRAME_FETCH_PATIENCES * patienceMs
+    let recent = fetches.filter(({ startedAtMs }) => startedAtMs > recentSinceMs).length
+
+    for (const missing of this.#missing.values()) {
+      if (recent >= FRAME_FETCHES_MAX) {
+        return
+      }
+
+      if (missing.fetch === undefined) {
+        missing.fetch = this.#startFetch(missing.frames, busySenders, nowMs)
+        if (missing.fetch !== undefined) {
+          busySenders.add(missing.fetch.options.source)
+          recent += 1
+        }
+      }
+    }
+  }
+
+  /** A key whose fetch could not start yet is considered again after one patience. */
+  wakeAtMs(patienceMs: number, nowMs: number): number {
+    let wakeAtMs = NEVER
+    for (const missing of this.#missing.values()) {
+      const retryAtMs = missing.fetch === undefined ? nowMs + patienceMs : NEVER
+      wakeAtMs = Math.min(wakeAtMs, retryAtMs, expiryOf(missing, patienceMs))
+    }
+    return wakeAtMs
+  }
+
+  #startFetch(
+    frames: readonly WaitingFrame[],
+    busySenders: ReadonlySet<string | undefined>,
+    nowMs: number,
+  ): Fetch | undefined {
+    for (const { sender: source, keyId: wanted, frameKind, seen } of frames) {
+      const sender = this.#members.known(source)
+      if (sender === undefined || busySenders.has(source)) {
+        continue
+      }
+
+      const allowance = take(sender.fetchesPaidUntilMs, FETCH_RATE, 1, nowMs)
+      if (!allowance.ok) {
+        continue
+      }
+
+      sender.fetchesPaidUntilMs = allowance.paidUntilMs
+      const isCredible = sender.unavailableKeyId === undefined
+      const mayHold = ({ joinedAt }: { joinedAt: LogPosition }) =>
+        isCredible && (frameKind === 'presence' || !isAfter(joinedAt, seen))
+
+      return new Fetch({ wanted, source, mayHold, madeAt: seen }, nowMs)
+    }
+
+    return undefined
+  }
+}
+
+function expiryOf({ arrivedAtMs, addedAtMs }: MissingKey, patienceMs: number): number {
+  return Math.max(
+    arrivedAtMs + FETCH_PATIENCES * patienceMs,
+    addedAtMs + FRAME_FETCH_PATIENCES * patienceMs,
+  )
+}

@@ -1,0 +1,90 @@
+// Decides how often our presence and our unreliable broadcasts are sent.
+//
+// In a small room they travel over links, and only the display's refresh rate limits them. In a
+// large room the edge forwards each one to every member, so the members that are sending at the
+// moment share one budget. A lone cursor is fast, and many cursors slow each other down.
+
+import { NEVER } from '../../base/units.ts'
+
+/** The minimum interval between presence updates, which matches a display refresh rate of 60 Hz. */
+const INTERVAL_MIN_MS = 1_000 / 60
+/** The interval never exceeds this, however busy the room is. */
+const INTERVAL_MAX_MS = 5_000
+/** The budget of a room: how many updates the edge forwards per second, to all members together. */
+const DELIVERIES_PER_SECOND = 5_000
+/** Each member verifies every update, so their number is limited in a smaller room too. */
+const UPDATES_PER_SECOND = 250
+/** One member may use this share of the deliveries, which leaves it room for reliable messages. */
+const OWN_DELIVERIES_PER_SECOND = 3_000
+/** Minimum interval between the presence updates that are sent reliably over links. */
+const RELIABLE_INTERVAL_MS = 250
+/** How many unreliable broadcasts may follow each other at once after a pause. */
+const BURST = 20
+
+/**
+ * Returns the interval between our updates in a large room. `otherSenders` counts the members that
+ * have recently sent presence or an unreliable broadcast.
+ */
+export function sharedIntervalMs(members: number, otherSenders: number): number {
+  const updateMs = 1_000 * Math.max(1 / UPDATES_PER_SECOND, members / DELIVERIES_PER_SECOND)
+  const ownMs = (1_000 * members) / OWN_DELIVERIES_PER_SECOND
+  const intervalMs = Math.max(INTERVAL_MIN_MS, ownMs, updateMs * (otherSenders + 1))
+
+  return Math.min(intervalMs, INTERVAL_MAX_MS)
+}
+
+/**
+ * Paces our presence on links. A cursor can move hundreds of times per second, so changes are
+ * coalesced. Most changes travel as datagrams, so that a lost packet delays nothing. The last
+ * change is always repeated reliably.
+ */
+export class LinkPacer {
+  /** `unconfirmed` means that the newest state has been sent only as a datagram. */
+  #state: 'settled' | 'changed' | 'unconfirmed' = 'settled'
+  #sentAtMs = Number.NEGATIVE_INFINITY
+  #reliableAtMs = Number.NEGATIVE_INFINITY
+
+  changed(): void {
+    this.#state = 'changed'
+  }
+
+  /** Infinity if there is nothing to send. */
+  get dueAtMs(): number {
+    if (this.#state === 'changed') {
+      return Math.max(0, this.#sentAtMs + INTERVAL_MIN_MS)
+    }
+    return this.#state === 'unconfirmed' ? this.#reliableAtMs + RELIABLE_INTERVAL_MS : NEVER
+  }
+
+  /** Returns how to send the presence now, or undefined if it is not due. */
+  take(nowMs: number): 'message' | 'datagram' | undefined {
+    if (this.dueAtMs > nowMs) {
+      return undefined
+    }
+
+    this.#sentAtMs = nowMs
+    if (nowMs < this.#reliableAtMs + RELIABLE_INTERVAL_MS) {
+      this.#state = 'unconfirmed'
+      return 'datagram'
+    }
+
+    this.#state = 'settled'
+    this.#reliableAtMs = nowMs
+    return 'message'
+  }
+}
+
+/** Admits the unreliable broadcasts of a large room at our share of its budget. */
+export class BroadcastPacer {
+  /** When the broadcasts so far would have been sent if they had been evenly spaced. */
+  #paidThroughMs = Number.NEGATIVE_INFINITY
+
+  admits(intervalMs: number, nowMs: number): boolean {
+    if (this.#paidThroughMs >= nowMs + BURST * intervalMs) {
+      return false
+    }
+
+    this.#paidThroughMs = Math.max(this.#paidThroughMs, nowMs) + intervalMs
+    return true
+  }
+}

@@ -1,0 +1,200 @@
+// Decides whether a peer that joins with a password may enter a room.
+//
+// The edge does not know the password, so the members that were there first define it. Each member
+// presents a proof in its credentials, and the host tells us whether that proof matches our own
+// password. We enter if the oldest member has our password, or if we are the first. We are refused
+// if no earlier member has it.
+//
+// Otherwise the roster is ambiguous. The oldest member may be an intruder who wants to lock the
+// others out. Or the members with our password may be newcomers that are about to be refused
+// themselves. So we ask them, and enter once one confirms that it is inside. After we have entered,
+// no other member's password can make us leave.
+//
+// The proof in the credentials can be replayed by someone who has stolen a former member's
+// identity. So before a link carries anything, its two ends exchange link proofs, which cannot be
+// older than the receiver's stay. They travel alongside the link's handshake, and add no delay.
+
+import type { Machine } from '../../base/machine-interface.ts'
+import { NEVER } from '../../base/units.ts'
+
+/**
+ * With the first two signals, a newcomer asks whether a member is inside, and is answered. The
+ * other two are followed by a link proof, which the host must check before it reports the signal.
+ */
+export const PASSWORD_SIGNAL = {
+  question: 0x44,
+  confirmation: 0x45,
+  linkRequest: 0x47,
+  linkAnswer: 0x48,
+} as const
+export type PasswordSignal = keyof typeof PASSWORD_SIGNAL
+
+/** How long we wait for a confirmation before we conclude that our password is wrong. */
+export const CONFIRMATION_WAIT_MS = 10_000
+
+/** A room may lose signals, and members may be frozen, so we ask a few others at this interval. */
+export const QUESTION_INTERVAL_MS = 1_000
+const QUESTIONS_PER_ROUND = 4
+
+/** The shortest interval between two equal signals to one member, which protects our rate limit. */
+const SIGNAL_INTERVAL_MS = 500
+
+/** Members are identified by their connection ids. */
+export interface PasswordMember {
+  readonly member: string
+  readonly hasOurPassword: boolean
+  readonly joinPosition: number
+  /** Members that are reconnecting have no say, because they could not answer a question. */
+  readonly isPresent: boolean
+}
+
+export type PasswordInput =
+  /** A member has joined, or its entry has changed. */
+  | ({ readonly kind: 'member' } & PasswordMember)
+  | { readonly kind: 'departed'; readonly member: string }
+  /** The edge has accepted our socket, and has told us about all members. */
+  | { readonly kind: 'connected'; readonly joinPosition: number }
+  | { readonly kind: 'interrupted' }
+  | { readonly kind: 'signal'; readonly from: string; readonly signal: PasswordSignal }
+  /** A link to the member is being set up or used, although we lack its link proof. */
+  | { readonly kind: 'linkWanted'; readonly member: string }
+  | { readonly kind: 'wake' }
+
+export type PasswordEffect =
+  | { readonly kind: 'enter'; readonly again: boolean }
+  | { readonly kind: 'refuse' }
+  | { readonly kind: 'signal'; readonly to: string; readonly signal: PasswordSignal }
+
+type State =
+  | { readonly kind: 'offline' | 'inside' | 'refused' }
+  | {
+      readonly kind: 'deciding'
+      readonly joinPosition: number
+      readonly endsAtMs: number
+      askAtMs: number
+    }
+
+export class PasswordMachine implements Machine<PasswordInput, PasswordEffect> {
+  readonly #members = new Map<string, PasswordMember>()
+  readonly #sentAtMs = new Map<string, Partial<Record<PasswordSignal, number>>>()
+  readonly #hasLinkProof = new Set<string>()
+  #state: State = { kind: 'offline' }
+  #questionsAsked = 0
+
+  get wakeAtMs(): number | undefined {
+    const state = this.#state
+    return state.kind === 'deciding' ? Math.min(state.askAtMs, state.endsAtMs) : undefined
+  }
+
+  /** True if a link to the member may carry frames. */
+  permitsLink(member: string): boolean {
+    return this.#hasLinkProof.has(member)
+  }
+
+  receive(input: PasswordInput, nowMs: number): readonly PasswordEffect[] {
+    switch (input.kind) {
+      case 'member':
+        this.#members.set(input.member, input)
+        break
+      case 'departed':
+        this.#members.delete(input.member)
+        this.#sentAtMs.delete(input.member)
+        this.#hasLinkProof.delete(input.member)
+        break
+      case 'connected':
+        return this.#connected(input.joinPosition, nowMs)
+      case 'interrupted':
+        if (this.#state.kind === 'deciding') {
+          this.#state = { kind: 'offline' }
+        }
+        break
+      case 'linkWanted':
+        return this.#send(input.member, 'linkRequest', nowMs)
+      case 'signal':
+        return this.#signalled(input.from, input.signal, nowMs)
+    }
+
+    return this.#decide(nowMs)
+  }
+
+  #connected(joinPosition: number, nowMs: number): PasswordEffect[] {
+    if (this.#state.kind === 'inside') {
+      return [{ kind: 'enter', again: true }]
+    }
+
+    if (this.#state.kind !== 'refused') {
+      const endsAtMs = nowMs + CONFIRMATION_WAIT_MS
+      this.#state = { kind: 'deciding', joinPosition, endsAtMs, askAtMs: nowMs }
+    }
+    return this.#decide(nowMs)
+  }
+
+  #signalled(from: string, signal: PasswordSignal, nowMs: number): PasswordEffect[] {
+    if (!this.#members.get(from)?.hasOurPassword) {
+      return []
+    }
+
+    switch (signal) {
+      case 'question':
+        return this.#state.kind === 'inside' ? this.#send(from, 'confirmation', nowMs) : []
+      case 'confirmation':
+        return this.#state.kind === 'deciding' ? this.#enter() : []
+      case 'linkRequest':
+        this.#hasLinkProof.add(from)
+        return this.#send(from, 'linkAnswer', nowMs)
+      case 'linkAnswer':
+        this.#hasLinkProof.add(from)
+        return []
+    }
+  }
+
+  #send(to: string, signal: PasswordSignal, nowMs: number): PasswordEffect[] {
+    const sentAtMs = this.#sentAtMs.get(to)
+    const isTooSoon = nowMs < (sentAtMs?.[signal] ?? -NEVER) + SIGNAL_INTERVAL_MS
+    if (isTooSoon || !this.#members.get(to)?.hasOurPassword) {
+      return []
+    }
+
+    this.#sentAtMs.set(to, { ...sentAtMs, [signal]: nowMs })
+    return [{ kind: 'signal', to, signal }]
+  }
+
+  #decide(nowMs: number): PasswordEffect[] {
+    const state = this.#state
+    if (state.kind !== 'deciding') {
+      return []
+    }
+
+    const earlier = [...this.#members.values()]
+      .filter(({ isPresent, joinPosition }) => isPresent && joinPosition < state.joinPosition)
+      .sort((a, b) => a.joinPosition - b.joinPosition)
+    const [oldest] = earlier
+    if (oldest === undefined || oldest.hasOurPassword) {
+      return this.#enter()
+    }
+
+    const witnesses = earlier.filter(({ hasOurPassword }) => hasOurPassword)
+    if (witnesses.length === 0 || nowMs >= state.endsAtMs) {
+      this.#state = { kind: 'refused' }
+      return [{ kind: 'refuse' }]
+    }
+
+    if (nowMs < state.askAtMs) {
+      return []
+    }
+
+    state.askAtMs = nowMs + QUESTION_INTERVAL_MS
+    const first = this.#questionsAsked % witnesses.length
+    const asked = [...witnesses.slice(first), ...witnesses.slice(0, first)].slice(
+      0,
+      QUESTIONS_PER_ROUND,
+    )
+    this.#questionsAsked += asked.length
+    return asked.map(({ member }) => ({ kind: 'signal', to: member, signal: 'question' }))
+  }
+
+  #enter(): PasswordEffect[] {
+    this.#state = { kind: 'inside' }
+    return [{ kind: 'enter', again: false }]
+  }
+}

@@ -1,0 +1,25 @@
+// What a frame costs its sender. The room charges these prices, and clients pace themselves by
+// them.
+
+import { FRAME } from '../wire/frame-registry.ts'
+import { APPEND_BYTE_COST, TOKEN_COST } from './server/limits.ts'
+
+/** The tokens that a frame costs on top of the message that carries it. */
+export function extraTokensOf(frame: Uint8Array, memberCount: () => number): number {
+  switch (frame[0]) {
+    case FRAME.append:
+    case FRAME.broadcast:
+    case FRAME.metadata:
+    case FRAME.sweep:
+      return TOKEN_COST.delivery * memberCount()
+    case FRAME.passWanted:
+      return TOKEN_COST.pass
+    default:
+      return 0
+  }
+}
+
+/** The bandwidth that a frame costs on top of its length. */
+export function extraBytesOf(frame: Uint8Array): number {
+  return frame[0] === FRAME.append ? (APPEND_BYTE_COST - 1) * frame.length : 0
+}

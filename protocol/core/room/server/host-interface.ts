@@ -1,0 +1,96 @@
+// What the room's machine (machine.ts) and its host exchange: the host's view of the sockets, the
+// inputs, and the effects.
+
+import type { DropReason } from '../../base/drops.ts'
+import type { RefusalCode } from '../../wire/frame-registry.ts'
+import type { JoinFrame } from '../../wire/frames.ts'
+import type { Member } from './member.ts'
+
+/** The connected members. Only the host adds and removes them, when it performs effects. */
+export interface Members {
+  readonly count: number
+  at(address: number): Member | undefined
+  /** The peer's connections: one for each of its tabs and devices. */
+  ofPeer(peer: Uint8Array): readonly Member[]
+  slotTaken(slot: number): boolean
+  all(): Iterable<Member>
+  /** When the member last pinged. Joining counts as a ping. */
+  lastPingMs(member: Member): number
+  /** Bytes sent to the member that it has not yet reported as read. */
+  unreadBytes(member: Member): number
+  /** On a closed edge, the `access` frame with the member's rights. Otherwise empty. */
+  accessOf(member: Member): Uint8Array
+}
+
+export type RoomInput =
+  /**
+   * A socket requests to join. The Worker has already verified its pass. On a closed edge, `access`
+   * is the frame with its rights.
+   */
+  | { readonly kind: 'join'; readonly join: JoinFrame; readonly access?: Uint8Array | undefined }
+  /** A member sent a binary message. The machine may write into `bytes`. */
+  | { readonly kind: 'message'; readonly from: Member; readonly bytes: Uint8Array }
+  /** A member sent a text message, which the protocol does not allow. */
+  | { readonly kind: 'text'; readonly from: Member; readonly length: number }
+  /** A member's socket closed with this WebSocket close code. */
+  | { readonly kind: 'disconnect'; readonly member: Member; readonly code: number }
+  /** A peer was banned. Each of its sockets gets a `close` input of its own. */
+  | { readonly kind: 'ban'; readonly peer: Uint8Array }
+  /** A member has more than `UNREAD_BYTES_CEILING` unread bytes. */
+  | { readonly kind: 'slowReader'; readonly member: Member }
+  /**
+   * A feature has closed the member's connection. The member may return after `retryAfterMs`, or
+   * never if that is 0.
+   */
+  | {
+      readonly kind: 'close'
+      readonly member: Member
+      readonly code: RefusalCode
+      readonly retryAfterMs: number
+    }
+
+export type RoomEffect =
+  /**
+   * Make the joining socket the member's connection. If the member already has a socket, close the
+   * old one.
+   */
+  | { readonly kind: 'accept'; readonly member: Member }
+  /** Send the joining socket a refusal, then close it. */
+  | { readonly kind: 'refuseJoin'; readonly code: RefusalCode }
+  | { readonly kind: 'send'; readonly to: Member; readonly frame: Uint8Array }
+  /**
+   * Send the frame to all other members. If `lossy` is set, skip those that have too many unread
+   * bytes.
+   */
+  | {
+      readonly kind: 'sendAll'
+      readonly except: Member | undefined
+      readonly frame: Uint8Array
+      readonly lossy: boolean
+    }
+  /** Remove the member's socket. With a `code`, send a refusal and close the socket. */
+  | ({
+      readonly kind: 'remove'
+      readonly member: Member
+      readonly reason: RemovalReason
+    } & RemovalNotice)
+  | { readonly kind: 'reduceUnread'; readonly member: Member; readonly bytes: number }
+  /** Send the member a new pass. */
+  | { readonly kind: 'renewPass'; readonly member: Member }
+  /** Pass the message to the feature that it names (protocol/core/wire/feature-message.ts). */
+  | { readonly kind: 'featureMessage'; readonly from: Member; readonly message: Uint8Array }
+  | { readonly kind: 'save'; readonly member: Member }
+  | { readonly kind: 'drop'; readonly reason: DropReason; readonly times?: number }
+
+/**
+ * Why a socket is removed. After `closed` and `revoked` the member has left. It is reconnecting if
+ * its socket broke or its lease ended (`lost`), if it stopped pinging (`vanished`), and if it
+ * flooded the room or read too slowly (`expelled`).
+ */
+export type RemovalReason = 'closed' | 'revoked' | 'lost' | 'vanished' | 'expelled'
+
+/** The refusal sent to a member before its socket closes. */
+export interface RemovalNotice {
+  readonly code?: RefusalCode
+  readonly retryAfterMs?: number
+}

@@ -1,0 +1,358 @@
+// Decides who is in a room: who may join, who is reconnecting, and who has left. This is the half
+// of the room's machine (machine.ts) that uses the room's state. An instance handles one input.
+//
+// A member that loses its socket keeps its place for the grace period, and the others are told that
+// it is reconnecting. Only joins and leaves enter the log. Everything else about a member is
+// current state, which a returning client reads from the roster.
+
+import { equalBytes } from '../../base/bytes.ts'
+import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'
+import { NO_BYTES } from '../../base/units.ts'
+import { PONG_TIMEOUT_MS } from '../../reconnecting-socket/limits.ts'
+import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
+import { type LeftReason, WIRE_VERSION } from '../../wire/frame-registry.ts'
+import { encode, type JoinFrame, type RosterMember } from '../../wire/frames.ts'
+import { addressOf } from '../../wire/member-address.ts'
+import { ownEntry } from '../origin.ts'
+import type { RoomConfig } from './config.ts'
+import type { Members, RemovalNotice, RemovalReason, RoomEffect } from './host-interface.ts'
+import { CONNECTIONS_OF_PEER_MAX, KEEP_ALIVE_MS } from './limits.ts'
+import { type Member, newMember, setMetadata } from './member.ts'
+import { ROOM_ITSELF } from './room-log.ts'
+import type { RoomState } from './room-state.ts'
+import type { ReconnectingMember } from './shares.ts'
+
+/**
+ * Maximum size of a roster frame. It is half the maximum message size, so that two frames fit into
+ * one batch. The last frame is marked, even if it is empty.
+ */
+const ROSTER_FRAME_BYTES = 32_000
+/** The size of a roster entry without its credentials and metadata. */
+const MEMBER_FIXED_BYTES = 65
+
+export interface MembershipContext {
+  readonly members: Members
+  readonly config: RoomConfig
+  readonly state: RoomState
+  /** In a group, the metadata of each join begins with the member's origin (../origin.ts). */
+  readonly originBytes: number
+  /** Members whose sockets are removed. The host lists them until it has performed the effects. */
+  readonly removed: WeakSet<Member>
+  readonly nowMs: number
+  emit(effect: RoomEffect): void
+}
+
+export class Membership {
+  readonly #context: MembershipContext
+  readonly #state: RoomState
+
+  constructor(context: MembershipContext) {
+    this.#context = context
+    this.#state = context.state
+  }
+
+  // ---- joining ----------------------------------------------------------------------------------
+
+  /** `access` is the frame with the member's rights on a closed edge, and otherwise empty. */
+  join(join: JoinFrame, access: Uint8Array): void {
+    const credentials = join.stay?.credentials ?? NO_BYTES
+    const ofPeer = this.#context.members.ofPeer(join.peer)
+    const connected = ofPeer.find(
+      (member) => equalBytes(member.session, join.session) && !this.#context.removed.has(member),
+    )
+    this.sweep(connected)
+
+    if (connected !== undefined) {
+      if (equalBytes(connected.credentials, credentials)) {
+        return this.#replaceSocket(connected, join)
+      }
+      this.disconnect(connected, 'closed', { code: 'superseded' })
+    }
+
+    const reconnecting = this.#state.reconnectingAs(join)
+    if (reconnecting !== undefined) {
+      if (equalBytes(reconnecting.member.credentials, credentials)) {
+        return this.#readmit(reconnecting, join)
+      }
+      this.#stopWaitingFor(reconnecting, 'closed')
+    }
+
+    if (this.#makePlaceFor(join.peer, ofPeer)) {
+      this.#admit(join, credentials, access)
+    } else {
+      this.#context.emit({ kind: 'refuseJoin', code: 'room-full' })
+    }
+  }
+
+  /** Returns false if the room, or the peer's share of it, is full. */
+  #makePlaceFor(peer: Uint8Array, ofPeer: readonly Member[]): boolean {
+    const { removed, config } = this.#context
+    const connections = ofPeer.filter((member) => !removed.has(member)).length
+    if (connections >= CONNECTIONS_OF_PEER_MAX) {
+      return false
+    }
+
+    // A tab that keeps crashing must not lock its peer out, so its oldest session gives way.
+    const lost = this.#reconnectingOf(peer)
+    if (lost[0] !== undefined && connections + lost.length >= CONNECTIONS_OF_PEER_MAX) {
+      this.#stopWaitingFor(lost[0], 'timeout')
+    }
+
+    return this.#size() < config.peersMax
+  }
+
+  #admit(join: JoinFrame, credentials: Uint8Array, access: Uint8Array): void {
+    const { nowMs, emit } = this.#context
+    const hello = this.#size() < SMALL_ROOM_PEERS_MAX ? join.hello : NO_BYTES
+    // Copy the fields, because views would keep the whole join in memory, including its hello.
+    const entry: RosterMember = {
+      address: addressOf(this.#freeSlot(), join.session),
+      peer: join.peer.slice(),
+      session: join.session.slice(),
+      joinPosition: this.#state.position + 1,
+      connectedAtMs: this.#state.nextConnectedAtMs(join.stay?.term ?? 0, nowMs),
+      credentials: credentials.slice(),
+      metadata: join.metadata.slice(),
+    }
+    const member = newMember(entry, nowMs)
+    this.#state.connected(member)
+
+    // A reader of the log finds the current metadata in the roster.
+    const logged = { ...entry, metadata: NO_BYTES }
+    const frame = encode({ kind: 'joined', member: logged, hello: NO_BYTES })
+    this.#state.append({ sender: ROOM_ITSELF, frame, access }, nowMs, member)
+
+    emit({ kind: 'accept', member })
+    this.#welcome(member, join, { resumed: false, greeted: hello.length > 0 })
+    this.#announce(member, encode({ kind: 'joined', member, hello }))
+  }
+
+  #readmit(record: ReconnectingMember, join: JoinFrame): void {
+    const { nowMs } = this.#context
+    const connectedAtMs = this.#state.nextConnectedAtMs(join.stay?.term ?? 0, nowMs)
+    const member = newMember({ ...record.member, connectedAtMs }, nowMs)
+
+    this.#state.forget(record)
+    this.#state.connected(member)
+    this.#resume(member, join)
+  }
+
+  /** Moves a member to a new socket before the room has noticed that the old one is lost. */
+  #replaceSocket(member: Member, join: JoinFrame): void {
+    // The new socket has not pinged yet, and the old join time would make the member expire.
+    member.joinedAtMs = this.#context.nowMs
+    this.#resume(member, join)
+  }
+
+  #resume(member: Member, join: JoinFrame): void {
+    const { originBytes, emit } = this.#context
+    setMetadata(member, join.metadata.subarray(originBytes), originBytes)
+
+    emit({ kind: 'accept', member })
+    this.#welcome(member, join, { resumed: true, greeted: false })
+    this.#announce(member, encode({ kind: 'returned', member }))
+  }
+
+  /** Sends the room's limits, the entries that the member has missed, and the other members. */
+  #welcome(member: Member, join: JoinFrame, how: { resumed: boolean; greeted: boolean }): void {
+    const { config, nowMs, emit } = this.#context
+    const { peersMax, presenceTimeoutMs, tokens, bytes } = config
+    const welcome = encode({
+      kind: 'welcome',
+      version: WIRE_VERSION,
+      ...how,
+      address: member.address,
+      keepAliveMs: keepAliveMsOf(config),
+      presenceTimeoutMs,
+      peersMax,
+      tokensPerSecond: tokens.perSecond,
+      tokensBurst: tokens.burst,
+      bytesPerSecond: bytes.perSecond,
+      bytesBurst: bytes.burst,
+      logId: this.#state.logId,
+      position: this.#state.position,
+      joinPosition: member.joinPosition,
+      connectedAtMs: member.connectedAtMs,
+      nowMs: Math.floor(nowMs),
+    })
+
+    const rights = [...this.#state.reconnecting()].map(({ access }) => access)
+    const roster = rosterFrames(this.#rosterFor(member))
+    for (const frame of [welcome, ...this.#replayFor(join), ...rights, ...roster]) {
+      if (frame.length > 0) {
+        emit({ kind: 'send', to: member, frame })
+      }
+    }
+  }
+
+  /**
+   * A member that knows another log has been through a restart. It gets this log from the start,
+   * because others may have returned and sent frames before it did. A log that is older than the
+   * member's is not replayed: the member is back from another edge, and would take the leaves that
+   * its move has caused here for real ones.
+   */
+  *#replayFor({ stay }: JoinFrame): Iterable<Uint8Array> {
+    if (stay === undefined || stay.logId === 0 || stay.logId > this.#state.logId) {
+      return
+    }
+
+    const isSameLog = stay.logId === this.#state.logId
+    for (const entry of this.#state.entriesAfter(isSameLog ? stay.position : 0)) {
+      if (isSameLog && entry.sender === stay.address) {
+        yield encode({ kind: 'appended', position: entry.position, token: entry.token })
+      } else {
+        yield entry.access
+        yield entry.frame
+      }
+    }
+  }
+
+  *#rosterFor(member: Member): Iterable<RosterMember> {
+    if (this.#context.originBytes > 0) {
+      yield ownEntry(member)
+    }
+    for (const other of this.#connected()) {
+      if (other !== member) {
+        yield other
+      }
+    }
+    for (const record of this.#state.reconnecting()) {
+      yield record.member
+    }
+  }
+
+  /**
+   * Returns the lowest free slot. One always exists, because `peersMax` is below the number of
+   * slots. Slots of members removed by this input count as taken: frames to them may still be in
+   * flight.
+   */
+  #freeSlot(): number {
+    let slot = 0
+    while (this.#context.members.slotTaken(slot) || this.#state.isSlotReserved(slot)) {
+      slot++
+    }
+    return slot
+  }
+
+  // ---- leaving ----------------------------------------------------------------------------------
+
+  /** Removes a member's socket. The member leaves if it wanted to or was banned. */
+  disconnect(member: Member, reason: RemovalReason, notice: RemovalNotice = {}): void {
+    const { members, removed, nowMs, emit } = this.#context
+    const untilMs = Math.floor(this.#lostAtMs(member, reason) + RECONNECT_GRACE_MS)
+    const access = members.accessOf(member)
+    removed.add(member)
+    this.#state.disconnected(member)
+    emit({ kind: 'remove', member, reason, ...notice })
+
+    if (reason === 'closed' || reason === 'revoked') {
+      return this.#logLeave(member, reason)
+    }
+    if (untilMs <= nowMs) {
+      return this.#logLeave(member, 'timeout')
+    }
+
+    const { address, peer, session, joinPosition, credentials, metadata } = member
+    this.#state.remember({
+      kind: 'reconnecting',
+      member: { address, peer, session, joinPosition, connectedAtMs: 0, credentials, metadata },
+      untilMs,
+      hasLostAccess: notice.code === 'lease-ended',
+      access,
+    })
+    const graceMs = Math.ceil(untilMs - nowMs)
+    this.#announce(undefined, encode({ kind: 'reconnecting', address, graceMs }))
+  }
+
+  /** Ends the grace period of a banned peer's reconnecting members. */
+  revoke(peer: Uint8Array): void {
+    for (const record of this.#reconnectingOf(peer)) {
+      this.#stopWaitingFor(record, 'revoked')
+    }
+  }
+
+  /**
+   * Disconnects the members that have been silent for the presence timeout, apart from `except`,
+   * and removes those whose grace period is over.
+   */
+  sweep(except: Member | undefined): void {
+    const { config, nowMs } = this.#context
+    this.#state.expireEntries(nowMs)
+
+    for (const record of [...this.#state.reconnecting()]) {
+      if (record.untilMs <= nowMs) {
+        this.#stopWaitingFor(record, record.hasLostAccess ? 'revoked' : 'timeout')
+      }
+    }
+
+    for (const member of this.#connected()) {
+      if (member !== except && nowMs - this.#heardAtMs(member) > config.presenceTimeoutMs) {
+        this.disconnect(member, 'vanished', { code: 'vanished' })
+      }
+    }
+  }
+
+  /** The grace period of a silent member began when its next ping went unanswered. */
+  #lostAtMs(member: Member, reason: RemovalReason): number {
+    const { config, nowMs } = this.#context
+    if (reason !== 'vanished') {
+      return nowMs
+    }
+    return Math.min(nowMs, this.#heardAtMs(member) + keepAliveMsOf(config) + PONG_TIMEOUT_MS)
+  }
+
+  #heardAtMs(member: Member): number {
+    return Math.max(this.#context.members.lastPingMs(member), member.activeAtMs)
+  }
+
+  #stopWaitingFor(record: ReconnectingMember, reason: LeftReason): void {
+    this.#state.forget(record)
+    this.#logLeave(record.member, reason)
+  }
+
+  #logLeave({ address }: RosterMember, reason: LeftReason): void {
+    const frame = encode({ kind: 'left', position: this.#state.position + 1, address, reason })
+    this.#state.append({ sender: ROOM_ITSELF, frame }, this.#context.nowMs)
+    this.#announce(undefined, frame)
+  }
+
+  #announce(except: Member | undefined, frame: Uint8Array): void {
+    this.#context.emit({ kind: 'sendAll', except, frame, lossy: false })
+  }
+
+  #connected(): Member[] {
+    const { members, removed } = this.#context
+    return [...members.all()].filter((member) => !removed.has(member))
+  }
+
+  #reconnectingOf(peer: Uint8Array): ReconnectingMember[] {
+    return [...this.#state.reconnecting()].filter(({ member }) => equalBytes(member.peer, peer))
+  }
+
+  #size(): number {
+    return this.#connected().length + this.#state.reconnectingCount
+  }
+}
+
+function keepAliveMsOf({ presenceTimeoutMs }: RoomConfig): number {
+  return Math.min(KEEP_ALIVE_MS, Math.floor(presenceTimeoutMs / 3))
+}
+
+function rosterFrames(members: Iterable<RosterMember>): Uint8Array[] {
+  const frames: Uint8Array[] = []
+  let part: RosterMember[] = []
+  let bytes = 0
+  for (const member of members) {
+    const more = MEMBER_FIXED_BYTES + member.credentials.length + member.metadata.length
+    if (bytes + more > ROSTER_FRAME_BYTES) {
+      frames.push(encode({ kind: 'roster', last: false, members: part }))
+      part = []
+      bytes = 0
+    }
+    part.push(member)
+    bytes += more
+  }
+
+  frames.push(encode({ kind: 'roster', last: true, members: part }))
+  return frames
+}

@@ -1,0 +1,82 @@
+// Tests that a peer id binds its kind and both public keys, and that no signature can be moved to
+// an id that shares only one key with the signer's.
+
+import { describe, expect, it } from 'vitest'
+import { concat, utf8 } from '../../../protocol/core/base/bytes.ts'
+import { KEY_HEADER_BYTES, preimageOf } from '../../../protocol/core/crypto/identity-keys.ts'
+import { SIZES } from '../../../protocol/core/crypto/suite.ts'
+import { chooseSuite } from '../../../protocol/core/crypto/suite-selector.ts'
+import { compactVerifier } from '../../../protocol/core/identity/compact-signatures.ts'
+import { identityFromSeed, isKeyOf, peerIdOf } from '../../../protocol/core/identity/keys.ts'
+import { cheapSuite } from '../../sim/cheap-suite.ts'
+import { toySuite } from '../../sim/toy-suite.ts'
+import { platformWith, random, suiteOf } from '../crypto/suites.ts'
+
+const CONTEXT = utf8('waypost/1 test')
+const MESSAGE = utf8('hello')
+const seed = (number: number) => new Uint8Array(SIZES.signatureSeed).fill(number)
+
+const SUITES = {
+  native: await suiteOf('native'),
+  pure: await suiteOf('pure'),
+  toy: toySuite(random),
+  cheap: cheapSuite(random),
+}
+
+describe.each(Object.entries(SUITES))('in the %s suite', async (_, suite) => {
+  const ada = await identityFromSeed(suite, seed(1))
+  const mallory = await identityFromSeed(suite, seed(2))
+
+  const header = ({ key }: typeof ada) => key.publicKey.subarray(0, KEY_HEADER_BYTES)
+  const mlDsaKey = ({ key }: typeof ada) => key.publicKey.subarray(KEY_HEADER_BYTES)
+  const mixedKeys = Object.entries({
+    'another kind': concat([Uint8Array.of(0), ada.key.publicKey.subarray(1)]),
+    'another Ed25519 key': concat([header(mallory), mlDsaKey(ada)]),
+    'another ML-DSA key': concat([header(ada), mlDsaKey(mallory)]),
+  })
+
+  it('both kinds of signature are valid for their signer, in their own context', async () => {
+    const signature = await ada.key.sign(CONTEXT, MESSAGE)
+    expect(await suite.signatures.verify(ada.key.publicKey, CONTEXT, MESSAGE, signature)).toBe(true)
+
+    const verifier = await compactVerifier(suite, ada.id, ada.key.preimage)
+    const compact = await ada.key.signCompact(CONTEXT, MESSAGE)
+    expect(await verifier?.verify(CONTEXT, MESSAGE, compact)).toBe(true)
+    expect(await verifier?.verify(utf8('waypost/1 other'), MESSAGE, compact)).toBe(false)
+    expect(await verifier?.verify(CONTEXT, utf8('goodbye'), compact)).toBe(false)
+    expect(await verifier?.verify(CONTEXT, MESSAGE, compact.subarray(1))).toBe(false)
+  })
+
+  it.each(mixedKeys)('a key with %s does not belong to the id', async (_, publicKey) => {
+    const preimage = await preimageOf(suite.hash, publicKey)
+
+    expect(await isKeyOf(suite.hash, ada.id, publicKey)).toBe(false)
+    expect(await compactVerifier(suite, ada.id, preimage)).toBeUndefined()
+  })
+
+  it.each(mixedKeys)('an id with %s cannot reuse signatures', async (_, publicKey) => {
+    const signature = await ada.key.sign(CONTEXT, MESSAGE)
+    expect(await suite.signatures.verify(publicKey, CONTEXT, MESSAGE, signature)).toBe(false)
+
+    const id = await peerIdOf(suite.hash, publicKey)
+    const verifier = await compactVerifier(suite, id, await preimageOf(suite.hash, publicKey))
+    const compact = await ada.key.signCompact(CONTEXT, MESSAGE)
+    expect(await verifier?.verify(CONTEXT, MESSAGE, compact)).toBe(false)
+  })
+})
+
+it('a seed gives the same id on a platform without Ed25519', async () => {
+  const importKey = (...args: Parameters<typeof crypto.subtle.importKey>) =>
+    args[2] === 'Ed25519'
+      ? Promise.reject(new Error('not supported'))
+      : crypto.subtle.importKey(...args)
+  const suite = await chooseSuite({ subtle: platformWith({ importKey }), random })
+
+  const { id, key } = await identityFromSeed(suite, seed(1))
+  expect(id).toEqual((await identityFromSeed(SUITES.native, seed(1))).id)
+
+  const verifier = await compactVerifier(SUITES.native, id, key.preimage)
+  expect(await verifier?.verify(CONTEXT, MESSAGE, await key.signCompact(CONTEXT, MESSAGE))).toBe(
+    true,
+  )
+})

@@ -1,0 +1,40 @@
+// A datagram counts against no link's window, so it must never wait in a room's inbox.
+
+import { expect, it } from 'vitest'
+import type { Endpoint } from '../../../../client/core/base/types.ts'
+import { type ReceivedMessage, readMessage } from '../../../../client/core/channels/messages.ts'
+import { UNACKNOWLEDGED } from '../../../../client/core/link/peer-link.ts'
+import { FormerRooms, RoomDelivery } from '../../../../client/core/room/room-delivery.ts'
+import { encodeMessage } from '../../../../protocol/core/channels/messages.ts'
+import { withPosition } from '../../../../protocol/core/room/delivery/messages.ts'
+
+it('drops a datagram that claims a place in the order of reliable messages', () => {
+  const events: string[] = []
+  const client = {
+    formerRooms: new FormerRooms(),
+    parts: { identity: { connectionId: 'bob' } },
+    dropped: (reason: string) => events.push(reason),
+  }
+  const delivery = new RoomDelivery({ name: 'lobby' } as never, {} as never, client as never, {
+    deliver: () => events.push('delivered'),
+    missed: () => events.push('missed'),
+    encodePresence: () => new Uint8Array(),
+  })
+
+  const eve = { id: 'eve', connectionId: 'eve' } as Endpoint
+  const receive = (bytes: Uint8Array) =>
+    delivery.receiveByLink(readMessage(eve, bytes, 'direct', UNACKNOWLEDGED) as ReceivedMessage)
+  const message = encodeMessage('lobby', {
+    kind: 'message',
+    channel: 'chat',
+    id: new Uint8Array(16),
+    value: 'hello',
+    isCompressed: false,
+  })
+
+  receive(withPosition({ kind: 'roomWide', stream: 0, number: 1_000, isFirst: false }, message))
+  receive(message)
+  delivery.stopReceiving()
+
+  expect(events).toEqual(['malformed', 'delivered'])
+})

@@ -1,0 +1,44 @@
+// The choice of a room's host.
+
+import { expect, it } from 'vitest'
+import { HostElection } from '../../../protocol/core/room/host-election.ts'
+
+function electionAmong(members: Record<string, number>) {
+  const election = new HostElection()
+  const report = (member: string, connectedAtMs: number) =>
+    election.receive({ kind: 'member', member, connectedAtMs })
+  for (const [member, connectedAtMs] of Object.entries(members)) {
+    report(member, connectedAtMs)
+  }
+  return { election, report, first: election.receive({ kind: 'entered' }) }
+}
+
+it('chooses the member that has been connected longest, whoever joins later', () => {
+  const { first, report } = electionAmong({ bob: 20, ada: 10 })
+
+  expect(first).toMatchObject([{ member: 'ada', term: 10 }])
+  expect([...report('eve', 30), ...report('bob', 0), ...report('ada', 10)]).toEqual([])
+})
+
+it('replaces a host that has lost its socket, and does not give the role back', () => {
+  const { report } = electionAmong({ ada: 10, bob: 20 })
+
+  expect(report('ada', 0)).toMatchObject([{ member: 'bob', term: 20 }])
+  expect(report('ada', 30)).toEqual([])
+})
+
+it('keeps the host while we are disconnected, and skips the hosts that we have missed', () => {
+  const { election, report } = electionAmong({ ada: 10, bob: 20, eve: 30 })
+  election.receive({ kind: 'interrupted' })
+
+  expect([...report('ada', 40), ...report('bob', 0)]).toEqual([])
+  expect(election.receive({ kind: 'entered' })).toMatchObject([{ member: 'eve', term: 30 }])
+})
+
+it('starts a new term for the same host after a restart', () => {
+  const { election, report } = electionAmong({ ada: 10 })
+  election.receive({ kind: 'interrupted' })
+  report('ada', 50)
+
+  expect(election.receive({ kind: 'entered' })).toMatchObject([{ member: 'ada', term: 50 }])
+})

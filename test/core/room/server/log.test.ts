@@ -1,0 +1,220 @@
+// The room's log: its order, its replay, its limits, and how it survives hibernation.
+
+import { describe, expect, it } from 'vitest'
+import { RECONNECT_GRACE_MS } from '../../../../protocol/core/base/timeouts.ts'
+import {
+  APPEND_BYTES_MAX,
+  LOG_BYTES_MAX,
+  LOG_RETENTION_MS,
+  METADATA_BYTES_MAX,
+  SHARE_BYTES_MAX,
+  UNREAD_BYTES_CEILING,
+} from '../../../../protocol/core/room/server/limits.ts'
+import { packMember } from '../../../../protocol/core/room/server/member.ts'
+import { expectAgreement, expectClosed, Person, Room } from './members.ts'
+
+const UNLIMITED = {
+  tokens: { perSecond: 1e9, burst: 1e9 },
+  bytes: { perSecond: 1e9, burst: 4e9 },
+}
+
+function meeting(room = new Room()) {
+  const [alice, bob, carol] = ['alice', 'bob', 'carol'].map((name) => new Person(name).joins(room))
+  return { room, alice: alice!, bob: bob!, carol: carol! }
+}
+
+/** Returns the start of each logged payload that has arrived since the last call. */
+function textsOf(person: Person): string[] {
+  return person.hears('logged').map(({ payload }) => new TextDecoder().decode(payload).slice(0, 12))
+}
+
+describe('an appended frame', () => {
+  it('reaches the others, and is confirmed to its sender with the same position', () => {
+    const { alice, bob } = meeting()
+    alice.appends('hello', 7)
+
+    expect(alice.hears('appended')).toEqual([{ kind: 'appended', position: 4, token: 7 }])
+    expect(bob.hears('logged')).toMatchObject([{ position: 4, address: alice.address }])
+  })
+
+  it('is refused if it is too large', () => {
+    const { alice, bob } = meeting()
+    alice.appends('x'.repeat(APPEND_BYTES_MAX + 1))
+
+    expect(alice.hears('refusal')).toMatchObject([{ code: 'too-large' }])
+    expect(textsOf(bob)).toEqual([])
+  })
+
+  it('is limited to 256 KiB a second, so that one member cannot outrun the readers', () => {
+    const { room, alice, bob } = meeting()
+    for (let tenth = 0; tenth < 100; tenth++) {
+      alice.appends('x'.repeat(64_000))
+      room.nowMs += 100
+    }
+
+    expect(textsOf(bob).length * 64_000).toBeLessThan(12 * 256 * 1_024)
+  })
+
+  it('causes a few attachment writes, however large the room is', () => {
+    const room = new Room()
+    const people = Array.from({ length: 100 }, () => new Person('member').joins(room))
+    room.effects.length = 0
+    people[50]!.appends('hello')
+
+    const saved = room.effects.flatMap((effect) => (effect.kind === 'save' ? [effect.member] : []))
+    expect(new Set(saved).size).toBeLessThanOrEqual(4)
+  })
+})
+
+describe.each([false, true])('a replay (hibernating after each step: %s)', (hibernates) => {
+  const step = (room: Room, action: () => unknown) => {
+    action()
+    if (hibernates) {
+      room.host.evict()
+    }
+  }
+
+  it('has what was missed in order, also from a visitor that came and went', () => {
+    const { room, alice, bob } = meeting()
+    const visitor = new Person('visitor')
+    step(room, () => alice.appends('before'))
+    step(room, () => bob.breaks())
+    step(room, () => alice.appends('during'))
+    step(room, () => alice.closes())
+    step(room, () => visitor.joins(room))
+    step(room, () => visitor.appends('visiting'))
+    step(room, () => visitor.closes())
+    bob.resumes(room)
+
+    const kinds = bob.heard.map(({ kind }) => kind).join(' ')
+    expect(kinds).toBe('welcome logged left joined logged left roster')
+    expect(textsOf(bob)).toEqual(['during', 'visiting'])
+    expectAgreement(room)
+  })
+
+  it('confirms the frames whose confirmation was lost', () => {
+    const { room, bob } = meeting()
+    step(room, () => bob.appends('unconfirmed', 9))
+    bob.view.position--
+    bob.resumes(room)
+
+    expect(bob.hears('appended')).toMatchObject([{ token: 9 }])
+  })
+
+  it('omits entries that are too old', () => {
+    const { room, alice, bob } = meeting()
+    step(room, () => bob.breaks())
+    step(room, () => alice.appends('old'))
+    room.passes(LOG_RETENTION_MS)
+    step(room, () => alice.appends('recent'))
+    room.passes(1)
+
+    expect(textsOf(bob.resumes(room))).toEqual(['recent'])
+  })
+
+  it('keeps a quiet member’s frame while another member floods the log', () => {
+    const { room, alice, bob, carol } = meeting(new Room(UNLIMITED))
+    step(room, () => bob.breaks())
+    step(room, () => alice.appends('before'))
+    for (let bytes = 0; bytes < 2 * LOG_BYTES_MAX; bytes += 4_000) {
+      step(room, () => carol.appends('flood'.padEnd(4_000)))
+    }
+    step(room, () => alice.appends('after'))
+    const texts = textsOf(bob.resumes(room))
+
+    expect(texts.filter((text) => !text.startsWith('flood'))).toEqual(['before', 'after'])
+    expect(texts.length * 4_000).toBeLessThan(LOG_BYTES_MAX + 8_000)
+  })
+})
+
+it('a newcomer gets no replay', () => {
+  const { room, alice } = meeting()
+  alice.appends('earlier')
+  expect(textsOf(new Person('dave').joins(room))).toEqual([])
+})
+
+it('after a restart, a member gets what those who returned before it have appended', () => {
+  const { room, alice, bob } = meeting()
+  const { logId } = bob.view
+  room.crashes()
+  alice.resumes(room).appends('resubmitted')
+
+  expect(textsOf(bob.resumes(room))).toEqual(['resubmitted'])
+  expect(bob.view.logId).not.toBe(logId)
+})
+
+it('a member that comes back from another edge’s newer log gets no replay', () => {
+  const { room, alice, bob } = meeting()
+  bob.breaks()
+  alice.appends('meanwhile')
+  bob.view.logId += 1_000
+
+  expect(textsOf(bob.resumes(room))).toEqual([])
+})
+
+it('a slow reader loses its socket, stays a member, and resumes', () => {
+  const { room, alice, bob, carol } = meeting(new Room(UNLIMITED))
+  for (let bytes = 0; bytes < UNREAD_BYTES_CEILING + 120_000; bytes += 60_000) {
+    alice.appends('much'.padEnd(60_000))
+    carol.sends({ kind: 'drained', bytes: 0xffff_ffff })
+  }
+  expectClosed(bob, 4013, 'slow-reader')
+
+  const { position } = bob.view
+  expect(bob.resumes(room).hears('logged')[0]?.position).toBe(position + 1)
+  expect(carol.hears('left')).toEqual([])
+})
+
+describe('hibernation', () => {
+  it('needs no attachment that exceeds its share', () => {
+    const { room, alice, bob } = meeting(new Room(UNLIMITED))
+    alice.describes('x'.repeat(METADATA_BYTES_MAX))
+    for (let count = 0; count < 500; count++) {
+      bob.appends('x'.repeat(count))
+    }
+    bob.closes()
+
+    for (const member of room.host.all()) {
+      expect(packMember(member).length).toBeLessThan(SHARE_BYTES_MAX + 1_500)
+    }
+  })
+
+  it('is postponed only while a reconnecting member needs a frame that no attachment holds', () => {
+    const { room, alice, bob } = meeting()
+    bob.breaks()
+    alice.appends('small')
+    expect(room.host.awakeUntilMs).toBe(0)
+
+    alice.appends('large'.padEnd(2 * SHARE_BYTES_MAX))
+    expect(room.host.awakeUntilMs).toBe(room.nowMs + RECONNECT_GRACE_MS)
+
+    expect(textsOf(bob.resumes(room))).toHaveLength(2)
+    expect(room.host.awakeUntilMs).toBe(0)
+  })
+
+  it('is postponed if the last connected member leaves a frame behind', () => {
+    const { room, alice, bob, carol } = meeting()
+    carol.closes()
+    bob.breaks()
+    alice.appends('goodbye')
+    alice.closes()
+
+    expect(room.host.awakeUntilMs).toBeGreaterThan(room.nowMs)
+    expect(textsOf(bob.resumes(room))).toEqual(['goodbye'])
+  })
+
+  it('that loses a reconnecting member restarts the room, so that nobody lists it forever', () => {
+    const room = new Room()
+    const alice = new Person('alice').joins(room)
+    const metadata = new Uint8Array(METADATA_BYTES_MAX)
+    const others = Array.from({ length: 12 }, () => new Person('other').joins(room, { metadata }))
+    for (const other of others) {
+      other.breaks()
+    }
+    expect(room.host.awakeUntilMs).toBeGreaterThan(room.nowMs)
+
+    room.host.evict()
+    alice.sweeps()
+    expectClosed(alice, 4023, 'edge-changed')
+  })
+})

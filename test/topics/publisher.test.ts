@@ -1,0 +1,98 @@
+// Tests the publisher and its codec with real signatures, and without a relay.
+
+import { expect, it, onTestFinished } from 'vitest'
+import { newIdentity, openSuite } from '../../client/core/identity/identity.ts'
+import type { FeatureHost } from '../../client/core/index.ts'
+import { NO_VALUE, TopicCodec } from '../../client/topics/codec.ts'
+import { Publisher } from '../../client/topics/publisher.ts'
+import { PUBLIC } from '../../protocol/topics/crypto/password.ts'
+import { TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
+import type { GossipInput } from '../../protocol/topics/gossip/types.ts'
+import { originalIdOf, previousIdOf, timeOf } from '../../protocol/topics/message.ts'
+import { START_TIME_MS } from '../sim/simulator.ts'
+
+const suite = await openSuite()
+const TOPIC = { network: 'default', name: 'news', tag: '' }
+
+async function publisherOf() {
+  const { identity } = await newIdentity(suite)
+  const host = { network: TOPIC.network, suite, self: identity } as unknown as FeatureHost
+  const codec = new TopicCodec(host, TOPIC.name, PUBLIC, undefined)
+  const closing = new AbortController()
+  onTestFinished(() => closing.abort())
+
+  const clock = { edgeMs: START_TIME_MS }
+  const published: Extract<GossipInput, { kind: 'publish' }>[] = []
+  const publisher = new Publisher({
+    name: TOPIC.name,
+    codec,
+    closed: closing.signal,
+    edgeTime: async () => clock.edgeMs,
+    compressFromBytes: () => Number.POSITIVE_INFINITY,
+    dispatch: (input) => input.kind === 'publish' && published.push(input),
+    dropped: (reason) => expect.unreachable(reason),
+  })
+
+  const nextPublished = async () => {
+    await expect.poll(() => published.length).toBeGreaterThan(0)
+    return published.shift()!
+  }
+  const sendAndConfirm = async (value: string) => {
+    const sent = publisher.send(value)
+    const signed = await nextPublished()
+    publisher.answered({ kind: 'sent', id: signed.message.id })
+    await sent
+    return signed
+  }
+  return { codec, publisher, clock, published, nextPublished, sendAndConfirm }
+}
+
+it('dates a stale message again, and resolves its send when the relay accepts it', async () => {
+  const { codec, publisher, clock, nextPublished } = await publisherOf()
+  const sent = publisher.send('Good night')
+  const original = await nextPublished()
+
+  clock.edgeMs += 8 * 3_600_000
+  publisher.dateAgain(original.message.id)
+  const { publisherKey, message } = await nextPublished()
+  publisher.answered({ kind: 'sent', id: message.id })
+  await sent
+
+  expect(timeOf(message.id, clock.edgeMs)).toBe(clock.edgeMs)
+  expect(originalIdOf(message)).toBe(original.message.id)
+  expect(previousIdOf(message)).toBeUndefined()
+  expect(await codec.checkMessage(publisherKey, message)).toEqual({
+    verdict: 'valid',
+    value: 'Good night',
+  })
+})
+
+it('names its last message at a new edge, unless it has sent none', async () => {
+  const { codec, publisher, published, nextPublished, sendAndConfirm } = await publisherOf()
+  await publisher.announceLastMessage()
+  expect(published).toEqual([])
+
+  const last = await sendAndConfirm('Sent at the other edge')
+  const announced = publisher.announceLastMessage()
+  const { publisherKey, message } = await nextPublished()
+  publisher.answered({ kind: 'sent', id: message.id })
+  await announced
+
+  expect(previousIdOf(message)).toBe(last.message.id)
+  expect((await codec.checkMessage(publisherKey, message)).value).toBe(NO_VALUE)
+})
+
+it('stops trusting the endorsements of an edge key that has been replaced', async () => {
+  const { codec, sendAndConfirm } = await publisherOf()
+  const oldKey = await suite.ed25519.signingKey(new Uint8Array(32).fill(1))
+  const newKey = await suite.ed25519.signingKey(new Uint8Array(32).fill(2))
+
+  codec.trust(oldKey.publicKey)
+  const { publisherKey } = await sendAndConfirm('Before')
+  const endorsed = await new TopicSignatures(suite, TOPIC).endorse(publisherKey, oldKey, '{}')
+  expect(await codec.checkPublisherKey(endorsed)).toEqual({ verdict: 'valid' })
+
+  codec.trust(newKey.publicKey)
+  expect(await codec.checkPublisherKey(endorsed)).toEqual({ verdict: 'invalid' })
+  expect((await sendAndConfirm('After')).publisherKey.session).not.toBe(publisherKey.session)
+})
