@@ -173,7 +173,7 @@ function roomScope(access: RoomAccess): Omit<Scope, 'tag'> {
 function networkScope(host: FeatureHost): Omit<Scope, 'tag'> {
   host.edges.forgetRefusal()
   // Joining needs no timeout of its own, because `openAgreement` has one.
-  const room = host.rooms.join(NETWORK_ROOM, Number.POSITIVE_INFINITY)
+  const room = host.rooms.join(NETWORK_ROOM)
   return {
     name: NETWORK_ROOM,
     endpoints: () => room.members,
@@ -185,7 +185,7 @@ function networkScope(host: FeatureHost): Omit<Scope, 'tag'> {
           host.reportFailure('applying the supernodes'),
         )
     },
-    release: () => void room.leave(),
+    release: () => room.leave(),
   }
 }
 

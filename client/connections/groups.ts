@@ -23,7 +23,7 @@ import {
   isServer,
   nowMs,
   oncePerMicrotask,
-  type SelectiveRoom,
+  type Meeting,
   setAlarm,
 } from '../core/index.ts'
 import { isRelayPeer } from './device.ts'
@@ -54,7 +54,7 @@ class GroupRoom {
   state: 'joining' | 'joined' | 'interrupted' | 'closed' = 'joining'
   readonly #host: FeatureHost
   readonly #isTemporary: boolean
-  readonly #room: SelectiveRoom
+  readonly #room: Meeting
   /** All members, including this client, keyed by peer. Join times use the edge's clock. */
   readonly #members = new Map<string, Member & { readonly isTemporary: boolean }>()
   readonly #changed: () => void

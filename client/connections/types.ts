@@ -42,7 +42,7 @@ export interface HolderListener {
 export interface Holder {
   /**
    * Opens a link as soon as the pool has room. If the peer is in a room whose members connect only
-   * on request (a `SelectiveRoom`), pass a `connect` function that makes that request.
+   * on request (see `MemberSelection`), pass a `connect` function that makes that request.
    */
   hold(peer: Endpoint, connect?: () => void): void
   /**

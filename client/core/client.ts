@@ -54,7 +54,7 @@ import { Links, type LinksListener } from './link/links.ts'
 import type { Handling, PeerLink } from './link/peer-link.ts'
 import { ActiveRoom, type RoomOwner } from './room/active-room.ts'
 import { block } from './room/blocked-peers.ts'
-import { type RoomConnection, wrongPasswordError } from './room/room-connection.ts'
+import { wrongPasswordError } from './room/room-connection.ts'
 import { FormerRooms } from './room/room-delivery.ts'
 import { mergePresence, RoomView } from './room/room-view.ts'
 import type { PeerStream } from './streams/stream.ts'
@@ -75,10 +75,10 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   readonly api: Waypost
   readonly parts: ClientParts
   readonly links: Links
-  /** Rooms by name, including those that only features have joined. */
+  /** The rooms that the application and features share, by name. They have no link policy. */
   readonly rooms = new Map<string, ActiveRoom>()
-  /** The connections of all rooms, which must be notified when the network changes. */
-  readonly connections = new Set<RoomConnection>()
+  /** All rooms that have not ended, including those that we are leaving. */
+  readonly allRooms = new Set<ActiveRoom>()
   readonly drops = new DropCounts()
   readonly streamHandlers = new Map<string, StreamHandler>()
   /** Undefined until either side opens the first stream. */
@@ -97,8 +97,6 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   readonly channels = new Channels<Contact>(this)
   readonly listeners = new Listeners<ClientEvents>('waypost', ['status', 'keychange', 'close'])
   readonly #leaving = new Map<ActiveRoom, Promise<void>>()
-  /** The views of all rooms that have not ended, including those that we are leaving. */
-  readonly #keyHolders = new Map<ActiveRoom, RoomView<Fields>>()
   readonly #openFeatures: () => Promise<unknown>
   #loadTimer: ReturnType<typeof setTimeout> | undefined
   readonly #stopWatching: readonly (() => void)[]
@@ -115,7 +113,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     this.#stopWatching = [
       watchNetwork(() => this.#networkChanged('networkChanged')),
       watchPageHide(() => {
-        for (const connection of this.connections) connection.dispatch({ kind: 'pageHidden' })
+        for (const { connection } of this.allRooms) connection.dispatch({ kind: 'pageHidden' })
       }),
     ]
     parts.edges.events.add('moved', () => this.#networkChanged('moved'))
@@ -189,12 +187,11 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     const known = this.views.get(name)
     // A feature may have joined the room without the password.
     if (known === undefined && password !== undefined) void this.rooms.get(name)?.leave()
-    const room = this.rooms.get(name) ?? this.makeRoom(name, JOIN_WITHIN_MS, password)
+    const room = this.rooms.get(name) ?? this.makeRoom(name, password)
     if (room.password !== password) throw wrongPasswordError(name)
     known?.updatePresence(presence)
     const view = known ?? new RoomView(room, this, presence)
     this.views.set(name, view)
-    this.#keyHolders.set(room, view)
     const handle = view.open()
     clients.set(handle, this)
     if (known === undefined) room.show(view)
@@ -209,11 +206,10 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     return handle
   }
 
-  makeRoom(name: string, timeoutMs = JOIN_WITHIN_MS, password?: string): ActiveRoom {
+  makeRoom(name: string, password?: string): ActiveRoom {
     for (const earlier of this.#leaving.keys()) if (earlier.name === name) earlier.markReplaced()
-    const room = new ActiveRoom(name, timeoutMs, this, password)
+    const room = new ActiveRoom(name, this, { password })
     this.rooms.set(name, room)
-    this.connections.add(room.connection)
     if (nowMs() < this.#forgotRoomAtMs + LATE_ATTEMPT_MS)
       room.connection.dispatch({ kind: 'preceded' })
     return room
@@ -226,14 +222,13 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   }
 
   roomEnded(room: ActiveRoom): void {
-    this.connections.delete(room.connection)
-    this.#keyHolders.delete(room)
+    this.allRooms.delete(room)
     this.#forget(room)
   }
 
   #forget(room: ActiveRoom): void {
     if (this.rooms.get(room.name) !== room) {
-      // The room has been joined again in the meantime.
+      // The room is not shared, or has been joined again in the meantime.
       return
     }
     this.#forgotRoomAtMs = nowMs()
@@ -313,7 +308,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     }
 
     // While we leave a room, its members may still need the key of our last messages.
-    const view = [...this.#keyHolders.values()].findLast((each) => each.room === room)
+    const view = [...this.allRooms].findLast((each) => each.view && each.name === room)?.view
     if (view === undefined) {
       return this.dropped('wrong-room')
     }
@@ -443,7 +438,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
    * edge, but keeps its direct connections.
    */
   #networkChanged(kind: 'networkChanged' | 'moved'): void {
-    for (const connection of this.connections) connection.dispatch({ kind })
+    for (const { connection } of this.allRooms) connection.dispatch({ kind })
     if (kind === 'networkChanged') this.links.networkChanged()
   }
 
@@ -464,7 +459,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     // our streams have ended.
     const streams = this.streams?.close()
     for (const view of this.views.values()) void view.close(streams, error)
-    for (const room of this.rooms.values()) void room.leave(streams)
+    for (const room of this.allRooms) void room.leave(streams)
     await Promise.all([streams, ...this.#leaving.values()])
     // If a feature cannot save its work, we release everything before we report that.
     const saved = this.features?.close()

@@ -7,7 +7,7 @@
 // biome-ignore-start assist/source/organizeImports: the exports are grouped by purpose
 
 // A feature's access to the client, and to a room of the application.
-export type { FeatureHost, HiddenRoom, LinkControl, RoomLink } from './host/feature-host.ts'
+export type { FeatureHost, LinkControl, RoomLink } from './host/feature-host.ts'
 export { hostOf, perPeer } from './host/feature-registry.ts'
 export { openStream } from './host/open-stream.ts'
 export { accessOf, type RoomAccess } from './host/room-access.ts'
@@ -25,6 +25,7 @@ export type {
   StreamShaper,
 } from './extensions.ts'
 export type { EdgeAccess } from './host/edge-directory.ts'
+export type { Meeting } from './host/meeting.ts'
 export type { Identity, OpenIdentity } from './identity/identity.ts'
 export {
   type Entry,
@@ -35,7 +36,6 @@ export {
   withLock,
 } from './identity/storage.ts'
 export { type Handling, UNACKNOWLEDGED } from './link/peer-link.ts'
-export type { SelectiveRoom } from './room/selective-room.ts'
 
 // Clocks, timers, and running state machines.
 export {

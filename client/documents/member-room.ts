@@ -14,7 +14,7 @@ import {
   type Endpoint,
   type FeatureHost,
   nowMs,
-  type SelectiveRoom,
+  type Meeting,
   setAlarm,
 } from '../core/index.ts'
 import type { Replica } from './replica.ts'
@@ -53,7 +53,7 @@ export async function joinMemberRoom(
     },
     leastUseful: ([oldest]) => oldest,
   })
-  const room: SelectiveRoom = links.joinRoom({
+  const room: Meeting = links.joinRoom({
     name: `${DOCUMENT_SCOPE}${documentId}/${name}`,
     metadata: NO_BYTES,
     joinTimeoutMs: Number.POSITIVE_INFINITY,

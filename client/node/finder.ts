@@ -20,7 +20,7 @@ import {
   leaseClockMs,
   nowMs,
   oncePer,
-  type SelectiveRoom,
+  type Meeting,
   type Waypost,
 } from '../core/index.ts'
 import { dhtOf } from '../dht/index.ts'
@@ -253,7 +253,7 @@ export class Finder {
   readonly #found = new Map<string, NodePeer & Endpoint>()
   readonly #closing = new AbortController()
   readonly #timers: readonly ReturnType<typeof setInterval>[]
-  #room: SelectiveRoom | undefined
+  #room: Meeting | undefined
 
   constructor(waypost: Waypost, connector: NodeConnector, name: string, options: FindPeersOptions) {
     const { host, listener } = connector
@@ -340,7 +340,7 @@ export class Finder {
     }
   }
 
-  #joinRoom(): SelectiveRoom {
+  #joinRoom(): Meeting {
     const room = this.#host.links.joinRoom({
       name: `waypost/node/${this.#key.tagText}`,
       metadata: new Uint8Array(),

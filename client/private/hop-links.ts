@@ -5,10 +5,10 @@
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { JOIN_WITHIN_MS } from '../../protocol/core/room/client/limits.ts'
 import { encodeRouteFrame, type RouteFrame } from '../../protocol/private/frames.ts'
-import type { Endpoint, FeatureHost, SelectiveRoom } from '../core/index.ts'
+import type { Endpoint, FeatureHost, Meeting } from '../core/index.ts'
 
 interface HopRoom {
-  readonly room: SelectiveRoom
+  readonly room: Meeting
   /**
    * The hop's endpoint. We remember it because a direct link to the hop keeps working when the
    * room's socket is lost.

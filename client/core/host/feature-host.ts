@@ -16,9 +16,8 @@ import type { Identity, IdentityLifecycle, OpenIdentity } from '../identity/iden
 import type { Storage } from '../identity/storage.ts'
 import type { Circuit, Forward } from '../link/circuit.ts'
 import type { DeliveryCounts, LinkSendOptions, PeerLinkSettings } from '../link/peer-link.ts'
-import type { ActiveRoom } from '../room/active-room.ts'
-import type { SelectiveRoom, SelectiveRoomOptions } from '../room/selective-room.ts'
 import type { EdgeAccess, EdgeDirectory } from './edge-directory.ts'
+import type { Meeting, MemberSelection } from './meeting.ts'
 import type { RoomAccess } from './room-access.ts'
 
 export interface FeatureHost {
@@ -167,7 +166,7 @@ export interface ClientControl {
 
 export interface RoomControl {
   /** Joins a room that stays hidden from the application, unless the application also joins it. */
-  join(name: string, timeoutMs?: number): HiddenRoom
+  join(name: string): Meeting
   /** Returns the room with this name, or undefined if the application has not joined it. */
   get(name: string): RoomAccess | undefined
   /** The rooms that the application has joined. */
@@ -178,8 +177,6 @@ export interface RoomControl {
    */
   onMembersChange(handler: () => void): void
 }
-
-export type HiddenRoom = Pick<ActiveRoom, 'isHidden' | 'leave' | 'members' | 'state' | 'wait'>
 
 type CircuitEnd = Pick<Circuit, 'receive' | 'confirm' | 'close'>
 
@@ -221,7 +218,7 @@ export interface LinkControl {
   /** Resolves to the configuration for an `RTCPeerConnection`, with current TURN credentials. */
   rtcConfiguration(): Promise<RTCConfiguration>
   /** Joins a hidden room in which the feature chooses the members to connect to. */
-  joinRoom(options: SelectiveRoomOptions): SelectiveRoom
+  joinRoom(options: MemberSelection & { readonly name: string }): Meeting
   /**
    * The rooms that this client is in, including the groups of topic meshes, with its links to their
    * members.

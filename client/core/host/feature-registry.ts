@@ -26,6 +26,7 @@ import { BLOCKED } from '../room/blocked-peers.ts'
 import { edgeAccess, edgeDirectory } from './edge-directory.ts'
 import type { FeatureHost, RoomControl } from './feature-host.ts'
 import { attachMeter, linkControl } from './link-control.ts'
+import { Meeting } from './meeting.ts'
 import { roomAccess } from './room-access.ts'
 
 /** Maximum size of the messages that wait for their sender to join one of our rooms. */
@@ -339,7 +340,7 @@ function clientControl(client: WaypostClient): FeatureHost['client'] {
       client.parts.reconnect?.({ identity, replace, signal: undefined }) as Promise<Waypost>,
     hasOtherKey: (userId, id) => client.features?.extensions.hasOtherKey?.(userId, id) === true,
     checkUsers: () => {
-      for (const room of client.rooms.values())
+      for (const room of client.allRooms)
         for (const member of room.members) client.features?.checkUser(room.connection, member)
     },
     setUserId: (userId) => void Object.assign(client.api, { userId }),
@@ -353,11 +354,7 @@ function roomControl(
   onMembersChange: RoomControl['onMembersChange'],
 ): RoomControl {
   return {
-    join: (name, timeoutMs) => {
-      const room = client.rooms.get(name) ?? client.makeRoom(name, timeoutMs)
-      room.start()
-      return room
-    },
+    join: (name) => new Meeting(client, name),
     get: (name) => (client.views.has(name) ? roomAccess(client, name) : undefined),
     get all() {
       return [...client.views.keys()].map((name) => roomAccess(client, name))

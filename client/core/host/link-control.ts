@@ -8,8 +8,8 @@ import type { WaypostClient } from '../client.ts'
 import { Circuit } from '../link/circuit.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import type { RoomConnection } from '../room/room-connection.ts'
-import { keepingLinks, SelectiveRoom } from '../room/selective-room.ts'
 import type { LinkControl, LinkView, RoomLinks } from './feature-host.ts'
+import { Meeting } from './meeting.ts'
 
 export function linkControl(
   client: WaypostClient,
@@ -75,10 +75,10 @@ export function linkControl(
     // the address of a `relayOnly` client.
     rtcConfiguration: async () =>
       (await links.loadDirect())?.rtcConfiguration() ?? { iceTransportPolicy: 'relay' },
-    joinRoom: (options) => new SelectiveRoom(options, client),
+    joinRoom: (options) => new Meeting(client, options.name, options),
     get rooms() {
-      const groups = [...client.connections].filter(({ name }) => name.startsWith(GROUP_PREFIX))
-      const all = [...[...client.rooms.values()].map(({ connection }) => connection), ...groups]
+      const groups = [...client.allRooms].filter(({ name }) => name.startsWith(GROUP_PREFIX))
+      const all = [...client.rooms.values(), ...groups].map(({ connection }) => connection)
       const joined = all.filter(({ machine }) => machine.address !== undefined)
       return joined.map((room) => roomLinks(room, client, feature))
     },
@@ -117,13 +117,11 @@ function qualityOf(link: PeerLink | undefined): LinkQuality {
   return { jitterMs, loss, ...link?.meter?.read() }
 }
 
-function viewOf(link: PeerLink, { links, rooms, connections, streams }: WaypostClient): LinkView {
+function viewOf(link: PeerLink, { links, allRooms, streams }: WaypostClient): LinkView {
   const { isReachable, isConnecting, roundTripMs, connectionId } = link
-  const isInRoom = [...rooms.values()].some(({ connection }) =>
-    connection.machine.roster.of(connectionId),
-  )
-  const isRetained = [...connections].some(
-    (each) => keepingLinks.has(each) && each.machine.roster.of(connectionId),
+  const isInRoom = [...allRooms].some(
+    ({ policy, connection }) =>
+      (policy?.keepsLinks() ?? true) && connection.machine.roster.of(connectionId),
   )
   return {
     endpoint: link,
@@ -131,7 +129,7 @@ function viewOf(link: PeerLink, { links, rooms, connections, streams }: WaypostC
     isConnecting,
     roundTripMs,
     receivedAtMs: links.direct?.receivedAtMs(link),
-    isUsed: link.isVisible || isInRoom || isRetained || (streams?.count(link) ?? 0) > 0,
+    isUsed: link.isVisible || isInRoom || (streams?.count(link) ?? 0) > 0,
   }
 }
 

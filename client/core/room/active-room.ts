@@ -1,9 +1,11 @@
-// A room that this client is in. It creates a link to each member, and passes the room's events on
-// to the application's view. A room that only features have joined has no view, and is hidden from
-// the application.
+// A room that this client is in. It checks each member's user, creates the links, and passes the
+// room's events on to the application's view. A room that only features have joined has no view,
+// and is hidden from the application.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
+import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import type { LogEntry, Resumption } from '../../../protocol/core/room/client/log-reader.ts'
 import type { EndReason } from '../../../protocol/core/room/client/machine.ts'
 import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
@@ -15,10 +17,18 @@ import { setDeadline } from '../base/deadline.ts'
 import { loadFailed } from '../base/lazy-code.ts'
 import type { RoomStatus } from '../base/types.ts'
 import { roomErrorOf } from '../edge/socket-error.ts'
-import { RoomConnection, type RoomListener, wrongPasswordError } from './room-connection.ts'
+import type { PeerLink } from '../link/peer-link.ts'
+import {
+  RoomConnection,
+  type RoomConnectionOptions,
+  type RoomListener,
+  wrongPasswordError,
+} from './room-connection.ts'
+import type { RoomKeys } from './room-keys.ts'
 import type { Membership, RoomKeysOwner } from './room-keys-interface.ts'
 
 export interface RoomOwner extends RoomKeysOwner {
+  readonly allRooms: Set<ActiveRoom>
   readonly features: { checkUser(room: RoomConnection, member: KnownMember): void } | undefined
   readonly streams: { closeRoom(room: string): Promise<void> } | undefined
   /**
@@ -47,10 +57,32 @@ export interface RoomObserver {
   readonly ready: Promise<void>
   /** If the room closed although we did not leave it, `error` is the cause. */
   stateChanged(state: HandleState, error?: WaypostError): void
+  readonly keys: Pick<RoomKeys, 'receive'>
   readonly delivery: {
     throttled(): void
     end(error: WaypostError): void
   }
+}
+
+/**
+ * Chooses the members that get a link, on behalf of a feature. Without a policy, they all do. The
+ * policy receives what the members send, and passes on to `receive` what it accepts.
+ */
+export interface LinkPolicy extends Pick<RoomListener, 'entered' | 'interrupted' | 'received'> {
+  readonly connectionOptions: Partial<RoomConnectionOptions>
+  /** Returns true if the links to the members count as being in use. */
+  keepsLinks(): boolean
+  /** Returns true if the policy has called `link` for the member. */
+  isLinked(member: KnownMember): boolean
+  /** Called when a member arrives or its entry changes, after its user has been checked. */
+  consider(member: KnownMember): void
+  departed(member: KnownMember): void
+  ended(reason: EndReason): void
+}
+
+interface EntryOptions {
+  readonly password?: string | undefined
+  readonly policy?: LinkPolicy
 }
 
 /**
@@ -61,8 +93,7 @@ const FLUSH_TIMEOUT_MS = 1_000
 
 export class ActiveRoom {
   readonly name: string
-  /** The default timeout for `wait()`. */
-  readonly #timeoutMs: number
+  readonly policy: LinkPolicy | undefined
   readonly password: string | undefined
   readonly connection: RoomConnection
   readonly membership: Membership
@@ -70,7 +101,7 @@ export class ActiveRoom {
   readonly #owner: RoomOwner
   readonly #entering = Promise.withResolvers<void>()
   #isStarted = false
-  #view: RoomObserver | undefined
+  view: RoomObserver | undefined
   #leaving: Promise<void> | undefined
   /** True if the client has joined a room of this name again while we were leaving. */
   #isReplaced = false
@@ -79,14 +110,19 @@ export class ActiveRoom {
   /** When the password's key was ready. The edge is not contacted before that. */
   #derivedAtMs = Number.POSITIVE_INFINITY
 
-  constructor(name: string, timeoutMs: number, owner: RoomOwner, password?: string) {
+  constructor(name: string, owner: RoomOwner, { password, policy }: EntryOptions) {
     this.name = name
-    this.#timeoutMs = timeoutMs
+    this.policy = policy
     this.password = password
     this.#owner = owner
+
+    // Credentials serve the room key, which exists only in rooms that applications can join.
     const { network, identity, edges, suite } = owner.parts
-    const credentials = newCredentials(suite, identity.key.preimage)
+    const credentials = isReservedName(name)
+      ? NO_BYTES
+      : newCredentials(suite, identity.key.preimage)
     this.membership = { name, credentials }
+
     this.connection = new RoomConnection(
       {
         name,
@@ -94,12 +130,14 @@ export class ActiveRoom {
         identity,
         edges,
         credentials,
-        metadata: new Uint8Array(),
+        metadata: NO_BYTES,
         firstJoinWithinMs: Number.POSITIVE_INFINITY,
         onConnecting: () => owner.links.prepareDirect(),
+        ...policy?.connectionOptions,
       },
       this.#listener(),
     )
+    owner.allRooms.add(this)
     this.#entering.promise.catch(() => {}) // The error is reported to each caller of `wait()`.
   }
 
@@ -127,7 +165,7 @@ export class ActiveRoom {
 
   /** True while only features have joined the room. */
   get isHidden(): boolean {
-    return this.#view === undefined
+    return this.view === undefined
   }
 
   /** All other endpoints in the room. */
@@ -137,7 +175,7 @@ export class ActiveRoom {
 
   /** Attaches the application's view when the application joins the room. */
   show(view: RoomObserver): void {
-    this.#view = view
+    this.view = view
     for (const member of this.members) {
       this.#owner.links.reveal(member)
       view.arrived(member)
@@ -149,7 +187,7 @@ export class ActiveRoom {
    * Resolves when we are in the room. Each caller has its own timeout and signal, and the join is
    * cancelled once no caller is waiting.
    */
-  wait(signal?: AbortSignal, timeoutMs = this.#timeoutMs): Promise<void> {
+  wait(signal: AbortSignal | undefined, timeoutMs: number): Promise<void> {
     const { promise, resolve, reject } = Promise.withResolvers<void>()
     this.#waiting++
 
@@ -170,7 +208,7 @@ export class ActiveRoom {
     })
 
     void this.#entering.promise
-      .then(() => this.#view?.ready)
+      .then(() => this.view?.ready)
       .then(resolve, reject)
       .finally(cancelDeadline)
     return promise
@@ -206,8 +244,10 @@ export class ActiveRoom {
   }
 
   async #leave(sending?: Promise<unknown>): Promise<void> {
-    const streams = this.#view && this.#owner.streams?.closeRoom(this.name)
-    await withDeadline(Promise.all([sending, streams]), FLUSH_TIMEOUT_MS, () => {})
+    if (this.view || sending) {
+      const streams = this.view && this.#owner.streams?.closeRoom(this.name)
+      await withDeadline(Promise.all([sending, streams]), FLUSH_TIMEOUT_MS, () => {})
+    }
     this.connection.dispatch({ kind: 'leave' })
   }
 
@@ -221,13 +261,39 @@ export class ActiveRoom {
     }
   }
 
+  /** Lets the member's link use this room, and creates that link if necessary. */
+  link(member: KnownMember): PeerLink {
+    this.#owner.features?.checkUser(this.connection, member)
+    return this.#owner.links.arrived(this.connection, member, !this.isHidden)
+  }
+
+  readonly receive: RoomListener['received'] = (as, member, payload) => {
+    const link = this.#owner.links.all.get(member.connectionId)
+    if (as === 'relay') {
+      this.view?.heard(member)
+      link?.relayed(this.connection, payload)
+    } else if (as === 'signal') {
+      link?.signalled(payload)
+    } else {
+      this.view?.receiveUnreliable(member, payload)
+    }
+  }
+
   #listener(): RoomListener {
+    const { policy } = this
     const { links, dropped } = this.#owner
+    const described = (member: KnownMember) => {
+      this.#owner.features?.checkUser(this.connection, member)
+      this.view?.described(member)
+      policy?.consider(member)
+    }
+
     return {
       entered: (again) => {
         // The room is treated as password-protected only if every member has a password. Otherwise
-        // a single member could lock an open room.
+        // a single member could lock an open room. The rooms of features never have a password.
         const isLocked =
+          !isReservedName(this.name) &&
           this.members.length > 0 &&
           this.members.every(({ credentials }) => hasPasswordProof(credentials))
         if (!again && this.password === undefined && isLocked)
@@ -236,6 +302,7 @@ export class ActiveRoom {
         if (!again && !this.isHidden) links.connectAll(this.members)
         this.#become('connected')
         this.#entering.resolve()
+        policy?.entered(again)
       },
       interrupted: () => {
         if (this.#isReplaced) this.markReplaced()
@@ -244,53 +311,49 @@ export class ActiveRoom {
           this.#become('reconnecting')
         } else {
           // The socket closed while the roster was loading.
-          for (const member of this.members) this.#view?.reachChanged(member)
+          for (const member of this.members) this.view?.reachChanged(member)
         }
+        policy?.interrupted()
       },
       arrived: (member, hello) => {
-        this.#owner.features?.checkUser(this.connection, member)
-        const link = links.arrived(this.connection, member, !this.isHidden)
+        if (policy) {
+          return described(member)
+        }
+
+        const link = this.link(member)
         if (hello !== undefined) link.greeted(this.connection, hello)
-        this.#view?.arrived(member)
+        this.view?.arrived(member)
       },
       departed: (member, departure) => {
         const link = links.all.get(member.connectionId)
-        if (link) link.hasLeft = departure !== 'timeout'
-        if (departure === 'revoked') link?.closeDirect()
-        links.departed(this.connection, member)
-        this.#view?.departed(member, departure)
+        if (link && (!policy || policy.isLinked(member))) {
+          link.hasLeft = departure !== 'timeout'
+          if (departure === 'revoked') link.closeDirect()
+          links.departed(this.connection, member)
+        }
+
+        this.view?.departed(member, departure)
+        policy?.departed(member)
       },
-      described: (member) => {
-        this.#owner.features?.checkUser(this.connection, member)
-        this.#view?.described(member)
-      },
+      described,
       returned: (member) => {
         links.roomChanged(member.connectionId)
-        this.#view?.returned(member)
+        this.view?.returned(member)
       },
       reachChanged: (member) => {
         links.roomChanged(member.connectionId)
-        this.#view?.reachChanged(member)
+        this.view?.reachChanged(member)
       },
-      resumed: (resumption) => this.#view?.resumed(resumption),
-      logged: (entry) => this.#view?.logged(entry),
-      throttled: () => this.#view?.delivery.throttled(),
-      received: (as, member, payload) => {
-        const link = links.all.get(member.connectionId)
-        if (as === 'relay') {
-          this.#view?.heard(member)
-          link?.relayed(this.connection, payload)
-        } else if (as === 'signal') {
-          link?.signalled(payload)
-        } else {
-          this.#view?.receiveUnreliable(member, payload)
-        }
-      },
+      resumed: (resumption) => this.view?.resumed(resumption),
+      logged: (entry) => this.view?.logged(entry),
+      throttled: () => this.view?.delivery.throttled(),
+      received: policy?.received ?? this.receive,
       dropped,
       ended: (end, cause, edge) => {
         // Our own later join replaced the socket.
         const reason = this.#isReplaced && end === 'superseded' ? 'left' : end
         this.#ended(reason, roomErrorOf(reason, this.name, cause, edge))
+        policy?.ended(reason)
       },
     }
   }
@@ -298,14 +361,14 @@ export class ActiveRoom {
   #become(state: HandleState, error?: WaypostError): void {
     if (this.state === state) return
     this.state = state
-    this.#view?.stateChanged(state, error)
+    this.view?.stateChanged(state, error)
   }
 
   #ended(reason: EndReason, error: WaypostError): void {
     this.#entering.reject(error)
-    this.#view?.delivery.end(error)
+    this.view?.delivery.end(error)
     this.#become('closed', reason === 'left' ? undefined : error)
-    if (this.#view && !this.#leaving) void this.#owner.streams?.closeRoom(this.name)
+    if (this.view && !this.#leaving) void this.#owner.streams?.closeRoom(this.name)
     this.#owner.roomEnded(this)
   }
 }

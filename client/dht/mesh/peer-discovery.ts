@@ -18,7 +18,7 @@ import {
   type FeatureHost,
   MachineRunner,
   nowMs,
-  type SelectiveRoom,
+  type Meeting,
   setAlarm,
 } from '../../core/index.ts'
 import { type LocalNode, PRESENCE } from './node-id.ts'
@@ -33,7 +33,7 @@ export class PeerDiscovery implements HolderListener {
   readonly #node: LocalNode
   readonly #machine: DiscoveryMachine
   readonly #runner: MachineRunner<DiscoveryInput, DiscoveryEffect>
-  readonly #rooms = new Map<Bits, SelectiveRoom>()
+  readonly #rooms = new Map<Bits, Meeting>()
   /** The connections whose links the mesh is keeping open. */
   readonly #held = new Map<PeerId, { readonly endpoint: Endpoint; isGreeted: boolean }>()
   #holder: Holder | undefined
@@ -142,7 +142,7 @@ export class PeerDiscovery implements HolderListener {
   }
 
   #join(bits: Bits): void {
-    const room: SelectiveRoom = this.#host.links.joinRoom({
+    const room: Meeting = this.#host.links.joinRoom({
       name: neighbourhoodRoom(bits),
       metadata: this.#presence(false),
       joinTimeoutMs: DISCOVERY_ENTER_MS,
@@ -169,7 +169,7 @@ export class PeerDiscovery implements HolderListener {
    * Accepts a member only if its node id has a valid proof of work, since any client can join the
    * room.
    */
-  async #accept(bits: Bits, room: SelectiveRoom, member: KnownMember): Promise<boolean> {
+  async #accept(bits: Bits, room: Meeting, member: KnownMember): Promise<boolean> {
     const { suite, clock, dropped } = this.#host
     const presence = t.tryDecode(PRESENCE, member.metadata)
     const node =

@@ -134,7 +134,7 @@ function downloadRoom(waypost: Waypost): Task {
     const room = hostOf(waypost, 'peer').rooms.join(name)
     await room.wait()
     await dhtOf(waypost).announce({ rooms: [name], mailbox: true })
-    return { isOver: () => room.state === 'closed', stop: () => room.leave() }
+    return { isOver: () => room.state === 'closed', stop: async () => room.leave() }
   }
   return { kind: 'room', name, start }
 }

@@ -1,0 +1,194 @@
+// A feature's stay in a room, where it meets other peers without the application seeing them. A
+// meeting has neither a room key nor presence, because both belong to the application's view.
+
+import { isReservedName } from '../../../protocol/core/base/names.ts'
+import { NO_BYTES } from '../../../protocol/core/base/units.ts'
+import { JOIN_WITHIN_MS } from '../../../protocol/core/room/client/limits.ts'
+import type { EndReason } from '../../../protocol/core/room/client/machine.ts'
+import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
+import type { HandleState } from '../api.ts'
+import type { Endpoint, PeerId } from '../base/types.ts'
+import type { WaypostClient } from '../client.ts'
+import type { PeerLink } from '../link/peer-link.ts'
+import { ActiveRoom, type LinkPolicy } from '../room/active-room.ts'
+
+/**
+ * Lets a feature choose the members that get a link. A member that loses its socket leaves such a
+ * meeting at once, and nothing is replayed after a reconnect.
+ */
+export interface MemberSelection {
+  /** What the other members find in our entry of the roster. */
+  readonly metadata?: Uint8Array
+  /** The meeting closes if the first join takes longer than this. Default: 30 seconds. */
+  readonly joinTimeoutMs?: number
+  /**
+   * If true, links to members are treated as in use, so they fall back to the relay if a direct
+   * connection fails or the pool is full.
+   */
+  readonly keepsLinks?: boolean
+  /**
+   * Resolves to true if the member may connect to this client. Called again when the member's
+   * metadata or rights change.
+   */
+  accept(member: KnownMember): Promise<boolean>
+  /** Called once, when all members that joined before us have been accepted or refused. */
+  joined?(): void
+  memberLeft?(member: Endpoint): void
+  /** Called when the room loses its socket, and when it has reconnected. */
+  interrupted?(isInterrupted: boolean): void
+  /** Called when the room closes, unless we have left it or the client is closing. */
+  closed?(reason: EndReason): void
+}
+
+/** The number of meetings that still need each room. */
+const meetingCounts = new WeakMap<ActiveRoom, number>()
+
+export class Meeting {
+  readonly #client: WaypostClient
+  readonly #room: ActiveRoom
+  readonly #verdicts = new WeakMap<KnownMember, Promise<boolean>>()
+  /** Marks the selected members whose links use this room. */
+  readonly #linked = new WeakSet<KnownMember>()
+  #hasLeft = false
+
+  constructor(client: WaypostClient, name: string, selection?: MemberSelection) {
+    this.#client = client
+
+    if (selection === undefined) {
+      this.#room = client.rooms.get(name) ?? client.makeRoom(name)
+    } else if (isReservedName(name)) {
+      this.#room = new ActiveRoom(name, client, { policy: this.#policyFor(selection) })
+    } else {
+      // The application could join the same room, and it needs a link to every member.
+      throw new RangeError(`meet: to select members, the name must begin with 'waypost/'`)
+    }
+
+    meetingCounts.set(this.#room, (meetingCounts.get(this.#room) ?? 0) + 1)
+    if (client.isClosed) {
+      this.leave()
+    } else {
+      this.#room.start()
+    }
+  }
+
+  get state(): HandleState {
+    return this.#isOver ? 'closed' : this.#room.state
+  }
+
+  /** All other endpoints in the room, including any that `accept` has refused. */
+  get members(): readonly KnownMember[] {
+    return this.#isOver ? [] : this.#room.members
+  }
+
+  /** Resolves when we are in the room. Rejects after 30 seconds at the latest. */
+  wait(signal?: AbortSignal): Promise<void> {
+    return this.#room.wait(signal, JOIN_WITHIN_MS)
+  }
+
+  /** Returns false if either the member or this client has left the room. */
+  has(member: KnownMember): boolean {
+    return this.#find(member) === member
+  }
+
+  /** Returns the peer's most recently joined endpoint in this room. */
+  endpointOf(peer: PeerId): Endpoint | undefined {
+    return this.members.findLast(({ id }) => id === peer)
+  }
+
+  /** Opens a direct connection to a member. Does nothing if the member has left. */
+  connect(endpoint: Endpoint): void {
+    const member = this.#find(endpoint)
+    if (member !== undefined) {
+      this.#link(member)?.connect()
+    }
+  }
+
+  /** Replaces the selection's `metadata`. */
+  describe(metadata: Uint8Array): void {
+    if (this.#room.policy === undefined) {
+      throw new TypeError('describe: only a meeting that selects its members has metadata')
+    }
+
+    this.#room.connection.dispatch({ kind: 'describe', metadata })
+  }
+
+  /**
+   * Ends the meeting. The client stays in the room if the application or another meeting is there
+   * too. Direct connections to the members stay open.
+   */
+  leave(): void {
+    if (this.#hasLeft) {
+      return
+    }
+    this.#hasLeft = true
+
+    const others = (meetingCounts.get(this.#room) ?? 1) - 1
+    meetingCounts.set(this.#room, others)
+    if (others === 0 && this.#room.isHidden) {
+      void this.#room.leave()
+    }
+  }
+
+  get #isOver(): boolean {
+    return this.#hasLeft || this.#client.isClosed
+  }
+
+  #find({ connectionId }: Endpoint): KnownMember | undefined {
+    return this.#isOver ? undefined : this.#room.connection.machine.roster.of(connectionId)
+  }
+
+  /** Returns the member's link. A selected member gets one when it is first needed. */
+  #link(member: KnownMember): PeerLink | undefined {
+    const link = this.#client.links.to(member)
+    if (this.#room.policy === undefined || (link !== undefined && this.#linked.has(member))) {
+      return link
+    }
+
+    this.#linked.add(member)
+    return this.#room.link(member)
+  }
+
+  #policyFor(selection: MemberSelection): LinkPolicy {
+    const { metadata = NO_BYTES, joinTimeoutMs = JOIN_WITHIN_MS, keepsLinks = false } = selection
+    const feature = () => (this.#isOver ? undefined : selection)
+
+    return {
+      connectionOptions: {
+        metadata,
+        firstJoinWithinMs: joinTimeoutMs,
+        dropsLostMembers: true,
+        onConnecting() {}, // The code for direct connections can wait until a member is chosen.
+      },
+      keepsLinks: () => keepsLinks && !this.#isOver,
+      isLinked: (member) => this.#linked.has(member),
+      consider: (member) => {
+        this.#verdicts.set(member, feature()?.accept(member) ?? Promise.resolve(false))
+      },
+      received: async (as, member, payload) => {
+        if (as === 'broadcast') {
+          return this.#client.dropped('unexpected')
+        }
+
+        const copy = payload.slice()
+        const isAccepted = await this.#verdicts.get(member)
+        if (isAccepted && this.has(member)) {
+          this.#link(member)
+          this.#room.receive(as, member, copy)
+        }
+      },
+      entered: async (again) => {
+        if (again) {
+          return feature()?.interrupted?.(false)
+        }
+
+        await Promise.all(this.members.map((member) => this.#verdicts.get(member)))
+        if (this.state !== 'closed') {
+          selection.joined?.()
+        }
+      },
+      interrupted: () => feature()?.interrupted?.(true),
+      departed: (member) => feature()?.memberLeft?.(member),
+      ended: (reason) => feature()?.closed?.(reason),
+    }
+  }
+}
