@@ -173,7 +173,7 @@ function roomScope(access: RoomAccess): Omit<Scope, 'tag'> {
 function networkScope(host: FeatureHost): Omit<Scope, 'tag'> {
   host.edges.forgetRefusal()
   // Joining needs no timeout of its own, because `openAgreement` has one.
-  const room = host.rooms.join(NETWORK_ROOM)
+  const room = host.meet(NETWORK_ROOM)
   return {
     name: NETWORK_ROOM,
     endpoints: () => room.members,

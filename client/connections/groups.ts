@@ -68,8 +68,7 @@ class GroupRoom {
     this.#isTemporary = isTemporary
     this.#traits = traits
     this.#changed = oncePerMicrotask(changed)
-    this.#room = host.links.joinRoom({
-      name,
+    this.#room = host.meet(name, {
       metadata: this.#metadata(),
       joinTimeoutMs: JOIN_TIMEOUT_MS,
       accept: async (member) => this.#seen(member),

@@ -7,7 +7,6 @@
 // disconnected from the room ourselves, and so cannot know why the peer left.
 
 import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
-import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { openHolder } from '../connections/index.ts'
 import {
@@ -27,7 +26,7 @@ const LINKS_MAX = 3
 
 /** Resolves to a function that leaves the room. */
 export async function joinMemberRoom(
-  { waypost, links }: FeatureHost,
+  { waypost, links, meet }: FeatureHost,
   { membership, log, id: documentId }: Replica,
   name: string,
   changed: (endpoint: Endpoint, isMember: boolean) => void,
@@ -53,9 +52,7 @@ export async function joinMemberRoom(
     },
     leastUseful: ([oldest]) => oldest,
   })
-  const room: Meeting = links.joinRoom({
-    name: `${DOCUMENT_SCOPE}${documentId}/${name}`,
-    metadata: NO_BYTES,
+  const room: Meeting = meet(`${DOCUMENT_SCOPE}${documentId}/${name}`, {
     joinTimeoutMs: Number.POSITIVE_INFINITY,
     accept: async (member) => {
       await log.idle

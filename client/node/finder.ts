@@ -341,18 +341,14 @@ export class Finder {
   }
 
   #joinRoom(): Meeting {
-    const room = this.#host.links.joinRoom({
-      name: `waypost/node/${this.#key.tagText}`,
-      metadata: new Uint8Array(),
+    const room = this.#host.meet(`waypost/node/${this.#key.tagText}`, {
       joinTimeoutMs: SOURCE_TIMEOUT_MS,
       accept: async (member) => {
-        await undefined // Wait until the room has added the member to its list.
         if (!this.#accepts(member.id) || !room.has(member)) return false
         room.connect(member)
         this.#consider(member, 'edge', Number.POSITIVE_INFINITY)
         return true
       },
-      joined: () => {},
       memberLeft: ({ connectionId }) => void this.#candidates.delete(connectionId),
       closed: (reason) => {
         this.#room = undefined

@@ -3,7 +3,6 @@
 // the room's relay.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { JOIN_WITHIN_MS } from '../../protocol/core/room/client/limits.ts'
 import { encodeRouteFrame, type RouteFrame } from '../../protocol/private/frames.ts'
 import type { Endpoint, FeatureHost, Meeting } from '../core/index.ts'
 
@@ -75,10 +74,7 @@ export class HopLinks {
 
   #join(hop: PeerId): HopRoom {
     const isOwn = hop === this.#host.self.id
-    const room = this.#host.links.joinRoom({
-      name: `waypost/private/${hop}`,
-      metadata: new Uint8Array(),
-      joinTimeoutMs: JOIN_WITHIN_MS,
+    const room = this.#host.meet(`waypost/private/${hop}`, {
       keepsLinks: true,
       accept: async (member) => {
         if (!isOwn && member.id === hop) joined.endpoint = member

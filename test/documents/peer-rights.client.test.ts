@@ -52,7 +52,7 @@ async function classroom<const Users extends NodeOptions[]>(edge: LocalEdge, ...
  * before they open the document.
  */
 function meeting(...peers: Waypost[]): Promise<void> {
-  const joins = peers.map((peer) => vi.spyOn(hostOf(peer, 'documents').links, 'joinRoom'))
+  const joins = peers.map((peer) => vi.spyOn(hostOf(peer, 'documents'), 'meet'))
   const sees = (index: number, { id }: Waypost) =>
     peers[index]?.id === id || joins[index]?.mock.results[0]?.value.endpointOf(id) !== undefined
   return vi
@@ -161,7 +161,7 @@ it('peers enforce a token that makes one document read-only, and stop syncing wi
     open(peers[3]),
   ])
   await met
-  const room = vi.mocked(hostOf(peers[0], 'documents').links.joinRoom).mock.results[0]?.value
+  const room = vi.mocked(hostOf(peers[0], 'documents').meet).mock.results[0]?.value
   isRevoked = true
   await expect.poll(() => revoked.error?.code).toBe('not-allowed')
   await expect.poll(() => room.endpointOf(peers[3].id)).toBeUndefined()

@@ -29,7 +29,7 @@ it.each([
   [
     'a hidden room',
     (waypost: Waypost, name: string) =>
-      hostOf(waypost, 'test').rooms.join(`waypost/group/${name}`).wait(),
+      hostOf(waypost, 'test').meet(`waypost/group/${name}`).wait(),
   ],
 ])(
   'features ignore the messages and streams of a peer that lacks the required right and is linked through %s',

@@ -88,7 +88,7 @@ it('stops requesting tokens in the background when the edge rejects them, and re
   const attempt = async () => {
     const calls: number[] = []
     for (const work of [
-      () => host.rooms.join(`waypost/test/${token.mock.calls.length}`).wait(),
+      () => host.meet(`waypost/test/${token.mock.calls.length}`).wait(),
       () => host.edge.fetch('v1/turn', { withPass: true, isBackground: true }),
       () => syncClosedDocuments(OpenDocuments.of(host)),
     ]) {
@@ -104,7 +104,7 @@ it('stops requesting tokens in the background when the edge rejects them, and re
   expect(await attempt()).toEqual([0, 0, 0])
   secret = TOKEN_SECRET
   await waypost.join(newRoom())
-  await host.rooms.join('waypost/test/again').wait()
+  await host.meet('waypost/test/again').wait()
   expect((await host.edge.fetch('v1/turn', { withPass: true, isBackground: true })).status).toBe(
     200,
   )

@@ -96,6 +96,17 @@ export interface FeatureHost {
    * `openStream(host, to)`.
    */
   onStream(handler: (stream: WaypostStream, from: Endpoint) => void): void
+  /**
+   * Joins a room in order to meet other peers, which the application does not see.
+   *
+   * By default every member gets a link, and the room is shared with the application and with other
+   * meetings of the same name. Pass a selection to link only to some members. The room is then the
+   * caller's own, and its name must begin with `waypost/`.
+   *
+   * @example
+   * const meeting = host.meet('waypost/echo', { accept: async ({ id }) => friends.has(id) })
+   */
+  meet(name: string, selection?: MemberSelection): Meeting
   /** Returns true if the application has blocked the peer. */
   isBlocked(peer: PeerId): boolean
   /** Resolves when all features of the client are open. */
@@ -165,8 +176,6 @@ export interface ClientControl {
 }
 
 export interface RoomControl {
-  /** Joins a room that stays hidden from the application, unless the application also joins it. */
-  join(name: string): Meeting
   /** Returns the room with this name, or undefined if the application has not joined it. */
   get(name: string): RoomAccess | undefined
   /** The rooms that the application has joined. */
@@ -217,8 +226,6 @@ export interface LinkControl {
   readonly activity: LinkActivity
   /** Resolves to the configuration for an `RTCPeerConnection`, with current TURN credentials. */
   rtcConfiguration(): Promise<RTCConfiguration>
-  /** Joins a hidden room in which the feature chooses the members to connect to. */
-  joinRoom(options: MemberSelection & { readonly name: string }): Meeting
   /**
    * The rooms that this client is in, including the groups of topic meshes, with its links to their
    * members.

@@ -186,6 +186,7 @@ class FeatureRegistry implements ClientFeatures {
       requireRight: (right) => {
         feature.right = right
       },
+      meet: (room, selection) => new Meeting(client, room, selection),
       isBlocked: (peer) => links.blocked.has(peer),
       get allOpen() {
         return client.loadFeatures()
@@ -354,7 +355,6 @@ function roomControl(
   onMembersChange: RoomControl['onMembersChange'],
 ): RoomControl {
   return {
-    join: (name) => new Meeting(client, name),
     get: (name) => (client.views.has(name) ? roomAccess(client, name) : undefined),
     get all() {
       return [...client.views.keys()].map((name) => roomAccess(client, name))

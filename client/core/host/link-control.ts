@@ -9,7 +9,6 @@ import { Circuit } from '../link/circuit.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import type { RoomConnection } from '../room/room-connection.ts'
 import type { LinkControl, LinkView, RoomLinks } from './feature-host.ts'
-import { Meeting } from './meeting.ts'
 
 export function linkControl(
   client: WaypostClient,
@@ -75,7 +74,6 @@ export function linkControl(
     // the address of a `relayOnly` client.
     rtcConfiguration: async () =>
       (await links.loadDirect())?.rtcConfiguration() ?? { iceTransportPolicy: 'relay' },
-    joinRoom: (options) => new Meeting(client, options.name, options),
     get rooms() {
       const groups = [...client.allRooms].filter(({ name }) => name.startsWith(GROUP_PREFIX))
       const all = [...client.rooms.values(), ...groups].map(({ connection }) => connection)

@@ -142,8 +142,7 @@ export class PeerDiscovery implements HolderListener {
   }
 
   #join(bits: Bits): void {
-    const room: Meeting = this.#host.links.joinRoom({
-      name: neighbourhoodRoom(bits),
+    const room: Meeting = this.#host.meet(neighbourhoodRoom(bits), {
       metadata: this.#presence(false),
       joinTimeoutMs: DISCOVERY_ENTER_MS,
       accept: (member) => this.#accept(bits, room, member),

@@ -131,7 +131,7 @@ function hopTask(
 function downloadRoom(waypost: Waypost): Task {
   const name = `downloads ${waypost.id.slice(-16)}`
   const start = async () => {
-    const room = hostOf(waypost, 'peer').rooms.join(name)
+    const room = hostOf(waypost, 'peer').meet(name)
     await room.wait()
     await dhtOf(waypost).announce({ rooms: [name], mailbox: true })
     return { isOver: () => room.state === 'closed', stop: async () => room.leave() }

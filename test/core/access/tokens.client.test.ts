@@ -254,7 +254,7 @@ it('a peer that has left the room cannot message the application through a share
     await openClient(edge.url, withAccess({})),
     await openClient(edge.url, withAccess({})),
   ]
-  for (const client of [ada, eve]) await hostOf(client, 'test').rooms.join('waypost/test').wait()
+  for (const client of [ada, eve]) await hostOf(client, 'test').meet('waypost/test').wait()
   const received: unknown[] = []
   ada.channel('chat').on('message', (text) => received.push(text))
   const room = await ada.join(newRoom())

@@ -243,7 +243,7 @@ it('a peer that is linked only by a feature cannot deliver messages or streams t
   const [ada, eve] = [await openClient(edge.url), await openClient(edge.url)]
   const inbox = inboxOf(ada)
   ada.channel('chat').on('stream', () => void inbox.push('stream'))
-  await hostOf(ada, 'test').rooms.join(name).wait()
+  await hostOf(ada, 'test').meet(name).wait()
   await eve.join(name)
   expect(await codeOf(eve.channel('chat').send('hello', { to: ada.id }))).toBe('declined')
   await drops(ada, 'stranger').toBe(1)
@@ -257,7 +257,7 @@ it('a message that arrives just before its sender appears in a room is delivered
   const name = newRoom()
   const [ada, bob] = [await openClient(edge.url), await openClient(edge.url)]
   const inbox = inboxOf(ada)
-  await hostOf(ada, 'test').rooms.join(name).wait()
+  await hostOf(ada, 'test').meet(name).wait()
   await bob.join(name)
   const send = (text: string) => bob.channel('chat').send(text, { to: ada.id })
   const sending = [codeOf(send('early')), codeOf(send('x'.repeat(70_000)))]
