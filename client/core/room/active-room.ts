@@ -44,7 +44,6 @@ export interface RoomOwner extends RoomKeysOwner {
 export interface RoomObserver {
   arrived(member: KnownMember): void
   departed(member: KnownMember, departure: Departure): void
-  returned(member: KnownMember): void
   reachChanged(member: KnownMember): void
   /** The member's entry in the roster changed. */
   described(member: KnownMember): void
@@ -170,7 +169,8 @@ export class ActiveRoom {
 
   /** All other endpoints in the room. */
   get members(): readonly KnownMember[] {
-    return [...(this.connection.listener.proven ?? this.connection.machine.roster.members())]
+    const { machine, listener } = this.connection
+    return [...machine.roster.members()].filter((member) => listener.proven?.has(member) ?? true)
   }
 
   /** Attaches the application's view when the application joins the room. */
@@ -336,10 +336,6 @@ export class ActiveRoom {
         policy?.departed(member)
       },
       described,
-      returned: (member) => {
-        links.roomChanged(member.connectionId)
-        this.view?.returned(member)
-      },
       reachChanged: (member) => {
         links.roomChanged(member.connectionId)
         this.view?.reachChanged(member)

@@ -60,9 +60,6 @@ export class KeySession {
   readonly #cipher: FrameCipher
   readonly #opener: FrameOpener
   readonly #hashes = new WeakMap<KeyMember, string>()
-  /** The members that are in the room now, by member hash and by endpoint. */
-  readonly #members = new Map<string, KeyMember>()
-  readonly #hashOfEndpoint = new Map<string, string>()
   readonly #sealQueues = {
     reliable: new SerialQueue(),
     unreliable: new SerialQueue(),
@@ -93,28 +90,13 @@ export class KeySession {
 
   // ---- the room's log ---------------------------------------------------------------------------
 
-  joined(member: KeyMember, placement: Placement): void {
-    const hash = this.#hashOf(member)
-    this.#members.set(hash, member)
-    this.#hashOfEndpoint.set(endpointOf(member), hash)
-    this.moved(member, placement)
-  }
-
-  moved(member: KeyMember, placement: Placement): void {
-    const hash = this.#hashOf(member)
-    if (this.#members.has(hash)) {
-      this.#runner.dispatch({ kind: 'member', member: entryOf(hash, member, placement) })
-    }
+  update(member: KeyMember, placement: Placement): void {
+    const entry = entryOf(this.#hashOf(member), member, placement)
+    this.#runner.dispatch({ kind: 'member', member: entry })
   }
 
   left(member: KeyMember, isRevoked: boolean, atMs: number): void {
-    const hash = this.#hashOf(member)
-    this.#members.delete(hash)
-    if (this.#hashOfEndpoint.get(endpointOf(member)) === hash) {
-      this.#hashOfEndpoint.delete(endpointOf(member))
-    }
-
-    this.#runner.dispatch({ kind: 'left', member: hash, isRevoked, atMs })
+    this.#runner.dispatch({ kind: 'left', member: this.#hashOf(member), isRevoked, atMs })
   }
 
   entered(placement: Placement, continuity: Continuity, atMs: number): void {
@@ -193,7 +175,7 @@ export class KeySession {
   receive(from: Endpoint, bytes: Uint8Array): void {
     const message = t.tryDecode(KEY_MESSAGE, bytes)
     const endpoint = endpointOf(from)
-    const sender = this.#hashOfEndpoint.get(endpoint)
+    const sender = this.#machine.memberAt(endpoint)
 
     if (message === undefined) {
       this.#owner.dropped('malformed')
@@ -208,10 +190,11 @@ export class KeySession {
 
   /** Resolves to true once the member has the message. */
   async #send(to: string, message: KeyMessage): Promise<boolean> {
-    const member = this.#members.get(to)
-    const link = member && this.#owner.links.all.get(member.connectionId)
+    const endpoint = this.#machine.endpointOf(to) ?? ''
+    const [connectionId = ''] = endpoint.split(' ')
+    const link = this.#owner.links.all.get(connectionId)
     // A malicious edge may have given the member's connection id to another peer in another room.
-    if (link === undefined || link.id !== member?.id) {
+    if (link === undefined || endpointOf(link) !== endpoint) {
       return false
     }
 

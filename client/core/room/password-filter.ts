@@ -59,7 +59,7 @@ export async function joinWithPassword(room: ProtectedRoom, owner: RoomKeysOwner
 }
 
 class PasswordFilter implements RoomListener {
-  readonly proven = new Set<KnownMember>()
+  readonly proven = new WeakSet<KnownMember>()
   /** Members that have our password, but whose connection id belongs to another peer's link. */
   readonly #unlinkable = new WeakSet<KnownMember>()
   readonly #room: ProtectedRoom
@@ -154,13 +154,6 @@ class PasswordFilter implements RoomListener {
     if (this.proven.has(member)) {
       this.#listener.described(member)
     }
-  }
-
-  returned(member: KnownMember): void {
-    if (this.proven.has(member)) {
-      this.#listener.returned(member)
-    }
-    this.#update(member)
   }
 
   reachChanged(member: KnownMember): void {

@@ -22,10 +22,10 @@ import { type Relay, RelayPath } from '../link/relay-path.ts'
 
 export interface RoomListener {
   /**
-   * The members that have proved that they know the password. Undefined in a room without a
-   * password.
+   * Marks the roster's members that have proved that they know the password. Undefined in a room
+   * without a password.
    */
-  readonly proven?: Iterable<KnownMember>
+  readonly proven?: WeakSet<KnownMember>
   /** Set while the socket is in the room but the listener is holding up the join. */
   readonly delayError?: WaypostError | undefined
   /** Called on each new socket, before the missed entries are replayed. `entered` follows them. */
@@ -43,7 +43,7 @@ export interface RoomListener {
   arrived(member: KnownMember, hello?: Uint8Array): void
   departed(member: KnownMember, departure: Departure): void
   described(member: KnownMember): void
-  returned(member: KnownMember): void
+  /** The member has lost its socket, or either of us has reconnected. */
   reachChanged(member: KnownMember): void
   /** We exceeded a rate limit, and the room dropped one of our messages. */
   throttled?(): void
@@ -229,7 +229,6 @@ export class RoomConnection implements Relay {
       case 'described':
         return this.listener.described(effect.member)
       case 'returned':
-        return this.listener.returned(effect.member)
       case 'reachChanged':
         return this.listener.reachChanged(effect.member)
       case 'throttled':

@@ -51,8 +51,8 @@ export class RoomFrames {
   readonly #connection: RoomConnection
   readonly #client: FramesClient
   readonly #listener: FramesListener
-  /** The members that the room key has been told about. */
-  readonly #holders = new WeakSet<KnownMember>()
+  /** Marks the roster's members that may hold the key, which includes the blocked ones. */
+  readonly holders = new WeakSet<KnownMember>()
   /** The senders whose frames from the log are being opened. */
   readonly #opening = new Map<string, Opening>()
   /** The caller's id for each unconfirmed append, by the token that the edge will confirm. */
@@ -80,21 +80,15 @@ export class RoomFrames {
   // ---- members and the log ----------------------------------------------------------------------
 
   joined(member: KnownMember): void {
-    if (!this.#holders.has(member)) {
-      this.#holders.add(member)
-      this.keys.joined(member)
+    if (!this.holders.has(member)) {
+      this.holders.add(member)
+      this.keys.update(member)
     }
   }
 
   left(member: KnownMember, departure: Departure): void {
-    if (this.#holders.delete(member)) {
+    if (this.holders.delete(member)) {
       this.keys.left(member, departure === 'revoked' ? 'revoked' : 'left')
-    }
-  }
-
-  reachChanged(member: KnownMember): void {
-    if (this.#holders.has(member)) {
-      this.keys.reachChanged(member)
     }
   }
 
@@ -174,7 +168,7 @@ export class RoomFrames {
       this.#listener.opened(sender, result)
     } else if (kind === 'reliable') {
       this.#listener.unreadable(sender, result, result.outcome === 'key-unavailable')
-    } else if (kind === 'presence' && sender.metadata === frame && this.#holders.has(sender)) {
+    } else if (kind === 'presence' && sender.metadata === frame && this.holders.has(sender)) {
       // The member was unreachable for longer than one fetch of its key lasts.
       void this.open(kind, sender, frame)
     }

@@ -38,16 +38,13 @@ export class RoomKeys {
     )
   }
 
-  /** The member becomes a holder of the key, so the application must be told about it. */
-  joined(member: KeyMember): void {
+  /**
+   * Called when a member joins, loses or regains its socket, or has a new place after a restart. It
+   * becomes a holder of the key, so the application must be told about it.
+   */
+  update(member: KeyMember): void {
     const placement = this.#placementOf(member, member.attendance === 'present')
-    this.#run((session) => session?.joined(member, placement))
-  }
-
-  /** The member has lost or regained its socket, or has a new place after a restart. */
-  reachChanged(member: KeyMember): void {
-    const placement = this.#placementOf(member, member.attendance === 'present')
-    this.#run((session) => session?.moved(member, placement))
+    this.#run((session) => session?.update(member, placement))
   }
 
   left(member: KeyMember, cause: 'left' | 'revoked'): void {

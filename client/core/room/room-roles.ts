@@ -14,7 +14,6 @@ export class RoomRoles<Presence extends object> {
   readonly #identity: Identity
   readonly #onHost: (host: RoomHost) => void
   readonly #election = new HostElection()
-  readonly #members = new Map<string, KnownMember>()
   #self: RoomSelf<Presence> | undefined
 
   constructor(connection: RoomConnection, identity: Identity, onHost: (host: RoomHost) => void) {
@@ -36,20 +35,12 @@ export class RoomRoles<Presence extends object> {
     return this.#self
   }
 
-  add(member: KnownMember): void {
-    this.#members.set(member.connectionId, member)
-    this.changed(member)
-  }
-
-  /** Called when a member loses its socket, or returns. */
-  changed({ connectionId, connectedAtMs }: KnownMember): void {
-    if (this.#members.has(connectionId)) {
-      this.#dispatch({ kind: 'member', member: connectionId, connectedAtMs })
-    }
+  /** Called when a member arrives, loses its socket, or returns. */
+  update({ connectionId, connectedAtMs }: KnownMember): void {
+    this.#dispatch({ kind: 'member', member: connectionId, connectedAtMs })
   }
 
   departed({ connectionId }: KnownMember): void {
-    this.#members.delete(connectionId)
     // When our own connection ends, all members depart, which must not make us the host.
     if (this.#connection.machine.state !== 'ended') {
       this.#dispatch({ kind: 'member', member: connectionId, connectedAtMs: 0 })
@@ -69,9 +60,13 @@ export class RoomRoles<Presence extends object> {
   #dispatch(input: ElectionInput): void {
     for (const { member, term } of this.#election.receive(input)) {
       const isSelf = member === this.#identity.connectionId
-      const { id } = this.#members.get(member) ?? this.#identity
-      this.host = { id, connectionId: member, term, isSelf }
-      this.#onHost(this.host)
+      const elected = isSelf ? this.#identity : this.#connection.machine.roster.of(member)
+
+      // If the roster has already lost the member, its departure follows and elects another.
+      if (elected !== undefined) {
+        this.host = { id: elected.id, connectionId: member, term, isSelf }
+        this.#onHost(this.host)
+      }
     }
   }
 }

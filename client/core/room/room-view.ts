@@ -1,7 +1,8 @@
 // Implements the public `Room` interface. This class makes no decisions about members itself: it is
 // a view of the membership machine (protocol/core/room/membership/machine.ts), and leaves the order
-// of messages to room-delivery.ts, and the room key to room-frames.ts. Its table of members is the
-// only one in the client.
+// of messages to room-delivery.ts, and the room key to room-frames.ts. The roster is the table of
+// members. The view adds what the application has seen of each, and keeps that after a leave until
+// the member's last messages have arrived.
 //
 // A received message passes through three stages. `admit` holds it until its sender is a member,
 // the inbox holds it until all earlier messages have been delivered, and `#deliver` hands it to its
@@ -100,6 +101,8 @@ interface Member<Presence extends object> {
   peer: Peer<Presence>
   /** The member's user and rights when the snapshot was made. */
   access?: Endpoint['access']
+  /** True between the member's `join` and `leave` events. */
+  isListed?: boolean
   receivedAtMs: number
 }
 
@@ -119,8 +122,6 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   readonly #endTurn = oncePerMicrotask(() => this.#runner.dispatch({ kind: 'endOfTurn' }))
   /** All members that the membership machine tracks, in any state. */
   readonly #members = new Map<string, Member<Presence>>()
-  /** The members that have been announced to the application. */
-  readonly #listed = new Set<Member<Presence>>()
   #peers: readonly Peer<Presence>[] | undefined
   readonly shared: Shared<RoomEvents<Presence>>
   readonly channels = new Channels<Peer<Presence>>(this)
@@ -186,7 +187,9 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     const room: Room<Presence> = handle.expose<Omit<Room<Presence>, keyof Handle>>({
       name: this.room,
       get peers() {
-        view.#peers ??= [...view.#listed].map(({ peer }) => peer)
+        view.#peers ??= [...view.#members.values()]
+          .filter(({ isListed }) => isListed)
+          .map(({ peer }) => peer)
         return handle.signal.aborted ? none : view.#peers
       },
       get self() {
@@ -240,7 +243,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     }
 
     const { id: peer, connectionId: member } = endpoint
-    this.#roles.add(endpoint)
+    this.#roles.update(endpoint)
     this.#setBlocked(member, links.blocked.has(peer))
     if (links.blocked.has(peer)) {
       this.delivery.forget(endpoint, true)
@@ -296,13 +299,11 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   reachChanged(endpoint: KnownMember): void {
-    this.#roles.changed(endpoint)
-    this.frames.reachChanged(endpoint)
+    if (this.frames.holders.has(endpoint)) {
+      this.#roles.update(endpoint)
+      this.keys.update(endpoint)
+    }
     this.linkChanged(endpoint.connectionId)
-  }
-
-  returned(endpoint: KnownMember): void {
-    this.reachChanged(endpoint)
   }
 
   heard({ connectionId: member }: KnownMember): void {
@@ -335,7 +336,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   /** Emits `update` if the member's path, user or rights differ from its snapshot. */
   #refresh(member: string): void {
     const known = this.#members.get(member)
-    if (known === undefined || !this.#listed.has(known) || !this.#isMember(member)) return
+    if (!known?.isListed || !this.#isMember(member)) return
     const { peer, access, endpoint } = known
     const hasSameAccess =
       access?.user === endpoint.access?.user && access?.denied === endpoint.access?.denied
@@ -442,13 +443,20 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
         const presence = lacks(endpoint, DENIED.presence) ? {} : effect.presence
         member.peer = this.#snapshot(endpoint, effect.state, presence)
         member.access = endpoint.access
-        this.#listed.add(member)
+
+        if (!member.isListed) {
+          // Moving the entry to the end keeps `room.peers` in the order of the `join` events.
+          this.#members.delete(effect.member)
+          this.#members.set(effect.member, member)
+          member.isListed = true
+        }
+
         this.#peers = undefined
         this.shared.emit(effect.kind, member.peer)
         return
       }
       case 'leave':
-        this.#listed.delete(member)
+        member.isListed = false
         this.#peers = undefined
         this.shared.emit('leave', member.peer)
         return
@@ -791,7 +799,6 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
 
   #stop(error: WaypostError): void {
     this.#members.clear()
-    this.#listed.clear()
     this.#peers = undefined
     this.#runner.dispatch({ kind: 'close' })
     queueMicrotask(() => this.#runner.stop())

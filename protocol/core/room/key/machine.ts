@@ -165,6 +165,16 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     return epoch.chain.presence.id === keyId || epoch.chain.key(keyId) !== undefined
   }
 
+  /** Returns the endpoint of a member that is in the room now. */
+  endpointOf(member: string): string | undefined {
+    return this.#members.present(member)?.entry.endpoint
+  }
+
+  /** Returns the hash of the member that is in the room with this endpoint. */
+  memberAt(endpoint: string): string | undefined {
+    return this.#members.all().find(({ entry }) => entry.endpoint === endpoint)?.entry.hash
+  }
+
   receive(input: RoomKeyInput, nowMs: number): readonly RoomKeyEffect[] {
     if (this.#isClosed) {
       return []
