@@ -1,9 +1,9 @@
-// Signs and verifies requests for a circuit between two room members. A request passes through the
+// Signs and verifies requests for a circuit between two peers. A request passes through the
 // relay that it names. Without the signature, any relay could occupy the receiver with a forged
 // request, and so make the relay that was really chosen appear to fail.
 
-import { endpointOf, keyOf } from '../../protocol/connections/frames.ts'
-import type { RoomCircuit } from '../../protocol/connections/relay-table.ts'
+import { endpointOf, keyOf, type RequestKind } from '../../protocol/connections/frames.ts'
+import type { CircuitRoute } from '../../protocol/connections/relay-table.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import * as t from '../../protocol/core/base/codec.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
@@ -20,19 +20,22 @@ export const REQUEST = t.record({
 
 export async function signRequest(
   { self }: FeatureHost,
+  kind: RequestKind,
   to: string,
-  { relay, number }: RoomCircuit,
+  { relay, number }: CircuitRoute,
 ) {
-  const signature = await self.key.sign(CONTEXT, utf8(`${keyOf(self)} ${relay} ${to} ${number}`))
+  const signed = utf8(`${kind} ${keyOf(self)} ${relay} ${to} ${number}`)
+  const signature = await self.key.sign(CONTEXT, signed)
   return t.encode(REQUEST, { number, publicKey: self.key.publicKey, signature })
 }
 
 /**
- * Resolves to the number of the circuit, or to undefined unless the member `from` has requested it
+ * Resolves to the number of the circuit, or to undefined unless the peer `from` has requested it
  * from us through this relay.
  */
 export async function verifyRequest(
   host: FeatureHost,
+  kind: RequestKind,
   from: string,
   relay: string,
   bytes: Uint8Array,
@@ -40,7 +43,7 @@ export async function verifyRequest(
   const [request, { hash, signatures }] = [t.tryDecode(REQUEST, bytes), host.suite]
   if (!request || !(await isKeyOf(hash, parsePeerId(endpointOf(from).id), request.publicKey)))
     return undefined
-  const signed = utf8(`${from} ${relay} ${keyOf(host.self)} ${request.number}`)
+  const signed = utf8(`${kind} ${from} ${relay} ${keyOf(host.self)} ${request.number}`)
   return (await signatures.verify(request.publicKey, CONTEXT, signed, request.signature))
     ? request.number
     : undefined

@@ -1,22 +1,39 @@
-// Circuits connect two peers while the edge is unreachable. A neighbour that both are linked to
-// acts as their relay peer, and forwards their handshake and WebRTC signals. If the two peers find
-// no direct path, the relay peer keeps forwarding their encrypted records.
+// Circuits connect two peers while the edge is unreachable. A third peer, which has direct links to
+// both, forwards their encrypted records (forwarder.ts). This file manages our ends of circuits.
+//
+// The members of a room choose their relay peer with protocol/connections/relay-table.ts. In an
+// overlay, it is the neighbour that introduced the two. Neither is trusted: a circuit opens only
+// for a request that the other end has signed, and WebRTC signals travel inside the encrypted link.
 
-import { type CircuitFrame, endpointOf, keyOf } from '../../protocol/connections/frames.ts'
+import {
+  type CircuitFrame,
+  encodeFrame,
+  endpointOf,
+  type Frame,
+  keyOf,
+  type RelayFrame,
+  type RequestKind,
+} from '../../protocol/connections/frames.ts'
+import {
+  type CircuitRoute,
+  RELAY_TICK_MS,
+  RelayTable,
+  type RoomMember,
+} from '../../protocol/connections/relay-table.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import type { Endpoint, FeatureHost, LinkControl } from '../core/index.ts'
-import { isRelayPeer } from './device.ts'
+import { REGIONS } from '../../protocol/core/edge/regions.ts'
+import { type Endpoint, type FeatureHost, type LinkControl, nowMs } from '../core/index.ts'
+import { signRequest, verifyRequest } from './circuit-requests.ts'
+import { Forwarder } from './forwarder.ts'
 import type { Traffic } from './traffic.ts'
 
-/**
- * Maximum number of incoming circuits through a single neighbour. Requests for further circuits are
- * ignored.
- */
+/** Maximum number of circuits that one neighbour can introduce to us at a time. */
 const CIRCUITS_PER_NEIGHBOUR_MAX = 4
 
 interface OpenCircuit {
-  readonly relayPeer: string
+  readonly kind: RequestKind
+  readonly route: CircuitRoute
   readonly end: NonNullable<ReturnType<LinkControl['openCircuit']>>
 }
 
@@ -25,13 +42,17 @@ export class Circuits {
   readonly #settings: ConnectionSettings
   readonly #traffic: Traffic
   readonly #isHeld: (peer: string) => boolean
+  readonly #table: RelayTable
+  readonly #forwarder: Forwarder
   /** The open circuits, keyed by the peer at the other end. */
   readonly #open = new Map<string, OpenCircuit>()
-  /**
-   * For each link that began as a circuit, the relay peer of that circuit. The entry remains after
-   * the circuit has closed.
-   */
+  /** The requests that are being signed. Our records must not overtake them. */
+  readonly #signing = new WeakMap<CircuitRoute, Promise<void>>()
+  /** The requests that are being verified, by relay and peer. Later frames wait for them. */
+  readonly #verifying = new Map<string, Promise<void>>()
+  /** The neighbour that introduced each link. The entry remains after the circuit has closed. */
   readonly #introducers = new WeakMap<Endpoint, string>()
+  #timer: ReturnType<typeof setInterval> | undefined
 
   constructor(
     host: FeatureHost,
@@ -43,90 +64,201 @@ export class Circuits {
     this.#settings = settings
     this.#traffic = traffic
     this.#isHeld = isHeld
+    this.#table = new RelayTable(keyOf(host.self), settings)
+    this.#forwarder = new Forwarder(host, settings, traffic, (peer) => this.#isNeighbour(peer))
+
     host.links.onChange((endpoint) => queueMicrotask(() => this.#linkChanged(keyOf(endpoint))))
+    host.signal.addEventListener('abort', () => clearInterval(this.#timer))
   }
 
   get size(): number {
     return this.#open.size
   }
 
-  relayPeerOf(peer: string): string | undefined {
-    return this.#open.get(peer)?.relayPeer
+  has(peer: string): boolean {
+    return this.#open.has(peer)
+  }
+
+  // ---- opening and sending ----------------------------------------------------------------------
+
+  /** Returns undefined if the peer is blocked, or if an overlay can already reach it. */
+  #openEnd(peer: string, route: CircuitRoute, kind: RequestKind): OpenCircuit | undefined {
+    const send = async (as: 'relay' | 'signal', bytes: Uint8Array) => {
+      if (as === 'signal') {
+        // If the signal is lost, the negotiation times out.
+        await this.#sendOverLink(peer, { kind: 'signal', bytes })
+      } else {
+        await this.#signing.get(route)
+        this.#sendThrough(route.relay, peer, 'record', bytes)
+      }
+    }
+
+    const { links } = this.#host
+    const end = links.openCircuit(endpointOf(peer), send, kind === 'roomRequest')
+    const link = links.of(endpointOf(peer))
+    if (end === undefined || link === undefined) {
+      return undefined
+    }
+
+    if (kind === 'overlayRequest') {
+      this.#introducers.set(link.endpoint, route.relay)
+    }
+    const circuit = { kind, route, end }
+    this.#open.set(peer, circuit)
+    return circuit
+  }
+
+  #close(peer: string, isCutOff = false): void {
+    const circuit = this.#open.get(peer)
+    this.#open.delete(peer)
+    circuit?.end.close(isCutOff)
+  }
+
+  #request(peer: string, { route, kind }: OpenCircuit): void {
+    const signing = signRequest(this.#host, kind, peer, route)
+      .then((request) => this.#sendThrough(route.relay, peer, kind, request))
+      .catch(this.#host.reportFailure('requesting a circuit'))
+    this.#signing.set(route, signing)
+  }
+
+  #sendThrough(relay: string, peer: string, as: CircuitFrame['as'], bytes: Uint8Array): void {
+    void this.#traffic.sendNow(endpointOf(relay), { kind: 'forward', as, peer, bytes })
+  }
+
+  /** Sends a frame encrypted end to end. Resolves to true if the peer has acknowledged it. */
+  #sendOverLink(peer: string, frame: Frame): Promise<boolean> {
+    return this.#host.send(endpointOf(peer), encodeFrame(frame), { mayHandshake: true }).then(
+      () => true,
+      () => false,
+    )
+  }
+
+  // ---- receiving --------------------------------------------------------------------------------
+
+  receive(from: Endpoint, frame: RelayFrame): void {
+    const sender = keyOf(from)
+    switch (frame.kind) {
+      case 'relayOffer':
+        return this.#table.offered(sender, frame, nowMs())
+      case 'forward':
+        return this.#forwarder.forward(sender, frame)
+      case 'forwarded':
+        return this.#receiveThrough(sender, frame)
+      case 'signal':
+        return this.#open.get(sender)?.end.receive('signal', frame.bytes)
+    }
+  }
+
+  #receiveThrough(relay: string, frame: CircuitFrame): void {
+    const { as, peer, bytes } = frame
+    const pair = relay + peer
+    const earlier = this.#verifying.get(pair)
+    if (earlier !== undefined) {
+      void earlier.then(() => this.#receiveThrough(relay, frame))
+      return
+    }
+
+    if (as === 'roomRequest' || as === 'overlayRequest') {
+      if (!this.#mayRequest(as, relay, peer)) {
+        return this.#host.dropped('unexpected')
+      }
+      if (!this.#table.chargeRequest(as, relay, peer, nowMs())) {
+        return this.#host.dropped('rate-limited')
+      }
+
+      const verifying = this.#verify(as, relay, peer, bytes)
+        .catch(this.#host.reportFailure('accepting a circuit'))
+        .finally(() => this.#verifying.delete(pair))
+      this.#verifying.set(pair, verifying)
+      return
+    }
+
+    const circuit = this.#open.get(peer)
+    if (circuit?.route.relay !== relay) {
+      // An overlay does not probe its circuits, so the other end has to be told.
+      if (as === 'record' && this.#isNeighbour(relay)) {
+        this.#sendThrough(relay, peer, 'closed', NO_BYTES)
+      }
+      this.#host.dropped('stale')
+    } else if (as === 'record') {
+      circuit.end.receive('relay', bytes)
+    } else {
+      this.closeIntroduced(peer)
+    }
+  }
+
+  #mayRequest(kind: RequestKind, relay: string, peer: string): boolean {
+    if (kind === 'roomRequest') {
+      return this.#table.mayRequest(relay, peer)
+    }
+
+    const existing = [...this.#open.values()].filter(
+      (circuit) => circuit.kind === kind && circuit.route.relay === relay,
+    )
+    return this.#isNeighbour(relay) && existing.length < CIRCUITS_PER_NEIGHBOUR_MAX
+  }
+
+  async #verify(kind: RequestKind, relay: string, peer: string, bytes: Uint8Array): Promise<void> {
+    const number = await verifyRequest(this.#host, kind, peer, relay, bytes)
+    if (number === undefined) {
+      return this.#host.dropped('malformed')
+    }
+    if (this.#host.signal.aborted || !this.#mayRequest(kind, relay, peer)) {
+      return
+    }
+
+    if (kind === 'roomRequest') {
+      this.#table.requested(relay, peer, number)
+    } else if (!this.#table.acceptIntroduction(peer, number)) {
+      this.#host.dropped('replayed')
+    } else if (!this.#open.has(peer)) {
+      this.#openEnd(peer, { relay, number }, kind)
+    }
+  }
+
+  // ---- peers that a neighbour in an overlay has introduced --------------------------------------
+
+  /** Opens a circuit through the introducer, unless there is already another path to the peer. */
+  openIntroduced(peer: string, introducer: string): void {
+    const circuit = this.#openEnd(peer, this.#table.newRoute(introducer), 'overlayRequest')
+    if (circuit !== undefined) {
+      this.#request(peer, circuit)
+    }
   }
 
   introducerOf(endpoint: Endpoint): string | undefined {
     return this.#introducers.get(this.#host.links.of(endpoint)?.endpoint ?? endpoint)
   }
 
-  /** Opens a circuit to a peer, unless there is already another path to it. */
-  open(peer: string, relayPeer: string): OpenCircuit | undefined {
-    const send = (as: 'relay' | 'signal', bytes: Uint8Array) =>
-      void this.#traffic.send(
-        endpointOf(relayPeer),
-        { kind: 'forward', as, peer, bytes },
-        { priority: 'high' },
-      )
-    const end = this.#host.links.openCircuit(endpointOf(peer), send)
-    const link = this.#host.links.of(endpointOf(peer))
-    if (end === undefined || link === undefined) return undefined
-    this.#open.set(peer, { relayPeer, end })
-    this.#introducers.set(link.endpoint, relayPeer)
-    return this.#open.get(peer)
+  closeIntroduced(peer: string): void {
+    if (this.#open.get(peer)?.kind === 'overlayRequest') {
+      this.#close(peer)
+    }
   }
 
-  close(peer: string): void {
-    const circuit = this.#open.get(peer)
-    this.#open.delete(peer)
-    circuit?.end.close()
+  /** Called when the edge is reachable again, because it is a better relay than a neighbour. */
+  closeAllIntroduced(): void {
+    for (const peer of [...this.#open.keys()]) {
+      this.closeIntroduced(peer)
+    }
   }
 
-  /**
-   * Closes all circuits. This is called when the edge is reachable again, because the edge is a
-   * better relay than a neighbour.
-   */
-  closeAll(): void {
-    for (const peer of [...this.#open.keys()]) this.close(peer)
+  /** Closes a circuit when its ends connect directly, or when the peer or the relay is gone. */
+  #linkChanged(changed: string): void {
+    for (const [peer, { route }] of [...this.#open]) {
+      if (peer !== changed && route.relay !== changed) {
+        continue
+      }
+
+      const isGone = this.#host.links.of(endpointOf(peer)) === undefined
+      if (isGone || this.#isDirect(peer) || !this.#isDirect(route.relay)) {
+        this.closeIntroduced(peer)
+      }
+    }
   }
 
-  /** Forwards a frame between two peers, provided that this client holds direct links to both. */
-  forward(from: Endpoint, { as, peer, bytes }: CircuitFrame): void {
-    const sender = keyOf(from)
-    if (!this.#holdsDirect(sender)) return this.#host.dropped('unknown-peer')
-    if (!this.#holdsDirect(peer) || !isRelayPeer(this.#settings) || this.#settings.relay === 'off')
-      return void this.#traffic.sendNow(from, {
-        kind: 'forwarded',
-        as: 'closed',
-        peer,
-        bytes: NO_BYTES,
-      })
-    const frame = { kind: 'forwarded', as, peer: sender, bytes } as const
-    void this.#traffic.send(endpointOf(peer), frame, {
-      forOthers: true,
-      priority: as === 'signal' ? 'high' : 'normal',
-    })
-  }
-
-  receive(from: Endpoint, { as, peer, bytes }: CircuitFrame): void {
-    const relayPeer = keyOf(from)
-    const circuit =
-      this.#open.get(peer) ?? (as === 'closed' ? undefined : this.#accept(peer, relayPeer))
-    if (circuit?.relayPeer !== relayPeer) return this.#host.dropped('stale')
-    if (as === 'closed') this.close(peer)
-    else circuit.end.receive(as, bytes)
-  }
-
-  #accept(peer: string, relayPeer: string): OpenCircuit | undefined {
-    const existing = [...this.#open.values()].filter((circuit) => circuit.relayPeer === relayPeer)
-    return this.#holdsDirect(relayPeer) && existing.length < CIRCUITS_PER_NEIGHBOUR_MAX
-      ? this.open(peer, relayPeer)
-      : undefined
-  }
-
-  /**
-   * A circuit may pass through only one relay peer, so the links on both sides of that peer must be
-   * direct.
-   */
-  #holdsDirect(peer: string): boolean {
+  /** A circuit may pass through only one relay peer, so both of its hops must be direct. */
+  #isNeighbour(peer: string): boolean {
     return this.#isHeld(peer) && this.#isDirect(peer)
   }
 
@@ -134,15 +266,89 @@ export class Circuits {
     return this.#host.links.of(endpointOf(peer))?.receivedAtMs !== undefined
   }
 
-  /**
-   * Closes a circuit when the peers connect directly, or when the peer or its relay peer
-   * disconnects.
-   */
-  #linkChanged(changed: string): void {
-    for (const [peer, { relayPeer }] of [...this.#open]) {
-      if (peer !== changed && relayPeer !== changed) continue
-      const isGone = this.#host.links.of(endpointOf(peer)) === undefined
-      if (isGone || this.#isDirect(peer) || !this.#isDirect(relayPeer)) this.close(peer)
+  // ---- the members of the application's rooms ---------------------------------------------------
+
+  get roomRelays() {
+    return [...this.#table.circuits].map(([peer, { relay }]) => {
+      const { reputation } = this.#table.recordOf(relay)
+      return { peer: endpointOf(peer).id, relay: endpointOf(relay).id, reputation }
+    })
+  }
+
+  async configured(): Promise<void> {
+    if (this.#settings.roomRelays === 'off' || this.#host.signal.aborted) {
+      return
     }
+
+    this.#timer ??= setInterval(() => this.#tick(), RELAY_TICK_MS)
+    const info = await this.#host.edge.info()
+    this.#table.region = REGIONS.find((region) => region === info?.region)
+  }
+
+  #tick(): void {
+    const members = this.#members()
+    this.#table.tick(members, nowMs(), Math.random)
+    this.#forwarder.offer(members.keys(), this.#table)
+
+    // The table's choice also replaces an introducer, which could otherwise impose itself.
+    for (const [peer, { kind, route }] of this.#open) {
+      const chosen = this.#table.circuits.get(peer)
+      if (chosen !== route && (kind === 'roomRequest' || chosen !== undefined)) {
+        this.#close(peer, members.get(peer)?.isCutOff)
+      }
+    }
+
+    for (const [peer, route] of this.#table.circuits) {
+      const known = this.#open.get(peer)
+      const circuit = known ?? this.#openEnd(peer, route, 'roomRequest')
+      if (circuit === undefined) {
+        continue
+      }
+
+      // The request is repeated until the peer answers.
+      const isProbing = route.probedAtMs !== undefined
+      if (keyOf(this.#host.self) < peer && (known === undefined || isProbing)) {
+        this.#request(peer, circuit)
+      }
+      if (!isProbing) {
+        void this.#probe(peer, circuit)
+      }
+    }
+  }
+
+  /** A failure needs no handling, because the table notices that the probe stays unanswered. */
+  async #probe(peer: string, circuit: OpenCircuit): Promise<void> {
+    const { route, end } = circuit
+    route.probedAtMs = nowMs()
+    const isAnswered = await this.#sendOverLink(peer, { kind: 'probe' })
+
+    // The probe may have taken a later circuit.
+    if (isAnswered && this.#open.get(peer) === circuit) {
+      this.#table.answered(route)
+      end.confirm(() => {
+        route.isStalled = true
+      })
+    }
+  }
+
+  #members(): Map<string, RoomMember> {
+    const { rooms, links } = this.#host
+    const members = new Map<string, RoomMember>()
+
+    for (const room of this.#settings.roomRelays === 'on' ? rooms.all : []) {
+      for (const member of room.members) {
+        const { roundTripMs, receivedAtMs = Number.NEGATIVE_INFINITY } = links.of(member) ?? {}
+        const { rooms: others = [], isCutOff = true } = members.get(keyOf(member)) ?? {}
+        const directMs = nowMs() - receivedAtMs < this.#settings.suspectMs ? roundTripMs : undefined
+
+        members.set(keyOf(member), {
+          rooms: [...others, room.name],
+          isCutOff: isCutOff && room.isCutOff(member),
+          directMs,
+          ...links.qualityOf(member),
+        })
+      }
+    }
+    return members
   }
 }

@@ -25,7 +25,6 @@ import {
 } from '../core/index.ts'
 import { Circuits } from './circuits.ts'
 import { Pool } from './pool.ts'
-import { RoomRelays } from './room-relays.ts'
 import { Traffic } from './traffic.ts'
 import type { HeldLink, OverlayStatus } from './types.ts'
 
@@ -149,7 +148,6 @@ export class Connections {
   readonly pool: Pool
   readonly traffic: Traffic
   readonly circuits: Circuits
-  readonly #relays: RoomRelays
   /**
    * The overlays that this client has joined, keyed by the number that identifies each overlay in
    * frames.
@@ -163,12 +161,11 @@ export class Connections {
       this.pool.isHeld(peer),
     )
     this.pool = new Pool(host, this.settings, this.traffic, this.circuits)
-    this.#relays = new RoomRelays(host, this.settings, this.traffic)
     host.extend({ streamShaper: this.traffic })
     host.showStatus(() => ({
       held: host.links.all.filter((link) => this.pool.isHeld(keyOf(link.endpoint))).length,
       circuits: this.circuits.size,
-      relays: this.#relays.status,
+      relays: this.circuits.roomRelays,
       isLive: this.traffic.isLive,
       supernodes: this.settings.supernodes,
       overlays: [...this.overlays.values()].map(({ status }) => status),
@@ -182,7 +179,7 @@ export class Connections {
       Math.min(uploadKbps, peerUploadKbps) < SLOW_KBPS ? 'off' : this.settings.redundancy
     this.host.links.configure({ ...this.settings, redundancy, shaper: this.traffic })
     this.pool.configured()
-    void this.#relays.configured()
+    void this.circuits.configured()
     for (const overlay of this.overlays.values()) overlay.configured()
   }
 
@@ -211,13 +208,10 @@ export class Connections {
       case 'held':
         return this.pool.heldByPeer(from, frame.isHeld)
       case 'forward':
-        return this.circuits.forward(from, frame)
       case 'forwarded':
-        return this.circuits.receive(from, frame)
       case 'relayOffer':
-      case 'relayTo':
-      case 'relayFrom':
-        return this.#relays.receive(from, frame)
+      case 'signal':
+        return this.circuits.receive(from, frame)
       default:
         return this.#toOverlay(from, frame)
     }

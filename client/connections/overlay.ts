@@ -67,7 +67,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     this.#listener = listener
     this.#connections = connections
     this.#groups = new Groups(host, settings, (input) => {
-      if (input.kind === 'edge' && !input.isOffline) circuits.closeAll()
+      if (input.kind === 'edge' && !input.isOffline) circuits.closeAllIntroduced()
       this.#runner.dispatch(input)
     })
     this.#machine = new Topology({
@@ -226,7 +226,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       case 'hold': {
         const { through } = effect
         return this.#holder.hold(endpoint, () =>
-          through === undefined ? this.#groups.connect(endpoint) : circuits.open(peer, through),
+          through === undefined ? this.#groups.connect(endpoint) : circuits.openIntroduced(peer, through),
         )
       }
       case 'release':

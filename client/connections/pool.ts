@@ -110,13 +110,13 @@ export class Pool {
 
   /**
    * Reports the state of each link. A circuit is never pinged and always counts as alive, because
-   * its relay peer notifies us if the other end is lost.
+   * it is closed when the other end is lost.
    */
   *#reports(): Iterable<LinkReport> {
     for (const { endpoint, isReachable, isConnecting, isUsed, receivedAtMs } of this.#host.links
       .all) {
       const peer = keyOf(endpoint)
-      const isCircuit = this.#circuits.relayPeerOf(peer) !== undefined
+      const isCircuit = this.#circuits.has(peer)
       if (!isConnecting && !isCircuit) continue
       const isUp = receivedAtMs !== undefined || (isCircuit && isReachable)
       yield { peer, isUp, isUsed, receivedAtMs: receivedAtMs ?? nowMs() }
@@ -131,7 +131,7 @@ export class Pool {
         for (const { peers } of this.#holdings.values()) peers.get(peer)?.()
         return this.#host.links.connect(endpoint)
       case 'close':
-        this.#circuits.close(peer)
+        this.#circuits.closeIntroduced(peer)
         this.#host.links.close(endpoint)
         return
       case 'announce':

@@ -33,10 +33,14 @@ const peer = t.mapped(
   endpointOf,
 )
 /**
- * `relay` and `signal` carry the same payloads as the room frames with those names. `closed` means
- * that the relay peer cannot reach the other end.
+ * The bytes are an encrypted record of the link, or a signed request for a circuit. `closed` means
+ * that the relay peer cannot reach the other end, or that the other end has no such circuit.
  */
-const circuit = { as: t.oneOf('relay', 'signal', 'closed'), peer, bytes: t.rest }
+const circuit = {
+  as: t.oneOf('record', 'roomRequest', 'overlayRequest', 'closed'),
+  peer,
+  bytes: t.rest,
+}
 /**
  * A rate limit, in which 0xffffffff means unlimited. Zero is invalid, because it would stall a
  * stream forever.
@@ -119,18 +123,15 @@ const frame = t.union({
    * that is in use.
    */
   relayOffer: { load: thousandths, routes, region: t.optional(t.oneOf(...REGIONS)) },
-  /**
-   * Like `forward` and `forwarded`, but between the members of a room. The bytes are a record, or a
-   * signed request for a circuit.
-   */
-  relayTo: { peer, isRequest: t.flag, bytes: t.rest },
-  relayFrom: { peer, isRequest: t.flag, bytes: t.rest },
+  /** A WebRTC signal, which one end of a circuit sends to the other over their link. */
+  signal: { bytes: t.rest },
 })
 
 export type Coordinate = t.Infer<typeof coordinate>
 export type Placement = t.Infer<typeof placementCodec>
 export type RelayOffer = Extract<Frame, { kind: 'relayOffer' }>
-export type RelayFrame = Extract<Frame, { kind: `relay${string}` }>
+export type RelayFrame = CircuitFrame | RelayOffer | Extract<Frame, { kind: 'signal' }>
+export type RequestKind = Exclude<CircuitFrame['as'], 'record' | 'closed'>
 export type TopologyMessage = t.Infer<typeof message>
 export type Frame = t.Infer<typeof frame>
 export type CircuitFrame = Extract<Frame, { kind: 'forward' | 'forwarded' }>

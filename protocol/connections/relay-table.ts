@@ -8,6 +8,8 @@
 // probe each other over the link, so only the peer itself can prove that a circuit works. The host
 // calls `tick` every second, and opens and closes paths to match `circuits`.
 //
+// An overlay chooses its relay peers itself, but its requests are also numbered and limited here.
+//
 // Invariants
 // 1. There is at most one circuit per peer, and only to a member that we cannot reach in any other
 //    way.
@@ -19,10 +21,11 @@
 //    failed.
 
 import { BoundedMap } from '../core/base/bounded-map.ts'
+import { FULL, take } from '../core/base/token-bucket.ts'
 import type { Region } from '../core/edge/regions.ts'
 import { relayScore } from '../core/edge/relay-score.ts'
 import type { LinkQuality } from '../core/link/link-meter.ts'
-import { endpointOf, RELAY_ROUTES_MAX, type RelayOffer } from './frames.ts'
+import { endpointOf, RELAY_ROUTES_MAX, type RelayOffer, type RequestKind } from './frames.ts'
 import type { ConnectionSettings } from './settings.ts'
 
 /** The interval between offers, and between probes. */
@@ -43,6 +46,10 @@ const AVOID_MS = 60_000
 const REPUTATION_GAIN = 0.02
 /** Maximum number of peers whose reputation, failures or request numbers are remembered. */
 const PEERS_MAX = 1_000
+/** The signature checks that a relay can cause for one member, which repeats once per tick. */
+const MEMBER_REQUESTS = { perSecond: 1, burst: 2 }
+/** The signature checks that a relay can cause for all the peers that it introduces. */
+const INTRODUCED_REQUESTS = { perSecond: 2, burst: 8 }
 
 /** What the host knows about a member of the application's rooms. */
 export interface RoomMember extends LinkQuality {
@@ -53,7 +60,7 @@ export interface RoomMember extends LinkQuality {
   readonly directMs: number | undefined
 }
 
-export interface RoomCircuit {
+export interface CircuitRoute {
   readonly relay: string
   /**
    * Increases with each choice of the member that chooses, so that a relay cannot replay an earlier
@@ -71,7 +78,7 @@ export interface RoomCircuit {
 
 export class RelayTable {
   /** The circuits that should be open, keyed by the peer at the other end. */
-  readonly circuits = new Map<string, RoomCircuit>()
+  readonly circuits = new Map<string, CircuitRoute>()
   region: Region | undefined
   readonly #self: string
   readonly #settings: ConnectionSettings
@@ -82,6 +89,9 @@ export class RelayTable {
   readonly #failures = new BoundedMap<string, { id: string; atMs: number }[]>(PEERS_MAX)
   /** For each peer, the lowest request number that we still accept. */
   readonly #numbersMin = new BoundedMap<string, number>(PEERS_MAX)
+  /** The same for introduced peers. It is separate, so that strangers cannot displace members. */
+  readonly #introducedNumbersMin = new BoundedMap<string, number>(PEERS_MAX)
+  readonly #requestsPaidUntilMs = new BoundedMap<string, number>(PEERS_MAX)
   #choices = 0
   #members: ReadonlyMap<string, RoomMember> = new Map()
 
@@ -136,8 +146,36 @@ export class RelayTable {
     if (this.circuits.get(peer)?.number !== number) this.circuits.set(peer, { relay, number })
   }
 
+  /** Returns false if the introduced peer's signed request is a replay. */
+  acceptIntroduction(peer: string, number: number): boolean {
+    if (number < (this.#introducedNumbersMin.get(peer) ?? 0)) {
+      return false
+    }
+
+    this.#introducedNumbersMin.set(peer, number + 1)
+    return true
+  }
+
+  /** Returns false if the relay has made us verify too many requests. */
+  chargeRequest(kind: RequestKind, relay: string, peer: string, nowMs: number): boolean {
+    const isOfMember = kind === 'roomRequest'
+    const payer = isOfMember ? relay + peer : relay
+    const rate = isOfMember ? MEMBER_REQUESTS : INTRODUCED_REQUESTS
+
+    const taken = take(this.#requestsPaidUntilMs.get(payer) ?? FULL, rate, 1, nowMs)
+    if (taken.ok) {
+      this.#requestsPaidUntilMs.set(payer, taken.paidUntilMs)
+    }
+    return taken.ok
+  }
+
+  /** Numbers a circuit that we are about to request. */
+  newRoute(relay: string): CircuitRoute {
+    return { relay, number: ++this.#choices }
+  }
+
   /** Called when the peer has acknowledged the circuit's probe. */
-  answered(circuit: RoomCircuit): void {
+  answered(circuit: CircuitRoute): void {
     const record = this.recordOf(circuit.relay)
     record.reputation += REPUTATION_GAIN * (1 - record.reputation)
     circuit.probedAtMs = undefined
@@ -200,7 +238,7 @@ export class RelayTable {
     const [best] = rated.sort(
       (a, b) => a.failure - b.failure || b.preference - a.preference || b.score - a.score,
     )
-    if (best !== undefined) this.circuits.set(peer, { relay: best.relay, number: ++this.#choices })
+    if (best !== undefined) this.circuits.set(peer, this.newRoute(best.relay))
   }
 }
 

@@ -32,7 +32,8 @@ describe('the connection frame codec', () => {
     { kind: 'limit', isLive: true, kbps: Number.POSITIVE_INFINITY },
     { kind: 'limit', isLive: false, kbps: 500 },
     { kind: 'held', isHeld: true },
-    { kind: 'forward', as: 'signal', peer, bytes },
+    { kind: 'forward', as: 'record', peer, bytes },
+    { kind: 'signal', bytes },
     { kind: 'forwarded', as: 'closed', peer, bytes },
     {
       kind: 'topology',

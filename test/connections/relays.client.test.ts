@@ -7,12 +7,12 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { expect, it, onTestFinished } from 'vitest'
 import { signRequest, verifyRequest } from '../../client/connections/circuit-requests.ts'
-import { configure, rankEdges } from '../../client/connections/index.ts'
+import { configure, hold, rankEdges } from '../../client/connections/index.ts'
 import type { ConnectionsStatus } from '../../client/connections/types.ts'
 import { hostOf } from '../../client/core/index.ts'
 import type { Peer, Waypost } from '../../client/index.ts'
 import { connect, type NodeOptions } from '../../client/node.ts'
-import { encodeFrame, keyOf, tryDecodeFrame } from '../../protocol/connections/frames.ts'
+import { type CircuitFrame, encodeFrame, keyOf, tryDecodeFrame } from '../../protocol/connections/frames.ts'
 import { FlakyProxy } from '../support/flaky-proxy.ts'
 import { freePort, LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
@@ -50,7 +50,7 @@ function tamper(relay: Waypost, change: (record: Uint8Array) => readonly Uint8Ar
   const { send } = host
   host.send = async (to, bytes, options) => {
     const frame = tryDecodeFrame(bytes)
-    if (frame?.kind !== 'relayFrom') return send(to, bytes, options)
+    if (frame?.kind !== 'forwarded') return send(to, bytes, options)
     for (const each of change(frame.bytes))
       await send(to, encodeFrame({ ...frame, bytes: each }), options)
   }
@@ -144,9 +144,9 @@ it("relays between a user's two devices on a closed edge, and bounds what it hol
   const relay = await member(edge, withAccess({ userId: 'bob' }))
   await expect.poll(() => [laptop, phone, relay].map(directLinks), patiently).toEqual([1, 1, 2])
   const flood = encodeFrame({
-    kind: 'relayTo',
+    kind: 'forward',
     peer: keyOf(hostOf(phone.waypost, 'test').self),
-    isRequest: false,
+    as: 'record',
     bytes: new Uint8Array(60_000),
   })
   const floodAndCount = async (reason: string) => {
@@ -183,18 +183,51 @@ it('accepts a request for a circuit only from its signer, through its relay, at 
   const [ada, bob, mallory] = [await open(), await open(), await open()]
   const [from, to] = [keyOf(ada.self), keyOf(bob.self)]
   const circuit = { relay: 'relay', number: 7 }
-  const request = await signRequest(ada, to, circuit)
+  const request = await signRequest(ada, 'roomRequest', to, circuit)
   const forged = await signRequest(
     { ...ada, self: { ...ada.self, key: mallory.self.key } },
+    'roomRequest',
     to,
     circuit,
   )
   const renumbered = request.map((byte, at) => (at === 0 ? byte ^ 1 : byte))
-  expect(await verifyRequest(bob, from, 'relay', request)).toBe(7)
-  expect(await verifyRequest(bob, from, 'another relay', request)).toBeUndefined()
-  expect(await verifyRequest(mallory, from, 'relay', request)).toBeUndefined()
+  expect(await verifyRequest(bob, 'roomRequest', from, 'relay', request)).toBe(7)
+  expect(await verifyRequest(bob, 'roomRequest', from, 'another relay', request)).toBeUndefined()
+  expect(await verifyRequest(mallory, 'roomRequest', from, 'relay', request)).toBeUndefined()
   for (const bytes of [forged, renumbered, new Uint8Array()])
-    expect(await verifyRequest(bob, from, 'relay', bytes)).toBeUndefined()
+    expect(await verifyRequest(bob, 'roomRequest', from, 'relay', bytes)).toBeUndefined()
+})
+
+it('lets a neighbour introduce a peer only with a new request that this peer has signed', async () => {
+  const edge = await startEdge()
+  const [bob, mallory] = [await member(edge), await member(edge)]
+  await using stranger = await connect(edge.url, { iceServers: [] })
+  const link = await hold(bob.waypost, mallory.id)
+  await expect.poll(() => link.state, patiently).toBe('up')
+
+  const ada = hostOf(stranger, 'connections')
+  const relay = hostOf(mallory.waypost, 'connections')
+  const receiver = hostOf(bob.waypost, 'connections').self
+  const route = { relay: keyOf(relay.self), number: 1 }
+  const forward = (as: CircuitFrame['as'], bytes: Uint8Array = new Uint8Array()) =>
+    relay.send(receiver, encodeFrame({ kind: 'forwarded', as, peer: keyOf(ada.self), bytes }))
+  const expectAtBob = (circuits: number, drops = {}) =>
+    expect
+      .poll(() => reportOf(bob.waypost), patiently)
+      .toMatchObject({ connections: { circuits }, drops })
+
+  await forward('record', Uint8Array.of(1))
+  await forward('overlayRequest', await signRequest(relay, 'overlayRequest', keyOf(receiver), route))
+  await forward('overlayRequest', await signRequest(ada, 'roomRequest', keyOf(receiver), route))
+  await expectAtBob(0, { malformed: 2 })
+
+  const request = await signRequest(ada, 'overlayRequest', keyOf(receiver), route)
+  await forward('overlayRequest', request)
+  await expectAtBob(1)
+
+  await forward('closed')
+  await forward('overlayRequest', request)
+  await expectAtBob(0, { replayed: 1 })
 })
 
 it('ranks a hostile edge without reading or parsing all that it sends', async () => {

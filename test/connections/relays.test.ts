@@ -265,3 +265,13 @@ it.each(['oc', undefined] as const)('encodes an offer from the region %s', (regi
   const frame: RelayOffer = { kind: 'relayOffer', load: 0.25, routes: [], region }
   expect(tryDecodeFrame(encodeFrame(frame))).toEqual(frame)
 })
+
+it('limits the signature checks for introductions by relay, without starving the members', () => {
+  const { table } = scene()
+  const strangers = Array.from({ length: 100 }, (_, number) => `stranger ${number}`)
+  const checked = strangers.filter((peer) => table.chargeRequest('overlayRequest', 'one', peer, 0))
+
+  expect(checked).toHaveLength(8)
+  expect(table.chargeRequest('overlayRequest', 'two', 'stranger', 0)).toBe(true)
+  expect(table.chargeRequest('roomRequest', 'one', 'a', 0)).toBe(true)
+})

@@ -112,7 +112,7 @@ it('stops hosting a document that outgrows the disk limit', async () => {
 })
 
 it.each([
-  [true, 'signal'],
+  [true, 'record'],
   [false, 'closed'],
 ])(
   'with relay set to %s, forwarding a frame between two neighbours has the outcome %s',
@@ -139,7 +139,7 @@ it.each([
       })
     }
     const to = keyOf(hostOf(bob, 'connections').self)
-    const frame = encodeFrame({ kind: 'forward', as: 'signal', peer: to, bytes: Uint8Array.of(1) })
+    const frame = encodeFrame({ kind: 'forward', as: 'record', peer: to, bytes: Uint8Array.of(1) })
     await hostOf(alice, 'connections').send(hostOf(peer.waypost, 'connections').self, frame)
     await expect.poll(() => outcomes).toEqual([outcome])
   },

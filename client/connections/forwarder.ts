@@ -1,0 +1,106 @@
+// The middle of a circuit. While this client is the relay peer of two others, it forwards their
+// requests and encrypted records, and shares its bandwidth equally among the senders.
+
+import { ForwardingQueue } from '../../protocol/connections/bandwidth/forwarding-queue.ts'
+import { type CircuitFrame, endpointOf } from '../../protocol/connections/frames.ts'
+import { RELAY_TICK_MS, type RelayTable } from '../../protocol/connections/relay-table.ts'
+import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import type { FeatureHost } from '../core/index.ts'
+import { isRelayPeer } from './device.ts'
+import type { Traffic } from './traffic.ts'
+
+/**
+ * How often we try again to forward the records that are waiting for bandwidth or for
+ * acknowledgements.
+ */
+const DRAIN_MS = 20
+
+interface WaitingFrame extends Pick<CircuitFrame, 'as' | 'bytes'> {
+  readonly from: string
+  readonly to: string
+}
+
+export class Forwarder {
+  readonly #host: FeatureHost
+  readonly #settings: ConnectionSettings
+  readonly #traffic: Traffic
+  readonly #isNeighbour: (peer: string) => boolean
+  /** For each member of our rooms, the other members that we last offered to reach. */
+  readonly #offered = new Map<string, readonly { readonly peer: string }[]>()
+  readonly #queue = new ForwardingQueue<WaitingFrame>()
+  #drainTimer: ReturnType<typeof setTimeout> | undefined
+  #forwardedBytes = 0
+
+  constructor(
+    host: FeatureHost,
+    settings: ConnectionSettings,
+    traffic: Traffic,
+    isNeighbour: (peer: string) => boolean,
+  ) {
+    this.#host = host
+    this.#settings = settings
+    this.#traffic = traffic
+    this.#isNeighbour = isNeighbour
+  }
+
+  /** Tells each member whom we can reach for it. Call this once per tick. */
+  offer(members: Iterable<string>, table: RelayTable): void {
+    const usedKbps = (8 * this.#forwardedBytes) / RELAY_TICK_MS
+    const load = Math.min(1, usedKbps / this.#settings.forwardKbps)
+    this.#forwardedBytes = 0
+    this.#offered.clear()
+
+    for (const member of this.#isWilling ? members : []) {
+      const routes = table.routesFor(member)
+      if (routes.length > 0) {
+        const offer = { kind: 'relayOffer', load, routes, region: table.region } as const
+        this.#offered.set(member, routes)
+        void this.#traffic.sendNow(endpointOf(member), offer)
+      }
+    }
+  }
+
+  /** Forwards a frame along a route that we have offered, or between two of our neighbours. */
+  forward(from: string, { as, peer: to, bytes }: CircuitFrame): void {
+    const isOffered = this.#offered.get(from)?.some(({ peer }) => peer === to)
+    const hasRoute = isOffered || (this.#isNeighbour(from) && this.#isNeighbour(to))
+
+    if (!hasRoute || !this.#isWilling) {
+      if (as !== 'closed' && this.#isNeighbour(from)) {
+        const refusal = { kind: 'forwarded', as: 'closed', peer: to, bytes: NO_BYTES } as const
+        void this.#traffic.sendNow(endpointOf(from), refusal)
+      }
+      return this.#host.dropped('unknown-peer')
+    }
+
+    if (!this.#queue.push({ from, to, as, bytes })) {
+      this.#host.dropped('over-window')
+    }
+    if (this.#drainTimer === undefined) {
+      this.#drain()
+    }
+  }
+
+  get #isWilling(): boolean {
+    return this.#settings.relay === 'on' && isRelayPeer(this.#settings)
+  }
+
+  #drain(): void {
+    const shift = () => this.#queue.shift((to) => this.#traffic.mayForward(to))
+    for (let next = shift(); next !== undefined; next = shift()) {
+      void this.#send(next)
+    }
+
+    this.#drainTimer = this.#queue.isEmpty ? undefined : setTimeout(() => this.#drain(), DRAIN_MS)
+  }
+
+  async #send(waiting: WaitingFrame): Promise<void> {
+    const { from, to, as, bytes } = waiting
+    const frame = { kind: 'forwarded', as, peer: from, bytes } as const
+    this.#forwardedBytes += bytes.length
+
+    await this.#traffic.send(endpointOf(to), frame, { forOthers: true })
+    this.#queue.settled(waiting)
+  }
+}
