@@ -3,6 +3,7 @@
 
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
 import { clientOf } from '../../client/core/client.ts'
+import { hostOf } from '../../client/core/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { type Access, createToken } from '../../client/token.ts'
 import { findUser, listDevices, removeDevice, replaceIdentity } from '../../client/users/api.ts'
@@ -148,6 +149,19 @@ it('binds a user to the remembered key, whatever the edge says in a room', async
   await fake.channel('dm').send('I am Bob', { to: ada.id })
   await expect.poll(() => received).toEqual([['I am Bob', undefined]])
   expect(stolen).toEqual([])
+
+  // A feature that selects its members is not told the false user either.
+  const seen = Promise.withResolvers<unknown>()
+  hostOf(fake, 'test').meet(`waypost/group/${name}`)
+  hostOf(ada, 'test').meet(`waypost/group/${name}`, {
+    accept: async ({ id, access }) => {
+      if (id === fake.id) {
+        seen.resolve(access)
+      }
+      return false
+    },
+  })
+  expect(await seen.promise).toMatchObject({ userId: undefined, unconfirmedUserId: bobId })
 })
 
 it("does not take a peer for a user when the edge lists the user's key under that peer's connection id", async () => {

@@ -253,6 +253,34 @@ it('a peer that is linked only by a feature cannot deliver messages or streams t
   expect(inbox).toEqual([])
 })
 
+it('a meeting leaves its room only when neither the application nor another meeting needs it', async () => {
+  const [shared, hidden] = [newRoom(), newRoom()]
+  const ada = await openClient(edge.url)
+  const { meet } = hostOf(ada, 'test')
+  const [guest, first, second] = [meet(shared), meet(hidden), meet(hidden)]
+  await Promise.all([ada.join(shared), second.wait()])
+
+  guest.leave()
+  first.leave()
+  first.leave()
+  expect([...clientOf(ada).rooms.keys()]).toEqual([shared, hidden])
+
+  second.leave()
+  expect([...clientOf(ada).allRooms].map(({ name }) => name)).toEqual([shared])
+})
+
+it("a member that claims a password cannot lock a feature's room", async () => {
+  const name = `waypost/test/${newRoom()}`
+  const [ada, eve] = [await openClient(edge.url), await openClient(edge.url)]
+  const { connection } = clientOf(eve).makeRoom(name)
+  connection.dispatch({ kind: 'identify', credentials: new Uint8Array(113) })
+  await hostOf(eve, 'test').meet(name).wait()
+
+  const meeting = hostOf(ada, 'test').meet(name)
+  await meeting.wait()
+  expect(meeting.members.map(({ id }) => id)).toEqual([eve.id])
+})
+
 it('a message that arrives just before its sender appears in a room is delivered, unless it is large', async () => {
   const name = newRoom()
   const [ada, bob] = [await openClient(edge.url), await openClient(edge.url)]
