@@ -150,10 +150,10 @@ it('binds a user to the remembered key, whatever the edge says in a room', async
   await expect.poll(() => received).toEqual([['I am Bob', undefined]])
   expect(stolen).toEqual([])
 
-  // A feature that selects its members is not told the false user either.
+  // An honest edge names no users in the rooms of features, so we play one that does.
+  const group = `waypost/group/${name}`
   const seen = Promise.withResolvers<unknown>()
-  hostOf(fake, 'test').meet(`waypost/group/${name}`)
-  hostOf(ada, 'test').meet(`waypost/group/${name}`, {
+  hostOf(ada, 'test').meet(group, {
     accept: async ({ id, access }) => {
       if (id === fake.id) {
         seen.resolve(access)
@@ -161,6 +161,13 @@ it('binds a user to the remembered key, whatever the edge says in a room', async
       return false
     },
   })
+
+  const { connection } = [...clientOf(ada).allRooms].find((each) => each.name === group)!
+  const { roster } = connection.machine
+  const setAccess = roster.setAccess.bind(roster)
+  roster.setAccess = (frame) => setAccess({ ...frame, user: JSON.stringify(to) })
+
+  hostOf(fake, 'test').meet(group)
   expect(await seen.promise).toMatchObject({ userId: undefined, unconfirmedUserId: bobId })
 })
 

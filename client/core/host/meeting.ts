@@ -114,7 +114,7 @@ export class Meeting {
 
   /**
    * Ends the meeting. The client stays in the room if the application or another meeting is there
-   * too. Direct connections to the members stay open.
+   * too. Direct links that a feature holds stay open.
    */
   leave(): void {
     if (this.#hasLeft) {
