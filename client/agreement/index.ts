@@ -18,7 +18,7 @@ import {
   openHandle,
   openSuite,
   type Room,
-  type RoomAccess,
+  type ApplicationRoom,
   subtleFor,
   type Waypost,
 } from '../core/index.ts'
@@ -154,7 +154,7 @@ async function tagOf(
   return passwordTag(suite.hash, key)
 }
 
-function roomScope(access: RoomAccess): Omit<Scope, 'tag'> {
+function roomScope(access: ApplicationRoom): Omit<Scope, 'tag'> {
   return {
     name: access.name,
     endpoints: () => access.members,

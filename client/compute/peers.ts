@@ -25,7 +25,7 @@ import {
   nowMs,
   oncePer,
   openStream,
-  type RoomAccess,
+  type ApplicationRoom,
   type WaypostStream,
 } from '../core/index.ts'
 import type { ComputePeer } from './api.ts'
@@ -126,14 +126,14 @@ export class Peers {
   /** When a chunk of a large frame last arrived. */
   progressAtMs = 0
   readonly #host: FeatureHost
-  readonly #access: RoomAccess
+  readonly #access: ApplicationRoom
   readonly #peers = new Map<string, Peer>()
   readonly #greeted = new Set<string>()
   readonly #frameHandlers: ((from: string, frame: Frame) => void)[] = []
   readonly #changeHandlers: ((peer: string, isPresent: boolean) => void)[] = []
   readonly #closing = new AbortController()
 
-  constructor(host: FeatureHost, access: RoomAccess, workers: number) {
+  constructor(host: FeatureHost, access: ApplicationRoom, workers: number) {
     this.self = host.self.connectionId
     this.room = access.name
     this.workers = workers

@@ -52,7 +52,7 @@ import { foreignIdentityError } from './edge/socket-error.ts'
 import { type ClientFeatures, ROUTER_OPTIONS } from './extensions.ts'
 import { Links, type LinksListener } from './link/links.ts'
 import type { Handling, PeerLink } from './link/peer-link.ts'
-import { ActiveRoom, type RoomOwner } from './room/active-room.ts'
+import { ActiveRoom, type RoomRegistry } from './room/active-room.ts'
 import { block } from './room/blocked-peers.ts'
 import { wrongPasswordError } from './room/room-connection.ts'
 import { FormerRooms } from './room/room-delivery.ts'
@@ -71,7 +71,7 @@ export function clientOf(waypost: object): WaypostClient {
   return client
 }
 
-export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
+export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener {
   readonly api: Waypost
   readonly parts: ClientParts
   readonly links: Links

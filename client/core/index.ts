@@ -10,7 +10,7 @@
 export type { FeatureHost, LinkControl, RoomLink } from './host/feature-host.ts'
 export { hostOf, perPeer } from './host/feature-registry.ts'
 export { openStream } from './host/open-stream.ts'
-export { accessOf, type RoomAccess } from './host/room-access.ts'
+export { accessOf, type ApplicationRoom } from './host/room-access.ts'
 
 // Types that the host takes and returns.
 export type { Endpoint, FeatureStatus, WaypostStream } from './base/types.ts'

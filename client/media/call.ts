@@ -11,7 +11,7 @@ import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts
 import {
   type Endpoint,
   type FeatureHost,
-  type RoomAccess,
+  type ApplicationRoom,
   type To,
   withCurrentRole,
   withLowHostPriority,
@@ -44,7 +44,7 @@ export interface CallStatus {
 }
 
 export interface SharedStream {
-  readonly room: RoomAccess
+  readonly room: ApplicationRoom
   readonly stream: MediaStream
   readonly to: To | undefined
   /** The application's metadata, encoded as CBOR. */
@@ -279,7 +279,7 @@ export class Call {
     }
   }
 
-  #isMember(room: RoomAccess | undefined): boolean {
+  #isMember(room: ApplicationRoom | undefined): boolean {
     return (
       room?.members.some(({ connectionId }) => connectionId === this.#endpoint.connectionId) ===
       true

@@ -18,7 +18,7 @@ import type { Circuit, Forward } from '../link/circuit.ts'
 import type { DeliveryCounts, LinkSendOptions, PeerLinkSettings } from '../link/peer-link.ts'
 import type { EdgeAccess, EdgeDirectory } from './edge-directory.ts'
 import type { Meeting, MemberSelection } from './meeting.ts'
-import type { RoomAccess } from './room-access.ts'
+import type { ApplicationRoom } from './room-access.ts'
 
 export interface FeatureHost {
   /** The feature's name, as passed to `hostOf`. */
@@ -145,7 +145,7 @@ export interface FeatureHost {
   extend(extensions: Extensions): void
   /** For features that manage the client's user and device. */
   readonly client: ClientControl
-  readonly rooms: RoomControl
+  readonly rooms: ApplicationRooms
   /** For features that use several edges, or that decide which edge the client uses. */
   readonly edges: EdgeDirectory
   /** For features that decide which peers the client connects to. */
@@ -175,11 +175,11 @@ export interface ClientControl {
   close(error?: WaypostError): Promise<void>
 }
 
-export interface RoomControl {
+export interface ApplicationRooms {
   /** Returns the room with this name, or undefined if the application has not joined it. */
-  get(name: string): RoomAccess | undefined
+  get(name: string): ApplicationRoom | undefined
   /** The rooms that the application has joined. */
-  readonly all: readonly RoomAccess[]
+  readonly all: readonly ApplicationRoom[]
   /**
    * Calls the handler when a member arrives in or departs from any of the application's rooms, or
    * when such a room closes.

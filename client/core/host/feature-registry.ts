@@ -24,7 +24,7 @@ import type { Handling, PeerLink } from '../link/peer-link.ts'
 import type { Relay } from '../link/relay-path.ts'
 import { BLOCKED } from '../room/blocked-peers.ts'
 import { edgeAccess, edgeDirectory } from './edge-directory.ts'
-import type { FeatureHost, RoomControl } from './feature-host.ts'
+import type { FeatureHost, ApplicationRooms } from './feature-host.ts'
 import { attachMeter, linkControl } from './link-control.ts'
 import { Meeting } from './meeting.ts'
 import { roomAccess } from './room-access.ts'
@@ -352,8 +352,8 @@ function clientControl(client: WaypostClient): FeatureHost['client'] {
 
 function roomControl(
   client: WaypostClient,
-  onMembersChange: RoomControl['onMembersChange'],
-): RoomControl {
+  onMembersChange: ApplicationRooms['onMembersChange'],
+): ApplicationRooms {
   return {
     get: (name) => (client.views.has(name) ? roomAccess(client, name) : undefined),
     get all() {

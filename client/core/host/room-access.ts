@@ -6,7 +6,7 @@ import type { Endpoint } from '../base/types.ts'
 import { admitContent } from '../channels/admit-content.ts'
 import { clientOf, type WaypostClient } from '../client.ts'
 
-export interface RoomAccess {
+export interface ApplicationRoom {
   readonly name: string
   readonly waypost: Waypost
   /** The other members right now, with their rights. Empty after the room has closed. */
@@ -42,14 +42,14 @@ export interface RoomAccess {
  * const { waypost, members } = accessOf(room, 'openPoll')
  * for (const member of members) void hostOf(waypost, 'poll').send(member, question)
  */
-export function accessOf(room: Pick<Room, 'name' | 'state'>, caller: string): RoomAccess {
+export function accessOf(room: Pick<Room, 'name' | 'state'>, caller: string): ApplicationRoom {
   if (typeof room?.name !== 'string' || typeof room.state !== 'string')
     throw new TypeError(`${caller}: the first argument must be a room, from await waypost.join()`)
   return roomAccess(clientOf(room), room.name, room.state !== 'closed')
 }
 
 /** The result stays valid for as long as any handle keeps the room open. */
-export function roomAccess(client: WaypostClient, name: string, isOpen = true): RoomAccess {
+export function roomAccess(client: WaypostClient, name: string, isOpen = true): ApplicationRoom {
   // After a room has closed, the application may have joined a new room with the same name.
   const view = isOpen ? client.views.get(name) : undefined
   return {

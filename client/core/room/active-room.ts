@@ -27,7 +27,7 @@ import {
 import type { RoomKeys } from './room-keys.ts'
 import type { Membership, RoomKeysOwner } from './room-keys-interface.ts'
 
-export interface RoomOwner extends RoomKeysOwner {
+export interface RoomRegistry extends RoomKeysOwner {
   readonly allRooms: Set<ActiveRoom>
   readonly features: { checkUser(room: RoomConnection, member: KnownMember): void } | undefined
   readonly streams: { closeRoom(room: string): Promise<void> } | undefined
@@ -41,7 +41,7 @@ export interface RoomOwner extends RoomKeysOwner {
 }
 
 /** Receives the events of a room on behalf of the application. */
-export interface RoomObserver {
+export interface ApplicationView {
   arrived(member: KnownMember): void
   departed(member: KnownMember, departure: Departure): void
   reachChanged(member: KnownMember): void
@@ -97,10 +97,10 @@ export class ActiveRoom {
   readonly connection: RoomConnection
   readonly membership: Membership
   state: HandleState = 'connecting'
-  readonly #owner: RoomOwner
+  readonly #owner: RoomRegistry
   readonly #entering = Promise.withResolvers<void>()
   #isStarted = false
-  view: RoomObserver | undefined
+  view: ApplicationView | undefined
   #leaving: Promise<void> | undefined
   /** True if the client has joined a room of this name again while we were leaving. */
   #isReplaced = false
@@ -109,7 +109,7 @@ export class ActiveRoom {
   /** When the password's key was ready. The edge is not contacted before that. */
   #derivedAtMs = Number.POSITIVE_INFINITY
 
-  constructor(name: string, owner: RoomOwner, { password, policy }: EntryOptions) {
+  constructor(name: string, owner: RoomRegistry, { password, policy }: EntryOptions) {
     this.name = name
     this.policy = policy
     this.password = password
@@ -174,7 +174,7 @@ export class ActiveRoom {
   }
 
   /** Attaches the application's view when the application joins the room. */
-  show(view: RoomObserver): void {
+  show(view: ApplicationView): void {
     this.view = view
     for (const member of this.members) {
       this.#owner.links.reveal(member)

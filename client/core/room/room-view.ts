@@ -49,7 +49,7 @@ import {
 import type { ClientFeatures } from '../extensions.ts'
 import { UNACKNOWLEDGED } from '../link/peer-link.ts'
 import type { PeerStream } from '../streams/stream.ts'
-import type { ActiveRoom, RoomObserver } from './active-room.ts'
+import type { ActiveRoom, ApplicationView } from './active-room.ts'
 import { type DeliveryClient, RoomDelivery } from './room-delivery.ts'
 import { RoomFrames } from './room-frames.ts'
 import type { RoomKeys } from './room-keys.ts'
@@ -86,7 +86,7 @@ export function mergePresence<Presence extends object>(
   return merged
 }
 
-export interface RoomClient extends DeliveryClient {
+export interface ViewServices extends DeliveryClient {
   readonly features: ClientFeatures | undefined
   loadFeatures(): Promise<ClientFeatures | undefined>
   openStream(endpoint: Endpoint): Promise<PeerStream>
@@ -106,13 +106,13 @@ interface Member<Presence extends object> {
   receivedAtMs: number
 }
 
-export class RoomView<Presence extends object> implements ChannelOwner, RoomObserver {
+export class RoomView<Presence extends object> implements ChannelOwner, ApplicationView {
   readonly room: string
   readonly delivery: RoomDelivery
   readonly frames: RoomFrames
   readonly #ready = Promise.withResolvers<void>()
   readonly #active: ActiveRoom
-  readonly #client: RoomClient
+  readonly #client: ViewServices
   readonly #roles: RoomRoles<Presence>
   readonly #machine = new MembershipMachine<Arrival>()
   readonly #runner = new MachineRunner<MembershipInput<Arrival>, MembershipEffect<Arrival>>(
@@ -137,7 +137,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
    */
   #state: HandleState = 'connecting'
 
-  constructor(active: ActiveRoom, client: RoomClient, presence: Partial<Presence>) {
+  constructor(active: ActiveRoom, client: ViewServices, presence: Partial<Presence>) {
     this.room = active.name
     this.#active = active
     this.#client = client
