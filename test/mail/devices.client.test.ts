@@ -57,10 +57,16 @@ async function link(one: MailPeer, other: MailPeer) {
   return room
 }
 
+/** A new device also gets earlier mail, unless its sender already has a receipt for it. */
+async function sendUntilRead(sender: MailPeer, message: string, to: string): Promise<void> {
+  const { id } = await sender.mail.send(message, { to })
+  await expect.poll(() => sender.receipts).toContainEqual({ id, to, state: 'read' })
+}
+
 it('a device that joins a conversation gets later mail, and both devices can answer', async () => {
   const [alice, phone] = [await open('alice'), await open('phone')]
   const to = phone.id
-  await alice.mail.send('before', { to })
+  await sendUntilRead(alice, 'before', to)
   await phone.mail.send('phone 1', { to: alice.id })
   await expect.poll(alice.messages).toEqual(['phone 1'])
   await (await addDevice('desk')).waypost.close()
@@ -161,8 +167,7 @@ it('a fifth device replaces the first, which gets mail again after it reconnects
   timeout: 60_000,
 }, async () => {
   const [alice, phone] = [await open('alice'), await open('phone')]
-  await alice.mail.send('before', { to: phone.id })
-  await expect.poll(phone.messages).toEqual(['before'])
+  await sendUntilRead(alice, 'before', phone.id)
   await expect.poll(() => phone.status()?.inbox).toBe(0)
   await phone.waypost.close()
   for (const name of ['second', 'third', 'fourth']) await (await addDevice(name)).waypost.close()
