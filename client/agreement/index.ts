@@ -8,6 +8,7 @@ import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { roomPasswordKey } from '../../protocol/core/crypto/room-password.ts'
 import { configure } from '../connections/index.ts'
 import {
+  type ApplicationRoom,
   accessOf,
   checkOptions,
   type FeatureHost,
@@ -18,7 +19,6 @@ import {
   openHandle,
   openSuite,
   type Room,
-  type ApplicationRoom,
   subtleFor,
   type Waypost,
 } from '../core/index.ts'

@@ -19,13 +19,13 @@ import { lacks } from '../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { type HeldLink, hold } from '../connections/index.ts'
 import {
+  type ApplicationRoom,
   contactOf,
   type Endpoint,
   type FeatureHost,
   nowMs,
   oncePer,
   openStream,
-  type ApplicationRoom,
   type WaypostStream,
 } from '../core/index.ts'
 import type { ComputePeer } from './api.ts'

@@ -9,9 +9,9 @@ import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import {
+  type ApplicationRoom,
   type Endpoint,
   type FeatureHost,
-  type ApplicationRoom,
   type To,
   withCurrentRole,
   withLowHostPriority,
