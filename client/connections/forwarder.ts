@@ -5,7 +5,8 @@ import { ForwardingQueue } from '../../protocol/connections/bandwidth/forwarding
 import { type CircuitFrame, endpointOf } from '../../protocol/connections/frames.ts'
 import { RELAY_TICK_MS, type RelayTable } from '../../protocol/connections/relay-table.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
-import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
+import { KIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { FeatureHost } from '../core/index.ts'
 import { isRelayPeer } from './device.ts'
 import type { Traffic } from './traffic.ts'
@@ -15,6 +16,12 @@ import type { Traffic } from './traffic.ts'
  * acknowledgements.
  */
 const DRAIN_MS = 20
+/**
+ * A slow link forwards only urgent frames. This much counts as urgent after an introduction, so
+ * that the two peers can still shake hands and connect directly.
+ */
+const INTRODUCTION_BYTES = 64 * KIB
+const INTRODUCED_PAIRS_MAX = 100
 
 interface WaitingFrame extends Pick<CircuitFrame, 'as' | 'bytes'> {
   readonly from: string
@@ -29,6 +36,7 @@ export class Forwarder {
   /** For each member of our rooms, the other members that we last offered to reach. */
   readonly #offered = new Map<string, readonly { readonly peer: string }[]>()
   readonly #queue = new ForwardingQueue<WaitingFrame>()
+  readonly #urgentBytesLeft = new BoundedMap<string, number>(INTRODUCED_PAIRS_MAX)
   #drainTimer: ReturnType<typeof setTimeout> | undefined
   #forwardedBytes = 0
 
@@ -100,7 +108,19 @@ export class Forwarder {
     const frame = { kind: 'forwarded', as, peer: from, bytes } as const
     this.#forwardedBytes += bytes.length
 
-    await this.#traffic.send(endpointOf(to), frame, { forOthers: true })
+    const priority = this.#takePriority(waiting)
+    await this.#traffic.send(endpointOf(to), frame, { forOthers: true, priority })
     this.#queue.settled(waiting)
+  }
+
+  #takePriority({ from, to, as, bytes }: WaitingFrame): 'high' | 'normal' {
+    const pair = [from, to].sort().join()
+    const left = as === 'overlayRequest' ? INTRODUCTION_BYTES : this.#urgentBytesLeft.get(pair)
+    if (left === undefined || left < bytes.length) {
+      return 'normal'
+    }
+
+    this.#urgentBytesLeft.set(pair, left - bytes.length)
+    return 'high'
   }
 }
