@@ -75,7 +75,7 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
   readonly api: Waypost
   readonly parts: ClientParts
   readonly links: Links
-  /** The rooms that the application and features share, by name. They have no link policy. */
+  /** The rooms that the application and features share, by name. */
   readonly rooms = new Map<string, ActiveRoom>()
   /** All rooms that have not ended, including those that we are leaving. */
   readonly allRooms = new Set<ActiveRoom>()
@@ -208,7 +208,7 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
 
   makeRoom(name: string, password?: string): ActiveRoom {
     for (const earlier of this.#leaving.keys()) if (earlier.name === name) earlier.markReplaced()
-    const room = new ActiveRoom(name, this, { password })
+    const room = new ActiveRoom(name, this, password)
     this.rooms.set(name, room)
     if (nowMs() < this.#forgotRoomAtMs + LATE_ATTEMPT_MS)
       room.connection.dispatch({ kind: 'preceded' })

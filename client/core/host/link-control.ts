@@ -9,6 +9,7 @@ import { Circuit } from '../link/circuit.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import type { RoomConnection } from '../room/room-connection.ts'
 import type { LinkControl, LinkView, RoomLinks } from './feature-host.ts'
+import { roomsWithoutHold } from './meeting.ts'
 
 export function linkControl(
   client: WaypostClient,
@@ -118,8 +119,7 @@ function qualityOf(link: PeerLink | undefined): LinkQuality {
 function viewOf(link: PeerLink, { links, allRooms, streams }: WaypostClient): LinkView {
   const { isReachable, isConnecting, roundTripMs, connectionId } = link
   const isInRoom = [...allRooms].some(
-    ({ policy, connection }) =>
-      (policy?.keepsLinks() ?? true) && connection.machine.roster.of(connectionId),
+    (room) => !roomsWithoutHold.has(room) && room.connection.machine.roster.of(connectionId),
   )
   return {
     endpoint: link,

@@ -10,7 +10,8 @@ import type { HandleState } from '../api.ts'
 import type { Endpoint, PeerId } from '../base/types.ts'
 import type { WaypostClient } from '../client.ts'
 import type { PeerLink } from '../link/peer-link.ts'
-import { ActiveRoom, type LinkPolicy } from '../room/active-room.ts'
+import { ActiveRoom } from '../room/active-room.ts'
+import type { RoomListener } from '../room/room-connection.ts'
 
 /**
  * Lets a feature choose the members that get a link. A member that loses its socket leaves such a
@@ -42,10 +43,14 @@ export interface MemberSelection {
 
 /** The number of meetings that still need each room. */
 const meetingCounts = new WeakMap<ActiveRoom, number>()
+/** The rooms in which being a member does not make a link count as used. */
+export const roomsWithoutHold = new WeakSet<ActiveRoom>()
 
 export class Meeting {
   readonly #client: WaypostClient
   readonly #room: ActiveRoom
+  /** The room's own listener, if we have put a selection in front of it. */
+  readonly #unfiltered: RoomListener | undefined
   readonly #verdicts = new WeakMap<KnownMember, Promise<boolean>>()
   /** Marks the selected members whose links use this room. */
   readonly #linked = new WeakSet<KnownMember>()
@@ -57,7 +62,18 @@ export class Meeting {
     if (selection === undefined) {
       this.#room = client.rooms.get(name) ?? client.makeRoom(name)
     } else if (isReservedName(name)) {
-      this.#room = new ActiveRoom(name, client, { policy: this.#policyFor(selection) })
+      this.#room = new ActiveRoom(name, client, undefined, {
+        metadata: selection.metadata ?? NO_BYTES,
+        firstJoinWithinMs: selection.joinTimeoutMs ?? JOIN_WITHIN_MS,
+        dropsLostMembers: true,
+        onConnecting() {}, // The code for direct connections can wait until a member is chosen.
+      })
+
+      this.#unfiltered = this.#room.connection.listener
+      this.#room.connection.listener = this.#filter(this.#unfiltered, selection)
+      if (!selection.keepsLinks) {
+        roomsWithoutHold.add(this.#room)
+      }
     } else {
       // The application could join the same room, and it needs a link to every member.
       throw new RangeError(`meet: to select members, the name must begin with 'waypost/'`)
@@ -105,7 +121,7 @@ export class Meeting {
 
   /** Replaces the selection's `metadata`. */
   describe(metadata: Uint8Array): void {
-    if (this.#room.policy === undefined) {
+    if (this.#unfiltered === undefined) {
       throw new TypeError('describe: only a meeting that selects its members has metadata')
     }
 
@@ -125,6 +141,7 @@ export class Meeting {
     const others = (meetingCounts.get(this.#room) ?? 1) - 1
     meetingCounts.set(this.#room, others)
     if (others === 0 && this.#room.isHidden) {
+      roomsWithoutHold.add(this.#room)
       void this.#room.leave()
     }
   }
@@ -139,31 +156,27 @@ export class Meeting {
 
   /** Returns the member's link. A selected member gets one when it is first needed. */
   #link(member: KnownMember): PeerLink | undefined {
-    const link = this.#client.links.to(member)
-    if (this.#room.policy === undefined || (link !== undefined && this.#linked.has(member))) {
-      return link
+    const { links } = this.#client
+    if (!this.#linked.has(member) || links.to(member) === undefined) {
+      this.#linked.add(member)
+      this.#unfiltered?.arrived(member)
     }
 
-    this.#linked.add(member)
-    return this.#room.link(member)
+    return links.to(member)
   }
 
-  #policyFor(selection: MemberSelection): LinkPolicy {
-    const { metadata = NO_BYTES, joinTimeoutMs = JOIN_WITHIN_MS, keepsLinks = false } = selection
+  /** Holds back each member's arrival from the room until one of us wants a link to the other. */
+  #filter(room: RoomListener, selection: MemberSelection): RoomListener {
     const feature = () => (this.#isOver ? undefined : selection)
+    const consider = (member: KnownMember) => {
+      room.described(member) // This checks the member's user before the feature sees it.
+      this.#verdicts.set(member, feature()?.accept(member) ?? Promise.resolve(false))
+    }
 
     return {
-      connectionOptions: {
-        metadata,
-        firstJoinWithinMs: joinTimeoutMs,
-        dropsLostMembers: true,
-        onConnecting() {}, // The code for direct connections can wait until a member is chosen.
-      },
-      keepsLinks: () => keepsLinks && !this.#isOver,
-      isLinked: (member) => this.#linked.has(member),
-      consider: (member) => {
-        this.#verdicts.set(member, feature()?.accept(member) ?? Promise.resolve(false))
-      },
+      ...room,
+      arrived: consider,
+      described: consider,
       received: async (as, member, payload) => {
         if (as === 'broadcast') {
           return this.#client.dropped('unexpected')
@@ -173,10 +186,11 @@ export class Meeting {
         const isAccepted = await this.#verdicts.get(member)
         if (isAccepted && this.has(member)) {
           this.#link(member)
-          this.#room.receive(as, member, copy)
+          room.received(as, member, copy)
         }
       },
       entered: async (again) => {
+        room.entered(again)
         if (again) {
           return feature()?.interrupted?.(false)
         }
@@ -186,9 +200,20 @@ export class Meeting {
           selection.joined?.()
         }
       },
-      interrupted: () => feature()?.interrupted?.(true),
-      departed: (member) => feature()?.memberLeft?.(member),
-      ended: (reason) => feature()?.closed?.(reason),
+      interrupted: () => {
+        room.interrupted()
+        feature()?.interrupted?.(true)
+      },
+      departed: (member, departure) => {
+        if (this.#linked.has(member)) {
+          room.departed(member, departure)
+        }
+        feature()?.memberLeft?.(member)
+      },
+      ended: (reason, cause, edge) => {
+        room.ended(reason, cause, edge)
+        feature()?.closed?.(reason)
+      },
     }
   }
 }

@@ -17,7 +17,6 @@ import { setDeadline } from '../base/deadline.ts'
 import { loadFailed } from '../base/lazy-code.ts'
 import type { RoomStatus } from '../base/types.ts'
 import { roomErrorOf } from '../edge/socket-error.ts'
-import type { PeerLink } from '../link/peer-link.ts'
 import {
   RoomConnection,
   type RoomConnectionOptions,
@@ -64,27 +63,6 @@ export interface ApplicationView {
 }
 
 /**
- * Chooses the members that get a link, on behalf of a feature. Without a policy, they all do. The
- * policy receives what the members send, and passes on to `receive` what it accepts.
- */
-export interface LinkPolicy extends Pick<RoomListener, 'entered' | 'interrupted' | 'received'> {
-  readonly connectionOptions: Partial<RoomConnectionOptions>
-  /** Returns true if the links to the members count as being in use. */
-  keepsLinks(): boolean
-  /** Returns true if the policy has called `link` for the member. */
-  isLinked(member: KnownMember): boolean
-  /** Called when a member arrives or its entry changes, after its user has been checked. */
-  consider(member: KnownMember): void
-  departed(member: KnownMember): void
-  ended(reason: EndReason): void
-}
-
-interface EntryOptions {
-  readonly password?: string | undefined
-  readonly policy?: LinkPolicy
-}
-
-/**
  * How long we wait for our last messages to be delivered when leaving. This allows for a handshake
  * over a slow relay.
  */
@@ -92,7 +70,6 @@ const FLUSH_TIMEOUT_MS = 1_000
 
 export class ActiveRoom {
   readonly name: string
-  readonly policy: LinkPolicy | undefined
   readonly password: string | undefined
   readonly connection: RoomConnection
   readonly membership: Membership
@@ -109,9 +86,8 @@ export class ActiveRoom {
   /** When the password's key was ready. The edge is not contacted before that. */
   #derivedAtMs = Number.POSITIVE_INFINITY
 
-  constructor(name: string, owner: RoomRegistry, { password, policy }: EntryOptions) {
+  constructor(name: string, owner: RoomRegistry, password?: string, connectionOptions?: Partial<RoomConnectionOptions>) {
     this.name = name
-    this.policy = policy
     this.password = password
     this.#owner = owner
 
@@ -132,7 +108,7 @@ export class ActiveRoom {
         metadata: NO_BYTES,
         firstJoinWithinMs: Number.POSITIVE_INFINITY,
         onConnecting: () => owner.links.prepareDirect(),
-        ...policy?.connectionOptions,
+        ...connectionOptions,
       },
       this.#listener(),
     )
@@ -261,33 +237,8 @@ export class ActiveRoom {
     }
   }
 
-  /** Lets the member's link use this room, and creates that link if necessary. */
-  link(member: KnownMember): PeerLink {
-    this.#owner.features?.checkUser(this.connection, member)
-    return this.#owner.links.arrived(this.connection, member, !this.isHidden)
-  }
-
-  readonly receive: RoomListener['received'] = (as, member, payload) => {
-    const link = this.#owner.links.all.get(member.connectionId)
-    if (as === 'relay') {
-      this.view?.heard(member)
-      link?.relayed(this.connection, payload)
-    } else if (as === 'signal') {
-      link?.signalled(payload)
-    } else {
-      this.view?.receiveUnreliable(member, payload)
-    }
-  }
-
   #listener(): RoomListener {
-    const { policy } = this
     const { links, dropped } = this.#owner
-    const described = (member: KnownMember) => {
-      this.#owner.features?.checkUser(this.connection, member)
-      this.view?.described(member)
-      policy?.consider(member)
-    }
-
     return {
       entered: (again) => {
         // The room is treated as password-protected only if every member has a password. Otherwise
@@ -302,7 +253,6 @@ export class ActiveRoom {
         if (!again && !this.isHidden) links.connectAll(this.members)
         this.#become('connected')
         this.#entering.resolve()
-        policy?.entered(again)
       },
       interrupted: () => {
         if (this.#isReplaced) this.markReplaced()
@@ -313,29 +263,24 @@ export class ActiveRoom {
           // The socket closed while the roster was loading.
           for (const member of this.members) this.view?.reachChanged(member)
         }
-        policy?.interrupted()
       },
       arrived: (member, hello) => {
-        if (policy) {
-          return described(member)
-        }
-
-        const link = this.link(member)
+        this.#owner.features?.checkUser(this.connection, member)
+        const link = links.arrived(this.connection, member, !this.isHidden)
         if (hello !== undefined) link.greeted(this.connection, hello)
         this.view?.arrived(member)
       },
       departed: (member, departure) => {
         const link = links.all.get(member.connectionId)
-        if (link && (!policy || policy.isLinked(member))) {
-          link.hasLeft = departure !== 'timeout'
-          if (departure === 'revoked') link.closeDirect()
-          links.departed(this.connection, member)
-        }
-
+        if (link) link.hasLeft = departure !== 'timeout'
+        if (departure === 'revoked') link?.closeDirect()
+        links.departed(this.connection, member)
         this.view?.departed(member, departure)
-        policy?.departed(member)
       },
-      described,
+      described: (member) => {
+        this.#owner.features?.checkUser(this.connection, member)
+        this.view?.described(member)
+      },
       reachChanged: (member) => {
         links.roomChanged(member.connectionId)
         this.view?.reachChanged(member)
@@ -343,13 +288,22 @@ export class ActiveRoom {
       resumed: (resumption) => this.view?.resumed(resumption),
       logged: (entry) => this.view?.logged(entry),
       throttled: () => this.view?.delivery.throttled(),
-      received: policy?.received ?? this.receive,
+      received: (as, member, payload) => {
+        const link = links.all.get(member.connectionId)
+        if (as === 'relay') {
+          this.view?.heard(member)
+          link?.relayed(this.connection, payload)
+        } else if (as === 'signal') {
+          link?.signalled(payload)
+        } else {
+          this.view?.receiveUnreliable(member, payload)
+        }
+      },
       dropped,
       ended: (end, cause, edge) => {
         // Our own later join replaced the socket.
         const reason = this.#isReplaced && end === 'superseded' ? 'left' : end
         this.#ended(reason, roomErrorOf(reason, this.name, cause, edge))
-        policy?.ended(reason)
       },
     }
   }

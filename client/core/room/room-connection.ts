@@ -84,8 +84,8 @@ export class RoomConnection implements Relay {
   readonly load: HandshakeLoad
   readonly #options: RoomConnectionOptions
   /**
-   * In a room with a password, the password filter wraps this listener before the connection
-   * starts.
+   * The password filter, or a meeting that selects its members, wraps this listener before the
+   * connection starts.
    */
   listener: RoomListener
   readonly #runner: MachineRunner<RoomClientInput, RoomClientEffect>
