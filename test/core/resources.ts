@@ -60,9 +60,9 @@ const PEER_LINK: Resources = [
 export const IDLE_CLIENT: Resources = [
   '#leaving',
   { 'views.*': [{ channels: CHANNELS, delivery: ROOM_DELIVERY, '#machine': MEMBERSHIP }] },
-  { 'connections.*': ['#sealing', { 'machine.outgoing': SEND_QUEUE }] },
+  { 'allRooms.*.connection': ['#sealing', { 'machine.outgoing': SEND_QUEUE }] },
   { 'links.all.*': PEER_LINK },
   { 'streams.#links.*': ['#open', { '#machine': STREAMS }] },
 ]
 
-export const CLOSED_CLIENT: Resources = ['rooms', 'views', 'connections', { links: ['all'] }]
+export const CLOSED_CLIENT: Resources = ['rooms', 'views', 'allRooms', { links: ['all'] }]
