@@ -70,7 +70,7 @@ const OPTIONAL = {
  * because the site may later be down, or may have replaced its files with a new release.
  */
 const LATER =
-  /\/(client|protocol)\/core\/(?!.*(identity\/|storage\/|access\/|blake3|noble-classical|pure-ed25519|tunnel-socket|tunnel\/events))/
+  /\/(client|protocol)\/core\/(?!.*(identity\/|storage\/|access\/|blake3|noble-classical|pure-ed25519|edge\/tunnel))/
 
 /**
  * The package keeps its names, layout and doc comments, but its constants are folded into the code

@@ -37,6 +37,7 @@ const STANDARD = [
   // Rooms, links and messages.
   'core/signaling-room/{membership,refusals,stale-sockets}.edge',
   'core/routes/{http,tunnel,turn}.edge',
+  'core/edge-connection/transport.client',
   'core/api/{forgery,messages,rooms}.client',
   'core/streams/streams.client',
   'core/secure-link/{secure-link,secure-link-attacks}.client',

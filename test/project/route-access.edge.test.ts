@@ -33,6 +33,7 @@ const POLICY = {
     'GET /compat/peerjs/:key/id',
     // Access to a tunnelled socket is checked by the route that the tunnel connects to.
     'POST /v1/tunnels',
+    'POST /v1/tunnels/sockets',
     'POST /v1/tunnels/events',
   ],
   totals: [

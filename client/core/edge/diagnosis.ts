@@ -3,33 +3,65 @@
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
+import { JOIN_TIMEOUT_MS } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
 import type { Edge } from './edge.ts'
 import { untilClosed } from './edge-info.ts'
 
-/**
- * Timeout for the first message on a probe socket. It allows for a slow handshake on a mobile
- * network.
- */
-const SOCKET_PROBE_MS = 3_000
+/** How long the diagnosis waits for each probe. Sockets do not reconnect in the meantime. */
+const PROBE_WAIT_MS = 3_000
+/** A single probe can fall into a short fault, so the tunnel needs this many to fail. */
+const SOCKET_PROBES = 2
 
 /**
- * Probes an edge after a socket has failed. If the server cannot serve this client at all, the
- * refusal is recorded. The probe also switches the HTTP tunnel on or off as needed. `isSilent`
- * means that the edge gave no reason for the failure.
+ * Probes an edge after a socket has failed. If the edge refuses this client, the refusal is
+ * recorded, and if only WebSockets fail, the client switches to HTTP. `isSilent` means that the
+ * edge gave no reason for the failure.
  */
 export async function diagnose(edge: Edge, wasAccepted: boolean, isSilent: boolean): Promise<void> {
-  if (!wasAccepted && !edge.isKnown)
-    await edge.fetchInfo().catch((problem: unknown) => noteRefusal(edge, problem))
-  // When a tunnel breaks, the device may have moved to a network in which WebSockets work.
-  const mayNeedSwitch = edge.tunnel === undefined ? isSilent && !wasAccepted : wasAccepted
-  if (!mayNeedSwitch || !(await answersHttp(edge))) return
-  if (await answersWebSocket(edge)) edge.tunnel = undefined
-  // HTTP is tested both before and after the WebSocket, so that a restarting edge is not mistaken
-  // for a blocking proxy.
-  else if (edge.tunnel === undefined && (await answersHttp(edge))) {
-    const { TunnelSocket } = await import('./tunnel-socket.ts')
-    edge.tunnel = (url, subprotocols) => new TunnelSocket(edge, url, subprotocols)
+  if (wasAccepted) {
+    return
   }
+
+  if (!edge.isKnown) {
+    await edge.fetchInfo().catch((problem: unknown) => noteRefusal(edge, problem))
+  }
+
+  // This request also records why the edge fails, so it is sent on either transport.
+  if (!isSilent || !(await answersHttp(edge))) {
+    return
+  }
+
+  if (edge.tunnel === undefined && (await blocksWebSockets(edge))) {
+    const { TunnelTransport } = await import('./tunnel-transport.ts')
+    edge.tunnel = new TunnelTransport(edge, {
+      probe: () => answersWebSocket(edge),
+      onRestored: () => {
+        edge.tunnel = undefined
+      },
+    })
+  }
+}
+
+/**
+ * HTTP must work after each failed probe, so that a restarting edge is not mistaken for a proxy. A
+ * late answer counts too, because browsers delay new WebSockets after failed ones (RFC 6455,
+ * section 7.2.3), and run only one handshake with a host at a time (section 4.1).
+ */
+async function blocksWebSockets(edge: Edge): Promise<boolean> {
+  let hasAnswered = false
+  const probe = async () => {
+    if (await answersWebSocket(edge)) {
+      hasAnswered = true
+    }
+  }
+
+  for (let count = 0; count < SOCKET_PROBES; count++) {
+    await withDeadline(probe(), PROBE_WAIT_MS, () => {})
+    if (hasAnswered || !(await answersHttp(edge))) {
+      return false
+    }
+  }
+  return !hasAnswered
 }
 
 function noteRefusal(edge: Edge, problem: unknown): void {
@@ -38,7 +70,7 @@ function noteRefusal(edge: Edge, problem: unknown): void {
 }
 
 function answersHttp(edge: Edge): Promise<boolean> {
-  return edge.refreshInfo(AbortSignal.timeout(SOCKET_PROBE_MS)).then(
+  return edge.refreshInfo(AbortSignal.timeout(PROBE_WAIT_MS)).then(
     () => true,
     () => false, // `edge.problem` has the cause.
   )
@@ -56,7 +88,7 @@ async function answersWebSocket(edge: Edge): Promise<boolean> {
     const socket = edge.openWebSocket(url)
     socket.onmessage = () => resolve(true)
     socket.onclose = () => resolve(false)
-    return await withDeadline(orAborted(promise, untilClosed(edge)), SOCKET_PROBE_MS).finally(() =>
+    return await withDeadline(orAborted(promise, untilClosed(edge)), JOIN_TIMEOUT_MS).finally(() =>
       edge.closeSocket(socket),
     )
   } catch {

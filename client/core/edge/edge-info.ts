@@ -92,9 +92,13 @@ export async function readEdgeInfo(
   } catch (cause) {
     throw noAnswerError(url, cause)
   }
-  // A 404 without Waypost's error body must come from some other server.
-  if (!response.ok && (response.status !== 404 || edgeErrorOf(parseJson(text)).message))
+
+  // A refusal without Waypost's error body must come from some other server.
+  const isEdgeError = edgeErrorOf(parseJson(text)).message !== undefined
+  if (!response.ok && (isEdgeError || isTemporaryStatus(response.status))) {
     throw responseError(url, response.status, text)
+  }
+
   const info = parseInfo(parseJson(text), url)
   edge.client.storage ??= memoryStorage()
   if (info.others.length > 0)
@@ -148,6 +152,13 @@ export function edgeErrorOf(body: unknown): EdgeError {
   }
 }
 
+/** This failure is temporary, because a captive portal or a faulty deploy can cause it. */
+export function foreignAnswerError(url: URL): WaypostError {
+  return new WaypostError('edge-unreachable', `the server at ${url} is not a Waypost edge`, {
+    hint: 'Check the address. A proxy or a login page may also be answering in place of the edge.',
+  })
+}
+
 export function noAnswerError({ origin }: URL, cause: unknown): WaypostError {
   return new WaypostError('edge-unreachable', `no answer from ${origin}`, { cause })
 }
@@ -196,10 +207,9 @@ function parseInfo(body: unknown, url: URL): EdgeInfo {
   } = (body ?? {}) as Record<string, unknown>
   const { wire } = (version ?? {}) as { wire?: unknown }
   const servers = parseIceServers(iceServers)
-  if (typeof wire !== 'number' || servers === undefined)
-    throw new WaypostError('not-allowed', `${url} is not a Waypost edge`, {
-      hint: 'Check the address.',
-    })
+  if (typeof wire !== 'number' || servers === undefined) {
+    throw foreignAnswerError(url)
+  }
   if (wire !== WIRE_VERSION)
     throw new WaypostError(
       'version-mismatch',

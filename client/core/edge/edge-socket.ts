@@ -114,7 +114,7 @@ export class EdgeSocket {
     }
     this.#isSilent = true
     try {
-      this.#socket = this.edge.tunnel?.(url, offered) ?? this.edge.openWebSocket(url, offered)
+      this.#socket = this.edge.tunnel?.open(url, offered) ?? this.edge.openWebSocket(url, offered)
     } catch (cause) {
       // The page forbids the socket, for example by its content security policy. We report that to
       // the machine as a failed connection.

@@ -27,6 +27,7 @@ import type { EdgeInfo } from './edge-info.ts'
 import type { ChallengeAnswer } from './proof-of-work.ts'
 import type { Tokens } from './tokens.ts'
 import type { TunnelSocket } from './tunnel-socket.ts'
+import type { TunnelTransport } from './tunnel-transport.ts'
 
 export interface EdgeClient {
   readonly network: string
@@ -92,8 +93,8 @@ export class Edge {
   problem: WaypostError | undefined
   /** Why the last of the other HTTP requests failed. Cleared when one succeeds. */
   declare lastFailure: WaypostError | undefined
-  /** Set while the network blocks WebSockets. Opens a socket over HTTP. */
-  tunnel: ((url: URL, subprotocols: string[]) => TunnelSocket) | undefined
+  /** Set while the network blocks WebSockets. Opens sockets over HTTP. */
+  tunnel: TunnelTransport | undefined
   /**
    * Pending while the client investigates why the last socket failed. The next connection attempt
    * waits for the result.

@@ -393,6 +393,11 @@ export class ReconnectingSocket {
   #closed(socket: number, code: number, nowMs: number, reason = ''): void {
     if (!this.#isCurrent(socket)) return
     const refusal = nameOf(REFUSAL, code - CLOSE_CODE_BASE)
+    if (refusal === undefined && this.#state === 'connecting') {
+      // The connection broke, but a proxy or a tunnel may still deliver its request.
+      this.#lateAttemptUntilMs = nowMs + LATE_ATTEMPT_MS
+    }
+
     const isLateAttempt = refusal === 'superseded' && nowMs < this.#lateAttemptUntilMs
     // Others may have taken our place while we were disconnected, so we wait for a free one.
     const isWaitingForPlace = refusal === 'room-full' && this.#wasAccepted

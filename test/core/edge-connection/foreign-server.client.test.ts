@@ -91,20 +91,11 @@ async function joinErrorAt(url: string, options: JoinOptions<object> = {}): Prom
 }
 
 describe('join', () => {
-  it.each<[string, number, string]>([
-    ['an HTML page', 200, '<html>'],
-    ['unrelated JSON', 200, '{"hello":"world"}'],
-    ['an empty body', 200, ''],
-    ['null', 200, 'null'],
-    ['status 404', 404, '<html>'],
-    ['status 403', 403, '{"error":{"message":"keep out"}}'],
-  ])('rejects as not-allowed if the server answers with %s', async (_, status, body) => {
-    const url = await answers(status, body)
+  it('rejects as not-allowed if the edge refuses the client', async () => {
+    const url = await answers(403, '{"error":{"message":"keep out"}}')
     expect(await joinErrorAt(url)).toMatchObject({
       code: 'not-allowed',
-      message: expect.stringContaining(
-        status === 403 ? 'keep out' : `${url}/ is not a Waypost edge`,
-      ),
+      message: expect.stringContaining('keep out'),
     })
   })
 
@@ -115,6 +106,7 @@ describe('join', () => {
 
   it.each([
     ['no server is listening', async () => 'http://127.0.0.1:9', 'no answer from'],
+    ['another server answers', () => answers(200, '<html>'), 'is not a Waypost edge'],
     ['the edge keeps returning errors', () => answers(503, ''), 'answers with status 503'],
     [
       'the response never ends',

@@ -1,12 +1,12 @@
 // Tests clients behind a proxy that refuses all WebSocket upgrades, so that their sockets are
 // tunnelled over HTTP.
 
-import { afterAll, afterEach, beforeAll, beforeEach, expect, it } from 'vitest'
+import { afterAll, afterEach, beforeAll, beforeEach, expect, it, vi } from 'vitest'
 import { TestBrowser } from '../../support/browser.ts'
 import { codeOf, newRoom, openClient } from '../../support/clients.ts'
 import { HttpOnlyProxy } from '../../support/http-only-proxy.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
-import { areLinked, openPair } from '../../support/page-client.ts'
+import { areLinked, openPair, PageClient } from '../../support/page-client.ts'
 
 let edge: LocalEdge
 let browser: TestBrowser
@@ -87,12 +87,52 @@ it('a room’s refusal reaches the application through the tunnel', async () => 
   expect(await codeOf((await openClient(proxy.url)).join(name))).toBe('room-full')
 })
 
-it('the client switches from the tunnel back to WebSockets once the network allows them', async () => {
+it('a page keeps eight rooms connected over HTTP/1.1, and leaves them all when it navigates away', async () => {
+  const names = Array.from({ length: 8 }, () => newRoom())
+  const outside = await openClient(edge.url)
+  const rooms = await Promise.all(names.map((name) => outside.join(name)))
+  for (const room of rooms) room.channel('chat').on('message', () => {})
+
+  const alice = await PageClient.open(browser)
+  await alice.joins(proxy.url, newRoom(), { relayOnly: true })
+  const states = await alice.page.evaluate(async (names) => {
+    const joined = await Promise.all(names.map((name) => tab.waypost.join(name)))
+    await Promise.all(joined.map((room) => room.channel('chat').send('hello')))
+    return joined.map(({ state }) => state)
+  }, names)
+  expect(states).toEqual(names.map(() => 'connected'))
+
+  await expect.poll(() => rooms.flatMap(({ peers }) => peers).length).toBe(8)
+  await alice.page.goto('about:blank')
+  await expect.poll(() => rooms.flatMap(({ peers }) => peers).length).toBe(0)
+  await browser.closePages()
+})
+
+it('the client leaves a working tunnel once WebSockets get through, without a loss or a leave', async () => {
   const { inside, rooms } = await openInsideAndOutside()
+  const disturbed = vi.fn()
+  const heard = rooms.map((room) => {
+    const all: unknown[] = []
+    room.on('leave', disturbed)
+    room.on('missed', disturbed)
+    room.channel('chat').on('message', (message) => void all.push(message))
+    return all
+  })
+  let hasReconnected = false
+  rooms[0].on('state', (state) => {
+    hasReconnected = state === 'connected'
+  })
+
   proxy.upgrades = 'allows'
-  proxy.cut()
-  await rooms[0].channel('chat').send('after the cut')
+  const sent: number[] = []
+  while (!hasReconnected && sent.length < 1_000) {
+    await Promise.all(rooms.map((room) => room.channel('chat').send(sent.length)))
+    sent.push(sent.length)
+  }
+
   expect(inside.status()).toMatchObject({ online: true, transport: 'websocket' })
+  await expect.poll(() => heard).toEqual([sent, sent])
+  expect(disturbed).not.toHaveBeenCalled()
 })
 
 it('the client uses the tunnel instead of failing over to another edge if the proxy never answers WebSocket upgrades', async () => {

@@ -7,10 +7,11 @@ import {
   LineSplitter,
   TUNNEL_EVENT_LENGTH_MAX,
   TUNNEL_POST_LENGTH_MAX,
+  TUNNEL_SOCKETS_MAX,
   TUNNELS_HELD_MAX,
   type TunnelEvent,
 } from '../../../protocol/core/edge/tunnel/events.ts'
-import { KEEP_ALIVE_PING, KEEP_ALIVE_PONG } from '../../../protocol/core/wire/frame-registry.ts'
+import { CLOSE_NORMAL, CLOSE_RECONNECTING, KEEP_ALIVE_PING, KEEP_ALIVE_PONG } from '../../../protocol/core/wire/frame-registry.ts'
 import { Tunnel } from '../../../workers/core/tunnel/tunnel.ts'
 import { fetchDescribed } from '../../support/edge/openapi-response.ts'
 import { fetchEdge, ORIGIN } from '../../support/edge/request.ts'
@@ -55,15 +56,83 @@ async function join(room: string) {
   return { next, key }
 }
 
-const post = async (key: string, body: string) =>
+const post = async (key: string, body: string, socket = 0) =>
   (
     await fetchEdge('/v1/tunnels/events', {
       method: 'POST',
       body,
-      headers: { Authorization: `Bearer ${key}` },
+      headers: { Authorization: `Bearer ${key}.${socket}` },
     })
   ).status
 const isClose = (event: TunnelEvent) => 'code' in event
+
+async function addSocket(key: string, socket: number, path: string, headers = {}) {
+  await fetchDescribed(`${ORIGIN}/v1/tunnels/sockets`, {
+    method: 'POST',
+    body: JSON.stringify({ path, subprotocols: await offerOf(joinOf()) }),
+    headers: { ...headers, Authorization: `Bearer ${key}.${socket}` },
+  })
+}
+
+it('a tunnel carries several sockets, and ends with the last one', async () => {
+  const { next, key } = await join('first')
+  await addSocket(key, 1, 'v1/rooms/second')
+  await next((event) => 'key' in event && event.socket === 1)
+
+  await post(key, encodeEvent({ code: CLOSE_NORMAL, reason: '' }))
+  expect(await next(isClose)).toMatchObject({ socket: 0 })
+
+  await post(key, encodeEvent({ message: KEEP_ALIVE_PING }), 1)
+  const pong = await next((event) => 'message' in event && event.message === KEEP_ALIVE_PONG)
+  expect(pong).toMatchObject({ socket: 1 })
+
+  await post(key, encodeEvent({ code: CLOSE_NORMAL, reason: '' }), 1)
+  expect(await next(() => false)).toBe(undefined)
+})
+
+it('a later socket is admitted by the headers of its own request', async () => {
+  await deployedWith({ SOCKETS_PER_ADDRESS_MAX: 1 }, async () => {
+    const headers = { 'CF-Connecting-IP': '203.0.113.78' }
+    await open('taken', undefined, headers)
+    const { next, key } = await join('elsewhere')
+
+    await addSocket(key, 1, 'v1/rooms/taken', headers)
+    expect(await next(isClose)).toMatchObject({
+      socket: 1,
+      reason: expect.stringMatching(/^edge-busy/),
+    })
+  })
+})
+
+it('a tunnel ends if its client opens too many sockets, even under one number', async () => {
+  const { next, key } = await join('greedy')
+  for (let count = 1; count <= TUNNEL_SOCKETS_MAX; count++) {
+    await addSocket(key, 1, 'v1/nothing')
+    expect((await next(isClose))?.socket).toBe(count < TUNNEL_SOCKETS_MAX ? 1 : undefined)
+  }
+})
+
+it.each([
+  [1000, CLOSE_NORMAL],
+  [1001, CLOSE_RECONNECTING],
+  [CLOSE_RECONNECTING, CLOSE_RECONNECTING],
+  ['an abandoned stream', CLOSE_RECONNECTING],
+  ['a lost inbox', CLOSE_RECONNECTING],
+] as const)('only an explicit leave reaches the room: %s becomes %i', async (end, expected) => {
+  const [room, inbox] = [new WebSocketPair(), new WebSocketPair()]
+  for (const pair of [room, inbox]) pair[1].accept()
+  const tunnel = new Tunnel(room[0], { socket: inbox[0], key: '', connect: async () => null })
+  const closed = new Promise<CloseEvent>((resolve) => room[1].addEventListener('close', resolve))
+
+  if (end === 'an abandoned stream') {
+    await tunnel.events.cancel()
+  } else if (end === 'a lost inbox') {
+    inbox[1].close(CLOSE_NORMAL)
+  } else {
+    inbox[1].send(JSON.stringify({ socket: 0, text: encodeEvent({ code: end, reason: '' }) }))
+  }
+  expect((await closed).code).toBe(expected)
+})
 
 it('a tunnel event can be split across two requests', async () => {
   const { next, key } = await join('split')
@@ -125,14 +194,14 @@ async function postUnfinished(headers: Record<string, string>) {
 
 it('a tunnel refuses a forged key without reading the body', async () => {
   expect(
-    await postUnfinished({ Authorization: `Bearer ${crypto.randomUUID()}.${'A'.repeat(43)}` }),
+    await postUnfinished({ Authorization: `Bearer ${crypto.randomUUID()}.${'A'.repeat(43)}.0` }),
   ).toBe(410)
 })
 
 it('a tunnel refuses an excessive Content-Length without reading the body', async () => {
   const { key } = await join('declared')
   const headers = {
-    Authorization: `Bearer ${key}`,
+    Authorization: `Bearer ${key}.0`,
     'Content-Length': String(TUNNEL_POST_LENGTH_MAX + 1),
   }
   expect(await postUnfinished(headers)).toBe(413)
@@ -158,7 +227,7 @@ it('a tunnel is closed if its client stops reading, and stays open if the client
   for (let sent = 0; sent <= 32; sent++) {
     slow[1].send(message)
     fast[1].send('small')
-    expect(await next(() => true)).toEqual({ message: 'small' })
+    expect(await next(() => true)).toEqual({ socket: 0, message: 'small' })
   }
   await closed
 })

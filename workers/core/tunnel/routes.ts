@@ -11,7 +11,7 @@ import type { EdgeContext, Routes } from '../feature.ts'
 import { keyedHash } from '../middleware/client-address.ts'
 import { refuse, wasRefused } from '../refusal.ts'
 import * as s from '../schema.ts'
-import { Tunnel } from './tunnel.ts'
+import { type Inbox, type InboxMessage, Tunnel, type Upgrade } from './tunnel.ts'
 
 /**
  * Maximum size of a request to open a tunnel. It matches Cloudflare's 128 KB limit on headers,
@@ -34,10 +34,16 @@ const TunnelledSocket = s.object({
   subprotocols: s.list(s.text({ pattern: '^[!-~]+$' })),
 })
 const query = { network: s.networkName }
+const keyHeader = {
+  Authorization: s.described(
+    '`Bearer`, followed by the key from the first event, a dot and the number of the socket',
+    s.text(),
+  ),
+}
 
 export const tunnelRoutes: Routes = {
   'POST /v1/tunnels': {
-    summary: 'Open a socket over HTTP, where WebSockets are blocked',
+    summary: 'Open a tunnel and its first socket, where WebSockets are blocked',
     access: 'public',
     description: 'See protocol/core/edge/tunnel/events.ts for the events.',
     priority: 'high',
@@ -46,19 +52,30 @@ export const tunnelRoutes: Routes = {
     bytesMax: OPEN_BYTES_MAX,
     responses: {
       200: s.bytes(
-        'A stream of the events of the socket, including the reason if it is refused',
+        'A stream of the events of all its sockets, including the reason if one is refused',
         EVENT_STREAM,
       ),
     },
     handler: openTunnel,
   },
+  'POST /v1/tunnels/sockets': {
+    summary: 'Open another socket in a tunnel',
+    access: 'public',
+    priority: 'high',
+    query,
+    headers: keyHeader,
+    authenticate: checkKey,
+    body: s.json('The socket to open', TunnelledSocket),
+    bytesMax: OPEN_BYTES_MAX,
+    responses: { 204: { description: 'The stream of the tunnel will report the outcome' } },
+    errors: { 410: ['tunnel-closed'] },
+    handler: addSocket,
+  },
   'POST /v1/tunnels/events': {
     summary: 'Send events into a tunnel',
     access: 'public',
     query,
-    headers: {
-      Authorization: s.described('`Bearer`, followed by the key from the first event', s.text()),
-    },
+    headers: keyHeader,
     authenticate: checkKey,
     body: s.bytes('One event per line. A line may continue in the next request', 'text/plain'),
     bytesMax: TUNNEL_POST_LENGTH_MAX,
@@ -70,20 +87,43 @@ export const tunnelRoutes: Routes = {
 
 async function openTunnel(c: EdgeContext): Promise<Response> {
   const upgrade = upgradeOf(c)
-  const response = upgrade && (await c.get('fetchSelf')(upgrade))
+  const response = upgrade && (await fetchUpgrade(c, upgrade))
   if (!response?.webSocket) {
-    await response?.body?.cancel()
-    return refuse(c, 400, 'malformed', 'expected { path, subprotocols } of a socket below v1/')
+    return refuseMalformed(c)
   }
+
   const inbox = wasRefused(response) ? undefined : await openInbox(c)
   return c.body(new Tunnel(response.webSocket, inbox).events, 200, STREAM_HEADERS)
+}
+
+/** The socket is judged by this request's headers, since the tunnel's cookies may be outdated. */
+async function addSocket(c: EdgeContext): Promise<Response> {
+  const upgrade = upgradeOf(c)
+  if (upgrade === undefined) {
+    return refuseMalformed(c)
+  }
+
+  const headers = upgrade.headers.filter(([name]) => name !== 'authorization')
+  return forward(c, { socket: presentedKey(c).socket, upgrade: { ...upgrade, headers } })
+}
+
+const refuseMalformed = (c: EdgeContext) =>
+  refuse(c, 400, 'malformed', 'expected { path, subprotocols } of a socket below v1/')
+
+async function fetchUpgrade(c: EdgeContext, { url, headers }: Upgrade): Promise<Response> {
+  const { cf } = c.req.raw
+  const response = await c.get('fetchSelf')(new Request(url, { headers, ...(cf && { cf }) }))
+  if (!response.webSocket) {
+    await response.body?.cancel()
+  }
+  return response
 }
 
 /**
  * Returns the request that the client's WebSocket would have made, or undefined if the path is not
  * below /v1/.
  */
-function upgradeOf(c: EdgeContext): Request | undefined {
+function upgradeOf(c: EdgeContext): Upgrade | undefined {
   const { raw } = c.req
   const { path, subprotocols } = c.get('body') as s.TypeOf<typeof TunnelledSocket>
   const url = new URL(`${new URL(raw.url).origin}/${path}`)
@@ -92,20 +132,24 @@ function upgradeOf(c: EdgeContext): Request | undefined {
   headers.delete('Content-Length')
   headers.set('Upgrade', 'websocket')
   headers.set('Sec-WebSocket-Protocol', subprotocols.join(', '))
-  return new Request(url, { headers, ...(raw.cf && { cf: raw.cf }) })
+  return { url: url.href, headers: [...headers] }
 }
 
-async function openInbox(c: EdgeContext): Promise<{ socket: WebSocket; key: string }> {
+async function openInbox(c: EdgeContext): Promise<Inbox> {
   const id = crypto.randomUUID()
   const upgrade = new Request(c.req.url, { headers: { Upgrade: 'websocket' } })
   const { webSocket } = await c.env.TUNNEL_INBOXES.getByName(id).fetch(upgrade)
-  return { socket: webSocket as WebSocket, key: await keyOf(c, id) }
+  return {
+    socket: webSocket as WebSocket,
+    key: await keyOf(c, id),
+    connect: async (request) => (await fetchUpgrade(c, request)).webSocket,
+  }
 }
 
-function presentedKey(c: EdgeContext): { key: string; id: string } {
-  const [, key = '', id = ''] =
-    /^Bearer (([\w-]{36})\.[\w-]+)$/.exec(c.req.header('Authorization') ?? '') ?? []
-  return { key, id }
+function presentedKey(c: EdgeContext): { key: string; id: string; socket: number } {
+  const [, key = '', id = '', socket] =
+    /^Bearer (([\w-]{36})\.[\w-]+)\.(\d{1,3})$/.exec(c.req.header('Authorization') ?? '') ?? []
+  return { key, id, socket: Number(socket) }
 }
 
 const refuseClosed = (c: EdgeContext) =>
@@ -116,9 +160,14 @@ async function checkKey(c: EdgeContext): Promise<Response | undefined> {
   return equalMacs(utf8(key), utf8(await keyOf(c, id))) ? undefined : refuseClosed(c)
 }
 
-async function postEvents(c: EdgeContext): Promise<Response> {
+function postEvents(c: EdgeContext): Promise<Response> {
+  const text = new TextDecoder().decode(c.get('bytes'))
+  return forward(c, { socket: presentedKey(c).socket, text })
+}
+
+async function forward(c: EdgeContext, message: InboxMessage): Promise<Response> {
   const inbox = c.env.TUNNEL_INBOXES.getByName(presentedKey(c).id)
-  const isOpen = await inbox.forward(new TextDecoder().decode(c.get('bytes')))
+  const isOpen = await inbox.forward(JSON.stringify(message))
   return isOpen ? c.body(null, 204) : refuseClosed(c)
 }
 

@@ -1,29 +1,47 @@
-// One open HTTP tunnel. The Worker holds the client end of a WebSocket to a Durable Object.
-// Messages from the object are streamed to the real client as server-sent events, and the client's
-// POST requests arrive through a `TunnelInbox`. Buffered data is limited per isolate.
+// One open HTTP tunnel. The Worker holds the client ends of WebSockets to Durable Objects. Messages
+// from the objects are streamed to the real client as server-sent events, and the client's POST
+// requests arrive through a `TunnelInbox`. Buffered data is limited per isolate.
 
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import {
+  BROKEN,
   decodeEvent,
   encodeEvent,
   LineSplitter,
   TUNNEL_EVENT_LENGTH_MAX,
+  TUNNEL_HEARTBEAT_MS,
+  TUNNEL_SOCKETS_MAX,
   TUNNELS_HELD_MAX,
   type TunnelEvent,
 } from '../../../protocol/core/edge/tunnel/events.ts'
-import { CLOSE_RECONNECTING, KEEP_ALIVE_PING } from '../../../protocol/core/wire/frame-registry.ts'
+import { CLOSE_NORMAL, CLOSE_RECONNECTING, KEEP_ALIVE_PING } from '../../../protocol/core/wire/frame-registry.ts'
 
-/**
- * How often an idle tunnel sends a heartbeat. workerd notices that a client is gone only when a
- * write fails.
- */
-const TUNNEL_HEARTBEAT_MS = 3_000
+/** The request that the client's WebSocket would have made. */
+export interface Upgrade {
+  readonly url: string
+  readonly headers: [string, string][]
+}
 
-const NORMAL = 1000
+/** What the routes send through the inbox, as JSON. */
+export type InboxMessage =
+  | { readonly socket: number; readonly upgrade: Upgrade }
+  | { readonly socket: number; readonly text: string }
+
+export interface Inbox {
+  readonly socket: WebSocket
+  readonly key: string
+  /** Resolves to null if the route has no socket. */
+  connect(upgrade: Upgrade): Promise<WebSocket | null>
+}
+
+interface CarriedSocket {
+  /** Undefined while the socket is being opened. */
+  webSocket?: WebSocket
+  readonly posted: LineSplitter
+}
+
 /** A server-sent comment, which clients ignore. */
 const HEARTBEAT = ':\n\n'
-/** Clients reconnect after this close code, just as they do when a socket breaks. */
-const BROKEN = { code: 1006, reason: '' }
 
 /**
  * The number of buffered characters for each tunnel in this isolate. Tunnels are ordered by the
@@ -41,59 +59,123 @@ export class Tunnel {
     { pull: (controller) => this.#pull(controller), cancel: () => this.#cancel() },
     { highWaterMark: 0 },
   )
-  readonly #socket: WebSocket
-  readonly #posted = new LineSplitter()
-  #inbox: WebSocket | undefined
+  readonly #sockets = new Map<number, CarriedSocket>()
+  readonly #inbox: Inbox | undefined
+  #openedCount = 0
   #unread: string[] = []
   #unreadLength = 0
   #wakeReader = () => {}
   #state: 'open' | 'evicted' | 'closed' = 'open'
 
   /** A refused socket has no inbox, because its tunnel only delivers the reason for the refusal. */
-  constructor(socket: WebSocket, inbox?: { readonly socket: WebSocket; readonly key: string }) {
-    this.#socket = socket
-    if (inbox !== undefined) this.#listen(inbox.socket, inbox.key)
-    socket.binaryType = 'arraybuffer'
-    socket.addEventListener('message', ({ data }) =>
-      this.#write({ message: typeof data === 'string' ? data : new Uint8Array(data) }),
-    )
-    socket.addEventListener('close', ({ code, reason }) => this.#close({ code, reason }))
-    socket.addEventListener('error', () => this.#close(BROKEN))
-    socket.accept()
-  }
-
-  #listen(inbox: WebSocket, key: string): void {
+  constructor(first: WebSocket, inbox?: Inbox) {
     this.#inbox = inbox
-    inbox.addEventListener('message', ({ data }) => this.#read(`${data}`))
-    inbox.addEventListener('close', () => this.#close(BROKEN))
-    inbox.addEventListener('error', () => this.#close(BROKEN))
-    inbox.accept()
-    this.#write({ key })
+    inbox?.socket.addEventListener('message', ({ data }) => this.#receive(JSON.parse(`${data}`)))
+    inbox?.socket.addEventListener('close', () => this.#close())
+    inbox?.socket.addEventListener('error', () => this.#close())
+    inbox?.socket.accept()
+
+    this.#reserve(0)
+    this.#attach(0, first)
   }
 
-  #read(text: string): void {
-    if (this.#state !== 'open') return this.#close(BROKEN)
+  #receive(message: InboxMessage): void {
+    if (this.#state !== 'open') {
+      this.#close()
+    } else if ('text' in message) {
+      this.#read(message.socket, message.text)
+    } else {
+      void this.#open(message.socket, message.upgrade)
+    }
+  }
+
+  async #open(number: number, upgrade: Upgrade): Promise<void> {
+    if (this.#sockets.has(number) || this.#openedCount >= TUNNEL_SOCKETS_MAX) {
+      return this.#close()
+    }
+
+    this.#reserve(number)
+    let webSocket: WebSocket | null | undefined
+    try {
+      webSocket = await this.#inbox?.connect(upgrade)
+    } finally {
+      if (webSocket) {
+        this.#attach(number, webSocket)
+      } else {
+        this.#closeSocket(number)
+      }
+    }
+  }
+
+  #reserve(number: number): void {
+    this.#openedCount += 1
+    this.#sockets.set(number, { posted: new LineSplitter() })
+  }
+
+  #attach(number: number, webSocket: WebSocket): void {
+    webSocket.binaryType = 'arraybuffer'
+    webSocket.accept()
+
+    const carried = this.#sockets.get(number)
+    if (carried === undefined) {
+      // The tunnel has closed in the meantime.
+      return closeIfOpen(webSocket, CLOSE_RECONNECTING)
+    }
+
+    carried.webSocket = webSocket
+    webSocket.addEventListener('message', ({ data }) => {
+      const message = typeof data === 'string' ? data : new Uint8Array(data)
+      this.#write({ socket: number, message })
+    })
+
+    const closed = ({ code, reason } = BROKEN) => {
+      // A client that reuses the number must not get the new socket closed in place of this one.
+      if (this.#sockets.get(number) === carried) {
+        this.#closeSocket(number, { code, reason })
+      }
+    }
+    webSocket.addEventListener('close', closed)
+    webSocket.addEventListener('error', () => closed())
+
+    if (this.#inbox !== undefined) {
+      this.#write({ socket: number, key: this.#inbox.key })
+    }
+  }
+
+  #read(number: number, text: string): void {
+    const carried = this.#sockets.get(number)
+    if (carried?.webSocket === undefined) {
+      return // The request has crossed the socket's close event.
+    }
+
     let hasPinged = false
-    for (const line of this.#posted.push(text)) {
+    for (const line of carried.posted.push(text)) {
       const event = decodeEvent(line)
-      if (event === undefined || !('message' in event))
-        return this.#close(BROKEN, event !== undefined && 'code' in event && event.code === NORMAL)
+      if (event === undefined || !('message' in event)) {
+        const isLeaving = event !== undefined && 'code' in event && event.code === CLOSE_NORMAL
+        return this.#closeSocket(number, BROKEN, isLeaving)
+      }
+
       // The platform answers pings itself, bypassing the object's rate limits, so we forward at
       // most one per request.
       if (event.message === KEEP_ALIVE_PING && hasPinged) continue
       hasPinged ||= event.message === KEEP_ALIVE_PING
+
       try {
-        this.#socket.send(event.message as string | Uint8Array<ArrayBuffer>)
+        carried.webSocket.send(event.message as string | Uint8Array<ArrayBuffer>)
       } catch {
         return // The socket is closing. Its close event follows.
       }
     }
-    if (this.#posted.held > TUNNEL_EVENT_LENGTH_MAX) return this.#close(BROKEN)
+
+    if (carried.posted.held > TUNNEL_EVENT_LENGTH_MAX) {
+      return this.#closeSocket(number)
+    }
     this.#account()
   }
 
   #write(event: TunnelEvent): void {
-    if (this.#state !== 'open') return this.#close(BROKEN)
+    if (this.#state !== 'open') return this.#close()
     const text = `data: ${encodeEvent(event)}\n`
     this.#unread.push(text)
     this.#unreadLength += text.length
@@ -118,7 +200,7 @@ export class Tunnel {
     // longer counted.
     const text = this.#unread.shift()
     if (text === undefined) {
-      this.#close(BROKEN)
+      this.#close()
       return controller.close()
     }
     this.#unreadLength -= text.length
@@ -127,18 +209,30 @@ export class Tunnel {
   }
 
   /**
-   * Closes the tunnel. Unless the client has announced that it is leaving, the close code tells a
-   * room to wait for the client to reconnect.
+   * Closes a socket, and the tunnel with its last one. Unless the client has announced that it is
+   * leaving, the close code tells a room to wait for the client to reconnect.
    */
-  #close(event: { readonly code: number; readonly reason: string }, isLeaving = false): void {
-    if (this.#state === 'open') this.#write(event)
+  #closeSocket(number: number, event = BROKEN, isLeaving = false): void {
+    closeIfOpen(this.#sockets.get(number)?.webSocket, isLeaving ? CLOSE_NORMAL : CLOSE_RECONNECTING)
+    this.#sockets.delete(number)
+    this.#write({ socket: number, ...event })
+
+    if (this.#sockets.size === 0) {
+      this.#close()
+    }
+  }
+
+  /** Ends the stream, which tells the client that all remaining sockets have broken. */
+  #close(): void {
     this.#state = 'closed'
-    this.#posted.clear()
+    for (const { webSocket } of this.#sockets.values()) {
+      closeIfOpen(webSocket, CLOSE_RECONNECTING)
+    }
+    this.#sockets.clear()
+    closeIfOpen(this.#inbox?.socket, CLOSE_NORMAL)
+
     this.#account()
     this.#wakeReader()
-    for (const socket of [this.#socket, this.#inbox])
-      if (socket?.readyState === WebSocket.OPEN)
-        socket.close(isLeaving ? NORMAL : CLOSE_RECONNECTING)
   }
 
   /**
@@ -146,7 +240,11 @@ export class Tunnel {
    * have been behind the longest.
    */
   #account(): void {
-    const held = this.#unreadLength + this.#posted.held
+    let held = this.#unreadLength
+    for (const { posted } of this.#sockets.values()) {
+      held += posted.held
+    }
+
     bufferedTotal += held - (bufferedByTunnel.get(this) ?? 0)
     if (held === 0) bufferedByTunnel.delete(this)
     else bufferedByTunnel.set(this, held)
@@ -155,7 +253,7 @@ export class Tunnel {
 
   #cancel(): void {
     this.#evict()
-    this.#close(BROKEN)
+    this.#close()
   }
 
   /**
@@ -166,7 +264,15 @@ export class Tunnel {
     this.#state = 'evicted'
     this.#unread = []
     this.#unreadLength = 0
-    this.#posted.clear()
+    for (const { posted } of this.#sockets.values()) {
+      posted.clear()
+    }
     this.#account()
+  }
+}
+
+function closeIfOpen(socket: WebSocket | undefined, code: number): void {
+  if (socket?.readyState === WebSocket.OPEN) {
+    socket.close(code)
   }
 }

@@ -1,5 +1,6 @@
-// The wire format of a tunnel, which carries a socket over HTTP. In both directions, each socket
-// event is one line of JSON.
+// The wire format of a tunnel, which carries sockets over HTTP. In both directions, each socket
+// event is one line of JSON. The client numbers a tunnel's sockets from 0. The edge puts that number
+// into each event, and the client appends it to the key in each request.
 
 import { fromBase64url, toBase64url } from '../../base/encoding.ts'
 import { parseJsonFields } from '../../base/json.ts'
@@ -7,7 +8,7 @@ import { KIB, MIB } from '../../base/units.ts'
 
 /**
  * The maximum length of one event, enough for a 1.5 MiB message in base64url. A longer event closes
- * the tunnel.
+ * its socket.
  */
 export const TUNNEL_EVENT_LENGTH_MAX = 2 * MIB
 /** The maximum length of one request from the client. Longer text continues in the next request. */
@@ -17,26 +18,47 @@ export const TUNNEL_POST_LENGTH_MAX = 256 * KIB
  * tunnel that has been lagging the longest.
  */
 export const TUNNELS_HELD_MAX = 16 * MIB
+/**
+ * How many sockets a tunnel opens in its lifetime. After that, the client starts another tunnel.
+ * All of them belong to one request of the Worker, which may make 50 subrequests on the Free plan,
+ * and an `authorize` hook or a trace may need one for each socket.
+ */
+export const TUNNEL_SOCKETS_MAX = 24
+/**
+ * How often an idle tunnel sends a heartbeat. workerd notices that a client is gone only when a
+ * write fails, and the client replaces a tunnel that has gone silent.
+ */
+export const TUNNEL_HEARTBEAT_MS = 3_000
 
-export type TunnelEvent =
-  /** The first event that the edge sends. The client includes this key in every request. */
+/** The event of a socket that has broken. Clients reconnect after it. */
+export const BROKEN = { code: 1006, reason: '' }
+
+export type TunnelEvent = { readonly socket?: number } & (
+  /** The edge has opened the socket. The client includes this key in every request. */
   | { readonly key: string }
   | { readonly message: string | Uint8Array }
   | { readonly code: number; readonly reason: string }
+)
 
 export function encodeEvent(event: TunnelEvent): string {
-  const isBinary = 'message' in event && typeof event.message !== 'string'
-  return `${JSON.stringify(isBinary ? { bytes: toBase64url(event.message as Uint8Array) } : event)}\n`
+  const fields =
+    'message' in event && typeof event.message !== 'string'
+      ? { socket: event.socket, bytes: toBase64url(event.message) }
+      : event
+  return `${JSON.stringify(fields)}\n`
 }
 
 /** Returns undefined if the line is malformed. */
 export function decodeEvent(line: string): TunnelEvent | undefined {
-  const { key, message, bytes, code, reason } = parseJsonFields(line) ?? {}
-  if (typeof key === 'string') return { key }
-  if (typeof message === 'string') return { message }
-  if (typeof code === 'number' && typeof reason === 'string') return { code, reason }
+  const { socket, key, message, bytes, code, reason } = parseJsonFields(line) ?? {}
+  const address = typeof socket === 'number' ? { socket } : {}
+
+  if (typeof key === 'string') return { ...address, key }
+  if (typeof message === 'string') return { ...address, message }
+  if (typeof code === 'number' && typeof reason === 'string') return { ...address, code, reason }
+
   const decoded = typeof bytes === 'string' ? fromBase64url(bytes) : undefined
-  return decoded && { message: decoded }
+  return decoded && { ...address, message: decoded }
 }
 
 /** Splits text into lines, however it was chunked. */

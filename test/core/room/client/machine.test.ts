@@ -118,6 +118,12 @@ describe('a join', () => {
     expect(scene.opened).toEqual([1, 2])
   })
 
+  it('is retried if an attempt whose connection broke arrives late and supersedes it', () => {
+    const scene = new Scene().starts().closes().after(RECONNECT_BASE_MS).welcomes()
+    scene.closes(CLOSE_CODE_BASE + REFUSAL.superseded).after(2 * RECONNECT_BASE_MS)
+    expect(scene.opened).toEqual([1, 2, 3])
+  })
+
   it('is retried if the room has filled up during a reconnect', () => {
     const scene = joined().closes().after(RECONNECT_BASE_MS)
     scene.closes(CLOSE_CODE_BASE + REFUSAL['room-full']).after(2 * RECONNECT_BASE_MS)
