@@ -14,7 +14,7 @@ import { TunnelSocket } from './tunnel-socket.ts'
 /** The bounds of the backoff between probes. A short fault is soon over, and a proxy stays. */
 const PROBE_BASE_MS = 1_000
 const PROBE_MAX_MS = 60_000
-/** With more tunnels than this, the sockets of mostly empty ones move to the newest. */
+/** With more tunnels than this, the sockets of a mostly empty one move to the newest. */
 const TUNNELS_MAX = 2
 
 export interface WebSocketWatch {
@@ -64,10 +64,9 @@ export class TunnelTransport {
 
   #startTunnel(): Tunnel {
     if (this.#tunnels.size >= TUNNELS_MAX) {
-      for (const older of this.#tunnels) {
-        if (older.size < TUNNEL_SOCKETS_MAX / 2) {
-          older.close(CLOSE_RECONNECTING)
-        }
+      const [smallest] = [...this.#tunnels].sort((one, other) => one.size - other.size)
+      if (smallest !== undefined && smallest.size < TUNNEL_SOCKETS_MAX / 2) {
+        smallest.close(CLOSE_RECONNECTING)
       }
     }
 

@@ -5,12 +5,13 @@ import { sleep } from '../../../protocol/core/base/promises.ts'
 import {
   BROKEN,
   decodeEvent,
-  encodeEvent,
+  GOODBYE,
+  TUNNEL_ADMITS_MS,
   LineSplitter,
   TUNNEL_HEARTBEAT_MS,
   TUNNEL_SOCKETS_MAX,
 } from '../../../protocol/core/edge/tunnel/events.ts'
-import { CLOSE_NORMAL } from '../../../protocol/core/wire/frame-registry.ts'
+import { nowMs } from '../base/clock.ts'
 import { watchPageHide } from '../base/page-events.ts'
 import { type EdgeAddress, readEdgeError } from './edge-info.ts'
 import type { TunnelSocket } from './tunnel-socket.ts'
@@ -46,6 +47,7 @@ export class Tunnel {
   readonly #stopWatchingPage = watchPageHide(() => this.#sayGoodbye())
   /** The numbers of the sockets that the edge has opened, and has not reported as closed. */
   readonly #openAtEdge = new Set<number>()
+  readonly #acceptsUntilMs = nowMs() + TUNNEL_ADMITS_MS - POST_TIMEOUT_MS
   #key = ''
   #silentChecks = 0
   #silenceTimer: ReturnType<typeof setInterval> | undefined
@@ -62,7 +64,8 @@ export class Tunnel {
   }
 
   get acceptsSockets(): boolean {
-    return this.size > 0 && this.#sockets.length < TUNNEL_SOCKETS_MAX
+    const hasSpace = this.#sockets.length < TUNNEL_SOCKETS_MAX
+    return this.size > 0 && hasSpace && nowMs() < this.#acceptsUntilMs
   }
 
   /** Opens a socket. Wait for `started` before adding a second one. */
@@ -156,7 +159,9 @@ export class Tunnel {
     }
   }
 
-  /** A request without a response may have arrived, so we end the tunnel instead of repeating it. */
+  /**
+   * A request without a response may have arrived, so we end the tunnel instead of repeating it.
+   */
   async #post(route: 'events' | 'sockets', number: number, body: string): Promise<void> {
     const ended = this.#ended.signal
     try {
@@ -181,20 +186,19 @@ export class Tunnel {
     }
   }
 
-  #request(route: string, number: number, init: RequestInit): Promise<Response> {
-    const headers = { Authorization: `Bearer ${this.#key}.${number}` }
+  #request(route: string, socket: number | typeof GOODBYE, init: RequestInit): Promise<Response> {
+    const headers = { Authorization: `Bearer ${this.#key}.${socket}` }
     return fetch(this.#edge.address(`v1/tunnels/${route}`), { method: 'POST', headers, ...init })
   }
 
   /**
-   * A closing page cannot wait for the requests in flight, so it sends its close events in separate
-   * requests that outlive the page.
+   * A closing page cannot wait for the requests in flight, so it sends one that outlives the page.
+   * That covers all sockets, because the edge finds the stream broken once it has closed the first.
    */
   #sayGoodbye(): void {
-    const body = encodeEvent({ code: CLOSE_NORMAL, reason: '' })
-    for (const number of this.#openAtEdge) {
-      // If this request fails, the room sees a lost connection and waits for the grace period.
-      this.#request('events', number, { body, keepalive: true }).catch(() => {})
+    if (this.#openAtEdge.size > 0) {
+      // If this request fails, the rooms see a lost connection and wait for the grace period.
+      this.#request('events', GOODBYE, { body: '\n', keepalive: true }).catch(() => {})
     }
   }
 

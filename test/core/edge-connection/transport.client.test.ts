@@ -176,7 +176,11 @@ it('keeps probing, and sends what is queued before it gives up a working tunnel'
   })
   await pass(64_000)
 
-  const events = [{ message: 'first' }, { message: 'last' }, { code: CLOSE_RECONNECTING, reason: '' }]
+  const events = [
+    { message: 'first' },
+    { message: 'last' },
+    { code: CLOSE_RECONNECTING, reason: '' },
+  ]
   expect(posted.join('')).toBe(events.map(encodeEvent).join(''))
   expect(webSockets.onRestored).toHaveBeenCalledOnce()
   expect([openStreams().length, vi.getTimerCount()]).toEqual([0, 0])

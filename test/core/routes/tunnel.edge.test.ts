@@ -4,15 +4,23 @@ import { expect, it } from 'vitest'
 import {
   decodeEvent,
   encodeEvent,
+  GOODBYE,
   LineSplitter,
+  TUNNEL_ADMITS_MS,
   TUNNEL_EVENT_LENGTH_MAX,
   TUNNEL_POST_LENGTH_MAX,
   TUNNEL_SOCKETS_MAX,
   TUNNELS_HELD_MAX,
   type TunnelEvent,
 } from '../../../protocol/core/edge/tunnel/events.ts'
-import { CLOSE_NORMAL, CLOSE_RECONNECTING, KEEP_ALIVE_PING, KEEP_ALIVE_PONG } from '../../../protocol/core/wire/frame-registry.ts'
+import {
+  CLOSE_NORMAL,
+  CLOSE_RECONNECTING,
+  KEEP_ALIVE_PING,
+  KEEP_ALIVE_PONG,
+} from '../../../protocol/core/wire/frame-registry.ts'
 import { Tunnel } from '../../../workers/core/tunnel/tunnel.ts'
+import { freezeClock } from '../../support/frozen-clock.ts'
 import { fetchDescribed } from '../../support/edge/openapi-response.ts'
 import { fetchEdge, ORIGIN } from '../../support/edge/request.ts'
 import { joinOf } from '../../support/edge/socket.ts'
@@ -56,7 +64,7 @@ async function join(room: string) {
   return { next, key }
 }
 
-const post = async (key: string, body: string, socket = 0) =>
+const post = async (key: string, body: string, socket: number | string = 0) =>
   (
     await fetchEdge('/v1/tunnels/events', {
       method: 'POST',
@@ -90,6 +98,29 @@ it('a tunnel carries several sockets, and ends with the last one', async () => {
   expect(await next(() => false)).toBe(undefined)
 })
 
+it('one goodbye closes all sockets of a tunnel', async () => {
+  const { next, key } = await join('one')
+  await addSocket(key, 1, 'v1/rooms/other')
+  await next((event) => 'key' in event)
+
+  expect(await post(key, '\n', GOODBYE)).toBe(204)
+  expect(await next(() => false)).toBe(undefined)
+})
+
+it('a key stops working when a deploy changes who is admitted', async () => {
+  const { key } = await join('outdated')
+  expect(await deployedWith({ AGREEMENT_ROOMS: 'changed' }, () => post(key, '\n'))).toBe(410)
+})
+
+it('an old tunnel opens no more sockets', async () => {
+  const clock = freezeClock()
+  const { next, key } = await join('old')
+  clock.advance(TUNNEL_ADMITS_MS + 1)
+
+  await addSocket(key, 1, 'v1/rooms/late')
+  expect(await next((event) => event.socket === 1)).toBe(undefined)
+})
+
 it('a later socket is admitted by the headers of its own request', async () => {
   await deployedWith({ SOCKETS_PER_ADDRESS_MAX: 1 }, async () => {
     const headers = { 'CF-Connecting-IP': '203.0.113.78' }
@@ -117,6 +148,7 @@ it.each([
   [1001, CLOSE_RECONNECTING],
   [CLOSE_RECONNECTING, CLOSE_RECONNECTING],
   ['an abandoned stream', CLOSE_RECONNECTING],
+  ['a goodbye', CLOSE_NORMAL],
   ['a lost inbox', CLOSE_RECONNECTING],
 ] as const)('only an explicit leave reaches the room: %s becomes %i', async (end, expected) => {
   const [room, inbox] = [new WebSocketPair(), new WebSocketPair()]
@@ -126,6 +158,8 @@ it.each([
 
   if (end === 'an abandoned stream') {
     await tunnel.events.cancel()
+  } else if (end === 'a goodbye') {
+    inbox[1].send(JSON.stringify({ isGoodbye: true }))
   } else if (end === 'a lost inbox') {
     inbox[1].close(CLOSE_NORMAL)
   } else {

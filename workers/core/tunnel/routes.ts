@@ -3,10 +3,11 @@
 // The same checks and limits therefore apply, and Durable Objects are unaware of tunnels. See
 // docs/decisions/0027-http-tunnels.md.
 
+import { admissionFingerprint } from '../../../protocol/core/admission/fingerprint.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { equalMacs } from '../../../protocol/core/crypto/equal-macs.ts'
-import { TUNNEL_POST_LENGTH_MAX } from '../../../protocol/core/edge/tunnel/events.ts'
+import { GOODBYE, TUNNEL_POST_LENGTH_MAX } from '../../../protocol/core/edge/tunnel/events.ts'
 import type { EdgeContext, Routes } from '../feature.ts'
 import { keyedHash } from '../middleware/client-address.ts'
 import { refuse, wasRefused } from '../refusal.ts'
@@ -36,7 +37,7 @@ const TunnelledSocket = s.object({
 const query = { network: s.networkName }
 const keyHeader = {
   Authorization: s.described(
-    '`Bearer`, followed by the key from the first event, a dot and the number of the socket',
+    '`Bearer`, followed by the key from the first event, a dot and the number of the socket, or `goodbye` to close them all',
     s.text(),
   ),
 }
@@ -99,12 +100,13 @@ async function openTunnel(c: EdgeContext): Promise<Response> {
 /** The socket is judged by this request's headers, since the tunnel's cookies may be outdated. */
 async function addSocket(c: EdgeContext): Promise<Response> {
   const upgrade = upgradeOf(c)
-  if (upgrade === undefined) {
+  const { socket } = presentedKey(c)
+  if (upgrade === undefined || socket === GOODBYE) {
     return refuseMalformed(c)
   }
 
   const headers = upgrade.headers.filter(([name]) => name !== 'authorization')
-  return forward(c, { socket: presentedKey(c).socket, upgrade: { ...upgrade, headers } })
+  return forward(c, { socket: Number(socket), upgrade: { ...upgrade, headers } })
 }
 
 const refuseMalformed = (c: EdgeContext) =>
@@ -146,10 +148,10 @@ async function openInbox(c: EdgeContext): Promise<Inbox> {
   }
 }
 
-function presentedKey(c: EdgeContext): { key: string; id: string; socket: number } {
-  const [, key = '', id = '', socket] =
-    /^Bearer (([\w-]{36})\.[\w-]+)\.(\d{1,3})$/.exec(c.req.header('Authorization') ?? '') ?? []
-  return { key, id, socket: Number(socket) }
+function presentedKey(c: EdgeContext): { key: string; id: string; socket: string } {
+  const [, key = '', id = '', socket = ''] =
+    /^Bearer (([\w-]{36})\.[\w-]+)\.(\d{1,3}|goodbye)$/.exec(c.req.header('Authorization') ?? '') ?? []
+  return { key, id, socket }
 }
 
 const refuseClosed = (c: EdgeContext) =>
@@ -161,8 +163,13 @@ async function checkKey(c: EdgeContext): Promise<Response | undefined> {
 }
 
 function postEvents(c: EdgeContext): Promise<Response> {
+  const { socket } = presentedKey(c)
+  if (socket === GOODBYE) {
+    return forward(c, { isGoodbye: true })
+  }
+
   const text = new TextDecoder().decode(c.get('bytes'))
-  return forward(c, { socket: presentedKey(c).socket, text })
+  return forward(c, { socket: Number(socket), text })
 }
 
 async function forward(c: EdgeContext, message: InboxMessage): Promise<Response> {
@@ -171,7 +178,11 @@ async function forward(c: EdgeContext, message: InboxMessage): Promise<Response>
   return isOpen ? c.body(null, 204) : refuseClosed(c)
 }
 
-/** The key is signed, so that a request with a forged key cannot create an object. */
+/**
+ * The key is signed, so that a request with a forged key cannot create an object. It expires when a
+ * deploy changes who is admitted, because the tunnel would still open sockets under the old rules.
+ */
 async function keyOf(c: EdgeContext, id: string): Promise<string> {
-  return `${id}.${toBase64url(await keyedHash(c.env, `tunnel ${id}`))}`
+  const mac = await keyedHash(c.env, `tunnel ${id} ${admissionFingerprint(c.env)}`)
+  return `${id}.${toBase64url(mac)}`
 }

@@ -8,13 +8,18 @@ import {
   decodeEvent,
   encodeEvent,
   LineSplitter,
+  TUNNEL_ADMITS_MS,
   TUNNEL_EVENT_LENGTH_MAX,
   TUNNEL_HEARTBEAT_MS,
   TUNNEL_SOCKETS_MAX,
   TUNNELS_HELD_MAX,
   type TunnelEvent,
 } from '../../../protocol/core/edge/tunnel/events.ts'
-import { CLOSE_NORMAL, CLOSE_RECONNECTING, KEEP_ALIVE_PING } from '../../../protocol/core/wire/frame-registry.ts'
+import {
+  CLOSE_NORMAL,
+  CLOSE_RECONNECTING,
+  KEEP_ALIVE_PING,
+} from '../../../protocol/core/wire/frame-registry.ts'
 
 /** The request that the client's WebSocket would have made. */
 export interface Upgrade {
@@ -26,6 +31,7 @@ export interface Upgrade {
 export type InboxMessage =
   | { readonly socket: number; readonly upgrade: Upgrade }
   | { readonly socket: number; readonly text: string }
+  | { readonly isGoodbye: true }
 
 export interface Inbox {
   readonly socket: WebSocket
@@ -61,6 +67,7 @@ export class Tunnel {
   )
   readonly #sockets = new Map<number, CarriedSocket>()
   readonly #inbox: Inbox | undefined
+  readonly #admitsUntilMs = Date.now() + TUNNEL_ADMITS_MS
   #openedCount = 0
   #unread: string[] = []
   #unreadLength = 0
@@ -82,6 +89,8 @@ export class Tunnel {
   #receive(message: InboxMessage): void {
     if (this.#state !== 'open') {
       this.#close()
+    } else if ('isGoodbye' in message) {
+      this.#close(CLOSE_NORMAL)
     } else if ('text' in message) {
       this.#read(message.socket, message.text)
     } else {
@@ -90,7 +99,8 @@ export class Tunnel {
   }
 
   async #open(number: number, upgrade: Upgrade): Promise<void> {
-    if (this.#sockets.has(number) || this.#openedCount >= TUNNEL_SOCKETS_MAX) {
+    const isUsedUp = this.#openedCount >= TUNNEL_SOCKETS_MAX || Date.now() > this.#admitsUntilMs
+    if (isUsedUp || this.#sockets.has(number)) {
       return this.#close()
     }
 
@@ -223,10 +233,10 @@ export class Tunnel {
   }
 
   /** Ends the stream, which tells the client that all remaining sockets have broken. */
-  #close(): void {
+  #close(code = CLOSE_RECONNECTING): void {
     this.#state = 'closed'
     for (const { webSocket } of this.#sockets.values()) {
-      closeIfOpen(webSocket, CLOSE_RECONNECTING)
+      closeIfOpen(webSocket, code)
     }
     this.#sockets.clear()
     closeIfOpen(this.#inbox?.socket, CLOSE_NORMAL)

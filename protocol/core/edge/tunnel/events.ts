@@ -1,6 +1,6 @@
 // The wire format of a tunnel, which carries sockets over HTTP. In both directions, each socket
-// event is one line of JSON. The client numbers a tunnel's sockets from 0. The edge puts that number
-// into each event, and the client appends it to the key in each request.
+// event is one line of JSON. The client numbers a tunnel's sockets from 0. The edge puts that
+// number into each event, and the client appends it to the key in each request.
 
 import { fromBase64url, toBase64url } from '../../base/encoding.ts'
 import { parseJsonFields } from '../../base/json.ts'
@@ -25,6 +25,13 @@ export const TUNNELS_HELD_MAX = 16 * MIB
  */
 export const TUNNEL_SOCKETS_MAX = 24
 /**
+ * How long a tunnel opens further sockets. It admits them with the code and settings that it was
+ * started with, so it must not do that long after a deploy.
+ */
+export const TUNNEL_ADMITS_MS = 300_000
+/** A closing page puts this in place of a socket's number, to leave with all its sockets. */
+export const GOODBYE = 'goodbye'
+/**
  * How often an idle tunnel sends a heartbeat. workerd notices that a client is gone only when a
  * write fails, and the client replaces a tunnel that has gone silent.
  */
@@ -33,8 +40,9 @@ export const TUNNEL_HEARTBEAT_MS = 3_000
 /** The event of a socket that has broken. Clients reconnect after it. */
 export const BROKEN = { code: 1006, reason: '' }
 
-export type TunnelEvent = { readonly socket?: number } & (
-  /** The edge has opened the socket. The client includes this key in every request. */
+export type TunnelEvent = {
+  readonly socket?: number
+} /** The edge has opened the socket. The client includes this key in every request. */ & (
   | { readonly key: string }
   | { readonly message: string | Uint8Array }
   | { readonly code: number; readonly reason: string }
