@@ -6,8 +6,8 @@ import {
   BROKEN,
   decodeEvent,
   GOODBYE,
-  TUNNEL_ADMITS_MS,
   LineSplitter,
+  TUNNEL_ADMITS_MS,
   TUNNEL_HEARTBEAT_MS,
   TUNNEL_SOCKETS_MAX,
 } from '../../../protocol/core/edge/tunnel/events.ts'

@@ -20,10 +20,10 @@ import {
   KEEP_ALIVE_PONG,
 } from '../../../protocol/core/wire/frame-registry.ts'
 import { Tunnel } from '../../../workers/core/tunnel/tunnel.ts'
-import { freezeClock } from '../../support/frozen-clock.ts'
 import { fetchDescribed } from '../../support/edge/openapi-response.ts'
 import { fetchEdge, ORIGIN } from '../../support/edge/request.ts'
 import { joinOf } from '../../support/edge/socket.ts'
+import { freezeClock } from '../../support/frozen-clock.ts'
 import { offerOf } from '../../support/passes.ts'
 import { askWith, deployedWith } from '../signaling-room/rooms.edge.ts'
 

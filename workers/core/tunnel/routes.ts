@@ -150,7 +150,8 @@ async function openInbox(c: EdgeContext): Promise<Inbox> {
 
 function presentedKey(c: EdgeContext): { key: string; id: string; socket: string } {
   const [, key = '', id = '', socket = ''] =
-    /^Bearer (([\w-]{36})\.[\w-]+)\.(\d{1,3}|goodbye)$/.exec(c.req.header('Authorization') ?? '') ?? []
+    /^Bearer (([\w-]{36})\.[\w-]+)\.(\d{1,3}|goodbye)$/.exec(c.req.header('Authorization') ?? '') ??
+    []
   return { key, id, socket }
 }
 
