@@ -153,12 +153,18 @@ it.each([
 ] as const)('only an explicit leave reaches the room: %s becomes %i', async (end, expected) => {
   const [room, inbox] = [new WebSocketPair(), new WebSocketPair()]
   for (const pair of [room, inbox]) pair[1].accept()
-  const tunnel = new Tunnel(room[0], { socket: inbox[0], key: '', connect: async () => null })
+  const tunnel = new Tunnel(room[0], {
+    socket: inbox[0],
+    key: '',
+    connect: async () => null,
+    waitUntil: () => {},
+  })
   const closed = new Promise<CloseEvent>((resolve) => room[1].addEventListener('close', resolve))
 
   if (end === 'an abandoned stream') {
     await tunnel.events.cancel()
   } else if (end === 'a goodbye') {
+    await tunnel.events.cancel()
     inbox[1].send(JSON.stringify({ isGoodbye: true }))
   } else if (end === 'a lost inbox') {
     inbox[1].close(CLOSE_NORMAL)

@@ -145,6 +145,7 @@ async function openInbox(c: EdgeContext): Promise<Inbox> {
     socket: webSocket as WebSocket,
     key: await keyOf(c, id),
     connect: async (request) => (await fetchUpgrade(c, request)).webSocket,
+    waitUntil: (promise) => c.executionCtx.waitUntil(promise),
   }
 }
 

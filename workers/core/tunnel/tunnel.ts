@@ -3,6 +3,7 @@
 // requests arrive through a `TunnelInbox`. Buffered data is limited per isolate.
 
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { sleep } from '../../../protocol/core/base/promises.ts'
 import {
   BROKEN,
   decodeEvent,
@@ -38,6 +39,8 @@ export interface Inbox {
   readonly key: string
   /** Resolves to null if the route has no socket. */
   connect(upgrade: Upgrade): Promise<WebSocket | null>
+  /** Keeps the tunnel's request running, even if its client is gone. */
+  waitUntil(promise: Promise<void>): void
 }
 
 interface CarriedSocket {
@@ -45,6 +48,9 @@ interface CarriedSocket {
   webSocket?: WebSocket
   readonly posted: LineSplitter
 }
+
+/** A closing page aborts its stream before it says goodbye, so the sockets stay open this long. */
+const GOODBYE_WAIT_MS = 1_000
 
 /** A server-sent comment, which clients ignore. */
 const HEARTBEAT = ':\n\n'
@@ -69,6 +75,7 @@ export class Tunnel {
   readonly #inbox: Inbox | undefined
   readonly #admitsUntilMs = Date.now() + TUNNEL_ADMITS_MS
   #openedCount = 0
+  #runsUntilMs = 0
   #unread: string[] = []
   #unreadLength = 0
   #wakeReader = () => {}
@@ -205,6 +212,8 @@ export class Tunnel {
       await promise
       clearTimeout(timer)
     }
+
+    this.#outliveNextWrite()
     if (this.#isIdle) return controller.enqueue(utf8(HEARTBEAT))
     // We hand over one event at a time, because data that the runtime has already pulled is no
     // longer counted.
@@ -261,9 +270,26 @@ export class Tunnel {
     if (bufferedTotal > TUNNELS_HELD_MAX) (bufferedByTunnel.keys().next().value as Tunnel).#evict()
   }
 
+  /** The runtime ends a request when a write fails, unless the request has other work pending. */
+  #outliveNextWrite(): void {
+    const nowMs = Date.now()
+    if (this.#runsUntilMs < nowMs + GOODBYE_WAIT_MS) {
+      this.#runsUntilMs = nowMs + 2 * GOODBYE_WAIT_MS
+      this.#inbox?.waitUntil(sleep(2 * GOODBYE_WAIT_MS))
+    }
+  }
+
   #cancel(): void {
-    this.#evict()
-    this.#close()
+    const end = () => {
+      this.#evict()
+      this.#close()
+    }
+
+    if (this.#inbox === undefined) {
+      end()
+    } else {
+      this.#inbox.waitUntil(sleep(GOODBYE_WAIT_MS).then(end))
+    }
   }
 
   /**
