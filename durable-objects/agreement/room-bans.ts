@@ -6,7 +6,7 @@ import { type RoomLists, settingOfRoom } from '../../protocol/agreement/settings
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { hasPasswordProof } from '../../protocol/core/room/key/credentials.ts'
-import type { ObservedRoom, Refusal, RoomObserver } from '../core/feature.ts'
+import type { BanTest, ObservedRoom, Refusal, RoomObserver } from '../core/feature.ts'
 
 /**
  * Pairs of a key, such as `ban/carol`, and a flag that is true to impose the ban or false to lift
@@ -21,7 +21,7 @@ const NO_PASSWORDS: Refusal = {
     'this room cannot have a password; add it to the setting AGREEMENT_PASSWORD_ROOMS of the edge',
 }
 
-export function userIdOf(lease: Lease | undefined): string | undefined {
+export function userIdOf(lease: Pick<Lease, 'user'> | undefined): string | undefined {
   return lease && (JSON.parse(lease.user) as { userId?: string }).userId
 }
 
@@ -33,7 +33,7 @@ export function enforceBans(room: ObservedRoom): RoomObserver | undefined {
   const name = (room.ctx.id.name ?? '').slice(room.network.length + 1)
   if (settingOfRoom(room.env as RoomLists, name) !== 'AGREEMENT_ROOMS') return undefined
   const { kv } = room.ctx.storage
-  const isBanned = (peer: Uint8Array, lease: Lease | undefined) =>
+  const isBanned: BanTest = (peer, lease) =>
     [peerIdText(peer), userIdOf(lease)].some(
       (each) => each !== undefined && kv.get(`ban/${each}`) === true,
     )
@@ -48,8 +48,7 @@ export function enforceBans(room: ObservedRoom): RoomObserver | undefined {
         if (!isBanned) kv.delete(key)
         else if (kv.get(key) !== true) kv.put(key, true)
       }
-      for (const member of [...room.members()])
-        if (isBanned(member.peer, room.leaseOf(member))) room.close(member.peer, BANNED)
+      room.banWhere(isBanned, BANNED)
     },
   }
 }

@@ -15,7 +15,7 @@ import {
   unpackMember,
 } from '../../protocol/core/room/server/member.ts'
 import { REGION_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
-import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
+import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'
 import { slotOf } from '../../protocol/core/wire/member-address.ts'
 import { LeasedSockets, type SocketOptions, type SocketSettings, type Upgrade } from './sockets.ts'
@@ -104,10 +104,23 @@ export class Connections implements Members {
     return this.connectionOf(member)?.unreadBytes ?? 0
   }
 
-  accessOf(member: Member): Uint8Array {
+  leaseOf(member: Member): Lease | undefined {
     const socket = this.connectionOf(member)?.socket
-    const lease = socket && this.sockets.leaseOf(socket)
+    return socket && this.sockets.leaseOf(socket)
+  }
+
+  accessOf(member: Member): Uint8Array {
+    const lease = this.leaseOf(member)
     return lease === undefined ? NO_BYTES : accessFrame(member, lease)
+  }
+
+  maySend(member: Member): boolean {
+    return ((this.leaseOf(member)?.denied ?? 0) & DENIED.send) === 0
+  }
+
+  sourceOf(member: Member): string {
+    const socket = this.#lastSockets.get(member)
+    return (socket && this.sockets.tagsOf(socket).address) ?? ''
   }
 
   connectionOf(member: Member): Connection | undefined {

@@ -66,6 +66,8 @@ export interface PeerAdmission {
   dropped(peer: Uint8Array, reason: string): void
 }
 
+export type BanTest = (peer: Uint8Array, lease: Pick<Lease, 'user'> | undefined) => boolean
+
 export interface ObservedRoom extends ConnectedObject {
   readonly memberCount: number
   /**
@@ -83,7 +85,10 @@ export interface ObservedRoom extends ConnectedObject {
   noteOf(member: Member): string | undefined
   /** Returns the budget to charge for the member's writes, even just after the member has left. */
   payerOf(member: Member): Payer
+  /** The note must be ASCII, and no longer than `NOTE_LENGTH_MAX`. */
   saveNote(member: Member, note: string): void
+  /** Bans whoever passes the test, including members that are reconnecting or have just left. */
+  banWhere(isBanned: BanTest, refusal: Refusal): void
   /** This is undefined on an open edge, which has no access control. */
   leaseOf(member: Member): Lease | undefined
 }

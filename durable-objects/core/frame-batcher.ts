@@ -12,6 +12,7 @@
 // frame for a single member is never held back, and takes that member's held frames with it.
 
 import { UNREAD_BYTES_CEILING, UNREAD_BYTES_MAX } from '../../protocol/core/room/server/limits.ts'
+import type { Member } from '../../protocol/core/room/server/member.ts'
 import { BATCH_FRAMES_MAX, messagesOf } from '../../protocol/core/wire/batch.ts'
 import type { Connection, Connections } from './connections.ts'
 import { sendTo } from './websocket.ts'
@@ -103,13 +104,13 @@ export class FrameBatcher {
    * Sends a frame to every member but `except`. Returns how many members were skipped because they
    * had too many unread bytes.
    */
-  sendAll(except: Connection | undefined, frame: Uint8Array, lossy: boolean): number {
+  sendAll(except: Connection | undefined, frame: Uint8Array, lossy: boolean, only?: (member: Member) => boolean): number {
     const connections = this.#connections.every()
     const isHeld = connections.size >= PACED_MEMBERS_MIN && this.#holdForNextRound(connections.size)
 
     let skipped = 0
     for (const connection of connections.values()) {
-      if (connection === except) continue
+      if (connection === except || only?.(connection.member) === false) continue
       if (lossy && connection.unreadBytes + frame.length > UNREAD_BYTES_MAX) skipped++
       else if (isHeld) this.#enqueue(connection, frame)
       else this.send(connection, frame)

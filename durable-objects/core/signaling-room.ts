@@ -7,6 +7,7 @@ import type { PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
 import { DropCounts, type DropReason } from '../../protocol/core/base/drops.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { networkOfRoom, roomObjectName } from '../../protocol/core/base/names.ts'
+import { connectionsMax } from '../../protocol/core/edge/rate-limit/limits.ts'
 import { memoized } from '../../protocol/core/edge/settings/setting-types.ts'
 import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
 import {
@@ -14,15 +15,15 @@ import {
   type RoomSettings,
   roomConfig,
 } from '../../protocol/core/room/server/config.ts'
-import type { RoomEffect, RoomInput } from '../../protocol/core/room/server/host-interface.ts'
+import type { JoinSource, RoomEffect, RoomInput } from '../../protocol/core/room/server/host-interface.ts'
 import { RoomMachine } from '../../protocol/core/room/server/machine.ts'
-import type { Member } from '../../protocol/core/room/server/member.ts'
+import type { Endpoint, Member } from '../../protocol/core/room/server/member.ts'
 import { JOIN_HEADER, NEW_PASS_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { tryDecodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
 import { encode, type JoinFrame, tryDecode } from '../../protocol/core/wire/frames.ts'
 import { accessFrame, type Connection, Connections } from './connections.ts'
 import { EdgeObject } from './edge-object.ts'
-import type { Refusal, RoomObserver } from './feature.ts'
+import type { BanTest, Refusal, RoomObserver } from './feature.ts'
 import { FrameBatcher } from './frame-batcher.ts'
 import { renewedPassFrame } from './pass-renewal.ts'
 import {
@@ -81,10 +82,8 @@ export class SignalingRoom extends SocketObject<Settings> {
       payerOf: (member: Member) => connections.payerOf(member),
       noteOf: (member: Member) => connections.noteOf(member),
       saveNote: (member: Member, note: string) => connections.saveNote(member, note),
-      leaseOf: (member: Member) => {
-        const socket = connections.connectionOf(member)?.socket
-        return socket && this.sockets.leaseOf(socket)
-      },
+      leaseOf: (member: Member) => connections.leaseOf(member),
+      banWhere: (isBanned: BanTest, refusal: Refusal) => this.#banWhere(isBanned, refusal),
     }
     for (const { name, observeRoom } of EdgeObject.features) {
       const observer = observeRoom?.(room)
@@ -102,8 +101,38 @@ export class SignalingRoom extends SocketObject<Settings> {
       if (refusal !== undefined) return refusal
     }
     const access = lease && accessFrame(join, lease)
-    this.#receive({ kind: 'join', join, access }, upgrade)
+    this.#receive({ kind: 'join', join, access, source: this.#sourceOf(upgrade) }, upgrade)
     return undefined
+  }
+
+  #sourceOf({ caller: { address } }: Upgrade): JoinSource | undefined {
+    const limit = connectionsMax(this.env)
+    if (address === undefined || limit === 0) {
+      return undefined
+    }
+    return { hash: address, placesLeft: limit - this.sockets.find('address', address).length }
+  }
+
+  /** Called by the Worker when it has denied access to an endpoint that tried to reconnect. */
+  revoke(endpoint: Endpoint): void {
+    this.sockets.closeExpired()
+    this.#receive({ kind: 'refused', endpoint })
+  }
+
+  #banWhere(isBanned: BanTest, refusal: Refusal): void {
+    for (const member of [...this.#connections.all()]) {
+      if (isBanned(member.peer, this.#connections.leaseOf(member))) {
+        this.sockets.closePeer(member.peer, refusal)
+      }
+    }
+
+    this.#receive({
+      kind: 'banWhere',
+      isBanned: (peer, access) => {
+        const frame = tryDecode(access)
+        return isBanned(peer, frame?.kind === 'access' ? frame : undefined)
+      },
+    })
   }
 
   protected override onRefused({ code }: Refusal): void {
@@ -248,6 +277,7 @@ export class SignalingRoom extends SocketObject<Settings> {
           effect.except && this.#connections.connectionOf(effect.except),
           effect.frame,
           effect.lossy,
+          effect.only,
         )
         if (skipped > 0) this.#drop('slow-receiver', skipped, nowMs)
         return
@@ -282,6 +312,8 @@ export class SignalingRoom extends SocketObject<Settings> {
         this.#connections.remove(connection, effect.code, effect.retryAfterMs)
         return
       }
+      case 'checkBan':
+        return this.ctx.waitUntil(this.sockets.closePeerIfBanned(effect.peer))
       case 'renewPass':
         return this.ctx.waitUntil(this.#renewPass(effect.member))
       case 'featureMessage':

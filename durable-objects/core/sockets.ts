@@ -384,8 +384,16 @@ export class Sockets<State> {
   /** Closes a socket that was accepted before the blacklist was checked, if its peer is banned. */
   protected async closeIfBanned(socket: WebSocket): Promise<void> {
     const { peer } = this.#detailsOf(socket)
-    const refusal = peer && (await this.admissions.admit(peer))
-    if (peer !== undefined && refusal !== undefined) this.closePeer(peer, refusal)
+    if (peer !== undefined) {
+      await this.closePeerIfBanned(peer)
+    }
+  }
+
+  async closePeerIfBanned(peer: Uint8Array): Promise<void> {
+    const refusal = await this.admissions.admit(peer)
+    if (refusal !== undefined) {
+      this.closePeer(peer, refusal)
+    }
   }
 
   /**

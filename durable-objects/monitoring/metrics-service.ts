@@ -24,7 +24,7 @@ import { RANGES, type RangeName } from '../../protocol/monitoring/limits.ts'
 import type { MetricsApi } from '../../protocol/monitoring/service.ts'
 import {
   distinctPeers,
-  findPeer,
+  findPeer, roomsOfPeer,
   type ReportedRoom,
   topologyOf,
 } from '../../protocol/monitoring/topology.ts'
@@ -137,6 +137,10 @@ export class MetricsService implements SourceService, MetricsApi {
 
   peer(network: string, id: string) {
     return findPeer(this.#rooms(network, Date.now()), id, Date.now())
+  }
+
+  roomsOf(network: string, id: string) {
+    return roomsOfPeer(this.#rooms(network, Date.now()), id)
   }
 
   largest(kind: SourceKind, network: string, limit: number) {

@@ -17,9 +17,9 @@ import type { Member } from '../../protocol/core/room/server/member.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import { type ReportedSpan, tryDecodeReport } from '../../protocol/monitoring/client-report.ts'
 import {
-  type MemberState,
+  encodeNote,
+  type Note,
   RoomMonitor,
-  type RoomState,
 } from '../../protocol/monitoring/room-monitor.ts'
 import { exportSpans, type TraceSettings } from '../core/edge-object.ts'
 import type { ObservedRoom, RoomObserver } from '../core/feature.ts'
@@ -47,12 +47,6 @@ const SAVE_EVERY_MS = 10
  * number. Large rooms therefore send their long reports less often.
  */
 const MEMBERS_PER_WEIGHT = 50
-
-interface Note {
-  readonly own?: MemberState
-  readonly room?: RoomState
-  readonly version?: number
-}
 
 export class RoomReporter implements RoomObserver {
   readonly #room: ObservedRoom
@@ -166,7 +160,7 @@ export class RoomReporter implements RoomObserver {
     const write = (to: Member, more?: Note) =>
       this.#room.saveNote(
         to,
-        JSON.stringify({ own: this.#monitor.members.get(to.address), ...more }),
+        encodeNote({ own: this.#monitor.members.get(to.address), ...more }),
       )
     if (member !== undefined && member !== first) write(member)
     if (first !== undefined) write(first, { room: this.#monitor.state, version: ++this.#version })

@@ -10,6 +10,7 @@ import { addMetric, addMetrics, type Metrics, type SourceState } from '../core/e
 import type { Region } from '../core/edge/regions.ts'
 import { peerIdText } from '../core/identity/peer-id.ts'
 import type { LinkQuality } from '../core/link/link-meter.ts'
+import { NOTE_LENGTH_MAX } from '../core/room/server/limits.ts'
 import { type ClientReport, COUNTED_ERRORS, cappedCount, TRAFFIC_COUNTS } from './client-report.ts'
 import { healthWindowMs, isPeerDegraded } from './health.ts'
 import { roomLifetimeMs } from './limits.ts'
@@ -82,6 +83,25 @@ export interface RoomState {
   wasComplete: boolean
   counts: Metrics
   lost?: NonNullable<RoomDetail['lost']>
+}
+
+/** What one socket's attachment holds: its member's last report, and perhaps the room's state. */
+export interface Note {
+  readonly own?: MemberState | undefined
+  readonly room?: RoomState
+  readonly version?: number
+}
+
+/**
+ * If both parts are near their limits, the member's links are left out. Should the room hibernate,
+ * they then count as one-sided until the member's next report.
+ */
+export function encodeNote(note: Note): string {
+  const text = JSON.stringify(note)
+  if (text.length <= NOTE_LENGTH_MAX) {
+    return text
+  }
+  return JSON.stringify({ ...note, own: note.own && { ...note.own, links: [] } })
 }
 
 export class RoomMonitor {

@@ -28,6 +28,8 @@ export interface MetricsApi {
   connections(network: string): number
   topology(network: string, limit: number): Topology
   peer(network: string, id: string): ReturnType<typeof findPeer>
+  /** Returns the names of the rooms that a peer is in, or is reconnecting to. */
+  roomsOf(network: string, id: string): string[]
   /**
    * Returns the combined metrics and alerts of all networks. The time range ends with the step that
    * contains `untilMs`.

@@ -215,6 +215,13 @@ export function findPeer(rooms: Iterable<ReportedRoom>, id: string, nowMs = 0) {
   return { ...facts, ...peer }
 }
 
+/** Includes the rooms to which the peer has lost its connection, because it is still a member. */
+export function roomsOfPeer(rooms: Iterable<ReportedRoom>, id: string): string[] {
+  return [...rooms]
+    .filter(({ detail }) => [...detail.members, ...(detail.lost ?? [])].some(([each]) => each === id))
+    .map(({ name }) => name)
+}
+
 /** Returns the most frequent known region of a room's members. */
 function commonRegion(members: readonly Member[]): RegionName {
   const groups = [...Map.groupBy(members, ([, region]) => region)].filter(

@@ -2,6 +2,7 @@
 // from its members.
 
 import { describe, expect, it } from 'vitest'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import type { ReportedLink } from '../../protocol/monitoring/client-report.ts'
 import {
   LISTED_MEMBERS_MAX,
@@ -9,7 +10,7 @@ import {
   REPORT_MESSAGES_MAX,
   RoomMonitor,
 } from '../../protocol/monitoring/room-monitor.ts'
-import { distinctPeers, type RoomDetail } from '../../protocol/monitoring/topology.ts'
+import { distinctPeers, type RoomDetail, roomsOfPeer } from '../../protocol/monitoring/topology.ts'
 import { idOf } from './summaries.ts'
 
 const EVERY_MS = 60_000
@@ -206,4 +207,12 @@ it('lists a UUID as the user id of every member, but bounds the size that long u
   const userId = crypto.randomUUID()
   expect(detailWith(userId).members.at(-1)?.[4]).toEqual({ userId })
   expect(bytesWith('語'.repeat(160)) - bytesWith()).toBeLessThan(250_000)
+})
+
+it('a ban can find the room of a member that is reconnecting', () => {
+  const { watch, members } = room(2)
+  watch.removed(member(0), true, 1_000)
+  const detail = watch.report(members.slice(1), 1_000).detail as RoomDetail
+
+  expect(roomsOfPeer([{ name: 'lobby', detail } as never], peerIdText(idOf(0)))).toEqual(['lobby'])
 })

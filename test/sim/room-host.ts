@@ -92,6 +92,11 @@ export class RoomHost implements Members {
     this.#receive({ kind: 'ban', peer }, nowMs)
   }
 
+  /** Passes any other input to the machine. */
+  dispatch(input: RoomInput, nowMs: number): void {
+    this.#receive(input, nowMs)
+  }
+
   get awakeUntilMs(): number {
     return this.#machine.awakeUntilMs
   }
@@ -151,6 +156,14 @@ export class RoomHost implements Members {
     return NO_BYTES
   }
 
+  maySend(): boolean {
+    return true
+  }
+
+  sourceOf(): string {
+    return ''
+  }
+
   #receive(input: RoomInput, nowMs: number, joining?: RoomSocketPort): void {
     for (const effect of this.#machine.receive(input, nowMs)) {
       this.#watch(effect)
@@ -170,7 +183,7 @@ export class RoomHost implements Members {
         return this.#send(this.#connectionOf(effect.to), effect.frame, nowMs)
       case 'sendAll':
         for (const connection of [...this.#connections.values()]) {
-          if (connection.member === effect.except) continue
+          if (connection.member === effect.except || effect.only?.(connection.member) === false) continue
           if (effect.lossy && connection.unreadBytes + effect.frame.length > UNREAD_BYTES_MAX)
             continue
           this.#send(connection, effect.frame, nowMs)

@@ -20,7 +20,7 @@ export class RosterView {
 
   receive(frame: Frame): void {
     const isReplayed =
-      !this.complete && ['joined', 'left', 'logged', 'appended'].includes(frame.kind)
+      !this.complete && ['joined', 'left', 'logged', 'appended', 'revoked'].includes(frame.kind)
     if (isReplayed) {
       return // The roster that follows already reflects this entry.
     }
@@ -46,6 +46,7 @@ export class RosterView {
         this.#known(frame.address)
         return this.#advance(frame.position)
       case 'appended':
+      case 'revoked':
         return this.#advance(frame.position)
       case 'reconnecting':
         this.reconnecting.set(frame.address, this.#known(frame.address))

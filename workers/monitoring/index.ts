@@ -100,10 +100,7 @@ export const monitoring: EdgeFeature = {
     ...operationRoutes,
   },
   onResponse: countExchange,
-  async roomsOf(c, network, peer) {
-    const { rooms } = await metricsService(c.env).peer(network, peerIdText(peer))
-    return rooms.map(({ name }) => name)
-  },
+  roomsOf: (c, network, peer) => metricsService(c.env).roomsOf(network, peerIdText(peer)),
   metrics: (c, page, networks) => writeNetworks(c as EdgeContext, page, networks),
   bootstrap: {
     query: { tab: s.described('The connection id of the caller', s.text()) },

@@ -17,6 +17,7 @@ import {
   CLOSE_CODE_BASE,
   CLOSE_NORMAL,
   CLOSE_RECONNECTING,
+  CLOSE_REVOKED,
   isDenial,
   REFUSAL,
   RENEW_LEASE,
@@ -151,7 +152,7 @@ export class EdgeSocket {
     // If the renewal is refused, close the socket at once. The attempt to reconnect then reports
     // the cause.
     const refused = () => {
-      this.#close(CLOSE_NORMAL)
+      this.#close(CLOSE_REVOKED)
       closed({ code: CLOSE_CODE_BASE + REFUSAL['lease-ended'], reason: '' })
     }
     const code = await loadPersistently(

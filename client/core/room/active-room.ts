@@ -226,9 +226,9 @@ export class ActiveRoom {
     return {
       entered: (again) => {
         // The room is treated as password-protected only if every member has a password. Otherwise
-        // a single member could lock an open room.
+        // a single member could lock an open room. Nor can members that have lost their sockets.
         const isLocked =
-          this.members.length > 0 &&
+          this.members.some(({ attendance }) => attendance === 'present') &&
           this.members.every(({ credentials }) => hasPasswordProof(credentials))
         if (!again && this.password === undefined && isLocked)
           return this.fail(wrongPasswordError(this.name))

@@ -16,10 +16,10 @@ import { type FrameCipher, recordOf } from '../../../protocol/core/room/key/cryp
 import type { FrameKey } from '../../../protocol/core/room/key/crypto/schedule.ts'
 import { type Frame, readFrame } from '../../../protocol/core/room/key/frames.ts'
 import {
-  RESERVED_BYTES_PER_SENDER,
+  RESERVED_BYTES_PER_PEER,
   UNRELIABLE_FRAMES_MAX,
   WAITING_BYTES_MAX,
-  WAITING_BYTES_PER_SENDER,
+  WAITING_BYTES_PER_PEER,
 } from '../../../protocol/core/room/key/limits.ts'
 import type { RoomKeyInput } from '../../../protocol/core/room/key/machine.ts'
 import type {
@@ -36,10 +36,10 @@ const FRAME_OVERHEAD_BYTES = 1_024
 
 interface Sender {
   readonly hash: string
+  readonly peerId: string
   /** Undefined if the member's credentials do not belong to its id. */
   readonly verifier: Promise<CompactVerifier | undefined>
   readonly reliable: SerialQueue
-  waitingBytes: number
   isOpeningPresence: boolean
   nextPresence?: { readonly frame: Frame; resolve(result: Opening): void } | undefined
 }
@@ -57,6 +57,8 @@ export class FrameOpener {
   readonly #records = new SerialQueue()
   /** The callbacks of the frames that wait for a key, by token. */
   readonly #lookups = new Map<number, (key: FrameKey | KeyFailure) => void>()
+  /** All connections of a peer share one limit, including those that have left. */
+  readonly #waitingBytesByPeer = new Map<string, number>()
   #lastToken = 0
   #waitingBytes = 0
   #unreliableFrames = 0
@@ -115,9 +117,9 @@ export class FrameOpener {
   #senderOf(member: KeyMember, hash: string): Sender {
     const sender = this.#senders.get(member) ?? {
       hash,
+      peerId: member.id,
       verifier: compactVerifier(this.#suite, member.peer, preimageOf(member.credentials)),
       reliable: new SerialQueue(),
-      waitingBytes: 0,
       isOpeningPresence: false,
     }
 
@@ -128,18 +130,27 @@ export class FrameOpener {
   async #withinLimit(sender: Sender, length: number, open: () => Opening): Promise<OpenResult> {
     const cost = length + FRAME_OVERHEAD_BYTES
     const isRoomFull = this.#waitingBytes + cost > WAITING_BYTES_MAX
-    const allowedBytes = isRoomFull ? RESERVED_BYTES_PER_SENDER : WAITING_BYTES_PER_SENDER
-    if (sender.waitingBytes + cost > allowedBytes) {
+    const allowedBytes = isRoomFull ? RESERVED_BYTES_PER_PEER : WAITING_BYTES_PER_PEER
+    if ((this.#waitingBytesByPeer.get(sender.peerId) ?? 0) + cost > allowedBytes) {
       return dropped('too-much-held')
     }
 
-    sender.waitingBytes += cost
-    this.#waitingBytes += cost
+    this.#countWaiting(sender, cost)
     try {
       return await open()
     } finally {
-      sender.waitingBytes -= cost
-      this.#waitingBytes -= cost
+      this.#countWaiting(sender, -cost)
+    }
+  }
+
+  #countWaiting({ peerId }: Sender, change: number): void {
+    this.#waitingBytes += change
+
+    const bytes = (this.#waitingBytesByPeer.get(peerId) ?? 0) + change
+    if (bytes === 0) {
+      this.#waitingBytesByPeer.delete(peerId)
+    } else {
+      this.#waitingBytesByPeer.set(peerId, bytes)
     }
   }
 

@@ -117,6 +117,10 @@ export class KeySession {
     this.#runner.dispatch({ kind: 'left', member: hash, isRevoked, atMs })
   }
 
+  outsiderRevoked(): void {
+    this.#runner.dispatch({ kind: 'outsiderRevoked' })
+  }
+
   entered(placement: Placement, continuity: Continuity, atMs: number): void {
     const self = entryOf(this.#self, this.#owner.parts.identity, placement)
     this.#runner.dispatch({ kind: 'entered', self, continuity, atMs })

@@ -100,7 +100,7 @@ export class RoomFrames {
 
   resumed(resumption: Resumption): void {
     this.#resumption = resumption
-    if (resumption.log === 'new' || (resumption.log === 'same' && resumption.hasGap)) {
+    if (resumption.log === 'new' || resumption.hasGap) {
       this.#listener.gap()
     }
   }
@@ -122,9 +122,8 @@ export class RoomFrames {
         return this.#openLogged(entry.member, entry.payload, entry.position)
       case 'appended':
         return this.#confirm(entry.token, entry.position)
-      case 'ownLeave':
-        // Our grace period ended, so the members stopped sending to us.
-        return this.#listener.gap()
+      case 'revocation':
+        return this.keys.outsiderRevoked()
     }
   }
 

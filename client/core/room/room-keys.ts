@@ -55,6 +55,10 @@ export class RoomKeys {
     this.#run((session) => session?.left(member, cause === 'revoked', atMs))
   }
 
+  outsiderRevoked(): void {
+    this.#run((session) => session?.outsiderRevoked())
+  }
+
   /** Call this after the members of the roster, or the replayed entries, have been reported. */
   entered(self: Pick<KeyMember, 'address' | 'joinPosition'>, continuity: Continuity): void {
     const atMs = nowMs()

@@ -1,7 +1,8 @@
 // What a frame costs its sender. The room charges these prices, and clients pace themselves by
 // them.
 
-import { FRAME } from '../wire/frame-registry.ts'
+import { PEER_ID_BYTES } from '../identity/peer-id.ts'
+import { FRAME, SESSION_BYTES } from '../wire/frame-registry.ts'
 import { APPEND_BYTE_COST, TOKEN_COST } from './server/limits.ts'
 
 /** The tokens that a frame costs on top of the message that carries it. */
@@ -12,6 +13,8 @@ export function extraTokensOf(frame: Uint8Array, memberCount: () => number): num
     case FRAME.metadata:
     case FRAME.sweep:
       return TOKEN_COST.delivery * memberCount()
+    case FRAME.awaiting:
+      return (TOKEN_COST.delivery * frame.length) / (PEER_ID_BYTES + SESSION_BYTES)
     case FRAME.passWanted:
       return TOKEN_COST.pass
     default:

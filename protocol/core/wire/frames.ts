@@ -90,8 +90,8 @@ const stay = t.record({
   /** The log that the client has read up to `position`, or 0 if it wants no replay. */
   logId: t.u48,
   position: t.u32,
-  /** The address from which the client has appended to that log. */
-  address: t.u32,
+  /** Derived from the room's password, or 0. Frames to everyone reach only the same audience. */
+  audience: t.u48,
   /** The highest `connectedAtMs` that the client has seen, which later terms must exceed. */
   term: t.u48,
   credentials: t.rest,
@@ -163,6 +163,8 @@ const FRAMES = t.union(
     left: { position: t.u32, address: t.u32, reason: t.code(LEFT) },
     reconnecting: { address: t.u32, graceMs: t.u32 },
     returned: { member },
+    awaiting: { members: t.list(t.record({ peer, session })) },
+    revoked: { position: t.u32, peer, session },
     metadata: { address: t.u32, metadata: t.rest },
     sweep: {},
     swept: { nowMs: t.u48 },

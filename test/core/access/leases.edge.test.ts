@@ -1,4 +1,4 @@
-// Tests who can renew the lease of a room's socket. The tests set the clock, so they never wait.
+// Tests how a room enforces and renews leases. The tests set the clock, so they never wait.
 
 import { afterEach, expect, it, vi } from 'vitest'
 import { createToken } from '../../../client/token.ts'
@@ -14,9 +14,9 @@ import { deployedWith } from '../signaling-room/rooms.edge.ts'
 afterEach(() => void vi.restoreAllMocks())
 
 /** Returns a pass and a token that are good for a lease of the minimum length. */
-async function credentialsOf(peer: Uint8Array): Promise<string> {
+async function credentialsOf(peer: Uint8Array, access = {}): Promise<string> {
   const expiresAt = new Date(Date.now() + ACCESS_LEASE_MS / 2)
-  const token = await createToken(TOKEN_SECRET, { expiresAt })
+  const token = await createToken(TOKEN_SECRET, { expiresAt, ...access })
   return `${await passFor(peer)}.${toBase64url(utf8(token))}`
 }
 
@@ -56,4 +56,38 @@ it('a peer cannot extend another peer’s access to a room', async () => {
   const socket = await deployedWith(CLOSED, () => outliveLease(newPeer(), newPeer()))
 
   expect(socket.closed).toMatchObject({ reason: expect.stringContaining('lease-ended') })
+})
+
+async function connect(room: string, join = joinOf(), access = {}): Promise<RoomSocket> {
+  const offered = joinSubprotocols(join, await credentialsOf(join.peer, access))
+  return RoomSocket.of(await upgrade(`/v1/rooms/${room}`, offered), join)
+}
+
+it('a member that is refused while it reconnects is revoked at once', async () => {
+  vi.spyOn(Date, 'now').mockReturnValue(Date.now())
+  await deployedWith(CLOSED, async () => {
+    const alice = await connect('refused')
+    const join = joinOf()
+    const bob = await connect('refused', join)
+    const { address } = await bob.welcomed()
+    bob.close(null)
+    await alice.next('reconnecting')
+
+    const { logId, position } = bob.view
+    const stay = { logId, position, audience: 0, term: 0, credentials: new Uint8Array() }
+    await connect('refused', { ...join, stay }, { rooms: ['another'] })
+    expect(await alice.next('left')).toMatchObject({ address, reason: 'revoked' })
+  })
+})
+
+it('a read-only member cannot append to the log', async () => {
+  vi.spyOn(Date, 'now').mockReturnValue(Date.now())
+  await deployedWith(CLOSED, async () => {
+    const reader = await connect('stage', joinOf(), { readOnly: ['stage'] })
+    await reader.welcomed()
+    reader.send({ kind: 'append', token: 1, payload: utf8('hello') })
+    await reader.settled()
+
+    expect(reader.frames.at(-1)).toMatchObject({ kind: 'refusal', code: 'not-allowed' })
+  })
 })

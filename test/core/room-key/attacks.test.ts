@@ -99,6 +99,20 @@ describe('a peer that the edge shows to only one member', () => {
 })
 
 describe('a former member', () => {
+  it('reads nothing once it is banned, even from a newcomer that never saw it', () => {
+    const room = KeyRoom.of(15)
+    const former = room.at(4)
+    room.leave(former)
+    room.join()
+    room.run(2_000)
+    room.revokeOutsider()
+    room.run(200)
+
+    const frames = room.talk(5_000)
+    expect(frames).toHaveLength(15)
+    expect(frames.filter((frame) => canRead(former, frame))).toHaveLength(0)
+  })
+
   it('reads nothing after 30 seconds, even if the edge lets no record through', () => {
     const room = KeyRoom.of(15)
     const former = room.at(4)

@@ -6,7 +6,7 @@ import type { KeyMember } from '../../../client/core/room/room-keys-interface.ts
 import { presenceKey } from '../../../protocol/core/room/key/crypto/schedule.ts'
 import {
   WAITING_BYTES_MAX,
-  WAITING_BYTES_PER_SENDER,
+  WAITING_BYTES_PER_PEER,
 } from '../../../protocol/core/room/key/limits.ts'
 import { party, SEEN } from './parties.ts'
 
@@ -16,7 +16,7 @@ const [ada, bob, eve] = await Promise.all([party(1), party(2), party(3)])
 type Party = typeof ada
 
 /** Each call stands for another connection of the peer. */
-const memberOf = ({ peer, credentials }: Party) => ({ peer, credentials }) as KeyMember
+const memberOf = ({ peer, credentials }: Party, id = 'peer') => ({ id, peer, credentials }) as KeyMember
 
 function frameOf({ cipher }: Party, bytes: number): Promise<Uint8Array> {
   const plaintext = new Uint8Array(bytes)
@@ -33,8 +33,8 @@ it('opens the frames of a member while those of others fill the shared limit', a
   })
 
   const [large, small] = await Promise.all([frameOf(eve, 60_000), frameOf(eve, 1)])
-  for (let count = 0; count <= WAITING_BYTES_MAX / WAITING_BYTES_PER_SENDER; count++) {
-    const member = memberOf(eve)
+  for (let count = 0; count <= WAITING_BYTES_MAX / WAITING_BYTES_PER_PEER; count++) {
+    const member = memberOf(eve, `accomplice ${count}`)
     for (const frame of [large, small]) {
       for (let repeat = 0; repeat < 70; repeat++) {
         void opener.open(member, eve.hash, frame, SEEN)
@@ -44,4 +44,13 @@ it('opens the frames of a member while those of others fill the shared limit', a
 
   const result = await opener.open(memberOf(ada), ada.hash, await frameOf(ada, 60_000), SEEN)
   expect(result.outcome).toBe('opened')
+})
+
+it('holds no more for many connections of a peer than for one', async () => {
+  const opener = new FrameOpener(bob.suite, { verify: async () => false } as never, () => {})
+  const frame = await frameOf(eve, 60_000)
+  const tabs = [memberOf(eve), memberOf(eve)]
+
+  const opening = tabs.flatMap((tab) => Array.from({ length: 40 }, () => opener.open(tab, eve.hash, frame, SEEN)))
+  expect(await opening.at(-1)).toEqual({ outcome: 'dropped', reason: 'too-much-held' })
 })

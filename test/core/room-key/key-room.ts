@@ -157,6 +157,14 @@ export class KeyRoom {
     }
   }
 
+  /** Announces the ban of somebody who has already left. */
+  revokeOutsider(): void {
+    this.#append()
+    for (const member of this.members) {
+      this.#notify(member, { kind: 'outsiderRevoked' })
+    }
+  }
+
   /** Interrupts one member's socket for a moment. */
   reconnect(member: Member, continuity: Continuity): void {
     this.#notify(member, { kind: 'interrupted', atMs: this.nowMs })

@@ -4,11 +4,37 @@
 import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { slotOf } from '../../../protocol/core/wire/member-address.ts'
-import { allSettled, newPeer, RoomSocket, refusedFor } from '../../support/edge/socket.ts'
+import { allSettled, joinOf, newPeer, RoomSocket, refusedFor } from '../../support/edge/socket.ts'
 import { freezeClock } from '../../support/frozen-clock.ts'
-import { deployedWith } from './rooms.edge.ts'
+import { offerOf } from '../../support/passes.ts'
+import { askWith, deployedWith } from './rooms.edge.ts'
 
 describe('a reconnecting peer', () => {
+  it('keeps counting against the limit of its IP address', async () => {
+    const clock = freezeClock()
+    const connect = async (join = joinOf()) => {
+      const headers = {
+        Upgrade: 'websocket',
+        'CF-Connecting-IP': '203.0.113.77',
+        'Sec-WebSocket-Protocol': (await offerOf(join)).join(', '),
+      }
+      return RoomSocket.of(await askWith({}, 'https://edge.example/v1/rooms/held', { headers }), join)
+    }
+
+    await deployedWith({ SOCKETS_PER_ADDRESS_MAX: 2 }, async () => {
+      const join = joinOf()
+      const [alice, bob] = [await connect(), await connect(join)]
+      await Promise.all([alice.welcomed(), bob.welcomed()])
+      clock.advance(60_000) // The same setting limits the new sockets per minute.
+      await alice.settled()
+      bob.close(null)
+      await Promise.all([alice.next('reconnecting'), bob.closing()])
+
+      await expect((await connect()).welcomed()).rejects.toThrow('edge-busy')
+      expect(await (await connect(join)).welcomed()).toMatchObject({ resumed: true })
+    })
+  })
+
   it('keeps its room address if it uses the same session, and the others see no leave', async () => {
     const alice = await RoomSocket.join('resume')
     await alice.welcomed()

@@ -64,7 +64,7 @@ export const FRAMES: { readonly [Kind in FrameKind]: fc.Arbitrary<FrameOf<Kind>>
     session: exactly(16),
     hello: bytes,
     stay: fc.record(
-      { logId: u48, position: u32, address: u32, term: u48, credentials: bytes },
+      { logId: u48, position: u32, audience: u48, term: u48, credentials: bytes },
       { noNullPrototype: true },
     ),
     metadata: bytes,
@@ -97,6 +97,11 @@ export const FRAMES: { readonly [Kind in FrameKind]: fc.Arbitrary<FrameOf<Kind>>
   left: frame<'left'>({ kind: kind('left'), position: u32, address: u32, reason: oneOf(LEFT) }),
   reconnecting: frame<'reconnecting'>({ kind: kind('reconnecting'), address: u32, graceMs: u32 }),
   returned: frame<'returned'>({ kind: kind('returned'), member }),
+  awaiting: frame<'awaiting'>({
+    kind: kind('awaiting'),
+    members: fc.array(fc.record({ peer: exactly(32), session: exactly(16) }, { noNullPrototype: true }), { maxLength: 4 }),
+  }),
+  revoked: frame<'revoked'>({ kind: kind('revoked'), position: u32, peer: exactly(32), session: exactly(16) }),
   swept: frame<'swept'>({ kind: kind('swept'), nowMs: u48 }),
   metadata: frame<'metadata'>({ kind: kind('metadata'), address: u32, metadata: bytes }),
   sweep: frame<'sweep'>({ kind: kind('sweep') }),

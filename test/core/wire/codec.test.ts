@@ -44,6 +44,7 @@ const SIZES: Partial<Record<FrameKind, number>> = {
   left: 10,
   reconnecting: 9,
   swept: 7,
+  revoked: 53,
   sweep: 1,
   drained: 5,
   passWanted: 1,
@@ -56,6 +57,7 @@ const SIZES: Partial<Record<FrameKind, number>> = {
 /** Minimum sizes of the variable-length frames. */
 const LEAST_SIZES: Partial<Record<FrameKind, number>> = {
   batch: 1,
+  awaiting: 1,
   join: 53,
   welcome: 62,
   roster: 2,

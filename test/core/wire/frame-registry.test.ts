@@ -33,6 +33,8 @@ const FRAMES_EVER = {
   27: 'reconnecting',
   28: 'returned',
   29: 'swept',
+  30: 'awaiting',
+  31: 'revoked',
   32: 'relay',
   33: 'broadcast',
   34: 'undeliverable',

@@ -30,15 +30,16 @@ export async function checkAccess(c: EdgeContext, route: Route): Promise<Respons
   const refusal =
     'compatRoom' in access
       ? await admitCompatClient(c, access)
-      : await admitCaller(c, access, 101 in route.responses)
+      : await admitCaller(c, access, route)
   return refusal && refuse(c, ...refusal)
 }
 
 async function admitCaller(
   c: EdgeContext,
   { right, anonymous, owner, scope }: PeerAccess,
-  isSocket: boolean,
+  { responses, onDenied }: Route,
 ): Promise<HttpRefusal | undefined> {
+  const isSocket = 101 in responses
   const isOpen = accessMode(c) === 'open'
 
   // An application with tokens relies on the edge to keep strangers out. We check this here rather
@@ -63,6 +64,9 @@ async function admitCaller(
   )
   if (typeof lease === 'string') {
     const code = Object.values(EXPIRED).includes(lease) ? 'token-expired' : 'not-allowed'
+    if (code === 'not-allowed') {
+      onDenied?.(c)
+    }
     return [403, code, lease, { detail: lease }]
   }
   const retryAfterMs = peerWaitMs(c, pass.subject)

@@ -45,7 +45,20 @@ export const roomRoutes: Routes = socketRoute('/v1/rooms/:room', {
   errors: { 400: ['bad-name'] },
   handler: joinRoom,
   objectOf: roomOf,
+  onDenied: revokeMembership,
 })
+
+/**
+ * Tells the room that a member which is reconnecting will not return, so that the others replace
+ * their key at once. Only the member itself can cause this, because it takes the session's secret.
+ */
+function revokeMembership(c: EdgeContext): void {
+  const { peer, session, stay } = c.get('join')
+  const hasBeenInRoom = stay !== undefined && stay.position > 0
+  if (hasBeenInRoom) {
+    c.executionCtx.waitUntil(roomOf(c).revoke({ peer, session }))
+  }
+}
 
 async function joinRoom(c: EdgeContext): Promise<Response> {
   const room = c.req.param('room') ?? ''

@@ -62,7 +62,7 @@ export const COMPAT_QUERY = {
 
 interface SocketRoute
   extends Required<Pick<Route, 'summary' | 'access' | 'path' | 'query' | 'handler'>>,
-    Pick<Route, 'description' | 'errors'> {
+    Pick<Route, 'description' | 'errors' | 'onDenied'> {
   /** Returns the object that holds the socket whose lease is being renewed. */
   readonly objectOf: Parameters<typeof leaseRoute>[1]
 }

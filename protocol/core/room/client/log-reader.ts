@@ -17,8 +17,10 @@ export type LogEntry = { readonly position: number } & (
   | { readonly kind: 'frame'; readonly member: KnownMember; readonly payload: Uint8Array }
   /** One of our own frames, identified by the token with which we appended it. */
   | { readonly kind: 'appended'; readonly token: number }
-  /** These occur only in a replay: our grace period had ended, or the log is new. */
-  | { readonly kind: 'ownJoin' | 'ownLeave' }
+  /** Occurs only in a replay: our grace period had ended, or the log is new. */
+  | { readonly kind: 'ownJoin' }
+  /** Someone who is not in the room, but may hold its key, has lost access. */
+  | { readonly kind: 'revocation' }
 )
 
 /** How the log on a new socket relates to what we have read before. */
@@ -37,9 +39,7 @@ export type LogEvent =
 
 export type OwnEntry = Pick<RosterMember, 'address' | 'joinPosition' | 'connectedAtMs'>
 
-export type RosterFrame = FrameOf<
-  'joined' | 'left' | 'logged' | 'appended' | 'reconnecting' | 'returned' | 'metadata' | 'access'
->
+export type RosterFrame = EntryFrame | FrameOf<'reconnecting' | 'returned' | 'metadata' | 'access'>
 
 const DEPARTURES: Readonly<Record<LeftReason, Departure>> = {
   closed: 'left',
@@ -147,6 +147,9 @@ export class LogReader {
     if (frame.kind === 'appended') {
       return [logged({ kind: 'appended', position, token: frame.token })]
     }
+    if (frame.kind === 'revoked') {
+      return [logged({ kind: 'revocation', position }), ...this.roster.revokeAwaited(frame)]
+    }
 
     const member = this.roster.at(frame.address)
     if (frame.kind === 'logged') {
@@ -156,7 +159,7 @@ export class LogReader {
     }
 
     if (member === undefined) {
-      return frame.address === this.self?.address ? [logged({ kind: 'ownLeave', position })] : []
+      return []
     }
     const departure = DEPARTURES[frame.reason]
     const entry = logged({ kind: 'leave', position, member, departure })
@@ -200,11 +203,11 @@ export class LogReader {
   }
 }
 
-type EntryFrame = FrameOf<'joined' | 'left' | 'logged' | 'appended'>
+const ENTRY_KINDS = ['joined', 'left', 'logged', 'appended', 'revoked'] as const
+type EntryFrame = FrameOf<(typeof ENTRY_KINDS)[number]>
 
 function isEntry(frame: Frame): frame is EntryFrame {
-  const { kind } = frame
-  return kind === 'joined' || kind === 'left' || kind === 'logged' || kind === 'appended'
+  return ENTRY_KINDS.some((kind) => kind === frame.kind)
 }
 
 function isAccess(frame: Frame): frame is FrameOf<'access'> {

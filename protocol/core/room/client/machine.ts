@@ -33,7 +33,7 @@ import {
   tryDecode,
   type WelcomeFrame,
 } from '../../wire/frames.ts'
-import { READ_REPORT_BYTES, SWEEPERS } from '../server/limits.ts'
+import { AWAITED_MAX, READ_REPORT_BYTES, SWEEPERS } from '../server/limits.ts'
 import { EdgeClock } from './edge-clock.ts'
 import { type LogEvent, LogReader, type OwnEntry, type RosterFrame } from './log-reader.ts'
 import { RecentSenders } from './recent-senders.ts'
@@ -50,6 +50,8 @@ const GRACE_SWEEP_INTERVAL_MS = 1_000
  * ask for no replay. It may be more than our connection can download within the join timeout.
  */
 const UNFINISHED_REPLAYS_MAX = 2
+/** After a restart, this many of the first members to return tell the room whom they await. */
+const WITNESSES = 3
 
 export interface RoomClientConfig {
   readonly peer: Uint8Array
@@ -88,7 +90,7 @@ export type RoomClientInput =
   /** Adds a frame to the room's log. It is dropped if the socket is lost before it is sent. */
   | { readonly kind: 'append'; readonly token: number; readonly payload: Uint8Array }
   /** Sets our credentials. This must precede `start`, because they are fixed for the stay. */
-  | { readonly kind: 'identify'; readonly credentials: Uint8Array }
+  | { readonly kind: 'identify'; readonly credentials: Uint8Array; readonly audience: number }
   | { readonly kind: 'describe'; readonly metadata: Uint8Array }
   /**
    * The page is being closed or put into the back/forward cache. We leave the room, and rejoin if
@@ -153,6 +155,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   readonly #senders = new RecentSenders()
   #window = new SendWindow()
   #credentials: Uint8Array
+  #audience = 0
   #metadata: Uint8Array
   /** The metadata that we sent in our last join, which may differ from the current one. */
   #joinedMetadata: Uint8Array
@@ -278,6 +281,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         return this.state === 'joined' ? this.outgoing.push(encode(input)) : undefined
       case 'identify':
         this.#credentials = input.credentials
+        this.#audience = input.audience
         return
       case 'describe':
         this.#metadata = input.metadata
@@ -330,7 +334,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     return {
       logId: wantsReplay ? this.log.id : 0,
       position: this.log.position,
-      address: this.self?.address ?? 0,
+      audience: this.#audience,
       term: this.#highestTerm,
       credentials: this.#credentials,
     }
@@ -435,6 +439,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       case 'left':
       case 'logged':
       case 'appended':
+      case 'revoked':
       case 'reconnecting':
       case 'returned':
       case 'metadata':
@@ -515,7 +520,16 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     )
 
     const again = this.log.id !== 0
+    const knownBefore = this.roster.size
     this.#changed(this.#reader.enter(welcome, frames, nowMs))
+
+    // The room replays what we send from now on only to those whom a member has named.
+    const awaited = this.roster.awaited()
+    const isWitness = awaited.length > 0 && knownBefore - awaited.length < WITNESSES
+    if (isWitness && !this.#config.dropsLostMembers) {
+      this.#sendUrgently({ kind: 'awaiting', members: awaited.slice(0, AWAITED_MAX) })
+    }
+
     this.#emit({ kind: 'entered', again, greeted: welcome.greeted })
 
     if (this.#joinedMetadata !== this.#metadata)

@@ -263,6 +263,12 @@ export class Roster {
     return [...this.members()].filter((member) => this.at(member.address) !== member)
   }
 
+  revokeAwaited({ peer, session }: Pick<RosterMember, 'peer' | 'session'>): RosterChange[] {
+    return this.awaited()
+      .filter((member) => equalBytes(member.peer, peer) && equalBytes(member.session, session))
+      .map((member) => this.#depart(member, 'revoked'))
+  }
+
   departAwaited(): RosterChange[] {
     return this.awaited().map((member) => this.#depart(member, 'timeout'))
   }

@@ -9,12 +9,12 @@
 import * as t from '../../base/codec.ts'
 import { SIZES } from '../../crypto/suite.ts'
 import { ID_BYTES } from './crypto/schedule.ts'
-import { ROOM_PLAINTEXT_BYTES_MAX } from './types.ts'
+import { EPOCH_RECORD_KIND, ROOM_PLAINTEXT_BYTES_MAX } from './types.ts'
 
 export const ID = t.base64url(ID_BYTES)
 
 export const HEADER = t.record({
-  kind: t.code({ reliable: 0xb5, unreliable: 0xb6, presence: 0xb7, epoch: 0xb8 }),
+  kind: t.code({ reliable: 0xb5, unreliable: 0xb6, presence: 0xb7, epoch: EPOCH_RECORD_KIND }),
   keyId: ID,
   stream: t.u8,
   counter: t.u48,

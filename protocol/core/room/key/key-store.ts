@@ -56,7 +56,8 @@ export class KeyStore {
   #epochs: Epoch[] = []
   #current: Epoch | undefined
   readonly #presenceKeys = new Map<string, StoredPresenceKey>()
-  #firstEnteredAtMs: number | undefined
+  /** From when a holder that we never saw forbids sending. */
+  #unseenExcludedAtMs = NEVER
   #sweepAtMs = NEVER
 
   constructor(members: Members) {
@@ -74,11 +75,11 @@ export class KeyStore {
 
   /** Only the first entry counts. Otherwise the edge could extend a deadline by faking restarts. */
   entered(nowMs: number): void {
-    this.#firstEnteredAtMs ??= nowMs
+    this.#unseenExcludedAtMs = Math.min(this.#unseenExcludedAtMs, nowMs + FORMER_HOLDER_MS)
   }
 
   add(chain: KeyChain, nowMs: number): Epoch {
-    const unseenExcludedAtMs = (this.#firstEnteredAtMs ?? nowMs) + FORMER_HOLDER_MS
+    const unseenExcludedAtMs = Math.min(this.#unseenExcludedAtMs, nowMs + FORMER_HOLDER_MS)
     const outsiders = new Map<string, number>()
     for (const holder of chain.holders()) {
       if (this.#members.present(holder) === undefined) {
@@ -157,6 +158,18 @@ export class KeyStore {
     }
 
     this.#sweepLater(nowMs)
+  }
+
+  /** Ends the 30 seconds of all holders outside the room. We may never have seen the banned one. */
+  excludeOutsiders(nowMs: number): void {
+    this.#unseenExcludedAtMs = Math.min(this.#unseenExcludedAtMs, nowMs)
+    this.#members.excludeFormer(nowMs)
+
+    for (const epoch of this.#epochs) {
+      for (const [member, excludedAtMs] of epoch.outsiders) {
+        addOutsider(epoch, member, Math.min(excludedAtMs, nowMs))
+      }
+    }
   }
 
   /** Returns the current epoch if we may send under it. */

@@ -97,11 +97,11 @@ export const WAITING_ASKERS_MAX = 256
 export const WAITING_REQUESTS_PER_ASKER = 4
 
 /** Limits on the reliable frames that wait to be opened. Further frames are dropped. */
-export const WAITING_BYTES_PER_SENDER = 4 * MIB
+export const WAITING_BYTES_PER_PEER = 4 * MIB
 export const WAITING_BYTES_MAX = 32 * MIB
 
-/** Each sender may use this much even beyond the shared limit, so that others cannot silence it. */
-export const RESERVED_BYTES_PER_SENDER = 128 * KIB
+/** Each peer may use this much even beyond the shared limit, so that others cannot silence it. */
+export const RESERVED_BYTES_PER_PEER = 128 * KIB
 
 /** The most unreliable frames that are being opened at once. Further ones are dropped. */
 export const UNRELIABLE_FRAMES_MAX = 256

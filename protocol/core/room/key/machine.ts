@@ -62,6 +62,8 @@ export type RoomKeyInput =
       readonly continuity: Continuity
       readonly atMs: number
     }
+  /** Someone who is no longer in the room has been banned or revoked. */
+  | { readonly kind: 'outsiderRevoked' }
   | { readonly kind: 'interrupted'; readonly atMs: number }
   /** An epoch record with a valid signature. Records must arrive in the order of the log. */
   | {
@@ -189,6 +191,8 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
         return this.#memberChanged(input.member, nowMs)
       case 'left':
         return this.#left(input, nowMs)
+      case 'outsiderRevoked':
+        return this.#store.excludeOutsiders(nowMs)
       case 'entered':
         return this.#entered(input, nowMs)
       case 'interrupted':

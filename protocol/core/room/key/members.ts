@@ -87,6 +87,12 @@ export class Members {
     return member.excludedAtMs
   }
 
+  excludeFormer(nowMs: number): void {
+    for (const member of this.#former.values()) {
+      member.excludedAtMs = Math.min(member.excludedAtMs ?? nowMs, nowMs)
+    }
+  }
+
   /** The sorted hashes of the present members that had joined by the given position. */
   foundersAt(position: LogPosition): string[] {
     return this.all()

@@ -4,7 +4,7 @@
 import type { DropReason } from '../../base/drops.ts'
 import type { RefusalCode } from '../../wire/frame-registry.ts'
 import type { JoinFrame } from '../../wire/frames.ts'
-import type { Member } from './member.ts'
+import type { Endpoint, Member } from './member.ts'
 
 /** The connected members. Only the host adds and removes them, when it performs effects. */
 export interface Members {
@@ -20,6 +20,17 @@ export interface Members {
   unreadBytes(member: Member): number
   /** On a closed edge, the `access` frame with the member's rights. Otherwise empty. */
   accessOf(member: Member): Uint8Array
+  /** False if the member's lease lacks the right to send. */
+  maySend(member: Member): boolean
+  /** The hash of the member's IP address. Empty if addresses are not limited. */
+  sourceOf(member: Member): string
+}
+
+/** The IP address that a join comes from. */
+export interface JoinSource {
+  readonly hash: string
+  /** The limit per address, less the sockets that this address has open. */
+  readonly placesLeft: number
 }
 
 export type RoomInput =
@@ -27,7 +38,7 @@ export type RoomInput =
    * A socket requests to join. The Worker has already verified its pass. On a closed edge, `access`
    * is the frame with its rights.
    */
-  | { readonly kind: 'join'; readonly join: JoinFrame; readonly access?: Uint8Array | undefined }
+  | { readonly kind: 'join'; readonly join: JoinFrame; readonly access?: Uint8Array | undefined; readonly source?: JoinSource | undefined }
   /** A member sent a binary message. The machine may write into `bytes`. */
   | { readonly kind: 'message'; readonly from: Member; readonly bytes: Uint8Array }
   /** A member sent a text message, which the protocol does not allow. */
@@ -36,6 +47,10 @@ export type RoomInput =
   | { readonly kind: 'disconnect'; readonly member: Member; readonly code: number }
   /** A peer was banned. Each of its sockets gets a `close` input of its own. */
   | { readonly kind: 'ban'; readonly peer: Uint8Array }
+  /** Bans those without a socket that pass a test. `access` is their last such frame, or empty. */
+  | { readonly kind: 'banWhere'; isBanned(peer: Uint8Array, access: Uint8Array): boolean }
+  /** The Worker has refused an endpoint that tried to reconnect. */
+  | { readonly kind: 'refused'; readonly endpoint: Endpoint }
   /** A member has more than `UNREAD_BYTES_CEILING` unread bytes. */
   | { readonly kind: 'slowReader'; readonly member: Member }
   /**
@@ -67,6 +82,8 @@ export type RoomEffect =
       readonly except: Member | undefined
       readonly frame: Uint8Array
       readonly lossy: boolean
+      /** If set, only the members that pass this test get the frame. */
+      readonly only?: (member: Member) => boolean
     }
   /** Remove the member's socket. With a `code`, send a refusal and close the socket. */
   | ({
@@ -75,6 +92,8 @@ export type RoomEffect =
       readonly reason: RemovalReason
     } & RemovalNotice)
   | { readonly kind: 'reduceUnread'; readonly member: Member; readonly bytes: number }
+  /** Find out whether this peer is banned, and report a `ban` if so. */
+  | { readonly kind: 'checkBan'; readonly peer: Uint8Array }
   /** Send the member a new pass. */
   | { readonly kind: 'renewPass'; readonly member: Member }
   /** Pass the message to the feature that it names (protocol/core/wire/feature-message.ts). */

@@ -1,5 +1,6 @@
 // Limits of a signaling room: its size, its members' send rates, and its timeouts.
 
+import type { Rate } from '../../base/token-bucket.ts'
 import { KIB, MIB } from '../../base/units.ts'
 
 // ---- size ---------------------------------------------------------------------------------------
@@ -48,7 +49,7 @@ export const CREDENTIALS_BYTES_MAX = 128
 export const LOG_RETENTION_MS = 90_000
 
 /**
- * Maximum size of the log in memory, which is enough for 3,000 chat messages. Beyond it, the member
+ * Maximum size of the log in memory, which is enough for 3,000 chat messages. Beyond it, the peer
  * that occupies most of the log loses its oldest frames.
  */
 export const LOG_BYTES_MAX = MIB
@@ -59,6 +60,27 @@ export const LOG_BYTES_MAX = MIB
  * take about half. What fits into no attachment stays in memory only.
  */
 export const SHARE_BYTES_MAX = 6 * KIB
+
+/** The part of each attachment that holds the room's metrics, as ASCII text. */
+export const NOTE_LENGTH_MAX = 7 * KIB
+
+/**
+ * The room starts a new log at this position, and clients recover as from a restart. Positions have
+ * 32 bits, and the rest is a reserve for the entries that one input can add.
+ */
+export const LOG_POSITION_MAX = 2 ** 32 - 2 ** 20
+
+/** The bytes that the room replays to one peer. Beyond that, its connections are told of a gap. */
+export const REPLAY_RATE: Rate = { perSecond: LOG_BYTES_MAX / 2, burst: 4 * LOG_BYTES_MAX }
+
+/**
+ * How often a peer without the right to send may append an epoch record, which is all that it may
+ * append. An honest connection needs a fifth of this. Further records are refused.
+ */
+export const READER_RECORD_RATE: Rate = { perSecond: 1, burst: 10 }
+
+/** The most members in an `awaiting` frame, which must fit into a message. The rest get a gap. */
+export const AWAITED_MAX = 1_300
 
 /**
  * Maximum size of an appended payload, which must fit into one message with its header. A larger
@@ -103,7 +125,7 @@ export const BYTES_BURST = 8 * MIB
 
 /**
  * Each appended byte counts this many times against the bandwidth limit. Every member must read the
- * whole log or lose its socket, so no member may write faster than a 2 Mbit/s downlink can read.
+ * whole log or lose its socket, so no peer may write faster than a 2 Mbit/s downlink can read.
  */
 export const APPEND_BYTE_COST = 16
 

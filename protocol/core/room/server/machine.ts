@@ -9,11 +9,14 @@
 //    every entry after its welcome, in order, or is closed.
 // 4. Every message is charged to its sender, even a malformed one. A frame gets at most one error
 //    reply.
+// 5. Nobody is sent a frame or a leave from before its own join, unless a member that has seen that
+//    entry awaits it after a restart.
 //
 // The host stores the members, in socket attachments at the edge and in memory in the simulator.
 // The machine loads only the members that it needs, so relaying a frame loads just two members,
 // even in a room of 1,000. membership.ts handles joins and leaves.
 
+import { equalBytes } from '../../base/bytes.ts'
 import type { Machine } from '../../base/machine-interface.ts'
 import { take } from '../../base/token-bucket.ts'
 import { NO_BYTES } from '../../base/units.ts'
@@ -22,6 +25,7 @@ import {
   ADDRESS_AT,
   CLOSE_GOING_AWAY,
   CLOSE_NORMAL,
+  CLOSE_REVOKED,
   FRAME,
   PAYLOAD_AT,
   SERVICE_FEATURE,
@@ -29,10 +33,12 @@ import {
   WIRE_VERSION,
 } from '../../wire/frame-registry.ts'
 import { encode, type FrameOf, type JoinFrame, tryDecode } from '../../wire/frames.ts'
+import { isEpochRecord } from '../key/types.ts'
 import { ORIGIN_BYTES } from '../origin.ts'
 import { extraBytesOf, extraTokensOf } from '../prices.ts'
 import type { RoomConfig } from './config.ts'
 import type {
+  JoinSource,
   Members,
   RemovalNotice,
   RemovalReason,
@@ -43,14 +49,19 @@ import {
   APPEND_BYTES_MAX,
   CREDENTIALS_BYTES_MAX,
   HELLO_BYTES_MAX,
+  LOG_POSITION_MAX,
+  READER_RECORD_RATE,
+  REPLAY_RATE,
   METADATA_BYTES_MAX,
   REFUSALS_BURST,
   REFUSALS_PER_SECOND,
   TOKEN_COST,
   UNREAD_BYTES_MAX,
 } from './limits.ts'
-import { type Member, setMetadata } from './member.ts'
+import { type Endpoint, type Member, setMetadata } from './member.ts'
 import { Membership } from './membership.ts'
+import { PeerBuckets } from './peer-buckets.ts'
+import { ownerOf } from './room-log.ts'
 import { RoomState } from './room-state.ts'
 
 export class RoomMachine implements Machine<RoomInput, RoomEffect> {
@@ -64,6 +75,9 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   readonly #originBytes: number
   /** Members whose sockets are removed. The host lists them until it has performed the effects. */
   readonly #removed = new WeakSet<Member>()
+  readonly #appendedBytes: PeerBuckets
+  readonly #replayedBytes = new PeerBuckets(REPLAY_RATE)
+  readonly #readerRecords = new PeerBuckets(READER_RECORD_RATE)
   /** Loaded by the first input that needs it after the object wakes. */
   #state: RoomState | undefined
   #nowMs = 0
@@ -74,6 +88,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#originBytes = isGroup ? ORIGIN_BYTES : 0
     this.#members = members
     this.#config = config
+    this.#appendedBytes = new PeerBuckets(config.bytes)
   }
 
   /**
@@ -98,7 +113,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   #receive(input: RoomInput, nowMs: number): void {
     switch (input.kind) {
       case 'join':
-        return this.#join(input.join, input.access ?? NO_BYTES)
+        return this.#join(input.join, input.access ?? NO_BYTES, input.source)
       case 'message':
         return this.#receiveMessage(input.from, input.bytes, nowMs)
       case 'text':
@@ -107,6 +122,10 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
         }
         return
       case 'disconnect': {
+        if (input.code === CLOSE_REVOKED) {
+          return this.#disconnect(input.member, 'revoked')
+        }
+
         const hasLeft = this.#isLeave(input.member, input.code)
         return this.#disconnect(input.member, hasLeft ? 'closed' : 'lost')
       }
@@ -114,6 +133,10 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
         return this.#disconnect(input.member, 'expelled', { code: 'slow-reader' })
       case 'ban':
         return this.#membership().revoke(input.peer)
+      case 'banWhere':
+        return this.#banWhere(input.isBanned)
+      case 'refused':
+        return this.#refused(input.endpoint)
       case 'close': {
         const { member, code, retryAfterMs } = input
         if (code === 'edge-changed') {
@@ -129,7 +152,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
 
   // ---- joining and leaving ----------------------------------------------------------------------
 
-  #join(join: JoinFrame, access: Uint8Array): void {
+  #join(join: JoinFrame, access: Uint8Array, source: JoinSource | undefined): void {
     if (join.version !== WIRE_VERSION) {
       return this.#emit({ kind: 'refuseJoin', code: 'version-mismatch' })
     }
@@ -142,7 +165,28 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       return this.#emit({ kind: 'refuseJoin', code: 'too-large' })
     }
 
-    this.#membership().join(join, access)
+    this.#membership().join(join, access, source)
+  }
+
+  #banWhere(isBanned: (peer: Uint8Array, access: Uint8Array) => boolean): void {
+    const state = this.#load()
+    const reconnecting = [...state.reconnecting()].map(({ member, access }) => ({ peer: member.peer, access }))
+
+    for (const { peer, access } of [...reconnecting, ...state.absentees.all()]) {
+      if (isBanned(peer, access)) {
+        this.#membership().revoke(peer)
+      }
+    }
+  }
+
+  #refused({ peer, session }: Endpoint): void {
+    // The room may not have noticed yet that the endpoint's socket is lost.
+    const connected = this.#members.ofPeer(peer).find((each) => equalBytes(each.session, session))
+    if (connected !== undefined) {
+      this.#disconnect(connected, 'revoked', { code: 'lease-ended' })
+    }
+
+    this.#membership().revoke(peer, session)
   }
 
   /**
@@ -189,7 +233,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#state ??= RoomState.restore(
       [...this.#members.all()].filter((member) => !this.#removed.has(member)),
     )
-    if (this.#state === undefined) {
+    if (this.#state === undefined || this.#state.position >= LOG_POSITION_MAX) {
       this.#restart()
       // The time distinguishes this log from earlier ones. 0 stands for no log.
       this.#state = RoomState.empty(Math.floor(this.#nowMs) + 1)
@@ -204,6 +248,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       state: this.#load(),
       originBytes: this.#originBytes,
       removed: this.#removed,
+      replayedBytes: this.#replayedBytes,
       nowMs: this.#nowMs,
       emit: (effect) => this.#emit(effect),
     })
@@ -226,9 +271,17 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     }
     const frames = tryFramesOf(bytes)
     const cost = frames === undefined ? TOKEN_COST.message : this.#costOf(frames)
-    const length = (frames ?? []).reduce((sum, frame) => sum + extraBytesOf(frame), bytes.length)
-    if (!this.#charge(from, cost, length, type, nowMs)) return
+    const appendCost = (frames ?? []).reduce((sum, frame) => sum + extraBytesOf(frame), 0)
+    if (!this.#charge(from, cost, bytes.length + appendCost, type, nowMs)) return
     if (frames === undefined) return this.#refuseFrame(from, 'malformed', type)
+
+    if (appendCost > 0) {
+      const allowance = this.#appendedBytes.take(from.peer, appendCost, nowMs)
+      if (!allowance.ok) {
+        return this.#rateLimit(from, type, allowance.retryAfterMs, nowMs)
+      }
+    }
+
     for (const frame of frames) this.#receiveFrame(from, frame, nowMs)
   }
 
@@ -257,6 +310,8 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
         return this.#announceMetadata(from)
       case 'append':
         return this.#append(from, frame, nowMs)
+      case 'awaiting':
+        return this.#membership().expect(frame.members, from)
       case 'passWanted':
         return this.#emit({ kind: 'renewPass', member: from })
       case 'sweep': {
@@ -285,23 +340,54 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     if (payload.length > APPEND_BYTES_MAX) {
       return this.#refuseFrame(from, 'too-large', FRAME.append)
     }
+    if (!this.#mayAppend(from, payload)) {
+      return this.#refuseFrame(from, 'not-allowed', FRAME.append)
+    }
 
     const state = this.#load()
     if (this.#removed.has(from)) {
       return
     }
 
+    const { address, audience } = from
     const position = state.position + 1
-    const frame = encode({ kind: 'logged', position, address: from.address, payload })
-    state.append({ sender: from.address, token, frame }, nowMs, from)
-    this.#emit({ kind: 'sendAll', except: from, frame, lossy: false })
+    const frame = encode({ kind: 'logged', position, address, payload })
+    state.append({ sender: address, owner: ownerOf(from.peer), audience, token, frame }, nowMs, from)
+    this.#sendToAudience(from, frame, false)
+
+    // Members with another password get only the position, so that they see no gap.
+    const isStranger = (member: Member) => member.audience !== audience
+    if ([...this.#members.all()].some(isStranger)) {
+      const empty = encode({ kind: 'logged', position, address, payload: NO_BYTES })
+      this.#emit({ kind: 'sendAll', except: from, frame: empty, lossy: false, only: isStranger })
+    }
+
     this.#emit({ kind: 'send', to: from, frame: encode({ kind: 'appended', position, token }) })
   }
 
+  /** A member without the right to send still takes its turn at replacing the room key. */
+  #mayAppend(from: Member, payload: Uint8Array): boolean {
+    if (this.#members.maySend(from)) {
+      return true
+    }
+    return isEpochRecord(payload) && this.#readerRecords.take(from.peer, 1, this.#nowMs).ok
+  }
+
   #broadcast(from: Member, bytes: Uint8Array): void {
-    if (bytes.length < PAYLOAD_AT) return this.#refuseFrame(from, 'malformed', FRAME.broadcast)
+    if (bytes.length < PAYLOAD_AT) {
+      return this.#refuseFrame(from, 'malformed', FRAME.broadcast)
+    }
+    if (!this.#members.maySend(from)) {
+      return this.#refuseFrame(from, 'not-allowed', FRAME.broadcast)
+    }
+
     writeAddress(bytes, from.address)
-    this.#emit({ kind: 'sendAll', except: from, frame: bytes, lossy: true })
+    this.#sendToAudience(from, bytes, true)
+  }
+
+  #sendToAudience(from: Member, frame: Uint8Array, lossy: boolean): void {
+    const only = (member: Member) => member.audience === from.audience
+    this.#emit({ kind: 'sendAll', except: from, frame, lossy, only })
   }
 
   #announceMetadata(member: Member): void {
@@ -364,7 +450,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
 
   #refuseFrame(
     from: Member,
-    code: 'malformed' | 'unexpected' | 'too-large',
+    code: 'malformed' | 'unexpected' | 'too-large' | 'not-allowed',
     refusedType: number,
   ): void {
     this.#emit({ kind: 'drop', reason: code })

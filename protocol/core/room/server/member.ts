@@ -8,6 +8,9 @@ import { PEER_ID_BYTES } from '../../identity/peer-id.ts'
 import { SESSION_BYTES } from '../../wire/frame-registry.ts'
 import type { RosterMember } from '../../wire/frames.ts'
 
+/** One tab or process of a peer. */
+export type Endpoint = Pick<RosterMember, 'peer' | 'session'>
+
 /** The counters of a room (room-state.ts). */
 export interface RoomHeader {
   readonly logId: number
@@ -21,6 +24,8 @@ export interface RoomHeader {
 
 /** The machine modifies the mutable fields in place, and then emits `save`. */
 export interface Member extends RosterMember {
+  /** Equal for members with the same password. The room never reveals it. */
+  readonly audience: number
   /** When the member's current socket joined. */
   joinedAtMs: number
   /**
@@ -47,9 +52,10 @@ export interface Member extends RosterMember {
   share: Uint8Array
 }
 
-export function newMember(entry: RosterMember, nowMs: number): Member {
+export function newMember(entry: RosterMember, nowMs: number, audience = 0): Member {
   return {
     ...entry,
+    audience,
     joinedAtMs: nowMs,
     activeAtMs: 0,
     tokensPaidUntilMs: FULL,
@@ -66,11 +72,12 @@ export function setMetadata(member: Member, metadata: Uint8Array, originBytes: n
   member.metadata = concat([member.metadata.subarray(0, originBytes), metadata])
 }
 
-export const RECORD_VERSION = 5
+export const RECORD_VERSION = 6
 
 /** These fields, and then those of the header, are stored as 64-bit floats. */
 const NUMBERS = [
   'address',
+  'audience',
   'joinPosition',
   'connectedAtMs',
   'joinedAtMs',

@@ -5,20 +5,21 @@
 // it is reconnecting. Only joins and leaves enter the log. Everything else about a member is
 // current state, which a returning client reads from the roster.
 
-import { equalBytes } from '../../base/bytes.ts'
+import { concat, equalBytes } from '../../base/bytes.ts'
 import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'
-import { NO_BYTES } from '../../base/units.ts'
+import { NEVER, NO_BYTES } from '../../base/units.ts'
 import { PONG_TIMEOUT_MS } from '../../reconnecting-socket/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
-import { type LeftReason, WIRE_VERSION } from '../../wire/frame-registry.ts'
+import { FRAME, type LeftReason, WIRE_VERSION } from '../../wire/frame-registry.ts'
 import { encode, type JoinFrame, type RosterMember } from '../../wire/frames.ts'
 import { addressOf } from '../../wire/member-address.ts'
 import { ownEntry } from '../origin.ts'
 import type { RoomConfig } from './config.ts'
-import type { Members, RemovalNotice, RemovalReason, RoomEffect } from './host-interface.ts'
+import type { JoinSource, Members, RemovalNotice, RemovalReason, RoomEffect } from './host-interface.ts'
 import { CONNECTIONS_OF_PEER_MAX, KEEP_ALIVE_MS } from './limits.ts'
-import { type Member, newMember, setMetadata } from './member.ts'
-import { ROOM_ITSELF } from './room-log.ts'
+import { type Endpoint, type Member, newMember, setMetadata } from './member.ts'
+import type { PeerBuckets } from './peer-buckets.ts'
+import { ROOM_ITSELF, type StoredEntry } from './room-log.ts'
 import type { RoomState } from './room-state.ts'
 import type { ReconnectingMember } from './shares.ts'
 
@@ -38,6 +39,7 @@ export interface MembershipContext {
   readonly originBytes: number
   /** Members whose sockets are removed. The host lists them until it has performed the effects. */
   readonly removed: WeakSet<Member>
+  readonly replayedBytes: PeerBuckets
   readonly nowMs: number
   emit(effect: RoomEffect): void
 }
@@ -54,7 +56,11 @@ export class Membership {
   // ---- joining ----------------------------------------------------------------------------------
 
   /** `access` is the frame with the member's rights on a closed edge, and otherwise empty. */
-  join(join: JoinFrame, access: Uint8Array): void {
+  join(join: JoinFrame, access: Uint8Array, source: JoinSource | undefined): void {
+    if (source !== undefined && this.#placesReservedBy(source, join) >= source.placesLeft) {
+      return this.#context.emit({ kind: 'refuseJoin', code: 'edge-busy' })
+    }
+
     const credentials = join.stay?.credentials ?? NO_BYTES
     const ofPeer = this.#context.members.ofPeer(join.peer)
     const connected = ofPeer.find(
@@ -82,6 +88,14 @@ export class Membership {
     } else {
       this.#context.emit({ kind: 'refuseJoin', code: 'room-full' })
     }
+  }
+
+  /** Counts an address's other reconnecting members, which have places but no sockets. */
+  #placesReservedBy({ hash }: JoinSource, join: JoinFrame): number {
+    const own = this.#state.reconnectingAs(join)
+    return [...this.#state.reconnecting()].filter(
+      (record) => record !== own && record.source === hash && record.untilMs > this.#context.nowMs,
+    ).length
   }
 
   /** Returns false if the room, or the peer's share of it, is full. */
@@ -114,7 +128,7 @@ export class Membership {
       credentials: credentials.slice(),
       metadata: join.metadata.slice(),
     }
-    const member = newMember(entry, nowMs)
+    const member = newMember(entry, nowMs, join.stay?.audience)
     this.#state.connected(member)
 
     // A reader of the log finds the current metadata in the roster.
@@ -130,7 +144,7 @@ export class Membership {
   #readmit(record: ReconnectingMember, join: JoinFrame): void {
     const { nowMs } = this.#context
     const connectedAtMs = this.#state.nextConnectedAtMs(join.stay?.term ?? 0, nowMs)
-    const member = newMember({ ...record.member, connectedAtMs }, nowMs)
+    const member = newMember({ ...record.member, connectedAtMs }, nowMs, record.audience)
 
     this.#state.forget(record)
     this.#state.connected(member)
@@ -178,7 +192,7 @@ export class Membership {
 
     const rights = [...this.#state.reconnecting()].map(({ access }) => access)
     const roster = rosterFrames(this.#rosterFor(member))
-    for (const frame of [welcome, ...this.#replayFor(join), ...rights, ...roster]) {
+    for (const frame of [welcome, ...this.#replayFor(member, join), ...rights, ...roster]) {
       if (frame.length > 0) {
         emit({ kind: 'send', to: member, frame })
       }
@@ -186,23 +200,49 @@ export class Membership {
   }
 
   /**
-   * A member that knows another log has been through a restart. It gets this log from the start,
-   * because others may have returned and sent frames before it did. A log that is older than the
-   * member's is not replayed: the member is back from another edge, and would take the leaves that
-   * its move has caused here for real ones.
+   * A log that is older than the member's is not replayed: the member is back from another edge,
+   * and would take the leaves that its move has caused here for real ones.
    */
-  *#replayFor({ stay }: JoinFrame): Iterable<Uint8Array> {
+  #replayFor(member: Member, { stay }: JoinFrame): Uint8Array[] {
+    const { replayedBytes, nowMs } = this.#context
     if (stay === undefined || stay.logId === 0 || stay.logId > this.#state.logId) {
+      return []
+    }
+
+    const entries =
+      stay.logId === this.#state.logId
+        ? this.#state.entriesAfter(Math.max(stay.position, member.joinPosition - 1))
+        : this.#entriesSinceRestart(member)
+    const frames = entries.flatMap((entry) => replayOf(entry, member))
+
+    const bytes = frames.reduce((sum, frame) => sum + frame.length, 0)
+    return replayedBytes.take(member.peer, bytes, nowMs).ok ? frames : []
+  }
+
+  /**
+   * Anyone can claim to have been a member before a restart, so it counts only if another member
+   * awaits it. The joins of the current members are no secret, because the roster lists them.
+   */
+  #entriesSinceRestart(member: Member): StoredEntry[] {
+    const awaitedFrom = this.#state.absentees.find(member)?.replayFrom ?? NEVER
+    const first = Math.min(member.joinPosition, awaitedFrom)
+    const joins = new Set([...this.#rosterFor(member)].map(({ joinPosition }) => joinPosition))
+
+    return this.#state
+      .entriesAfter(0)
+      .filter(({ position }) => position >= first || joins.has(position))
+  }
+
+  /** Records whom a member awaits after a restart. They may have been banned in the meantime. */
+  expect(endpoints: readonly Endpoint[], witness: Member): void {
+    const { removed, nowMs, emit } = this.#context
+    if (removed.has(witness)) {
       return
     }
 
-    const isSameLog = stay.logId === this.#state.logId
-    for (const entry of this.#state.entriesAfter(isSameLog ? stay.position : 0)) {
-      if (isSameLog && entry.sender === stay.address) {
-        yield encode({ kind: 'appended', position: entry.position, token: entry.token })
-      } else {
-        yield entry.access
-        yield entry.frame
+    for (const endpoint of endpoints) {
+      if (this.#state.absentees.expect(endpoint, witness, nowMs)) {
+        emit({ kind: 'checkBan', peer: endpoint.peer })
       }
     }
   }
@@ -241,15 +281,16 @@ export class Membership {
     const { members, removed, nowMs, emit } = this.#context
     const untilMs = Math.floor(this.#lostAtMs(member, reason) + RECONNECT_GRACE_MS)
     const access = members.accessOf(member)
+    const source = members.sourceOf(member)
     removed.add(member)
     this.#state.disconnected(member)
     emit({ kind: 'remove', member, reason, ...notice })
 
     if (reason === 'closed' || reason === 'revoked') {
-      return this.#logLeave(member, reason)
+      return this.#logLeave(member, reason, access)
     }
     if (untilMs <= nowMs) {
-      return this.#logLeave(member, 'timeout')
+      return this.#logLeave(member, 'timeout', access)
     }
 
     const { address, peer, session, joinPosition, credentials, metadata } = member
@@ -257,6 +298,8 @@ export class Membership {
       kind: 'reconnecting',
       member: { address, peer, session, joinPosition, connectedAtMs: 0, credentials, metadata },
       untilMs,
+      audience: member.audience,
+      source,
       hasLostAccess: notice.code === 'lease-ended',
       access,
     })
@@ -264,10 +307,18 @@ export class Membership {
     this.#announce(undefined, encode({ kind: 'reconnecting', address, graceMs }))
   }
 
-  /** Ends the grace period of a banned peer's reconnecting members. */
-  revoke(peer: Uint8Array): void {
-    for (const record of this.#reconnectingOf(peer)) {
+  /** Makes the members exclude a peer's endpoints that have no socket, or only one of them. */
+  revoke(peer: Uint8Array, session?: Uint8Array): void {
+    const isAffected = (each: Endpoint) => session === undefined || equalBytes(each.session, session)
+
+    for (const record of this.#reconnectingOf(peer).filter(({ member }) => isAffected(member))) {
       this.#stopWaitingFor(record, 'revoked')
+    }
+
+    for (const absentee of this.#state.absentees.ofPeer(peer).filter(isAffected)) {
+      const position = this.#state.position + 1
+      const frame = encode({ kind: 'revoked', position, peer, session: absentee.session })
+      this.#log({ frame, absentee: concat([peer, absentee.session]), access: NO_BYTES })
     }
   }
 
@@ -307,13 +358,18 @@ export class Membership {
 
   #stopWaitingFor(record: ReconnectingMember, reason: LeftReason): void {
     this.#state.forget(record)
-    this.#logLeave(record.member, reason)
+    this.#logLeave(record.member, reason, record.access)
   }
 
-  #logLeave({ address }: RosterMember, reason: LeftReason): void {
+  #logLeave({ address, peer, session }: RosterMember, reason: LeftReason, access: Uint8Array): void {
     const frame = encode({ kind: 'left', position: this.#state.position + 1, address, reason })
-    this.#state.append({ sender: ROOM_ITSELF, frame }, this.#context.nowMs)
-    this.#announce(undefined, frame)
+    const absentee = reason === 'revoked' ? NO_BYTES : concat([peer, session])
+    this.#log({ frame, absentee, access })
+  }
+
+  #log(details: Pick<StoredEntry, 'frame' | 'absentee' | 'access'>): void {
+    this.#state.append({ sender: ROOM_ITSELF, ...details }, this.#context.nowMs)
+    this.#announce(undefined, details.frame)
   }
 
   #announce(except: Member | undefined, frame: Uint8Array): void {
@@ -332,6 +388,21 @@ export class Membership {
   #size(): number {
     return this.#connected().length + this.#state.reconnectingCount
   }
+}
+
+/** Returns the frames with which an entry is replayed to a member. */
+function replayOf(entry: StoredEntry, member: Member): Uint8Array[] {
+  const { sender, position, token, frame } = entry
+  if (sender === ROOM_ITSELF) {
+    return frame[0] === FRAME.joined ? [entry.access, frame] : [frame]
+  }
+  if (sender === member.address && position > member.joinPosition) {
+    return [encode({ kind: 'appended', position, token })]
+  }
+  if (entry.audience !== member.audience) {
+    return [encode({ kind: 'logged', position, address: sender, payload: NO_BYTES })]
+  }
+  return [frame]
 }
 
 function keepAliveMsOf({ presenceTimeoutMs }: RoomConfig): number {

@@ -1,10 +1,11 @@
 // The room's short log: its recent joins, leaves and reliable frames, numbered in one sequence. A
 // member that reconnects is sent the entries after the last one that it has read.
 //
-// When the log is full, the sender that occupies most of it loses its oldest entry. A flood
+// When the log is full, the peer that occupies most of it loses its oldest entry. A flood
 // therefore evicts only itself. The log can have holes as a result, which readers notice because
 // the positions are not consecutive.
 
+import { toBase64url } from '../../base/encoding.ts'
 import { Queue } from '../../base/queue.ts'
 import { LOG_BYTES_MAX, LOG_RETENTION_MS } from './limits.ts'
 
@@ -20,9 +21,15 @@ export interface StoredEntry {
   readonly atMs: number
   /** The address of the member that appended the frame, or `ROOM_ITSELF`. */
   readonly sender: number
+  /** The peer that the entry counts against (see `ownerOf`). Empty for the room's own entries. */
+  readonly owner: string
+  /** The sender's audience. Other members get the frame without its payload. */
+  readonly audience: number
+  /** For a leave or a revocation, the peer id and session that absentees.ts needs. */
+  readonly absentee: Uint8Array
   /** The token by which the sender recognizes its frame. */
   readonly token: number
-  /** For a join on a closed edge, the `access` frame with the member's rights. Otherwise empty. */
+  /** For a join or leave on a closed edge, the member's `access` frame. Otherwise empty. */
   readonly access: Uint8Array
   /** The frame as the other members receive it. */
   readonly frame: Uint8Array
@@ -36,7 +43,7 @@ interface Usage {
 export class RoomLog {
   /** In the order of their positions. */
   readonly #entries = new Set<StoredEntry>()
-  readonly #bySender = new Map<number, Usage>()
+  readonly #byOwner = new Map<string, Usage>()
   readonly #onEvicted: (entry: StoredEntry) => void
   #bytes = 0
 
@@ -46,15 +53,15 @@ export class RoomLog {
 
   /** Entries must be added in the order of their positions. */
   add(entry: StoredEntry): void {
-    const usage = this.#bySender.get(entry.sender) ?? { entries: new Queue(), bytes: 0 }
+    const usage = this.#byOwner.get(entry.owner) ?? { entries: new Queue(), bytes: 0 }
     usage.entries.push(entry)
     usage.bytes += sizeOf(entry)
-    this.#bySender.set(entry.sender, usage)
+    this.#byOwner.set(entry.owner, usage)
     this.#entries.add(entry)
     this.#bytes += sizeOf(entry)
 
     while (this.#bytes > LOG_BYTES_MAX) {
-      this.#evictOldestOf(this.#heaviestSender())
+      this.#evictOldestOf(this.#heaviestOwner())
     }
   }
 
@@ -63,7 +70,7 @@ export class RoomLog {
       if (nowMs - entry.atMs <= LOG_RETENTION_MS) {
         return
       }
-      this.#evictOldestOf(entry.sender)
+      this.#evictOldestOf(entry.owner)
     }
   }
 
@@ -71,22 +78,22 @@ export class RoomLog {
     return [...this.#entries].filter((entry) => entry.position > position)
   }
 
-  #heaviestSender(): number {
-    let heaviest = { sender: ROOM_ITSELF, bytes: 0 }
-    for (const [sender, { bytes }] of this.#bySender) {
+  #heaviestOwner(): string {
+    let heaviest = { owner: '', bytes: 0 }
+    for (const [owner, { bytes }] of this.#byOwner) {
       if (bytes > heaviest.bytes) {
-        heaviest = { sender, bytes }
+        heaviest = { owner, bytes }
       }
     }
-    return heaviest.sender
+    return heaviest.owner
   }
 
-  #evictOldestOf(sender: number): void {
-    const usage = this.#bySender.get(sender) as Usage
+  #evictOldestOf(owner: string): void {
+    const usage = this.#byOwner.get(owner) as Usage
     const entry = usage.entries.shift() as StoredEntry
     usage.bytes -= sizeOf(entry)
     if (usage.entries.length === 0) {
-      this.#bySender.delete(sender)
+      this.#byOwner.delete(owner)
     }
 
     this.#entries.delete(entry)
@@ -95,6 +102,11 @@ export class RoomLog {
   }
 }
 
-export function sizeOf({ access, frame }: StoredEntry): number {
-  return ENTRY_OVERHEAD_BYTES + access.length + frame.length
+export function sizeOf({ absentee, access, frame }: StoredEntry): number {
+  return ENTRY_OVERHEAD_BYTES + absentee.length + access.length + frame.length
+}
+
+/** Half of a peer id is enough to tell peers apart, and leaves more of an attachment for frames. */
+export function ownerOf(peer: Uint8Array): string {
+  return toBase64url(peer.subarray(0, peer.length / 2))
 }

@@ -7,7 +7,8 @@
 import { toBase64url } from '../../base/encoding.ts'
 import { NO_BYTES } from '../../base/units.ts'
 import { slotOf } from '../../wire/member-address.ts'
-import type { Member, RoomHeader } from './member.ts'
+import { Absentees } from './absentees.ts'
+import type { Endpoint, Member, RoomHeader } from './member.ts'
 import { RoomLog, type StoredEntry } from './room-log.ts'
 import { type ReconnectingMember, Shares } from './shares.ts'
 
@@ -23,11 +24,10 @@ const HEADER_COPIES = 3
  */
 const TERM_LEAD_MAX_MS = 60_000
 
-type Connection = Pick<Member, 'peer' | 'session'>
-
 export class RoomState {
   /** Identifies the log. Positions of different logs cannot be compared. */
   readonly logId: number
+  readonly absentees = new Absentees()
   readonly #shares = new Shares()
   readonly #log = new RoomLog((entry) => this.#shares.delete(entry))
   readonly #reconnecting = new Map<string, ReconnectingMember>()
@@ -72,6 +72,7 @@ export class RoomState {
     }
     for (const entry of entries.sort((one, other) => one.position - other.position)) {
       state.#log.add(entry)
+      state.absentees.read(entry)
     }
 
     return state.reconnectingCount === header.reconnecting ? state : undefined
@@ -123,7 +124,7 @@ export class RoomState {
     return this.#reconnecting.values()
   }
 
-  reconnectingAs(connection: Connection): ReconnectingMember | undefined {
+  reconnectingAs(connection: Endpoint): ReconnectingMember | undefined {
     return this.#reconnecting.get(keyOf(connection))
   }
 
@@ -154,7 +155,7 @@ export class RoomState {
 
   /** Adds the entry at `position + 1`. `from` is the connected member that caused it, if any. */
   append(
-    details: Pick<StoredEntry, 'sender' | 'frame'> & Partial<Pick<StoredEntry, 'token' | 'access'>>,
+    details: Pick<StoredEntry, 'sender' | 'frame'> & Partial<StoredEntry>,
     nowMs: number,
     from?: Member,
   ): void {
@@ -165,6 +166,9 @@ export class RoomState {
       position,
       atMs,
       token: 0,
+      owner: '',
+      audience: 0,
+      absentee: NO_BYTES,
       access: NO_BYTES,
       ...details,
     }
@@ -172,10 +176,12 @@ export class RoomState {
     this.#log.expire(nowMs)
     this.#shares.add(entry, from)
     this.#log.add(entry)
+    this.absentees.read(entry)
     this.#hasChanged = true
   }
 
   expireEntries(nowMs: number): void {
+    this.absentees.expire(nowMs)
     this.#log.expire(nowMs)
   }
 
@@ -221,6 +227,6 @@ function byNewestRevision(one: RoomHeader, other: RoomHeader): number {
   return other.revision - one.revision
 }
 
-function keyOf({ peer, session }: Connection): string {
+function keyOf({ peer, session }: Endpoint): string {
   return toBase64url(peer) + toBase64url(session)
 }

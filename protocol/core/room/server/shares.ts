@@ -17,6 +17,9 @@ export interface ReconnectingMember {
   readonly kind: 'reconnecting'
   readonly member: RosterMember
   readonly untilMs: number
+  readonly audience: number
+  /** The hash of the IP address that its place counts against. Empty if there is no limit. */
+  readonly source: string
   /** True if the socket was closed because its lease had ended. */
   readonly hasLostAccess: boolean
   /** On a closed edge, the `access` frame with the member's rights. Otherwise empty. */
@@ -31,12 +34,17 @@ const RECORD = t.union({
     atMs: t.u48,
     sender: t.u32,
     token: t.u32,
+    owner: t.sized(t.text, t.u8),
+    audience: t.u48,
+    absentee: t.sized(t.rest, t.u8),
     access: t.sized(t.rest),
     frame: t.sized(t.rest),
   },
   reconnecting: {
     member: ROSTER_MEMBER,
     untilMs: t.u48,
+    audience: t.u48,
+    source: t.sized(t.text, t.u8),
     hasLostAccess: t.flag,
     access: t.sized(t.rest),
   },
@@ -44,7 +52,7 @@ const RECORD = t.union({
 const RECORDS = t.list(RECORD)
 
 /** An upper bound for the fixed fields of a reconnecting member. */
-const RECONNECTING_FIXED_BYTES = 80
+const RECONNECTING_FIXED_BYTES = 88
 
 interface Share {
   readonly holder: Member
@@ -184,7 +192,7 @@ export class Shares {
   /** Displaces entries from a full share. Returns false if the record still does not fit. */
   #makeRoom(record: RoomRecord, share: Share): boolean {
     while (!fits(record, share)) {
-      const displaced = oldestOfHeaviestSender([...share.records, record])
+      const displaced = oldestOfHeaviestOwner([...share.records, record])
       if (displaced === undefined || displaced === record) {
         return false
       }
@@ -196,15 +204,15 @@ export class Shares {
   }
 }
 
-function oldestOfHeaviestSender(records: readonly RoomRecord[]): StoredEntry | undefined {
+function oldestOfHeaviestOwner(records: readonly RoomRecord[]): StoredEntry | undefined {
   const entries = records.filter((record) => record.kind === 'entry')
-  const bytesBySender = new Map<number, number>()
+  const bytesByOwner = new Map<string, number>()
   for (const entry of entries) {
-    bytesBySender.set(entry.sender, (bytesBySender.get(entry.sender) ?? 0) + sizeOf(entry))
+    bytesByOwner.set(entry.owner, (bytesByOwner.get(entry.owner) ?? 0) + sizeOf(entry))
   }
 
-  const mostBytes = Math.max(...bytesBySender.values())
-  const ofHeaviest = entries.filter(({ sender }) => bytesBySender.get(sender) === mostBytes)
+  const mostBytes = Math.max(...bytesByOwner.values())
+  const ofHeaviest = entries.filter(({ owner }) => bytesByOwner.get(owner) === mostBytes)
   return ofHeaviest.sort((one, other) => one.position - other.position)[0]
 }
 
@@ -223,5 +231,6 @@ function bytesOf(record: RoomRecord): number {
   }
 
   const { credentials, metadata } = record.member
-  return RECONNECTING_FIXED_BYTES + credentials.length + metadata.length + record.access.length
+  const parts = [credentials, metadata, record.access, record.source]
+  return parts.reduce((sum, { length }) => sum + length, RECONNECTING_FIXED_BYTES)
 }

@@ -24,7 +24,7 @@ function reconnecting(): Scene {
 
 describe('a client that reconnects', () => {
   it('asks for the entries after its position', () => {
-    expect(reconnecting().stay).toMatchObject({ logId: 1, position: 1, address: WELCOME.address })
+    expect(reconnecting().stay).toMatchObject({ logId: 1, position: 1 })
   })
 
   it('reads them in order, including a visitor’s', () => {
@@ -65,14 +65,13 @@ describe('a client that reconnects', () => {
     expect(scene.told.slice(3)).toEqual(['arrived 2.1', 'departed 1.1', 'entered again'])
   })
 
-  it('learns that its own grace period had ended', () => {
+  it('reports a gap if its own grace period had ended', () => {
     const scene = reconnecting().says(
       { ...WELCOME, position: 3, joinPosition: 3 },
-      leaveOf(WELCOME.address, 2),
       joins(joinedAt(SELF, 3)),
       { kind: 'roster', last: true, members: [member(1)] },
     )
-    expect(scene.read).toEqual(['same log', 'ownLeave 2', 'ownJoin 3'])
+    expect(scene.read).toEqual(['same log with a gap', 'ownJoin 3'])
   })
 
   it('reads a new log from its start, without a leave or join for members that are back', () => {
@@ -90,6 +89,15 @@ describe('a client that reconnects', () => {
 
   it('reports the members that are not back after a restart, so that nobody asks them for a key', () => {
     expect(reconnecting().welcomesAfterRestart(member(2)).unreachable).toEqual([1])
+  })
+
+  it('names the members that it awaits after a restart, and drops one that is banned', () => {
+    const { peer, session } = member(1)
+    const scene = reconnecting().welcomesAfterRestart()
+    expect(scene.sent('awaiting')).toMatchObject([{ members: [{ peer, session }] }])
+
+    scene.says({ kind: 'revoked', position: 2, peer, session })
+    expect([scene.read.at(-1), scene.told.at(-1)]).toEqual(['revocation 2', 'departed 1.1'])
   })
 
   it('applies nothing from a socket that breaks before the roster is complete', () => {

@@ -1,6 +1,6 @@
 // The room's log: its order, its replay, its limits, and how it survives hibernation.
 
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { RECONNECT_GRACE_MS } from '../../../../protocol/core/base/timeouts.ts'
 import {
   APPEND_BYTES_MAX,
@@ -11,7 +11,8 @@ import {
   UNREAD_BYTES_CEILING,
 } from '../../../../protocol/core/room/server/limits.ts'
 import { packMember } from '../../../../protocol/core/room/server/member.ts'
-import { expectAgreement, expectClosed, Person, Room } from './members.ts'
+import { CLOSE_REVOKED } from '../../../../protocol/core/wire/frame-registry.ts'
+import { expectAgreement, expectGone, expectClosed, Person, Room } from './members.ts'
 
 const UNLIMITED = {
   tokens: { perSecond: 1e9, burst: 1e9 },
@@ -103,13 +104,13 @@ describe.each([false, true])('a replay (hibernating after each step: %s)', (hibe
 
   it('omits entries that are too old', () => {
     const { room, alice, bob } = meeting()
-    step(room, () => bob.breaks())
+    const { position } = bob.view
     step(room, () => alice.appends('old'))
     room.passes(LOG_RETENTION_MS)
     step(room, () => alice.appends('recent'))
     room.passes(1)
 
-    expect(textsOf(bob.resumes(room))).toEqual(['recent'])
+    expect(textsOf(bob.resumes(room, { stay: { position } }))).toEqual(['recent'])
   })
 
   it('keeps a quiet member’s frame while another member floods the log', () => {
@@ -133,11 +134,166 @@ it('a newcomer gets no replay', () => {
   expect(textsOf(new Person('dave').joins(room))).toEqual([])
 })
 
+describe('a join that asks for entries from before its membership', () => {
+  it.each([
+    ['this log', 0],
+    ['a log from before a restart', -1],
+  ])('gets no frame and no former member if it claims to know %s', (_, offset) => {
+    const { room, alice, bob } = meeting()
+    alice.appends('earlier')
+    bob.closes()
+    const stay = { logId: alice.view.logId + offset, position: 0 }
+    const eve = new Person('eve').joins(room, { stay })
+
+    expect(textsOf(eve)).toEqual([])
+    expect(eve.knew(bob.address)).toBe(false)
+    expect(textsOf(eve.resumes(room, { stay }))).toEqual([])
+  })
+
+  it('gets nothing that was sent since it left', () => {
+    const { room, alice, bob } = meeting()
+    bob.closes()
+    alice.appends('behind his back')
+
+    expect(textsOf(bob.resumes(room))).toEqual([])
+  })
+
+  it('gets no more than the accomplice that awaits it has seen', () => {
+    const { room, alice, bob, carol } = meeting()
+    room.crashes()
+    alice.resumes(room).appends('earlier')
+    bob.resumes(room).awaits(carol).appends('later')
+
+    expect(textsOf(carol.resumes(room))).toEqual(['later'])
+  })
+})
+
+describe('all connections of a peer', () => {
+  const tabsOf = (room: Room) =>
+    Array.from({ length: 16 }, () => {
+      const tab = new Person('tab')
+      tab.peer.fill(7)
+      return tab.joins(room)
+    })
+
+  it('share one limit on appends', () => {
+    const { room, bob } = meeting()
+    for (const tab of tabsOf(room)) {
+      tab.appends('x'.repeat(64_000))
+    }
+
+    expect(textsOf(bob)).toHaveLength(8)
+  })
+
+  it('count as one sender when the log is full', () => {
+    const { room, alice, bob } = meeting(new Room(UNLIMITED))
+    bob.breaks()
+    for (const sender of [alice, alice, alice, ...tabsOf(room)]) {
+      sender.appends('x'.repeat(64_000))
+    }
+
+    const replayed = bob.resumes(room).hears('logged')
+    expect(replayed.filter(({ address }) => address === alice.address)).toHaveLength(3)
+  })
+
+  it('cannot download the log again and again', () => {
+    const { room, alice, bob } = meeting(new Room(UNLIMITED))
+    for (let count = 0; count < 16; count++) {
+      alice.appends('x'.repeat(64_000))
+    }
+
+    const replay = () => bob.resumes(room, { stay: { position: 0 } }).hears('logged').length
+    expect(Array.from({ length: 5 }, replay)).toEqual([16, 16, 16, 16, 0])
+  })
+})
+
+it('members with different passwords get nothing of each other’s frames', () => {
+  const room = new Room()
+  const alice = new Person('alice').joins(room, { stay: { audience: 7 } })
+  const bob = new Person('bob').joins(room, { stay: { audience: 7 } })
+  const eve = new Person('eve').joins(room)
+  eve.says('noise')
+  expect(bob.hears('broadcast')).toEqual([])
+
+  alice.appends('secret')
+  eve.appends('noise')
+  expect([textsOf(bob), textsOf(eve)]).toEqual([['secret', ''], ['']])
+
+  bob.breaks()
+  room.host.evict()
+  const replayTo = (person: Person) => textsOf(person.resumes(room, { stay: { position: 0 } }))
+  expect([replayTo(bob), replayTo(eve)]).toEqual([['secret', ''], ['']])
+})
+
+it('a member without the right to send can append only a few epoch records', () => {
+  const { room, alice, bob } = meeting()
+  vi.spyOn(room.host, 'maySend').mockReturnValue(false)
+  alice.appends('message')
+  alice.says('message')
+  expect(alice.hears('refusal').map(({ code }) => code)).toEqual(['not-allowed', 'not-allowed'])
+
+  for (let token = 0; token < 20; token++) {
+    alice.sends({ kind: 'append', token, payload: new Uint8Array(126).fill(0xb8) })
+  }
+  expect(textsOf(bob)).toHaveLength(10)
+})
+
+describe('a loss of access is announced at once', () => {
+  it('for a member whose lease was refused', () => {
+    const { bob } = meeting()
+    bob.closesWith(CLOSE_REVOKED)
+    expectGone(bob, 'revoked')
+  })
+
+  it('for a reconnecting member that an agreement bans', () => {
+    const { room, bob } = meeting()
+    bob.breaks()
+    room.host.dispatch({ kind: 'banWhere', isBanned: () => true }, room.nowMs)
+    expectGone(bob, 'revoked')
+  })
+
+  it('for a member that has just left, but not a second time', () => {
+    const { room, alice, bob } = meeting()
+    bob.closes()
+    for (let count = 0; count < 2; count++) {
+      room.host.evict()
+      room.host.ban(bob.peer, room.nowMs)
+    }
+
+    expect(alice.hears('revoked')).toMatchObject([{ peer: bob.peer }])
+  })
+
+  it('for a member that is awaited after a restart', () => {
+    const { room, alice, bob } = meeting()
+    room.crashes()
+    alice.resumes(room).awaits(bob)
+    expect(room.effects).toContainEqual({ kind: 'checkBan', peer: bob.peer })
+
+    room.host.ban(bob.peer, room.nowMs)
+    expect(alice.hears('revoked')).toMatchObject([{ peer: bob.peer }])
+  })
+})
+
+it('the room starts a new log before its positions run out', () => {
+  const room = new Room()
+  const alice = new Person('alice').joins(room)
+  const member = room.memberOf(alice)!
+  member.header = { ...member.header, position: 2 ** 32 - 1 }
+  alice.describes('this saves the header')
+  room.host.evict()
+  room.passes(1)
+
+  const { logId } = alice.view
+  alice.appends('one too many')
+  expectClosed(alice, 4023, 'edge-changed')
+  expect(alice.resumes(room).view.logId).toBeGreaterThan(logId)
+})
+
 it('after a restart, a member gets what those who returned before it have appended', () => {
   const { room, alice, bob } = meeting()
   const { logId } = bob.view
   room.crashes()
-  alice.resumes(room).appends('resubmitted')
+  alice.resumes(room).awaits(bob).appends('resubmitted')
 
   expect(textsOf(bob.resumes(room))).toEqual(['resubmitted'])
   expect(bob.view.logId).not.toBe(logId)

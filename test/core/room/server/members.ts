@@ -86,6 +86,8 @@ interface JoinsAs {
   credentials?: Uint8Array
   /** The highest term that the person claims to know. */
   term?: number
+  /** Replaces what the person would truthfully say about its stay. */
+  stay?: Partial<NonNullable<JoinFrame['stay']>>
 }
 
 export class Person {
@@ -173,6 +175,11 @@ export class Person {
     this.sends({ kind: 'append', token, payload: utf8(text) })
   }
 
+  awaits(...members: Person[]): this {
+    this.sends({ kind: 'awaiting', members })
+    return this
+  }
+
   sweeps(): void {
     this.sends({ kind: 'sweep' })
   }
@@ -228,7 +235,7 @@ export class Person {
       peer: this.peer,
       session,
       hello,
-      stay: { logId, position: view.position, address: view.address ?? 0, term, credentials },
+      stay: { logId, position: view.position, audience: 0, term, credentials, ...as.stay },
       metadata: this.metadata,
     }
     this.line = this.#newLine()

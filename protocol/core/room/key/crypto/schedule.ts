@@ -29,6 +29,7 @@ const LABELS = {
   frames: label('frames'),
   password: label('password proof'),
   link: label('link proof'),
+  audience: label('audience'),
 }
 
 /** A secret under which frames are sealed. */
@@ -66,6 +67,14 @@ export function passwordProof(passwordKey: Uint8Array, member: Presenter): Uint8
  */
 export function linkProof(passwordKey: Uint8Array, from: Presenter, to: Presenter): Uint8Array {
   return mac(passwordKey, LABELS.link, stayOf(from), stayOf(to))
+}
+
+const AUDIENCE_BYTES = 6
+
+/** Tells the edge which members share a password. Others could only guess it by joining. */
+export function audienceOf(passwordKey: Uint8Array): number {
+  const bytes = mac(passwordKey, LABELS.audience).subarray(0, AUDIENCE_BYTES)
+  return bytes.reduce((number, byte) => 256 * number + byte, 0)
 }
 
 /** Hashes the sorted member hashes of an epoch's first holders. */

@@ -1,0 +1,103 @@
+// The endpoints that are not in the room, but may hold its key: those that have just left, and
+// those that the members await after a restart. The members must be told if one of them is banned.
+//
+// Former members are rebuilt from the log after hibernation. Awaited ones are kept only in memory,
+// so one that returns after the room has been idle for ten seconds may be told of a gap.
+
+import { equalBytes } from '../../base/bytes.ts'
+import { toBase64url } from '../../base/encoding.ts'
+import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'
+import { NEVER, NO_BYTES } from '../../base/units.ts'
+import { PEER_ID_BYTES } from '../../identity/peer-id.ts'
+import { FRAME } from '../../wire/frame-registry.ts'
+import { FORMER_HOLDER_MS } from '../key/limits.ts'
+import { AWAITED_MAX, CONNECTIONS_OF_PEER_MAX } from './limits.ts'
+import type { Endpoint, Member } from './member.ts'
+import type { StoredEntry } from './room-log.ts'
+
+/** The most awaited endpoints in one log. Those that members name later are ignored. */
+const AWAITED_PER_LOG_MAX = 4 * AWAITED_MAX
+
+export interface Absentee extends Endpoint {
+  /** The `access` frame with its last rights, if the room knows them. Otherwise empty. */
+  readonly access: Uint8Array
+  /** From this time on, no member sends under a key that it holds. */
+  readonly untilMs: number
+  /** The first position that it may replay if it joins, or `NEVER` for a former member. */
+  replayFrom: number
+}
+
+export class Absentees {
+  readonly #byPeer = new Map<string, Absentee[]>()
+  #awaitedCount = 0
+
+  all(): Absentee[] {
+    return [...this.#byPeer.values()].flat()
+  }
+
+  ofPeer(peer: Uint8Array): readonly Absentee[] {
+    return this.#byPeer.get(toBase64url(peer)) ?? []
+  }
+
+  find({ peer, session }: Endpoint): Absentee | undefined {
+    return this.ofPeer(peer).find((each) => equalBytes(each.session, session))
+  }
+
+  /** Follows the leaves and revocations in the log. */
+  read({ absentee, access, frame, atMs }: StoredEntry): void {
+    if (absentee.length === 0) {
+      return
+    }
+
+    const peer = absentee.slice(0, PEER_ID_BYTES)
+    const session = absentee.slice(PEER_ID_BYTES)
+    const kept = this.ofPeer(peer).filter((each) => !equalBytes(each.session, session))
+    if (frame[0] === FRAME.left) {
+      // A member that joins in the meantime counts its own 30 seconds.
+      const untilMs = atMs + 2 * FORMER_HOLDER_MS
+      kept.push({ peer, session, access, untilMs, replayFrom: NEVER })
+    }
+    this.#byPeer.set(toBase64url(peer), kept)
+  }
+
+  /**
+   * Lets an endpoint replay the log from the witness's join on. That reveals nothing which the
+   * witness could not pass on itself. Returns true if the endpoint was not awaited before.
+   */
+  expect(endpoint: Endpoint, witness: Member, nowMs: number): boolean {
+    const known = this.find(endpoint)
+    if (known !== undefined) {
+      if (known.replayFrom !== NEVER) {
+        known.replayFrom = Math.min(known.replayFrom, witness.joinPosition)
+      }
+      return false
+    }
+
+    const others = this.ofPeer(endpoint.peer)
+    if (this.#awaitedCount >= AWAITED_PER_LOG_MAX || others.length >= CONNECTIONS_OF_PEER_MAX) {
+      return false
+    }
+
+    const awaited: Absentee = {
+      peer: endpoint.peer.slice(),
+      session: endpoint.session.slice(),
+      access: NO_BYTES,
+      untilMs: nowMs + RECONNECT_GRACE_MS + FORMER_HOLDER_MS,
+      replayFrom: witness.joinPosition,
+    }
+    this.#awaitedCount++
+    this.#byPeer.set(toBase64url(endpoint.peer), [...others, awaited])
+    return true
+  }
+
+  expire(nowMs: number): void {
+    for (const [peer, absentees] of this.#byPeer) {
+      const kept = absentees.filter(({ untilMs }) => untilMs > nowMs)
+      if (kept.length === 0) {
+        this.#byPeer.delete(peer)
+      } else {
+        this.#byPeer.set(peer, kept)
+      }
+    }
+  }
+}
