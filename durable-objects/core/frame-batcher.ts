@@ -104,7 +104,12 @@ export class FrameBatcher {
    * Sends a frame to every member but `except`. Returns how many members were skipped because they
    * had too many unread bytes.
    */
-  sendAll(except: Connection | undefined, frame: Uint8Array, lossy: boolean, only?: (member: Member) => boolean): number {
+  sendAll(
+    except: Connection | undefined,
+    frame: Uint8Array,
+    lossy: boolean,
+    only?: (member: Member) => boolean,
+  ): number {
     const connections = this.#connections.every()
     const isHeld = connections.size >= PACED_MEMBERS_MIN && this.#holdForNextRound(connections.size)
 

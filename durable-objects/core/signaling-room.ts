@@ -15,7 +15,11 @@ import {
   type RoomSettings,
   roomConfig,
 } from '../../protocol/core/room/server/config.ts'
-import type { JoinSource, RoomEffect, RoomInput } from '../../protocol/core/room/server/host-interface.ts'
+import type {
+  JoinSource,
+  RoomEffect,
+  RoomInput,
+} from '../../protocol/core/room/server/host-interface.ts'
 import { RoomMachine } from '../../protocol/core/room/server/machine.ts'
 import type { Endpoint, Member } from '../../protocol/core/room/server/member.ts'
 import { JOIN_HEADER, NEW_PASS_HEADER } from '../../protocol/core/room/upgrade-headers.ts'

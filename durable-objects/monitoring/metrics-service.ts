@@ -24,8 +24,9 @@ import { RANGES, type RangeName } from '../../protocol/monitoring/limits.ts'
 import type { MetricsApi } from '../../protocol/monitoring/service.ts'
 import {
   distinctPeers,
-  findPeer, roomsOfPeer,
+  findPeer,
   type ReportedRoom,
+  roomsOfPeer,
   topologyOf,
 } from '../../protocol/monitoring/topology.ts'
 import { rangeView } from '../../protocol/monitoring/view.ts'

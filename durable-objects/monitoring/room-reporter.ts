@@ -16,11 +16,7 @@ import type { RoomEffect } from '../../protocol/core/room/server/host-interface.
 import type { Member } from '../../protocol/core/room/server/member.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import { type ReportedSpan, tryDecodeReport } from '../../protocol/monitoring/client-report.ts'
-import {
-  encodeNote,
-  type Note,
-  RoomMonitor,
-} from '../../protocol/monitoring/room-monitor.ts'
+import { encodeNote, type Note, RoomMonitor } from '../../protocol/monitoring/room-monitor.ts'
 import { exportSpans, type TraceSettings } from '../core/edge-object.ts'
 import type { ObservedRoom, RoomObserver } from '../core/feature.ts'
 import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
@@ -158,10 +154,7 @@ export class RoomReporter implements RoomObserver {
   #save(member?: Member): void {
     const [first] = this.#room.members()
     const write = (to: Member, more?: Note) =>
-      this.#room.saveNote(
-        to,
-        encodeNote({ own: this.#monitor.members.get(to.address), ...more }),
-      )
+      this.#room.saveNote(to, encodeNote({ own: this.#monitor.members.get(to.address), ...more }))
     if (member !== undefined && member !== first) write(member)
     if (first !== undefined) write(first, { room: this.#monitor.state, version: ++this.#version })
     this.#savedAtMs = Date.now()

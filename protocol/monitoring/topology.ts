@@ -218,7 +218,9 @@ export function findPeer(rooms: Iterable<ReportedRoom>, id: string, nowMs = 0) {
 /** Includes the rooms to which the peer has lost its connection, because it is still a member. */
 export function roomsOfPeer(rooms: Iterable<ReportedRoom>, id: string): string[] {
   return [...rooms]
-    .filter(({ detail }) => [...detail.members, ...(detail.lost ?? [])].some(([each]) => each === id))
+    .filter(({ detail }) =>
+      [...detail.members, ...(detail.lost ?? [])].some(([each]) => each === id),
+    )
     .map(({ name }) => name)
 }
 

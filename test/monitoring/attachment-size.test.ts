@@ -6,7 +6,12 @@ import { USER_BYTES_MAX } from '../../protocol/core/access/access.ts'
 import { REGIONS } from '../../protocol/core/edge/regions.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { ORIGIN_BYTES } from '../../protocol/core/room/origin.ts'
-import { CREDENTIALS_BYTES_MAX, METADATA_BYTES_MAX, NOTE_LENGTH_MAX, SHARE_BYTES_MAX } from '../../protocol/core/room/server/limits.ts'
+import {
+  CREDENTIALS_BYTES_MAX,
+  METADATA_BYTES_MAX,
+  NOTE_LENGTH_MAX,
+  SHARE_BYTES_MAX,
+} from '../../protocol/core/room/server/limits.ts'
 import { newMember, packMember } from '../../protocol/core/room/server/member.ts'
 import { REFUSAL } from '../../protocol/core/wire/frame-registry.ts'
 import { COUNTED_ERRORS, TRAFFIC_COUNTS } from '../../protocol/monitoring/client-report.ts'
@@ -21,8 +26,23 @@ const LARGE = 2 ** 32 - 2
 const NOW_MS = 1_800_000_000_000
 
 function largestNote(): string {
-  const link = { address: LARGE, direct: false, roundTripMs: 65_534, jitterMs: 65_534, loss: 0.995, bandwidthKbps: LARGE, reliability: 0.995 }
-  const times = ['watchedMs', 'offlineMs', 'directEnded', 'directSeconds', 'relayEnded', 'relaySeconds']
+  const link = {
+    address: LARGE,
+    direct: false,
+    roundTripMs: 65_534,
+    jitterMs: 65_534,
+    loss: 0.995,
+    bandwidthKbps: LARGE,
+    reliability: 0.995,
+  }
+  const times = [
+    'watchedMs',
+    'offlineMs',
+    'directEnded',
+    'directSeconds',
+    'relayEnded',
+    'relaySeconds',
+  ]
   const names = [...times, ...COUNTED_ERRORS, ...TRAFFIC_COUNTS]
   const report = {
     native: false,

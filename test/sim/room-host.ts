@@ -183,7 +183,8 @@ export class RoomHost implements Members {
         return this.#send(this.#connectionOf(effect.to), effect.frame, nowMs)
       case 'sendAll':
         for (const connection of [...this.#connections.values()]) {
-          if (connection.member === effect.except || effect.only?.(connection.member) === false) continue
+          if (connection.member === effect.except || effect.only?.(connection.member) === false)
+            continue
           if (effect.lossy && connection.unreadBytes + effect.frame.length > UNREAD_BYTES_MAX)
             continue
           this.#send(connection, effect.frame, nowMs)

@@ -15,7 +15,11 @@ import {
   type Presenter,
   passwordProofOf,
 } from '../../../protocol/core/room/key/credentials.ts'
-import { audienceOf, linkProof, passwordProof } from '../../../protocol/core/room/key/crypto/schedule.ts'
+import {
+  audienceOf,
+  linkProof,
+  passwordProof,
+} from '../../../protocol/core/room/key/crypto/schedule.ts'
 import {
   PASSWORD_SIGNAL,
   type PasswordEffect,
@@ -54,7 +58,11 @@ export async function joinWithPassword(room: ProtectedRoom, owner: RoomKeysOwner
   membership.passwordKey = key
 
   connection.listener = new PasswordFilter(room, owner, key)
-  connection.dispatch({ kind: 'identify', credentials: membership.credentials, audience: audienceOf(key) })
+  connection.dispatch({
+    kind: 'identify',
+    credentials: membership.credentials,
+    audience: audienceOf(key),
+  })
   await connection.start()
 }
 

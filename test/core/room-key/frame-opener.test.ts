@@ -16,7 +16,8 @@ const [ada, bob, eve] = await Promise.all([party(1), party(2), party(3)])
 type Party = typeof ada
 
 /** Each call stands for another connection of the peer. */
-const memberOf = ({ peer, credentials }: Party, id = 'peer') => ({ id, peer, credentials }) as KeyMember
+const memberOf = ({ peer, credentials }: Party, id = 'peer') =>
+  ({ id, peer, credentials }) as KeyMember
 
 function frameOf({ cipher }: Party, bytes: number): Promise<Uint8Array> {
   const plaintext = new Uint8Array(bytes)
@@ -51,6 +52,8 @@ it('holds no more for many connections of a peer than for one', async () => {
   const frame = await frameOf(eve, 60_000)
   const tabs = [memberOf(eve), memberOf(eve)]
 
-  const opening = tabs.flatMap((tab) => Array.from({ length: 40 }, () => opener.open(tab, eve.hash, frame, SEEN)))
+  const opening = tabs.flatMap((tab) =>
+    Array.from({ length: 40 }, () => opener.open(tab, eve.hash, frame, SEEN)),
+  )
   expect(await opening.at(-1)).toEqual({ outcome: 'dropped', reason: 'too-much-held' })
 })

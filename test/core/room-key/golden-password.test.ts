@@ -2,7 +2,11 @@
 // the protocol, and its model in proofs/.
 
 import { expect, it } from 'vitest'
-import { audienceOf, linkProof, passwordProof } from '../../../protocol/core/room/key/crypto/schedule.ts'
+import {
+  audienceOf,
+  linkProof,
+  passwordProof,
+} from '../../../protocol/core/room/key/crypto/schedule.ts'
 import { hex } from '../crypto/golden.ts'
 import { party } from './parties.ts'
 
@@ -14,5 +18,11 @@ it('has the golden proofs and audience', async () => {
     credentials: hex(passwordProof(key, ada)),
     link: hex(linkProof(key, ada, bob)),
     audience: audienceOf(key),
-  }).toMatchInlineSnapshot()
+  }).toMatchInlineSnapshot(`
+    {
+      "audience": 39084861615126,
+      "credentials": "d6db21fc2756179937deff032967d36af9eb0e3bc07004d2709a015380fc79e1",
+      "link": "02fc4d74ea78d2791d4d6e0bdf81fe5b10fd77d2dadd724f144c30c62472dca2",
+    }
+  `)
 })

@@ -18,7 +18,10 @@ describe('a reconnecting peer', () => {
         'CF-Connecting-IP': '203.0.113.77',
         'Sec-WebSocket-Protocol': (await offerOf(join)).join(', '),
       }
-      return RoomSocket.of(await askWith({}, 'https://edge.example/v1/rooms/held', { headers }), join)
+      return RoomSocket.of(
+        await askWith({}, 'https://edge.example/v1/rooms/held', { headers }),
+        join,
+      )
     }
 
     await deployedWith({ SOCKETS_PER_ADDRESS_MAX: 2 }, async () => {

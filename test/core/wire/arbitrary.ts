@@ -99,9 +99,17 @@ export const FRAMES: { readonly [Kind in FrameKind]: fc.Arbitrary<FrameOf<Kind>>
   returned: frame<'returned'>({ kind: kind('returned'), member }),
   awaiting: frame<'awaiting'>({
     kind: kind('awaiting'),
-    members: fc.array(fc.record({ peer: exactly(32), session: exactly(16) }, { noNullPrototype: true }), { maxLength: 4 }),
+    members: fc.array(
+      fc.record({ peer: exactly(32), session: exactly(16) }, { noNullPrototype: true }),
+      { maxLength: 4 },
+    ),
   }),
-  revoked: frame<'revoked'>({ kind: kind('revoked'), position: u32, peer: exactly(32), session: exactly(16) }),
+  revoked: frame<'revoked'>({
+    kind: kind('revoked'),
+    position: u32,
+    peer: exactly(32),
+    session: exactly(16),
+  }),
   swept: frame<'swept'>({ kind: kind('swept'), nowMs: u48 }),
   metadata: frame<'metadata'>({ kind: kind('metadata'), address: u32, metadata: bytes }),
   sweep: frame<'sweep'>({ kind: kind('sweep') }),

@@ -1,5 +1,5 @@
-// The types and sizes that users of the room key need. This file has no dependencies, so that a page's
-// first script can import it while the rest of the folder is loaded on demand.
+// The types and sizes that users of the room key need. This file has no dependencies, so that a
+// page's first script can import it while the rest of the folder is loaded on demand.
 
 import type { DropReason } from '../../base/drops.ts'
 

@@ -38,7 +38,12 @@ export type RoomInput =
    * A socket requests to join. The Worker has already verified its pass. On a closed edge, `access`
    * is the frame with its rights.
    */
-  | { readonly kind: 'join'; readonly join: JoinFrame; readonly access?: Uint8Array | undefined; readonly source?: JoinSource | undefined }
+  | {
+      readonly kind: 'join'
+      readonly join: JoinFrame
+      readonly access?: Uint8Array | undefined
+      readonly source?: JoinSource | undefined
+    }
   /** A member sent a binary message. The machine may write into `bytes`. */
   | { readonly kind: 'message'; readonly from: Member; readonly bytes: Uint8Array }
   /** A member sent a text message, which the protocol does not allow. */

@@ -50,11 +50,11 @@ import {
   CREDENTIALS_BYTES_MAX,
   HELLO_BYTES_MAX,
   LOG_POSITION_MAX,
-  READER_RECORD_RATE,
-  REPLAY_RATE,
   METADATA_BYTES_MAX,
+  READER_RECORD_RATE,
   REFUSALS_BURST,
   REFUSALS_PER_SECOND,
+  REPLAY_RATE,
   TOKEN_COST,
   UNREAD_BYTES_MAX,
 } from './limits.ts'
@@ -170,7 +170,10 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
 
   #banWhere(isBanned: (peer: Uint8Array, access: Uint8Array) => boolean): void {
     const state = this.#load()
-    const reconnecting = [...state.reconnecting()].map(({ member, access }) => ({ peer: member.peer, access }))
+    const reconnecting = [...state.reconnecting()].map(({ member, access }) => ({
+      peer: member.peer,
+      access,
+    }))
 
     for (const { peer, access } of [...reconnecting, ...state.absentees.all()]) {
       if (isBanned(peer, access)) {
@@ -352,7 +355,11 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     const { address, audience } = from
     const position = state.position + 1
     const frame = encode({ kind: 'logged', position, address, payload })
-    state.append({ sender: address, owner: ownerOf(from.peer), audience, token, frame }, nowMs, from)
+    state.append(
+      { sender: address, owner: ownerOf(from.peer), audience, token, frame },
+      nowMs,
+      from,
+    )
     this.#sendToAudience(from, frame, false)
 
     // Members with another password get only the position, so that they see no gap.

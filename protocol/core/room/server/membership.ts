@@ -15,7 +15,13 @@ import { encode, type JoinFrame, type RosterMember } from '../../wire/frames.ts'
 import { addressOf } from '../../wire/member-address.ts'
 import { ownEntry } from '../origin.ts'
 import type { RoomConfig } from './config.ts'
-import type { JoinSource, Members, RemovalNotice, RemovalReason, RoomEffect } from './host-interface.ts'
+import type {
+  JoinSource,
+  Members,
+  RemovalNotice,
+  RemovalReason,
+  RoomEffect,
+} from './host-interface.ts'
 import { CONNECTIONS_OF_PEER_MAX, KEEP_ALIVE_MS } from './limits.ts'
 import { type Endpoint, type Member, newMember, setMetadata } from './member.ts'
 import type { PeerBuckets } from './peer-buckets.ts'
@@ -309,7 +315,8 @@ export class Membership {
 
   /** Makes the members exclude a peer's endpoints that have no socket, or only one of them. */
   revoke(peer: Uint8Array, session?: Uint8Array): void {
-    const isAffected = (each: Endpoint) => session === undefined || equalBytes(each.session, session)
+    const isAffected = (each: Endpoint) =>
+      session === undefined || equalBytes(each.session, session)
 
     for (const record of this.#reconnectingOf(peer).filter(({ member }) => isAffected(member))) {
       this.#stopWaitingFor(record, 'revoked')
@@ -361,7 +368,11 @@ export class Membership {
     this.#logLeave(record.member, reason, record.access)
   }
 
-  #logLeave({ address, peer, session }: RosterMember, reason: LeftReason, access: Uint8Array): void {
+  #logLeave(
+    { address, peer, session }: RosterMember,
+    reason: LeftReason,
+    access: Uint8Array,
+  ): void {
     const frame = encode({ kind: 'left', position: this.#state.position + 1, address, reason })
     const absentee = reason === 'revoked' ? NO_BYTES : concat([peer, session])
     this.#log({ frame, absentee, access })

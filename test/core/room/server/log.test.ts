@@ -12,7 +12,7 @@ import {
 } from '../../../../protocol/core/room/server/limits.ts'
 import { packMember } from '../../../../protocol/core/room/server/member.ts'
 import { CLOSE_REVOKED } from '../../../../protocol/core/wire/frame-registry.ts'
-import { expectAgreement, expectGone, expectClosed, Person, Room } from './members.ts'
+import { expectAgreement, expectClosed, expectGone, Person, Room } from './members.ts'
 
 const UNLIMITED = {
   tokens: { perSecond: 1e9, burst: 1e9 },
