@@ -42,7 +42,7 @@ function inboxOf(owner: { channel(name: string): Pick<Channel, 'on'> }): unknown
 
 /** Joins as a member that claims to have the password. */
 async function attack(room: string, credentials: Uint8Array = new Uint8Array(113)) {
-  const stay = { logId: 0, position: 0, address: 0, term: 0, credentials }
+  const stay = { logId: 0, position: 0, audience: 0, term: 0, credentials }
   const member = await NodeMember.join(edge.url, room, { ...newJoin(), stay })
   attackers.push(member)
   await member.next('roster')
@@ -123,7 +123,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
       await attack(name, new Uint8Array())
       const stolen = clientOf(eve.waypost).makeRoom(name)
       stolen.membership.credentials = credentials
-      stolen.connection.dispatch({ kind: 'identify', credentials })
+      stolen.connection.dispatch({ kind: 'identify', credentials, audience: 0 })
       const thiefsRoom = await eve.waypost.join(name)
       const thiefsInbox = inboxOf(thiefsRoom)
       await expect.poll(() => ada.room.peers.map(({ id }) => id), SLOW).toEqual([eve.waypost.id])

@@ -184,7 +184,7 @@ describe('hibernation', () => {
     await alice.next('appended')
     await evictDurableObject(roomObject(room))
 
-    const stay = { logId, position, address, term: 0, credentials: new Uint8Array() }
+    const stay = { logId, position, audience: 0, term: 0, credentials: new Uint8Array() }
     const dave = await RoomSocket.join(room)
     await dave.welcomed()
     alice.close()

@@ -425,6 +425,12 @@ export class Contract implements Observer {
     this.#stage.count('events: missed without a peer')
     this.#missedUnknownSenderAtMs.set(membership, this.#nowMs)
 
+    // A client that loses its first welcome has no position from which it could resume.
+    const isJoining = this.#nowMs <= membership.joinedAtMs
+    if (isJoining && this.#faults.affected([membership.client.page], membership.startedAtMs)) {
+      return
+    }
+
     if (!this.#faults.mayHaveGap(membership.client.page)) {
       this.#stage.violation(
         'needless missed',
