@@ -11,7 +11,11 @@ import {
   TUNNELS_HELD_MAX,
   type TunnelEvent,
 } from '../../../protocol/core/edge/tunnel/events.ts'
-import { CLOSE_RECONNECTING, KEEP_ALIVE_PING } from '../../../protocol/core/wire/frame-registry.ts'
+import {
+  CLOSE_RECONNECTING,
+  CLOSE_REVOKED,
+  KEEP_ALIVE_PING,
+} from '../../../protocol/core/wire/frame-registry.ts'
 
 /**
  * How often an idle tunnel sends a heartbeat. workerd notices that a client is gone only when a
@@ -77,7 +81,7 @@ export class Tunnel {
     for (const line of this.#posted.push(text)) {
       const event = decodeEvent(line)
       if (event === undefined || !('message' in event))
-        return this.#close(BROKEN, event !== undefined && 'code' in event && event.code === NORMAL)
+        return this.#close(BROKEN, event && 'code' in event ? event.code : undefined)
       // The platform answers pings itself, bypassing the object's rate limits, so we forward at
       // most one per request.
       if (event.message === KEEP_ALIVE_PING && hasPinged) continue
@@ -130,7 +134,7 @@ export class Tunnel {
    * Closes the tunnel. Unless the client has announced that it is leaving, the close code tells a
    * room to wait for the client to reconnect.
    */
-  #close(event: { readonly code: number; readonly reason: string }, isLeaving = false): void {
+  #close(event: { readonly code: number; readonly reason: string }, code?: number): void {
     if (this.#state === 'open') this.#write(event)
     this.#state = 'closed'
     this.#posted.clear()
@@ -138,7 +142,7 @@ export class Tunnel {
     this.#wakeReader()
     for (const socket of [this.#socket, this.#inbox])
       if (socket?.readyState === WebSocket.OPEN)
-        socket.close(isLeaving ? NORMAL : CLOSE_RECONNECTING)
+        socket.close(code === NORMAL || code === CLOSE_REVOKED ? code : CLOSE_RECONNECTING)
   }
 
   /**

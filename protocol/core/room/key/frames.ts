@@ -8,8 +8,9 @@
 
 import * as t from '../../base/codec.ts'
 import { SIZES } from '../../crypto/suite.ts'
+import { EPOCH_RECORD_KIND } from '../epoch-record.ts'
 import { ID_BYTES } from './crypto/schedule.ts'
-import { EPOCH_RECORD_KIND, ROOM_PLAINTEXT_BYTES_MAX } from './types.ts'
+import { ROOM_PLAINTEXT_BYTES_MAX } from './types.ts'
 
 export const ID = t.base64url(ID_BYTES)
 

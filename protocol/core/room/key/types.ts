@@ -1,5 +1,5 @@
-// The types and sizes that users of the room key need. This file has no dependencies, so that a
-// page's first script can import it while the rest of the folder is loaded on demand.
+// The types and sizes that users of the room key need. This file has no logic, so that a page's
+// first script can import it while the rest of the folder is loaded on demand.
 
 import type { DropReason } from '../../base/drops.ts'
 
@@ -46,10 +46,3 @@ export const ROOM_FRAME_OVERHEAD_BYTES = 126
 
 /** The largest plaintext. With its padding and the overhead, it fits into one entry of the log. */
 export const ROOM_PLAINTEXT_BYTES_MAX = 64_800
-
-export const EPOCH_RECORD_KIND = 0xb8
-
-/** True if a frame has the form of an epoch record, whose body is as long as a cipher's tag. */
-export function isEpochRecord(frame: Uint8Array): boolean {
-  return frame[0] === EPOCH_RECORD_KIND && frame.length === ROOM_FRAME_OVERHEAD_BYTES
-}

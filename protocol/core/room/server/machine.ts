@@ -33,7 +33,7 @@ import {
   WIRE_VERSION,
 } from '../../wire/frame-registry.ts'
 import { encode, type FrameOf, type JoinFrame, tryDecode } from '../../wire/frames.ts'
-import { isEpochRecord } from '../key/types.ts'
+import { isEpochRecord } from '../epoch-record.ts'
 import { ORIGIN_BYTES } from '../origin.ts'
 import { extraBytesOf, extraTokensOf } from '../prices.ts'
 import type { RoomConfig } from './config.ts'
