@@ -90,6 +90,8 @@ export class Page extends Realm {
   readonly downlink = new Bandwidth()
   /** When the page last received data from the edge or from a peer. */
   receivedAtMs = 0
+  /** Messages sent and received on data channels. */
+  directMessages = 0
   readonly #latencyMs = 5 + this.random.below(60)
 
   constructor(name: string, stage: Stage, edge: Edge) {

@@ -111,6 +111,7 @@ export class Realm {
   readonly stage: Stage
   readonly random: Random
   readonly timers = new Set<Timer>()
+  firedTimers = 0
   /** The listeners on the global object. */
   listeners: {
     readonly event: string
@@ -259,6 +260,7 @@ export class Realm {
       if (this.isAsleep) return this.#arm(timer, this.wakesAtMs + 2)
       if (timer.repeats && !this.isDead) this.#arm(timer, this.stage.world.nowMs + timer.delayMs)
       else this.timers.delete(timer)
+      this.firedTimers++
       this.run(timer.ring)
     })
   }

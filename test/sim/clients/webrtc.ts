@@ -24,6 +24,10 @@ export function resetPeerConnections(): void {
   all = []
 }
 
+export function createdPeerConnections(page: Page): number {
+  return all.filter((each) => each.page === page).length
+}
+
 export function openPeerConnections(page: Page): readonly FakePeerConnection[] {
   return all.filter((each) => each.page === page && each.connectionState !== 'closed')
 }
@@ -71,6 +75,9 @@ export class FakePeerConnection {
     const pipe = new Pipe(this.#world, () => this.#blockedUntilMs)
     const channel = new FakeDataChannel(ordered, (bytes) => {
       const peer = this.peer as FakePeerConnection
+      this.page.directMessages++
+      peer.page.directMessages++
+
       const data = bytes.slice().buffer
       const arrive = () => peer.page.run(() => peer.#received(label, data))
       if (ordered) pipe.send(this.#latencyMs(), arrive)

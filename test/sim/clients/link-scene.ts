@@ -1,0 +1,111 @@
+// A few whole clients with direct connections, which a test leads step by step in virtual time.
+
+import type { Room, Waypost } from '../../../client/index.ts'
+import { World } from '../simulator.ts'
+import { compileProduct } from './bundle.ts'
+import { Faults } from './faults.ts'
+import { Page } from './network.ts'
+import { PLATFORM } from './platform.ts'
+import type { Stage } from './realm.ts'
+import type { Product } from './schedule.ts'
+import { CORE_ENTRY } from './schedules.ts'
+import { directPathDisturbed, resetPeerConnections } from './webrtc.ts'
+import { Edge } from './workerd.ts'
+
+const LATENCY_MS = 10
+
+interface Tab {
+  readonly page: Page
+  readonly waypost: Waypost
+}
+
+interface Member extends Tab {
+  readonly room: Room
+}
+
+export class LinkScene<Exports = unknown> implements Stage {
+  readonly world = new World(1)
+  readonly log = undefined
+  readonly modules: Stage['modules']
+  readonly product: Product & Exports
+  readonly faults: Faults
+  readonly problems: string[] = []
+  readonly #edge: Edge
+  readonly #pages: Page[] = []
+
+  private constructor(product: Product & Exports) {
+    resetPeerConnections()
+    this.product = product
+    this.modules = product.modules
+    this.#edge = new Edge(this, product)
+    this.faults = new Faults(this, this.#edge, this.#pages)
+  }
+
+  /** Resolves to a function that starts a scene. `entry` adds exports to the product. */
+  static async compile<Exports>(entry = ''): Promise<() => LinkScene<Exports>> {
+    const instantiate = await compileProduct(CORE_ENTRY + entry)
+    return () => new LinkScene(instantiate(PLATFORM) as Product & Exports)
+  }
+
+  violation(_rule: string, what: string): void {
+    this.problems.push(what)
+  }
+
+  count(): void {}
+
+  async connect(): Promise<Tab> {
+    const page = new Page(`c${this.#pages.length}`, this, this.#edge)
+    page.latencyMs = () => LATENCY_MS
+    this.#pages.push(page)
+
+    const waypost = await this.run({ page }, () => this.product.connect('https://edge.test'))
+    return { page, waypost }
+  }
+
+  async join(tab: Tab, name = 'hall'): Promise<Member> {
+    return { ...tab, room: await this.run(tab, () => tab.waypost.join(name)) }
+  }
+
+  /** Two members of one room, which have had time to connect directly. */
+  async pair(): Promise<[Member, Member]> {
+    const ada = await this.join(await this.connect())
+    const bob = await this.join(await this.connect())
+    await this.wait(5_000)
+    return [ada, bob]
+  }
+
+  crash({ page }: Tab): void {
+    page.kill()
+    page.breakConnections({ page: false, edge: true })
+    directPathDisturbed(page)
+  }
+
+  linksOf(tab: Tab) {
+    return this.run(tab, () => tab.waypost.status().links)
+  }
+
+  /** Runs code in a page, and lets time pass until its result has settled. */
+  async run<Result>({ page }: Pick<Tab, 'page'>, code: () => Result): Promise<Awaited<Result>> {
+    const outcomes: PromiseSettledResult<Awaited<Result>>[] = []
+    page.after(0, async () => outcomes.push(...(await Promise.allSettled([code()]))))
+    await this.until(() => outcomes.length > 0)
+
+    const [outcome] = outcomes
+    if (outcome?.status !== 'fulfilled') {
+      throw outcome?.reason ?? new Error(`${code} did not settle`)
+    }
+    return outcome.value
+  }
+
+  /** Lets time pass until the condition holds, but for no longer than `withinMs`. */
+  async until(isDone: () => boolean, withinMs = 60_000): Promise<void> {
+    const deadlineMs = this.world.nowMs + withinMs
+    while (!isDone() && this.world.nowMs < deadlineMs) {
+      await this.wait(5)
+    }
+  }
+
+  async wait(ms: number): Promise<void> {
+    await this.world.runsWithPromises(ms, () => new Promise((next) => process.nextTick(next)))
+  }
+}
