@@ -57,6 +57,7 @@ export class Pool {
       },
     })
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
+    host.links.holdWhile((endpoint) => this.#machine.keeps(keyOf(endpoint)))
     host.links.onChange(oncePerMicrotask(() => this.#runner.dispatch({ kind: 'wake' })))
     host.signal.addEventListener('abort', () => this.#runner.stop(), { once: true })
     if (host.signal.aborted) this.#runner.stop()

@@ -419,6 +419,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   // ---- links ------------------------------------------------------------------------------------
 
   pathChanged(link: PeerLink): void {
+    this.streams?.linkChanged(link)
     this.features?.linkChanged(link)
     for (const view of this.views.values()) view.pathChanged(link.connectionId)
     this.#statusChanged()

@@ -13,6 +13,7 @@ import { playSchedules } from '../sim/play-schedules.ts'
 import type { LongRun, LongRunResult, LongRuns } from '../support/long-run.ts'
 import { playOutages } from './failover/outages.ts'
 import { floodAsAProgram } from './flood/program.ts'
+import { meetVisitors } from './webrtc/visitors.ts'
 
 function vitest(args: readonly string[], variables: Record<string, number>): LongRunResult {
   const { status } = spawnSync('vitest', ['run', ...args], {
@@ -62,6 +63,8 @@ export const runs: LongRuns = {
   fuzz: { size: 16, run: larger('fuzz.edge', 'FUZZ_TIMES') },
   /** Joins N members to one room. */
   crowd: { size: 1_000, run: larger('rooms.edge', 'CROWD') },
+  /** A Chromium tab meets N visitors one after another, and must reach each of them directly. */
+  visitors: { size: 300, run: meetVisitors },
   /** Kills a process N times while it writes to its storage. */
   storage: { size: 100, run: larger('storage.faults', 'KILLS') },
   /** Floods an edge with N hostile requests per second, while 500 clients use it. */

@@ -4,7 +4,7 @@
 
 import { concat } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { DEPARTED_GRACE_MS, LINK_LINGER_MS } from '../../protocol/core/link/limits.ts'
+import { DEPARTED_GRACE_MS, LINK_TTL_MS } from '../../protocol/core/link/limits.ts'
 import {
   type RoomClientEffect,
   type RoomClientInput,
@@ -244,12 +244,14 @@ export class Client {
   }
 
   #abandons(id: string, link: AnyLink | undefined): void {
-    // The peer left the room, but its direct connection still works, so keep the link.
+    // This host holds every link, so one with a direct connection outlives the room.
     if (link?.machine.path === 'webrtc') {
       return this.#lingers(id, DEPARTED_GRACE_MS, () => this.#abandons(id, link))
     }
     link?.dispatch({ kind: 'abandon' })
-    this.#lingers(id, LINK_LINGER_MS, () => {
+
+    // Unlike a real client, it remembers no read positions, and waits until nothing can be resent.
+    this.#lingers(id, LINK_TTL_MS + 60_000, () => {
       link?.stop()
       this.links.delete(id)
     })

@@ -1,6 +1,9 @@
 // Tracks the streams of each link, and routes incoming ones to a channel or a feature. Loaded when
 // either side opens the first stream.
 
+import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
+import { ENDED_LINKS_MAX } from '../../../protocol/core/link/limits.ts'
+import type { StreamsMachine } from '../../../protocol/core/streams/machine.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
@@ -42,6 +45,10 @@ export interface StreamsOwner {
 export class Streams {
   readonly #owner: StreamsOwner
   readonly #links = new Map<PeerLink, LinkStreams>()
+  /**
+   * The empty machines of ended links. An endpoint that was offline may still have its side of the link, so we need the old stream numbers to tell it which streams are lost.
+   */
+  readonly #ended = new BoundedMap<string, StreamsMachine>(ENDED_LINKS_MAX)
   readonly #downloads: Downloads
 
   constructor(owner: StreamsOwner) {
@@ -110,10 +117,19 @@ export class Streams {
     return this.#links.get(link)?.size ?? 0
   }
 
-  /** Fails the streams of a link that has abandoned its undelivered messages. */
+  /** Fails the link's streams. */
   linkEnded(link: PeerLink): void {
-    this.#links.get(link)?.abandoned()
-    if (link.isClosed) this.#links.delete(link)
+    const machine = this.#links.get(link)?.detach()
+    this.#links.delete(link)
+    if (machine !== undefined && link.isVisible) {
+      this.#ended.set(link.id + link.connectionId, machine)
+    }
+  }
+
+  linkChanged(link: PeerLink): void {
+    if (link.isVisible && !link.isClosed && this.#ended.has(link.id + link.connectionId)) {
+      this.#of(link)
+    }
   }
 
   /** Ends the streams of a room. Resolves when all reachable peers have been notified. */
@@ -146,9 +162,14 @@ export class Streams {
   #of(link: PeerLink): LinkStreams {
     const known = this.#links.get(link)
     if (known !== undefined) return known
+
+    const key = link.id + link.connectionId
+    const machine = this.#ended.get(key)
+    this.#ended.delete(key)
+
     const { parts, streamHandlers, dropped } = this.#owner
     const streams = new LinkStreams(
-      { peer: link.id, even: parts.identity.connectionId < link.connectionId },
+      { peer: link.id, even: parts.identity.connectionId < link.connectionId, machine },
       {
         send: async (message) => {
           const { length } = message
@@ -172,13 +193,22 @@ export class Streams {
       },
     )
     this.#links.set(link, streams)
+
+    if (machine !== undefined) {
+      streams.abandoned() // This notifies the endpoint, which the old link could no longer do.
+    }
     return streams
   }
 }
 
 function remoteOf(first: PeerLink, { all }: Links): Remote {
   // After a long absence, an endpoint returns with a new link.
-  const link = () => all.get(first.connectionId) ?? first
+  let latest = first
+  const link = () => {
+    latest = all.get(first.connectionId) ?? latest
+    return latest
+  }
+
   const probe = () =>
     link().send('streams', new Uint8Array(), { timeoutMs: Number.POSITIVE_INFINITY })
   return {

@@ -343,6 +343,14 @@ export class PeerLink implements Endpoint, ConnectableLink {
     return this.#rooms.size > 0
   }
 
+  get isRoomMember(): boolean {
+    return [...this.#rooms.keys()].some(({ name }) => !isReservedName(name))
+  }
+
+  get canSignal(): boolean {
+    return this.#relay !== undefined
+  }
+
   /**
    * The route that a message would take now. It is `relay` as soon as a room can reach the
    * endpoint, even before the handshake.
@@ -415,6 +423,10 @@ export class PeerLink implements Endpoint, ConnectableLink {
    * queued.
    */
   async send(lane: Lane, bytes: Uint8Array, options: LinkSendOptions = {}): Promise<LinkVia> {
+    if (this.isClosed) {
+      throw rejectionError('not-in-room')
+    }
+
     const { priority = 'normal', timeoutMs = LINK_TTL_MS, signal } = options
     // A lower limit applies only to the application's messages. Replies, presence and reports of
     // missed messages must still get through.

@@ -17,6 +17,8 @@ export interface LinkStreamsOptions {
   readonly peer: PeerId
   /** True for exactly one of the two peers, which uses the even stream numbers. */
   readonly even: boolean
+  /** The machine of an earlier link to the same endpoint. */
+  readonly machine?: StreamsMachine | undefined
 }
 
 export interface StreamsListener extends Pick<StreamPort, 'turn' | 'isReachable' | 'remote'> {
@@ -37,10 +39,10 @@ export class LinkStreams {
   #isClosing = false
   #lastSending: Promise<void> | undefined
 
-  constructor({ peer, even }: LinkStreamsOptions, listener: StreamsListener) {
+  constructor({ peer, even, machine }: LinkStreamsOptions, listener: StreamsListener) {
     this.#peer = peer
     this.#listener = listener
-    this.#machine = new StreamsMachine({ instance: newInstance(), even })
+    this.#machine = machine ?? new StreamsMachine({ instance: newInstance(), even })
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
     this.#port = {
       dispatch: (input) => this.#runner.dispatch(input),
@@ -100,6 +102,13 @@ export class LinkStreams {
     this.#isClosing = true
     if (this.size > 0) this.abandoned()
     await this.#lastSending
+  }
+
+  /** Fails all streams, and returns the machine with which a later link can continue. */
+  detach(): StreamsMachine {
+    this.abandoned()
+    this.#runner.stop()
+    return this.#machine
   }
 
   close(): void {

@@ -4,6 +4,7 @@
 import { FEATURE_LINKS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { NatType } from '../../../protocol/core/webrtc/paths/nat.ts'
 import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
+import { nowMs } from '../base/clock.ts'
 import type { TurnStatus } from '../base/types.ts'
 import type { DirectExtensions } from './direct-path.ts'
 import { IceServers, type IceSource } from './ice-servers.ts'
@@ -14,13 +15,23 @@ import { BROWSER_CONNECTOR } from './webrtc-path.ts'
 export interface ConnectableLink extends NegotiationLink {
   /** True if a direct connection exists or is being made. */
   readonly isConnecting: boolean
+  /** True if the endpoint is in one of our rooms, apart from those reserved for features. */
+  readonly isRoomMember: boolean
+  closeDirect(): void
+}
+
+/** The client's links, and what uses them besides rooms. */
+interface LinkTable {
+  readonly all: ReadonlyMap<string, ConnectableLink>
+  readonly blocked: ReadonlySet<string>
+  isHeld(link: ConnectableLink): boolean
+  hasStreams(link: ConnectableLink): boolean
 }
 
 export interface DirectOptions extends IceSource {
   /** The reason why this client never connects directly, if that is the case. */
   readonly notDirect: DeclineReason | undefined
-  readonly links: ReadonlyMap<string, ConnectableLink>
-  readonly blocked: ReadonlySet<string>
+  readonly links: LinkTable
   extensions(): DirectExtensions
 }
 
@@ -32,12 +43,11 @@ type Client = { readonly features: { readonly extensions: DirectExtensions } | u
 /** Creates the direct connections of a client. */
 export function connectionsOf(
   parts: Parts,
-  links: DirectOptions['links'],
-  blocked: Set<string>,
+  links: LinkTable,
   of: Client,
 ) {
   const extensions = () => of.features?.extensions ?? {}
-  return new DirectConnections({ ...parts, custom: parts.iceServers, links, blocked, extensions })
+  return new DirectConnections({ ...parts, custom: parts.iceServers, links, extensions })
 }
 
 export class DirectConnections {
@@ -63,7 +73,8 @@ export class DirectConnections {
   negotiate(link: ConnectableLink, polite: boolean): Negotiation {
     const negotiation = new Negotiation(
       link,
-      { polite, declineReason: () => this.#declineReason(link) },
+      { polite, declineReason: () => this.#declineReason(link), isHeld: () => this.#options.links.isHeld(link), beforeConnecting: () => {
+if (this.#isAtLimit(link)) { this.#replaceableBy(link)?.closeDirect() } } },
       this.#servers,
       this.#network,
       this.#options.extensions().connector ?? BROWSER_CONNECTOR,
@@ -72,12 +83,9 @@ export class DirectConnections {
     return negotiation
   }
 
-  /**
-   * Returns when something last arrived on the link's direct connection. Returns undefined unless
-   * that connection is open.
-   */
+  /** See `LinkView.receivedAtMs`. */
   receivedAtMs(link: ConnectableLink): number | undefined {
-    return this.#negotiations.get(link)?.health.receivedAtMs
+    return this.#negotiations.get(link)?.health.silentSinceMs(nowMs())
   }
 
   /**
@@ -103,19 +111,40 @@ export class DirectConnections {
 
   /**
    * Returns the reason why the link is not allowed to connect directly now, or undefined if it is
-   * allowed. The application's connections have a separate limit, so that features cannot crowd
-   * them out.
+   * allowed.
    */
-  #declineReason({ id, isVisible }: ConnectableLink): DeclineReason | undefined {
-    const { notDirect, links, blocked, extensions } = this.#options
+  #declineReason(link: ConnectableLink): DeclineReason | undefined {
+    const { notDirect, links } = this.#options
+    if (notDirect !== undefined) {
+      return notDirect
+    }
+
+    const isFull = this.#isAtLimit(link) && this.#replaceableBy(link) === undefined
+    return isFull || links.blocked.has(link.id) ? 'too-many' : undefined
+  }
+
+  /** The application's connections have a separate limit, so that features cannot crowd them out. */
+  #isAtLimit({ isVisible }: ConnectableLink): boolean {
+    const { links, extensions } = this.#options
     const { connector = BROWSER_CONNECTOR, featureLinksMax = FEATURE_LINKS_MAX } = extensions()
-    if (notDirect !== undefined) return notDirect
-    if (blocked.has(id)) return 'too-many'
-    const connecting = [...links.values()].filter(
+    const connecting = [...links.all.values()].filter(
       (other) => other.isConnecting && (other.isVisible || !isVisible),
     )
     return connecting.length >= (isVisible ? connector.connectionsMax : featureLinksMax)
-      ? 'too-many'
-      : undefined
+  }
+
+  /**
+   * At the limit, a member of the application's rooms takes the place of a former member. Links that are held go last, and those with streams stay.
+   */
+  #replaceableBy(link: ConnectableLink): ConnectableLink | undefined {
+    if (!link.isVisible || !link.isRoomMember) {
+      return undefined
+    }
+
+    const { links } = this.#options
+    const former = [...links.all.values()].filter(
+      (other) => other.isConnecting && other.isVisible && !other.isRoomMember && !links.hasStreams(other),
+    )
+    return former.find((other) => !links.isHeld(other)) ?? former[0]
   }
 }

@@ -35,16 +35,25 @@ export interface NegotiationLink extends Endpoint {
     removePath(path: DirectPath): void
     receive(path: DirectPath, channel: ChannelName, bytes: Uint8Array): void
   }
+  readonly canSignal: boolean
   /** Sends a signal to the endpoint, through a room. */
   signal(payload: Uint8Array): void
   dropped(reason: DropReason): void
+  wake(): void
+}
+
+interface NegotiationOptions extends Pick<NegotiationConfig, 'polite' | 'declineReason'> {
+  /** Returns true while a feature holds the link. */
+  readonly isHeld: () => boolean
+  /** Called before a connection is created, so that another one can make way for it. */
+  readonly beforeConnecting: () => void
 }
 
 export class Negotiation {
   /** Tells the link whether the direct connection is healthy enough to carry messages. */
   readonly health: PathHealth
   readonly #link: NegotiationLink
-  readonly #config: NegotiationConfig
+  readonly #config: NegotiationOptions & NegotiationConfig
   readonly #servers: IceServers
   readonly #machine: NegotiationMachine
   readonly #runner: MachineRunner<NegotiationInput, NegotiationEffect>
@@ -55,16 +64,16 @@ export class Negotiation {
 
   constructor(
     link: NegotiationLink,
-    config: Omit<NegotiationConfig, 'random'>,
+    config: NegotiationOptions,
     servers: IceServers,
     network: LocalNetwork,
     connector: Connector,
   ) {
-    this.health = new PathHealth(() => this.#prices(), link.settings)
+    this.health = new PathHealth(() => this.#prices(), link.settings, config.isHeld)
     this.#connector = connector
     this.#link = link
     this.#servers = servers
-    this.#config = { ...config, random: Math.random }
+    this.#config = { ...config, canSignal: () => link.canSignal, random: Math.random }
     this.#machine = new NegotiationMachine(this.#config)
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
     this.#network = network
@@ -139,6 +148,12 @@ export class Negotiation {
   dispatch(input: NegotiationInput): void {
     if (input.kind === 'networkChanged') this.#network.forget()
     this.#runner.dispatch(input)
+
+    // An idle path would otherwise not be tested until its next ping.
+    if (input.kind === 'networkChanged' || input.kind === 'iceState') {
+      this.health.markActive(nowMs())
+      this.#link.wake()
+    }
   }
 
   close(): void {
@@ -206,10 +221,12 @@ export class Negotiation {
   }
 
   #create(connection: number): void {
+    this.#config.beforeConnecting()
+
     try {
       this.#path = this.#connector.create(connection, this.#servers, {
         endpoint: this.#link,
-        input: (input) => this.#runner.dispatch(input),
+        input: (input) => this.dispatch(input),
         turnServer: () => this.#profiles.turnServer,
         usesTurn: () => this.#profiles.usesTurn(),
         skipIfUnlikely: () => this.#profiles.skipIfUnlikely(),

@@ -48,8 +48,7 @@ export interface LinkSettings {
 export const RESEND_MIN_MS = 500
 export const RESEND_MAX_MS = 8_000
 /**
- * How long messages wait for a peer that has left every room, since the peer may be reloading its
- * page. This is longer than it takes to notice a dead socket (14 s) and see the peer again.
+ * How long a link and its messages wait for a peer that has left every room, since the peer may join again. This is longer than it takes to notice a dead socket (14 s) and see the peer again.
  */
 export const DEPARTED_GRACE_MS = 20_000
 /**
@@ -57,11 +56,8 @@ export const DEPARTED_GRACE_MS = 20_000
  * message is rejected.
  */
 export const STRANGER_WAITS_MS = 5_000
-/**
- * An unused link is deleted this long after its peer has left, by which time all its messages have
- * expired.
- */
-export const LINK_LINGER_MS = LINK_TTL_MS + 60_000
+/** Maximum number of ended links for which we remember where a new link has to continue. */
+export const ENDED_LINKS_MAX = 1_000
 
 /**
  * A path counts as silent when a response is overdue. The timeout is 4 × (round-trip time +

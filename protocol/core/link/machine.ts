@@ -148,11 +148,12 @@ export interface Ticket {
 }
 
 /**
- * The position up to which a link has received the `control` lane. If the link is later recreated,
+ * The position up to which a link has received each lane. If the link is later recreated,
  * the new link uses this position to discard duplicates that the peer resends.
  */
-export interface ReadPosition extends Acknowledgement {
+export interface ReadPosition {
   readonly epoch: number
+  readonly lanes: Readonly<Record<Lane, Acknowledgement | undefined>>
 }
 
 export interface LinkOptions {
@@ -169,7 +170,7 @@ const LANES = Object.keys(LANE) as readonly Lane[]
 
 interface Receiving {
   readonly epoch: number
-  readonly lanes: Partial<Record<Lane, ReceivingLane>>
+  readonly lanes: Partial<Record<Lane, ReceivingLane | undefined>>
 }
 
 export class LinkMachine implements Machine<LinkInput, LinkEffect> {
@@ -208,14 +209,18 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     this.#settings = settings
     this.#epoch = epoch
     this.#needsVerdicts = needsVerdicts
-    if (resumeAt === undefined) return
-    const control = new ReceivingLane(resumeAt, this.#held.control, needsVerdicts)
-    this.#receiving = { epoch: resumeAt.epoch, lanes: { control } }
+    this.#receiving = resumeAt && {
+      epoch: resumeAt.epoch,
+      lanes: perLane((lane) => {
+        const position = resumeAt.lanes[lane]
+        return position && new ReceivingLane(position, this.#held[lane], this.#hasVerdicts(lane))
+      }),
+    }
   }
 
   get readPosition(): ReadPosition | undefined {
     const { epoch = 0, lanes } = this.#receiving ?? {}
-    return lanes?.control && { epoch, ...lanes.control.acknowledgement }
+    return lanes && { epoch, lanes: perLane((lane) => lanes[lane]?.acknowledgement) }
   }
 
   /** True while the peer responds on the direct path, even if messages currently take the relay. */
@@ -401,8 +406,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     if (frame.base > frame.seq) return this.#emit({ kind: 'drop', reason: 'malformed' })
     const receiving = this.#receivingFor(frame.epoch)
     if (receiving === undefined) return this.#emit({ kind: 'drop', reason: 'stale' })
-    const needsVerdicts =
-      this.#needsVerdicts && (frame.lane === 'control' || frame.lane === 'replies')
+    const needsVerdicts = this.#hasVerdicts(frame.lane)
     const lane =
       receiving.lanes[frame.lane] ??
       new ReceivingLane({ next: frame.base, rejected: [] }, this.#held[frame.lane], needsVerdicts)
@@ -419,6 +423,10 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
         via: path,
         ticket: { lane: frame.lane, epoch: frame.epoch, seq },
       })
+  }
+
+  #hasVerdicts(lane: Lane): boolean {
+    return this.#needsVerdicts && (lane === 'control' || lane === 'replies')
   }
 
   /**

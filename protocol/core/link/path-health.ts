@@ -18,8 +18,12 @@ import { DatagramReceiver, DatagramSender, type Unpacked } from './redundancy.ts
 import { smoothed } from './round-trip.ts'
 import type { SendingLane } from './sender.ts'
 
-/** By default, a direct path is pinged if nothing has arrived on it for this long. */
+/** By default, a direct path in use is pinged if nothing has arrived on it for this long. */
 export const PATH_PING_MS = 2_000
+/** A healthy path becomes idle once its link has carried nothing for this long. */
+const PATH_IDLE_AFTER_MS = 10_000
+/** The ping interval of an idle path. Many NATs forget a UDP mapping after 30 seconds. */
+const PATH_IDLE_PING_MS = 25_000
 /**
  * Streams move to the relay only after the direct path has not responded for this long. A saturated
  * connection also looks silent, since one fragment takes 2 s at 250 kbit/s. Switching paths would
@@ -59,6 +63,11 @@ export class PathHealth {
   #state: State = { kind: 'down' }
   #receivedAtMs = 0
   #pingedAtMs = 0
+  /** When there was last a reason to watch the path closely. */
+  #activeAtMs = 0
+  #isIdle = false
+  /** When the path last stopped being idle. */
+  #wokeAtMs = 0
   #token = 0
   /** When we sent the oldest data or ping that is still unanswered. */
   #owedSinceMs: number | undefined
@@ -85,12 +94,15 @@ export class PathHealth {
   #receiver = new DatagramReceiver()
   readonly #choice: PathChoice
   readonly #settings: Partial<LinkSettings>
+  readonly #isHeld: () => boolean
 
-  /** `settings` is read for each decision, so a change applies to the next ping. */
+  /** `settings` is read for each decision, so a change applies to the next ping. A path is never idle while `isHeld` returns true. */
   constructor(
     prices: PathPrices = () => ({ webrtc: 0, relay: RELAY_CENTS }),
     settings: Partial<LinkSettings> = {},
+    isHeld: () => boolean = () => false,
   ) {
+    this.#isHeld = isHeld
     this.#settings = settings
     this.#choice = new PathChoice(prices)
   }
@@ -104,9 +116,19 @@ export class PathHealth {
     return this.#state.kind === 'alive' || this.#state.kind === 'proving'
   }
 
-  /** When something last arrived on this path. Undefined while the path is down. */
-  get receivedAtMs(): number | undefined {
-    return this.up ? this.#receivedAtMs : undefined
+  /**
+   * Returns since when the peer has been silent, or undefined while the path is down. Nothing is expected on an idle path, so that time does not count.
+   */
+  silentSinceMs(nowMs: number): number | undefined {
+    if (!this.up) {
+      return undefined
+    }
+    return this.#isIdle ? nowMs : Math.max(this.#receivedAtMs, this.#wokeAtMs)
+  }
+
+  /** Returns to the short ping interval, because the path is in use or may have broken. */
+  markActive(nowMs: number): void {
+    this.#activeAtMs = nowMs
   }
 
   /** True if the direct path works, but the relay has performed better. */
@@ -186,6 +208,10 @@ export class PathHealth {
   }
 
   #count(frame: Frame | undefined, nowMs: number): void {
+    if (frame?.kind === 'linkData' || frame?.kind === 'linkDatagram') {
+      this.markActive(nowMs)
+    }
+
     if (frame?.kind === 'linkData') {
       // Large fragments mean that a stream has more data waiting, so it counts as bulk traffic
       // however slow the connection is.
@@ -273,6 +299,8 @@ export class PathHealth {
 
   /** Returns the pings to send now. */
   pingsDue(isRelayUp: boolean, nowMs: number): readonly (readonly [PathName, token: number])[] {
+    this.#updateIdle(isRelayUp, nowMs)
+
     // High jitter suggests packet loss. Adding the jitter to the estimated round-trip time makes a
     // comparison with the relay more likely, and that comparison measures the loss.
     const directMs =
@@ -290,6 +318,21 @@ export class PathHealth {
     this.#pendingPing = this.#token
     if (this.#state.kind !== 'silent') this.#owedSinceMs ??= nowMs
     return [['webrtc', this.#token]]
+  }
+
+  /**
+   * A path without a relay is never idle, because it is then our only evidence that the peer is still there.
+   */
+  #updateIdle(isRelayUp: boolean, nowMs: number): void {
+    if (this.#state.kind !== 'alive' || !isRelayUp) {
+      this.markActive(nowMs)
+    }
+
+    const isIdle = nowMs >= this.#activeAtMs + PATH_IDLE_AFTER_MS && !this.#isHeld()
+    if (this.#isIdle && !isIdle) {
+      this.#wokeAtMs = nowMs
+    }
+    this.#isIdle = isIdle
   }
 
   wakeAtMs(): number | undefined {
@@ -316,9 +359,9 @@ export class PathHealth {
     const { kind } = this.#state
     if (this.#isPingDue) return this.#pingedAtMs
     if (kind === 'silent' || kind === 'proving') return this.#pingedAtMs + PATH_SILENCE_MIN_MS
-    return (
-      Math.max(this.#receivedAtMs, this.#pingedAtMs) +
-      (this.#settings.pingIntervalMs ?? PATH_PING_MS)
-    )
+
+    const activeMs = this.#settings.pingIntervalMs ?? PATH_PING_MS
+    const intervalMs = this.#isIdle ? Math.max(activeMs, PATH_IDLE_PING_MS) : activeMs
+    return Math.max(this.#receivedAtMs, this.#pingedAtMs) + intervalMs
   }
 }

@@ -185,7 +185,10 @@ export class ReceivingLane {
 
   #discard({ last, seq }: LinkDataFrame): void {
     this.#pieces = []
-    if (last) this.#rejected.push({ seq, reason: 'invalid' })
+    if (last) {
+      // If this lane has not assembled anything yet, the start of the message went to an earlier link, which ended because the sender had left our rooms.
+      this.#rejected.push({ seq, reason: this.#piecesBytes === 0 ? 'not-in-room' : 'invalid' })
+    }
   }
 }
 

@@ -4,6 +4,8 @@
 import { describe, expect, it } from 'vitest'
 import { concat } from '../../../protocol/core/base/bytes.ts'
 import { type LinkInput, LinkMachine, type Ticket } from '../../../protocol/core/link/machine.ts'
+import type { Lane } from '../../../protocol/core/wire/frames.ts'
+import { LINK_WINDOW_BYTES } from '../../../protocol/core/link/limits.ts'
 
 class Pair {
   readonly sender = new LinkMachine(1)
@@ -33,18 +35,24 @@ class Pair {
     }
   }
 
-  send(token: number): void {
+  send(token: number, lane: Lane = 'control', bytes = 1): void {
     this.give(this.sender, {
       kind: 'send',
       token,
-      lane: 'control',
-      data: Uint8Array.of(1),
+      lane,
+      data: new Uint8Array(bytes),
       deadlineMs: Number.POSITIVE_INFINITY,
     })
   }
 
   decide(index: number, rejection?: 'invalid'): void {
     this.give(this.receiver, { kind: 'verdict', ticket: this.tickets[index]!, rejection })
+  }
+
+  replaceReceiver(): void {
+    this.receiver = new LinkMachine(2, { needsVerdicts: true, resumeAt: this.receiver.readPosition })
+    this.give(this.receiver, { kind: 'pathUp', path: 'relay' })
+    this.losesAcknowledgements = false
   }
 
   after(ms: number): void {
@@ -83,13 +91,31 @@ describe('a link that waits for verdicts', () => {
     for (const token of [1, 2]) pair.send(token)
     pair.decide(0, 'invalid')
     pair.decide(1)
-    pair.receiver = new LinkMachine(2, {
-      needsVerdicts: true,
-      resumeAt: pair.receiver.readPosition,
-    })
-    pair.give(pair.receiver, { kind: 'pathUp', path: 'relay' })
-    pair.losesAcknowledgements = false
+    pair.replaceReceiver()
     pair.after(5_000)
     expect([pair.outcomes, pair.tickets.length]).toEqual([['1 invalid', '2 acknowledged'], 2])
+  })
+})
+
+describe('a link that replaces an ended one', () => {
+  it.each(['replies', 'streams', 'service'] as const)('repeats nothing on the %s lane', (lane) => {
+    const pair = new Pair()
+    pair.losesAcknowledgements = true
+    pair.send(1, lane)
+    pair.decide(0)
+
+    pair.replaceReceiver()
+    pair.after(10_000)
+    expect([pair.outcomes, pair.tickets.length]).toEqual([['1 acknowledged'], 1])
+  })
+
+  it('rejects a message whose start was lost with the old link, without calling it invalid', () => {
+    const pair = new Pair()
+    pair.losesAcknowledgements = true
+    pair.send(1, 'control', 2 * LINK_WINDOW_BYTES)
+
+    pair.replaceReceiver()
+    pair.after(10_000)
+    expect([pair.outcomes, pair.tickets.length]).toEqual([['1 not-in-room'], 0])
   })
 })

@@ -19,8 +19,7 @@ function answersOf(notDirect: 'relay-only' | undefined): unknown[] {
     edges,
     custom: undefined,
     notDirect,
-    links: new Map(),
-    blocked: new Set(),
+    links: { all: new Map(), blocked: new Set(), isHeld: () => false, hasStreams: () => false },
   })
   const answers: unknown[] = []
   const signal = (payload: Uint8Array) =>

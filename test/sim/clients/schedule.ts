@@ -6,12 +6,13 @@
 //    these actions happen during or just after a fault.
 // 3. The faults end, and everything must converge.
 // 4. Every client sends once more, which must succeed.
-// 5. The idle clients must have released their windows, quotas and queues.
+// 5. The idle clients must have released their windows, quotas and queues, and their links to departed peers.
 // 6. All clients close, and must leave no timer, listener or connection behind.
 
 import type { connect } from '../../../client/connect.ts'
+import type { WaypostClient } from '../../../client/core/client.ts'
 import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
-import { LINK_LINGER_MS } from '../../../protocol/core/link/limits.ts'
+import { DEPARTED_GRACE_MS } from '../../../protocol/core/link/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { CLOSED_CLIENT, IDLE_CLIENT } from '../../core/resources.ts'
 import { type Resources, stillHeld } from '../../support/released.ts'
@@ -57,7 +58,7 @@ const INSPECTED_CLIENTS_MAX = 2
  * departed peer holds its last message until the link is deleted. The final waits are for a routine
  * message that happened to be in flight.
  */
-const RELEASE_WAITS_MS = [2_000, CONVERGE_MS, LINK_LINGER_MS, 700, 700]
+const RELEASE_WAITS_MS = [2_000, DEPARTED_GRACE_MS, CONVERGE_MS, 700, 700]
 /** More events than this at a single instant indicate an endless timer loop. */
 const EVENTS_AT_ONCE_MAX = 50_000
 
@@ -446,11 +447,11 @@ export class Schedule implements Stage {
     const running = this.#clients.filter(({ isRunning }) => isRunning)
 
     for (const client of running.slice(0, INSPECTED_CLIENTS_MAX)) {
-      let held = this.#heldBy(client, IDLE_CLIENT)
+      let held = this.#heldWhileIdle(client)
       for (const waitMs of RELEASE_WAITS_MS) {
         if (held.length > 0) {
           await this.#run(waitMs)
-          held = this.#heldBy(client, IDLE_CLIENT)
+          held = this.#heldWhileIdle(client)
         }
       }
 
@@ -458,6 +459,28 @@ export class Schedule implements Stage {
         this.violation('not released', held.join(', '))
       }
     }
+  }
+
+  #heldWhileIdle(client: Client): string[] {
+    const held = this.#heldBy(client, IDLE_CLIENT)
+    const { waypost, page, memberships } = client
+    if (waypost === undefined || page.isDead) {
+      return held
+    }
+
+    const peers = memberships.flatMap(({ isOpen, room }) => (isOpen && room ? room.peers : []))
+    const peerCount = new Set(peers.map(({ connectionId }) => connectionId)).size
+    const { links } = this.#product.clientOf(waypost) as WaypostClient
+    const visible = [...links.all.values()].filter(({ isVisible }) => isVisible)
+    const connections = openPeerConnections(page)
+
+    if (visible.length > peerCount) {
+      held.push(`${page.name} has ${visible.length} links for ${peerCount} peers`)
+    }
+    if (connections.length > links.all.size) {
+      held.push(`${page.name} has ${connections.length} connections for ${links.all.size} links`)
+    }
+    return held
   }
 
   #heldBy({ waypost, page }: Client, resources: Resources): string[] {

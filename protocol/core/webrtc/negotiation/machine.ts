@@ -12,6 +12,7 @@
 // 2. When both peers send an offer at the same time, exactly one of the offers is answered.
 // 3. Every attempt eventually either opens or fails with a reason.
 // 4. A failed restart closes an open connection only if that connection was silent or disconnected.
+// 5. No attempt begins while signals cannot reach the peer.
 
 import { backoffMs } from '../../base/backoff.ts'
 import type { DropReason } from '../../base/drops.ts'
@@ -79,6 +80,8 @@ export interface NegotiationConfig {
   readonly polite: boolean
   /** Returns why new connections are declined now, or undefined if they are accepted. */
   readonly declineReason: () => DeclineReason | undefined
+  /** False while no room or circuit reaches the peer. A `reachable` input ends that time. */
+  readonly canSignal: () => boolean
   readonly random: Random
 }
 
@@ -205,6 +208,8 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   readonly #config: NegotiationConfig
   #connection: Connection | undefined
   #closedState: NegotiationState = { kind: 'idle' }
+  /** True if an attempt is due, but waits until signals can reach the peer. */
+  #isPostponed = false
   #failures = 0
   #openAtMs = Number.NEGATIVE_INFINITY
   /** The ids of recently closed connections, which late frames must not reopen. */
@@ -223,6 +228,10 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   }
 
   get wakeAtMs(): number | undefined {
+    if (this.#isPostponed) {
+      return undefined
+    }
+
     const c = this.#connection
     if (c === undefined)
       return this.#closedState.kind === 'failed' ? this.#closedState.retryAtMs : undefined
@@ -270,7 +279,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
         if (c?.open) this.#recovered(c)
         return
       case 'reachable':
-        return this.#repeat(nowMs)
+        return this.#isPostponed ? this.#attempt(nowMs) : this.#repeat(nowMs)
       case 'renewed':
         if (c?.open) this.#restart(c, nowMs)
         return
@@ -283,6 +292,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
         if (!c?.open) this.#fail(input.reason, nowMs, ATTEMPT_RETRY_MAX_MS)
         return
       case 'close':
+        this.#isPostponed = false
         this.#destroy()
         this.#closedState = { kind: 'idle' }
         return
@@ -294,6 +304,11 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   // ---- attempts ---------------------------------------------------------------------------------
 
   #attempt(nowMs: number): void {
+    this.#isPostponed = !this.#config.canSignal()
+    if (this.#isPostponed) {
+      return
+    }
+
     if (this.#config.declineReason() !== undefined) {
       this.#closedState = { kind: 'idle' }
       return
@@ -305,6 +320,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   #create(id: number, nowMs: number): Connection {
     const connection = newConnection(id, nowMs + ATTEMPT_TIMEOUT_MS)
     this.#connection = connection
+    this.#isPostponed = false
     this.#emit({ kind: 'create', connection: id })
     return connection
   }

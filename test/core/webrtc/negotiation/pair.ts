@@ -41,6 +41,7 @@ export class Party {
   constructor(name: string, polite: boolean, random: () => number) {
     this.name = name
     this.machine = new NegotiationMachine({
+canSignal: () => true,
       polite,
       random,
       declineReason: () => this.declineReason,
