@@ -311,7 +311,9 @@ export class Finder {
     host.onMessage((from, bytes) => {
       for (const finder of open.values()) finder.#receive(from, bytes)
     })
-    host.links.holdWhile((endpoint) => [...open.values()].some((finder) => finder.#isFound(endpoint)))
+    host.links.holdWhile((endpoint) =>
+      [...open.values()].some((finder) => finder.#isFound(endpoint)),
+    )
     host.links.onChange((endpoint) => {
       for (const finder of open.values()) queueMicrotask(() => finder.#linkChanged(endpoint))
     })

@@ -31,7 +31,9 @@ export class HopLinks {
     closed.addEventListener('abort', () => this.#leaveOthers([]))
 
     // Without the edge, a hop cannot tell who its users are, so it leaves it to them to end a link.
-    const release = host.links.holdWhile(({ id }) => this.#rooms.has(id) || this.#rooms.has(host.self.id))
+    const release = host.links.holdWhile(
+      ({ id }) => this.#rooms.has(id) || this.#rooms.has(host.self.id),
+    )
     closed.addEventListener('abort', release)
   }
 

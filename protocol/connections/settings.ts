@@ -90,7 +90,8 @@ export const NUMBERS = {
   /** A link that neither side holds or uses is closed after this time. */
   idleMs: 60_000,
   /**
-   * A direct link that is in use or held is pinged after this much silence. A longer interval saves battery, but a dead peer is noticed later. Idle links are pinged at most every 25 seconds.
+   * A direct link that is in use or held is pinged after this much silence. A longer interval saves
+   * battery, but a dead peer is noticed later. Idle links are pinged at most every 25 seconds.
    */
   pingIntervalMs: PATH_PING_MS,
   /**

@@ -54,7 +54,7 @@ function watchAccepted(refuses = false): Socket[] {
   return sockets
 }
 
-it('keeps an idle link quiet for pingIntervalMs, and applies a shorter interval at once', async () => {
+it('keeps a held link quiet for pingIntervalMs, and applies a shorter interval at once', async () => {
   const [ada, bob] = await meet({}, {})
   await areDirect('tcp', ada, bob)
   // These are the values of the PolyTorus design.
@@ -66,6 +66,7 @@ it('keeps an idle link quiet for pingIntervalMs, and applies a shorter interval 
   }
   for (const waypost of [ada, bob]) await configure(waypost, settings)
   const { links } = hostOf(ada, 'test')
+  links.holdWhile(() => true)
   const silentMs = () => nowMs() - (links.all[0]?.receivedAtMs ?? Number.NaN)
   await expect.poll(silentMs).toBeGreaterThan(5_000)
   await configure(ada, { pingIntervalMs: 500 })

@@ -2,12 +2,12 @@
 // either side opens the first stream.
 
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
-import { ENDED_LINKS_MAX } from '../../../protocol/core/link/limits.ts'
-import type { StreamsMachine } from '../../../protocol/core/streams/machine.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
+import { ENDED_LINKS_MAX } from '../../../protocol/core/link/limits.ts'
 import { lacks } from '../../../protocol/core/room/client/roster.ts'
+import type { StreamsMachine } from '../../../protocol/core/streams/machine.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Contact, Fields, Peer } from '../api.ts'
 import type { Endpoint, WaypostStream } from '../base/types.ts'
@@ -46,7 +46,8 @@ export class Streams {
   readonly #owner: StreamsOwner
   readonly #links = new Map<PeerLink, LinkStreams>()
   /**
-   * The empty machines of ended links. An endpoint that was offline may still have its side of the link, so we need the old stream numbers to tell it which streams are lost.
+   * The empty machines of ended links. An endpoint that was offline may still have its side of the
+   * link, so we need the old stream numbers to tell it which streams are lost.
    */
   readonly #ended = new BoundedMap<string, StreamsMachine>(ENDED_LINKS_MAX)
   readonly #downloads: Downloads

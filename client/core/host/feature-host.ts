@@ -210,7 +210,9 @@ export interface LinkControl {
   /** Lets the application exchange messages with the endpoint, as if they shared a room. */
   reveal(endpoint: Endpoint): void
   /**
-   * Holds the links for which `needs` returns true. A held link outlives its last room for as long as its direct connection works, and is always pinged at the short interval. Returns a function that ends this.
+   * Holds the links for which `needs` returns true. A held link outlives its last room for as long
+   * as its direct connection works, and is always pinged at the short interval. Returns a function
+   * that ends this.
    */
   holdWhile(needs: (endpoint: Endpoint) => boolean): () => void
   /** Ends the link, unless it is still needed (see `LinkView.isUsed`). */
@@ -252,7 +254,8 @@ export interface LinkView {
   /** True if a direct connection exists or is being made. */
   readonly isConnecting: boolean
   /**
-   * When something last arrived on the direct connection. Undefined unless that connection is open. An idle link is rarely pinged, and counts as receiving all the time until a ping fails.
+   * When something last arrived on the direct connection. Undefined unless that connection is open.
+   * An idle link is rarely pinged, and counts as receiving all the time until a ping fails.
    */
   readonly receivedAtMs: number | undefined
   readonly roundTripMs: number | undefined

@@ -43,9 +43,9 @@ export function linkControl(
     connect: (endpoint) => links.to(endpoint)?.connect(),
     reveal: (endpoint) => links.to(endpoint) && links.reveal(endpoint),
     holdWhile: (needs) => {
- links.holders.add(needs)
-return () => links.holders.delete(needs)
-},
+      links.holders.add(needs)
+      return () => links.holders.delete(needs)
+    },
     close: (endpoint) => {
       const link = links.to(endpoint)
       if (link !== undefined && !viewOf(link, client).isUsed) links.end(link)

@@ -41,11 +41,7 @@ type Parts = Pick<DirectOptions, 'edges' | 'notDirect'> & {
 type Client = { readonly features: { readonly extensions: DirectExtensions } | undefined }
 
 /** Creates the direct connections of a client. */
-export function connectionsOf(
-  parts: Parts,
-  links: LinkTable,
-  of: Client,
-) {
+export function connectionsOf(parts: Parts, links: LinkTable, of: Client) {
   const extensions = () => of.features?.extensions ?? {}
   return new DirectConnections({ ...parts, custom: parts.iceServers, links, extensions })
 }
@@ -73,8 +69,16 @@ export class DirectConnections {
   negotiate(link: ConnectableLink, polite: boolean): Negotiation {
     const negotiation = new Negotiation(
       link,
-      { polite, declineReason: () => this.#declineReason(link), isHeld: () => this.#options.links.isHeld(link), beforeConnecting: () => {
-if (this.#isAtLimit(link)) { this.#replaceableBy(link)?.closeDirect() } } },
+      {
+        polite,
+        declineReason: () => this.#declineReason(link),
+        isHeld: () => this.#options.links.isHeld(link),
+        beforeConnecting: () => {
+          if (this.#isAtLimit(link)) {
+            this.#replaceableBy(link)?.closeDirect()
+          }
+        },
+      },
       this.#servers,
       this.#network,
       this.#options.extensions().connector ?? BROWSER_CONNECTOR,
@@ -123,7 +127,9 @@ if (this.#isAtLimit(link)) { this.#replaceableBy(link)?.closeDirect() } } },
     return isFull || links.blocked.has(link.id) ? 'too-many' : undefined
   }
 
-  /** The application's connections have a separate limit, so that features cannot crowd them out. */
+  /**
+   * The application's connections have a separate limit, so that features cannot crowd them out.
+   */
   #isAtLimit({ isVisible }: ConnectableLink): boolean {
     const { links, extensions } = this.#options
     const { connector = BROWSER_CONNECTOR, featureLinksMax = FEATURE_LINKS_MAX } = extensions()
@@ -134,7 +140,8 @@ if (this.#isAtLimit(link)) { this.#replaceableBy(link)?.closeDirect() } } },
   }
 
   /**
-   * At the limit, a member of the application's rooms takes the place of a former member. Links that are held go last, and those with streams stay.
+   * At the limit, a member of the application's rooms takes the place of a former member. Links
+   * that are held go last, and those with streams stay.
    */
   #replaceableBy(link: ConnectableLink): ConnectableLink | undefined {
     if (!link.isVisible || !link.isRoomMember) {
@@ -143,7 +150,8 @@ if (this.#isAtLimit(link)) { this.#replaceableBy(link)?.closeDirect() } } },
 
     const { links } = this.#options
     const former = [...links.all.values()].filter(
-      (other) => other.isConnecting && other.isVisible && !other.isRoomMember && !links.hasStreams(other),
+      (other) =>
+        other.isConnecting && other.isVisible && !other.isRoomMember && !links.hasStreams(other),
     )
     return former.find((other) => !links.isHeld(other)) ?? former[0]
   }

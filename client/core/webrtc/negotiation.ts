@@ -69,7 +69,7 @@ export class Negotiation {
     network: LocalNetwork,
     connector: Connector,
   ) {
-    this.health = new PathHealth(() => this.#prices(), link.settings, config.isHeld)
+    this.health = new PathHealth(() => this.#prices(), link.settings, config)
     this.#connector = connector
     this.#link = link
     this.#servers = servers

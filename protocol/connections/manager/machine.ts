@@ -133,7 +133,9 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     return (this.#entries.get(peer)?.holders.size ?? 0) > 0
   }
 
-  /** Returns true if either side holds the link, or if it waits in the pool for `idleMs` to pass. */
+  /**
+   * Returns true if either side holds the link, or if it waits in the pool for `idleMs` to pass.
+   */
   keeps(peer: string): boolean {
     const entry = this.#entries.get(peer)
     return entry !== undefined && (entry.holders.size > 0 || entry.isHeldByPeer || !entry.isUsed)

@@ -48,7 +48,8 @@ export interface LinkSettings {
 export const RESEND_MIN_MS = 500
 export const RESEND_MAX_MS = 8_000
 /**
- * How long a link and its messages wait for a peer that has left every room, since the peer may join again. This is longer than it takes to notice a dead socket (14 s) and see the peer again.
+ * How long a link and its messages wait for a peer that has left every room, since the peer may
+ * join again. This is longer than it takes to notice a dead socket (14 s) and see the peer again.
  */
 export const DEPARTED_GRACE_MS = 20_000
 /**

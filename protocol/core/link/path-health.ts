@@ -24,6 +24,10 @@ export const PATH_PING_MS = 2_000
 const PATH_IDLE_AFTER_MS = 10_000
 /** The ping interval of an idle path. Many NATs forget a UDP mapping after 30 seconds. */
 const PATH_IDLE_PING_MS = 25_000
+/** The polite side waits this much longer, so that one ping and its pong serve both sides. */
+const POLITE_DELAY_MS = 2_000
+/** A path that has lost more of its recent pings is watched until that estimate has fallen. */
+const IDLE_LOSS_MAX = 0.1
 /**
  * Streams move to the relay only after the direct path has not responded for this long. A saturated
  * connection also looks silent, since one fragment takes 2 s at 250 kbit/s. Switching paths would
@@ -58,6 +62,13 @@ const LOSS_PINGS = 8
  * would take long to arrive.
  */
 const FAR_MS = 200
+
+interface IdleOptions {
+  /** True on exactly one side of the link. */
+  readonly polite?: boolean
+  /** The path is never idle while this returns true. */
+  readonly isHeld?: () => boolean
+}
 
 export class PathHealth {
   #state: State = { kind: 'down' }
@@ -94,15 +105,15 @@ export class PathHealth {
   #receiver = new DatagramReceiver()
   readonly #choice: PathChoice
   readonly #settings: Partial<LinkSettings>
-  readonly #isHeld: () => boolean
+  readonly #idle: IdleOptions
 
-  /** `settings` is read for each decision, so a change applies to the next ping. A path is never idle while `isHeld` returns true. */
+  /** `settings` is read for each decision, so a change applies to the next ping. */
   constructor(
     prices: PathPrices = () => ({ webrtc: 0, relay: RELAY_CENTS }),
     settings: Partial<LinkSettings> = {},
-    isHeld: () => boolean = () => false,
+    idle: IdleOptions = {},
   ) {
-    this.#isHeld = isHeld
+    this.#idle = idle
     this.#settings = settings
     this.#choice = new PathChoice(prices)
   }
@@ -117,7 +128,8 @@ export class PathHealth {
   }
 
   /**
-   * Returns since when the peer has been silent, or undefined while the path is down. Nothing is expected on an idle path, so that time does not count.
+   * Returns since when the peer has been silent, or undefined while the path is down. Nothing is
+   * expected on an idle path, so that time does not count.
    */
   silentSinceMs(nowMs: number): number | undefined {
     if (!this.up) {
@@ -321,14 +333,15 @@ export class PathHealth {
   }
 
   /**
-   * A path without a relay is never idle, because it is then our only evidence that the peer is still there.
+   * A path without a relay is never idle, because it is then our only evidence that the peer is
+   * still there.
    */
   #updateIdle(isRelayUp: boolean, nowMs: number): void {
-    if (this.#state.kind !== 'alive' || !isRelayUp) {
+    if (this.#state.kind !== 'alive' || !isRelayUp || this.#loss > IDLE_LOSS_MAX) {
       this.markActive(nowMs)
     }
 
-    const isIdle = nowMs >= this.#activeAtMs + PATH_IDLE_AFTER_MS && !this.#isHeld()
+    const isIdle = nowMs >= this.#activeAtMs + PATH_IDLE_AFTER_MS && !this.#idle.isHeld?.()
     if (this.#isIdle && !isIdle) {
       this.#wokeAtMs = nowMs
     }
@@ -361,7 +374,8 @@ export class PathHealth {
     if (kind === 'silent' || kind === 'proving') return this.#pingedAtMs + PATH_SILENCE_MIN_MS
 
     const activeMs = this.#settings.pingIntervalMs ?? PATH_PING_MS
-    const intervalMs = this.#isIdle ? Math.max(activeMs, PATH_IDLE_PING_MS) : activeMs
+    const idleMs = PATH_IDLE_PING_MS + (this.#idle.polite ? POLITE_DELAY_MS : 0)
+    const intervalMs = this.#isIdle ? Math.max(activeMs, idleMs) : activeMs
     return Math.max(this.#receivedAtMs, this.#pingedAtMs) + intervalMs
   }
 }

@@ -186,7 +186,8 @@ export class ReceivingLane {
   #discard({ last, seq }: LinkDataFrame): void {
     this.#pieces = []
     if (last) {
-      // If this lane has not assembled anything yet, the start of the message went to an earlier link, which ended because the sender had left our rooms.
+      // If this lane has not assembled anything yet, the start of the message went to an earlier
+      // link, which ended because the sender had left our rooms.
       this.#rejected.push({ seq, reason: this.#piecesBytes === 0 ? 'not-in-room' : 'invalid' })
     }
   }

@@ -3,9 +3,9 @@
 
 import { describe, expect, it } from 'vitest'
 import { concat } from '../../../protocol/core/base/bytes.ts'
+import { LINK_WINDOW_BYTES } from '../../../protocol/core/link/limits.ts'
 import { type LinkInput, LinkMachine, type Ticket } from '../../../protocol/core/link/machine.ts'
 import type { Lane } from '../../../protocol/core/wire/frames.ts'
-import { LINK_WINDOW_BYTES } from '../../../protocol/core/link/limits.ts'
 
 class Pair {
   readonly sender = new LinkMachine(1)
@@ -50,7 +50,10 @@ class Pair {
   }
 
   replaceReceiver(): void {
-    this.receiver = new LinkMachine(2, { needsVerdicts: true, resumeAt: this.receiver.readPosition })
+    this.receiver = new LinkMachine(2, {
+      needsVerdicts: true,
+      resumeAt: this.receiver.readPosition,
+    })
     this.give(this.receiver, { kind: 'pathUp', path: 'relay' })
     this.losesAcknowledgements = false
   }

@@ -6,7 +6,8 @@
 //    these actions happen during or just after a fault.
 // 3. The faults end, and everything must converge.
 // 4. Every client sends once more, which must succeed.
-// 5. The idle clients must have released their windows, quotas and queues, and their links to departed peers.
+// 5. The idle clients must have released their windows, quotas and queues, and their links to
+//    departed peers.
 // 6. All clients close, and must leave no timer, listener or connection behind.
 
 import type { connect } from '../../../client/connect.ts'
@@ -471,11 +472,16 @@ export class Schedule implements Stage {
     const peers = memberships.flatMap(({ isOpen, room }) => (isOpen && room ? room.peers : []))
     const peerCount = new Set(peers.map(({ connectionId }) => connectionId)).size
     const { links } = this.#product.clientOf(waypost) as WaypostClient
-    const visible = [...links.all.values()].filter(({ isVisible }) => isVisible)
+    const all = [...links.all.values()]
+    const members = all.filter(({ isRoomMember }) => isRoomMember)
+    const unused = all.filter((link) => !link.isKnown && !links.isHeld(link))
     const connections = openPeerConnections(page)
 
-    if (visible.length > peerCount) {
-      held.push(`${page.name} has ${visible.length} links for ${peerCount} peers`)
+    if (members.length > peerCount) {
+      held.push(`${page.name} has ${members.length} links for ${peerCount} peers`)
+    }
+    if (unused.length > 0) {
+      held.push(`${page.name} has ${unused.length} links that no room or feature uses`)
     }
     if (connections.length > links.all.size) {
       held.push(`${page.name} has ${connections.length} connections for ${links.all.size} links`)

@@ -638,7 +638,8 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
       }
       case 'join':
       case 'accept':
-        // If we have no session, the peer is using that of a link which we have ended. It would need 7 s to find that out.
+        // If we have no session, the peer is using that of a link which we have ended. It would
+        // need 7 s to find that out.
         this.#isWanted ||= this.#session === undefined && !this.isBusy
         return this.#paths.receive(type, path, bytes, this.#session)
           ? undefined

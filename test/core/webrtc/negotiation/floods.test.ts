@@ -12,7 +12,7 @@ it.each([true, false])(
   'a flood of offers creates only a limited number of connections (polite: %s)',
   (polite) => {
     const machine = new NegotiationMachine({
-canSignal: () => true,
+      canSignal: () => true,
       polite,
       declineReason: () => undefined,
       random: () => 0.5,

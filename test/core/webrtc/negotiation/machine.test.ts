@@ -75,7 +75,7 @@ describe('connecting', () => {
 
   it('sends the first candidate at once, and batches later ones', () => {
     const machine = new NegotiationMachine({
-canSignal: () => true,
+      canSignal: () => true,
       polite: false,
       random: () => 0.5,
       declineReason: () => undefined,

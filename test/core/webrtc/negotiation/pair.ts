@@ -41,7 +41,7 @@ export class Party {
   constructor(name: string, polite: boolean, random: () => number) {
     this.name = name
     this.machine = new NegotiationMachine({
-canSignal: () => true,
+      canSignal: () => true,
       polite,
       random,
       declineReason: () => this.declineReason,
