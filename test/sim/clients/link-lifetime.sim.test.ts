@@ -150,7 +150,6 @@ describe('idle links', () => {
       await scene.join(await scene.connect())
     }
     const withPeers = await perMinute()
-    console.log({ alone, withPeers })
 
     expect(ada.room.peers.map(({ via }) => via)).toEqual(Array(5).fill('direct'))
     expect(withPeers.messages).toBeLessThan(50)
