@@ -65,15 +65,7 @@ export function linkControl(
       return new Circuit(endpoint, forward, parts, links, (link) => client.directChanged(link))
     },
     get activity() {
-      return {
-        ...links.counts,
-        datagramAtMs: Math.max(
-          0,
-          ...[...links.all.values()].map(({ datagramAtMs }) => datagramAtMs),
-        ),
-        messageAtMs: links.messageAtMs,
-        isRealtime: client.features?.extensions.hasRealtimeTraffic?.() === true,
-      }
+      return activityOf(client)
     },
     // If the WebRTC code fails to load, allow only relayed candidates, so that a call cannot reveal
     // the address of a `relayOnly` client.
@@ -113,6 +105,15 @@ export function attachMeter(link: PeerLink): void {
           ),
       )
     },
+  }
+}
+
+function activityOf({ links, features }: WaypostClient): LinkControl['activity'] {
+  return {
+    ...links.counts,
+    datagramAtMs: Math.max(0, ...[...links.all.values()].map(({ datagramAtMs }) => datagramAtMs)),
+    messageAtMs: links.messageAtMs,
+    isRealtime: features?.extensions.hasRealtimeTraffic?.() === true,
   }
 }
 
