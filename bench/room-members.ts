@@ -72,10 +72,6 @@ export class Member {
     })
   }
 
-  leave(): void {
-    this.#socket.destroy()
-  }
-
   #onFrameReceived(frame: Uint8Array, welcomed: () => void): void {
     this.#readBytes += frame.length
     if (this.#readBytes >= READ_REPORT_BYTES) {

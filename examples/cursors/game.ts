@@ -12,7 +12,7 @@ export interface Presence {
 }
 
 export interface Game {
-  /** The term of the host that started this round. */
+  /** The term of the host that sent this state. */
   term: number
   round: number
   /** The index of the dish that scores in this round. */
@@ -71,7 +71,8 @@ export function useGame(room: Room<Presence> | undefined): Game | undefined {
 
   useListener(room, 'join', (peer) => {
     if (host?.isSelf && game !== undefined) {
-      channel?.send(game, { to: peer }).catch(console.warn)
+      // The previous host may have started this round, and the newcomer would ignore its term.
+      channel?.send({ ...game, term: host.term }, { to: peer }).catch(console.warn)
     }
   })
 

@@ -15,6 +15,18 @@ async function trio(open: Open, isReady = '3 here'): Promise<[Page, Page, Page]>
   return pages
 }
 
+/** Points at each dish that the game orders, until the player has this many points. */
+async function playUntil(player: Page, points: number): Promise<void> {
+  const score = player.locator('.scores [data-self=true] b')
+
+  while (Number(await score.innerText()) < points) {
+    const order = await player.getByRole('heading', { name: 'please' }).innerText()
+    await player.getByRole('button', { name: order.replace(', please!', '') }).hover()
+    await player.getByRole('heading', { name: order }).waitFor({ state: 'detached' })
+  }
+  await player.mouse.move(0, 0)
+}
+
 async function chat(open: Open): Promise<Page> {
   const [fox, panda, frog] = await trio(open)
   await converse('Message', [
@@ -54,7 +66,12 @@ export const SCENES: Readonly<Record<string, (open: Open) => Promise<Page>>> = {
   'chat-react': chat,
 
   async cursors(open) {
-    const [fox, panda, frog] = await trio(open)
+    const [panda, frog] = [await open('Calm Panda'), await open('Lucky Frog')]
+    await Promise.all([playUntil(panda, 3), playUntil(frog, 2)])
+
+    // The picture shows what a player sees who has joined late.
+    const fox = await open('Curious Fox')
+    await playUntil(fox, 1)
     await panda.getByRole('button', { name: 'Sushi' }).hover({ position: { x: 155, y: 60 } })
     await frog.getByRole('button', { name: 'Tacos' }).hover({ position: { x: 140, y: 35 } })
     await fox.locator('.cursor').nth(1).waitFor({ state: 'attached' })

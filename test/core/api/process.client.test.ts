@@ -6,8 +6,10 @@ import WebSocketOfParty from 'partysocket/ws'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import { PRESENCE_WAIT_MS } from '../../../protocol/core/room/membership/machine.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
 import {
+  CLOSE_RECONNECTING,
   KEEP_ALIVE_PING,
   KEEP_ALIVE_PONG,
   WIRE_VERSION,
@@ -150,9 +152,7 @@ describe('a process that uses the client', () => {
 })
 
 describe('an unmodified partysocket', () => {
-  it('can join a room as a visible member, exchange keep-alive pings, and reconnect as the same member', {
-    timeout: 20_000,
-  }, async () => {
+  it('can join a room as a visible member, exchange keep-alive pings, and reconnect as the same member', async () => {
     const name = newRoom()
     const waypost = await openClient(edge.url)
     const room = await waypost.join(name)
@@ -183,16 +183,22 @@ describe('an unmodified partysocket', () => {
     }
     try {
       await expect.poll(() => kinds.slice(0, 2)).toEqual(['welcome', 'roster'])
-      await expect.poll(() => seen).toEqual([`join ${peerIdText(peer)}`])
+      // It sends no presence, so it is announced only when the client stops waiting for that.
+      const joined = `join ${peerIdText(peer)}`
+      await expect.poll(() => seen, { timeout: PRESENCE_WAIT_MS + 20_000 }).toEqual([joined])
+
       socket.send(KEEP_ALIVE_PING)
       await expect.poll(() => texts).toEqual([KEEP_ALIVE_PONG])
       // This message is not encrypted, so the client drops it.
       socket.send(encode({ kind: 'broadcast', address: 0, payload: utf8('hello') }))
       await expect.poll(() => reportOf(waypost).drops.malformed).toBe(1)
       expect(heard).toEqual([])
-      socket.reconnect()
+
+      // By default, partysocket closes with the code 1000, which would be a leave.
+      socket.reconnect(CLOSE_RECONNECTING)
       await expect.poll(() => kinds.filter((kind) => kind === 'welcome').length).toBe(2)
-      await expect.poll(() => room.peers.length).toBe(1)
+      await expect.poll(() => room.peers[0]?.state).toBe('connected')
+      expect(seen).toEqual([joined])
     } finally {
       socket.close()
     }
