@@ -6,6 +6,7 @@ import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { constants, setPriority, totalmem } from 'node:os'
 import { join } from 'node:path'
+import type { Room } from '../client/index.ts'
 import {
   type Benchmark,
   inTurns,
@@ -128,6 +129,20 @@ async function gather(stack: AsyncDisposableStack, port: number, members: number
   }
 }
 
+/** `join()` does not wait for the presence of members that are slow to answer. */
+function seesEveryone(room: Room, size: number): Promise<void> {
+  return new Promise((resolve) => {
+    const check = () => {
+      if (room.peers.length >= size - 1) {
+        resolve()
+      }
+    }
+
+    room.on('join', check)
+    check()
+  })
+}
+
 async function visit(edge: Workerd, crowd: Crowd, size: number): Promise<Record<Metric, number>> {
   /**
    * Returns how long the work took, and what it cost the edge until everything was idle again.
@@ -145,7 +160,10 @@ async function visit(edge: Workerd, crowd: Crowd, size: number): Promise<Record<
   const visitor = new Visitor()
   await crowd.idle()
   await using waypost = await visitor.connect(edge.port)
-  const joined = await measure(() => waypost.join(ROOM).then(systemMs))
+  const joined = await measure(async () => {
+    await within(STEP_MS_MAX, 'seeing all members', seesEveryone(await waypost.join(ROOM), size))
+    return systemMs()
+  })
   const room = await waypost.join(ROOM)
   if (room.peers.length !== size - 1)
     throw new Error(`the room has ${room.peers.length + 1} members instead of ${size}`)

@@ -7,8 +7,8 @@
 import { DurableObject } from 'cloudflare:workers'
 
 const BROADCAST = 0x21
-const WELCOME_BYTES = 40
-const MEMBER_BYTES = 46
+const WELCOME_BYTES = 62
+const MEMBER_BYTES = 65
 
 export class BareRoom extends DurableObject {
   readonly sockets: (WebSocket | undefined)[] = []

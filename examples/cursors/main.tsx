@@ -10,6 +10,9 @@ import { Header } from '../shared/header.tsx'
 import { $, guestName, lookOf } from '../shared/ui.ts'
 import { DISHES, dishAt, type Game, type Presence, ROUND_MS, useGame } from './game.ts'
 
+/** A longer list of scores would leave no room for the board on a phone. */
+const LEADERS_SHOWN = 4
+
 const waypost = connect('/edge')
 const name = guestName()
 
@@ -20,6 +23,8 @@ function Cursors() {
   const everyone = [{ name, ...me }, ...peers.map((peer) => peer.presence)]
   const pointingAt = (dish: number) => everyone.filter((each) => dishAt(each) === dish).length
   const game = useGame(room)
+  const myDish = dishAt(me)
+  const verdict = myDish === game?.order ? 'right' : 'wrong'
 
   // The client throttles presence, so it is fine to update it on every event.
   const board = useRef<HTMLDivElement>(null)
@@ -41,9 +46,11 @@ function Cursors() {
         <h2>{game ? `${DISHES[game.order]?.label}, please!` : 'Waiting for an order…'}</h2>
         <p className="muted">
           {game && <span id="round">Round {game.round}. </span>}
-          {peers.length > 0 ? 'Point at it in time.' : 'Open a second window to play.'}
+          {peers.length > 0 ? 'Point at it to score.' : 'Open a second window to play.'}
         </p>
-        {room && game && <Countdown key={game.endsAt} room={room} game={game} />}
+        <div className="countdown">
+          {room && game && <Countdown key={game.endsAt} room={room} game={game} />}
+        </div>
         <div className="stage">
           <div className="board" ref={board}>
             {DISHES.map(({ label, emoji, x, y }, dish) => (
@@ -51,6 +58,7 @@ function Cursors() {
                 key={label}
                 type="button"
                 data-votes={pointingAt(dish)}
+                data-verdict={game && dish === myDish ? verdict : undefined}
                 onFocus={({ target }) =>
                   target.matches(':focus-visible') && updatePresence({ cursor: { x, y } })
                 }
@@ -75,7 +83,7 @@ function Countdown({ room, game }: { room: Room<Presence>; game: Game }) {
     const elapsedMs = ROUND_MS - (game.endsAt - room.now())
     return { animationDuration: `${ROUND_MS}ms`, animationDelay: `${-elapsedMs}ms` }
   }, [room, game])
-  return <div className="countdown" style={style} />
+  return <div style={style} />
 }
 
 function Scores({ room, game }: { room: Room<Presence> | undefined; game: Game | undefined }) {
@@ -88,10 +96,13 @@ function Scores({ room, game }: { room: Room<Presence> | undefined; game: Game |
     points: Number(game?.scores[connectionId] ?? 0),
   }))
   players.sort((one, other) => other.points - one.points)
+  const shown = players.filter(
+    ({ connectionId }, rank) => rank < LEADERS_SHOWN || connectionId === self?.connectionId,
+  )
 
   return (
     <ol className="scores" aria-label="Scores">
-      {players.map(({ connectionId, look, points }) => (
+      {shown.map(({ connectionId, look, points }) => (
         <li key={connectionId} data-self={connectionId === self?.connectionId}>
           <span aria-hidden>{look.face}</span>
           {connectionId === self?.connectionId ? 'You' : look.name}

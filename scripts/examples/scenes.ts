@@ -15,14 +15,19 @@ async function trio(open: Open, isReady = '3 here'): Promise<[Page, Page, Page]>
   return pages
 }
 
+async function orderedDish(player: Page): Promise<string> {
+  const order = await player.getByRole('heading', { name: 'please' }).innerText()
+  return order.replace(', please!', '')
+}
+
 /** Points at each dish that the game orders, until the player has this many points. */
 async function playUntil(player: Page, points: number): Promise<void> {
   const score = player.locator('.scores [data-self=true] b')
 
   while (Number(await score.innerText()) < points) {
-    const order = await player.getByRole('heading', { name: 'please' }).innerText()
-    await player.getByRole('button', { name: order.replace(', please!', '') }).hover()
-    await player.getByRole('heading', { name: order }).waitFor({ state: 'detached' })
+    const name = await orderedDish(player)
+    await player.getByRole('button', { name }).hover()
+    await player.getByRole('heading', { name }).waitFor({ state: 'detached' })
   }
   await player.mouse.move(0, 0)
 }
@@ -72,9 +77,13 @@ export const SCENES: Readonly<Record<string, (open: Open) => Promise<Page>>> = {
     // The picture shows what a player sees who has joined late.
     const fox = await open('Curious Fox')
     await playUntil(fox, 1)
-    await panda.getByRole('button', { name: 'Sushi' }).hover({ position: { x: 155, y: 60 } })
+    await panda.getByRole('button', { name: 'Sushi' }).hover({ position: { x: 30, y: 12 } })
     await frog.getByRole('button', { name: 'Tacos' }).hover({ position: { x: 140, y: 35 } })
     await fox.locator('.cursor').nth(1).waitFor({ state: 'attached' })
+
+    // A choice that was made with the keyboard stays when the mouse leaves the picture.
+    await fox.keyboard.press('Tab')
+    await fox.getByRole('button', { name: await orderedDish(fox) }).focus()
     return fox
   },
 
