@@ -2,6 +2,7 @@
 // ordered and acknowledged by the SDK. They are compared with what the platform provides: a data
 // channel, or sockets to the bare object.
 
+import type { Peer } from '../client/index.ts'
 import type { Page } from 'playwright-core'
 import { type Benchmark, type Goal, inTurns, QUICK, WAYPOST, within } from './benchmark.ts'
 import { openBrowser } from './browser.ts'
@@ -51,8 +52,7 @@ async function ours(from: Page, to: Page, port: number, path: Path, room: string
     })
     const room = await waypost.join(name)
     await settled
-    const [to] = room.peers
-    if (to === undefined) throw new Error('the receiver is not in the room')
+    const to = room.peers[0] ?? (await new Promise<Peer>((resolve) => room.on('join', resolve)))
     const writer = (await room.channel('bytes').open({ to })).writable.getWriter()
     const chunk = new Uint8Array(65_536)
     for (let sent = 0; sent < bytes; sent += chunk.length) await writer.write(chunk)

@@ -23,7 +23,7 @@ it('shows a client as reconnecting to its peers after setOnline() has taken it o
   await using bob = await connect(edge.url)
   await alice.join('room')
   const room = await bob.join('room')
-  expect(room.peers.map(({ id }) => id)).toEqual([alice.id])
+  await expect.poll(() => room.peers.map(({ id }) => id)).toEqual([alice.id])
 
   edge.setOnline(alice, false)
   await expect.poll(() => room.peers[0]?.state).toBe('reconnecting')
@@ -58,7 +58,8 @@ it('keeps connected clients in their room during advance()', async () => {
   room.on('state', (state) => states.push(state))
   await edge.advance(60_000)
   await using bob = await connect(edge.url)
-  expect((await bob.join('long')).peers.length).toBe(1)
+  const bobsRoom = await bob.join('long')
+  await expect.poll(() => bobsRoom.peers.length).toBe(1)
   expect(states).toEqual([])
 })
 

@@ -23,7 +23,7 @@ const chat = room.channel('chat')
 const done = () => { globalThis.hasChatted = true }
 chat.on('message', done)
 globalThis.room = room
-if (room.peers.length > 0) chat.send('Hello').then(done)
+if (!room.host.isSelf) chat.send('Hello').then(done)
 `
 
 const POLLING = { polling: 50 }

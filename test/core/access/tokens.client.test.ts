@@ -272,7 +272,8 @@ it('room passwords work together with tokens', async () => {
   const join = async (userId: string, password: string) =>
     (await openClient(edge.url, withAccess({ userId }))).join(name, { password })
   await join('ada', 'right')
-  expect((await join('bob', 'right')).peers).toMatchObject([{ userId: 'ada' }])
+  const room = await join('bob', 'right')
+  await expect.poll(() => room.peers).toMatchObject([{ userId: 'ada' }])
   expect(await codeOf(join('eve', 'wrong'))).toBe('wrong-password')
 })
 

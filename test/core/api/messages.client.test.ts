@@ -76,7 +76,7 @@ describe('a message', () => {
       bob.channel('which').on('message', () => tab)
       await bob.join(name, { presence: { tab } })
     }
-    await expect.poll(() => room.peers.map(({ presence }) => presence.tab)).toEqual([1, 2])
+    await expect.poll(() => room.peers.map(({ presence }) => presence.tab).sort()).toEqual([1, 2])
     for (const to of room.peers)
       expect(await ada.channel('which').request('', { to })).toBe(to.presence.tab)
     rmSync(directory, { recursive: true, force: true })
@@ -441,7 +441,7 @@ describe('closing', () => {
       await using guest = await openClient(edge.url)
       await using room = await guest.join(name)
       await expect.poll(() => bob.peers.length).toBe(2)
-      expect(room.peers.length).toBe(2)
+      await expect.poll(() => room.peers.length).toBe(2)
     }
     await expect.poll(() => bob.peers.length).toBe(1)
   })

@@ -286,6 +286,7 @@ it.each([{}, { password }])(
         () => {},
       ),
     ).toBeDefined()
-    expect((await ada.join(name, options)).peers.map(({ id }) => id)).toEqual([bob.id])
+    const room = await ada.join(name, options)
+    await expect.poll(() => room.peers.map(({ id }) => id)).toEqual([bob.id])
   },
 )

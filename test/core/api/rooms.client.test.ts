@@ -146,7 +146,7 @@ describe('a room', () => {
     const name = newRoom()
     await Promise.all(Array.from({ length: 20 }, () => waypost.join(name)))
     const other = await (await openClient(edge.url)).join<Person>(name)
-    expect(other.peers.length).toBe(1)
+    await expect.poll(() => other.peers.length).toBe(1)
     await waypost.join<Person>(name, { presence: { name: 'Ada' } })
     await expect.poll(() => other.peers[0]?.presence.name).toBe('Ada')
   })

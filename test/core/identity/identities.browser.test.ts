@@ -131,7 +131,7 @@ describe('an identity', () => {
     expect(await connects(alice, 'alice')).toBe(id)
     await meets(alice)
     await connects(bob, 'bob')
-    expect(await meets(bob)).toContain(id)
+    await expect.poll(() => meets(bob)).toContain(id)
     expect(await identitiesOf(alice, 'list')).toEqual([{ name: 'alice', id, locked: false }])
   })
 

@@ -1,6 +1,7 @@
 // Tests a stream that is opened as soon as its sender has joined, while the receiver is still
 // loading the code for streams.
 
+import type { Peer } from '../../../client/index.ts'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { TestBrowser } from '../../support/browser.ts'
 import { newRoom } from '../../support/clients.ts'
@@ -38,8 +39,7 @@ it('a stream that opens while the receiver is still loading the code for streams
   }, where)
   await sender.evaluate(async ([url, name]) => {
     const room = await (await sdk.connect(url, { relayOnly: true })).join(name)
-    const [to] = room.peers
-    if (to === undefined) throw new Error('the receiver is not in the room')
+    const to = room.peers[0] ?? (await new Promise<Peer>((resolve) => room.on('join', resolve)))
     const stream = await room.channel('bytes').open({ to })
     await new Blob([new Uint8Array(1_000_000)]).stream().pipeTo(stream.writable)
   }, where)
