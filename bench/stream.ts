@@ -2,8 +2,8 @@
 // ordered and acknowledged by the SDK. They are compared with what the platform provides: a data
 // channel, or sockets to the bare object.
 
-import type { Peer } from '../client/index.ts'
 import type { Page } from 'playwright-core'
+import type { Peer } from '../client/index.ts'
 import { type Benchmark, type Goal, inTurns, QUICK, WAYPOST, within } from './benchmark.ts'
 import { openBrowser } from './browser.ts'
 import { startEdgeForPages } from './deployed-edge.ts'

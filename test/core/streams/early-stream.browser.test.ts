@@ -1,8 +1,8 @@
 // Tests a stream that is opened as soon as its sender has joined, while the receiver is still
 // loading the code for streams.
 
-import type { Peer } from '../../../client/index.ts'
 import { afterAll, beforeAll, expect, it } from 'vitest'
+import type { Peer } from '../../../client/index.ts'
 import { TestBrowser } from '../../support/browser.ts'
 import { newRoom } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
