@@ -41,24 +41,18 @@ const DIRECT = /\/(direct-connections|later-keys|diagnosis)\.ts$/
 /** The room key, which also loads while the first room is being joined. */
 const ROOM_KEY = /\/room\/key-session\.ts$/
 /**
- * The parts of noble that both the room key's SHA-256 and the fallback cryptography need. Without a
- * chunk of their own, every page would download the whole fallback.
- */
-const HASH_HELPERS = /\/@noble\/hashes\/(utils|_u64)\.js$/
-/**
  * What the room key shares with features. It is separate, so that a page which joins no room does
  * not download the room key for it.
  */
-const SHARED_WITH_KEY = {
-  sha2: /\/@noble\/hashes\/(sha2|hmac)\.js$/,
-  helpers:
-    /\/core\/(base\/(codec|bounded-map|random|platform)|crypto\/equal-macs|identity\/compact-signatures)\.ts$/,
-}
+const SHARED_WITH_KEY =
+  /\/core\/(base\/(codec|bounded-map|random|platform)|admission\/proof-of-work-solver|crypto\/equal-macs|identity\/compact-signatures)\.ts$/
 /**
  * Code that only some applications use, in chunks of its own. This does not apply to the bundle
  * that an edge serves, whose pages could not download these chunks during an outage of that edge.
  */
 const OPTIONAL = {
+  'feature-helpers':
+    /\/core\/.*\/(admit-content|bucket-table|frame-splitter|hpke|identity-errors|json|open-handle|passphrase-key|relay-score|traffic|within)\.ts$/,
   streams:
     /\/core\/(streams\/|channels\/(files\/|transfers|stream-router|waiting-streams)|host\/open-stream)/,
   extras:
@@ -66,7 +60,7 @@ const OPTIONAL = {
 }
 /**
  * The rest of the core, which a page can come to need without any call from the application:
- * failover and the host of features. It loads five seconds after the first join,
+ * failover and the host of features, together with the reports. It loads five seconds after the first join,
  * because the site may later be down, or may have replaced its files with a new release.
  */
 const LATER =
@@ -92,6 +86,7 @@ export function pathMatcher(pattern: RegExp): (id: string) => boolean {
 }
 
 const isLater = pathMatcher(LATER)
+const isStandby = pathMatcher(/\/client\/standby\.ts$/)
 const isRoomKey = pathMatcher(ROOM_KEY)
 /** It imports the key schedule, so in the `later` chunk it would pull in the room key. */
 const isPasswordFilter = pathMatcher(/\/password-filter\.ts$/)
@@ -162,13 +157,11 @@ export async function bundleClient({
         { name, test: (id) => core.has(id) && (isPage || id !== CORE) },
         ...(isPage ? [] : [{ name: 'access', test: pathMatcher(TOKEN_RULES) }]),
         { name: 'small', test: pathMatcher(SMALL) },
-        { name: 'hash-helpers', test: pathMatcher(HASH_HELPERS) },
         { name: 'cryptography', test: pathMatcher(CRYPTOGRAPHY) },
-        { name: 'helpers', test: pathMatcher(SHARED_WITH_KEY.helpers) },
+        { name: 'helpers', test: pathMatcher(SHARED_WITH_KEY) },
         { name: 'direct', test: pathMatcher(DIRECT) },
-        { name: 'sha2', test: pathMatcher(SHARED_WITH_KEY.sha2) },
         { name: 'room-key', test: (id) => isRoomKey(id) || (isPage && isPasswordFilter(id)) },
-        { name: 'later', test: (id) => isLater(id) && (isPage || !isOptional(id)) },
+        { name: 'later', test: (id) => isStandby(id) || (isLater(id) && (isPage || !isOptional(id))) },
         ...Object.entries(OPTIONAL).map(([name, pattern]) => ({
           name,
           test: pathMatcher(pattern),

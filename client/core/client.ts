@@ -59,8 +59,16 @@ import { FormerRooms } from './room/room-delivery.ts'
 import { mergePresence, RoomView } from './room/room-view.ts'
 import type { PeerStream } from './streams/stream.ts'
 
-/** Delay between the first join and loading the features that the application has not used yet. */
-const LOAD_FEATURES_MS = 5_000
+/** Delay between the first join and loading the code that must be there before an outage. */
+const STANDBY_AFTER_MS = 5_000
+
+/** The core imports no feature, so `connect()` supplies these. */
+interface FeatureLoaders {
+  /** Loads and opens the features that every client has. */
+  openAll(waypost: Waypost): Promise<unknown>
+  /** Loads and opens only what runs without being asked for. */
+  standBy(client: WaypostClient): Promise<unknown>
+}
 
 const clients = new WeakMap<object, WaypostClient>()
 
@@ -100,18 +108,19 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   /** The views of all rooms that have not ended, including those that we are leaving. */
   readonly #keyHolders = new Map<ActiveRoom, RoomView<Fields>>()
   readonly #openFeatures: () => Promise<unknown>
+  readonly #standBy: () => void
   #loadTimer: ReturnType<typeof setTimeout> | undefined
   readonly #stopWatching: readonly (() => void)[]
   /** When we last left a room, or failed to join one. */
   #forgotRoomAtMs = Number.NEGATIVE_INFINITY
   #isClosed = false
 
-  /** `openFeatures` loads and opens the features that every client has. */
-  constructor(parts: ClientParts, openFeatures: (waypost: Waypost) => Promise<unknown>) {
+  constructor(parts: ClientParts, loaders: FeatureLoaders) {
     this.parts = parts
     this.wantsReceipts = parts.isPersistent
     this.links = new Links(parts, this)
-    this.#openFeatures = lazy(() => openFeatures(this.api))
+    this.#openFeatures = lazy(() => loaders.openAll(this.api))
+    this.#standBy = () => loaders.standBy(this).catch(parts.failures.reporter('opening features'))
     this.#stopWatching = [
       watchNetwork(() => this.#networkChanged('networkChanged')),
       watchPageHide(() => {
@@ -167,9 +176,9 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     return this.features
   }
 
-  #loadFeaturesLater(): void {
+  #standByLater(): void {
     if (this.#loadTimer !== undefined || this.#isClosed) return
-    this.#loadTimer = setTimeout(() => void this.loadFeatures(), LOAD_FEATURES_MS)
+    this.#loadTimer = setTimeout(this.#standBy, STANDBY_AFTER_MS)
     // This timer must not keep a Node process alive.
     ;(this.#loadTimer as { unref?: () => void }).unref?.()
   }
@@ -205,7 +214,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
         void handle.close()
         throw error
       })
-    this.#loadFeaturesLater()
+    this.#standByLater()
     return handle
   }
 

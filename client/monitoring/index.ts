@@ -21,6 +21,7 @@ import {
   type Endpoint,
   type FeatureHost,
   hostOf,
+  oncePer,
   type RoomLink,
   type Waypost,
 } from '../core/index.ts'
@@ -122,7 +123,10 @@ const ALONE_MS = 5_000
  */
 const FIRST_REPORT_MS_MAX = 60_000
 
-export function openReports(waypost: Waypost): void {
+/** Starts reporting. Later calls for the same client do nothing. */
+export const openReports = oncePer(startReports)
+
+function startReports(waypost: Waypost): Reports {
   const host = hostOf(waypost, 'network')
   const reports = new Reports(host)
   let timer: ReturnType<typeof setTimeout> | undefined
@@ -151,6 +155,7 @@ export function openReports(waypost: Waypost): void {
   wait(ALONE_MS, start)
   host.onPeer(start)
   host.signal.addEventListener('abort', () => clearTimeout(timer), { once: true })
+  return reports
 }
 
 class Reports {

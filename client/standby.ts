@@ -1,0 +1,30 @@
+// What every client opens a few seconds after its first join, whether or not the application uses a
+// feature. The script that contains this module also has failover and the proof of work, because
+// the site may be down by the time that they are needed.
+
+import { openConnections } from './connections/index.ts'
+import type { WaypostClient } from './core/client.ts'
+import { hostOf } from './core/index.ts'
+import { openReports } from './monitoring/index.ts'
+
+/**
+ * Starts the reports and the shaping of streams, which no call and no message asks for. A client
+ * that only chats at one open edge leaves the other features until something needs them.
+ */
+export function standBy(client: WaypostClient): void {
+  const { api, parts, features } = client
+  const hasOtherEdges = parts.edges.configured.length > 1
+  if (features !== undefined || parts.tokens !== undefined || hasOtherEdges) {
+    void client.loadFeatures()
+  }
+
+  openConnections(api)
+  openReports(api)
+
+  // An edge can also name users to a client without a token, and their keys must be checked.
+  hostOf(api, 'standby').onPeer(({ access }) => {
+    if (access !== undefined) {
+      void client.loadFeatures()
+    }
+  })
+}
