@@ -20,7 +20,7 @@ import {
   leaseClockMs,
   nowMs,
   oncePer,
-  type SelectiveRoom,
+  type Meeting,
   type Waypost,
 } from '../core/index.ts'
 import { dhtOf } from '../dht/index.ts'
@@ -253,7 +253,7 @@ export class Finder {
   readonly #found = new Map<string, NodePeer & Endpoint>()
   readonly #closing = new AbortController()
   readonly #timers: readonly ReturnType<typeof setInterval>[]
-  #room: SelectiveRoom | undefined
+  #room: Meeting | undefined
 
   constructor(waypost: Waypost, connector: NodeConnector, name: string, options: FindPeersOptions) {
     const { host, listener } = connector
@@ -340,19 +340,15 @@ export class Finder {
     }
   }
 
-  #joinRoom(): SelectiveRoom {
-    const room = this.#host.links.joinRoom({
-      name: `waypost/node/${this.#key.tagText}`,
-      metadata: new Uint8Array(),
+  #joinRoom(): Meeting {
+    const room = this.#host.meet(`waypost/node/${this.#key.tagText}`, {
       joinTimeoutMs: SOURCE_TIMEOUT_MS,
       accept: async (member) => {
-        await undefined // Wait until the room has added the member to its list.
         if (!this.#accepts(member.id) || !room.has(member)) return false
         room.connect(member)
         this.#consider(member, 'edge', Number.POSITIVE_INFINITY)
         return true
       },
-      joined: () => {},
       memberLeft: ({ connectionId }) => void this.#candidates.delete(connectionId),
       closed: (reason) => {
         this.#room = undefined

@@ -16,9 +16,8 @@ import type { Identity, IdentityLifecycle, OpenIdentity } from '../identity/iden
 import type { Storage } from '../identity/storage.ts'
 import type { Circuit, Forward } from '../link/circuit.ts'
 import type { DeliveryCounts, LinkSendOptions, PeerLinkSettings } from '../link/peer-link.ts'
-import type { ActiveRoom } from '../room/active-room.ts'
-import type { SelectiveRoom, SelectiveRoomOptions } from '../room/selective-room.ts'
 import type { EdgeAccess, EdgeDirectory } from './edge-directory.ts'
+import type { Meeting, MemberSelection } from './meeting.ts'
 import type { RoomAccess } from './room-access.ts'
 
 export interface FeatureHost {
@@ -97,6 +96,17 @@ export interface FeatureHost {
    * `openStream(host, to)`.
    */
   onStream(handler: (stream: WaypostStream, from: Endpoint) => void): void
+  /**
+   * Joins a room in order to meet other peers, which the application does not see.
+   *
+   * By default every member gets a link, and the room is shared with the application and with other
+   * meetings of the same name. Pass a selection to link only to some members. The room is then the
+   * caller's own, and its name must begin with `waypost/`.
+   *
+   * @example
+   * const meeting = host.meet('waypost/echo', { accept: async ({ id }) => friends.has(id) })
+   */
+  meet(name: string, selection?: MemberSelection): Meeting
   /** Returns true if the application has blocked the peer. */
   isBlocked(peer: PeerId): boolean
   /** Resolves when all features of the client are open. */
@@ -166,8 +176,6 @@ export interface ClientControl {
 }
 
 export interface RoomControl {
-  /** Joins a room that stays hidden from the application, unless the application also joins it. */
-  join(name: string, timeoutMs?: number): HiddenRoom
   /** Returns the room with this name, or undefined if the application has not joined it. */
   get(name: string): RoomAccess | undefined
   /** The rooms that the application has joined. */
@@ -178,8 +186,6 @@ export interface RoomControl {
    */
   onMembersChange(handler: () => void): void
 }
-
-export type HiddenRoom = Pick<ActiveRoom, 'isHidden' | 'leave' | 'members' | 'state' | 'wait'>
 
 type CircuitEnd = Pick<Circuit, 'receive' | 'confirm' | 'close'>
 
@@ -220,8 +226,6 @@ export interface LinkControl {
   readonly activity: LinkActivity
   /** Resolves to the configuration for an `RTCPeerConnection`, with current TURN credentials. */
   rtcConfiguration(): Promise<RTCConfiguration>
-  /** Joins a hidden room in which the feature chooses the members to connect to. */
-  joinRoom(options: SelectiveRoomOptions): SelectiveRoom
   /**
    * The rooms that this client is in, including the groups of topic meshes, with its links to their
    * members.
