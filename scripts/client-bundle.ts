@@ -38,14 +38,14 @@ const SMALL = /\/tokens\.ts$/
  * the first room is being joined.
  */
 const DIRECT = /\/(direct-connections|later-keys|diagnosis)\.ts$/
-/** The room key, which also loads while the first room is being joined. */
-const ROOM_KEY = /\/room\/key-session\.ts$/
+/** The room key, the outbox and the inbox, which also load while the first room is being joined. */
+const ROOM_KEY = /\/room\/traffic-parts\.ts$/
 /**
  * What the room key shares with features. It is separate, so that a page which joins no room does
  * not download the room key for it.
  */
 const SHARED_WITH_KEY =
-  /\/core\/(base\/(codec|bounded-map|random|platform)|admission\/proof-of-work-solver|crypto\/equal-macs|identity\/compact-signatures)\.ts$/
+  /\/core\/(base\/(codec|bounded-map|once-per|random|platform)|admission\/proof-of-work-solver|crypto\/equal-macs|identity\/compact-signatures)\.ts$/
 /**
  * Code that only some applications use, in chunks of its own. This does not apply to the bundle
  * that an edge serves, whose pages could not download these chunks during an outage of that edge.

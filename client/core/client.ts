@@ -55,7 +55,7 @@ import type { Handling, PeerLink } from './link/peer-link.ts'
 import { ActiveRoom, type RoomOwner } from './room/active-room.ts'
 import { block } from './room/blocked-peers.ts'
 import { wrongPasswordError } from './room/room-connection.ts'
-import { FormerRooms } from './room/room-delivery.ts'
+import { TrafficLoader } from './room/room-traffic.ts'
 import { mergePresence, RoomView } from './room/room-view.ts'
 import type { PeerStream } from './streams/stream.ts'
 
@@ -99,7 +99,8 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   readonly room = ''
   readonly extraSendOptions = ROUTER_OPTIONS
   readonly wantsReceipts: boolean
-  readonly formerRooms = new FormerRooms()
+  /** A closing client still needs the code for the last messages of its rooms. */
+  readonly trafficLoader = new TrafficLoader(() => this.#isClosed && this.allRooms.size === 0)
   updateCounter = 0
   readonly views = new Map<string, RoomView<Fields>>()
   readonly channels = new Channels<Contact>(this)
@@ -322,7 +323,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
       return this.dropped('wrong-room')
     }
 
-    view.keys.receive(from, message)
+    view.receiveKeyMessage(from, message)
   }
 
   // ---- channels of the client -------------------------------------------------------------------

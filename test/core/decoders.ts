@@ -20,7 +20,8 @@ import { parseEdges } from '../../protocol/core/edge/settings/filter-lists.ts'
 import { parseTraceparent } from '../../protocol/core/edge/trace/trace-context.ts'
 import { decodeEvent } from '../../protocol/core/edge/tunnel/events.ts'
 import { DatagramReceiver, DatagramSender } from '../../protocol/core/link/redundancy.ts'
-import { decodeLogged, readPosition } from '../../protocol/core/room/delivery/messages.ts'
+import { decodeLogged } from '../../protocol/core/room/delivery/logged-message.ts'
+import { readPosition } from '../../protocol/core/room/delivery/messages.ts'
 import { readFrame, unpad } from '../../protocol/core/room/key/frames.ts'
 import { KEY_MESSAGE } from '../../protocol/core/room/key/messages.ts'
 import { readOrigin } from '../../protocol/core/room/origin.ts'
@@ -67,9 +68,9 @@ export const decoders: Decoders = {
   'protocol/core/link/redundancy.ts': {
     datagram: (bytes) => new DatagramReceiver().unpack(bytes, new DatagramSender()).data,
   },
+  'protocol/core/room/delivery/logged-message.ts': { decodeLogged },
   'protocol/core/room/delivery/messages.ts': {
     position: (bytes) => readPosition(decodeCbor(bytes)[0]),
-    decodeLogged,
   },
   'protocol/core/room/origin.ts': { readOrigin },
   'protocol/core/room/upgrade-headers.ts': {

@@ -50,6 +50,8 @@ const ROOM_DELIVERY: Resources = [
   { '#outbox.#machine': ROOM_OUTBOX, '#inbox.#machine': ROOM_INBOX },
 ]
 
+const ROOM_TRAFFIC: Resources = ['#earlySends', { '#parts.delivery': ROOM_DELIVERY }]
+
 const PEER_LINK: Resources = [
   { '#deliveries': ['#open'] },
   { '#link': ['bytesInFlight', { '#held.*': ['bytes'] }] },
@@ -59,7 +61,8 @@ const PEER_LINK: Resources = [
 /** A client that is still in its rooms, and whose calls have all settled. */
 export const IDLE_CLIENT: Resources = [
   '#leaving',
-  { 'views.*': [{ channels: CHANNELS, delivery: ROOM_DELIVERY, '#machine': MEMBERSHIP }] },
+  { trafficLoader: ['#queued'] },
+  { 'views.*': [{ channels: CHANNELS, traffic: ROOM_TRAFFIC, '#machine': MEMBERSHIP }] },
   { 'connections.*': ['#sealing', { 'machine.outgoing': SEND_QUEUE }] },
   { 'links.all.*': PEER_LINK },
   { 'streams.#links.*': ['#open', { '#machine': STREAMS }] },

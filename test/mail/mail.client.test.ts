@@ -65,10 +65,13 @@ describe('mail', () => {
         traceparent: undefined,
       },
     )
-    const client = new WaypostClient(parts, async (waypost) => {
+    const client = new WaypostClient(parts, {
+async openAll(waypost) {
       await openMail(waypost)
       throw new Error('a feature that does not open')
-    })
+},
+standBy: async () => {},
+})
     expect((await client.api.channel('mail').send('hello', { to })).via).toBe('mailbox')
     await client.api.close()
   })

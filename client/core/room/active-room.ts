@@ -15,7 +15,7 @@ import type { HandleState } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
 import { setDeadline } from '../base/deadline.ts'
 import { loadFailed } from '../base/lazy-code.ts'
-import type { RoomStatus } from '../base/types.ts'
+import type { Endpoint, RoomStatus } from '../base/types.ts'
 import { roomErrorOf } from '../edge/socket-error.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import {
@@ -24,7 +24,6 @@ import {
   type RoomListener,
   wrongPasswordError,
 } from './room-connection.ts'
-import type { RoomKeys } from './room-keys.ts'
 import type { Membership, RoomKeysOwner } from './room-keys-interface.ts'
 
 export interface RoomOwner extends RoomKeysOwner {
@@ -56,8 +55,8 @@ export interface RoomObserver {
   readonly ready: Promise<void>
   /** If the room closed although we did not leave it, `error` is the cause. */
   stateChanged(state: HandleState, error?: WaypostError): void
-  readonly keys: Pick<RoomKeys, 'receive'>
-  readonly delivery: {
+  receiveKeyMessage(from: Endpoint, message: Uint8Array): void
+  readonly traffic: {
     throttled(): void
     end(error: WaypostError): void
   }
@@ -342,7 +341,7 @@ export class ActiveRoom {
       },
       resumed: (resumption) => this.view?.resumed(resumption),
       logged: (entry) => this.view?.logged(entry),
-      throttled: () => this.view?.delivery.throttled(),
+      throttled: () => this.view?.traffic.throttled(),
       received: policy?.received ?? this.receive,
       dropped,
       ended: (end, cause, edge) => {
@@ -362,7 +361,7 @@ export class ActiveRoom {
 
   #ended(reason: EndReason, error: WaypostError): void {
     this.#entering.reject(error)
-    this.view?.delivery.end(error)
+    this.view?.traffic.end(error)
     this.#become('closed', reason === 'left' ? undefined : error)
     if (this.view && !this.#leaving) void this.#owner.streams?.closeRoom(this.name)
     this.#owner.roomEnded(this)

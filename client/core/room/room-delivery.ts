@@ -11,8 +11,9 @@ import {
   type InboxInput,
   RoomInbox,
 } from '../../../protocol/core/room/delivery/inbox.ts'
+import { encodeLogged } from '../../../protocol/core/room/delivery/logged-message.ts'
 import {
-  encodeLogged,
+  type Position,
   isStream,
   type LoggedMessage,
 } from '../../../protocol/core/room/delivery/messages.ts'
@@ -29,24 +30,19 @@ import {
   UNCONFIRMED_MAX,
 } from '../../../protocol/core/room/delivery/outbox.ts'
 import type { FrameContent, FrameLabel } from '../../../protocol/core/room/key/types.ts'
-import type { Lane } from '../../../protocol/core/wire/frames.ts'
 import type { Via } from '../api.ts'
-import { setDeadline } from '../base/deadline.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import type { Endpoint } from '../base/types.ts'
 import { type ReceivedMessage, readMessage, reject } from '../channels/messages.ts'
-import { type LinkSendOptions, UNACKNOWLEDGED } from '../link/peer-link.ts'
+import { UNACKNOWLEDGED } from '../link/peer-link.ts'
 import type { RoomConnection } from './room-connection.ts'
 import type { FramesClient, RoomFrames } from './room-frames.ts'
+import { senderName, sendOverLink, setSendDeadline, type TimedOptions } from './sending.ts'
 
 /** Maximum number of rooms whose message sequence numbers are remembered after we leave them. */
 const FORMER_ROOMS_MAX = 16
 
-export interface DeliveryClient extends FramesClient {
-  readonly formerRooms: FormerRooms
-}
-
-interface DeliveryListener {
+export interface DeliveryListener {
   /**
    * Receives a message once all earlier messages from its sender have been delivered or skipped.
    */
@@ -56,10 +52,12 @@ interface DeliveryListener {
   encodePresence(): Uint8Array
 }
 
-type TimedOptions = LinkSendOptions & { readonly timeoutMs: number }
+/** The outcome of each link message that the head start has sent already, by member. */
+type SentAhead = Map<string, Promise<Via>>
 
 interface PendingSend {
   readonly options: TimedOptions
+  readonly sentAhead: SentAhead | undefined
   readonly resolve: (via: Via) => void
   readonly reject: (error: unknown) => void
   /** The error from the most recent failed attempt to send the message over a link. */
@@ -96,7 +94,8 @@ export class FormerRooms {
 export class RoomDelivery {
   readonly #connection: RoomConnection
   readonly #frames: RoomFrames
-  readonly #client: DeliveryClient
+  readonly #client: FramesClient
+  readonly #formerRooms: FormerRooms
   readonly #listener: DeliveryListener
   readonly #outboxMachine: RoomOutbox
   readonly #inboxMachine: RoomInbox<ReceivedMessage>
@@ -105,6 +104,7 @@ export class RoomDelivery {
   readonly #pending = new Map<number, PendingSend>()
   /** The sends that are still in progress and should finish before we leave. */
   readonly #unfinished = new Set<Promise<unknown>>()
+  readonly #deliveredAhead = new WeakSet<ReceivedMessage>()
   /** Aborts the frames that are waiting for a key. */
   #seals = new AbortController()
   /** Set while we are leaving, and wait for the outbox to become idle. */
@@ -117,15 +117,17 @@ export class RoomDelivery {
   constructor(
     connection: RoomConnection,
     frames: RoomFrames,
-    client: DeliveryClient,
+    client: FramesClient,
+    formerRooms: FormerRooms,
     listener: DeliveryListener,
   ) {
     this.#connection = connection
     this.#frames = frames
     this.#client = client
+    this.#formerRooms = formerRooms
     this.#listener = listener
 
-    const former = client.formerRooms.take(connection.name, client.parts.identity.connectionId)
+    const former = formerRooms.take(connection.name, client.parts.identity.connectionId)
     this.#outboxMachine = new RoomOutbox(former.handover, Math.random)
     this.#inboxMachine = former.inbox
     this.#outbox = new MachineRunner(this.#outboxMachine, (effect) => this.#performOutbox(effect))
@@ -134,16 +136,16 @@ export class RoomDelivery {
 
   // ---- members and the edge ---------------------------------------------------------------------
 
-  added({ connectionId, credentials }: KnownMember): void {
+  added({ connectionId, credentials }: KnownMember, alias?: number): void {
     // The credentials contain a number that the member draws for each join.
-    this.#dispatch({ kind: 'added', member: connectionId, stay: toBase64url(credentials) })
+    this.#dispatch({ kind: 'added', member: connectionId, stay: toBase64url(credentials), alias })
   }
 
   /** Stops sending to the member. */
-  removed(member: string, hasTimedOut: boolean): void {
+  removed(member: string, hasTimedOut: boolean, hasEnded: boolean): void {
     // If the edge has removed us, all members are reported as departed before the room closes. The
     // outbox must not mistake that for an empty room.
-    if (this.#connection.machine.state === 'ended') {
+    if (hasEnded) {
       this.#dispatch({ kind: 'online', isOnline: false })
     }
     this.#dispatch({ kind: 'removed', member, hasTimedOut })
@@ -179,57 +181,30 @@ export class RoomDelivery {
   // ---- sending ----------------------------------------------------------------------------------
 
   /**
-   * Resolves when the edge or a member has received the message, or immediately if nobody else is
-   * in the room.
+   * A message to everyone resolves when the edge or a member has received it, or immediately if
+   * nobody else is in the room. A message `to` one member resolves when that member has it, and
+   * stays in order relative to our room-wide messages.
    */
-  sendAll(data: Uint8Array, options: TimedOptions): Promise<Via> {
-    const { timeoutMs, signal } = options
-    const { token, stream, sending } = this.#begin(options)
+  send(data: Uint8Array, options: TimedOptions, to?: string, sentAhead?: SentAhead): Promise<Via> {
+    const { token, stream, sending } = this.#begin(options, sentAhead)
+    if (to !== undefined) {
+      this.#dispatch({ kind: 'sendTo', member: to, token, stream, data })
+      return sending
+    }
+
     this.#dispatch({ kind: 'sendAll', token, stream, data })
-
-    const cancelDeadline = setDeadline(options, (reason) => {
-      const isJoined = this.#connection.machine.state === 'joined'
-      const explanation = isJoined ? '' : ', because the room is reconnecting'
-      const message =
-        reason === 'timeout'
-          ? `nobody confirmed the message within ${timeoutMs} ms${explanation}; it may still arrive`
-          : 'send was aborted; the message may still arrive'
-
-      this.#take(token)?.reject(new WaypostError(reason, message, { cause: signal?.reason }))
+    const cancelDeadline = setSendDeadline(this.#connection, options, (error) => {
+      this.#take(token)?.reject(error)
       this.#dispatch({ kind: 'cancel', token })
     })
 
-    return this.#track(sending).finally(cancelDeadline)
+    return this.track(sending).finally(cancelDeadline)
   }
 
-  /**
-   * Resolves when the member has received the message. The message stays in order relative to our
-   * room-wide messages.
-   */
-  sendTo(member: string, data: Uint8Array, options: TimedOptions): Promise<Via> {
-    const { token, stream, sending } = this.#begin(options)
-    this.#dispatch({ kind: 'sendTo', member, token, stream, data })
-    return sending
-  }
-
-  /** Like `sendTo`, but the message does not wait for room-wide messages or for a slow listener. */
-  sendUnordered(
-    member: string,
-    bytes: Uint8Array,
-    options: LinkSendOptions,
-    lane: Lane = 'replies',
-  ): Promise<Via> {
-    const link = this.#client.links.all.get(member)
-    return this.#track(
-      link?.send(lane, bytes, options) ??
-        Promise.reject(new WaypostError('peer-unreachable', 'the peer has left')),
-    )
-  }
-
-  #begin(options: TimedOptions) {
+  #begin(options: TimedOptions, sentAhead: SentAhead | undefined) {
     const token = ++this.#lastToken
     const sending = new Promise<Via>((resolve, reject) =>
-      this.#pending.set(token, { options, resolve, reject }),
+      this.#pending.set(token, { options, sentAhead, resolve, reject }),
     )
     return { token, stream: PRIORITIES.indexOf(options.priority ?? 'normal'), sending }
   }
@@ -240,7 +215,8 @@ export class RoomDelivery {
     return pending
   }
 
-  #track<Result>(sending: Promise<Result>): Promise<Result> {
+  /** Makes `flush` wait for the send. */
+  track<Result>(sending: Promise<Result>): Promise<Result> {
     const finished = () => void this.#unfinished.delete(sending)
     this.#unfinished.add(sending)
     sending.then(finished, finished)
@@ -300,9 +276,14 @@ export class RoomDelivery {
       ),
     }
 
+    const sending =
+      pending?.sentAhead?.get(member) ??
+      sendOverLink(this.#client.links, member, 'control', bytes, options)
+    pending?.sentAhead?.delete(member)
+
     const settled = (outcome: LinkOutcome) =>
       this.#dispatch({ kind: 'linkSettled', message, outcome })
-    this.sendUnordered(member, bytes, options, 'control').then(
+    this.track(sending).then(
       (via) => {
         pending?.resolve(via)
         settled('delivered')
@@ -346,16 +327,14 @@ export class RoomDelivery {
 
   // ---- receiving --------------------------------------------------------------------------------
 
-  receiveByLink(message: ReceivedMessage): void {
-    const { endpoint, position } = message
-    if (position === undefined) {
-      this.#listener.deliver(message)
-    } else if (message.handling === UNACKNOWLEDGED) {
-      // A datagram counts against no window, so nothing would limit how many wait in the inbox.
-      reject(this.#client, message, 'invalid')
-    } else {
-      this.#inbox.dispatch({ kind: 'linkMessage', sender: senderName(endpoint), position, message })
+  /** `isDelivered` is true if the head start has delivered the message already. */
+  receiveByLink(message: ReceivedMessage, position: Position, isDelivered = false): void {
+    if (isDelivered) {
+      this.#deliveredAhead.add(message)
     }
+
+    const sender = senderName(message.endpoint)
+    this.#inbox.dispatch({ kind: 'linkMessage', sender, position, message })
   }
 
   receiveLogged(from: Endpoint, frame: FrameContent, logged: LoggedMessage): void {
@@ -403,6 +382,10 @@ export class RoomDelivery {
   }
 
   #performInbox(effect: InboxEffect<ReceivedMessage>): void {
+    if (effect.kind !== 'missed' && this.#deliveredAhead.has(effect.message)) {
+      return
+    }
+
     switch (effect.kind) {
       case 'deliver':
         return this.#listener.deliver(effect.message)
@@ -436,7 +419,7 @@ export class RoomDelivery {
     this.#inbox.dispatch({ kind: 'close' })
     this.#inbox.stop()
     this.#stored = { handover: this.#outboxMachine.handOver(), inbox: this.#inboxMachine }
-    this.#client.formerRooms.store(this.#connection.name, this.#stored)
+    this.#formerRooms.store(this.#connection.name, this.#stored)
   }
 
   /** Called when the room's socket has closed permanently. */
@@ -463,12 +446,4 @@ function linkOutcome({ code, cause }: WaypostError): LinkOutcome {
     return 'absent'
   }
   return code === 'declined' || code === 'not-allowed' ? 'rejected' : 'failed'
-}
-
-/**
- * The inbox knows a sender by both of its ids, because a malicious edge can give a connection id to
- * another peer.
- */
-function senderName({ connectionId, id }: Endpoint): string {
-  return `${connectionId} ${id}`
 }

@@ -5,7 +5,7 @@
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import type { LogEntry, Resumption } from '../../../protocol/core/room/client/log-reader.ts'
-import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
+import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import type {
   FrameContent,
   FrameKind,
@@ -17,6 +17,7 @@ import type { Links } from '../link/links.ts'
 import type { ActiveRoom } from './active-room.ts'
 import type { RoomConnection } from './room-connection.ts'
 import { RoomKeys } from './room-keys.ts'
+import type { Moment } from './room-keys-interface.ts'
 
 export interface FramesClient {
   readonly parts: ClientParts
@@ -30,6 +31,8 @@ export interface FramesClient {
 }
 
 export interface FramesListener {
+  readonly holders: WeakSet<KnownMember>
+  moment(): Moment
   opened(sender: KnownMember, frame: FrameContent): void
   /** A frame of the log has a valid signature, but we have no key for it. */
   unreadable(sender: KnownMember, label: FrameLabel, isForUs: boolean): void
@@ -51,8 +54,6 @@ export class RoomFrames {
   readonly #connection: RoomConnection
   readonly #client: FramesClient
   readonly #listener: FramesListener
-  /** Marks the roster's members that may hold the key, which includes the blocked ones. */
-  readonly holders = new WeakSet<KnownMember>()
   /** The senders whose frames from the log are being opened. */
   readonly #opening = new Map<string, Opening>()
   /** The caller's id for each unconfirmed append, by the token that the edge will confirm. */
@@ -73,24 +74,11 @@ export class RoomFrames {
         this.#recordToken = this.#append(frame)
       },
       resealPresence: () => listener.resealPresence(),
-      logId: () => connection.machine.log.id,
+      moment: () => listener.moment(),
     })
   }
 
   // ---- members and the log ----------------------------------------------------------------------
-
-  joined(member: KnownMember): void {
-    if (!this.holders.has(member)) {
-      this.holders.add(member)
-      this.keys.update(member)
-    }
-  }
-
-  left(member: KnownMember, departure: Departure): void {
-    if (this.holders.delete(member)) {
-      this.keys.left(member, departure === 'revoked' ? 'revoked' : 'left')
-    }
-  }
 
   resumed(resumption: Resumption): void {
     this.#resumption = resumption
@@ -100,7 +88,7 @@ export class RoomFrames {
   }
 
   entered(): void {
-    const { self } = this.#connection.machine
+    const { self } = this.#listener.moment()
     const { log, hasGap } = this.#resumption
     const continuity = { first: 'first', same: 'continued', new: 'restarted' } as const
 
@@ -168,7 +156,7 @@ export class RoomFrames {
       this.#listener.opened(sender, result)
     } else if (kind === 'reliable') {
       this.#listener.unreadable(sender, result, result.outcome === 'key-unavailable')
-    } else if (kind === 'presence' && sender.metadata === frame && this.holders.has(sender)) {
+    } else if (kind === 'presence' && sender.metadata === frame && this.#listener.holders.has(sender)) {
       // The member was unreachable for longer than one fetch of its key lasts.
       void this.open(kind, sender, frame)
     }

@@ -1,4 +1,4 @@
-// The types that room-keys.ts shares with the code that it loads on demand.
+// The types that room-keys.ts shares with key-session.ts and with their callers.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
@@ -23,7 +23,15 @@ export interface RoomKeysPort {
   append(frame: Uint8Array): void
   /** Our presence must be sealed again, because its key is many epochs old. */
   resealPresence(): void
-  logId(): number
+  moment(): Moment
+}
+
+/** When an event happened. That is in the past if the event had to wait for code to load. */
+export interface Moment {
+  readonly atMs: number
+  readonly logId: number
+  /** Our own place in the room. */
+  readonly self: Pick<KnownMember, 'address' | 'joinPosition'> | undefined
 }
 
 export type KeyMember = Pick<

@@ -1,12 +1,9 @@
 // A room's key, with which room-wide messages and presence are sealed and opened. The work is done
-// in key-session.ts, which is loaded on demand so that a page's first message does not wait for it.
-// Calls that come earlier are queued, and keep their order.
+// in key-session.ts, which can start only when we have entered the room. Calls that come earlier are queued, and keep their order.
 
 import type { Continuity, FrameContent, OpenResult } from '../../../protocol/core/room/key/types.ts'
-import { nowMs } from '../base/clock.ts'
-import { loadPersistently } from '../base/lazy-code.ts'
 import type { Endpoint } from '../base/types.ts'
-import type { KeySession } from './key-session.ts'
+import { KeySession } from './key-session.ts'
 import type {
   KeyMember,
   Membership,
@@ -20,7 +17,6 @@ export class RoomKeys {
   readonly #owner: RoomKeysOwner
   readonly #membership: Membership
   readonly #port: RoomKeysPort
-  readonly #code: Promise<typeof import('./key-session.ts') | undefined>
   #session: KeySession | undefined
   /** Each call receives undefined if the room has closed before the session could start. */
   #queued: ((session: KeySession | undefined) => void)[] = []
@@ -32,45 +28,41 @@ export class RoomKeys {
     this.#owner = owner
     this.#membership = membership
     this.#port = port
-    this.#code = loadPersistently(
-      () => import('./key-session.ts'),
-      () => this.#isClosed,
-    )
   }
 
   /**
    * Called when a member joins, loses or regains its socket, or has a new place after a restart. It
-   * becomes a holder of the key, so the application must be told about it.
+   * becomes a holder of the key, so the application must be told about it. `snapshot` is its entry in the roster at that time.
    */
-  update(member: KeyMember): void {
-    const placement = this.#placementOf(member, member.attendance === 'present')
+  update(member: KeyMember, snapshot: KeyMember): void {
+    const placement = this.#placementOf(snapshot, snapshot.attendance === 'present')
     this.#run((session) => session?.update(member, placement))
   }
 
   left(member: KeyMember, cause: 'left' | 'revoked'): void {
-    const atMs = nowMs()
+    const atMs = this.#port.moment().atMs
     this.#run((session) => session?.left(member, cause === 'revoked', atMs))
   }
 
   /** Call this after the members of the roster, or the replayed entries, have been reported. */
   entered(self: Pick<KeyMember, 'address' | 'joinPosition'>, continuity: Continuity): void {
-    const atMs = nowMs()
+    const atMs = this.#port.moment().atMs
     const placement = this.#placementOf(self, true)
     this.#run((session) => session?.entered(placement, continuity, atMs))
 
     if (!this.#isStarting) {
       this.#isStarting = true
-      void this.#start()
+      queueMicrotask(() => this.#start())
     }
   }
 
   interrupted(): void {
-    const atMs = nowMs()
+    const atMs = this.#port.moment().atMs
     this.#run((session) => session?.interrupted(atMs))
   }
 
   recordAppended(position: number): void {
-    const at = { log: this.#port.logId(), index: position }
+    const at = { log: this.#port.moment().logId, index: position }
     this.#run((session) => session?.recordAppended(at))
   }
 
@@ -94,7 +86,7 @@ export class RoomKeys {
    * sender are returned in the order of the calls. Pass `position` for an entry of the log.
    */
   open(sender: KeyMember, frame: Uint8Array, position?: number): Promise<OpenResult> {
-    const at = position === undefined ? undefined : { log: this.#port.logId(), index: position }
+    const at = position === undefined ? undefined : { log: this.#port.moment().logId, index: position }
 
     return new Promise((resolve) => {
       this.#run((session) => {
@@ -121,7 +113,7 @@ export class RoomKeys {
     isReachable: boolean,
   ): Placement {
     const { address, joinPosition } = member
-    return { address, joinPosition, log: this.#port.logId(), isReachable }
+    return { address, joinPosition, log: this.#port.moment().logId, isReachable }
   }
 
   #run(call: (session: KeySession | undefined) => void): void {
@@ -132,10 +124,9 @@ export class RoomKeys {
     }
   }
 
-  async #start(): Promise<void> {
-    const code = await this.#code
-    if (code !== undefined && !this.#isClosed) {
-      this.#session = new code.KeySession(this.#owner, this.#membership, this.#port)
+  #start(): void {
+    if (!this.#isClosed) {
+      this.#session = new KeySession(this.#owner, this.#membership, this.#port)
       this.#runQueued()
     }
   }

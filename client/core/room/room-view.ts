@@ -1,6 +1,6 @@
 // Implements the public `Room` interface. This class makes no decisions about members itself: it is
 // a view of the membership machine (protocol/core/room/membership/machine.ts), and leaves the order
-// of messages to room-delivery.ts, and the room key to room-frames.ts. The roster is the table of
+// of messages and the room key to room-traffic.ts. The roster is the table of
 // members. The view adds what the application has seen of each, and keeps that after a leave until
 // the member's last messages have arrived.
 //
@@ -13,7 +13,6 @@ import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import {
-  decodeMessage,
   encodeMessage,
   hasContent,
 } from '../../../protocol/core/channels/messages.ts'
@@ -23,14 +22,12 @@ import {
   type KnownMember,
   lacks,
 } from '../../../protocol/core/room/client/roster.ts'
-import { decodeLogged } from '../../../protocol/core/room/delivery/messages.ts'
-import type { FrameContent } from '../../../protocol/core/room/key/types.ts'
 import {
   type MembershipEffect,
   type MembershipInput,
   MembershipMachine,
 } from '../../../protocol/core/room/membership/machine.ts'
-import { DENIED, type Rejection } from '../../../protocol/core/wire/frame-registry.ts'
+import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Handle, HandleState, Peer, PeerState, Room, RoomEvents, To, Via } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
 import { OpenHandle, Shared } from '../base/handles.ts'
@@ -44,16 +41,13 @@ import {
   type OwnerSendOptions,
   type ReceivedMessage,
   reject,
-  tryDecodeCbor,
 } from '../channels/messages.ts'
 import type { ClientFeatures } from '../extensions.ts'
-import { UNACKNOWLEDGED } from '../link/peer-link.ts'
 import type { PeerStream } from '../streams/stream.ts'
 import type { ActiveRoom, RoomObserver } from './active-room.ts'
-import { type DeliveryClient, RoomDelivery } from './room-delivery.ts'
-import { RoomFrames } from './room-frames.ts'
-import type { RoomKeys } from './room-keys.ts'
+import { RoomTraffic, type TrafficClient } from './room-traffic.ts'
 import { RoomRoles } from './room-roles.ts'
+import type { TrafficParts } from './traffic-parts.ts'
 
 /**
  * Maximum size of a peer's presence data. The data is sent in full with each change, and must fit
@@ -86,7 +80,7 @@ export function mergePresence<Presence extends object>(
   return merged
 }
 
-export interface RoomClient extends DeliveryClient {
+export interface RoomClient extends TrafficClient {
   readonly features: ClientFeatures | undefined
   loadFeatures(): Promise<ClientFeatures | undefined>
   openStream(endpoint: Endpoint): Promise<PeerStream>
@@ -108,8 +102,9 @@ interface Member<Presence extends object> {
 
 export class RoomView<Presence extends object> implements ChannelOwner, RoomObserver {
   readonly room: string
-  readonly delivery: RoomDelivery
-  readonly frames: RoomFrames
+  readonly traffic: RoomTraffic
+  /** Marks the roster's members that may hold the key, which includes the blocked ones. */
+  readonly #holders = new WeakSet<KnownMember>()
   readonly #ready = Promise.withResolvers<void>()
   readonly #active: ActiveRoom
   readonly #client: RoomClient
@@ -145,18 +140,11 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     this.#roles = new RoomRoles(active.connection, client.parts.identity, (host) =>
       queueMicrotask(() => this.#roles.host === host && this.shared.emit('host', host)),
     )
-    this.frames = new RoomFrames(active, client, {
-      opened: (sender, frame) => this.#receiveFrame(sender, frame),
-      unreadable: (sender, label, isForUs) =>
-        this.#admitFrame(sender, 0, () => this.delivery.skipUnreadable(sender, label, isForUs)),
-      appended: (id) => this.delivery.appended(id),
-      gap: () => {
-        this.delivery.logGap()
-        this.#missed()
-      },
+    this.traffic = new RoomTraffic(active, client, {
+      holders: this.#holders,
+      admit: (arrival) => this.admit(arrival),
+      presence: (from, version, presence) => this.#receiveSealedPresence(from, version, presence),
       resealPresence: () => this.#dispatch({ kind: 'republish' }),
-    })
-    this.delivery = new RoomDelivery(active.connection, this.frames, client, {
       deliver: (message) => this.#deliver(message),
       missed: (member) => this.#missed(member),
       encodePresence: () => this.#encodePresence(),
@@ -172,10 +160,6 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   /** Resolves when the members that were here before us are listed, or have had their chance. */
   get ready(): Promise<void> {
     return this.#ready.promise
-  }
-
-  get keys(): RoomKeys {
-    return this.frames.keys
   }
 
   /** Returns a new handle for `join()`. */
@@ -246,13 +230,13 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     this.#roles.update(endpoint)
     this.#setBlocked(member, links.blocked.has(peer))
     if (links.blocked.has(peer)) {
-      this.delivery.forget(endpoint, true)
-      return this.frames.joined(endpoint)
+      this.traffic.run(({ delivery }) => delivery.forget(endpoint, true))
+      return this.#addHolder(endpoint)
     }
 
     // The outbox learns of the member first, so that it can withdraw frames that wait for a key.
-    this.delivery.added(endpoint)
-    this.frames.joined(endpoint)
+    this.traffic.added(endpoint)
+    this.#addHolder(endpoint)
 
     const snapshot = this.#snapshot(endpoint, 'connected', {})
     this.#dispatch({ kind: 'replacing', member })
@@ -268,16 +252,32 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     this.#client.features?.membersChanged()
   }
 
+  #addHolder(endpoint: KnownMember): void {
+    if (!this.#holders.has(endpoint)) {
+      this.#holders.add(endpoint)
+      this.#updateHolder(endpoint)
+    }
+  }
+
+  #updateHolder(endpoint: KnownMember): void {
+    const snapshot = { ...endpoint }
+    this.traffic.run(({ frames }) => frames.keys.update(endpoint, snapshot))
+  }
+
   departed(endpoint: KnownMember, departure: Departure): void {
     this.#roles.departed(endpoint)
-    this.frames.left(endpoint, departure)
+    if (this.#holders.delete(endpoint)) {
+const cause = departure === 'revoked' ? 'revoked' : 'left'
+this.traffic.run(({ frames }) => frames.keys.left(endpoint, cause))
+}
+
     this.#setBlocked(endpoint.connectionId, false)
     this.#remove(endpoint, departure)
   }
 
   #remove(endpoint: KnownMember, departure: Departure): void {
     const member = endpoint.connectionId
-    this.delivery.removed(member, departure === 'timeout')
+    this.traffic.removed(member, departure === 'timeout')
     if (this.#isMember(member)) {
       this.channels.endpointLeft(endpoint)
       this.#dispatch({ kind: 'departed', member, hasLeft: departure === 'left' })
@@ -294,14 +294,14 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     }
 
     if (hadBlocked !== this.#blocked.size > 0) {
-      this.delivery.setHasBlocked(!hadBlocked)
+      this.traffic.run(({ delivery }) => delivery.setHasBlocked(!hadBlocked))
     }
   }
 
   reachChanged(endpoint: KnownMember): void {
-    if (this.frames.holders.has(endpoint)) {
+    if (this.#holders.has(endpoint)) {
       this.#roles.update(endpoint)
-      this.keys.update(endpoint)
+      this.#updateHolder(endpoint)
     }
     this.linkChanged(endpoint.connectionId)
   }
@@ -313,11 +313,11 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   resumed(resumption: Resumption): void {
-    this.frames.resumed(resumption)
+    this.traffic.run(({ frames }) => frames.resumed(resumption))
   }
 
   logged(entry: LogEntry): void {
-    this.frames.logged(entry)
+    this.traffic.run(({ frames }) => frames.logged(entry))
   }
 
   described(endpoint: KnownMember): void {
@@ -382,15 +382,15 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
       this.#stop(error ?? this.shared.closedError())
     } else if (state === 'connected') {
       this.#roles.entered()
-      this.frames.entered()
+      this.traffic.run(({ frames }) => frames.entered())
       this.#dispatch({ kind: 'entered' })
       this.#runner.dispatch({ kind: 'endOfTurn' }) // Our presence precedes our waiting messages.
-      this.delivery.setOnline(true)
+      this.traffic.setOnline(true)
     } else {
       this.#roles.interrupted()
-      this.keys.interrupted()
+      this.traffic.run(({ frames }) => frames.keys.interrupted())
       this.#dispatch({ kind: 'interrupted' })
-      this.delivery.setOnline(false)
+      this.traffic.setOnline(false)
     }
 
     for (const { connectionId } of this.everyone) {
@@ -417,16 +417,14 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
       case 'refuse':
         return effect.message.refuse(effect.reason)
       case 'publishPresence':
-        void this.frames.publishPresence(this.#version, this.#presence)
-        return
+        return this.traffic.run(({ frames }) => frames.publishPresence(this.#version, this.#presence))
       case 'sendDatagrams':
         for (const { connectionId } of this.everyone) {
           this.#sendDatagram(connectionId, effect.data)
         }
         return
       case 'sendUnreliableFrame':
-        void this.frames.sendUnreliable(effect.data)
-        return
+        return this.traffic.isLoading ? this.dropped('no-key') : this.traffic.run(({ frames }) => frames.sendUnreliable(effect.data))
       case 'dropUnreliable':
         return this.dropped('rate-limited')
     }
@@ -461,8 +459,8 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
         this.shared.emit('leave', member.peer)
         return
       case 'silenced':
-        return this.#afterFrames(member, () =>
-          this.delivery.forget(endpoint, this.#isHidden(endpoint)),
+        return this.#afterFrames(member, ({ delivery }) =>
+          delivery.forget(endpoint, this.#isHidden(endpoint)),
         )
       case 'forgotten':
         return this.#afterFrames(member, () => this.#members.delete(effect.member))
@@ -472,13 +470,13 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   /** Calls `next` when a departed member's last frames have been opened, unless it is back. */
-  #afterFrames(member: Member<Presence>, next: () => void): void {
+  #afterFrames(member: Member<Presence>, next: (parts: TrafficParts) => void): void {
     const { connectionId } = member.endpoint
-    this.frames.afterFrames(connectionId, () => {
+    this.traffic.run((parts) => parts.frames.afterFrames(connectionId, () => {
       if (this.#members.get(connectionId) === member) {
-        next()
+        next(parts)
       }
-    })
+    }))
   }
 
   #isMember(connectionId: string): boolean {
@@ -557,23 +555,22 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
         this.#dispatch({ kind: 'presenceSettled', member, isDelivered })
       }
     }
-    this.delivery
-      .sendUnordered(member, bytes, { priority: 'critical' })
+    this.traffic
+      .sendUnordered(bytes, { priority: 'critical' }, member)
       .then(settled(true), settled(false))
   }
 
   /** Reads the presence that a member has published in its roster entry. */
   #readRoster(endpoint: KnownMember): void {
-    if (endpoint.metadata.length > 0 && this.#isMember(endpoint.connectionId)) {
-      void this.frames.open('presence', endpoint, endpoint.metadata)
+    const { metadata } = endpoint
+    if (metadata.length > 0 && this.#isMember(endpoint.connectionId)) {
+      this.traffic.run(({ frames }) => frames.open('presence', endpoint, metadata))
     }
   }
 
-  #receiveSealedPresence(from: Endpoint, version: number, presence: unknown): void {
+  #receiveSealedPresence(from: Endpoint, version: number, presence: object): void {
     const member = from.connectionId
-    if (typeof presence !== 'object' || presence === null) {
-      this.dropped('malformed')
-    } else if (this.#members.get(member)?.endpoint.id === from.id) {
+    if (this.#members.get(member)?.endpoint.id === from.id) {
       this.#dispatch({ kind: 'presence', member, version, presence, source: 'edge' })
     }
   }
@@ -584,7 +581,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   receive(message: ReceivedMessage): void {
     const proceed = () => {
       if (message.kind !== 'presence') {
-        return this.delivery.receiveByLink(message)
+        return this.traffic.receiveByLink(message)
       }
 
       const { endpoint, version, presence, handling } = message
@@ -603,43 +600,12 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   receiveUnreliable(from: KnownMember, frame: Uint8Array): void {
-    void this.frames.open('unreliable', from, frame)
+    this.traffic.run(({ frames }) => frames.open('unreliable', from, frame))
   }
 
-  /** Receives a frame that has been verified and decrypted. */
-  #receiveFrame(from: KnownMember, frame: FrameContent): void {
-    const { kind, counter, plaintext } = frame
-    if (kind === 'presence') {
-      return this.#receiveSealedPresence(from, counter, tryDecodeCbor(plaintext)[0])
-    }
-    if (kind === 'unreliable') {
-      return this.#admitFrame(from, plaintext.length, () =>
-        this.delivery.receiveUnreliable(from, frame),
-      )
-    }
-
-    const logged = decodeLogged(plaintext)
-    if (logged === undefined) {
-      return this.dropped('malformed')
-    }
-
-    const introduction = logged.presence && decodeMessage(logged.presence)
-    if (introduction?.kind === 'presence') {
-      this.#receiveSealedPresence(from, introduction.version, introduction.presence)
-    }
-    this.#admitFrame(from, plaintext.length, () => this.delivery.receiveLogged(from, frame, logged))
-  }
-
-  #admitFrame(from: KnownMember, bytes: number, proceed: () => void): void {
-    const refuse = (reason: Rejection) => {
-      reject(this, { handling: UNACKNOWLEDGED }, reason)
-      if (reason === 'overloaded') {
-        this.#missed()
-      }
-    }
-
-    this.admit({ from, bytes, followsJoin: true, isFrame: true, proceed, refuse })
-  }
+  receiveKeyMessage(from: Endpoint, message: Uint8Array): void {
+this.traffic.run(({ frames }) => frames.keys.receive(from, message))
+}
 
   /**
    * A message can arrive over a link before the edge has announced its sender, so the machine holds
@@ -717,13 +683,13 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
       return links.all.get(endpoints[0]?.connectionId ?? '')?.via ?? 'relay'
     }
     const limits = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
-    if (to === undefined) return this.delivery.sendAll(bytes, limits)
-    const method = options.isUnordered ? 'sendUnordered' : 'sendTo'
+    if (to === undefined) return this.traffic.send(bytes, limits)
+    const method = options.isUnordered ? 'sendUnordered' : 'send'
     // A peer id or a user can refer to several endpoints. The message goes to all of them, and the
     // first confirmation is enough.
     const sending = this.#endpointsOf(to).map(({ connectionId: member }) => {
       this.#dispatch({ kind: 'addressing', member })
-      return this.delivery[method](member, bytes, limits)
+      return this.traffic[method](bytes, limits, member)
     })
     return Promise.any(sending).catch(({ errors }: AggregateError) => Promise.reject(errors[0]))
   }
@@ -792,7 +758,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   async close(sending?: Promise<void>, error?: WaypostError): Promise<void> {
     if (this.#state === 'closed') return
     // Release the room's name first, because a `state` listener may join the room again.
-    const leaving = this.#active.leave(Promise.all([this.delivery.flush(), sending]))
+    const leaving = this.#active.leave(Promise.all([this.traffic.flush(), sending]))
     this.stateChanged('closed', error)
     await leaving
   }
@@ -802,7 +768,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     this.#peers = undefined
     this.#runner.dispatch({ kind: 'close' })
     queueMicrotask(() => this.#runner.stop())
-    this.delivery.stopReceiving()
+    this.traffic.stopReceiving()
     this.#ready.reject(error)
     this.channels.close(error)
     this.#client.features?.membersChanged()

@@ -54,7 +54,8 @@ it('without post-quantum WebCrypto, it also needs the fallback, and `connect()` 
         return Reflect.apply(importKey, this, args)
       }
     })
-    await page.route(/\/assets\/direct-/, () => {})
+    // The first message waits for neither of the scripts that load during the join.
+    await page.route(/\/assets\/(direct|room-key)-/, () => {})
     await page.route(/\/assets\/cryptography-/, (route) => route.abort(), { times: 1 })
   })
   const { files, gzippedBytes } = chat.scriptsOf(page)
@@ -62,14 +63,21 @@ it('without post-quantum WebCrypto, it also needs the fallback, and `connect()` 
   expect(gzippedBytes, files.join(', ')).toBeLessThanOrEqual(FIRST_BYTES_MAX + FALLBACK_BYTES_MAX)
 })
 
-it('a page that only chats never loads the code for streams', async () => {
+it('a page that only chats never loads the code for streams or for other features', async () => {
   const [page] = await chat.openPair(browser, edge.url, (page) => page.clock.install())
-  // Peer exchange is the last thing that a page loads by itself.
   await expect
     .poll(() => page.clock.runFor(1_000).then(() => filesOf(page)))
-    .toEqual(expect.arrayContaining(['peer-exchange', 'precedence']))
+    .toEqual(expect.arrayContaining(['direct', 'later', 'room-key']))
+
+  // Any further timer gets its chance to load something.
+  for (let second = 0; second < 12; second++) {
+    await page.clock.runFor(1_000)
+    await page.evaluate(`room.channel('chat').send('Still here')`)
+  }
+
   const { files, gzippedBytes } = chat.scriptsOf(page)
   expect(files).not.toContain('streams')
+  expect(files).not.toContain('open-features')
   expect(gzippedBytes, files.join(', ')).toBeLessThanOrEqual(TOTAL_BYTES_MAX)
 })
 

@@ -4,9 +4,8 @@
 // On a link, a position is a CBOR array that precedes the application's message. In the room's log,
 // the stream and the number are in the signed header of the frame, and the rest is its plaintext.
 
-import { unlessMalformed } from '../../base/basic-codecs.ts'
 import { concat } from '../../base/bytes.ts'
-import { decodeCbor, encodeCbor } from '../../base/cbor.ts'
+import { encodeCbor } from '../../base/cbor.ts'
 import { PRIORITIES } from '../../base/priority-queue.ts'
 
 /** Maximum encoded size of a position. */
@@ -84,31 +83,11 @@ export function readPosition(value: unknown): Position | undefined {
     : undefined
 }
 
-export function encodeLogged({ previous, byLink, data, presence }: LoggedMessage): Uint8Array {
-  return encodeCbor([previous, byLink, data, presence], 'message')
-}
-
-/** Returns undefined if the bytes are malformed. */
-export function decodeLogged(bytes: Uint8Array): LoggedMessage | undefined {
-  const [previous, byLink, data, presence] = unlessMalformed(() => decodeCbor(bytes)) ?? []
-  if (!isCount(previous) || !Array.isArray(byLink)) {
-    return undefined
-  }
-
-  return isBytesOrUndefined(data) && isBytesOrUndefined(presence)
-    ? { previous, byLink, data, presence }
-    : undefined
-}
-
 export function isStream(value: unknown): value is number {
   return isCount(value) && value < PRIORITIES.length
 }
 
-function isBytesOrUndefined(value: unknown): value is Uint8Array | undefined {
-  return value === undefined || value instanceof Uint8Array
-}
-
 /** The upper bound ensures that a counter can still be incremented without losing precision. */
-function isCount(value: unknown): value is number {
+export function isCount(value: unknown): value is number {
   return Number.isInteger(value) && (value as number) >= 0 && (value as number) < 2 ** 48
 }

@@ -85,8 +85,8 @@ export type OutboxInput =
   | ({ readonly kind: 'sendTo'; readonly member: string } & Send)
   /** The caller has stopped waiting for the result. The message may still arrive. */
   | { readonly kind: 'cancel'; readonly token: number }
-  /** `stay` differs each time that the member's application joins the room. */
-  | { readonly kind: 'added'; readonly member: string; readonly stay: string }
+  /** `stay` differs each time that the member's application joins the room. `alias` is set if the head start has already chosen one. */
+  | { readonly kind: 'added'; readonly member: string; readonly stay: string; readonly alias?: number | undefined }
   | { readonly kind: 'removed'; readonly member: string; readonly hasTimedOut?: boolean }
   /** Whether the room has members that we have blocked. They hold the room key too. */
   | { readonly kind: 'blockedChanged'; readonly hasBlocked: boolean }
@@ -301,7 +301,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
         this.#unsent = this.#unsent.filter(({ token }) => token !== input.token)
         return this.#forgetSend(input.token)
       case 'added':
-        return this.#add(input.member, input.stay)
+        return this.#add(input.member, input.stay, input.alias)
       case 'removed':
         if (input.hasTimedOut && !this.#isOnline) {
           this.#timedOut.add(input.member)
@@ -333,7 +333,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   // ---- members and the edge ---------------------------------------------------------------------
 
-  #add(id: string, stay: string): void {
+  #add(id: string, stay: string, chosenAlias?: number): void {
     this.#timedOut.delete(id)
     if (this.#members.get(id)?.stay === stay) {
       return
@@ -349,7 +349,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       lastCopied: 0,
     }))
 
-    const alias = randomU32(this.#random)
+    const alias = chosenAlias ?? randomU32(this.#random)
     this.#members.set(id, { id, stay, alias, streams, knowsAlias: false, pendingBytes: 0 })
     this.#audienceChanged()
   }

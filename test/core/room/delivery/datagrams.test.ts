@@ -4,26 +4,22 @@ import { expect, it } from 'vitest'
 import type { Endpoint } from '../../../../client/core/base/types.ts'
 import { type ReceivedMessage, readMessage } from '../../../../client/core/channels/messages.ts'
 import { UNACKNOWLEDGED } from '../../../../client/core/link/peer-link.ts'
-import { FormerRooms, RoomDelivery } from '../../../../client/core/room/room-delivery.ts'
+import { RoomTraffic, TrafficLoader } from '../../../../client/core/room/room-traffic.ts'
 import { encodeMessage } from '../../../../protocol/core/channels/messages.ts'
 import { withPosition } from '../../../../protocol/core/room/delivery/messages.ts'
 
 it('drops a datagram that claims a place in the order of reliable messages', () => {
   const events: string[] = []
   const client = {
-    formerRooms: new FormerRooms(),
-    parts: { identity: { connectionId: 'bob' } },
+    trafficLoader: new TrafficLoader(() => true),
     dropped: (reason: string) => events.push(reason),
   }
-  const delivery = new RoomDelivery({ name: 'lobby' } as never, {} as never, client as never, {
-    deliver: () => events.push('delivered'),
-    missed: () => events.push('missed'),
-    encodePresence: () => new Uint8Array(),
-  })
+  const listener = { deliver: () => events.push('delivered') }
+  const traffic = new RoomTraffic({} as never, client as never, listener as never)
 
   const eve = { id: 'eve', connectionId: 'eve' } as Endpoint
   const receive = (bytes: Uint8Array) =>
-    delivery.receiveByLink(readMessage(eve, bytes, 'direct', UNACKNOWLEDGED) as ReceivedMessage)
+    traffic.receiveByLink(readMessage(eve, bytes, 'direct', UNACKNOWLEDGED) as ReceivedMessage)
   const message = encodeMessage('lobby', {
     kind: 'message',
     channel: 'chat',
@@ -34,7 +30,6 @@ it('drops a datagram that claims a place in the order of reliable messages', () 
 
   receive(withPosition({ kind: 'roomWide', stream: 0, number: 1_000, isFirst: false }, message))
   receive(message)
-  delivery.stopReceiving()
 
   expect(events).toEqual(['malformed', 'delivered'])
 })

@@ -5,8 +5,8 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/cbor.ts'
 import { type InboxInput, RoomInbox } from '../../../../protocol/core/room/delivery/inbox.ts'
+import { decodeLogged } from '../../../../protocol/core/room/delivery/logged-message.ts'
 import {
-  decodeLogged,
   type Position,
   readPosition,
 } from '../../../../protocol/core/room/delivery/messages.ts'

@@ -1,0 +1,94 @@
+// Connects a room's delivery to its key and its log. This is the entry of the code that
+// room-traffic.ts loads while the first room is being joined.
+
+import { decodeMessage } from '../../../protocol/core/channels/messages.ts'
+import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
+import { decodeLogged } from '../../../protocol/core/room/delivery/logged-message.ts'
+import type { FrameContent } from '../../../protocol/core/room/key/types.ts'
+import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
+import { oncePer } from '../base/once-per.ts'
+import { type Arrival, reject, tryDecodeCbor } from '../channels/messages.ts'
+import { UNACKNOWLEDGED } from '../link/peer-link.ts'
+import type { ActiveRoom } from './active-room.ts'
+import { type DeliveryListener, FormerRooms, RoomDelivery } from './room-delivery.ts'
+import { type FramesClient, RoomFrames } from './room-frames.ts'
+import type { Moment } from './room-keys-interface.ts'
+
+export interface TrafficListener extends DeliveryListener {
+  /** The members that may hold the room key. */
+  readonly holders: WeakSet<KnownMember>
+  admit(arrival: Arrival): void
+  /** Without a connection id, we do not know whose messages are missing. */
+  missed(connectionId?: string): void
+  presence(from: KnownMember, version: number, presence: object): void
+  resealPresence(): void
+}
+
+export interface TrafficParts {
+  readonly delivery: RoomDelivery
+  readonly frames: RoomFrames
+}
+
+const formerRoomsOf = oncePer((_: FramesClient) => new FormerRooms())
+
+/** `moment` returns when the view made the call that is being handled. */
+export function openTraffic(
+  active: ActiveRoom,
+  client: FramesClient,
+  listener: TrafficListener,
+  moment: () => Moment,
+): TrafficParts {
+  const frames = new RoomFrames(active, client, {
+    moment,
+    holders: listener.holders,
+    opened: receiveFrame,
+    unreadable: (sender, label, isForUs) =>
+      admit(sender, 0, () => delivery.skipUnreadable(sender, label, isForUs)),
+    appended: (id) => delivery.appended(id),
+    gap: () => {
+      delivery.logGap()
+      listener.missed()
+    },
+    resealPresence: () => listener.resealPresence(),
+  })
+
+  const { connection } = active
+  const former = formerRoomsOf(client)
+  const delivery: RoomDelivery = new RoomDelivery(connection, frames, client, former, listener)
+  return { delivery, frames }
+
+  /** Receives a frame that has been verified and decrypted. */
+  function receiveFrame(from: KnownMember, frame: FrameContent): void {
+    const { kind, counter, plaintext } = frame
+    if (kind === 'presence') {
+      const [presence] = tryDecodeCbor(plaintext)
+      const isValid = typeof presence === 'object' && presence !== null
+      return isValid ? listener.presence(from, counter, presence) : client.dropped('malformed')
+    }
+    if (kind === 'unreliable') {
+      return admit(from, plaintext.length, () => delivery.receiveUnreliable(from, frame))
+    }
+
+    const logged = decodeLogged(plaintext)
+    if (logged === undefined) {
+      return client.dropped('malformed')
+    }
+
+    const introduction = logged.presence && decodeMessage(logged.presence)
+    if (introduction?.kind === 'presence') {
+      listener.presence(from, introduction.version, introduction.presence)
+    }
+    admit(from, plaintext.length, () => delivery.receiveLogged(from, frame, logged))
+  }
+
+  function admit(from: KnownMember, bytes: number, proceed: () => void): void {
+    const refuse = (reason: Rejection) => {
+      reject(client, { handling: UNACKNOWLEDGED }, reason)
+      if (reason === 'overloaded') {
+        listener.missed()
+      }
+    }
+
+    listener.admit({ from, bytes, followsJoin: true, isFrame: true, proceed, refuse })
+  }
+}
