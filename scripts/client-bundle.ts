@@ -60,8 +60,9 @@ const OPTIONAL = {
 }
 /**
  * The rest of the core, which a page can come to need without any call from the application:
- * failover and the host of features, together with the reports. It loads five seconds after the first join,
- * because the site may later be down, or may have replaced its files with a new release.
+ * failover and the host of features, together with the reports. It loads five seconds after the
+ * first join, because the site may later be down, or may have replaced its files with a new
+ * release.
  */
 const LATER =
   /\/(client|protocol)\/core\/(?!.*(identity\/|storage\/|access\/|blake3|noble-classical|pure-ed25519|tunnel-socket|tunnel\/events))/
@@ -161,7 +162,10 @@ export async function bundleClient({
         { name: 'helpers', test: pathMatcher(SHARED_WITH_KEY) },
         { name: 'direct', test: pathMatcher(DIRECT) },
         { name: 'room-key', test: (id) => isRoomKey(id) || (isPage && isPasswordFilter(id)) },
-        { name: 'later', test: (id) => isStandby(id) || (isLater(id) && (isPage || !isOptional(id))) },
+        {
+          name: 'later',
+          test: (id) => isStandby(id) || (isLater(id) && (isPage || !isOptional(id))),
+        },
         ...Object.entries(OPTIONAL).map(([name, pattern]) => ({
           name,
           test: pathMatcher(pattern),

@@ -21,9 +21,9 @@ import {
   type Endpoint,
   type FeatureHost,
   isServer,
+  type Meeting,
   nowMs,
   oncePerMicrotask,
-  type Meeting,
   setAlarm,
 } from '../core/index.ts'
 import { isRelayPeer } from './device.ts'

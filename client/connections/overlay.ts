@@ -226,7 +226,9 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       case 'hold': {
         const { through } = effect
         return this.#holder.hold(endpoint, () =>
-          through === undefined ? this.#groups.connect(endpoint) : circuits.openIntroduced(peer, through),
+          through === undefined
+            ? this.#groups.connect(endpoint)
+            : circuits.openIntroduced(peer, through),
         )
       }
       case 'release':

@@ -9,13 +9,7 @@
 import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { openHolder } from '../connections/index.ts'
-import {
-  type Endpoint,
-  type FeatureHost,
-  nowMs,
-  type Meeting,
-  setAlarm,
-} from '../core/index.ts'
+import { type Endpoint, type FeatureHost, type Meeting, nowMs, setAlarm } from '../core/index.ts'
 import type { Replica } from './replica.ts'
 
 /**

@@ -18,9 +18,9 @@ import {
   type FeatureHost,
   Listeners,
   leaseClockMs,
+  type Meeting,
   nowMs,
   oncePer,
-  type Meeting,
   type Waypost,
 } from '../core/index.ts'
 import { dhtOf } from '../dht/index.ts'

@@ -12,7 +12,12 @@ import type { ConnectionsStatus } from '../../client/connections/types.ts'
 import { hostOf } from '../../client/core/index.ts'
 import type { Peer, Waypost } from '../../client/index.ts'
 import { connect, type NodeOptions } from '../../client/node.ts'
-import { type CircuitFrame, encodeFrame, keyOf, tryDecodeFrame } from '../../protocol/connections/frames.ts'
+import {
+  type CircuitFrame,
+  encodeFrame,
+  keyOf,
+  tryDecodeFrame,
+} from '../../protocol/connections/frames.ts'
 import { FlakyProxy } from '../support/flaky-proxy.ts'
 import { freePort, LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
@@ -217,7 +222,10 @@ it('lets a neighbour introduce a peer only with a new request that this peer has
       .toMatchObject({ connections: { circuits }, drops })
 
   await forward('record', Uint8Array.of(1))
-  await forward('overlayRequest', await signRequest(relay, 'overlayRequest', keyOf(receiver), route))
+  await forward(
+    'overlayRequest',
+    await signRequest(relay, 'overlayRequest', keyOf(receiver), route),
+  )
   await forward('overlayRequest', await signRequest(ada, 'roomRequest', keyOf(receiver), route))
   await expectAtBob(0, { malformed: 2 })
 

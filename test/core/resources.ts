@@ -63,9 +63,9 @@ export const IDLE_CLIENT: Resources = [
   '#leaving',
   { trafficLoader: ['#queued'] },
   { 'views.*': [{ channels: CHANNELS, traffic: ROOM_TRAFFIC, '#machine': MEMBERSHIP }] },
-  { 'connections.*': ['#sealing', { 'machine.outgoing': SEND_QUEUE }] },
+  { 'allRooms.*.connection': ['#sealing', { 'machine.outgoing': SEND_QUEUE }] },
   { 'links.all.*': PEER_LINK },
   { 'streams.#links.*': ['#open', { '#machine': STREAMS }] },
 ]
 
-export const CLOSED_CLIENT: Resources = ['rooms', 'views', 'connections', { links: ['all'] }]
+export const CLOSED_CLIENT: Resources = ['rooms', 'views', 'allRooms', { links: ['all'] }]

@@ -66,12 +66,12 @@ describe('mail', () => {
       },
     )
     const client = new WaypostClient(parts, {
-async openAll(waypost) {
-      await openMail(waypost)
-      throw new Error('a feature that does not open')
-},
-standBy: async () => {},
-})
+      async openAll(waypost) {
+        await openMail(waypost)
+        throw new Error('a feature that does not open')
+      },
+      standBy: async () => {},
+    })
     expect((await client.api.channel('mail').send('hello', { to })).via).toBe('mailbox')
     await client.api.close()
   })

@@ -13,9 +13,9 @@ import {
 } from '../../../protocol/core/room/delivery/inbox.ts'
 import { encodeLogged } from '../../../protocol/core/room/delivery/logged-message.ts'
 import {
-  type Position,
   isStream,
   type LoggedMessage,
+  type Position,
 } from '../../../protocol/core/room/delivery/messages.ts'
 import {
   type Handover,

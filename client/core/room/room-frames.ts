@@ -156,7 +156,11 @@ export class RoomFrames {
       this.#listener.opened(sender, result)
     } else if (kind === 'reliable') {
       this.#listener.unreadable(sender, result, result.outcome === 'key-unavailable')
-    } else if (kind === 'presence' && sender.metadata === frame && this.#listener.holders.has(sender)) {
+    } else if (
+      kind === 'presence' &&
+      sender.metadata === frame &&
+      this.#listener.holders.has(sender)
+    ) {
       // The member was unreachable for longer than one fetch of its key lasts.
       void this.open(kind, sender, frame)
     }

@@ -1,5 +1,6 @@
 // A room's key, with which room-wide messages and presence are sealed and opened. The work is done
-// in key-session.ts, which can start only when we have entered the room. Calls that come earlier are queued, and keep their order.
+// in key-session.ts, which can start only when we have entered the room. Calls that come earlier
+// are queued, and keep their order.
 
 import type { Continuity, FrameContent, OpenResult } from '../../../protocol/core/room/key/types.ts'
 import type { Endpoint } from '../base/types.ts'
@@ -32,7 +33,8 @@ export class RoomKeys {
 
   /**
    * Called when a member joins, loses or regains its socket, or has a new place after a restart. It
-   * becomes a holder of the key, so the application must be told about it. `snapshot` is its entry in the roster at that time.
+   * becomes a holder of the key, so the application must be told about it. `snapshot` is its entry
+   * in the roster at that time.
    */
   update(member: KeyMember, snapshot: KeyMember): void {
     const placement = this.#placementOf(snapshot, snapshot.attendance === 'present')
@@ -86,7 +88,8 @@ export class RoomKeys {
    * sender are returned in the order of the calls. Pass `position` for an entry of the log.
    */
   open(sender: KeyMember, frame: Uint8Array, position?: number): Promise<OpenResult> {
-    const at = position === undefined ? undefined : { log: this.#port.moment().logId, index: position }
+    const at =
+      position === undefined ? undefined : { log: this.#port.moment().logId, index: position }
 
     return new Promise((resolve) => {
       this.#run((session) => {

@@ -12,10 +12,7 @@ import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
-import {
-  encodeMessage,
-  hasContent,
-} from '../../../protocol/core/channels/messages.ts'
+import { encodeMessage, hasContent } from '../../../protocol/core/channels/messages.ts'
 import type { LogEntry, Resumption } from '../../../protocol/core/room/client/log-reader.ts'
 import {
   type Departure,
@@ -45,8 +42,8 @@ import {
 import type { ClientFeatures } from '../extensions.ts'
 import type { PeerStream } from '../streams/stream.ts'
 import type { ActiveRoom, RoomObserver } from './active-room.ts'
-import { RoomTraffic, type TrafficClient } from './room-traffic.ts'
 import { RoomRoles } from './room-roles.ts'
+import { RoomTraffic, type TrafficClient } from './room-traffic.ts'
 import type { TrafficParts } from './traffic-parts.ts'
 
 /**
@@ -267,9 +264,9 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   departed(endpoint: KnownMember, departure: Departure): void {
     this.#roles.departed(endpoint)
     if (this.#holders.delete(endpoint)) {
-const cause = departure === 'revoked' ? 'revoked' : 'left'
-this.traffic.run(({ frames }) => frames.keys.left(endpoint, cause))
-}
+      const cause = departure === 'revoked' ? 'revoked' : 'left'
+      this.traffic.run(({ frames }) => frames.keys.left(endpoint, cause))
+    }
 
     this.#setBlocked(endpoint.connectionId, false)
     this.#remove(endpoint, departure)
@@ -417,14 +414,18 @@ this.traffic.run(({ frames }) => frames.keys.left(endpoint, cause))
       case 'refuse':
         return effect.message.refuse(effect.reason)
       case 'publishPresence':
-        return this.traffic.run(({ frames }) => frames.publishPresence(this.#version, this.#presence))
+        return this.traffic.run(({ frames }) =>
+          frames.publishPresence(this.#version, this.#presence),
+        )
       case 'sendDatagrams':
         for (const { connectionId } of this.everyone) {
           this.#sendDatagram(connectionId, effect.data)
         }
         return
       case 'sendUnreliableFrame':
-        return this.traffic.isLoading ? this.dropped('no-key') : this.traffic.run(({ frames }) => frames.sendUnreliable(effect.data))
+        return this.traffic.isLoading
+          ? this.dropped('no-key')
+          : this.traffic.run(({ frames }) => frames.sendUnreliable(effect.data))
       case 'dropUnreliable':
         return this.dropped('rate-limited')
     }
@@ -472,11 +473,13 @@ this.traffic.run(({ frames }) => frames.keys.left(endpoint, cause))
   /** Calls `next` when a departed member's last frames have been opened, unless it is back. */
   #afterFrames(member: Member<Presence>, next: (parts: TrafficParts) => void): void {
     const { connectionId } = member.endpoint
-    this.traffic.run((parts) => parts.frames.afterFrames(connectionId, () => {
-      if (this.#members.get(connectionId) === member) {
-        next(parts)
-      }
-    }))
+    this.traffic.run((parts) =>
+      parts.frames.afterFrames(connectionId, () => {
+        if (this.#members.get(connectionId) === member) {
+          next(parts)
+        }
+      }),
+    )
   }
 
   #isMember(connectionId: string): boolean {
@@ -604,8 +607,8 @@ this.traffic.run(({ frames }) => frames.keys.left(endpoint, cause))
   }
 
   receiveKeyMessage(from: Endpoint, message: Uint8Array): void {
-this.traffic.run(({ frames }) => frames.keys.receive(from, message))
-}
+    this.traffic.run(({ frames }) => frames.keys.receive(from, message))
+  }
 
   /**
    * A message can arrive over a link before the edge has announced its sender, so the machine holds

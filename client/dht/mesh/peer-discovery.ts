@@ -17,8 +17,8 @@ import {
   type Endpoint,
   type FeatureHost,
   MachineRunner,
-  nowMs,
   type Meeting,
+  nowMs,
   setAlarm,
 } from '../../core/index.ts'
 import { type LocalNode, PRESENCE } from './node-id.ts'

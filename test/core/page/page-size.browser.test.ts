@@ -54,8 +54,8 @@ it('without post-quantum WebCrypto, it also needs the fallback, and `connect()` 
         return Reflect.apply(importKey, this, args)
       }
     })
-    // The first message waits for neither of the scripts that load during the join.
-    await page.route(/\/assets\/(direct|room-key)-/, () => {})
+    // The first message waits for none of the scripts that load during the join.
+    await page.route(/\/assets\/(direct|room-key|helpers)-/, () => {})
     await page.route(/\/assets\/cryptography-/, (route) => route.abort(), { times: 1 })
   })
   const { files, gzippedBytes } = chat.scriptsOf(page)

@@ -23,4 +23,3 @@ export function decodeLogged(bytes: Uint8Array): LoggedMessage | undefined {
 function isBytesOrUndefined(value: unknown): value is Uint8Array | undefined {
   return value === undefined || value instanceof Uint8Array
 }
-

@@ -85,8 +85,16 @@ export type OutboxInput =
   | ({ readonly kind: 'sendTo'; readonly member: string } & Send)
   /** The caller has stopped waiting for the result. The message may still arrive. */
   | { readonly kind: 'cancel'; readonly token: number }
-  /** `stay` differs each time that the member's application joins the room. `alias` is set if the head start has already chosen one. */
-  | { readonly kind: 'added'; readonly member: string; readonly stay: string; readonly alias?: number | undefined }
+  /**
+   * `stay` differs each time that the member's application joins the room. `alias` is set if the
+   * head start has already chosen one.
+   */
+  | {
+      readonly kind: 'added'
+      readonly member: string
+      readonly stay: string
+      readonly alias?: number | undefined
+    }
   | { readonly kind: 'removed'; readonly member: string; readonly hasTimedOut?: boolean }
   /** Whether the room has members that we have blocked. They hold the room key too. */
   | { readonly kind: 'blockedChanged'; readonly hasBlocked: boolean }

@@ -6,10 +6,7 @@ import { describe, expect, it } from 'vitest'
 import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/cbor.ts'
 import { type InboxInput, RoomInbox } from '../../../../protocol/core/room/delivery/inbox.ts'
 import { decodeLogged } from '../../../../protocol/core/room/delivery/logged-message.ts'
-import {
-  type Position,
-  readPosition,
-} from '../../../../protocol/core/room/delivery/messages.ts'
+import { type Position, readPosition } from '../../../../protocol/core/room/delivery/messages.ts'
 import {
   ACKNOWLEDGE_WITHIN_MS,
   type LinkMessage,
