@@ -4,15 +4,19 @@
 import { WaypostError } from '../protocol/core/base/errors.ts'
 import { orAborted } from '../protocol/core/base/promises.ts'
 import type { Waypost } from './core/api.ts'
+import { oncePer } from './core/base/once-per.ts'
 import type { WaypostClient } from './core/client.ts'
 import { BLOCKED, setBlocked } from './core/room/blocked-peers.ts'
 import * as features from './features.ts'
 
+const openedOf = oncePer((_: Waypost) => new Set<unknown>())
+
 /**
- * Opens all features that are not yet in `opened`. If one fails, the others still open, and the
+ * Opens all features that are not open yet. If one fails, the others still open, and the
  * call then rejects with that error.
  */
-export async function openFeatures(waypost: Waypost, opened: Set<unknown>): Promise<void> {
+export async function openFeatures(waypost: Waypost): Promise<void> {
+  const opened = openedOf(waypost)
   const missing = Object.values<(waypost: Waypost) => unknown>(features).filter(
     (open) => !opened.has(open),
   )

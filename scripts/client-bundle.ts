@@ -2,6 +2,7 @@
 
 import { join, win32 } from 'node:path'
 import { type OutputChunk, type Plugin, rolldown } from 'rolldown'
+import { SIZES } from '../protocol/core/crypto/suite.ts'
 import { root, withForwardSlashes } from './paths.ts'
 
 const CORE = join(root, 'client', 'index.ts')
@@ -78,6 +79,55 @@ const FOLD_CONSTANTS = {
   codegen: { removeWhitespace: false },
 }
 
+/**
+ * Bundlers fold only plain constants. The sizes of keys and signatures are fields of an object, so
+ * their table and all layouts that derive from it would otherwise be computed by each page.
+ */
+const FOLD_SIZES: Plugin = {
+  name: 'fold-sizes',
+  transform: {
+    filter: { code: /\bSIZES\b[^}]*\} from '[^']*\/suite\.ts'/ },
+    handler: (code) =>
+      code.replace(/\bSIZES\.(\w+)/g, (field, name: keyof typeof SIZES) => `${SIZES[name] ?? field}`),
+  },
+}
+
+/**
+ * The order of the core's main modules in its script, each preceded by its dependencies. Gzip looks
+ * back only 32 kB, so the script is about 1% smaller if related code stays together.
+ */
+const CORE_ORDER = [
+  'protocol/core/base/cbor.ts',
+  'protocol/core/base/basic-codecs.ts',
+  'protocol/core/base/encoding.ts',
+  'protocol/core/identity/peer-id.ts',
+  'protocol/core/crypto/webcrypto.ts',
+  'protocol/core/admission/pass-request.ts',
+  'protocol/core/session/handshake/initiator.ts',
+  'protocol/core/session/handshake/responder.ts',
+  'protocol/core/session/records/record-layer.ts',
+  'client/core/link/secure-link.ts',
+  'protocol/core/wire/frames.ts',
+  'protocol/core/link/machine.ts',
+  'client/core/link/links.ts',
+  'protocol/core/room/client/machine.ts',
+  'client/core/edge/edges.ts',
+  'client/core/room/active-room.ts',
+  'protocol/core/room/membership/machine.ts',
+  'client/core/channels/channels.ts',
+  'client/core/room/room-view.ts',
+]
+
+const ORDER_CORE: Plugin = {
+  name: 'order-core',
+  transform(code, id) {
+    if (id !== CORE) {
+      return undefined
+    }
+    return [...CORE_ORDER.map((path) => `import '../${path}'`), code].join('\n')
+  },
+}
+
 /** Rolldown also asks about resolved paths, which begin with a letter on Windows. */
 export const isPackageImport = (id: string): boolean => /^[\w@]/.test(id) && !win32.isAbsolute(id)
 
@@ -134,6 +184,8 @@ export async function bundleClient({
     optimization: { inlineConst: { mode: 'all', pass: 2 } },
     plugins: [
       ...plugins,
+      FOLD_SIZES,
+      ORDER_CORE,
       {
         name: 'core',
         buildEnd() {

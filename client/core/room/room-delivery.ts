@@ -104,6 +104,8 @@ export class RoomDelivery {
   readonly #pending = new Map<number, PendingSend>()
   /** The sends that are still in progress and should finish before we leave. */
   readonly #unfinished = new Set<Promise<unknown>>()
+  /** The connection ids of the members that hold the room key although we have blocked them. */
+  readonly #blocked = new Set<string>()
   readonly #deliveredAhead = new WeakSet<ReceivedMessage>()
   /** Aborts the frames that are waiting for a key. */
   #seals = new AbortController()
@@ -156,8 +158,18 @@ export class RoomDelivery {
     this.#inbox.dispatch({ kind: 'removed', sender: senderName(member), isBlocked })
   }
 
-  setHasBlocked(hasBlocked: boolean): void {
-    this.#dispatch({ kind: 'blockedChanged', hasBlocked })
+  setBlocked(member: string, isBlocked: boolean): void {
+    const hadBlocked = this.#blocked.size > 0
+    if (isBlocked) {
+      this.#blocked.add(member)
+    } else {
+      this.#blocked.delete(member)
+    }
+
+    const hasBlocked = this.#blocked.size > 0
+    if (hasBlocked !== hadBlocked) {
+      this.#dispatch({ kind: 'blockedChanged', hasBlocked })
+    }
   }
 
   setOnline(isOnline: boolean): void {

@@ -119,8 +119,6 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   readonly channels = new Channels<Peer<Presence>>(this)
   #presence: Partial<Presence> = {}
   #version = 0
-  /** The connection ids of the members that hold the room key although we have blocked them. */
-  readonly #blocked = new Set<string>()
   #isExcluded: (endpoint: Endpoint) => boolean = () => false
   #hasMissedUnknownSender = false
   /**
@@ -283,16 +281,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   #setBlocked(member: string, isBlocked: boolean): void {
-    const hadBlocked = this.#blocked.size > 0
-    if (isBlocked) {
-      this.#blocked.add(member)
-    } else {
-      this.#blocked.delete(member)
-    }
-
-    if (hadBlocked !== this.#blocked.size > 0) {
-      this.traffic.run(({ delivery }) => delivery.setHasBlocked(!hadBlocked))
-    }
+    this.traffic.run(({ delivery }) => delivery.setBlocked(member, isBlocked))
   }
 
   reachChanged(endpoint: KnownMember): void {

@@ -10,14 +10,27 @@ import { fromHex, toHex } from './encoding.ts'
  */
 const DEPTH_MAX = 200
 
-const [INTEGER, NEGATIVE, BYTES, TEXT, ARRAY, OBJECT, TAG, OTHER] = [
-  0, 1, 2, 3, 4, 5, 6, 7,
-] as const
+// The major types.
+const INTEGER = 0
+const NEGATIVE = 1
+const BYTES = 2
+const TEXT = 3
+const ARRAY = 4
+const OBJECT = 5
+const TAG = 6
+const OTHER = 7
+
 /** The simple values of major type 7, starting at number 20. */
 const SIMPLE = [false, true, null, undefined]
 const FLOAT64 = 0xfb
 
-const [DATE, BIGINT, NEGATIVE_BIGINT, SET, MAP] = [1, 2, 3, 258, 259] as const
+// The tags.
+const DATE = 1
+const BIGINT = 2
+const NEGATIVE_BIGINT = 3
+const SET = 258
+const MAP = 259
+
 /**
  * The tags of little-endian typed arrays (RFC 8746). A Uint8Array is encoded as an untagged byte
  * string, which leaves its tag (64) free for ArrayBuffer.
