@@ -1,4 +1,4 @@
-// What every client opens a few seconds after its first join, whether or not the application uses a
+// What every client opens a few seconds after its first join or at its first outage, whether or not the application uses a
 // feature. The script that contains this module also has failover and the proof of work, because
 // the site may be down by the time that they are needed.
 
@@ -16,6 +16,8 @@ export function standBy(client: WaypostClient): void {
   const hasOtherEdges = parts.edges.configured.length > 1
   if (features !== undefined || parts.tokens !== undefined || hasOtherEdges) {
     void client.loadFeatures()
+    // This repeats a download that has failed.
+    parts.edges.events.add('outage', () => void client.loadFeatures())
   }
 
   openConnections(api)

@@ -119,7 +119,8 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     this.wantsReceipts = parts.isPersistent
     this.links = new Links(parts, this)
     this.#openFeatures = lazy(() => loaders.openAll(this.api))
-    this.#standBy = () => loaders.standBy(this).catch(parts.failures.reporter('opening features'))
+    const standBy = lazy(() => loaders.standBy(this))
+    this.#standBy = () => standBy().catch(parts.failures.reporter('opening features'))
     this.#stopWatching = [
       watchNetwork(() => this.#networkChanged('networkChanged')),
       watchPageHide(() => {
@@ -131,7 +132,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     parts.edges.events.add('wrongUser', () => this.close(foreignIdentityError()))
     if (parts.tokens) parts.tokens.onChange = this.#statusChanged
     // A feature may know of other edges to fail over to.
-    parts.edges.events.add('outage', () => void this.loadFeatures())
+    parts.edges.events.add('outage', this.#standBy)
     const close = () => this.close()
     this.api = {
       id: parts.identity.id,
