@@ -1,5 +1,5 @@
 // What every client opens a few seconds after its first join or at its first outage, whether or not the application uses a
-// feature. The script that contains this module also has failover and the proof of work, because
+// feature. The host of features, which it imports, is bundled with failover and the proof of work, because
 // the site may be down by the time that they are needed.
 
 import { openConnections } from './connections/index.ts'

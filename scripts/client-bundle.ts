@@ -61,12 +61,14 @@ const OPTIONAL = {
 }
 /**
  * The rest of the core, which a page can come to need without any call from the application:
- * failover and the host of features, together with the reports. It loads five seconds after the
+ * failover and the host of features. It loads five seconds after the
  * first join, because the site may later be down, or may have replaced its files with a new
  * release.
  */
 const LATER =
   /\/(client|protocol)\/core\/(?!.*(identity\/|storage\/|access\/|blake3|noble-classical|pure-ed25519|edge\/tunnel))/
+/** The reports, which load at the same time. */
+const STANDBY = /\/client\/standby\.ts$/
 
 /**
  * The package keeps its names, layout and doc comments, but its constants are folded into the code
@@ -137,7 +139,6 @@ export function pathMatcher(pattern: RegExp): (id: string) => boolean {
 }
 
 const isLater = pathMatcher(LATER)
-const isStandby = pathMatcher(/\/client\/standby\.ts$/)
 const isRoomKey = pathMatcher(ROOM_KEY)
 /** It imports the key schedule, so in the `later` chunk it would pull in the room key. */
 const isPasswordFilter = pathMatcher(/\/password-filter\.ts$/)
@@ -216,12 +217,13 @@ export async function bundleClient({
         { name: 'room-key', test: (id) => isRoomKey(id) || (isPage && isPasswordFilter(id)) },
         {
           name: 'later',
-          test: (id) => isStandby(id) || (isLater(id) && (isPage || !isOptional(id))),
+          test: (id) => isLater(id) && (isPage || !isOptional(id)),
         },
         ...Object.entries(OPTIONAL).map(([name, pattern]) => ({
           name,
           test: pathMatcher(pattern),
         })),
+        { name: 'standby', test: pathMatcher(STANDBY) },
       ],
     },
   })

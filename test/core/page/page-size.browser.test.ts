@@ -67,7 +67,7 @@ it('a page that only chats never loads the code for streams or for other feature
   const [page] = await chat.openPair(browser, edge.url, (page) => page.clock.install())
   await expect
     .poll(() => page.clock.runFor(1_000).then(() => filesOf(page)))
-    .toEqual(expect.arrayContaining(['direct', 'later', 'room-key']))
+    .toEqual(expect.arrayContaining(['direct', 'later', 'room-key', 'standby']))
 
   // Any further timer gets its chance to load something.
   for (let second = 0; second < 12; second++) {
