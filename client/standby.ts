@@ -1,6 +1,6 @@
-// What every client opens a few seconds after its first join or at its first outage, whether or not the application uses a
-// feature. The host of features, which it imports, is bundled with failover and the proof of work, because
-// the site may be down by the time that they are needed.
+// What every client opens a few seconds after its first join or at its first outage, whether or not
+// the application uses a feature. The host of features, which it imports, is bundled with failover
+// and the proof of work, because the site may be down by the time that they are needed.
 
 import { openConnections } from './connections/index.ts'
 import type { WaypostClient } from './core/client.ts'
