@@ -90,7 +90,10 @@ const FOLD_SIZES: Plugin = {
   transform: {
     filter: { code: /\bSIZES\b[^}]*\} from '[^']*\/suite\.ts'/ },
     handler: (code) =>
-      code.replace(/\bSIZES\.(\w+)/g, (field, name: keyof typeof SIZES) => `${SIZES[name] ?? field}`),
+      code.replace(
+        /\bSIZES\.(\w+)/g,
+        (field, name: keyof typeof SIZES) => `${SIZES[name] ?? field}`,
+      ),
   },
 }
 
