@@ -52,7 +52,7 @@ import { foreignIdentityError } from './edge/socket-error.ts'
 import { type ClientFeatures, ROUTER_OPTIONS } from './extensions.ts'
 import { Links, type LinksListener } from './link/links.ts'
 import type { Handling, PeerLink } from './link/peer-link.ts'
-import { ActiveRoom, type RoomOwner } from './room/active-room.ts'
+import { ActiveRoom, type RoomRegistry } from './room/active-room.ts'
 import { block } from './room/blocked-peers.ts'
 import { wrongPasswordError } from './room/room-connection.ts'
 import { TrafficLoader } from './room/room-traffic.ts'
@@ -79,11 +79,11 @@ export function clientOf(waypost: object): WaypostClient {
   return client
 }
 
-export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
+export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener {
   readonly api: Waypost
   readonly parts: ClientParts
   readonly links: Links
-  /** The rooms that the application and features share, by name. They have no link policy. */
+  /** The rooms that the application and features share, by name. */
   readonly rooms = new Map<string, ActiveRoom>()
   /** All rooms that have not ended, including those that we are leaving. */
   readonly allRooms = new Set<ActiveRoom>()
@@ -219,7 +219,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
 
   makeRoom(name: string, password?: string): ActiveRoom {
     for (const earlier of this.#leaving.keys()) if (earlier.name === name) earlier.markReplaced()
-    const room = new ActiveRoom(name, this, { password })
+    const room = new ActiveRoom(name, this, password)
     this.rooms.set(name, room)
     if (nowMs() < this.#forgotRoomAtMs + LATE_ATTEMPT_MS)
       room.connection.dispatch({ kind: 'preceded' })

@@ -41,7 +41,7 @@ import {
 } from '../channels/messages.ts'
 import type { ClientFeatures } from '../extensions.ts'
 import type { PeerStream } from '../streams/stream.ts'
-import type { ActiveRoom, RoomObserver } from './active-room.ts'
+import type { ActiveRoom, ApplicationView } from './active-room.ts'
 import { RoomRoles } from './room-roles.ts'
 import { RoomTraffic, type TrafficClient } from './room-traffic.ts'
 import type { TrafficParts } from './traffic-parts.ts'
@@ -77,7 +77,7 @@ export function mergePresence<Presence extends object>(
   return merged
 }
 
-export interface RoomClient extends TrafficClient {
+export interface ViewServices extends TrafficClient {
   readonly features: ClientFeatures | undefined
   loadFeatures(): Promise<ClientFeatures | undefined>
   openStream(endpoint: Endpoint): Promise<PeerStream>
@@ -97,14 +97,14 @@ interface Member<Presence extends object> {
   receivedAtMs: number
 }
 
-export class RoomView<Presence extends object> implements ChannelOwner, RoomObserver {
+export class RoomView<Presence extends object> implements ChannelOwner, ApplicationView {
   readonly room: string
   readonly traffic: RoomTraffic
   /** Marks the roster's members that may hold the key, which includes the blocked ones. */
   readonly #holders = new WeakSet<KnownMember>()
   readonly #ready = Promise.withResolvers<void>()
   readonly #active: ActiveRoom
-  readonly #client: RoomClient
+  readonly #client: ViewServices
   readonly #roles: RoomRoles<Presence>
   readonly #machine = new MembershipMachine<Arrival>()
   readonly #runner = new MachineRunner<MembershipInput<Arrival>, MembershipEffect<Arrival>>(
@@ -127,7 +127,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
    */
   #state: HandleState = 'connecting'
 
-  constructor(active: ActiveRoom, client: RoomClient, presence: Partial<Presence>) {
+  constructor(active: ActiveRoom, client: ViewServices, presence: Partial<Presence>) {
     this.room = active.name
     this.#active = active
     this.#client = client
