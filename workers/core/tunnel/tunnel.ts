@@ -19,6 +19,7 @@ import {
 import {
   CLOSE_NORMAL,
   CLOSE_RECONNECTING,
+  CLOSE_REVOKED,
   KEEP_ALIVE_PING,
 } from '../../../protocol/core/wire/frame-registry.ts'
 
@@ -169,8 +170,8 @@ export class Tunnel {
     for (const line of carried.posted.push(text)) {
       const event = decodeEvent(line)
       if (event === undefined || !('message' in event)) {
-        const isLeaving = event !== undefined && 'code' in event && event.code === CLOSE_NORMAL
-        return this.#closeSocket(number, BROKEN, isLeaving)
+        const code = event !== undefined && 'code' in event ? event.code : undefined
+        return this.#closeSocket(number, BROKEN, code)
       }
 
       // The platform answers pings itself, bypassing the object's rate limits, so we forward at
@@ -231,8 +232,9 @@ export class Tunnel {
    * Closes a socket, and the tunnel with its last one. Unless the client has announced that it is
    * leaving, the close code tells a room to wait for the client to reconnect.
    */
-  #closeSocket(number: number, event = BROKEN, isLeaving = false): void {
-    closeIfOpen(this.#sockets.get(number)?.webSocket, isLeaving ? CLOSE_NORMAL : CLOSE_RECONNECTING)
+  #closeSocket(number: number, event = BROKEN, code = CLOSE_RECONNECTING): void {
+    const isLeaving = code === CLOSE_NORMAL || code === CLOSE_REVOKED
+    closeIfOpen(this.#sockets.get(number)?.webSocket, isLeaving ? code : CLOSE_RECONNECTING)
     this.#sockets.delete(number)
     this.#write({ socket: number, ...event })
 
