@@ -99,7 +99,8 @@ const FOLD_SIZES: Plugin = {
 
 /**
  * The order of the core's main modules in its script, each preceded by its dependencies. Gzip looks
- * back only 32 kB, so the script is about 1% smaller if related code stays together.
+ * back only 32 kB, so the script is about 1% smaller if related code stays together. Every module
+ * listed here becomes part of the core, so remove one that should load later.
  */
 const CORE_ORDER = [
   'protocol/core/base/cbor.ts',
