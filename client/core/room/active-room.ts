@@ -85,7 +85,12 @@ export class ActiveRoom {
   /** When the password's key was ready. The edge is not contacted before that. */
   #derivedAtMs = Number.POSITIVE_INFINITY
 
-  constructor(name: string, owner: RoomRegistry, password?: string, connectionOptions?: Partial<RoomConnectionOptions>) {
+  constructor(
+    name: string,
+    owner: RoomRegistry,
+    password?: string,
+    connectionOptions?: Partial<RoomConnectionOptions>,
+  ) {
     this.name = name
     this.password = password
     this.#owner = owner
