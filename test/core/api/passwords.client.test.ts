@@ -273,7 +273,7 @@ it("a member that claims a password cannot lock a feature's room", async () => {
   const name = `waypost/test/${newRoom()}`
   const [ada, eve] = [await openClient(edge.url), await openClient(edge.url)]
   const { connection } = clientOf(eve).makeRoom(name)
-  connection.dispatch({ kind: 'identify', credentials: new Uint8Array(113) })
+  connection.dispatch({ kind: 'identify', credentials: new Uint8Array(113), audience: 0 })
   await hostOf(eve, 'test').meet(name).wait()
 
   const meeting = hostOf(ada, 'test').meet(name)
