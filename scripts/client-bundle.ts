@@ -2,6 +2,7 @@
 
 import { join, win32 } from 'node:path'
 import { type OutputChunk, type Plugin, rolldown } from 'rolldown'
+import { SIZES } from '../protocol/core/crypto/suite.ts'
 import { root, withForwardSlashes } from './paths.ts'
 
 const CORE = join(root, 'client', 'index.ts')
@@ -38,27 +39,21 @@ const SMALL = /\/tokens\.ts$/
  * the first room is being joined.
  */
 const DIRECT = /\/(direct-connections|later-keys|diagnosis)\.ts$/
-/** The room key, which also loads while the first room is being joined. */
-const ROOM_KEY = /\/room\/key-session\.ts$/
-/**
- * The parts of noble that both the room key's SHA-256 and the fallback cryptography need. Without a
- * chunk of their own, every page would download the whole fallback.
- */
-const HASH_HELPERS = /\/@noble\/hashes\/(utils|_u64)\.js$/
+/** The room key, the outbox and the inbox, which also load while the first room is being joined. */
+const ROOM_KEY = /\/room\/traffic-parts\.ts$/
 /**
  * What the room key shares with features. It is separate, so that a page which joins no room does
  * not download the room key for it.
  */
-const SHARED_WITH_KEY = {
-  sha2: /\/@noble\/hashes\/(sha2|hmac)\.js$/,
-  helpers:
-    /\/core\/(base\/(codec|bounded-map|random|platform)|crypto\/equal-macs|identity\/compact-signatures)\.ts$/,
-}
+const SHARED_WITH_KEY =
+  /\/core\/(base\/(codec|bounded-map|once-per|random|platform)|admission\/proof-of-work-solver|crypto\/equal-macs|identity\/compact-signatures)\.ts$/
 /**
  * Code that only some applications use, in chunks of its own. This does not apply to the bundle
  * that an edge serves, whose pages could not download these chunks during an outage of that edge.
  */
 const OPTIONAL = {
+  'feature-helpers':
+    /\/core\/.*\/(admit-content|bucket-table|frame-splitter|hpke|identity-errors|json|open-handle|passphrase-key|relay-score|traffic|within)\.ts$/,
   streams:
     /\/core\/(streams\/|channels\/(files\/|transfers|stream-router|waiting-streams)|host\/open-stream)/,
   extras:
@@ -66,11 +61,14 @@ const OPTIONAL = {
 }
 /**
  * The rest of the core, which a page can come to need without any call from the application:
- * failover and the host of features. It loads five seconds after the first join,
- * because the site may later be down, or may have replaced its files with a new release.
+ * failover and the host of features. It loads five seconds after the
+ * first join, because the site may later be down, or may have replaced its files with a new
+ * release.
  */
 const LATER =
   /\/(client|protocol)\/core\/(?!.*(identity\/|storage\/|access\/|blake3|noble-classical|pure-ed25519|edge\/tunnel))/
+/** The reports, which load at the same time. */
+const STANDBY = /\/client\/standby\.ts$/
 
 /**
  * The package keeps its names, layout and doc comments, but its constants are folded into the code
@@ -81,6 +79,65 @@ const FOLD_CONSTANTS = {
   compress: { sequences: false, joinVars: false },
   mangle: false,
   codegen: { removeWhitespace: false },
+}
+
+/**
+ * Bundlers fold only plain constants. The sizes of keys and signatures are fields of an object, so
+ * their table and all layouts that derive from it would otherwise be computed by each page.
+ */
+const FOLD_SIZES: Plugin = {
+  name: 'fold-sizes',
+  transform: {
+    filter: { code: /\bSIZES\b[^}]*\} from '[^']*\/suite\.ts'/ },
+    handler: (code) =>
+      code.replace(
+        /\bSIZES\.(\w+)/g,
+        (field, name: keyof typeof SIZES) => `${SIZES[name] ?? field}`,
+      ),
+  },
+}
+
+/**
+ * The order of the core's main modules in its script, each preceded by its dependencies. Gzip looks
+ * back only 32 kB, so the script is about 1% smaller if related code stays together. Every module
+ * listed here becomes part of the core, so remove one that should load later.
+ */
+const CORE_ORDER = [
+  'protocol/core/base/cbor.ts',
+  'client/core/base/page-events.ts',
+  'protocol/core/wire/frames.ts',
+  'protocol/core/admission/pass-request.ts',
+  'protocol/core/crypto/webcrypto.ts',
+  'protocol/core/base/names.ts',
+  'protocol/core/session/handshake/responder.ts',
+  'protocol/core/room/upgrade-headers.ts',
+  'protocol/core/room/key/credentials.ts',
+  'protocol/core/session/handshake/initiator.ts',
+  'protocol/core/session/key-exchange/handshake-load.ts',
+  'protocol/core/room/membership/pacing.ts',
+  'protocol/core/room/client/send-queue.ts',
+  'protocol/core/session/records/record-layer.ts',
+  'client/core/link/secure-link.ts',
+  'client/core/link/links.ts',
+  'protocol/core/room/client/roster.ts',
+  'protocol/core/room/client/machine.ts',
+  'client/core/room/active-room.ts',
+  'client/core/base/listeners.ts',
+  'protocol/core/room/host-election.ts',
+  'protocol/core/room/membership/machine.ts',
+  'client/core/channels/channels.ts',
+  'client/core/edge/edges.ts',
+  'client/core/room/room-view.ts',
+]
+
+const ORDER_CORE: Plugin = {
+  name: 'order-core',
+  transform(code, id) {
+    if (id !== CORE) {
+      return undefined
+    }
+    return [...CORE_ORDER.map((path) => `import '../${path}'`), code].join('\n')
+  },
 }
 
 /** Rolldown also asks about resolved paths, which begin with a letter on Windows. */
@@ -138,6 +195,8 @@ export async function bundleClient({
     optimization: { inlineConst: { mode: 'all', pass: 2 } },
     plugins: [
       ...plugins,
+      FOLD_SIZES,
+      ORDER_CORE,
       {
         name: 'core',
         buildEnd() {
@@ -162,17 +221,19 @@ export async function bundleClient({
         { name, test: (id) => core.has(id) && (isPage || id !== CORE) },
         ...(isPage ? [] : [{ name: 'access', test: pathMatcher(TOKEN_RULES) }]),
         { name: 'small', test: pathMatcher(SMALL) },
-        { name: 'hash-helpers', test: pathMatcher(HASH_HELPERS) },
         { name: 'cryptography', test: pathMatcher(CRYPTOGRAPHY) },
-        { name: 'helpers', test: pathMatcher(SHARED_WITH_KEY.helpers) },
+        { name: 'helpers', test: pathMatcher(SHARED_WITH_KEY) },
         { name: 'direct', test: pathMatcher(DIRECT) },
-        { name: 'sha2', test: pathMatcher(SHARED_WITH_KEY.sha2) },
         { name: 'room-key', test: (id) => isRoomKey(id) || (isPage && isPasswordFilter(id)) },
-        { name: 'later', test: (id) => isLater(id) && (isPage || !isOptional(id)) },
+        {
+          name: 'later',
+          test: (id) => isLater(id) && (isPage || !isOptional(id)),
+        },
         ...Object.entries(OPTIONAL).map(([name, pattern]) => ({
           name,
           test: pathMatcher(pattern),
         })),
+        { name: 'standby', test: pathMatcher(STANDBY) },
       ],
     },
   })

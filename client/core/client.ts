@@ -55,12 +55,20 @@ import type { Handling, PeerLink } from './link/peer-link.ts'
 import { ActiveRoom, type RoomRegistry } from './room/active-room.ts'
 import { block } from './room/blocked-peers.ts'
 import { wrongPasswordError } from './room/room-connection.ts'
-import { FormerRooms } from './room/room-delivery.ts'
+import { TrafficLoader } from './room/room-traffic.ts'
 import { mergePresence, RoomView } from './room/room-view.ts'
 import type { PeerStream } from './streams/stream.ts'
 
-/** Delay between the first join and loading the features that the application has not used yet. */
-const LOAD_FEATURES_MS = 5_000
+/** Delay between the first join and loading the code that must be there before an outage. */
+const STANDBY_AFTER_MS = 5_000
+
+/** The core imports no feature, so `connect()` supplies these. */
+interface FeatureLoaders {
+  /** Loads and opens the features that every client has. */
+  openAll(waypost: Waypost): Promise<unknown>
+  /** Loads and opens only what runs without being asked for. */
+  standBy(client: WaypostClient): Promise<unknown>
+}
 
 const clients = new WeakMap<object, WaypostClient>()
 
@@ -91,25 +99,28 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
   readonly room = ''
   readonly extraSendOptions = ROUTER_OPTIONS
   readonly wantsReceipts: boolean
-  readonly formerRooms = new FormerRooms()
+  /** A closing client still needs the code for the last messages of its rooms. */
+  readonly trafficLoader = new TrafficLoader(() => this.#isClosed && this.allRooms.size === 0)
   updateCounter = 0
   readonly views = new Map<string, RoomView<Fields>>()
   readonly channels = new Channels<Contact>(this)
   readonly listeners = new Listeners<ClientEvents>('waypost', ['status', 'keychange', 'close'])
   readonly #leaving = new Map<ActiveRoom, Promise<void>>()
   readonly #openFeatures: () => Promise<unknown>
+  readonly #standBy: () => void
   #loadTimer: ReturnType<typeof setTimeout> | undefined
   readonly #stopWatching: readonly (() => void)[]
   /** When we last left a room, or failed to join one. */
   #forgotRoomAtMs = Number.NEGATIVE_INFINITY
   #isClosed = false
 
-  /** `openFeatures` loads and opens the features that every client has. */
-  constructor(parts: ClientParts, openFeatures: (waypost: Waypost) => Promise<unknown>) {
+  constructor(parts: ClientParts, loaders: FeatureLoaders) {
     this.parts = parts
     this.wantsReceipts = parts.isPersistent
     this.links = new Links(parts, this)
-    this.#openFeatures = lazy(() => openFeatures(this.api))
+    this.#openFeatures = lazy(() => loaders.openAll(this.api))
+    const standBy = lazy(() => loaders.standBy(this))
+    this.#standBy = () => standBy().catch(parts.failures.reporter('opening features'))
     this.#stopWatching = [
       watchNetwork(() => this.#networkChanged('networkChanged')),
       watchPageHide(() => {
@@ -121,7 +132,7 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
     parts.edges.events.add('wrongUser', () => this.close(foreignIdentityError()))
     if (parts.tokens) parts.tokens.onChange = this.#statusChanged
     // A feature may know of other edges to fail over to.
-    parts.edges.events.add('outage', () => void this.loadFeatures())
+    parts.edges.events.add('outage', this.#standBy)
     const close = () => this.close()
     this.api = {
       id: parts.identity.id,
@@ -165,9 +176,9 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
     return this.features
   }
 
-  #loadFeaturesLater(): void {
+  #standByLater(): void {
     if (this.#loadTimer !== undefined || this.#isClosed) return
-    this.#loadTimer = setTimeout(() => void this.loadFeatures(), LOAD_FEATURES_MS)
+    this.#loadTimer = setTimeout(this.#standBy, STANDBY_AFTER_MS)
     // This timer must not keep a Node process alive.
     ;(this.#loadTimer as { unref?: () => void }).unref?.()
   }
@@ -202,7 +213,7 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
         void handle.close()
         throw error
       })
-    this.#loadFeaturesLater()
+    this.#standByLater()
     return handle
   }
 
@@ -313,7 +324,7 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
       return this.dropped('wrong-room')
     }
 
-    view.keys.receive(from, message)
+    view.receiveKeyMessage(from, message)
   }
 
   // ---- channels of the client -------------------------------------------------------------------
