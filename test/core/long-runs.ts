@@ -7,12 +7,13 @@ import { join } from 'node:path'
 import { balanceReport } from '../../bench/load-balancing/report.ts'
 import { simulateRouting } from '../../bench/routing/simulation.ts'
 import { root } from '../../scripts/paths.ts'
-import { crowdedRoom } from '../sim/clients/crowded-room.ts'
+import { crowdedRoom, measureOverload } from '../sim/clients/crowded-room.ts'
 import { clientSchedules, clientTrace } from '../sim/clients/schedules.ts'
 import { playSchedules } from '../sim/play-schedules.ts'
 import type { LongRun, LongRunResult, LongRuns } from '../support/long-run.ts'
 import { playOutages } from './failover/outages.ts'
 import { floodAsAProgram } from './flood/program.ts'
+import { measureRealRoom } from './room/real-room.ts'
 
 function vitest(args: readonly string[], variables: Record<string, number>): LongRunResult {
   const { status } = spawnSync('vitest', ['run', ...args], {
@@ -49,6 +50,10 @@ export const runs: LongRuns = {
   'client-trace': clientTrace,
   /** Measures what a room of N members costs. We publish the results for 100, 300 and 1,000. */
   'crowded-room': crowdedRoom,
+  /** Fills a simulated room of N members whose devices are far too slow. */
+  'overloaded-room': { size: 30, run: measureOverload },
+  /** Checks the counts of `crowded-room` with N real clients against workerd. */
+  'real-room': { size: 100, run: (size, { print }) => measureRealRoom(size, print) },
   /**
    * The next three entries run random schedules for encrypted links in one room, for links in
    * several rooms, and for streams.

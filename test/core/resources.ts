@@ -53,7 +53,7 @@ const ROOM_DELIVERY: Resources = [
 const PEER_LINK: Resources = [
   { '#deliveries': ['#open'] },
   { '#link': ['bytesInFlight', { '#held.*': ['bytes'] }] },
-  { secure: ['#held', '#heldBytes', '#openingBytes'] },
+  { '#secure': ['#held', '#heldBytes', '#openingBytes'] },
 ]
 
 /** A client that is still in its rooms, and whose calls have all settled. */

@@ -88,7 +88,8 @@ function fieldReader(owner: object): (field: string) => unknown {
 
   return (field) => {
     let fields = owner
-    if (field.startsWith('#')) {
+    // The simulator's copy of the product has getters for its private fields.
+    if (field.startsWith('#') && !(field in owner)) {
       privateFields ??= privateFieldsOf(owner)
       fields = privateFields
     }

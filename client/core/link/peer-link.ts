@@ -271,7 +271,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
   readonly #link: LinkMachine
   readonly #runner: MachineRunner<LinkInput, LinkEffect>
   readonly #deliveries: Deliveries
-  declare readonly secure: SecureLink
+  #secure: SecureLink | undefined
   /** Undefined until a direct connection is wanted for the first time. */
   #negotiation: Negotiation | undefined
   #loading: Promise<void> | undefined
@@ -303,7 +303,23 @@ export class PeerLink implements Endpoint, ConnectableLink {
     this.#link = new LinkMachine(newEpoch(), { needsVerdicts: true, resumeAt, settings })
     this.#runner = new MachineRunner(this.#link, (effect) => this.#perform(effect))
     this.#deliveries = new Deliveries(options.counts)
-    this.secure = options.makeSecure(this.#secureListener())
+  }
+
+  /** It is created on first use, because most links in a large room never carry anything. */
+  get secure(): SecureLink {
+    if (this.#secure === undefined) {
+      this.#secure = this.#options.makeSecure(this.#secureListener())
+      for (const path of this.#rooms.values()) {
+        if (path !== undefined) {
+          this.#secure.addPath(path)
+        }
+      }
+
+      if (this.isClosed) {
+        this.#secure.close()
+      }
+    }
+    return this.#secure
   }
 
   // ---- rooms and paths --------------------------------------------------------------------------
@@ -380,7 +396,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
   departed(room: Relay, { access }: Endpoint): void {
     const path = this.#rooms.get(room)
     this.#rooms.delete(room)
-    if (path !== undefined) this.secure.removePath(path)
+    if (path !== undefined) this.#secure?.removePath(path)
     this.#lastAccess = access ?? this.#lastAccess
     if (access === undefined || isReservedName(room.name)) return
     // On a closed edge, the endpoint may have left because it lost its access.
@@ -397,10 +413,10 @@ export class PeerLink implements Endpoint, ConnectableLink {
     for (const [room, known] of this.#rooms) {
       const path = room.pathTo(this.connectionId)
       if (path === known || path?.isSameAs(known)) continue
-      if (known !== undefined) this.secure.removePath(known)
+      if (known !== undefined) this.#secure?.removePath(known)
       this.#rooms.set(room, path)
       if (path === undefined) continue
-      this.secure.addPath(path)
+      this.#secure?.addPath(path)
       isNew = true
     }
     if (!isNew) return
@@ -486,7 +502,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
     this.abandon()
     this.#connectSoon?.cancel()
     this.#negotiation?.close()
-    this.secure.close()
+    this.#secure?.close()
     this.#runner.stop()
   }
 

@@ -5,13 +5,14 @@ import { concat } from '../../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import * as t from '../../../protocol/core/base/codec.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
+import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { FrameCipher } from '../../../protocol/core/room/key/crypto/frame-cipher.ts'
 import {
   memberHash,
   roomTag,
   SECRET_BYTES,
 } from '../../../protocol/core/room/key/crypto/schedule.ts'
-import { readFrame } from '../../../protocol/core/room/key/frames.ts'
+import { NO_KEY, readFrame } from '../../../protocol/core/room/key/frames.ts'
 import { FETCH_PATIENCES, PATIENCE_MAX_MS } from '../../../protocol/core/room/key/limits.ts'
 import {
   type RoomKeyEffect,
@@ -155,6 +156,14 @@ export class KeySession {
       }
       return frame
     })
+  }
+
+  async reportLoss(stream: number, counter: number): Promise<void> {
+    const key = { id: NO_KEY, secret: this.#owner.parts.suite.random(SECRET_BYTES) }
+    const content = { kind: 'reliable', stream, counter, plaintext: NO_BYTES } as const
+    const notice = await this.#cipher.seal(key, content, this.#machine.seen)
+
+    this.#port.appendNotice(notice)
   }
 
   #isSendable(frame: Uint8Array, { withoutFormerMembers = false }: SealOptions): boolean {

@@ -261,6 +261,8 @@ export class RoomDelivery {
       case 'seal':
         void this.#seal(effect)
         return
+      case 'reportLoss':
+        return this.#frames.keys.reportLoss(effect.stream, effect.number)
       case 'cancelSeals':
         this.#seals.abort()
         this.#seals = new AbortController()

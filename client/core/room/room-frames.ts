@@ -72,6 +72,7 @@ export class RoomFrames {
       append: (frame) => {
         this.#recordToken = this.#append(frame)
       },
+      appendNotice: (frame) => this.#append(frame),
       resealPresence: () => listener.resealPresence(),
       logId: () => connection.machine.log.id,
     })

@@ -21,6 +21,8 @@ export interface Membership {
 export interface RoomKeysPort {
   /** Appends an epoch record to the log. Report its position with `recordAppended`. */
   append(frame: Uint8Array): void
+  /** Appends a frame whose confirmation nobody waits for. */
+  appendNotice(frame: Uint8Array): void
   /** Our presence must be sealed again, because its key is many epochs old. */
   resealPresence(): void
   logId(): number

@@ -92,6 +92,11 @@ export class RoomKeys {
     )
   }
 
+  /** Appends a loss notice for one of our messages. It has no content, and so needs no key. */
+  reportLoss(stream: number, counter: number): void {
+    this.#run((session) => session?.reportLoss(stream, counter))
+  }
+
   /**
    * Verifies and decrypts a frame, and fetches its key if necessary. The reliable frames of one
    * sender are returned in the order of the calls. Pass `position` for an entry of the log.

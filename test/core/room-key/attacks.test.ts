@@ -2,6 +2,7 @@
 // on single frames.
 
 import { describe, expect, it } from 'vitest'
+import { NO_KEY } from '../../../protocol/core/room/key/frames.ts'
 import { KeyChain } from '../../../protocol/core/room/key/chain.ts'
 import {
   ANSWER_RATE,
@@ -145,6 +146,14 @@ describe('a former member', () => {
     const queued = room.send(eve, 'reliable', room.randomId())
     room.run(200)
     expect(outcomesOf([queued])).toEqual(['key-unavailable'])
+  })
+
+  it('makes nobody wait for the key of its loss notice', () => {
+    const room = KeyRoom.of(3)
+    const notice = room.send(room.at(2), 'reliable', NO_KEY)
+    room.run(200)
+
+    expect(outcomesOf([notice])).toEqual(['key-unavailable'])
   })
 
   it('gets no key, not even one that it held', () => {

@@ -24,6 +24,11 @@ const COLLECTION =
   /^const (\w+(?::.*?)? = (?:\[\]|lazy\(.*\)|new (?!Text|Uint8|RegExp|Weak)\w+(?:<.*>)?\(\w*\)))$/gm
 /** Matches the code that esbuild emits for `import()` in a bundle without code splitting. */
 const LAZY_IMPORT = /Promise\.resolve\(\)\.then\(\(\) => (\(init_\w+\(\), )?(\w+_exports\d*)/g
+/**
+ * Matches the declaration of a private field. Each one gets a getter of the same name, because
+ * reading them through the inspector (support/released.ts) took a fifth of a schedule's time.
+ */
+const PRIVATE_FIELD = /^ +(#\w+)(?= =|;)/gm
 
 /**
  * These modules are replaced entirely: the Workers runtime, and the real cryptography, which would
@@ -120,10 +125,9 @@ export async function compileProduct(entry: string, sizes = KEY_SIZES) {
     logLevel: 'error',
     plugins: [simulated(sizes)],
   })
-  const code = (outputFiles[0]?.text ?? '').replace(
-    LAZY_IMPORT,
-    'downloadModule("$2").then(() => $1$2',
-  )
+  const code = (outputFiles[0]?.text ?? '')
+    .replace(LAZY_IMPORT, 'downloadModule("$2").then(() => $1$2')
+    .replace(PRIVATE_FIELD, 'get "$1"() { return this.$1 } $1')
 
   let run: ReturnType<typeof compileFunction> | undefined
   return (globals: Readonly<Record<string, unknown>>): unknown => {

@@ -9,7 +9,6 @@ import type { Peer } from '../../../client/core/api.ts'
 import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
 import {
   CUT_OFF_STRANGER_WAITS_MS,
-  JOIN_PATIENCE_MS,
   PRESENCE_WAIT_MS,
 } from '../../../protocol/core/room/membership/machine.ts'
 import { KEEP_ALIVE_MS, PRESENCE_TIMEOUT_MS } from '../../../protocol/core/room/server/limits.ts'
@@ -42,6 +41,8 @@ const PROGRESS_MS = 10_000
 const CRASH_NOTICED_MS = PRESENCE_TIMEOUT_MS + 2 * KEEP_ALIVE_MS
 /** The edge has no timer, so it announces the end of a grace period when a member asks. */
 const SWEEP_MS = 1_500
+/** Time for which a closing room keeps sending, and for its last frames to reach the edge. */
+const CLOSING_MS = 1_000 + SLACK_MS
 /** A longer message does not fit into the log. */
 const LOGGED_BYTES_MAX = 60_000
 
@@ -172,39 +173,45 @@ export class Contract implements Observer {
       return false
     }
 
-    // The sender may still have listed the receiver's previous stay in the room.
-    const isUnknownStay = receiver.client.memberships.some(
-      ({ name, endedAtMs }) =>
-        name === receiver.name &&
-        endedAtMs <= startedAtMs &&
-        this.#faults.affected([from.client.page], endedAtMs, startedAtMs),
-    )
+    // A receiver that has joined again is a newcomer, and gets nothing from a sender that was cut
+    // off and still listed its previous stay.
+    const { leftAtMs } = this.#historyOf(from, receiver.client)
+    const hasLearnedLater = !from.isOpen || leftAtMs.some((atMs) => atMs >= startedAtMs)
+    const isUnknownStay =
+      hasLearnedLater &&
+      receiver.client.memberships.some(
+        ({ name, endedAtMs }) =>
+          name === receiver.name &&
+          endedAtMs <= startedAtMs &&
+          this.#faults.affected([from.client.page], receiver.startedAtMs, startedAtMs),
+      )
 
     const missedAtMs = Math.max(
       this.#historyOf(receiver, from.client).missedAtMs,
       this.#missedUnknownSenderAtMs.get(receiver) ?? 0,
     )
-    return missedAtMs < startedAtMs && !isUnknownStay && !this.#leftUnlogged(from, receiver, call)
+    return missedAtMs < startedAtMs && !isUnknownStay && !this.#leftUnlogged(from, call)
   }
 
   /**
    * docs/guarantees.md (2): a message that a member has acknowledged is lost for the others if its
-   * sender goes before it can reach the log. That takes a crash, or a sender that lacks the edge or
-   * the room key. A fault of the receiver alone is no excuse.
+   * sender crashes or loses the edge before the message can reach the log. A sender that closes
+   * while it has the edge has no excuse, whatever happens to the other members.
    */
-  #leftUnlogged(from: Membership, receiver: Membership, { startedAtMs }: Call): boolean {
-    const { endedAtMs, joinedAtMs, client } = from
+  #leftUnlogged({ endedAtMs, client }: Membership, { startedAtMs }: Call): boolean {
     if (endedAtMs === NEVER) {
       return false
     }
 
-    const others = this.#pages.filter((page) => page !== receiver.client.page)
-    const hasCrashedSoon = client.page.isDead && client.endedAtMs - startedAtMs < PROMPTLY_MS
-    const wasNewcomer = endedAtMs - joinedAtMs < JOIN_PATIENCE_MS
+    // The room key may have to come from any other member.
+    const hasCrashedFirst =
+      client.page.isDead &&
+      client.endedAtMs <= endedAtMs + CLOSING_MS &&
+      (endedAtMs - startedAtMs < PROMPTLY_MS ||
+        this.#faults.affected(this.#pages, endedAtMs - PROMPTLY_MS, endedAtMs))
+
     return (
-      hasCrashedSoon ||
-      wasNewcomer ||
-      this.#faults.affected(others, startedAtMs, endedAtMs + PROMPTLY_MS)
+      hasCrashedFirst || this.#faults.affected([client.page], endedAtMs, endedAtMs + CLOSING_MS)
     )
   }
 
@@ -372,10 +379,8 @@ export class Contract implements Observer {
     }
     if (event === 'leave') this.#checkLeave(membership, other, known, broken)
     const { page } = membership.client
-    // A member that joined during the grace period does not know when it ends.
-    const sweepMs = known.reconnectingSinceMs === known.joinedAtMs ? KEEP_ALIVE_MS : SWEEP_MS
     if (
-      this.#nowMs - known.reconnectingSinceMs > RECONNECT_GRACE_MS + sweepMs &&
+      this.#nowMs - known.reconnectingSinceMs > RECONNECT_GRACE_MS + SWEEP_MS &&
       !this.#faults.affected([page], known.reconnectingSinceMs)
     )
       broken(
@@ -390,16 +395,32 @@ export class Contract implements Observer {
     this.#changed.add(membership)
   }
 
-  /** A peer is listed without its presence only if that could not arrive in time. */
-  #mayLackPresence({ name }: Membership, other: Client): boolean {
-    const hasLeft = other.memberships.some((each) => each.name === name && each.endedAtMs !== NEVER)
-    return hasLeft || this.#isDisturbed(this.#nowMs - 2 * PRESENCE_WAIT_MS)
+  /**
+   * Every member can read the room, so none may stay hidden. One is listed without its presence
+   * only if it has left already, or if a fault has kept the presence away for the whole wait.
+   */
+  #mayLackPresence({ name, startedAtMs, client }: Membership, other: Client): boolean {
+    const waitBeganAtMs = this.#nowMs - PRESENCE_WAIT_MS
+    const hasJustLeft = other.memberships.some(
+      (theirs) =>
+        theirs.name === name &&
+        theirs.endedAtMs !== NEVER &&
+        (theirs.endedAtMs >= waitBeganAtMs - CRASH_NOTICED_MS - RECONNECT_GRACE_MS ||
+          this.#faults.affected([client.page, other.page], theirs.endedAtMs)),
+    )
+    const hasTimedOut = this.#faults.longOutagesOf(other.page).length > 0
+    const hasWaited = startedAtMs <= waitBeganAtMs && this.#isDisturbed(waitBeganAtMs)
+
+    return hasJustLeft || hasTimedOut || hasWaited
   }
 
-  /** Returns true if any client has had a fault since then, or has crashed. */
+  /** Returns true if any client has had a fault since then, or was listed although it had crashed. */
   #isDisturbed(sinceMs: number): boolean {
-    const pages = this.#pages
-    return this.#faults.affected(pages, sinceMs) || pages.some(({ isDead }) => isDead)
+    const hasCrashed = [...this.clients.values()].some(
+      ({ page, endedAtMs }) =>
+        page.isDead && endedAtMs + CRASH_NOTICED_MS + RECONNECT_GRACE_MS >= sinceMs,
+    )
+    return hasCrashed || this.#faults.affected(this.#pages, sinceMs)
   }
 
   /** On a healthy network, `join()` resolves with everyone who was there before. */
@@ -425,7 +446,7 @@ export class Contract implements Observer {
     this.#stage.count('events: missed without a peer')
     this.#missedUnknownSenderAtMs.set(membership, this.#nowMs)
 
-    if (!this.#faults.mayHaveGap(membership.client.page)) {
+    if (!this.#faults.mayHaveGap(membership.client.page, membership.startedAtMs)) {
       this.#stage.violation(
         'needless missed',
         `missed() at ${nameOf(membership)} came although the log covered all of its faults`,
@@ -436,7 +457,7 @@ export class Contract implements Observer {
   /** An undisturbed room emits no `missed`, and neither does a reconnect that the log covers. */
   #mayMiss(membership: Membership, sender: Client): boolean {
     const pages = [membership.client.page, sender.page]
-    if (pages.some((page) => this.#faults.mayHaveGap(page))) {
+    if (pages.some((page) => this.#faults.mayHaveGap(page, membership.startedAtMs))) {
       return true
     }
 
@@ -475,14 +496,21 @@ export class Contract implements Observer {
       return
     }
 
-    if (!this.#faults.mayHaveTimedOut(other.page)) {
+    // An observer that was cut off itself learns of the leave only when it is back.
+    const recentMs = nowMs - PROMPTLY_MS
+    const mayBeLate = this.#faults.affected([membership.client.page], recentMs)
+    const outage = this.#faults
+      .longOutagesOf(other.page)
+      .find(({ untilMs }) => mayBeLate || untilMs >= recentMs)
+
+    if (outage === undefined) {
       return broken(
         'reconnect taken for a leave',
         'came although the peer was not offline for the grace period',
       )
     }
 
-    if (!this.#faults.affected([other.page], 0, nowMs - RECONNECT_GRACE_MS + SLACK_MS)) {
+    if (nowMs - outage.fromMs < RECONNECT_GRACE_MS - SLACK_MS) {
       broken('grace period cut short', 'came less than a grace period after the peer lost the edge')
     }
   }

@@ -1,22 +1,24 @@
 // What a room of 30 costs. For larger ones, use `npm run test:long -- core --crowded-room 300`.
 
 import { expect, it } from 'vitest'
-import { CrowdedRoom, measureRoom } from './crowded-room.ts'
+import { CrowdedRoom, measureOverload, measureRoom } from './crowded-room.ts'
 
 it('fills a room, admits newcomers and survives a restart within the goals', async () => {
   expect(await measureRoom(30)).toEqual([])
 })
 
 it('slows down under overload, but loses nothing and does not multiply its traffic', async () => {
-  const usual = await (await CrowdedRoom.create()).fill(30)
+  expect((await measureOverload(30)).faults).toEqual([])
+})
 
-  const overloaded = await CrowdedRoom.create(300)
-  const { bytes } = await overloaded.fill(30)
-  await overloaded.talk()
+it('sends to each member over a slow uplink without repeating the handshakes', async () => {
+  const room = await CrowdedRoom.create()
+  await room.fill(40)
 
-  expect(overloaded.problems).toEqual([])
-  expect(overloaded.missedEvents).toBe(0)
-  expect(bytes).toBeLessThanOrEqual(3 * usual.bytes)
+  // Each member needs about 7,000 bytes, and repeating even the smallest handshake message would
+  // add 1,259.
+  expect(await room.addressEveryone(25_000)).toBeLessThan(8_000)
+  expect(room.problems).toEqual([])
 })
 
 it('does not let unreliable broadcasts hold up reliable ones', async () => {

@@ -4,7 +4,8 @@
 
 import type { Room, Waypost } from '../../../client/index.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
-import type { LongRun } from '../../support/long-run.ts'
+import type { LongRun, LongRunResult } from '../../support/long-run.ts'
+import { GOALS, goalChecker, LEAVE_MS, SETTLE_MS, type Traffic, trafficPerMember } from '../../support/room-goals.ts'
 import { World } from '../simulator.ts'
 import { compileProduct } from './bundle.ts'
 import { Page } from './network.ts'
@@ -16,14 +17,11 @@ import { Edge } from './workerd.ts'
 
 const UPLINK_BYTES_PER_SECOND = 625_000
 const FILL_MS = 10_000
-/** Long enough for the room key to change after a leave. */
-const LEAVE_MS = 35_000
 const CURSOR_MS = 5_000
 const CURSOR_INTERVAL_MS = 50
 const WAIT_MS_MAX = 300_000
 
-/** Per member. The first ten members link with each other, which weighs more in a smaller room. */
-const GOALS = { filling: { handshakes: 1.5, messages: 12 }, restart: { messages: 4 } }
+/** The first ten members link with each other, which weighs more in a smaller room. */
 const GOALS_AT_30 = { filling: { handshakes: 2.5, messages: 24 }, restart: { messages: 7 } }
 
 interface Cursor {
@@ -35,13 +33,8 @@ interface Member {
   readonly page: Page
   waypost?: Waypost
   room?: Room<Cursor>
-}
-
-interface Traffic {
-  readonly handshakes: number
-  /** WebSocket messages to the edge, without pings. */
-  readonly messages: number
-  readonly bytes: number
+  /** The number of members that were in the room when it said hello. */
+  greeted?: number
 }
 
 export class CrowdedRoom {
@@ -92,7 +85,8 @@ export class CrowdedRoom {
     }
 
     await this.#waitUntil(() => this.#members.every((member) => this.#seesEveryone(member)))
-    await this.#wait(3_000)
+    await this.#waitUntil(() => this.#members.every((member) => this.#hasGreeted(member)))
+    await this.#wait(SETTLE_MS)
     return this.#perMemberSince(before)
   }
 
@@ -127,6 +121,25 @@ export class CrowdedRoom {
     const result = await this.newcomer(1)
     await this.#wait(8_000)
     return result
+  }
+
+  /**
+   * One member sends a message to each of the others by name, and so starts all its handshakes at
+   * once. Returns the bytes that it uploads per recipient.
+   */
+  async addressEveryone(uplinkBytesPerSecond: number): Promise<number> {
+    const { page, room } = this.#members.at(-1) as Member
+    const peers = room?.peers ?? []
+    const bytesBefore = page.uplink.totalBytes
+    page.uplink.bytesPerSecond = uplinkBytesPerSecond
+
+    page.after(0, () => {
+      const sends = peers.map((to) => room?.channel('chat').send('private', { to }))
+      Promise.all(sends).catch((error) => this.problems.push(`${error}`))
+    })
+    await this.#waitUntil(() => this.#receivers.get('private') === peers.length)
+
+    return (page.uplink.totalBytes - bytesBefore) / peers.length
   }
 
   /** Returns how many positions of one cursor, moving at 20 Hz, reach a member per second. */
@@ -216,6 +229,7 @@ export class CrowdedRoom {
     chat.on('message', (text) => {
       this.#receivers.set(text, (this.#receivers.get(text) ?? 0) + 1)
     })
+    member.greeted = room.peers.length
     await chat.send(`hello from ${name}`, { timeoutMs: WAIT_MS_MAX })
   }
 
@@ -228,6 +242,10 @@ export class CrowdedRoom {
         .catch((error) => this.problems.push(`${error}`)),
     )
     return text
+  }
+
+  #hasGreeted({ page, greeted = 0 }: Member): boolean {
+    return (this.#receivers.get(`hello from ${page.name}`) ?? 0) >= greeted
   }
 
   #seesEveryone({ room }: Member): boolean {
@@ -267,15 +285,7 @@ export class CrowdedRoom {
   }
 
   #perMemberSince(before: Traffic): Traffic {
-    const now = this.#traffic()
-    const perMember = (name: keyof Traffic) =>
-      Number(((now[name] - before[name]) / this.#members.length).toFixed(2))
-
-    return {
-      handshakes: perMember('handshakes'),
-      messages: perMember('messages'),
-      bytes: Math.round(perMember('bytes')),
-    }
+    return trafficPerMember(before, this.#traffic(), this.#members.length)
   }
 }
 
@@ -287,22 +297,14 @@ function transferredBytes({ uplink, downlink }: Page): number {
 export async function measureRoom(size: number, print: (line: string) => void = () => {}) {
   const room = await CrowdedRoom.create()
   const faults = room.problems
-  const check = <Result extends object>(what: string, result: Result, limits: Partial<Result>) => {
-    print(`${what}: ${JSON.stringify(result)}`)
-    for (const [name, limit] of Object.entries<number>(limits as Record<string, number>)) {
-      const value = result[name as keyof Result] as number
-      if (value > limit) {
-        faults.push(`${what}: ${value} ${name}, but the goal is ${limit}`)
-      }
-    }
-  }
+  const check = goalChecker(faults, print)
 
   const goals = size >= 100 ? GOALS : GOALS_AT_30
   check('filling, per member', await room.fill(size - 2), goals.filling)
   await room.talk(room.sample)
 
   const ms = size < 1_000 ? 1_000 : 2_000
-  check('a newcomer', await room.newcomer(), { ms, handshakes: 1, bytes: 20_000 + 350 * size })
+  check('a newcomer', await room.newcomer(), { ms, ...GOALS.newcomer(size) })
   check('with a frozen member', await room.newcomerWithFrozenMember(), { ms: ms + 1_500 })
 
   const hz = await room.cursorHz()
@@ -311,7 +313,7 @@ export async function measureRoom(size: number, print: (line: string) => void = 
     faults.push(`one cursor moves at ${hz} Hz, but the goal is 15`)
   }
 
-  check('a leave, per member', await room.leave(), { messages: 6 })
+  check('a leave, per member', await room.leave(), GOALS.leave)
   await room.talk(room.sample)
   check('before the restart', { missed: room.missedEvents }, { missed: 0 })
 
@@ -320,7 +322,29 @@ export async function measureRoom(size: number, print: (line: string) => void = 
   return faults
 }
 
+/** Fills a room whose cryptographic operations take 300 ms on average, and compares its traffic. */
+export async function measureOverload(size: number): Promise<LongRunResult> {
+  const usual = await (await CrowdedRoom.create()).fill(size)
+
+  const room = await CrowdedRoom.create(600)
+  const { bytes, handshakes } = await room.fill(size)
+  await room.talk()
+
+  const faults = room.problems
+  if (room.missedEvents > 0) {
+    faults.push(`the members got ${room.missedEvents} missed events`)
+  }
+  if (bytes > 3 * usual.bytes) {
+    faults.push(`a member used ${bytes} bytes instead of the usual ${usual.bytes}`)
+  }
+  return { faults, counts: { handshakes, bytes, 'usual bytes': usual.bytes } }
+}
+
 export const crowdedRoom: LongRun = {
   size: 100,
-  run: async (size, { print }) => ({ faults: await measureRoom(size, print), counts: { size } }),
+  async run(size, { print }) {
+    const faults = await measureRoom(size, print)
+    const megabytes = Math.round(process.resourceUsage().maxRSS / 1_000)
+    return { faults, counts: { size, 'peak memory in MB': megabytes } }
+  },
 }

@@ -60,6 +60,14 @@ interface Trouble {
   readonly noticeMs: number
 }
 
+/** One or more overlapping periods of trouble. */
+interface Outage {
+  readonly fromMs: number
+  untilMs: number
+  /** The longest time that the page can have been without the edge. */
+  offlineMs: number
+}
+
 export class Faults {
   /** When the last fault ends. */
   healedAtMs = 0
@@ -69,7 +77,7 @@ export class Faults {
   readonly #random: Random
   readonly #periods: Trouble[] = []
   readonly #hibernationsAtMs: number[] = []
-  #hasRestarted = false
+  #restartedAtMs = Number.NEGATIVE_INFINITY
 
   constructor(stage: Stage, edge: Edge, pages: readonly Page[]) {
     this.#stage = stage
@@ -93,21 +101,37 @@ export class Faults {
     )
   }
 
-  /** Returns true if the page may have been away for long enough to lose its place in a room. */
-  mayHaveTimedOut(page: Page): boolean {
-    const outages = this.#periods.filter((period) => !period.page || period.page === page)
-    const lastsMs = outages.reduce((sum, { ms, noticeMs }) => sum + ms + noticeMs, 0)
-    const retriesMs = (outages.length - 1) * RETRY_IN_GRACE_MS
-    return lastsMs + retriesMs >= COVERED_MS
+  /**
+   * Returns the outages that were long enough for the page to lose its place in a room. Faults add
+   * up only if the page may not have recovered between them.
+   */
+  longOutagesOf(page: Page): Outage[] {
+    const outages: Outage[] = []
+    const periods = this.#periods.filter((period) => !period.page || period.page === page)
+
+    for (const { fromMs, untilMs, ms, noticeMs } of periods) {
+      const last = outages.at(-1)
+      if (last !== undefined && fromMs <= last.untilMs) {
+        last.untilMs = Math.max(last.untilMs, untilMs)
+        last.offlineMs += RETRY_IN_GRACE_MS + ms + noticeMs
+      } else {
+        outages.push({ fromMs, untilMs, offlineMs: ms + noticeMs })
+      }
+    }
+
+    return outages.filter(({ offlineMs }) => offlineMs >= COVERED_MS)
   }
 
   /**
-   * Returns true if the room's log may not have covered everything that the page missed. The log
-   * survives hibernation only in the sockets that are open at the time.
+   * Returns true if the room's log may not have covered everything that the page has missed since
+   * then. The log survives hibernation only in the sockets that are open at the time.
    */
-  mayHaveGap(page: Page): boolean {
-    const hasHibernated = this.#hibernationsAtMs.some((atMs) => this.affected([page], atMs, atMs))
-    return this.#hasRestarted || hasHibernated || this.mayHaveTimedOut(page)
+  mayHaveGap(page: Page, sinceMs: number): boolean {
+    const hasHibernated = this.#hibernationsAtMs.some(
+      (atMs) => atMs >= sinceMs && this.affected([page], atMs, atMs),
+    )
+    const hasTimedOut = this.longOutagesOf(page).some(({ untilMs }) => untilMs >= sinceMs)
+    return this.#restartedAtMs >= sinceMs || hasHibernated || hasTimedOut
   }
 
   inject(fault: Fault, page: Page, ms: number): void {
@@ -153,7 +177,7 @@ export class Faults {
         this.#hibernationsAtMs.push(world.nowMs)
         return this.#edge.hibernate()
       case 'edge restart':
-        this.#hasRestarted = true
+        this.#restartedAtMs = world.nowMs
         this.#edge.restart(ms)
         return this.#trouble(undefined, ms, 0)
       case 'edge freeze':

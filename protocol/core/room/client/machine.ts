@@ -9,6 +9,7 @@
 //    cannot enter a busy loop.
 
 import type { Machine, Random } from '../../base/machine-interface.ts'
+import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'
 import { NEVER, NO_BYTES } from '../../base/units.ts'
 import {
   ReconnectingSocket,
@@ -517,6 +518,13 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     const again = this.log.id !== 0
     this.#changed(this.#reader.enter(welcome, frames, nowMs))
     this.#emit({ kind: 'entered', again, greeted: welcome.greeted })
+
+    // The roster does not say when a member lost its socket, so we assume that it just did.
+    for (const { address, attendance, joinPosition } of this.roster.members()) {
+      if (attendance === 'absent' && joinPosition > 0) {
+        this.#graceEndsMs.set(address, nowMs + RECONNECT_GRACE_MS)
+      }
+    }
 
     if (this.#joinedMetadata !== this.#metadata)
       this.#sendUrgently({ kind: 'metadata', address: 0, metadata: this.#metadata })

@@ -164,7 +164,8 @@ class Stream<Message> {
 }
 
 interface Sender<Message> {
-  readonly streams: readonly Stream<Message>[]
+  /** By priority. They are created on first use, because most senders use only one. */
+  readonly streams: Stream<Message>[]
   /** The number by which the sender's frames refer to us, once it has told us. */
   alias: number | undefined
   unreliableCounter: number
@@ -230,7 +231,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   #sender(id: string): Sender<Message> {
     const sender = this.#senders.get(id) ??
       this.#former.get(id) ?? {
-        streams: PRIORITIES.map(() => new Stream<Message>(id)),
+        streams: [],
         alias: undefined,
         unreliableCounter: 0,
       }
@@ -241,7 +242,9 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   }
 
   #stream(sender: string, index: number): Stream<Message> {
-    return this.#sender(sender).streams[index] as Stream<Message>
+    const { streams } = this.#sender(sender)
+    streams[index] ??= new Stream(sender)
+    return streams[index]
   }
 
   #remove(id: string, isBlocked: boolean): void {
@@ -250,7 +253,8 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     }
 
     const sender = this.#sender(id)
-    for (const stream of sender.streams) {
+    for (const index of PRIORITIES.keys()) {
+      const stream = this.#stream(id, index)
       if (isBlocked) {
         stream.start = 'anywhere'
       }

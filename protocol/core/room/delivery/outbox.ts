@@ -32,6 +32,11 @@ export const UNCONFIRMED_MAX = 256
 /** If a member acknowledges nothing for this long, the copies that it lacks go to the log too. */
 export const ACKNOWLEDGE_WITHIN_MS = 1_000
 /**
+ * A closing room keeps its socket for a second. If a message still has no key after this time, the
+ * rest of that second is used to tell the members that they may have missed it.
+ */
+export const CLOSING_PATIENCE_MS = 900
+/**
  * If more than this waits for a member, the log gets only placeholders. A bulk transfer to a slow
  * member would otherwise be sent twice, and would push everything else out of the log.
  */
@@ -121,6 +126,8 @@ export interface SealRequest extends LoggedMessage {
 export type OutboxEffect =
   | { readonly kind: 'sendByLink'; readonly message: LinkMessage; readonly bytes: Uint8Array }
   | SealRequest
+  /** Append a loss notice, so that members which lack this message report it as missed. */
+  | { readonly kind: 'reportLoss'; readonly stream: number; readonly number: number }
   /** The frames that are being sealed are no longer needed. */
   | { readonly kind: 'cancelSeals' }
   | { readonly kind: 'append'; readonly append: number; readonly frame: Uint8Array }
@@ -223,6 +230,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   readonly #deadlines = new Map<Member, number>()
   readonly #appends = new Map<number, Append>()
   #appendBytes = 0
+  #reportLossesAtMs = NEVER
   #lastAppend = 0
   #serial = 0
   #isOnline = false
@@ -271,7 +279,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   }
 
   get wakeAtMs(): number | undefined {
-    let next = NEVER
+    let next = this.isIdle ? NEVER : this.#reportLossesAtMs
     for (const atMs of this.#deadlines.values()) {
       next = Math.min(next, atMs)
     }
@@ -322,6 +330,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       case 'throttled':
         return this.#restartAppends(() => true)
       case 'closing':
+        this.#reportLossesAtMs = this.#nowMs + CLOSING_PATIENCE_MS
         for (const stream of this.#streams) {
           stream.dueThrough = stream.count
         }
@@ -590,6 +599,11 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   }
 
   #expire(): void {
+    if (this.#reportLossesAtMs <= this.#nowMs) {
+      this.#reportLossesAtMs = NEVER
+      this.#reportLosses()
+    }
+
     for (const [member, atMs] of this.#deadlines) {
       if (atMs > this.#nowMs) {
         continue
@@ -622,6 +636,19 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
         this.#release(message)
       } else {
         this.#startAppend(stream, message)
+      }
+    }
+  }
+
+  /** Reports the last message of each stream that is not logged, unless its call can still fail. */
+  #reportLosses(): void {
+    for (const { kept } of this.#streams) {
+      const lost = [...kept.values()].findLast(
+        ({ token, append = 0 }) =>
+          !this.#unsettled.has(token) && !this.#appends.get(append)?.isSealed,
+      )
+      if (lost !== undefined) {
+        this.#effects.push({ kind: 'reportLoss', stream: lost.stream, number: lost.number })
       }
     }
   }

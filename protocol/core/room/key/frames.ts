@@ -13,6 +13,9 @@ import { ROOM_PLAINTEXT_BYTES_MAX } from './types.ts'
 
 export const ID = t.base64url(ID_BYTES)
 
+/** The key id of a loss notice, which nobody can open. It is the encoding of 16 zero bytes. */
+export const NO_KEY = 'AAAAAAAAAAAAAAAAAAAAAA'
+
 export const HEADER = t.record({
   kind: t.code({ reliable: 0xb5, unreliable: 0xb6, presence: 0xb7, epoch: 0xb8 }),
   keyId: ID,

@@ -14,6 +14,7 @@ import type { EpochRecord } from './crypto/frame-cipher.ts'
 import { type FrameKey, listHash, presenceKey } from './crypto/schedule.ts'
 import { Epochs, type Situation } from './epochs.ts'
 import type { Fetch } from './fetch.ts'
+import { NO_KEY } from './frames.ts'
 import { KeyServer, type ServerEffect } from './key-server.ts'
 import { type Epoch, KeyStore } from './key-store.ts'
 import {
@@ -155,6 +156,11 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     return this.#wakeAtMs === NEVER ? undefined : this.#wakeAtMs
   }
 
+  /** The last join or record that we have seen. */
+  get seen(): LogPosition {
+    return this.#seen
+  }
+
   /** True if a frame that was sealed under this key may still be sent. */
   maySendUnder(keyId: string, rule: SendingRule, nowMs: number): boolean {
     const epoch = this.#store.usable(nowMs)
@@ -248,7 +254,8 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     this.#see(member.joinedAt)
     if (isNew) {
       this.#store.admit(member.hash)
-      this.#settleFrames(nowMs)
+      // A join yields no presence key, and a newcomer may be holding everyone's presence.
+      this.#frames.take((frame) => frame.frameKind !== 'presence' && this.#settle(frame, nowMs))
     }
   }
 
@@ -371,6 +378,10 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     const isBeforeOurStay = isAfter(this.#stayStart, seen) || !this.#knownLogs.has(seen.log)
     if (this.#isConnected && isBeforeOurStay) {
       return 'not-for-us'
+    }
+
+    if (keyId === NO_KEY) {
+      return 'key-unavailable'
     }
 
     // After one failure we ask only the sender, which is impossible if it has left.

@@ -388,7 +388,8 @@ class PathKeys {
     } else if (result.kind === 'joined' && session !== undefined) {
       this.#endJoin(path)
       this.#attach(path, session, result.number)
-      this.open(path, true)
+      // On a relay, the peer has opened its side already, and an empty record would be billed.
+      this.open(path, path.via !== 'relay')
     } else if (result.kind === 'impossible') {
       this.#endJoin(path)
       return 'lost'

@@ -12,6 +12,7 @@ import {
 } from '../../../../protocol/core/room/delivery/messages.ts'
 import {
   ACKNOWLEDGE_WITHIN_MS,
+  CLOSING_PATIENCE_MS,
   type LinkMessage,
   type LinkOutcome,
   newHandover,
@@ -54,6 +55,7 @@ class Room {
   readonly appends: SealRequest[] = []
   readonly log: SealRequest[] = []
   outbox = new RoomOutbox(newHandover(0), () => ++this.#draws / 2 ** 32)
+  hasKey = true
   #draws = 0
   #token = 0
   #nowMs = 0
@@ -95,7 +97,11 @@ class Room {
     for (const effect of this.outbox.receive(input, this.#nowMs)) {
       if (effect.kind === 'sendByLink') {
         this.member(effect.message.member).link.push(effect)
-      } else if (effect.kind === 'seal') {
+      } else if (effect.kind === 'reportLoss') {
+        for (const name of this.members.keys()) {
+          this.tell(name, { ...effect, kind: 'unreadable', sender: 'ada', isForUs: true })
+        }
+      } else if (effect.kind === 'seal' && this.hasKey) {
         this.appends.push(effect)
         this.ada({ kind: 'sealed', append: effect.append, frame: new Uint8Array() })
       } else if (effect.kind === 'settled') {
@@ -211,6 +217,15 @@ describe('a small room', () => {
   it('logs what is unacknowledged when the sender closes', () => {
     const room = smallRoom().send('bye').passLink('m1').ada({ kind: 'closing' }).append()
     expect([room.readLog().bob.received, room.outbox.isIdle]).toEqual([['bye'], true])
+  })
+
+  it('tells the members that lack a message if the sender closes without a key', () => {
+    const room = smallRoom()
+    room.hasKey = false
+    room.send('bye').passLink('m1').ada({ kind: 'closing' }).after(CLOSING_PATIENCE_MS)
+
+    expect(room.bob.received).toEqual(['missed'])
+    expect(room.member('m1').received).toEqual(['bye'])
   })
 
   it('logs nothing for a member that is slow but keeps acknowledging', () => {

@@ -15,6 +15,16 @@ describe('additional paths', () => {
     expect(script.joined(2, 4)).toEqual(['end 2', 'attach 2 as number 4 of 1', 'open 2 first'])
   })
 
+  it('sends no empty record after it has joined a relay path', () => {
+    const script = Script.with('initiator')
+    script.give({ kind: 'pathDown', path: 1 })
+    script.up(2)
+    script.says(2, 'join')
+    script.hears(2, 'accept')
+
+    expect(script.joined(2, 4).at(-1)).toBe('open 2')
+  })
+
   it('the responder never starts a join, and sends on a new path only after it has received a record on that path', () => {
     const script = Script.with('responder')
     expect(script.up(2, 'webrtc')).toEqual([])
