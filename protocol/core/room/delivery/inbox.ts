@@ -308,9 +308,15 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     const stream = this.#stream(frame.sender, frame.stream)
     stream.logGaps = this.#logGaps
 
+    const { alias } = this.#sender(frame.sender)
+    const isNamed = frame.byLink.some((name) => name === alias || name === this.#connectionId)
+    const isLost = previous === number
+
     if (stream.start !== 'known') {
-      stream.skipped = { from: stream.next, through: previous }
-      stream.next = Math.max(stream.next, previous + 1)
+      // A lost message that was meant for us must not be skipped like those before our stay.
+      const through = isLost && isNamed ? number - 1 : previous
+      stream.skipped = { from: stream.next, through }
+      stream.next = Math.max(stream.next, through + 1)
       stream.start = 'known'
     } else if (number >= stream.skipped.from && number <= stream.skipped.through) {
       // The edge dropped this frame at first, and we took its successor for the first one.
@@ -318,8 +324,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       this.#reportLoss(stream)
     }
 
-    const { alias } = this.#sender(frame.sender)
-    const isAwaited = frame.byLink.some((name) => name === alias || name === this.#connectionId)
+    const isAwaited = isNamed && !isLost
     const cost = frame.bytes + FRAME_OVERHEAD_BYTES
     this.#add(stream, { number, previous, source: isAwaited ? 'awaited' : 'log', message, cost })
     this.#drain(stream)

@@ -48,7 +48,10 @@ export interface LoggedMessage {
    * The numbers in between were sent only over links.
    */
   readonly previous: number
-  /** The members that must wait for their copy of this message over the link. */
+  /**
+   * The members that must wait for their copy of this message over the link. If the message itself
+   * is lost, these are the members that may lack it.
+   */
   readonly byLink: readonly Recipient[]
   /** Undefined in a placeholder, which stands for a message that travels only over links. */
   readonly data: Uint8Array | undefined

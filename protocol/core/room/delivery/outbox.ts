@@ -684,7 +684,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       stream: message.stream,
       number,
       previous: isLost ? number : message.previous,
-      byLink: isLost ? [] : waiting.map(recipientName),
+      byLink: isLost ? lackingMembers(message) : waiting.map(recipientName),
       data,
       withoutFormerMembers: message.isCopied,
       isIntroduction: !this.#isIntroduced,
@@ -799,6 +799,12 @@ function memberStream(member: Member, index: number): MemberStream {
 
 function hasFailedCopy({ unanswered }: Kept): boolean {
   return [...unanswered.values()].includes('failed')
+}
+
+/** Names those who were sent a copy in vain, so that they can tell themselves from newcomers. */
+function lackingMembers({ unanswered }: Kept): Recipient[] {
+  const ids = [...unanswered.keys()].map(({ id }) => id)
+  return ids.slice(0, FRAME_DATA_BYTES_MAX / RECIPIENT_BYTES_MAX)
 }
 
 function recipientName({ knowsAlias, alias, id }: Member): Recipient {

@@ -228,6 +228,14 @@ describe('a small room', () => {
     expect(room.member('m1').received).toEqual(['bye'])
   })
 
+  it('reports a lost first message to its recipients, but not to a newcomer', () => {
+    const room = smallRoom().send('one').add('newcomer').failLink('m1', 'absent').append()
+    room.readLog().readLog('newcomer').after(5_000)
+
+    expect(room.bob.received).toEqual(['missed'])
+    expect(room.member('newcomer').received).toEqual([])
+  })
+
   it('logs nothing for a member that is slow but keeps acknowledging', () => {
     const room = smallRoom().send('one').send('two').send('three').passLink('m1')
     for (let passed = 0; passed < 3; passed++) {
