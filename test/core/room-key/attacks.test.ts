@@ -2,8 +2,8 @@
 // on single frames.
 
 import { describe, expect, it } from 'vitest'
-import { NO_KEY } from '../../../protocol/core/room/key/frames.ts'
 import { KeyChain } from '../../../protocol/core/room/key/chain.ts'
+import { NO_KEY } from '../../../protocol/core/room/key/frames.ts'
 import {
   ANSWER_RATE,
   EPOCH_USE_MS,

@@ -32,7 +32,9 @@ function meterSockets() {
     constructor(...parameters: ConstructorParameters<typeof WebSocket>) {
       super(...parameters)
       sockets.push(this)
-      this.addEventListener('message', ({ data }) => this.#count(data.byteLength ?? data.size ?? data.length))
+      this.addEventListener('message', ({ data }) =>
+        this.#count(data.byteLength ?? data.size ?? data.length),
+      )
     }
 
     override send(data: Parameters<WebSocket['send']>[0]): void {

@@ -414,7 +414,9 @@ export class Contract implements Observer {
     return hasJustLeft || hasTimedOut || hasWaited
   }
 
-  /** Returns true if any client has had a fault since then, or was listed although it had crashed. */
+  /**
+   * Returns true if any client has had a fault since then, or was listed although it had crashed.
+   */
   #isDisturbed(sinceMs: number): boolean {
     const hasCrashed = [...this.clients.values()].some(
       ({ page, endedAtMs }) =>

@@ -5,7 +5,14 @@
 import type { Room, Waypost } from '../../../client/index.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import type { LongRun, LongRunResult } from '../../support/long-run.ts'
-import { GOALS, goalChecker, LEAVE_MS, SETTLE_MS, type Traffic, trafficPerMember } from '../../support/room-goals.ts'
+import {
+  GOALS,
+  goalChecker,
+  LEAVE_MS,
+  SETTLE_MS,
+  type Traffic,
+  trafficPerMember,
+} from '../../support/room-goals.ts'
 import { World } from '../simulator.ts'
 import { compileProduct } from './bundle.ts'
 import { Page } from './network.ts'
