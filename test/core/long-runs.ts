@@ -48,7 +48,7 @@ export const runs: LongRuns = {
   clients: clientSchedules,
   /** Prints a full trace of the `clients` schedule that has the given seed. */
   'client-trace': clientTrace,
-  /** Measures what a room of N members costs. We publish the results for 100, 300 and 1,000. */
+  /** Measures what a room of N members costs. We publish the results for 100 and 300. */
   'crowded-room': crowdedRoom,
   /** Fills a simulated room of N members whose devices are far too slow. */
   'overloaded-room': { size: 30, run: measureOverload },
