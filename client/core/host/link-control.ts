@@ -42,6 +42,10 @@ export function linkControl(
     },
     connect: (endpoint) => links.to(endpoint)?.connect(),
     reveal: (endpoint) => links.to(endpoint) && links.reveal(endpoint),
+    holdWhile: (needs) => {
+      links.holders.add(needs)
+      return () => links.holders.delete(needs)
+    },
     close: (endpoint) => {
       const link = links.to(endpoint)
       if (link !== undefined && !viewOf(link, client).isUsed) links.end(link)
@@ -61,15 +65,7 @@ export function linkControl(
       return new Circuit(endpoint, forward, parts, links, (link) => client.directChanged(link))
     },
     get activity() {
-      return {
-        ...links.counts,
-        datagramAtMs: Math.max(
-          0,
-          ...[...links.all.values()].map(({ datagramAtMs }) => datagramAtMs),
-        ),
-        messageAtMs: links.messageAtMs,
-        isRealtime: client.features?.extensions.hasRealtimeTraffic?.() === true,
-      }
+      return activityOf(client)
     },
     // If the WebRTC code fails to load, allow only relayed candidates, so that a call cannot reveal
     // the address of a `relayOnly` client.
@@ -109,6 +105,15 @@ export function attachMeter(link: PeerLink): void {
           ),
       )
     },
+  }
+}
+
+function activityOf({ links, features }: WaypostClient): LinkControl['activity'] {
+  return {
+    ...links.counts,
+    datagramAtMs: Math.max(0, ...[...links.all.values()].map(({ datagramAtMs }) => datagramAtMs)),
+    messageAtMs: links.messageAtMs,
+    isRealtime: features?.extensions.hasRealtimeTraffic?.() === true,
   }
 }
 
