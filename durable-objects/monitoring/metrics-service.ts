@@ -26,6 +26,7 @@ import {
   distinctPeers,
   findPeer,
   type ReportedRoom,
+  roomsOfPeer,
   topologyOf,
 } from '../../protocol/monitoring/topology.ts'
 import { rangeView } from '../../protocol/monitoring/view.ts'
@@ -137,6 +138,10 @@ export class MetricsService implements SourceService, MetricsApi {
 
   peer(network: string, id: string) {
     return findPeer(this.#rooms(network, Date.now()), id, Date.now())
+  }
+
+  roomsOf(network: string, id: string) {
+    return roomsOfPeer(this.#rooms(network, Date.now()), id)
   }
 
   largest(kind: SourceKind, network: string, limit: number) {

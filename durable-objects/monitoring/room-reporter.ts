@@ -16,11 +16,7 @@ import type { RoomEffect } from '../../protocol/core/room/server/host-interface.
 import type { Member } from '../../protocol/core/room/server/member.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import { type ReportedSpan, tryDecodeReport } from '../../protocol/monitoring/client-report.ts'
-import {
-  type MemberState,
-  RoomMonitor,
-  type RoomState,
-} from '../../protocol/monitoring/room-monitor.ts'
+import { encodeNote, type Note, RoomMonitor } from '../../protocol/monitoring/room-monitor.ts'
 import { exportSpans, type TraceSettings } from '../core/edge-object.ts'
 import type { ObservedRoom, RoomObserver } from '../core/feature.ts'
 import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
@@ -47,12 +43,6 @@ const SAVE_EVERY_MS = 10
  * number. Large rooms therefore send their long reports less often.
  */
 const MEMBERS_PER_WEIGHT = 50
-
-interface Note {
-  readonly own?: MemberState
-  readonly room?: RoomState
-  readonly version?: number
-}
 
 export class RoomReporter implements RoomObserver {
   readonly #room: ObservedRoom
@@ -164,10 +154,7 @@ export class RoomReporter implements RoomObserver {
   #save(member?: Member): void {
     const [first] = this.#room.members()
     const write = (to: Member, more?: Note) =>
-      this.#room.saveNote(
-        to,
-        JSON.stringify({ own: this.#monitor.members.get(to.address), ...more }),
-      )
+      this.#room.saveNote(to, encodeNote({ own: this.#monitor.members.get(to.address), ...more }))
     if (member !== undefined && member !== first) write(member)
     if (first !== undefined) write(first, { room: this.#monitor.state, version: ++this.#version })
     this.#savedAtMs = Date.now()
