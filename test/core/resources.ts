@@ -55,7 +55,7 @@ const ROOM_TRAFFIC: Resources = ['#earlySends', { '#parts.delivery': ROOM_DELIVE
 const PEER_LINK: Resources = [
   { '#deliveries': ['#open'] },
   { '#link': ['bytesInFlight', { '#held.*': ['bytes'] }] },
-  { secure: ['#held', '#heldBytes', '#openingBytes'] },
+  { '#secure': ['#held', '#heldBytes', '#openingBytes'] },
 ]
 
 /** A client that is still in its rooms, and whose calls have all settled. */

@@ -73,6 +73,7 @@ export class RoomFrames {
       append: (frame) => {
         this.#recordToken = this.#append(frame)
       },
+      appendNotice: (frame) => this.#append(frame),
       resealPresence: () => listener.resealPresence(),
       moment: () => listener.moment(),
     })

@@ -32,6 +32,11 @@ export const UNCONFIRMED_MAX = 256
 /** If a member acknowledges nothing for this long, the copies that it lacks go to the log too. */
 export const ACKNOWLEDGE_WITHIN_MS = 1_000
 /**
+ * A closing room keeps its socket for a second. If a message still has no key after this time, the
+ * rest of that second is used to tell the members that they may have missed it.
+ */
+export const CLOSING_PATIENCE_MS = 900
+/**
  * If more than this waits for a member, the log gets only placeholders. A bulk transfer to a slow
  * member would otherwise be sent twice, and would push everything else out of the log.
  */
@@ -129,6 +134,8 @@ export interface SealRequest extends LoggedMessage {
 export type OutboxEffect =
   | { readonly kind: 'sendByLink'; readonly message: LinkMessage; readonly bytes: Uint8Array }
   | SealRequest
+  /** Append a loss notice, so that members which lack this message report it as missed. */
+  | { readonly kind: 'reportLoss'; readonly stream: number; readonly number: number }
   /** The frames that are being sealed are no longer needed. */
   | { readonly kind: 'cancelSeals' }
   | { readonly kind: 'append'; readonly append: number; readonly frame: Uint8Array }
@@ -231,6 +238,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   readonly #deadlines = new Map<Member, number>()
   readonly #appends = new Map<number, Append>()
   #appendBytes = 0
+  #reportLossesAtMs = NEVER
   #lastAppend = 0
   #serial = 0
   #isOnline = false
@@ -279,7 +287,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   }
 
   get wakeAtMs(): number | undefined {
-    let next = NEVER
+    let next = this.isIdle ? NEVER : this.#reportLossesAtMs
     for (const atMs of this.#deadlines.values()) {
       next = Math.min(next, atMs)
     }
@@ -330,6 +338,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       case 'throttled':
         return this.#restartAppends(() => true)
       case 'closing':
+        this.#reportLossesAtMs = this.#nowMs + CLOSING_PATIENCE_MS
         for (const stream of this.#streams) {
           stream.dueThrough = stream.count
         }
@@ -598,6 +607,11 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   }
 
   #expire(): void {
+    if (this.#reportLossesAtMs <= this.#nowMs) {
+      this.#reportLossesAtMs = NEVER
+      this.#reportLosses()
+    }
+
     for (const [member, atMs] of this.#deadlines) {
       if (atMs > this.#nowMs) {
         continue
@@ -634,6 +648,19 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     }
   }
 
+  /** Reports the last message of each stream that is not logged, unless its call can still fail. */
+  #reportLosses(): void {
+    for (const { kept } of this.#streams) {
+      const lost = [...kept.values()].findLast(
+        ({ token, append = 0 }) =>
+          !this.#unsettled.has(token) && !this.#appends.get(append)?.isSealed,
+      )
+      if (lost !== undefined) {
+        this.#effects.push({ kind: 'reportLoss', stream: lost.stream, number: lost.number })
+      }
+    }
+  }
+
   /** One placeholder is enough for a run of bulky messages whose copies are on their way. */
   #isCoveredByNext({ kept, dueThrough }: Stream, message: Kept): boolean {
     const next = kept.get(message.number + 1)
@@ -665,7 +692,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       stream: message.stream,
       number,
       previous: isLost ? number : message.previous,
-      byLink: isLost ? [] : waiting.map(recipientName),
+      byLink: isLost ? lackingMembers(message) : waiting.map(recipientName),
       data,
       withoutFormerMembers: message.isCopied,
       isIntroduction: !this.#isIntroduced,
@@ -780,6 +807,12 @@ function memberStream(member: Member, index: number): MemberStream {
 
 function hasFailedCopy({ unanswered }: Kept): boolean {
   return [...unanswered.values()].includes('failed')
+}
+
+/** Names those who were sent a copy in vain, so that they can tell themselves from newcomers. */
+function lackingMembers({ unanswered }: Kept): Recipient[] {
+  const ids = [...unanswered.keys()].map(({ id }) => id)
+  return ids.slice(0, FRAME_DATA_BYTES_MAX / RECIPIENT_BYTES_MAX)
 }
 
 function recipientName({ knowsAlias, alias, id }: Member): Recipient {
