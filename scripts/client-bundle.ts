@@ -42,11 +42,22 @@ const DIRECT = /\/(direct-connections|later-keys|diagnosis)\.ts$/
 /** The room key, the outbox and the inbox, which also load while the first room is being joined. */
 const ROOM_KEY = /\/room\/traffic-parts\.ts$/
 /**
+ * Noble keeps SHA-256 in one module with SHA-512, which other chunks need. An application's bundler
+ * would send both to every page, so the package includes the part that this module uses.
+ */
+const KEY_SCHEDULE = /\/room\/key\/crypto\/schedule\.ts$/
+/**
+ * The parts of noble that the key schedule shares with the fallback cryptography and with features.
+ * The bundle that an edge serves has only one copy of them, so they need chunks of their own.
+ */
+const HASH_HELPERS = /\/@noble\/hashes\/(utils|_u64)\.js$/
+const SHA2 = /\/@noble\/hashes\/(sha2|hmac)\.js$/
+/**
  * What the room key shares with features. It is separate, so that a page which joins no room does
  * not download the room key for it.
  */
 const SHARED_WITH_KEY =
-  /\/core\/(base\/(codec|bounded-map|once-per|random|platform)|admission\/proof-of-work-solver|crypto\/equal-macs|identity\/compact-signatures)\.ts$/
+  /\/core\/(base\/(codec|bounded-map|once-per|random|platform)|crypto\/equal-macs|identity\/compact-signatures)\.ts$/
 /**
  * Code that only some applications use, in chunks of its own. This does not apply to the bundle
  * that an edge serves, whose pages could not download these chunks during an outage of that edge.
@@ -61,9 +72,8 @@ const OPTIONAL = {
 }
 /**
  * The rest of the core, which a page can come to need without any call from the application:
- * failover and the host of features. It loads five seconds after the
- * first join, because the site may later be down, or may have replaced its files with a new
- * release.
+ * failover and the host of features. It loads five seconds after the first join, because the site
+ * may later be down, or may have replaced its files with a new release.
  */
 const LATER =
   /\/(client|protocol)\/core\/(?!.*(identity\/|storage\/|access\/|blake3|noble-classical|pure-ed25519|edge\/tunnel))/
@@ -155,6 +165,10 @@ const isPasswordFilter = pathMatcher(/\/password-filter\.ts$/)
 const isOptional = (id: string) =>
   Object.values(OPTIONAL).some((pattern) => pathMatcher(pattern)(id))
 
+function isLeftToApplication(id: string, importer = ''): boolean {
+  return isPackageImport(id) && !pathMatcher(KEY_SCHEDULE)(importer)
+}
+
 export interface ClientBundleOptions {
   /** The source path of each entry point, keyed by its output name. */
   readonly entries: Readonly<Record<string, string>>
@@ -188,7 +202,7 @@ export async function bundleClient({
     cwd: root,
     input: entries,
     platform: 'browser',
-    external: isPage ? /^node:/ : isPackageImport,
+    external: isPage ? /^node:/ : isLeftToApplication,
     preserveEntrySignatures: isPage ? 'allow-extension' : 'strict',
     // Without this, the initial script would have to export every constant that only later chunks
     // need.
@@ -221,7 +235,9 @@ export async function bundleClient({
         { name, test: (id) => core.has(id) && (isPage || id !== CORE) },
         ...(isPage ? [] : [{ name: 'access', test: pathMatcher(TOKEN_RULES) }]),
         { name: 'small', test: pathMatcher(SMALL) },
+        ...(isPage ? [{ name: 'hash-helpers', test: pathMatcher(HASH_HELPERS) }] : []),
         { name: 'cryptography', test: pathMatcher(CRYPTOGRAPHY) },
+        ...(isPage ? [{ name: 'sha2', test: pathMatcher(SHA2) }] : []),
         { name: 'helpers', test: pathMatcher(SHARED_WITH_KEY) },
         { name: 'direct', test: pathMatcher(DIRECT) },
         { name: 'room-key', test: (id) => isRoomKey(id) || (isPage && isPasswordFilter(id)) },

@@ -1,13 +1,14 @@
 // The key schedule of a room. README.md in the parent folder has the formulas.
 //
-// It uses a synchronous SHA-256 in JavaScript instead of the platform's. A join must
+// It uses noble's SHA-256 instead of the platform's, because that one is synchronous. A join must
 // advance the key before the next entry of the log is handled, and a newcomer hashes up to a
 // thousand short inputs, for which WebCrypto's overhead is larger than the work.
 
+import { hmac } from '@noble/hashes/hmac.js'
+import { sha256 } from '@noble/hashes/sha2.js'
 import { concat, utf8 } from '../../../base/bytes.ts'
 import { toBase64url } from '../../../base/encoding.ts'
 import { NO_BYTES } from '../../../base/units.ts'
-import { hmacSha256, sha256 } from '../../../crypto/sync-sha256.ts'
 import { type Presenter, stayOf } from '../credentials.ts'
 
 /** The size of a key id or a member hash. The program handles both as base64url text. */
@@ -43,7 +44,7 @@ export interface RoomKey extends FrameKey {
 }
 
 const hash = (...parts: Uint8Array[]) => sha256(concat(parts))
-const mac = (key: Uint8Array, ...parts: Uint8Array[]) => hmacSha256(key, concat(parts))
+const mac = (key: Uint8Array, ...parts: Uint8Array[]) => hmac(sha256, key, concat(parts))
 const toId = (digest: Uint8Array) => toBase64url(digest.subarray(0, ID_BYTES))
 
 /** Identifies a room in everything that is hashed or signed for it. */
