@@ -64,7 +64,7 @@ const SHARED_WITH_KEY =
  */
 const OPTIONAL = {
   'feature-helpers':
-    /\/core\/.*\/(admit-content|bucket-table|frame-splitter|hpke|identity-errors|json|open-handle|passphrase-key|relay-score|traffic|within)\.ts$/,
+    /\/core\/.*\/(admit-content|bucket-table|frame-splitter|hpke|identity-errors|json|meeting|open-handle|passphrase-key|relay-score|traffic|within)\.ts$/,
   streams:
     /\/core\/(streams\/|channels\/(files\/|transfers|stream-router|waiting-streams)|host\/open-stream)/,
   extras:

@@ -14,6 +14,7 @@ import {
   type FeatureHost,
   type Handle,
   hostOf,
+  meet,
   oncePer,
   oncePerMicrotask,
   openHandle,
@@ -173,7 +174,7 @@ function roomScope(access: ApplicationRoom): Omit<Scope, 'tag'> {
 function networkScope(host: FeatureHost): Omit<Scope, 'tag'> {
   host.edges.forgetRefusal()
   // Joining needs no timeout of its own, because `openAgreement` has one.
-  const room = host.meet(NETWORK_ROOM)
+  const room = meet(host, NETWORK_ROOM)
   return {
     name: NETWORK_ROOM,
     endpoints: () => room.members,

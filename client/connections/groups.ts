@@ -22,6 +22,7 @@ import {
   type FeatureHost,
   isServer,
   type Meeting,
+  meet,
   nowMs,
   oncePerMicrotask,
   setAlarm,
@@ -68,7 +69,7 @@ class GroupRoom {
     this.#isTemporary = isTemporary
     this.#traits = traits
     this.#changed = oncePerMicrotask(changed)
-    this.#room = host.meet(name, {
+    this.#room = meet(host, name, {
       metadata: this.#metadata(),
       joinTimeoutMs: JOIN_TIMEOUT_MS,
       accept: async (member) => this.#seen(member),

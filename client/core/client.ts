@@ -13,6 +13,7 @@ import { hasContent } from '../../protocol/core/channels/messages.ts'
 import { LATE_ATTEMPT_MS } from '../../protocol/core/reconnecting-socket/limits.ts'
 import { JOIN_WITHIN_MS, TIMEOUT_MAX_MS } from '../../protocol/core/room/client/limits.ts'
 import { lacks } from '../../protocol/core/room/client/roster.ts'
+import { newCredentials } from '../../protocol/core/room/key/credentials.ts'
 import {
   DENIED,
   SERVICE_FEATURE,
@@ -52,7 +53,7 @@ import { foreignIdentityError } from './edge/socket-error.ts'
 import { type ClientFeatures, ROUTER_OPTIONS } from './extensions.ts'
 import { Links, type LinksListener } from './link/links.ts'
 import type { Handling, PeerLink } from './link/peer-link.ts'
-import { ActiveRoom, type RoomRegistry } from './room/active-room.ts'
+import { ActiveRoom, type RoomRegistry, type StayOptions } from './room/active-room.ts'
 import { block } from './room/blocked-peers.ts'
 import { wrongPasswordError } from './room/room-connection.ts'
 import { TrafficLoader } from './room/room-traffic.ts'
@@ -196,16 +197,22 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
     if (signal?.aborted)
       throw new WaypostError('aborted', `joining '${name}' was aborted`, { cause: signal.reason })
     const known = this.views.get(name)
-    // A feature may have joined the room without the password.
-    if (known === undefined && password !== undefined) void this.rooms.get(name)?.leave()
-    const room = this.rooms.get(name) ?? this.makeRoom(name, password)
+    if (known === undefined) {
+      // A feature may be in the room as a guest, who has neither credentials nor the password.
+      void this.rooms.get(name)?.leave()
+    }
+
+    const { suite, identity } = this.parts
+    const room =
+      this.rooms.get(name) ??
+      this.makeRoom(name, { credentials: newCredentials(suite, identity.key.preimage), password })
     if (room.password !== password) throw wrongPasswordError(name)
     known?.updatePresence(presence)
     const view = known ?? new RoomView(room, this, presence)
     this.views.set(name, view)
     const handle = view.open()
     clients.set(handle, this)
-    if (known === undefined) room.show(view)
+    room.view = view
     room.start()
     await room
       .wait(signal, timeoutMs ?? this.parts.joinTimeoutMs ?? JOIN_WITHIN_MS)
@@ -217,9 +224,9 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
     return handle
   }
 
-  makeRoom(name: string, password?: string): ActiveRoom {
+  makeRoom(name: string, options?: StayOptions): ActiveRoom {
     for (const earlier of this.#leaving.keys()) if (earlier.name === name) earlier.markReplaced()
-    const room = new ActiveRoom(name, this, password)
+    const room = new ActiveRoom(name, this, options)
     this.rooms.set(name, room)
     if (nowMs() < this.#forgotRoomAtMs + LATE_ATTEMPT_MS)
       room.connection.dispatch({ kind: 'preceded' })

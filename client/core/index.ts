@@ -9,6 +9,7 @@
 // A feature's access to the client, and to a room of the application.
 export type { FeatureHost, LinkControl, RoomLink } from './host/feature-host.ts'
 export { hostOf, perPeer } from './host/feature-registry.ts'
+export { type Meeting, meet } from './host/meeting.ts'
 export { openStream } from './host/open-stream.ts'
 export { accessOf, type ApplicationRoom } from './host/room-access.ts'
 
@@ -25,7 +26,6 @@ export type {
   StreamShaper,
 } from './extensions.ts'
 export type { EdgeAccess } from './host/edge-directory.ts'
-export type { Meeting } from './host/meeting.ts'
 export type { Identity, OpenIdentity } from './identity/identity.ts'
 export {
   type Entry,

@@ -9,7 +9,14 @@
 import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { openHolder } from '../connections/index.ts'
-import { type Endpoint, type FeatureHost, type Meeting, nowMs, setAlarm } from '../core/index.ts'
+import {
+  type Endpoint,
+  type FeatureHost,
+  type Meeting,
+  meet,
+  nowMs,
+  setAlarm,
+} from '../core/index.ts'
 import type { Replica } from './replica.ts'
 
 /**
@@ -20,11 +27,12 @@ const LINKS_MAX = 3
 
 /** Resolves to a function that leaves the room. */
 export async function joinMemberRoom(
-  { waypost, links, meet }: FeatureHost,
+  host: FeatureHost,
   { membership, log, id: documentId }: Replica,
   name: string,
   changed: (endpoint: Endpoint, isMember: boolean) => void,
 ): Promise<() => void> {
+  const { waypost, links } = host
   const members = new Map<string, Endpoint>()
   const departed = new Map<string, Endpoint>()
   let isInterrupted = false
@@ -46,7 +54,7 @@ export async function joinMemberRoom(
     },
     leastUseful: ([oldest]) => oldest,
   })
-  const room: Meeting = meet(`${DOCUMENT_SCOPE}${documentId}/${name}`, {
+  const room: Meeting = meet(host, `${DOCUMENT_SCOPE}${documentId}/${name}`, {
     joinTimeoutMs: Number.POSITIVE_INFINITY,
     accept: async (member) => {
       await log.idle

@@ -19,6 +19,7 @@ import {
   Listeners,
   leaseClockMs,
   type Meeting,
+  meet,
   nowMs,
   oncePer,
   type Waypost,
@@ -344,7 +345,7 @@ export class Finder {
   }
 
   #joinRoom(): Meeting {
-    const room = this.#host.meet(`waypost/node/${this.#key.tagText}`, {
+    const room = meet(this.#host, `waypost/node/${this.#key.tagText}`, {
       joinTimeoutMs: SOURCE_TIMEOUT_MS,
       accept: async (member) => {
         if (!this.#accepts(member.id) || !room.has(member)) return false

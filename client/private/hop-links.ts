@@ -4,7 +4,7 @@
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { encodeRouteFrame, type RouteFrame } from '../../protocol/private/frames.ts'
-import type { Endpoint, FeatureHost, Meeting } from '../core/index.ts'
+import { type Endpoint, type FeatureHost, type Meeting, meet } from '../core/index.ts'
 
 interface HopRoom {
   readonly room: Meeting
@@ -80,7 +80,7 @@ export class HopLinks {
 
   #join(hop: PeerId): HopRoom {
     const isOwn = hop === this.#host.self.id
-    const room = this.#host.meet(`waypost/private/${hop}`, {
+    const room = meet(this.#host, `waypost/private/${hop}`, {
       keepsLinks: true,
       accept: async (member) => {
         if (!isOwn && member.id === hop) joined.endpoint = member

@@ -59,8 +59,10 @@ describe('content of a peer that shares no room with the reader', () => {
     // After this delay, the client leaves any room that only the DHT was using.
     await new Promise((resolve) => setTimeout(resolve, PROVIDER_ROOM_LINGER_MS + 500))
     expect(ours.state).toBe('connected')
-    expect(ours.peers.map(({ id }) => id)).toEqual([alice.id])
-    expect(library.peers).toMatchObject([{ id: bob.id, presence: { name: 'a reader' } }])
+    await expect.poll(() => ours.peers.map(({ id }) => id)).toEqual([alice.id])
+    await expect
+      .poll(() => library.peers)
+      .toMatchObject([{ id: bob.id, presence: { name: 'a reader' } }])
     const heard: unknown[] = []
     library.channel('chat').on('message', (text) => heard.push(text))
     await ours.channel('chat').send('thank you')

@@ -2,11 +2,13 @@
 // direct links, and reach the edge through a proxy that the tests switch off.
 
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
+import { clientOf } from '../../client/core/client.ts'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { openDocument, type SharedDocument } from '../../client/documents/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { connect, type NodeOptions } from '../../client/node.ts'
 import { type Access, createToken } from '../../client/token.ts'
+import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
 import { closeDiscarding, newRoom } from '../support/clients.ts'
 import { FlakyProxy } from '../support/flaky-proxy.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -47,17 +49,18 @@ async function classroom<const Users extends NodeOptions[]>(edge: LocalEdge, ...
   return { proxy, name, peers: peers as { [Index in keyof Users]: Waypost } }
 }
 
-/**
- * Resolves once each of these peers has seen the others in the hidden room of the document. Call it
- * before they open the document.
- */
-function meeting(...peers: Waypost[]): Promise<void> {
-  const joins = peers.map((peer) => vi.spyOn(hostOf(peer, 'documents'), 'meet'))
-  const sees = (index: number, { id }: Waypost) =>
-    peers[index]?.id === id || joins[index]?.mock.results[0]?.value.endpointOf(id) !== undefined
-  return vi
-    .waitUntil(() => peers.every((_, index) => peers.every((other) => sees(index, other))), 20_000)
-    .then()
+function seesInDocumentRoom(peer: Waypost, other: Waypost): boolean {
+  return [...clientOf(peer).allRooms].some(
+    ({ name, members }) =>
+      name.startsWith(DOCUMENT_SCOPE) && members.some(({ id }) => id === other.id),
+  )
+}
+
+/** Resolves once each of these peers has seen the others in the hidden room of the document. */
+async function meeting(...peers: Waypost[]): Promise<void> {
+  const seesAll = (peer: Waypost) =>
+    peers.every((other) => other.id === peer.id || seesInDocumentRoom(peer, other))
+  await vi.waitUntil(() => peers.every(seesAll), 20_000)
 }
 
 const users = ({ awareness }: SharedDocument) =>
@@ -161,10 +164,9 @@ it('peers enforce a token that makes one document read-only, and stop syncing wi
     open(peers[3]),
   ])
   await met
-  const room = vi.mocked(hostOf(peers[0], 'documents').meet).mock.results[0]?.value
   isRevoked = true
   await expect.poll(() => revoked.error?.code).toBe('not-allowed')
-  await expect.poll(() => room.endpointOf(peers[3].id)).toBeUndefined()
+  await expect.poll(() => seesInDocumentRoom(peers[0], peers[3])).toBe(false)
   await loseEdge(proxy, teacher, author, reader)
   body(reader).insert(0, 'READER ')
   body(revoked).insert(0, 'REVOKED ')

@@ -214,13 +214,13 @@ describe('a call', () => {
     const [hidden, room] = [newRoom(), newRoom()]
     const [eve, bob] = [await join('Eve', newRoom()), await join('Bob', room)]
     await bob.evaluate(
-      (name) => void sdk.hostOf(globalThis.call.waypost, 'probe').meet(name),
+      (name) => void sdk.meet(sdk.hostOf(globalThis.call.waypost, 'probe'), name),
       hidden,
     )
     await eve.evaluate(async (name) => {
       const host = sdk.hostOf(globalThis.call.waypost, 'media')
       const linked = new Promise<Endpoint>((resolve) => host.onPeer(resolve))
-      await host.meet(name).wait()
+      await sdk.meet(host, name).wait()
       for (const { endpoint } of host.links.all) host.links.connect(endpoint)
       const pc = new RTCPeerConnection()
       pc.addTransceiver('audio')

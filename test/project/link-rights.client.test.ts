@@ -3,6 +3,7 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
+import { meet } from '../../client/core/host/meeting.ts'
 import { openStream } from '../../client/core/host/open-stream.ts'
 import { openDht } from '../../client/dht/index.ts'
 import type { Waypost } from '../../client/index.ts'
@@ -29,7 +30,7 @@ it.each([
   [
     'a hidden room',
     (waypost: Waypost, name: string) =>
-      hostOf(waypost, 'test').meet(`waypost/group/${name}`).wait(),
+      meet(hostOf(waypost, 'test'), `waypost/group/${name}`).wait(),
   ],
 ])(
   'features ignore the messages and streams of a peer that lacks the required right and is linked through %s',

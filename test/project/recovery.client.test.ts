@@ -9,6 +9,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { openAgreement } from '../../client/agreement/index.ts'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
+import { meet } from '../../client/core/host/meeting.ts'
 import { syncClosedDocuments } from '../../client/documents/catalogue.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
 import { createToken } from '../../client/token.ts'
@@ -88,7 +89,7 @@ it('stops requesting tokens in the background when the edge rejects them, and re
   const attempt = async () => {
     const calls: number[] = []
     for (const work of [
-      () => host.meet(`waypost/test/${token.mock.calls.length}`).wait(),
+      () => meet(host, `waypost/test/${token.mock.calls.length}`).wait(),
       () => host.edge.fetch('v1/turn', { withPass: true, isBackground: true }),
       () => syncClosedDocuments(OpenDocuments.of(host)),
     ]) {
@@ -104,7 +105,7 @@ it('stops requesting tokens in the background when the edge rejects them, and re
   expect(await attempt()).toEqual([0, 0, 0])
   secret = TOKEN_SECRET
   await waypost.join(newRoom())
-  await host.meet('waypost/test/again').wait()
+  await meet(host, 'waypost/test/again').wait()
   expect((await host.edge.fetch('v1/turn', { withPass: true, isBackground: true })).status).toBe(
     200,
   )

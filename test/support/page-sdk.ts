@@ -2,4 +2,5 @@
 // test/<feature>/page-sdk.ts.
 
 export { hostOf } from '../../client/core/host/feature-registry.ts'
+export { meet } from '../../client/core/host/meeting.ts'
 export { connect, identities, WaypostError } from '../../client/index.ts'

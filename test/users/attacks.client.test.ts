@@ -3,6 +3,7 @@
 
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
 import { clientOf } from '../../client/core/client.ts'
+import { meet } from '../../client/core/host/meeting.ts'
 import { hostOf } from '../../client/core/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { type Access, createToken } from '../../client/token.ts'
@@ -153,7 +154,7 @@ it('binds a user to the remembered key, whatever the edge says in a room', async
   // An honest edge names no users in the rooms of features, so we play one that does.
   const group = `waypost/group/${name}`
   const seen = Promise.withResolvers<unknown>()
-  hostOf(ada, 'test').meet(group, {
+  meet(hostOf(ada, 'test'), group, {
     accept: async ({ id, access }) => {
       if (id === fake.id) {
         seen.resolve(access)
@@ -167,7 +168,7 @@ it('binds a user to the remembered key, whatever the edge says in a room', async
   const setAccess = roster.setAccess.bind(roster)
   roster.setAccess = (frame) => setAccess({ ...frame, user: JSON.stringify(to) })
 
-  hostOf(fake, 'test').meet(group)
+  meet(hostOf(fake, 'test'), group)
   expect(await seen.promise).toMatchObject({ userId: undefined, unconfirmedUserId: bobId })
 })
 

@@ -17,7 +17,6 @@ import type { Storage } from '../identity/storage.ts'
 import type { Circuit, Forward } from '../link/circuit.ts'
 import type { DeliveryCounts, LinkSendOptions, PeerLinkSettings } from '../link/peer-link.ts'
 import type { EdgeAccess, EdgeDirectory } from './edge-directory.ts'
-import type { Meeting, MemberSelection } from './meeting.ts'
 import type { ApplicationRoom } from './room-access.ts'
 
 export interface FeatureHost {
@@ -96,17 +95,6 @@ export interface FeatureHost {
    * `openStream(host, to)`.
    */
   onStream(handler: (stream: WaypostStream, from: Endpoint) => void): void
-  /**
-   * Joins a room in order to meet other peers, which the application does not see.
-   *
-   * By default every member gets a link, and the room is shared with the application and with other
-   * meetings of the same name. Pass a selection to link only to some members. The room is then the
-   * caller's own, and its name must begin with `waypost/`.
-   *
-   * @example
-   * const meeting = host.meet('waypost/echo', { accept: async ({ id }) => friends.has(id) })
-   */
-  meet(name: string, selection?: MemberSelection): Meeting
   /** Returns true if the application has blocked the peer. */
   isBlocked(peer: PeerId): boolean
   /** Resolves when all features of the client are open. */

@@ -26,7 +26,6 @@ import { BLOCKED } from '../room/blocked-peers.ts'
 import { edgeAccess, edgeDirectory } from './edge-directory.ts'
 import type { ApplicationRooms, FeatureHost } from './feature-host.ts'
 import { attachMeter, linkControl } from './link-control.ts'
-import { Meeting } from './meeting.ts'
 import { roomAccess } from './room-access.ts'
 
 /** Maximum size of the messages that wait for their sender to join one of our rooms. */
@@ -186,7 +185,6 @@ class FeatureRegistry implements ClientFeatures {
       requireRight: (right) => {
         feature.right = right
       },
-      meet: (room, selection) => new Meeting(client, room, selection),
       isBlocked: (peer) => links.blocked.has(peer),
       get allOpen() {
         return client.loadFeatures()

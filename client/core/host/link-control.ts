@@ -7,9 +7,12 @@ import { nowMs } from '../base/clock.ts'
 import type { WaypostClient } from '../client.ts'
 import { Circuit } from '../link/circuit.ts'
 import type { PeerLink } from '../link/peer-link.ts'
+import type { ActiveRoom } from '../room/active-room.ts'
 import type { RoomConnection } from '../room/room-connection.ts'
 import type { LinkControl, LinkView, RoomLinks } from './feature-host.ts'
-import { roomsWithoutHold } from './meeting.ts'
+
+/** The rooms in which being a member does not make a link count as used. */
+export const roomsWithoutHold = new WeakSet<ActiveRoom>()
 
 export function linkControl(
   client: WaypostClient,

@@ -7,11 +7,14 @@ import { JOIN_WITHIN_MS } from '../../../protocol/core/room/client/limits.ts'
 import type { EndReason } from '../../../protocol/core/room/client/machine.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import type { HandleState } from '../api.ts'
+import { nowMs } from '../base/clock.ts'
 import type { Endpoint, PeerId } from '../base/types.ts'
-import type { WaypostClient } from '../client.ts'
+import { clientOf, type WaypostClient } from '../client.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import { ActiveRoom } from '../room/active-room.ts'
 import type { RoomListener } from '../room/room-connection.ts'
+import type { FeatureHost } from './feature-host.ts'
+import { roomsWithoutHold } from './link-control.ts'
 
 /**
  * Lets a feature choose the members that get a link. A member that loses its socket leaves such a
@@ -43,8 +46,23 @@ export interface MemberSelection {
 
 /** The number of meetings that still need each room. */
 const meetingCounts = new WeakMap<ActiveRoom, number>()
-/** The rooms in which being a member does not make a link count as used. */
-export const roomsWithoutHold = new WeakSet<ActiveRoom>()
+
+/**
+ * Joins a room in order to meet other peers, which the application does not see.
+ *
+ * By default every member gets a link, and the room is shared with other meetings of the same name,
+ * and with the application if that is already there. If it joins later, the meeting closes and its
+ * links continue in the application's room.
+ *
+ * Pass a selection to link only to some members. The room is then the caller's own, and its name
+ * must begin with `waypost/`.
+ *
+ * @example
+ * const meeting = meet(host, 'waypost/echo', { accept: async ({ id }) => friends.has(id) })
+ */
+export function meet(host: FeatureHost, name: string, selection?: MemberSelection): Meeting {
+  return new Meeting(clientOf(host.waypost), name, selection)
+}
 
 export class Meeting {
   readonly #client: WaypostClient
@@ -62,7 +80,7 @@ export class Meeting {
     if (selection === undefined) {
       this.#room = client.rooms.get(name) ?? client.makeRoom(name)
     } else if (isReservedName(name)) {
-      this.#room = new ActiveRoom(name, client, undefined, {
+      this.#room = new ActiveRoom(name, client, {
         metadata: selection.metadata ?? NO_BYTES,
         firstJoinWithinMs: selection.joinTimeoutMs ?? JOIN_WITHIN_MS,
         dropsLostMembers: true,
@@ -97,8 +115,23 @@ export class Meeting {
   }
 
   /** Resolves when we are in the room. Rejects after 30 seconds at the latest. */
-  wait(signal?: AbortSignal): Promise<void> {
-    return this.#room.wait(signal, JOIN_WITHIN_MS)
+  async wait(signal?: AbortSignal): Promise<void> {
+    const deadlineMs = nowMs() + JOIN_WITHIN_MS
+    try {
+      await this.#room.wait(signal, JOIN_WITHIN_MS)
+    } catch (error) {
+      if (this.#successor === undefined) {
+        throw error
+      }
+    }
+
+    await this.#successor?.wait(signal, deadlineMs - nowMs())
+  }
+
+  /** The application's stay in the same room, if it has replaced ours. */
+  get #successor(): ActiveRoom | undefined {
+    const room = this.#client.rooms.get(this.#room.name)
+    return room !== this.#room && room?.isHidden === false ? room : undefined
   }
 
   /** Returns false if either the member or this client has left the room. */

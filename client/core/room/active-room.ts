@@ -9,7 +9,7 @@ import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import type { LogEntry, Resumption } from '../../../protocol/core/room/client/log-reader.ts'
 import type { EndReason } from '../../../protocol/core/room/client/machine.ts'
 import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
-import { hasPasswordProof, newCredentials } from '../../../protocol/core/room/key/credentials.ts'
+import { hasPasswordProof } from '../../../protocol/core/room/key/credentials.ts'
 import { makeHello } from '../../../protocol/core/session/handshake/initiator.ts'
 import type { HandleState } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
@@ -67,6 +67,11 @@ export interface ApplicationView {
  */
 const FLUSH_TIMEOUT_MS = 1_000
 
+/** Without credentials, we join as a guest. */
+export interface StayOptions extends Partial<RoomConnectionOptions> {
+  readonly password?: string | undefined
+}
+
 export class ActiveRoom {
   readonly name: string
   readonly password: string | undefined
@@ -88,20 +93,14 @@ export class ActiveRoom {
   constructor(
     name: string,
     owner: RoomRegistry,
-    password?: string,
-    connectionOptions?: Partial<RoomConnectionOptions>,
+    { password, credentials = NO_BYTES, ...connectionOptions }: StayOptions = {},
   ) {
     this.name = name
     this.password = password
+    this.membership = { name, credentials }
     this.#owner = owner
 
-    // Credentials serve the room key, which exists only in rooms that applications can join.
-    const { network, identity, edges, suite } = owner.parts
-    const credentials = isReservedName(name)
-      ? NO_BYTES
-      : newCredentials(suite, identity.key.preimage)
-    this.membership = { name, credentials }
-
+    const { network, identity, edges } = owner.parts
     this.connection = new RoomConnection(
       {
         name,
@@ -151,16 +150,6 @@ export class ActiveRoom {
   get members(): readonly KnownMember[] {
     const { machine, listener } = this.connection
     return [...machine.roster.members()].filter((member) => listener.proven?.has(member) ?? true)
-  }
-
-  /** Attaches the application's view when the application joins the room. */
-  show(view: ApplicationView): void {
-    this.view = view
-    for (const member of this.members) {
-      this.#owner.links.reveal(member)
-      view.arrived(member)
-    }
-    if (this.state === 'connected' || this.state === 'reconnecting') view.stateChanged(this.state)
   }
 
   /**

@@ -19,6 +19,7 @@ import {
   type KnownMember,
   lacks,
 } from '../../../protocol/core/room/client/roster.ts'
+import { isGuest } from '../../../protocol/core/room/key/credentials.ts'
 import {
   type MembershipEffect,
   type MembershipInput,
@@ -222,7 +223,10 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
     }
 
     const { id: peer, connectionId: member } = endpoint
-    this.#roles.update(endpoint)
+    if (!isGuest(endpoint)) {
+      this.#roles.update(endpoint)
+    }
+
     this.#setBlocked(member, links.blocked.has(peer))
     if (links.blocked.has(peer)) {
       this.traffic.run(({ delivery }) => delivery.forget(endpoint, true))
@@ -241,14 +245,14 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
       member,
       peer,
       isReachable: this.#isReachable(endpoint),
-      hasPresence: !lacks(endpoint, DENIED.presence),
+      hasPresence: !isGuest(endpoint) && !lacks(endpoint, DENIED.presence),
     })
     this.#readRoster(endpoint)
     this.#client.features?.membersChanged()
   }
 
   #addHolder(endpoint: KnownMember): void {
-    if (!this.#holders.has(endpoint)) {
+    if (!isGuest(endpoint) && !this.#holders.has(endpoint)) {
       this.#holders.add(endpoint)
       this.#updateHolder(endpoint)
     }
@@ -264,6 +268,9 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
     if (this.#holders.delete(endpoint)) {
       const cause = departure === 'revoked' ? 'revoked' : 'left'
       this.traffic.run(({ frames }) => frames.keys.left(endpoint, cause))
+    } else if (departure === 'revoked' && isGuest(endpoint)) {
+      // It may still hold the key from an earlier stay.
+      this.traffic.run(({ frames }) => frames.keys.outsiderRevoked())
     }
 
     this.#setBlocked(endpoint.connectionId, false)

@@ -18,6 +18,7 @@ import {
   type FeatureHost,
   MachineRunner,
   type Meeting,
+  meet,
   nowMs,
   setAlarm,
 } from '../../core/index.ts'
@@ -142,7 +143,7 @@ export class PeerDiscovery implements HolderListener {
   }
 
   #join(bits: Bits): void {
-    const room: Meeting = this.#host.meet(neighbourhoodRoom(bits), {
+    const room: Meeting = meet(this.#host, neighbourhoodRoom(bits), {
       metadata: this.#presence(false),
       joinTimeoutMs: DISCOVERY_ENTER_MS,
       accept: (member) => this.#accept(bits, room, member),

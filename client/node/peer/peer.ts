@@ -5,7 +5,7 @@ import { isReservedName, isRoomName } from '../../../protocol/core/base/names.ts
 import { isPeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { LAYERS } from '../../../protocol/private/directory.ts'
 import { configure } from '../../connections/index.ts'
-import { checkChoice, hostOf, type Waypost } from '../../core/index.ts'
+import { checkChoice, hostOf, meet, type Waypost } from '../../core/index.ts'
 import { dhtOf } from '../../dht/index.ts'
 import { openPrivateRoutes } from '../../private/index.ts'
 import { openTopic } from '../../topics/index.ts'
@@ -131,7 +131,7 @@ function hopTask(
 function downloadRoom(waypost: Waypost): Task {
   const name = `downloads ${waypost.id.slice(-16)}`
   const start = async () => {
-    const room = hostOf(waypost, 'peer').meet(name)
+    const room = meet(hostOf(waypost, 'peer'), name)
     await room.wait()
     await dhtOf(waypost).announce({ rooms: [name], mailbox: true })
     return { isOver: () => room.state === 'closed', stop: async () => room.leave() }

@@ -6,6 +6,7 @@ import { exportJWK, generateKeyPair, type JWTPayload, SignJWT, UnsecuredJWT } fr
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { clientOf } from '../../../client/core/client.ts'
 import { hostOf } from '../../../client/core/host/feature-registry.ts'
+import { meet } from '../../../client/core/host/meeting.ts'
 import { WaypostError } from '../../../client/index.ts'
 import { type Access, createToken } from '../../../client/token.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -254,7 +255,7 @@ it('a peer that has left the room cannot message the application through a share
     await openClient(edge.url, withAccess({})),
     await openClient(edge.url, withAccess({})),
   ]
-  for (const client of [ada, eve]) await hostOf(client, 'test').meet('waypost/test').wait()
+  for (const client of [ada, eve]) await meet(hostOf(client, 'test'), 'waypost/test').wait()
   const received: unknown[] = []
   ada.channel('chat').on('message', (text) => received.push(text))
   const room = await ada.join(newRoom())

@@ -4,6 +4,7 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { clientOf } from '../../../client/core/client.ts'
 import { hostOf } from '../../../client/core/host/feature-registry.ts'
+import { meet } from '../../../client/core/host/meeting.ts'
 import type { Channel, Room, Waypost } from '../../../client/index.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'
@@ -121,9 +122,9 @@ describe('room passwords', { timeout: 90_000 }, () => {
       // The thief has Eve's identity and her old credentials, but not the password. Its client
       // stays in the room only if it sees a member that does not advertise a password.
       await attack(name, new Uint8Array())
-      const stolen = clientOf(eve.waypost).makeRoom(name)
-      stolen.membership.credentials = credentials
-      stolen.connection.dispatch({ kind: 'identify', credentials, audience: 0 })
+      const thief = clientOf(eve.waypost)
+      const makeRoom = thief.makeRoom.bind(thief)
+      thief.makeRoom = (room) => makeRoom(room, { credentials })
       const thiefsRoom = await eve.waypost.join(name)
       const thiefsInbox = inboxOf(thiefsRoom)
       await expect.poll(() => ada.room.peers.map(({ id }) => id), SLOW).toEqual([eve.waypost.id])
@@ -243,22 +244,35 @@ it('a peer that is linked only by a feature cannot deliver messages or streams t
   const [ada, eve] = [await openClient(edge.url), await openClient(edge.url)]
   const inbox = inboxOf(ada)
   ada.channel('chat').on('stream', () => void inbox.push('stream'))
-  await hostOf(ada, 'test').meet(name).wait()
+  await meet(hostOf(ada, 'test'), name).wait()
   await eve.join(name)
   expect(await codeOf(eve.channel('chat').send('hello', { to: ada.id }))).toBe('declined')
   await drops(ada, 'stranger').toBe(1)
-  // Eve asks Ada for the room's key, which Ada does not have.
-  await drops(ada, 'wrong-room').toBeGreaterThan(0)
   expect(await codeOf(eve.channel('chat').open({ to: ada.id }))).toBe('declined')
   expect(inbox).toEqual([])
+})
+
+it("a feature's guest in an application's room is not waited for, and is never the host", async () => {
+  const name = newRoom()
+  const [guest, ada] = [await openClient(edge.url), await openClient(edge.url)]
+  await meet(hostOf(guest, 'test'), name).wait()
+
+  const room = await ada.join(name)
+  expect(room.host.isSelf).toBe(true)
+  expect(room.peers.map(({ id }) => id)).toEqual([guest.id])
+
+  const later = await guest.join(name, { presence: { name: 'Bob' } })
+  await expect.poll(() => room.peers).toMatchObject([{ presence: { name: 'Bob' } }])
+  expect(later.host.id).toBe(ada.id)
 })
 
 it('a meeting leaves its room only when neither the application nor another meeting needs it', async () => {
   const [shared, hidden] = [newRoom(), newRoom()]
   const ada = await openClient(edge.url)
-  const { meet } = hostOf(ada, 'test')
-  const [guest, first, second] = [meet(shared), meet(hidden), meet(hidden)]
-  await Promise.all([ada.join(shared), second.wait()])
+  await ada.join(shared)
+  const host = hostOf(ada, 'test')
+  const [guest, first, second] = [meet(host, shared), meet(host, hidden), meet(host, hidden)]
+  await second.wait()
 
   guest.leave()
   first.leave()
@@ -274,9 +288,9 @@ it("a member that claims a password cannot lock a feature's room", async () => {
   const [ada, eve] = [await openClient(edge.url), await openClient(edge.url)]
   const { connection } = clientOf(eve).makeRoom(name)
   connection.dispatch({ kind: 'identify', credentials: new Uint8Array(113), audience: 0 })
-  await hostOf(eve, 'test').meet(name).wait()
+  await meet(hostOf(eve, 'test'), name).wait()
 
-  const meeting = hostOf(ada, 'test').meet(name)
+  const meeting = meet(hostOf(ada, 'test'), name)
   await meeting.wait()
   expect(meeting.members.map(({ id }) => id)).toEqual([eve.id])
 })
@@ -285,7 +299,7 @@ it('a message that arrives just before its sender appears in a room is delivered
   const name = newRoom()
   const [ada, bob] = [await openClient(edge.url), await openClient(edge.url)]
   const inbox = inboxOf(ada)
-  await hostOf(ada, 'test').meet(name).wait()
+  await meet(hostOf(ada, 'test'), name).wait()
   await bob.join(name)
   const send = (text: string) => bob.channel('chat').send(text, { to: ada.id })
   const sending = [codeOf(send('early')), codeOf(send('x'.repeat(70_000)))]

@@ -6,7 +6,6 @@ import WebSocketOfParty from 'partysocket/ws'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import { PRESENCE_WAIT_MS } from '../../../protocol/core/room/membership/machine.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
 import {
   CLOSE_RECONNECTING,
@@ -183,9 +182,8 @@ describe('an unmodified partysocket', () => {
     }
     try {
       await expect.poll(() => kinds.slice(0, 2)).toEqual(['welcome', 'roster'])
-      // It sends no presence, so it is announced only when the client stops waiting for that.
       const joined = `join ${peerIdText(peer)}`
-      await expect.poll(() => seen, { timeout: PRESENCE_WAIT_MS + 20_000 }).toEqual([joined])
+      await expect.poll(() => seen).toEqual([joined])
 
       socket.send(KEEP_ALIVE_PING)
       await expect.poll(() => texts).toEqual([KEEP_ALIVE_PONG])

@@ -23,6 +23,14 @@ export function newCredentials(suite: Pick<Suite, 'random'>, preimage: Uint8Arra
   return concat([preimage, suite.random(NONCE_BYTES)])
 }
 
+/**
+ * A guest has joined only to reach somebody, for example for a download. It has no presence, holds
+ * no room key and is never the host.
+ */
+export function isGuest({ credentials }: Pick<Presenter, 'credentials'>): boolean {
+  return credentials.length === 0
+}
+
 export function preimageOf(credentials: Uint8Array): Uint8Array {
   return credentials.subarray(0, SIZES.idPreimage)
 }

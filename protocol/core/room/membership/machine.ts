@@ -67,7 +67,7 @@ interface Arrived {
   readonly member: string
   readonly peer: string
   readonly isReachable: boolean
-  /** False if the member lacks the right to have presence. */
+  /** False if the member is a guest, or lacks the right to have presence. */
   readonly hasPresence: boolean
 }
 
