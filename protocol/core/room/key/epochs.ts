@@ -30,7 +30,7 @@ import type { LogPosition } from './types.ts'
 /** When an epoch is urgent, the members' turns follow each other this many times faster. */
 const URGENT_SPEEDUP = 4
 
-/** After this many announced keys in a row have not come, a blocked sender relies on its own. */
+/** After this many announced keys in a row were missing or useless, a blocked sender relies on its own. */
 const WITHHELD_KEYS_MAX = 2
 
 export interface EpochsOptions {
@@ -200,8 +200,15 @@ export class Epochs {
       this.#announcement = undefined
     }
 
+    // Such a key is no better than none. A member could otherwise take every turn with them.
+    if (isAnnounced && isExpiring(epoch, nowMs)) {
+      this.#withheldKeys += 1
+    }
+
     const isFirst = fetch !== undefined && fetch === this.#firstFetch
-    const isWorse = nowMs >= deadlineOf(epoch) && this.#store.usable(nowMs) !== undefined
+    const usable = this.#store.usable(nowMs)
+    const isWorse =
+      isExpiring(epoch, nowMs) && usable !== undefined && deadlineOf(epoch) < deadlineOf(usable)
     if (epoch.state === 'spare' && (isFirst || isAnnounced) && !isWorse) {
       this.#adopt(epoch, nowMs)
     }
@@ -371,11 +378,19 @@ export class Epochs {
     this.#store.setCurrent(epoch, nowMs)
     this.count += 1
     this.#firstFetch = undefined
-    this.#turn = undefined
     this.#disagreedAtMs = NEVER
-    this.#withheldKeys = 0
     this.#wantsNoOutsiders &&= epoch.outsiders.size > 0
+
+    if (!isExpiring(epoch, nowMs)) {
+      this.#turn = undefined
+      this.#withheldKeys = 0
+    }
   }
+}
+
+/** True if we may not send under the epoch, or if its successor is already due. */
+function isExpiring(epoch: Epoch, nowMs: number): boolean {
+  return deadlineOf(epoch) - EPOCH_LEAD_MS <= nowMs
 }
 
 /** Returns false if the member has started too many epochs recently. */
