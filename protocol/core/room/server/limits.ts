@@ -79,6 +79,13 @@ export const REPLAY_RATE: Rate = { perSecond: LOG_BYTES_MAX / 2, burst: 4 * LOG_
  */
 export const READER_RECORD_RATE: Rate = { perSecond: 1, burst: 10 }
 
+/**
+ * How often one user's loss of access is announced as a revocation, which stops all senders until
+ * they have a new key. A client can fake that loss, but a user that has really lost access does not
+ * come back to lose it again. Further losses count as ordinary leaves. Bans are not limited.
+ */
+export const REVOCATION_RATE: Rate = { perSecond: 1 / 300, burst: 4 }
+
 /** The most members in an `awaiting` frame, which must fit into a message. The rest get a gap. */
 export const AWAITED_MAX = 1_300
 

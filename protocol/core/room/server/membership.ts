@@ -5,13 +5,14 @@
 // it is reconnecting. Only joins and leaves enter the log. Everything else about a member is
 // current state, which a returning client reads from the roster.
 
-import { concat, equalBytes } from '../../base/bytes.ts'
+import { concat, equalBytes, utf8 } from '../../base/bytes.ts'
+import { parseJsonFields } from '../../base/json.ts'
 import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'
 import { NEVER, NO_BYTES } from '../../base/units.ts'
 import { PONG_TIMEOUT_MS } from '../../reconnecting-socket/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
 import { FRAME, type LeftReason, WIRE_VERSION } from '../../wire/frame-registry.ts'
-import { encode, type JoinFrame, type RosterMember } from '../../wire/frames.ts'
+import { encode, type JoinFrame, type RosterMember, tryDecode } from '../../wire/frames.ts'
 import { addressOf } from '../../wire/member-address.ts'
 import { ownEntry } from '../origin.ts'
 import type { RoomConfig } from './config.ts'
@@ -46,6 +47,7 @@ export interface MembershipContext {
   /** Members whose sockets are removed. The host lists them until it has performed the effects. */
   readonly removed: WeakSet<Member>
   readonly replayedBytes: PeerBuckets
+  readonly revocations: PeerBuckets
   readonly nowMs: number
   emit(effect: RoomEffect): void
 }
@@ -313,16 +315,32 @@ export class Membership {
     this.#announce(undefined, encode({ kind: 'reconnecting', address, graceMs }))
   }
 
-  /** Makes the members exclude a peer's endpoints that have no socket, or only one of them. */
+  /** Returns false if the user has lost access too often. Members without a user id count as one. */
+  takeRevocation(access: Uint8Array): boolean {
+    const { revocations, nowMs } = this.#context
+    const frame = tryDecode(access)
+    const userId = frame?.kind === 'access' ? parseJsonFields(frame.user)?.userId : undefined
+
+    return revocations.take(utf8(`${userId ?? ''}`), 1, nowMs).ok
+  }
+
+  /**
+   * Makes the members exclude a banned peer's endpoints that have no socket. With `session`, only that endpoint has lost access.
+   */
   revoke(peer: Uint8Array, session?: Uint8Array): void {
     const isAffected = (each: Endpoint) =>
       session === undefined || equalBytes(each.session, session)
+    const mayRevoke = (access: Uint8Array) => session === undefined || this.takeRevocation(access)
 
     for (const record of this.#reconnectingOf(peer).filter(({ member }) => isAffected(member))) {
-      this.#stopWaitingFor(record, 'revoked')
+      this.#stopWaitingFor(record, mayRevoke(record.access) ? 'revoked' : 'closed')
     }
 
     for (const absentee of this.#state.absentees.ofPeer(peer).filter(isAffected)) {
+      if (!mayRevoke(absentee.access)) {
+        continue
+      }
+
       const position = this.#state.position + 1
       const frame = encode({ kind: 'revoked', position, peer, session: absentee.session })
       this.#log({ frame, absentee: concat([peer, absentee.session]), access: NO_BYTES })
@@ -339,7 +357,8 @@ export class Membership {
 
     for (const record of [...this.#state.reconnecting()]) {
       if (record.untilMs <= nowMs) {
-        this.#stopWaitingFor(record, record.hasLostAccess ? 'revoked' : 'timeout')
+        const isRevoked = record.hasLostAccess && this.takeRevocation(record.access)
+        this.#stopWaitingFor(record, isRevoked ? 'revoked' : 'timeout')
       }
     }
 

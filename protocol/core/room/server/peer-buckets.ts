@@ -1,5 +1,5 @@
 // Token buckets that all connections of a peer share, and that a reconnect does not refill. They
-// are not saved, because they are full again after the ten idle seconds that precede hibernation.
+// are not saved, because only a room that has been idle for ten seconds hibernates.
 
 import { BoundedMap } from '../../base/bounded-map.ts'
 import { toBase64url } from '../../base/encoding.ts'

@@ -7,11 +7,13 @@ import {
   LOG_BYTES_MAX,
   LOG_RETENTION_MS,
   METADATA_BYTES_MAX,
+  REVOCATION_RATE,
   SHARE_BYTES_MAX,
   UNREAD_BYTES_CEILING,
 } from '../../../../protocol/core/room/server/limits.ts'
 import { packMember } from '../../../../protocol/core/room/server/member.ts'
 import { CLOSE_REVOKED } from '../../../../protocol/core/wire/frame-registry.ts'
+import { encode } from '../../../../protocol/core/wire/frames.ts'
 import { expectAgreement, expectClosed, expectGone, Person, Room } from './members.ts'
 
 const UNLIMITED = {
@@ -271,6 +273,50 @@ describe('a loss of access is announced at once', () => {
 
     room.host.ban(bob.peer, room.nowMs)
     expect(alice.hears('revoked')).toMatchObject([{ peer: bob.peer }])
+  })
+})
+
+describe('a user cannot force one key change after another', () => {
+  const refuse = (eve: Person, room: Room) =>
+    room.host.dispatch({ kind: 'refused', endpoint: eve }, room.nowMs)
+
+  const tricks: Record<string, (eve: Person, room: Room) => void> = {
+    'claiming that its lease was refused': (eve) => eve.closesWith(CLOSE_REVOKED),
+    'being refused while it is connected': refuse,
+    'being refused while it reconnects': (eve, room) => {
+      eve.breaks()
+      refuse(eve, room)
+    },
+    'being refused after it has left': (eve, room) => {
+      eve.closes()
+      refuse(eve, room)
+    },
+    'letting its lease end': (eve, room) => {
+      const member = room.memberOf(eve)!
+      room.host.dispatch({ kind: 'close', member, code: 'lease-ended', retryAfterMs: 0 }, room.nowMs)
+    },
+  }
+
+  const accessOf = (userId: string) =>
+    encode({ kind: 'access', session: new Uint8Array(16), denied: 0, user: JSON.stringify({ userId }) })
+
+  it.each(Object.entries(tricks))('by %s', (_, trick) => {
+    const { room, alice, bob } = meeting()
+    const access = vi.spyOn(room.host, 'accessOf').mockReturnValue(accessOf('eve'))
+    for (let count = 0; count < 10; count++) {
+      trick(new Person('eve').joins(room), room)
+    }
+    room.passes(RECONNECT_GRACE_MS)
+    alice.sends({ kind: 'sweep' })
+
+    const revocations = alice.heard.filter(
+      (frame) => frame.kind === 'revoked' || (frame.kind === 'left' && frame.reason === 'revoked'),
+    )
+    expect(revocations).toHaveLength(REVOCATION_RATE.burst)
+
+    access.mockReturnValue(accessOf('bob'))
+    bob.closesWith(CLOSE_REVOKED)
+    expect(alice.heard.at(-1)).toMatchObject({ kind: 'left', reason: 'revoked' })
   })
 })
 
