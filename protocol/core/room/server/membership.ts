@@ -47,6 +47,7 @@ export interface MembershipContext {
   /** Members whose sockets are removed. The host lists them until it has performed the effects. */
   readonly removed: WeakSet<Member>
   readonly replayedBytes: PeerBuckets
+  /** Keyed by user id for a loss of access, and by peer id for checks of awaited peers. */
   readonly revocations: PeerBuckets
   readonly nowMs: number
   emit(effect: RoomEffect): void
@@ -243,13 +244,15 @@ export class Membership {
 
   /** Records whom a member awaits after a restart. They may have been banned in the meantime. */
   expect(endpoints: readonly Endpoint[], witness: Member): void {
-    const { removed, nowMs, emit } = this.#context
+    const { removed, revocations, nowMs, emit } = this.#context
     if (removed.has(witness)) {
       return
     }
 
     for (const endpoint of endpoints) {
-      if (this.#state.absentees.expect(endpoint, witness, nowMs)) {
+      // Otherwise anyone could force key changes by inventing sessions of a banned peer.
+      const isNew = this.#state.absentees.expect(endpoint, witness, nowMs)
+      if (isNew && revocations.take(endpoint.peer, 1, nowMs).ok) {
         emit({ kind: 'checkBan', peer: endpoint.peer })
       }
     }

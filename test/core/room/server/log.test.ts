@@ -318,6 +318,18 @@ describe('a user cannot force one key change after another', () => {
     bob.closesWith(CLOSE_REVOKED)
     expect(alice.heard.at(-1)).toMatchObject({ kind: 'left', reason: 'revoked' })
   })
+
+  it('by awaiting a banned peer again and again', () => {
+    const { room, alice } = meeting()
+    const banned = new Person('banned')
+    for (let count = 0; count < 10; count++) {
+      banned.session.fill(count)
+      alice.awaits(banned)
+    }
+
+    const checks = room.effects.filter(({ kind }) => kind === 'checkBan')
+    expect(checks).toHaveLength(REVOCATION_RATE.burst)
+  })
 })
 
 it('the room starts a new log before its positions run out', () => {
