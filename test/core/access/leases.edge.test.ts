@@ -9,7 +9,8 @@ import { fetchEdge } from '../../support/edge/request.ts'
 import { joinOf, newPeer, RoomSocket, upgrade } from '../../support/edge/socket.ts'
 import { passFor } from '../../support/passes.ts'
 import { ACCESS_LEASE_MS, CLOSED, TOKEN_SECRET } from '../../support/tokens.ts'
-import { deployedWith } from '../signaling-room/rooms.edge.ts'
+import { ORIGIN } from '../../support/edge/request.ts'
+import { askWith, deployedWith } from '../signaling-room/rooms.edge.ts'
 
 afterEach(() => void vi.restoreAllMocks())
 
@@ -78,6 +79,25 @@ it('a member that is refused while it reconnects is revoked at once', async () =
     await connect('refused', { ...join, stay }, { rooms: ['another'] })
     expect(await alice.next('left')).toMatchObject({ address, reason: 'revoked' })
   })
+})
+
+it('a stranger without a token wakes no room by claiming to reconnect', async () => {
+  const stay = { logId: 1, position: 1, audience: 0, term: 0, credentials: new Uint8Array() }
+  const join = { ...joinOf(), stay }
+  const getByName = vi.fn(() => ({ revoke: async () => {} }))
+  const reconnectWith = (credentials: string) => {
+    const offered = joinSubprotocols(join, credentials).join(', ')
+    const headers = { Upgrade: 'websocket', 'Sec-WebSocket-Protocol': offered }
+    const settings = { ...CLOSED, TOKENS_REVOKED: 'bob', ROOMS: { getByName } }
+    return askWith(settings, `${ORIGIN}/v1/rooms/asleep`, { headers })
+  }
+
+  vi.spyOn(Date, 'now').mockReturnValue(Date.now())
+  await reconnectWith(await passFor(join.peer))
+  expect(getByName).not.toHaveBeenCalled()
+
+  await reconnectWith(await credentialsOf(join.peer, { userId: 'bob' }))
+  expect(getByName).toHaveBeenCalledOnce()
 })
 
 it('a read-only member cannot append to the log', async () => {

@@ -16,6 +16,7 @@ import { peerWaitMs } from '../middleware/rate-limit.ts'
 import { bearerOf, type HttpRefusal, refuse } from '../refusal.ts'
 import { accessMode, leaseFor, OPEN_EDGE } from './authorization.ts'
 import { admitCompatClient } from './compat-clients.ts'
+import { TOKEN_REVOKED } from './token.ts'
 
 /**
  * Returns a refusal if access is denied. If access is granted, returns undefined and records the
@@ -64,7 +65,11 @@ async function admitCaller(
   )
   if (typeof lease === 'string') {
     const code = Object.values(EXPIRED).includes(lease) ? 'token-expired' : 'not-allowed'
-    if (code === 'not-allowed') {
+
+    // A caller that has never had a genuine token must not be able to wake objects.
+    const isStranger =
+      accessMode(c) === 'token' && c.get('signed') === undefined && lease !== TOKEN_REVOKED
+    if (code === 'not-allowed' && !isStranger) {
       onDenied?.(c)
     }
     return [403, code, lease, { detail: lease }]

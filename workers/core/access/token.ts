@@ -15,6 +15,8 @@ import { logFailure } from '../metrics/log.ts'
 import { Unavailable } from '../refusal.ts'
 import type { Settings } from '../settings/settings.ts'
 
+export const TOKEN_REVOKED = 'the token was revoked'
+
 /** How often the key set is refreshed, and therefore how long a removed key stays valid. */
 const REFRESH_MS = 60_000
 /** While downloads keep failing, cached keys stay usable up to this age. */
@@ -133,7 +135,7 @@ export async function verifyToken(
     const isOwn = protectedHeader.alg === 'HS256' && (aud ?? OWN_AUDIENCE) === OWN_AUDIENCE
     if (!isOwn && ![aud].flat().includes(TOKEN_AUDIENCE))
       return 'the token is for another audience; its `aud` must be the TOKEN_AUDIENCE of this edge'
-    if (TOKENS_REVOKED.has(userId) || TOKENS_REVOKED.has(jti)) return 'the token was revoked'
+    if (TOKENS_REVOKED.has(userId) || TOKENS_REVOKED.has(jti)) return TOKEN_REVOKED
     const access = {
       userId,
       loginId,
