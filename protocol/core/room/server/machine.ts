@@ -407,7 +407,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
 
   #announceMetadata(member: Member): void {
     const frame = encode({ kind: 'metadata', address: member.address, metadata: member.metadata })
-    this.#emit({ kind: 'sendAll', except: member, frame, lossy: false })
+    this.#sendToAudience(member, frame, false)
   }
 
   #undeliverable(from: Member, address: number, reason: UndeliverableReason): void {

@@ -216,6 +216,8 @@ it('members with different passwords get nothing of each other’s frames', () =
   const eve = new Person('eve').joins(room)
   eve.says('noise')
   expect(bob.hears('broadcast')).toEqual([])
+  eve.describes('noise')
+  expect(bob.hears('metadata')).toEqual([])
 
   alice.appends('secret')
   eve.appends('noise')
