@@ -8,6 +8,7 @@ import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { roomPasswordKey } from '../../protocol/core/crypto/room-password.ts'
 import { configure } from '../connections/index.ts'
 import {
+  type ApplicationRoom,
   accessOf,
   checkOptions,
   type FeatureHost,
@@ -18,7 +19,6 @@ import {
   openHandle,
   openSuite,
   type Room,
-  type RoomAccess,
   subtleFor,
   type Waypost,
 } from '../core/index.ts'
@@ -154,7 +154,7 @@ async function tagOf(
   return passwordTag(suite.hash, key)
 }
 
-function roomScope(access: RoomAccess): Omit<Scope, 'tag'> {
+function roomScope(access: ApplicationRoom): Omit<Scope, 'tag'> {
   return {
     name: access.name,
     endpoints: () => access.members,
@@ -173,7 +173,7 @@ function roomScope(access: RoomAccess): Omit<Scope, 'tag'> {
 function networkScope(host: FeatureHost): Omit<Scope, 'tag'> {
   host.edges.forgetRefusal()
   // Joining needs no timeout of its own, because `openAgreement` has one.
-  const room = host.rooms.join(NETWORK_ROOM, Number.POSITIVE_INFINITY)
+  const room = host.meet(NETWORK_ROOM)
   return {
     name: NETWORK_ROOM,
     endpoints: () => room.members,
@@ -185,7 +185,7 @@ function networkScope(host: FeatureHost): Omit<Scope, 'tag'> {
           host.reportFailure('applying the supernodes'),
         )
     },
-    release: () => void room.leave(),
+    release: () => room.leave(),
   }
 }
 

@@ -21,9 +21,9 @@ import {
   type Endpoint,
   type FeatureHost,
   isServer,
+  type Meeting,
   nowMs,
   oncePerMicrotask,
-  type SelectiveRoom,
   setAlarm,
 } from '../core/index.ts'
 import { isRelayPeer } from './device.ts'
@@ -54,7 +54,7 @@ class GroupRoom {
   state: 'joining' | 'joined' | 'interrupted' | 'closed' = 'joining'
   readonly #host: FeatureHost
   readonly #isTemporary: boolean
-  readonly #room: SelectiveRoom
+  readonly #room: Meeting
   /** All members, including this client, keyed by peer. Join times use the edge's clock. */
   readonly #members = new Map<string, Member & { readonly isTemporary: boolean }>()
   readonly #changed: () => void
@@ -68,8 +68,7 @@ class GroupRoom {
     this.#isTemporary = isTemporary
     this.#traits = traits
     this.#changed = oncePerMicrotask(changed)
-    this.#room = host.links.joinRoom({
-      name,
+    this.#room = host.meet(name, {
       metadata: this.#metadata(),
       joinTimeoutMs: JOIN_TIMEOUT_MS,
       accept: async (member) => this.#seen(member),

@@ -52,15 +52,23 @@ import { foreignIdentityError } from './edge/socket-error.ts'
 import { type ClientFeatures, ROUTER_OPTIONS } from './extensions.ts'
 import { Links, type LinksListener } from './link/links.ts'
 import type { Handling, PeerLink } from './link/peer-link.ts'
-import { ActiveRoom, type RoomOwner } from './room/active-room.ts'
+import { ActiveRoom, type RoomRegistry } from './room/active-room.ts'
 import { block } from './room/blocked-peers.ts'
-import { type RoomConnection, wrongPasswordError } from './room/room-connection.ts'
-import { FormerRooms } from './room/room-delivery.ts'
+import { wrongPasswordError } from './room/room-connection.ts'
+import { TrafficLoader } from './room/room-traffic.ts'
 import { mergePresence, RoomView } from './room/room-view.ts'
 import type { PeerStream } from './streams/stream.ts'
 
-/** Delay between the first join and loading the features that the application has not used yet. */
-const LOAD_FEATURES_MS = 5_000
+/** Delay between the first join and loading the code that must be there before an outage. */
+const STANDBY_AFTER_MS = 5_000
+
+/** The core imports no feature, so `connect()` supplies these. */
+interface FeatureLoaders {
+  /** Loads and opens the features that every client has. */
+  openAll(waypost: Waypost): Promise<unknown>
+  /** Loads and opens only what runs without being asked for. */
+  standBy(client: WaypostClient): Promise<unknown>
+}
 
 const clients = new WeakMap<object, WaypostClient>()
 
@@ -71,14 +79,14 @@ export function clientOf(waypost: object): WaypostClient {
   return client
 }
 
-export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
+export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener {
   readonly api: Waypost
   readonly parts: ClientParts
   readonly links: Links
-  /** Rooms by name, including those that only features have joined. */
+  /** The rooms that the application and features share, by name. */
   readonly rooms = new Map<string, ActiveRoom>()
-  /** The connections of all rooms, which must be notified when the network changes. */
-  readonly connections = new Set<RoomConnection>()
+  /** All rooms that have not ended, including those that we are leaving. */
+  readonly allRooms = new Set<ActiveRoom>()
   readonly drops = new DropCounts()
   readonly streamHandlers = new Map<string, StreamHandler>()
   /** Undefined until either side opens the first stream. */
@@ -91,31 +99,32 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   readonly room = ''
   readonly extraSendOptions = ROUTER_OPTIONS
   readonly wantsReceipts: boolean
-  readonly formerRooms = new FormerRooms()
+  /** A closing client still needs the code for the last messages of its rooms. */
+  readonly trafficLoader = new TrafficLoader(() => this.#isClosed && this.allRooms.size === 0)
   updateCounter = 0
   readonly views = new Map<string, RoomView<Fields>>()
   readonly channels = new Channels<Contact>(this)
   readonly listeners = new Listeners<ClientEvents>('waypost', ['status', 'keychange', 'close'])
   readonly #leaving = new Map<ActiveRoom, Promise<void>>()
-  /** The views of all rooms that have not ended, including those that we are leaving. */
-  readonly #keyHolders = new Map<ActiveRoom, RoomView<Fields>>()
   readonly #openFeatures: () => Promise<unknown>
+  readonly #standBy: () => void
   #loadTimer: ReturnType<typeof setTimeout> | undefined
   readonly #stopWatching: readonly (() => void)[]
   /** When we last left a room, or failed to join one. */
   #forgotRoomAtMs = Number.NEGATIVE_INFINITY
   #isClosed = false
 
-  /** `openFeatures` loads and opens the features that every client has. */
-  constructor(parts: ClientParts, openFeatures: (waypost: Waypost) => Promise<unknown>) {
+  constructor(parts: ClientParts, loaders: FeatureLoaders) {
     this.parts = parts
     this.wantsReceipts = parts.isPersistent
     this.links = new Links(parts, this)
-    this.#openFeatures = lazy(() => openFeatures(this.api))
+    this.#openFeatures = lazy(() => loaders.openAll(this.api))
+    const standBy = lazy(() => loaders.standBy(this))
+    this.#standBy = () => standBy().catch(parts.failures.reporter('opening features'))
     this.#stopWatching = [
       watchNetwork(() => this.#networkChanged('networkChanged')),
       watchPageHide(() => {
-        for (const connection of this.connections) connection.dispatch({ kind: 'pageHidden' })
+        for (const { connection } of this.allRooms) connection.dispatch({ kind: 'pageHidden' })
       }),
     ]
     parts.edges.events.add('moved', () => this.#networkChanged('moved'))
@@ -123,7 +132,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     parts.edges.events.add('wrongUser', () => this.close(foreignIdentityError()))
     if (parts.tokens) parts.tokens.onChange = this.#statusChanged
     // A feature may know of other edges to fail over to.
-    parts.edges.events.add('outage', () => void this.loadFeatures())
+    parts.edges.events.add('outage', this.#standBy)
     const close = () => this.close()
     this.api = {
       id: parts.identity.id,
@@ -167,9 +176,9 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     return this.features
   }
 
-  #loadFeaturesLater(): void {
+  #standByLater(): void {
     if (this.#loadTimer !== undefined || this.#isClosed) return
-    this.#loadTimer = setTimeout(() => void this.loadFeatures(), LOAD_FEATURES_MS)
+    this.#loadTimer = setTimeout(this.#standBy, STANDBY_AFTER_MS)
     // This timer must not keep a Node process alive.
     ;(this.#loadTimer as { unref?: () => void }).unref?.()
   }
@@ -189,12 +198,11 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     const known = this.views.get(name)
     // A feature may have joined the room without the password.
     if (known === undefined && password !== undefined) void this.rooms.get(name)?.leave()
-    const room = this.rooms.get(name) ?? this.makeRoom(name, JOIN_WITHIN_MS, password)
+    const room = this.rooms.get(name) ?? this.makeRoom(name, password)
     if (room.password !== password) throw wrongPasswordError(name)
     known?.updatePresence(presence)
     const view = known ?? new RoomView(room, this, presence)
     this.views.set(name, view)
-    this.#keyHolders.set(room, view)
     const handle = view.open()
     clients.set(handle, this)
     if (known === undefined) room.show(view)
@@ -205,15 +213,14 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
         void handle.close()
         throw error
       })
-    this.#loadFeaturesLater()
+    this.#standByLater()
     return handle
   }
 
-  makeRoom(name: string, timeoutMs = JOIN_WITHIN_MS, password?: string): ActiveRoom {
+  makeRoom(name: string, password?: string): ActiveRoom {
     for (const earlier of this.#leaving.keys()) if (earlier.name === name) earlier.markReplaced()
-    const room = new ActiveRoom(name, timeoutMs, this, password)
+    const room = new ActiveRoom(name, this, password)
     this.rooms.set(name, room)
-    this.connections.add(room.connection)
     if (nowMs() < this.#forgotRoomAtMs + LATE_ATTEMPT_MS)
       room.connection.dispatch({ kind: 'preceded' })
     return room
@@ -226,14 +233,13 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   }
 
   roomEnded(room: ActiveRoom): void {
-    this.connections.delete(room.connection)
-    this.#keyHolders.delete(room)
+    this.allRooms.delete(room)
     this.#forget(room)
   }
 
   #forget(room: ActiveRoom): void {
     if (this.rooms.get(room.name) !== room) {
-      // The room has been joined again in the meantime.
+      // The room is not shared, or has been joined again in the meantime.
       return
     }
     this.#forgotRoomAtMs = nowMs()
@@ -313,12 +319,12 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     }
 
     // While we leave a room, its members may still need the key of our last messages.
-    const view = [...this.#keyHolders.values()].findLast((each) => each.room === room)
+    const view = [...this.allRooms].findLast((each) => each.view && each.name === room)?.view
     if (view === undefined) {
       return this.dropped('wrong-room')
     }
 
-    view.keys.receive(from, message)
+    view.receiveKeyMessage(from, message)
   }
 
   // ---- channels of the client -------------------------------------------------------------------
@@ -444,7 +450,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
    * edge, but keeps its direct connections.
    */
   #networkChanged(kind: 'networkChanged' | 'moved'): void {
-    for (const connection of this.connections) connection.dispatch({ kind })
+    for (const { connection } of this.allRooms) connection.dispatch({ kind })
     if (kind === 'networkChanged') this.links.networkChanged()
   }
 
@@ -465,7 +471,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     // our streams have ended.
     const streams = this.streams?.close()
     for (const view of this.views.values()) void view.close(streams, error)
-    for (const room of this.rooms.values()) void room.leave(streams)
+    for (const room of this.allRooms) void room.leave(streams)
     await Promise.all([streams, ...this.#leaving.values()])
     // If a feature cannot save its work, we release everything before we report that.
     const saved = this.features?.close()

@@ -50,19 +50,22 @@ const ROOM_DELIVERY: Resources = [
   { '#outbox.#machine': ROOM_OUTBOX, '#inbox.#machine': ROOM_INBOX },
 ]
 
+const ROOM_TRAFFIC: Resources = ['#earlySends', { '#parts.delivery': ROOM_DELIVERY }]
+
 const PEER_LINK: Resources = [
   { '#deliveries': ['#open'] },
   { '#link': ['bytesInFlight', { '#held.*': ['bytes'] }] },
-  { secure: ['#held', '#heldBytes', '#openingBytes'] },
+  { '#secure': ['#held', '#heldBytes', '#openingBytes'] },
 ]
 
 /** A client that is still in its rooms, and whose calls have all settled. */
 export const IDLE_CLIENT: Resources = [
   '#leaving',
-  { 'views.*': [{ channels: CHANNELS, delivery: ROOM_DELIVERY, '#machine': MEMBERSHIP }] },
-  { 'connections.*': ['#sealing', { 'machine.outgoing': SEND_QUEUE }] },
+  { trafficLoader: ['#queued'] },
+  { 'views.*': [{ channels: CHANNELS, traffic: ROOM_TRAFFIC, '#machine': MEMBERSHIP }] },
+  { 'allRooms.*.connection': ['#sealing', { 'machine.outgoing': SEND_QUEUE }] },
   { 'links.all.*': PEER_LINK },
   { 'streams.#links.*': ['#open', { '#machine': STREAMS }] },
 ]
 
-export const CLOSED_CLIENT: Resources = ['rooms', 'views', 'connections', { links: ['all'] }]
+export const CLOSED_CLIENT: Resources = ['rooms', 'views', 'allRooms', { links: ['all'] }]

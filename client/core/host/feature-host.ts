@@ -16,10 +16,9 @@ import type { Identity, IdentityLifecycle, OpenIdentity } from '../identity/iden
 import type { Storage } from '../identity/storage.ts'
 import type { Circuit, Forward } from '../link/circuit.ts'
 import type { DeliveryCounts, LinkSendOptions, PeerLinkSettings } from '../link/peer-link.ts'
-import type { ActiveRoom } from '../room/active-room.ts'
-import type { SelectiveRoom, SelectiveRoomOptions } from '../room/selective-room.ts'
 import type { EdgeAccess, EdgeDirectory } from './edge-directory.ts'
-import type { RoomAccess } from './room-access.ts'
+import type { Meeting, MemberSelection } from './meeting.ts'
+import type { ApplicationRoom } from './room-access.ts'
 
 export interface FeatureHost {
   /** The feature's name, as passed to `hostOf`. */
@@ -97,6 +96,17 @@ export interface FeatureHost {
    * `openStream(host, to)`.
    */
   onStream(handler: (stream: WaypostStream, from: Endpoint) => void): void
+  /**
+   * Joins a room in order to meet other peers, which the application does not see.
+   *
+   * By default every member gets a link, and the room is shared with the application and with other
+   * meetings of the same name. Pass a selection to link only to some members. The room is then the
+   * caller's own, and its name must begin with `waypost/`.
+   *
+   * @example
+   * const meeting = host.meet('waypost/echo', { accept: async ({ id }) => friends.has(id) })
+   */
+  meet(name: string, selection?: MemberSelection): Meeting
   /** Returns true if the application has blocked the peer. */
   isBlocked(peer: PeerId): boolean
   /** Resolves when all features of the client are open. */
@@ -135,7 +145,7 @@ export interface FeatureHost {
   extend(extensions: Extensions): void
   /** For features that manage the client's user and device. */
   readonly client: ClientControl
-  readonly rooms: RoomControl
+  readonly rooms: ApplicationRooms
   /** For features that use several edges, or that decide which edge the client uses. */
   readonly edges: EdgeDirectory
   /** For features that decide which peers the client connects to. */
@@ -165,21 +175,17 @@ export interface ClientControl {
   close(error?: WaypostError): Promise<void>
 }
 
-export interface RoomControl {
-  /** Joins a room that stays hidden from the application, unless the application also joins it. */
-  join(name: string, timeoutMs?: number): HiddenRoom
+export interface ApplicationRooms {
   /** Returns the room with this name, or undefined if the application has not joined it. */
-  get(name: string): RoomAccess | undefined
+  get(name: string): ApplicationRoom | undefined
   /** The rooms that the application has joined. */
-  readonly all: readonly RoomAccess[]
+  readonly all: readonly ApplicationRoom[]
   /**
    * Calls the handler when a member arrives in or departs from any of the application's rooms, or
    * when such a room closes.
    */
   onMembersChange(handler: () => void): void
 }
-
-export type HiddenRoom = Pick<ActiveRoom, 'isHidden' | 'leave' | 'members' | 'state' | 'wait'>
 
 type CircuitEnd = Pick<Circuit, 'receive' | 'confirm' | 'close'>
 
@@ -226,8 +232,6 @@ export interface LinkControl {
   readonly activity: LinkActivity
   /** Resolves to the configuration for an `RTCPeerConnection`, with current TURN credentials. */
   rtcConfiguration(): Promise<RTCConfiguration>
-  /** Joins a hidden room in which the feature chooses the members to connect to. */
-  joinRoom(options: SelectiveRoomOptions): SelectiveRoom
   /**
    * The rooms that this client is in, including the groups of topic meshes, with its links to their
    * members.

@@ -1,9 +1,11 @@
-// A room that this client is in. It creates a link to each member, and passes the room's events on
-// to the application's view. A room that only features have joined has no view, and is hidden from
-// the application.
+// A room that this client is in. It checks each member's user, creates the links, and passes the
+// room's events on to the application's view. A room that only features have joined has no view,
+// and is hidden from the application.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
+import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import type { LogEntry, Resumption } from '../../../protocol/core/room/client/log-reader.ts'
 import type { EndReason } from '../../../protocol/core/room/client/machine.ts'
 import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
@@ -13,12 +15,18 @@ import type { HandleState } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
 import { setDeadline } from '../base/deadline.ts'
 import { loadFailed } from '../base/lazy-code.ts'
-import type { RoomStatus } from '../base/types.ts'
+import type { Endpoint, RoomStatus } from '../base/types.ts'
 import { roomErrorOf } from '../edge/socket-error.ts'
-import { RoomConnection, type RoomListener, wrongPasswordError } from './room-connection.ts'
+import {
+  RoomConnection,
+  type RoomConnectionOptions,
+  type RoomListener,
+  wrongPasswordError,
+} from './room-connection.ts'
 import type { Membership, RoomKeysOwner } from './room-keys-interface.ts'
 
-export interface RoomOwner extends RoomKeysOwner {
+export interface RoomRegistry extends RoomKeysOwner {
+  readonly allRooms: Set<ActiveRoom>
   readonly features: { checkUser(room: RoomConnection, member: KnownMember): void } | undefined
   readonly streams: { closeRoom(room: string): Promise<void> } | undefined
   /**
@@ -31,10 +39,9 @@ export interface RoomOwner extends RoomKeysOwner {
 }
 
 /** Receives the events of a room on behalf of the application. */
-export interface RoomObserver {
+export interface ApplicationView {
   arrived(member: KnownMember): void
   departed(member: KnownMember, departure: Departure): void
-  returned(member: KnownMember): void
   reachChanged(member: KnownMember): void
   /** The member's entry in the roster changed. */
   described(member: KnownMember): void
@@ -47,7 +54,8 @@ export interface RoomObserver {
   readonly ready: Promise<void>
   /** If the room closed although we did not leave it, `error` is the cause. */
   stateChanged(state: HandleState, error?: WaypostError): void
-  readonly delivery: {
+  receiveKeyMessage(from: Endpoint, message: Uint8Array): void
+  readonly traffic: {
     throttled(): void
     end(error: WaypostError): void
   }
@@ -61,16 +69,14 @@ const FLUSH_TIMEOUT_MS = 1_000
 
 export class ActiveRoom {
   readonly name: string
-  /** The default timeout for `wait()`. */
-  readonly #timeoutMs: number
   readonly password: string | undefined
   readonly connection: RoomConnection
   readonly membership: Membership
   state: HandleState = 'connecting'
-  readonly #owner: RoomOwner
+  readonly #owner: RoomRegistry
   readonly #entering = Promise.withResolvers<void>()
   #isStarted = false
-  #view: RoomObserver | undefined
+  view: ApplicationView | undefined
   #leaving: Promise<void> | undefined
   /** True if the client has joined a room of this name again while we were leaving. */
   #isReplaced = false
@@ -79,14 +85,23 @@ export class ActiveRoom {
   /** When the password's key was ready. The edge is not contacted before that. */
   #derivedAtMs = Number.POSITIVE_INFINITY
 
-  constructor(name: string, timeoutMs: number, owner: RoomOwner, password?: string) {
+  constructor(
+    name: string,
+    owner: RoomRegistry,
+    password?: string,
+    connectionOptions?: Partial<RoomConnectionOptions>,
+  ) {
     this.name = name
-    this.#timeoutMs = timeoutMs
     this.password = password
     this.#owner = owner
+
+    // Credentials serve the room key, which exists only in rooms that applications can join.
     const { network, identity, edges, suite } = owner.parts
-    const credentials = newCredentials(suite, identity.key.preimage)
+    const credentials = isReservedName(name)
+      ? NO_BYTES
+      : newCredentials(suite, identity.key.preimage)
     this.membership = { name, credentials }
+
     this.connection = new RoomConnection(
       {
         name,
@@ -94,12 +109,14 @@ export class ActiveRoom {
         identity,
         edges,
         credentials,
-        metadata: new Uint8Array(),
+        metadata: NO_BYTES,
         firstJoinWithinMs: Number.POSITIVE_INFINITY,
         onConnecting: () => owner.links.prepareDirect(),
+        ...connectionOptions,
       },
       this.#listener(),
     )
+    owner.allRooms.add(this)
     this.#entering.promise.catch(() => {}) // The error is reported to each caller of `wait()`.
   }
 
@@ -127,17 +144,18 @@ export class ActiveRoom {
 
   /** True while only features have joined the room. */
   get isHidden(): boolean {
-    return this.#view === undefined
+    return this.view === undefined
   }
 
   /** All other endpoints in the room. */
   get members(): readonly KnownMember[] {
-    return [...(this.connection.listener.proven ?? this.connection.machine.roster.members())]
+    const { machine, listener } = this.connection
+    return [...machine.roster.members()].filter((member) => listener.proven?.has(member) ?? true)
   }
 
   /** Attaches the application's view when the application joins the room. */
-  show(view: RoomObserver): void {
-    this.#view = view
+  show(view: ApplicationView): void {
+    this.view = view
     for (const member of this.members) {
       this.#owner.links.reveal(member)
       view.arrived(member)
@@ -149,7 +167,7 @@ export class ActiveRoom {
    * Resolves when we are in the room. Each caller has its own timeout and signal, and the join is
    * cancelled once no caller is waiting.
    */
-  wait(signal?: AbortSignal, timeoutMs = this.#timeoutMs): Promise<void> {
+  wait(signal: AbortSignal | undefined, timeoutMs: number): Promise<void> {
     const { promise, resolve, reject } = Promise.withResolvers<void>()
     this.#waiting++
 
@@ -170,7 +188,7 @@ export class ActiveRoom {
     })
 
     void this.#entering.promise
-      .then(() => this.#view?.ready)
+      .then(() => this.view?.ready)
       .then(resolve, reject)
       .finally(cancelDeadline)
     return promise
@@ -206,8 +224,10 @@ export class ActiveRoom {
   }
 
   async #leave(sending?: Promise<unknown>): Promise<void> {
-    const streams = this.#view && this.#owner.streams?.closeRoom(this.name)
-    await withDeadline(Promise.all([sending, streams]), FLUSH_TIMEOUT_MS, () => {})
+    if (this.view || sending) {
+      const streams = this.view && this.#owner.streams?.closeRoom(this.name)
+      await withDeadline(Promise.all([sending, streams]), FLUSH_TIMEOUT_MS, () => {})
+    }
     this.connection.dispatch({ kind: 'leave' })
   }
 
@@ -227,7 +247,9 @@ export class ActiveRoom {
       entered: (again) => {
         // The room is treated as password-protected only if every member has a password. Otherwise
         // a single member could lock an open room. Nor can members that have lost their sockets.
+        // The rooms of features never have a password.
         const isLocked =
+          !isReservedName(this.name) &&
           this.members.some(({ attendance }) => attendance === 'present') &&
           this.members.every(({ credentials }) => hasPasswordProof(credentials))
         if (!again && this.password === undefined && isLocked)
@@ -244,46 +266,42 @@ export class ActiveRoom {
           this.#become('reconnecting')
         } else {
           // The socket closed while the roster was loading.
-          for (const member of this.members) this.#view?.reachChanged(member)
+          for (const member of this.members) this.view?.reachChanged(member)
         }
       },
       arrived: (member, hello) => {
         this.#owner.features?.checkUser(this.connection, member)
         const link = links.arrived(this.connection, member, !this.isHidden)
         if (hello !== undefined) link.greeted(this.connection, hello)
-        this.#view?.arrived(member)
+        this.view?.arrived(member)
       },
       departed: (member, departure) => {
         const link = links.all.get(member.connectionId)
         if (link) link.hasLeft = departure !== 'timeout'
         if (departure === 'revoked') link?.closeDirect()
         links.departed(this.connection, member)
-        this.#view?.departed(member, departure)
+        this.view?.departed(member, departure)
       },
       described: (member) => {
         this.#owner.features?.checkUser(this.connection, member)
-        this.#view?.described(member)
-      },
-      returned: (member) => {
-        links.roomChanged(member.connectionId)
-        this.#view?.returned(member)
+        this.view?.described(member)
       },
       reachChanged: (member) => {
         links.roomChanged(member.connectionId)
-        this.#view?.reachChanged(member)
+        this.view?.reachChanged(member)
       },
-      resumed: (resumption) => this.#view?.resumed(resumption),
-      logged: (entry) => this.#view?.logged(entry),
-      throttled: () => this.#view?.delivery.throttled(),
+      resumed: (resumption) => this.view?.resumed(resumption),
+      logged: (entry) => this.view?.logged(entry),
+      throttled: () => this.view?.traffic.throttled(),
       received: (as, member, payload) => {
         const link = links.all.get(member.connectionId)
         if (as === 'relay') {
-          this.#view?.heard(member)
+          this.view?.heard(member)
           link?.relayed(this.connection, payload)
         } else if (as === 'signal') {
           link?.signalled(payload)
         } else {
-          this.#view?.receiveUnreliable(member, payload)
+          this.view?.receiveUnreliable(member, payload)
         }
       },
       dropped,
@@ -298,14 +316,14 @@ export class ActiveRoom {
   #become(state: HandleState, error?: WaypostError): void {
     if (this.state === state) return
     this.state = state
-    this.#view?.stateChanged(state, error)
+    this.view?.stateChanged(state, error)
   }
 
   #ended(reason: EndReason, error: WaypostError): void {
     this.#entering.reject(error)
-    this.#view?.delivery.end(error)
+    this.view?.traffic.end(error)
     this.#become('closed', reason === 'left' ? undefined : error)
-    if (this.#view && !this.#leaving) void this.#owner.streams?.closeRoom(this.name)
+    if (this.view && !this.#leaving) void this.#owner.streams?.closeRoom(this.name)
     this.#owner.roomEnded(this)
   }
 }

@@ -5,13 +5,14 @@ import { concat } from '../../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import * as t from '../../../protocol/core/base/codec.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
+import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { FrameCipher } from '../../../protocol/core/room/key/crypto/frame-cipher.ts'
 import {
   memberHash,
   roomTag,
   SECRET_BYTES,
 } from '../../../protocol/core/room/key/crypto/schedule.ts'
-import { readFrame } from '../../../protocol/core/room/key/frames.ts'
+import { NO_KEY, readFrame } from '../../../protocol/core/room/key/frames.ts'
 import { FETCH_PATIENCES, PATIENCE_MAX_MS } from '../../../protocol/core/room/key/limits.ts'
 import {
   type RoomKeyEffect,
@@ -60,9 +61,6 @@ export class KeySession {
   readonly #cipher: FrameCipher
   readonly #opener: FrameOpener
   readonly #hashes = new WeakMap<KeyMember, string>()
-  /** The members that are in the room now, by member hash and by endpoint. */
-  readonly #members = new Map<string, KeyMember>()
-  readonly #hashOfEndpoint = new Map<string, string>()
   readonly #sealQueues = {
     reliable: new SerialQueue(),
     unreliable: new SerialQueue(),
@@ -93,28 +91,13 @@ export class KeySession {
 
   // ---- the room's log ---------------------------------------------------------------------------
 
-  joined(member: KeyMember, placement: Placement): void {
-    const hash = this.#hashOf(member)
-    this.#members.set(hash, member)
-    this.#hashOfEndpoint.set(endpointOf(member), hash)
-    this.moved(member, placement)
-  }
-
-  moved(member: KeyMember, placement: Placement): void {
-    const hash = this.#hashOf(member)
-    if (this.#members.has(hash)) {
-      this.#runner.dispatch({ kind: 'member', member: entryOf(hash, member, placement) })
-    }
+  update(member: KeyMember, placement: Placement): void {
+    const entry = entryOf(this.#hashOf(member), member, placement)
+    this.#runner.dispatch({ kind: 'member', member: entry })
   }
 
   left(member: KeyMember, isRevoked: boolean, atMs: number): void {
-    const hash = this.#hashOf(member)
-    this.#members.delete(hash)
-    if (this.#hashOfEndpoint.get(endpointOf(member)) === hash) {
-      this.#hashOfEndpoint.delete(endpointOf(member))
-    }
-
-    this.#runner.dispatch({ kind: 'left', member: hash, isRevoked, atMs })
+    this.#runner.dispatch({ kind: 'left', member: this.#hashOf(member), isRevoked, atMs })
   }
 
   outsiderRevoked(): void {
@@ -161,6 +144,14 @@ export class KeySession {
     })
   }
 
+  async reportLoss(stream: number, counter: number): Promise<void> {
+    const key = { id: NO_KEY, secret: this.#owner.parts.suite.random(SECRET_BYTES) }
+    const content = { kind: 'reliable', stream, counter, plaintext: NO_BYTES } as const
+    const notice = await this.#cipher.seal(key, content, this.#machine.seen)
+
+    this.#port.appendNotice(notice)
+  }
+
   #isSendable(frame: Uint8Array, { withoutFormerMembers = false }: SealOptions): boolean {
     const keyId = readFrame(frame)?.header.keyId
     return (
@@ -197,7 +188,7 @@ export class KeySession {
   receive(from: Endpoint, bytes: Uint8Array): void {
     const message = t.tryDecode(KEY_MESSAGE, bytes)
     const endpoint = endpointOf(from)
-    const sender = this.#hashOfEndpoint.get(endpoint)
+    const sender = this.#machine.memberAt(endpoint)
 
     if (message === undefined) {
       this.#owner.dropped('malformed')
@@ -212,10 +203,11 @@ export class KeySession {
 
   /** Resolves to true once the member has the message. */
   async #send(to: string, message: KeyMessage): Promise<boolean> {
-    const member = this.#members.get(to)
-    const link = member && this.#owner.links.all.get(member.connectionId)
+    const endpoint = this.#machine.endpointOf(to) ?? ''
+    const [connectionId = ''] = endpoint.split(' ')
+    const link = this.#owner.links.all.get(connectionId)
     // A malicious edge may have given the member's connection id to another peer in another room.
-    if (link === undefined || link.id !== member?.id) {
+    if (link === undefined || endpointOf(link) !== endpoint) {
       return false
     }
 

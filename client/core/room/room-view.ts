@@ -1,7 +1,8 @@
 // Implements the public `Room` interface. This class makes no decisions about members itself: it is
 // a view of the membership machine (protocol/core/room/membership/machine.ts), and leaves the order
-// of messages to room-delivery.ts, and the room key to room-frames.ts. Its table of members is the
-// only one in the client.
+// of messages and the room key to room-traffic.ts. The roster is the table of
+// members. The view adds what the application has seen of each, and keeps that after a leave until
+// the member's last messages have arrived.
 //
 // A received message passes through three stages. `admit` holds it until its sender is a member,
 // the inbox holds it until all earlier messages have been delivered, and `#deliver` hands it to its
@@ -11,25 +12,19 @@ import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
-import {
-  decodeMessage,
-  encodeMessage,
-  hasContent,
-} from '../../../protocol/core/channels/messages.ts'
+import { encodeMessage, hasContent } from '../../../protocol/core/channels/messages.ts'
 import type { LogEntry, Resumption } from '../../../protocol/core/room/client/log-reader.ts'
 import {
   type Departure,
   type KnownMember,
   lacks,
 } from '../../../protocol/core/room/client/roster.ts'
-import { decodeLogged } from '../../../protocol/core/room/delivery/messages.ts'
-import type { FrameContent } from '../../../protocol/core/room/key/types.ts'
 import {
   type MembershipEffect,
   type MembershipInput,
   MembershipMachine,
 } from '../../../protocol/core/room/membership/machine.ts'
-import { DENIED, type Rejection } from '../../../protocol/core/wire/frame-registry.ts'
+import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Handle, HandleState, Peer, PeerState, Room, RoomEvents, To, Via } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
 import { OpenHandle, Shared } from '../base/handles.ts'
@@ -43,16 +38,13 @@ import {
   type OwnerSendOptions,
   type ReceivedMessage,
   reject,
-  tryDecodeCbor,
 } from '../channels/messages.ts'
 import type { ClientFeatures } from '../extensions.ts'
-import { UNACKNOWLEDGED } from '../link/peer-link.ts'
 import type { PeerStream } from '../streams/stream.ts'
-import type { ActiveRoom, RoomObserver } from './active-room.ts'
-import { type DeliveryClient, RoomDelivery } from './room-delivery.ts'
-import { RoomFrames } from './room-frames.ts'
-import type { RoomKeys } from './room-keys.ts'
+import type { ActiveRoom, ApplicationView } from './active-room.ts'
 import { RoomRoles } from './room-roles.ts'
+import { RoomTraffic, type TrafficClient } from './room-traffic.ts'
+import type { TrafficParts } from './traffic-parts.ts'
 
 /**
  * Maximum size of a peer's presence data. The data is sent in full with each change, and must fit
@@ -85,7 +77,7 @@ export function mergePresence<Presence extends object>(
   return merged
 }
 
-export interface RoomClient extends DeliveryClient {
+export interface ViewServices extends TrafficClient {
   readonly features: ClientFeatures | undefined
   loadFeatures(): Promise<ClientFeatures | undefined>
   openStream(endpoint: Endpoint): Promise<PeerStream>
@@ -100,16 +92,19 @@ interface Member<Presence extends object> {
   peer: Peer<Presence>
   /** The member's user and rights when the snapshot was made. */
   access?: Endpoint['access']
+  /** True between the member's `join` and `leave` events. */
+  isListed?: boolean
   receivedAtMs: number
 }
 
-export class RoomView<Presence extends object> implements ChannelOwner, RoomObserver {
+export class RoomView<Presence extends object> implements ChannelOwner, ApplicationView {
   readonly room: string
-  readonly delivery: RoomDelivery
-  readonly frames: RoomFrames
+  readonly traffic: RoomTraffic
+  /** Marks the roster's members that may hold the key, which includes the blocked ones. */
+  readonly #holders = new WeakSet<KnownMember>()
   readonly #ready = Promise.withResolvers<void>()
   readonly #active: ActiveRoom
-  readonly #client: RoomClient
+  readonly #client: ViewServices
   readonly #roles: RoomRoles<Presence>
   readonly #machine = new MembershipMachine<Arrival>()
   readonly #runner = new MachineRunner<MembershipInput<Arrival>, MembershipEffect<Arrival>>(
@@ -119,15 +114,11 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   readonly #endTurn = oncePerMicrotask(() => this.#runner.dispatch({ kind: 'endOfTurn' }))
   /** All members that the membership machine tracks, in any state. */
   readonly #members = new Map<string, Member<Presence>>()
-  /** The members that have been announced to the application. */
-  readonly #listed = new Set<Member<Presence>>()
   #peers: readonly Peer<Presence>[] | undefined
   readonly shared: Shared<RoomEvents<Presence>>
   readonly channels = new Channels<Peer<Presence>>(this)
   #presence: Partial<Presence> = {}
   #version = 0
-  /** The connection ids of the members that hold the room key although we have blocked them. */
-  readonly #blocked = new Set<string>()
   #isExcluded: (endpoint: Endpoint) => boolean = () => false
   #hasMissedUnknownSender = false
   /**
@@ -136,7 +127,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
    */
   #state: HandleState = 'connecting'
 
-  constructor(active: ActiveRoom, client: RoomClient, presence: Partial<Presence>) {
+  constructor(active: ActiveRoom, client: ViewServices, presence: Partial<Presence>) {
     this.room = active.name
     this.#active = active
     this.#client = client
@@ -144,18 +135,11 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     this.#roles = new RoomRoles(active.connection, client.parts.identity, (host) =>
       queueMicrotask(() => this.#roles.host === host && this.shared.emit('host', host)),
     )
-    this.frames = new RoomFrames(active, client, {
-      opened: (sender, frame) => this.#receiveFrame(sender, frame),
-      unreadable: (sender, label, isForUs) =>
-        this.#admitFrame(sender, 0, () => this.delivery.skipUnreadable(sender, label, isForUs)),
-      appended: (id) => this.delivery.appended(id),
-      gap: () => {
-        this.delivery.logGap()
-        this.#missed()
-      },
+    this.traffic = new RoomTraffic(active, client, {
+      holders: this.#holders,
+      admit: (arrival) => this.admit(arrival),
+      presence: (from, version, presence) => this.#receiveSealedPresence(from, version, presence),
       resealPresence: () => this.#dispatch({ kind: 'republish' }),
-    })
-    this.delivery = new RoomDelivery(active.connection, this.frames, client, {
       deliver: (message) => this.#deliver(message),
       missed: (member) => this.#missed(member),
       encodePresence: () => this.#encodePresence(),
@@ -173,10 +157,6 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     return this.#ready.promise
   }
 
-  get keys(): RoomKeys {
-    return this.frames.keys
-  }
-
   /** Returns a new handle for `join()`. */
   open(): Room<Presence> {
     const view = this
@@ -186,7 +166,9 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     const room: Room<Presence> = handle.expose<Omit<Room<Presence>, keyof Handle>>({
       name: this.room,
       get peers() {
-        view.#peers ??= [...view.#listed].map(({ peer }) => peer)
+        view.#peers ??= [...view.#members.values()]
+          .filter(({ isListed }) => isListed)
+          .map(({ peer }) => peer)
         return handle.signal.aborted ? none : view.#peers
       },
       get self() {
@@ -240,16 +222,16 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     }
 
     const { id: peer, connectionId: member } = endpoint
-    this.#roles.add(endpoint)
+    this.#roles.update(endpoint)
     this.#setBlocked(member, links.blocked.has(peer))
     if (links.blocked.has(peer)) {
-      this.delivery.forget(endpoint, true)
-      return this.frames.joined(endpoint)
+      this.traffic.run(({ delivery }) => delivery.forget(endpoint, true))
+      return this.#addHolder(endpoint)
     }
 
     // The outbox learns of the member first, so that it can withdraw frames that wait for a key.
-    this.delivery.added(endpoint)
-    this.frames.joined(endpoint)
+    this.traffic.added(endpoint)
+    this.#addHolder(endpoint)
 
     const snapshot = this.#snapshot(endpoint, 'connected', {})
     this.#dispatch({ kind: 'replacing', member })
@@ -265,16 +247,32 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     this.#client.features?.membersChanged()
   }
 
+  #addHolder(endpoint: KnownMember): void {
+    if (!this.#holders.has(endpoint)) {
+      this.#holders.add(endpoint)
+      this.#updateHolder(endpoint)
+    }
+  }
+
+  #updateHolder(endpoint: KnownMember): void {
+    const snapshot = { ...endpoint }
+    this.traffic.run(({ frames }) => frames.keys.update(endpoint, snapshot))
+  }
+
   departed(endpoint: KnownMember, departure: Departure): void {
     this.#roles.departed(endpoint)
-    this.frames.left(endpoint, departure)
+    if (this.#holders.delete(endpoint)) {
+      const cause = departure === 'revoked' ? 'revoked' : 'left'
+      this.traffic.run(({ frames }) => frames.keys.left(endpoint, cause))
+    }
+
     this.#setBlocked(endpoint.connectionId, false)
     this.#remove(endpoint, departure)
   }
 
   #remove(endpoint: KnownMember, departure: Departure): void {
     const member = endpoint.connectionId
-    this.delivery.removed(member, departure === 'timeout')
+    this.traffic.removed(member, departure === 'timeout')
     if (this.#isMember(member)) {
       this.channels.endpointLeft(endpoint)
       this.#dispatch({ kind: 'departed', member, hasLeft: departure === 'left' })
@@ -283,26 +281,15 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   #setBlocked(member: string, isBlocked: boolean): void {
-    const hadBlocked = this.#blocked.size > 0
-    if (isBlocked) {
-      this.#blocked.add(member)
-    } else {
-      this.#blocked.delete(member)
-    }
-
-    if (hadBlocked !== this.#blocked.size > 0) {
-      this.delivery.setHasBlocked(!hadBlocked)
-    }
+    this.traffic.run(({ delivery }) => delivery.setBlocked(member, isBlocked))
   }
 
   reachChanged(endpoint: KnownMember): void {
-    this.#roles.changed(endpoint)
-    this.frames.reachChanged(endpoint)
+    if (this.#holders.has(endpoint)) {
+      this.#roles.update(endpoint)
+      this.#updateHolder(endpoint)
+    }
     this.linkChanged(endpoint.connectionId)
-  }
-
-  returned(endpoint: KnownMember): void {
-    this.reachChanged(endpoint)
   }
 
   heard({ connectionId: member }: KnownMember): void {
@@ -312,11 +299,11 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   resumed(resumption: Resumption): void {
-    this.frames.resumed(resumption)
+    this.traffic.run(({ frames }) => frames.resumed(resumption))
   }
 
   logged(entry: LogEntry): void {
-    this.frames.logged(entry)
+    this.traffic.run(({ frames }) => frames.logged(entry))
   }
 
   described(endpoint: KnownMember): void {
@@ -335,7 +322,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   /** Emits `update` if the member's path, user or rights differ from its snapshot. */
   #refresh(member: string): void {
     const known = this.#members.get(member)
-    if (known === undefined || !this.#listed.has(known) || !this.#isMember(member)) return
+    if (!known?.isListed || !this.#isMember(member)) return
     const { peer, access, endpoint } = known
     const hasSameAccess =
       access?.user === endpoint.access?.user && access?.denied === endpoint.access?.denied
@@ -381,15 +368,15 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
       this.#stop(error ?? this.shared.closedError())
     } else if (state === 'connected') {
       this.#roles.entered()
-      this.frames.entered()
+      this.traffic.run(({ frames }) => frames.entered())
       this.#dispatch({ kind: 'entered' })
       this.#runner.dispatch({ kind: 'endOfTurn' }) // Our presence precedes our waiting messages.
-      this.delivery.setOnline(true)
+      this.traffic.setOnline(true)
     } else {
       this.#roles.interrupted()
-      this.keys.interrupted()
+      this.traffic.run(({ frames }) => frames.keys.interrupted())
       this.#dispatch({ kind: 'interrupted' })
-      this.delivery.setOnline(false)
+      this.traffic.setOnline(false)
     }
 
     for (const { connectionId } of this.everyone) {
@@ -416,16 +403,18 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
       case 'refuse':
         return effect.message.refuse(effect.reason)
       case 'publishPresence':
-        void this.frames.publishPresence(this.#version, this.#presence)
-        return
+        return this.traffic.run(({ frames }) =>
+          frames.publishPresence(this.#version, this.#presence),
+        )
       case 'sendDatagrams':
         for (const { connectionId } of this.everyone) {
           this.#sendDatagram(connectionId, effect.data)
         }
         return
       case 'sendUnreliableFrame':
-        void this.frames.sendUnreliable(effect.data)
-        return
+        return this.traffic.isLoading
+          ? this.dropped('no-key')
+          : this.traffic.run(({ frames }) => frames.sendUnreliable(effect.data))
       case 'dropUnreliable':
         return this.dropped('rate-limited')
     }
@@ -442,19 +431,26 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
         const presence = lacks(endpoint, DENIED.presence) ? {} : effect.presence
         member.peer = this.#snapshot(endpoint, effect.state, presence)
         member.access = endpoint.access
-        this.#listed.add(member)
+
+        if (!member.isListed) {
+          // Moving the entry to the end keeps `room.peers` in the order of the `join` events.
+          this.#members.delete(effect.member)
+          this.#members.set(effect.member, member)
+          member.isListed = true
+        }
+
         this.#peers = undefined
         this.shared.emit(effect.kind, member.peer)
         return
       }
       case 'leave':
-        this.#listed.delete(member)
+        member.isListed = false
         this.#peers = undefined
         this.shared.emit('leave', member.peer)
         return
       case 'silenced':
-        return this.#afterFrames(member, () =>
-          this.delivery.forget(endpoint, this.#isHidden(endpoint)),
+        return this.#afterFrames(member, ({ delivery }) =>
+          delivery.forget(endpoint, this.#isHidden(endpoint)),
         )
       case 'forgotten':
         return this.#afterFrames(member, () => this.#members.delete(effect.member))
@@ -464,13 +460,15 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   /** Calls `next` when a departed member's last frames have been opened, unless it is back. */
-  #afterFrames(member: Member<Presence>, next: () => void): void {
+  #afterFrames(member: Member<Presence>, next: (parts: TrafficParts) => void): void {
     const { connectionId } = member.endpoint
-    this.frames.afterFrames(connectionId, () => {
-      if (this.#members.get(connectionId) === member) {
-        next()
-      }
-    })
+    this.traffic.run((parts) =>
+      parts.frames.afterFrames(connectionId, () => {
+        if (this.#members.get(connectionId) === member) {
+          next(parts)
+        }
+      }),
+    )
   }
 
   #isMember(connectionId: string): boolean {
@@ -549,23 +547,22 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
         this.#dispatch({ kind: 'presenceSettled', member, isDelivered })
       }
     }
-    this.delivery
-      .sendUnordered(member, bytes, { priority: 'critical' })
+    this.traffic
+      .sendUnordered(bytes, { priority: 'critical' }, member)
       .then(settled(true), settled(false))
   }
 
   /** Reads the presence that a member has published in its roster entry. */
   #readRoster(endpoint: KnownMember): void {
-    if (endpoint.metadata.length > 0 && this.#isMember(endpoint.connectionId)) {
-      void this.frames.open('presence', endpoint, endpoint.metadata)
+    const { metadata } = endpoint
+    if (metadata.length > 0 && this.#isMember(endpoint.connectionId)) {
+      this.traffic.run(({ frames }) => frames.open('presence', endpoint, metadata))
     }
   }
 
-  #receiveSealedPresence(from: Endpoint, version: number, presence: unknown): void {
+  #receiveSealedPresence(from: Endpoint, version: number, presence: object): void {
     const member = from.connectionId
-    if (typeof presence !== 'object' || presence === null) {
-      this.dropped('malformed')
-    } else if (this.#members.get(member)?.endpoint.id === from.id) {
+    if (this.#members.get(member)?.endpoint.id === from.id) {
       this.#dispatch({ kind: 'presence', member, version, presence, source: 'edge' })
     }
   }
@@ -576,7 +573,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   receive(message: ReceivedMessage): void {
     const proceed = () => {
       if (message.kind !== 'presence') {
-        return this.delivery.receiveByLink(message)
+        return this.traffic.receiveByLink(message)
       }
 
       const { endpoint, version, presence, handling } = message
@@ -595,42 +592,11 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   receiveUnreliable(from: KnownMember, frame: Uint8Array): void {
-    void this.frames.open('unreliable', from, frame)
+    this.traffic.run(({ frames }) => frames.open('unreliable', from, frame))
   }
 
-  /** Receives a frame that has been verified and decrypted. */
-  #receiveFrame(from: KnownMember, frame: FrameContent): void {
-    const { kind, counter, plaintext } = frame
-    if (kind === 'presence') {
-      return this.#receiveSealedPresence(from, counter, tryDecodeCbor(plaintext)[0])
-    }
-    if (kind === 'unreliable') {
-      return this.#admitFrame(from, plaintext.length, () =>
-        this.delivery.receiveUnreliable(from, frame),
-      )
-    }
-
-    const logged = decodeLogged(plaintext)
-    if (logged === undefined) {
-      return this.dropped('malformed')
-    }
-
-    const introduction = logged.presence && decodeMessage(logged.presence)
-    if (introduction?.kind === 'presence') {
-      this.#receiveSealedPresence(from, introduction.version, introduction.presence)
-    }
-    this.#admitFrame(from, plaintext.length, () => this.delivery.receiveLogged(from, frame, logged))
-  }
-
-  #admitFrame(from: KnownMember, bytes: number, proceed: () => void): void {
-    const refuse = (reason: Rejection) => {
-      reject(this, { handling: UNACKNOWLEDGED }, reason)
-      if (reason === 'overloaded') {
-        this.#missed()
-      }
-    }
-
-    this.admit({ from, bytes, followsJoin: true, isFrame: true, proceed, refuse })
+  receiveKeyMessage(from: Endpoint, message: Uint8Array): void {
+    this.traffic.run(({ frames }) => frames.keys.receive(from, message))
   }
 
   /**
@@ -709,13 +675,13 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
       return links.all.get(endpoints[0]?.connectionId ?? '')?.via ?? 'relay'
     }
     const limits = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
-    if (to === undefined) return this.delivery.sendAll(bytes, limits)
-    const method = options.isUnordered ? 'sendUnordered' : 'sendTo'
+    if (to === undefined) return this.traffic.send(bytes, limits)
+    const method = options.isUnordered ? 'sendUnordered' : 'send'
     // A peer id or a user can refer to several endpoints. The message goes to all of them, and the
     // first confirmation is enough.
     const sending = this.#endpointsOf(to).map(({ connectionId: member }) => {
       this.#dispatch({ kind: 'addressing', member })
-      return this.delivery[method](member, bytes, limits)
+      return this.traffic[method](bytes, limits, member)
     })
     return Promise.any(sending).catch(({ errors }: AggregateError) => Promise.reject(errors[0]))
   }
@@ -784,18 +750,17 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   async close(sending?: Promise<void>, error?: WaypostError): Promise<void> {
     if (this.#state === 'closed') return
     // Release the room's name first, because a `state` listener may join the room again.
-    const leaving = this.#active.leave(Promise.all([this.delivery.flush(), sending]))
+    const leaving = this.#active.leave(Promise.all([this.traffic.flush(), sending]))
     this.stateChanged('closed', error)
     await leaving
   }
 
   #stop(error: WaypostError): void {
     this.#members.clear()
-    this.#listed.clear()
     this.#peers = undefined
     this.#runner.dispatch({ kind: 'close' })
     queueMicrotask(() => this.#runner.stop())
-    this.delivery.stopReceiving()
+    this.traffic.stopReceiving()
     this.#ready.reject(error)
     this.channels.close(error)
     this.#client.features?.membersChanged()

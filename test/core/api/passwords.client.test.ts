@@ -243,7 +243,7 @@ it('a peer that is linked only by a feature cannot deliver messages or streams t
   const [ada, eve] = [await openClient(edge.url), await openClient(edge.url)]
   const inbox = inboxOf(ada)
   ada.channel('chat').on('stream', () => void inbox.push('stream'))
-  await hostOf(ada, 'test').rooms.join(name).wait()
+  await hostOf(ada, 'test').meet(name).wait()
   await eve.join(name)
   expect(await codeOf(eve.channel('chat').send('hello', { to: ada.id }))).toBe('declined')
   await drops(ada, 'stranger').toBe(1)
@@ -253,11 +253,39 @@ it('a peer that is linked only by a feature cannot deliver messages or streams t
   expect(inbox).toEqual([])
 })
 
+it('a meeting leaves its room only when neither the application nor another meeting needs it', async () => {
+  const [shared, hidden] = [newRoom(), newRoom()]
+  const ada = await openClient(edge.url)
+  const { meet } = hostOf(ada, 'test')
+  const [guest, first, second] = [meet(shared), meet(hidden), meet(hidden)]
+  await Promise.all([ada.join(shared), second.wait()])
+
+  guest.leave()
+  first.leave()
+  first.leave()
+  expect([...clientOf(ada).rooms.keys()]).toEqual([shared, hidden])
+
+  second.leave()
+  expect([...clientOf(ada).allRooms].map(({ name }) => name)).toEqual([shared])
+})
+
+it("a member that claims a password cannot lock a feature's room", async () => {
+  const name = `waypost/test/${newRoom()}`
+  const [ada, eve] = [await openClient(edge.url), await openClient(edge.url)]
+  const { connection } = clientOf(eve).makeRoom(name)
+  connection.dispatch({ kind: 'identify', credentials: new Uint8Array(113), audience: 0 })
+  await hostOf(eve, 'test').meet(name).wait()
+
+  const meeting = hostOf(ada, 'test').meet(name)
+  await meeting.wait()
+  expect(meeting.members.map(({ id }) => id)).toEqual([eve.id])
+})
+
 it('a message that arrives just before its sender appears in a room is delivered, unless it is large', async () => {
   const name = newRoom()
   const [ada, bob] = [await openClient(edge.url), await openClient(edge.url)]
   const inbox = inboxOf(ada)
-  await hostOf(ada, 'test').rooms.join(name).wait()
+  await hostOf(ada, 'test').meet(name).wait()
   await bob.join(name)
   const send = (text: string) => bob.channel('chat').send(text, { to: ada.id })
   const sending = [codeOf(send('early')), codeOf(send('x'.repeat(70_000)))]

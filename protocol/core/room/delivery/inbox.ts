@@ -164,7 +164,8 @@ class Stream<Message> {
 }
 
 interface Sender<Message> {
-  readonly streams: readonly Stream<Message>[]
+  /** By priority. They are created on first use, because most senders use only one. */
+  readonly streams: Stream<Message>[]
   /** The number by which the sender's frames refer to us, once it has told us. */
   alias: number | undefined
   unreliableCounter: number
@@ -230,7 +231,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   #sender(id: string): Sender<Message> {
     const sender = this.#senders.get(id) ??
       this.#former.get(id) ?? {
-        streams: PRIORITIES.map(() => new Stream<Message>(id)),
+        streams: [],
         alias: undefined,
         unreliableCounter: 0,
       }
@@ -241,7 +242,9 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   }
 
   #stream(sender: string, index: number): Stream<Message> {
-    return this.#sender(sender).streams[index] as Stream<Message>
+    const { streams } = this.#sender(sender)
+    streams[index] ??= new Stream(sender)
+    return streams[index]
   }
 
   #remove(id: string, isBlocked: boolean): void {
@@ -250,7 +253,8 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     }
 
     const sender = this.#sender(id)
-    for (const stream of sender.streams) {
+    for (const index of PRIORITIES.keys()) {
+      const stream = this.#stream(id, index)
       if (isBlocked) {
         stream.start = 'anywhere'
       }
@@ -304,9 +308,15 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     const stream = this.#stream(frame.sender, frame.stream)
     stream.logGaps = this.#logGaps
 
+    const { alias } = this.#sender(frame.sender)
+    const isNamed = frame.byLink.some((name) => name === alias || name === this.#connectionId)
+    const isLost = previous === number
+
     if (stream.start !== 'known') {
-      stream.skipped = { from: stream.next, through: previous }
-      stream.next = Math.max(stream.next, previous + 1)
+      // A lost message that was meant for us must not be skipped like those before our stay.
+      const through = isLost && isNamed ? number - 1 : previous
+      stream.skipped = { from: stream.next, through }
+      stream.next = Math.max(stream.next, through + 1)
       stream.start = 'known'
     } else if (number >= stream.skipped.from && number <= stream.skipped.through) {
       // The edge dropped this frame at first, and we took its successor for the first one.
@@ -314,8 +324,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       this.#reportLoss(stream)
     }
 
-    const { alias } = this.#sender(frame.sender)
-    const isAwaited = frame.byLink.some((name) => name === alias || name === this.#connectionId)
+    const isAwaited = isNamed && !isLost
     const cost = frame.bytes + FRAME_OVERHEAD_BYTES
     this.#add(stream, { number, previous, source: isAwaited ? 'awaited' : 'log', message, cost })
     this.#drain(stream)

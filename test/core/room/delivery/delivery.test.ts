@@ -5,13 +5,11 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/cbor.ts'
 import { type InboxInput, RoomInbox } from '../../../../protocol/core/room/delivery/inbox.ts'
-import {
-  decodeLogged,
-  type Position,
-  readPosition,
-} from '../../../../protocol/core/room/delivery/messages.ts'
+import { decodeLogged } from '../../../../protocol/core/room/delivery/logged-message.ts'
+import { type Position, readPosition } from '../../../../protocol/core/room/delivery/messages.ts'
 import {
   ACKNOWLEDGE_WITHIN_MS,
+  CLOSING_PATIENCE_MS,
   type LinkMessage,
   type LinkOutcome,
   newHandover,
@@ -54,6 +52,7 @@ class Room {
   readonly appends: SealRequest[] = []
   readonly log: SealRequest[] = []
   outbox = new RoomOutbox(newHandover(0), () => ++this.#draws / 2 ** 32)
+  hasKey = true
   #draws = 0
   #token = 0
   #nowMs = 0
@@ -95,7 +94,11 @@ class Room {
     for (const effect of this.outbox.receive(input, this.#nowMs)) {
       if (effect.kind === 'sendByLink') {
         this.member(effect.message.member).link.push(effect)
-      } else if (effect.kind === 'seal') {
+      } else if (effect.kind === 'reportLoss') {
+        for (const name of this.members.keys()) {
+          this.tell(name, { ...effect, kind: 'unreadable', sender: 'ada', isForUs: true })
+        }
+      } else if (effect.kind === 'seal' && this.hasKey) {
         this.appends.push(effect)
         this.ada({ kind: 'sealed', append: effect.append, frame: new Uint8Array() })
       } else if (effect.kind === 'settled') {
@@ -211,6 +214,23 @@ describe('a small room', () => {
   it('logs what is unacknowledged when the sender closes', () => {
     const room = smallRoom().send('bye').passLink('m1').ada({ kind: 'closing' }).append()
     expect([room.readLog().bob.received, room.outbox.isIdle]).toEqual([['bye'], true])
+  })
+
+  it('tells the members that lack a message if the sender closes without a key', () => {
+    const room = smallRoom()
+    room.hasKey = false
+    room.send('bye').passLink('m1').ada({ kind: 'closing' }).after(CLOSING_PATIENCE_MS)
+
+    expect(room.bob.received).toEqual(['missed'])
+    expect(room.member('m1').received).toEqual(['bye'])
+  })
+
+  it('reports a lost first message to its recipients, but not to a newcomer', () => {
+    const room = smallRoom().send('one').add('newcomer').failLink('m1', 'absent').append()
+    room.readLog().readLog('newcomer').after(5_000)
+
+    expect(room.bob.received).toEqual(['missed'])
+    expect(room.member('newcomer').received).toEqual([])
   })
 
   it('logs nothing for a member that is slow but keeps acknowledging', () => {
