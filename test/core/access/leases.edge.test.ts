@@ -5,11 +5,10 @@ import { createToken } from '../../../client/token.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
-import { fetchEdge } from '../../support/edge/request.ts'
+import { fetchEdge, ORIGIN } from '../../support/edge/request.ts'
 import { joinOf, newPeer, RoomSocket, upgrade } from '../../support/edge/socket.ts'
 import { passFor } from '../../support/passes.ts'
 import { ACCESS_LEASE_MS, CLOSED, TOKEN_SECRET } from '../../support/tokens.ts'
-import { ORIGIN } from '../../support/edge/request.ts'
 import { askWith, deployedWith } from '../signaling-room/rooms.edge.ts'
 
 afterEach(() => void vi.restoreAllMocks())

@@ -30,7 +30,10 @@ import type { LogPosition } from './types.ts'
 /** When an epoch is urgent, the members' turns follow each other this many times faster. */
 const URGENT_SPEEDUP = 4
 
-/** After this many announced keys in a row were missing or useless, a blocked sender relies on its own. */
+/**
+ * After this many announced keys in a row were missing or useless, a blocked sender relies on its
+ * own.
+ */
 const WITHHELD_KEYS_MAX = 2
 
 export interface EpochsOptions {

@@ -318,7 +318,9 @@ export class Membership {
     this.#announce(undefined, encode({ kind: 'reconnecting', address, graceMs }))
   }
 
-  /** Returns false if the user has lost access too often. Members without a user id count as one. */
+  /**
+   * Returns false if the user has lost access too often. Members without a user id count as one.
+   */
   takeRevocation(access: Uint8Array): boolean {
     const { revocations, nowMs } = this.#context
     const frame = tryDecode(access)
@@ -328,7 +330,8 @@ export class Membership {
   }
 
   /**
-   * Makes the members exclude a banned peer's endpoints that have no socket. With `session`, only that endpoint has lost access.
+   * Makes the members exclude a banned peer's endpoints that have no socket. With `session`, only
+   * that endpoint has lost access.
    */
   revoke(peer: Uint8Array, session?: Uint8Array): void {
     const isAffected = (each: Endpoint) =>

@@ -295,12 +295,20 @@ describe('a user cannot force one key change after another', () => {
     },
     'letting its lease end': (eve, room) => {
       const member = room.memberOf(eve)!
-      room.host.dispatch({ kind: 'close', member, code: 'lease-ended', retryAfterMs: 0 }, room.nowMs)
+      room.host.dispatch(
+        { kind: 'close', member, code: 'lease-ended', retryAfterMs: 0 },
+        room.nowMs,
+      )
     },
   }
 
   const accessOf = (userId: string) =>
-    encode({ kind: 'access', session: new Uint8Array(16), denied: 0, user: JSON.stringify({ userId }) })
+    encode({
+      kind: 'access',
+      session: new Uint8Array(16),
+      denied: 0,
+      user: JSON.stringify({ userId }),
+    })
 
   it.each(Object.entries(tricks))('by %s', (_, trick) => {
     const { room, alice, bob } = meeting()
