@@ -24,5 +24,6 @@ export function extraTokensOf(frame: Uint8Array, memberCount: () => number): num
 
 /** The bandwidth that a frame costs on top of its length. */
 export function extraBytesOf(frame: Uint8Array): number {
-  return frame[0] === FRAME.append ? (APPEND_BYTE_COST - 1) * frame.length : 0
+  const isReadByAll = frame[0] === FRAME.append || frame[0] === FRAME.metadata
+  return isReadByAll ? (APPEND_BYTE_COST - 1) * frame.length : 0
 }

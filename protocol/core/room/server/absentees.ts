@@ -4,6 +4,7 @@
 // Former members are rebuilt from the log after hibernation. Awaited ones are kept only in memory,
 // so one that returns after the room has been idle for ten seconds may be told of a gap.
 
+import { BoundedMap } from '../../base/bounded-map.ts'
 import { equalBytes } from '../../base/bytes.ts'
 import { toBase64url } from '../../base/encoding.ts'
 import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'
@@ -15,8 +16,11 @@ import { AWAITED_MAX, CONNECTIONS_OF_PEER_MAX } from './limits.ts'
 import type { Endpoint, Member } from './member.ts'
 import type { StoredEntry } from './room-log.ts'
 
-/** The most awaited endpoints in one log. Those that members name later are ignored. */
+/** The most awaited endpoints in one log. Beyond it, witnesses have only their reserve. */
 const AWAITED_PER_LOG_MAX = 4 * AWAITED_MAX
+
+/** Each witness may name this many endpoints, however many the others have named. */
+const RESERVED_PER_WITNESS = 32
 
 export interface Absentee extends Endpoint {
   /** The `access` frame with its last rights, if the room knows them. Otherwise empty. */
@@ -25,11 +29,15 @@ export interface Absentee extends Endpoint {
   readonly untilMs: number
   /** The first position that it may replay if it joins, or `NEVER` for a former member. */
   replayFrom: number
+  /** The audience of the witnesses that await it. Undefined for a former member. */
+  readonly audience?: number
 }
 
 export class Absentees {
   readonly #byPeer = new Map<string, Absentee[]>()
   #awaitedCount = 0
+  /** How many endpoints each witness has named, in all and of each peer. */
+  readonly #namedCounts = new BoundedMap<string, number>(2 * AWAITED_PER_LOG_MAX)
 
   all(): Absentee[] {
     return [...this.#byPeer.values()].flat()
@@ -39,8 +47,10 @@ export class Absentees {
     return this.#byPeer.get(toBase64url(peer)) ?? []
   }
 
-  find({ peer, session }: Endpoint): Absentee | undefined {
-    return this.ofPeer(peer).find((each) => equalBytes(each.session, session))
+  find({ peer, session }: Endpoint, audience: number): Absentee | undefined {
+    return this.ofPeer(peer).find(
+      (each) => equalBytes(each.session, session) && (each.audience ?? audience) === audience,
+    )
   }
 
   /** Follows the leaves and revocations in the log. */
@@ -61,11 +71,12 @@ export class Absentees {
   }
 
   /**
-   * Lets an endpoint replay the log from the witness's join on. That reveals nothing which the
-   * witness could not pass on itself. Returns true if the endpoint was not awaited before.
+   * Lets an endpoint of the witness's audience replay the log from the witness's join on. That
+   * reveals nothing which the witness could not pass on itself. Returns true if the endpoint was
+   * not awaited before.
    */
   expect(endpoint: Endpoint, witness: Member, nowMs: number): boolean {
-    const known = this.find(endpoint)
+    const known = this.find(endpoint, witness.audience)
     if (known !== undefined) {
       if (known.replayFrom !== NEVER) {
         known.replayFrom = Math.min(known.replayFrom, witness.joinPosition)
@@ -73,8 +84,7 @@ export class Absentees {
       return false
     }
 
-    const others = this.ofPeer(endpoint.peer)
-    if (this.#awaitedCount >= AWAITED_PER_LOG_MAX || others.length >= CONNECTIONS_OF_PEER_MAX) {
+    if (!this.#takePlace(witness, endpoint.peer)) {
       return false
     }
 
@@ -84,9 +94,30 @@ export class Absentees {
       access: NO_BYTES,
       untilMs: nowMs + RECONNECT_GRACE_MS + FORMER_HOLDER_MS,
       replayFrom: witness.joinPosition,
+      audience: witness.audience,
     }
+    this.#byPeer.set(toBase64url(endpoint.peer), [...this.ofPeer(endpoint.peer), awaited])
+    return true
+  }
+
+  /**
+   * Each witness has its own allowance, so that invented endpoints do not displace real ones. A ban
+   * does not refill it, which limits the key changes that a witness forces by naming a banned peer.
+   */
+  #takePlace(witness: Member, peer: Uint8Array): boolean {
+    const witnessKey = toBase64url(witness.peer)
+    const pairKey = witnessKey + toBase64url(peer)
+    const total = this.#namedCounts.get(witnessKey) ?? 0
+    const ofPeer = this.#namedCounts.get(pairKey) ?? 0
+
+    const totalMax = this.#awaitedCount < AWAITED_PER_LOG_MAX ? AWAITED_MAX : RESERVED_PER_WITNESS
+    if (total >= totalMax || ofPeer >= CONNECTIONS_OF_PEER_MAX) {
+      return false
+    }
+
     this.#awaitedCount++
-    this.#byPeer.set(toBase64url(endpoint.peer), [...others, awaited])
+    this.#namedCounts.set(witnessKey, total + 1)
+    this.#namedCounts.set(pairKey, ofPeer + 1)
     return true
   }
 

@@ -79,13 +79,6 @@ export const REPLAY_RATE: Rate = { perSecond: LOG_BYTES_MAX / 2, burst: 4 * LOG_
  */
 export const READER_RECORD_RATE: Rate = { perSecond: 1, burst: 10 }
 
-/**
- * How often one user's loss of access is announced as a revocation, which stops all senders until
- * they have a new key. A client can fake that loss, but a user that has really lost access does not
- * come back to lose it again. Further losses count as ordinary leaves. Bans are not limited.
- */
-export const REVOCATION_RATE: Rate = { perSecond: 1 / 300, burst: 4 }
-
 /** The most members in an `awaiting` frame, which must fit into a message. The rest get a gap. */
 export const AWAITED_MAX = 1_300
 
@@ -131,8 +124,9 @@ export const BYTES_PER_SECOND = 4 * MIB
 export const BYTES_BURST = 8 * MIB
 
 /**
- * Each appended byte counts this many times against the bandwidth limit. Every member must read the
- * whole log or lose its socket, so no peer may write faster than a 2 Mbit/s downlink can read.
+ * Each byte of an append or of metadata counts this many times against the bandwidth limit. Every
+ * member must read all of them or lose its socket, so no peer may write faster than a 2 Mbit/s
+ * downlink can read.
  */
 export const APPEND_BYTE_COST = 16
 

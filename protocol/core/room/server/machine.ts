@@ -55,7 +55,6 @@ import {
   REFUSALS_BURST,
   REFUSALS_PER_SECOND,
   REPLAY_RATE,
-  REVOCATION_RATE,
   TOKEN_COST,
   UNREAD_BYTES_MAX,
 } from './limits.ts'
@@ -79,7 +78,6 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   readonly #appendedBytes: PeerBuckets
   readonly #replayedBytes = new PeerBuckets(REPLAY_RATE)
   readonly #readerRecords = new PeerBuckets(READER_RECORD_RATE)
-  readonly #revocations = new PeerBuckets(REVOCATION_RATE)
   /** Loaded by the first input that needs it after the object wakes. */
   #state: RoomState | undefined
   #nowMs = 0
@@ -125,7 +123,9 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
         return
       case 'disconnect': {
         if (input.code === CLOSE_REVOKED) {
-          return this.#accessLost(input.member)
+          // On an open edge there is no access to lose, so the claim would only force a new key.
+          const hadAccess = this.#members.accessOf(input.member).length > 0
+          return this.#disconnect(input.member, hadAccess ? 'revoked' : 'closed')
         }
 
         const hasLeft = this.#isLeave(input.member, input.code)
@@ -188,15 +188,10 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     // The room may not have noticed yet that the endpoint's socket is lost.
     const connected = this.#members.ofPeer(peer).find((each) => equalBytes(each.session, session))
     if (connected !== undefined) {
-      this.#accessLost(connected, { code: 'lease-ended' })
+      this.#disconnect(connected, 'revoked', { code: 'lease-ended' })
     }
 
     this.#membership().revoke(peer, session)
-  }
-
-  #accessLost(member: Member, notice: RemovalNotice = {}): void {
-    const isRevoked = this.#membership().takeRevocation(this.#members.accessOf(member))
-    this.#disconnect(member, isRevoked ? 'revoked' : 'closed', notice)
   }
 
   /**
@@ -259,7 +254,6 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       originBytes: this.#originBytes,
       removed: this.#removed,
       replayedBytes: this.#replayedBytes,
-      revocations: this.#revocations,
       nowMs: this.#nowMs,
       emit: (effect) => this.#emit(effect),
     })

@@ -5,14 +5,13 @@
 // it is reconnecting. Only joins and leaves enter the log. Everything else about a member is
 // current state, which a returning client reads from the roster.
 
-import { concat, equalBytes, utf8 } from '../../base/bytes.ts'
-import { parseJsonFields } from '../../base/json.ts'
+import { concat, equalBytes } from '../../base/bytes.ts'
 import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'
 import { NEVER, NO_BYTES } from '../../base/units.ts'
 import { PONG_TIMEOUT_MS } from '../../reconnecting-socket/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
 import { FRAME, type LeftReason, WIRE_VERSION } from '../../wire/frame-registry.ts'
-import { encode, type JoinFrame, type RosterMember, tryDecode } from '../../wire/frames.ts'
+import { encode, type JoinFrame, type RosterMember } from '../../wire/frames.ts'
 import { addressOf } from '../../wire/member-address.ts'
 import { ownEntry } from '../origin.ts'
 import type { RoomConfig } from './config.ts'
@@ -47,8 +46,6 @@ export interface MembershipContext {
   /** Members whose sockets are removed. The host lists them until it has performed the effects. */
   readonly removed: WeakSet<Member>
   readonly replayedBytes: PeerBuckets
-  /** Keyed by user id for a loss of access, and by peer id for checks of awaited peers. */
-  readonly revocations: PeerBuckets
   readonly nowMs: number
   emit(effect: RoomEffect): void
 }
@@ -233,7 +230,7 @@ export class Membership {
    * awaits it. The joins of the current members are no secret, because the roster lists them.
    */
   #entriesSinceRestart(member: Member): StoredEntry[] {
-    const awaitedFrom = this.#state.absentees.find(member)?.replayFrom ?? NEVER
+    const awaitedFrom = this.#state.absentees.find(member, member.audience)?.replayFrom ?? NEVER
     const first = Math.min(member.joinPosition, awaitedFrom)
     const joins = new Set([...this.#rosterFor(member)].map(({ joinPosition }) => joinPosition))
 
@@ -244,15 +241,13 @@ export class Membership {
 
   /** Records whom a member awaits after a restart. They may have been banned in the meantime. */
   expect(endpoints: readonly Endpoint[], witness: Member): void {
-    const { removed, revocations, nowMs, emit } = this.#context
+    const { removed, nowMs, emit } = this.#context
     if (removed.has(witness)) {
       return
     }
 
     for (const endpoint of endpoints) {
-      // Otherwise anyone could force key changes by inventing sessions of a banned peer.
-      const isNew = this.#state.absentees.expect(endpoint, witness, nowMs)
-      if (isNew && revocations.take(endpoint.peer, 1, nowMs).ok) {
+      if (this.#state.absentees.expect(endpoint, witness, nowMs)) {
         emit({ kind: 'checkBan', peer: endpoint.peer })
       }
     }
@@ -319,34 +314,18 @@ export class Membership {
   }
 
   /**
-   * Returns false if the user has lost access too often. Members without a user id count as one.
-   */
-  takeRevocation(access: Uint8Array): boolean {
-    const { revocations, nowMs } = this.#context
-    const frame = tryDecode(access)
-    const userId = frame?.kind === 'access' ? parseJsonFields(frame.user)?.userId : undefined
-
-    return revocations.take(utf8(`${userId ?? ''}`), 1, nowMs).ok
-  }
-
-  /**
    * Makes the members exclude a banned peer's endpoints that have no socket. With `session`, only
    * that endpoint has lost access.
    */
   revoke(peer: Uint8Array, session?: Uint8Array): void {
     const isAffected = (each: Endpoint) =>
       session === undefined || equalBytes(each.session, session)
-    const mayRevoke = (access: Uint8Array) => session === undefined || this.takeRevocation(access)
 
     for (const record of this.#reconnectingOf(peer).filter(({ member }) => isAffected(member))) {
-      this.#stopWaitingFor(record, mayRevoke(record.access) ? 'revoked' : 'closed')
+      this.#stopWaitingFor(record, 'revoked')
     }
 
     for (const absentee of this.#state.absentees.ofPeer(peer).filter(isAffected)) {
-      if (!mayRevoke(absentee.access)) {
-        continue
-      }
-
       const position = this.#state.position + 1
       const frame = encode({ kind: 'revoked', position, peer, session: absentee.session })
       this.#log({ frame, absentee: concat([peer, absentee.session]), access: NO_BYTES })
@@ -363,8 +342,7 @@ export class Membership {
 
     for (const record of [...this.#state.reconnecting()]) {
       if (record.untilMs <= nowMs) {
-        const isRevoked = record.hasLostAccess && this.takeRevocation(record.access)
-        this.#stopWaitingFor(record, isRevoked ? 'revoked' : 'timeout')
+        this.#stopWaitingFor(record, record.hasLostAccess ? 'revoked' : 'timeout')
       }
     }
 

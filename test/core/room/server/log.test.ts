@@ -4,10 +4,11 @@ import { describe, expect, it, vi } from 'vitest'
 import { RECONNECT_GRACE_MS } from '../../../../protocol/core/base/timeouts.ts'
 import {
   APPEND_BYTES_MAX,
+  AWAITED_MAX,
+  CONNECTIONS_OF_PEER_MAX,
   LOG_BYTES_MAX,
   LOG_RETENTION_MS,
   METADATA_BYTES_MAX,
-  REVOCATION_RATE,
   SHARE_BYTES_MAX,
   UNREAD_BYTES_CEILING,
 } from '../../../../protocol/core/room/server/limits.ts'
@@ -187,6 +188,17 @@ describe('all connections of a peer', () => {
     expect(textsOf(bob)).toHaveLength(8)
   })
 
+  it('share that limit for their metadata too', () => {
+    const { room, bob } = meeting()
+    for (const tab of tabsOf(room)) {
+      for (let count = 0; count < 40; count++) {
+        tab.describes('x'.repeat(1_000))
+      }
+    }
+
+    expect(bob.hears('metadata').length).toBeLessThan(600)
+  })
+
   it('count as one sender when the log is full', () => {
     const { room, alice, bob } = meeting(new Room(UNLIMITED))
     bob.breaks()
@@ -243,12 +255,6 @@ it('a member without the right to send can append only a few epoch records', () 
 })
 
 describe('a loss of access is announced at once', () => {
-  it('for a member whose lease was refused', () => {
-    const { bob } = meeting()
-    bob.closesWith(CLOSE_REVOKED)
-    expectGone(bob, 'revoked')
-  })
-
   it('for a reconnecting member that an agreement bans', () => {
     const { room, bob } = meeting()
     bob.breaks()
@@ -278,7 +284,13 @@ describe('a loss of access is announced at once', () => {
   })
 })
 
-describe('a user cannot force one key change after another', () => {
+it('a member of an open edge cannot claim to have lost access', () => {
+  const { bob } = meeting()
+  bob.closesWith(CLOSE_REVOKED)
+  expectGone(bob, 'closed')
+})
+
+describe('a user cannot weaken a later revocation', () => {
   const refuse = (eve: Person, room: Room) =>
     room.host.dispatch({ kind: 'refused', endpoint: eve }, room.nowMs)
 
@@ -311,8 +323,8 @@ describe('a user cannot force one key change after another', () => {
     })
 
   it.each(Object.entries(tricks))('by %s', (_, trick) => {
-    const { room, alice, bob } = meeting()
-    const access = vi.spyOn(room.host, 'accessOf').mockReturnValue(accessOf('eve'))
+    const { room, alice } = meeting()
+    vi.spyOn(room.host, 'accessOf').mockReturnValue(accessOf('eve'))
     for (let count = 0; count < 10; count++) {
       trick(new Person('eve').joins(room), room)
     }
@@ -322,23 +334,62 @@ describe('a user cannot force one key change after another', () => {
     const revocations = alice.heard.filter(
       (frame) => frame.kind === 'revoked' || (frame.kind === 'left' && frame.reason === 'revoked'),
     )
-    expect(revocations).toHaveLength(REVOCATION_RATE.burst)
+    expect(revocations).toHaveLength(10)
+  })
+})
 
-    access.mockReturnValue(accessOf('bob'))
-    bob.closesWith(CLOSE_REVOKED)
-    expect(alice.heard.at(-1)).toMatchObject({ kind: 'left', reason: 'revoked' })
+describe('a hostile witness', () => {
+  function invent(witness: Person, count: number, peer?: Uint8Array): void {
+    const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
+    const members = Array.from({ length: count }, () => ({
+      peer: peer ?? random(32),
+      session: random(16),
+    }))
+    witness.sends({ kind: 'awaiting', members })
+  }
+
+  const checksIn = (room: Room) =>
+    room.effects.splice(0).filter(({ kind }) => kind === 'checkBan').length
+
+  it('forces only a few key changes with a banned peer, and cannot hide that ban', () => {
+    const { room, alice, bob, carol } = meeting()
+    room.crashes()
+    carol.resumes(room)
+    for (let count = 0; count < 30; count++) {
+      invent(carol, 1, bob.peer)
+      room.host.ban(bob.peer, room.nowMs)
+    }
+    carol.awaits(bob)
+    expect(checksIn(room)).toBe(CONNECTIONS_OF_PEER_MAX)
+
+    alice.resumes(room).awaits(bob)
+    expect(checksIn(room)).toBe(1)
   })
 
-  it('by awaiting a banned peer again and again', () => {
-    const { room, alice } = meeting()
-    const banned = new Person('banned')
-    for (let count = 0; count < 10; count++) {
-      banned.session.fill(count)
-      alice.awaits(banned)
+  it('cannot take the places that the others need', () => {
+    const { room, alice, bob } = meeting()
+    room.crashes()
+    for (let count = 0; count < 4; count++) {
+      const eve = new Person('eve').joins(room)
+      invent(eve, CONNECTIONS_OF_PEER_MAX, bob.peer)
+      invent(eve, AWAITED_MAX)
+      expect(checksIn(room)).toBe(AWAITED_MAX)
     }
 
-    const checks = room.effects.filter(({ kind }) => kind === 'checkBan')
-    expect(checks).toHaveLength(REVOCATION_RATE.burst)
+    alice.resumes(room).awaits(bob).appends('meanwhile')
+    expect(checksIn(room)).toBe(1)
+    expect(textsOf(bob.resumes(room))).toEqual(['meanwhile'])
+  })
+
+  it('neither unlocks nor blocks the replay of another audience', () => {
+    const { room, alice, bob, carol } = meeting()
+    const withPassword = { stay: { audience: 7 } }
+    room.crashes()
+    new Person('eve').joins(room).awaits(bob, carol)
+    alice.resumes(room, withPassword).awaits(bob).appends('secret')
+
+    expect(textsOf(carol.resumes(room, withPassword))).toEqual([])
+    expect(textsOf(bob.resumes(room, withPassword))).toEqual(['secret'])
   })
 })
 
