@@ -284,29 +284,33 @@ describe('a member', () => {
     expect(sent).toHaveLength(1)
   })
 
-  it('cannot silence the room by supplying one unusable key after another', () => {
-    const room = KeyRoom.of(8)
-    const eve = room.at(0)
-    const founders = hashesOf(room.members)
-    eve.behaviour = 'frozen'
-    room.leave(room.at(-1), { isRevoked: true })
-    room.run(70)
+  it.each(['reliable', 'unreliable'] as const)(
+    'cannot stop %s frames with useless keys',
+    (kind) => {
+      const room = KeyRoom.of(8)
+      const eve = room.at(0)
+      const founders = hashesOf(room.members)
+      eve.behaviour = 'frozen'
+      room.leave(room.at(-1), { isRevoked: true })
+      room.run(70)
 
-    const sent = room.say(room.at(5))
-    for (let round = 0; round < 3; round++) {
-      const chain = supply(room, eve, founders)
-      room.announce(eve, { keyId: chain.newest.id, presenceId: chain.presence.id })
-      room.run(5_000)
+      const first = room.say(room.at(5), kind)
+      for (let round = 0; round < 3; round++) {
+        const chain = supply(room, eve, founders)
+        room.announce(eve, { keyId: chain.newest.id, presenceId: chain.presence.id })
+        room.run(5_000)
 
-      // The key comes just before it is overdue, and the next record before anybody's turn.
-      for (const member of room.members.slice(1)) {
-        room.transmit(eve, member, eve.tamper?.(request(member, chain.newest.id)) as KeyMessage)
+        // The key comes just before it is overdue, and the next record before anybody's turn.
+        for (const member of room.members.slice(1)) {
+          room.transmit(eve, member, eve.tamper?.(request(member, chain.newest.id)) as KeyMessage)
+        }
+        room.run(eve.latencyMs + 1)
       }
-      room.run(eve.latencyMs + 1)
-    }
 
-    expect(sent.map((frame) => canRead(eve, frame))).toEqual([false])
-  })
+      const sent = kind === 'reliable' ? first : room.say(room.at(5), kind)
+      expect(sent.map((frame) => canRead(eve, frame))).toEqual([false])
+    },
+  )
 
   it('causes few requests with a flood of records', () => {
     const room = KeyRoom.of(20)

@@ -126,6 +126,8 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   readonly #server: KeyServer
   readonly #frames: WaitingFrames
   #senders: WaitingSender[] = []
+  /** True if we have dropped an unreliable frame since we last had a usable key. */
+  #isDroppingFrames = false
   #effects: RoomKeyEffect[] = []
 
   /** Undefined until we first enter the room. */
@@ -582,11 +584,13 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
 
   #serveSenders(usable: Epoch | undefined, nowMs: number): void {
     const waiting: WaitingSender[] = []
+    this.#isDroppingFrames &&= usable === undefined
 
     for (const sender of this.#senders) {
       const { token, frameKind } = sender
       const isAcceptable = usable !== undefined && satisfies(usable, sender)
       if (isAcceptable || frameKind === 'unreliable') {
+        this.#isDroppingFrames = !isAcceptable
         const key = isAcceptable ? this.#use(usable, frameKind, nowMs) : undefined
         this.#effects.push({ kind: 'sealWith', token, key, seen: this.#seen })
       } else {
@@ -610,7 +614,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   }
 
   #situation(self: MemberEntry, nowMs: number): Situation {
-    const hasWaitingSender = this.#senders.length > 0
+    const hasWaitingSender = this.#senders.length > 0 || this.#isDroppingFrames
     return { self, seen: this.#seen, patienceMs: this.#patienceMs, hasWaitingSender, nowMs }
   }
 }
