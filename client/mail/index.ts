@@ -28,11 +28,19 @@ export async function openMail(waypost: Waypost): Promise<void> {
     return
   }
 
+  // Signing out must not erase unsent mail just because the mailbox has failed to open.
+  host.extend({
+    async describeUnsent(storageOf) {
+      const { describeUnsentMail } = await import('./mail.ts')
+      return describeUnsentMail(storageOf('mail'))
+    },
+  })
+
   const router = installRouter(host)
   try {
     const users = usersOf(waypost)
     // A device that the edge refuses to enrol must not open a mailbox.
-    const [{ Mail, describeUnsentMail }] = await Promise.all([import('./mail.ts'), users.ready])
+    const [{ Mail }] = await Promise.all([import('./mail.ts'), users.ready])
     const device = (await users.deviceId()) as PeerId
     if (host.signal.aborted) {
       return
@@ -40,10 +48,7 @@ export async function openMail(waypost: Waypost): Promise<void> {
 
     const mail = new Mail(host, router.port, users, device)
     router.mail = mail
-    host.extend({
-      describeUnsent: (storageOf) => describeUnsentMail(storageOf('mail')),
-      flushReceipts: () => mail.flush(),
-    })
+    host.extend({ flushReceipts: () => mail.flush() })
     host.showStatus(() => mail.status)
     host.onClose(() => mail.close())
   } catch (error) {

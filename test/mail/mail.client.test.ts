@@ -40,6 +40,20 @@ async function awayPeer(name: string): Promise<string> {
   return peer.id
 }
 
+function partsOfAlice() {
+  return openParts(
+    [new URL(`${edge.url}/`)],
+    { name: 'alice', directory },
+    {
+      network: 'default',
+      notDirect: 'no-webrtc',
+      iceServers: undefined,
+      joinTimeoutMs: undefined,
+      traceparent: undefined,
+    },
+  )
+}
+
 const wasRead = ({ receipts }: MailPeer) => expect.poll(() => receipts.at(-1)?.state).toBe('read')
 
 describe('mail', () => {
@@ -54,18 +68,7 @@ describe('mail', () => {
 
   it('still works if another feature fails to load', async () => {
     const to = await awayPeer('bob')
-    const parts = await openParts(
-      [new URL(`${edge.url}/`)],
-      { name: 'alice', directory },
-      {
-        network: 'default',
-        notDirect: 'no-webrtc',
-        iceServers: undefined,
-        joinTimeoutMs: undefined,
-        traceparent: undefined,
-      },
-    )
-    const client = new WaypostClient(parts, {
+    const client = new WaypostClient(await partsOfAlice(), {
       async openAll(waypost) {
         await openMail(waypost)
         throw new Error('a feature that does not open')
@@ -73,6 +76,21 @@ describe('mail', () => {
       standBy: async () => {},
     })
     expect((await client.api.channel('mail').send('hello', { to })).via).toBe('mailbox')
+    await client.api.close()
+  })
+
+  it('sends nothing to a user while the check for removed devices cannot be loaded', async () => {
+    const openAll = vi.fn<() => Promise<void>>().mockRejectedValue(new Error('download failed'))
+    const client = new WaypostClient(await partsOfAlice(), { openAll, standBy: async () => {} })
+    const link = { access: { userId: 'bob' }, send: vi.fn(async () => 'relay') }
+    vi.spyOn(client, 'linkTo').mockReturnValue(link as never)
+    const send = () => client.send(new Uint8Array(1), { to: { userId: 'bob' } })
+
+    expect(await codeOf(send())).toBe('peer-unreachable')
+    expect(link.send).not.toHaveBeenCalled()
+
+    openAll.mockResolvedValue()
+    expect(await send()).toBe('relay')
     await client.api.close()
   })
 
