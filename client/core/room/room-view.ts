@@ -244,6 +244,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
       kind: 'arrived',
       member,
       peer,
+      userId: endpoint.access?.userId,
       isReachable: this.#isReachable(endpoint),
       hasPresence: !isGuest(endpoint) && !lacks(endpoint, DENIED.presence),
     })

@@ -42,6 +42,11 @@ export const PRESENCE_WAIT_MS = 10_000
 /** The same for a member that has already left, whose last frames may still be being opened. */
 const VISITOR_WAIT_MS = 2_000
 /**
+ * A user is announced at once after this much time in stays for most of which it was not listed.
+ * Otherwise it could listen unseen by rejoining. An honest visitor's brief stay is far shorter.
+ */
+const HIDDEN_MAX_MS = 5_000
+/**
  * Minimum interval between updates of the roster in a small room. They serve only newcomers that
  * cannot reach us, and each one wakes the edge.
  */
@@ -66,6 +71,7 @@ interface Arrived {
   readonly kind: 'arrived'
   readonly member: string
   readonly peer: string
+  readonly userId?: string | undefined
   readonly isReachable: boolean
   /** False if the member is a guest, or lacks the right to have presence. */
   readonly hasPresence: boolean
@@ -148,6 +154,11 @@ export type MembershipEffect<Held> =
 interface Member {
   readonly id: string
   readonly peer: string
+  /** The peer id stands in for a missing user id. */
+  readonly userId: string
+  readonly sinceMs: number
+  /** When it was announced. */
+  joinedAtMs: number
   state: MemberState
   isReachable: boolean
   /** Presence with a lower version is ignored. */
@@ -174,6 +185,7 @@ export class MembershipMachine<Held>
   #count = 0
   /** Keeps the edge from showing an old presence by making a member leave and join again. */
   readonly #formerVersions = new BoundedMap<string, number>(FORMER_MEMBERS_MAX)
+  readonly #hiddenMsByUser = new BoundedMap<string, number>(FORMER_MEMBERS_MAX)
   /** When each `arriving` member is announced, and when each one that has `left` is forgotten. */
   readonly #deadlines = new Map<Member, number>()
   /** The members whose presence `join()` is waiting for. */
@@ -324,7 +336,7 @@ export class MembershipMachine<Held>
 
   // ---- membership -------------------------------------------------------------------------------
 
-  #arrived({ member: id, peer, isReachable, hasPresence }: Arrived): void {
+  #arrived({ member: id, peer, userId = peer, isReachable, hasPresence }: Arrived): void {
     const earlier = this.#members.get(id)
     if (earlier !== undefined && earlier.departure === undefined) {
       return
@@ -336,6 +348,9 @@ export class MembershipMachine<Held>
     const member: Member = {
       id,
       peer,
+      userId,
+      sinceMs: this.#nowMs,
+      joinedAtMs: NEVER,
       state: 'arriving',
       isReachable,
       nextVersion: this.#formerVersions.get(peer + id) ?? 0,
@@ -345,7 +360,7 @@ export class MembershipMachine<Held>
     this.#members.set(id, member)
     this.#count++
     this.#newMembers.add(member)
-    if (!hasPresence) {
+    if (!hasPresence || (this.#hiddenMsByUser.get(userId) ?? 0) >= HIDDEN_MAX_MS) {
       return this.#announce(member)
     }
 
@@ -357,6 +372,7 @@ export class MembershipMachine<Held>
   }
 
   #announce(member: Member): void {
+    member.joinedAtMs = this.#nowMs
     this.#deadlines.delete(member)
     this.#show(member, 'join')
     this.#endHold(member.id)
@@ -397,6 +413,14 @@ export class MembershipMachine<Held>
     this.#awaited.delete(member)
     this.#newMembers.delete(member)
     this.#presenceDue.delete(member)
+
+    const stayMs = this.#nowMs - member.sinceMs
+    if (member.joinedAtMs > member.sinceMs + stayMs / 2) {
+      this.#hiddenMsByUser.set(
+        member.userId,
+        (this.#hiddenMsByUser.get(member.userId) ?? 0) + stayMs,
+      )
+    }
 
     if (member.state === 'arriving') {
       const atMs = this.#deadlines.get(member) ?? NEVER

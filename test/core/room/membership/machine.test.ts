@@ -146,6 +146,25 @@ describe('the events of a member', () => {
     ])
   })
 
+  it.each([
+    { stays: [8_000], sendsPresence: false, isListed: true },
+    { stays: [8_000], sendsPresence: true, isListed: true },
+    { stays: [2_000, 2_000, 2_000], sendsPresence: false, isListed: true },
+    { stays: [300], sendsPresence: false, isListed: false },
+  ])('begin at once if it has listened unlisted: %o', ({ stays, sendsPresence, isListed }) => {
+    const scene = alone()
+    for (const [index, stayMs] of stays.entries()) {
+      const member = `tab ${index}`
+      scene.arrive(member).after(stayMs)
+      if (sendsPresence) {
+        scene.presence(member, 1)
+      }
+      scene.give({ kind: 'departed', member, hasLeft: true })
+    }
+
+    expect(scene.arrive('eve').take().includes('join eve connected {}')).toBe(isListed)
+  })
+
   it('show a reconnect as two updates, after which it gets only our newest presence', () => {
     const scene = withBob().give({ kind: 'reachChanged', member: 'bob', isReachable: false })
     for (let change = 0; change < 10; change++) {
