@@ -156,9 +156,9 @@ interface Member {
   readonly peer: string
   /** The peer id stands in for a missing user id. */
   readonly userId: string
+  /** The period in which it was in the room without being listed. */
   readonly sinceMs: number
-  /** When it was announced. */
-  joinedAtMs: number
+  untilMs: number
   state: MemberState
   isReachable: boolean
   /** Presence with a lower version is ignored. */
@@ -350,7 +350,7 @@ export class MembershipMachine<Held>
       peer,
       userId,
       sinceMs: this.#nowMs,
-      joinedAtMs: NEVER,
+      untilMs: NEVER,
       state: 'arriving',
       isReachable,
       nextVersion: this.#formerVersions.get(peer + id) ?? 0,
@@ -372,7 +372,7 @@ export class MembershipMachine<Held>
   }
 
   #announce(member: Member): void {
-    member.joinedAtMs = this.#nowMs
+    member.untilMs = this.#nowMs
     this.#deadlines.delete(member)
     this.#show(member, 'join')
     this.#endHold(member.id)
@@ -415,7 +415,7 @@ export class MembershipMachine<Held>
     this.#presenceDue.delete(member)
 
     const stayMs = this.#nowMs - member.sinceMs
-    if (member.joinedAtMs > member.sinceMs + stayMs / 2) {
+    if (member.untilMs > member.sinceMs + stayMs / 2) {
       this.#hiddenMsByUser.set(
         member.userId,
         (this.#hiddenMsByUser.get(member.userId) ?? 0) + stayMs,
