@@ -4,6 +4,7 @@
 
 import type { Room, Waypost } from '../../../client/index.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
+import { slotOf } from '../../../protocol/core/wire/member-address.ts'
 import type { LongRun, LongRunResult } from '../../support/long-run.ts'
 import {
   GOALS,
@@ -40,6 +41,7 @@ interface Member {
   readonly page: Page
   waypost?: Waypost
   room?: Room<Cursor>
+  slot?: number
   /** The number of members that were in the room when it said hello. */
   greeted?: number
 }
@@ -122,7 +124,9 @@ export class CrowdedRoom {
 
   /** The member that the next newcomer asks for the room key is frozen. */
   async newcomerWithFrozenMember() {
-    const parent = this.#members[Math.floor((this.#members.length - 1) / 8)] as Member
+    // Members that join close together can reach the edge in any order.
+    const parentSlot = Math.floor((this.#members.length - 1) / 8)
+    const parent = this.#members.find(({ slot }) => slot === parentSlot) as Member
     parent.page.sleep(8_000, false)
 
     const result = await this.newcomer(1)
@@ -220,7 +224,9 @@ export class CrowdedRoom {
     const { name } = member.page
     member.waypost = await this.#product.connect('https://edge.test', { relayOnly: true })
     const room = await member.waypost.join<Cursor>('hall', { presence: { name, x: 0 } })
+    const active = this.#product.clientOf(member.waypost).rooms.get(room.name)
     member.room = room
+    member.slot = slotOf(active?.connection.machine.address ?? 0)
 
     room.on('missed', () => this.missedEvents++)
     room.on('update', ({ presence }) => {
