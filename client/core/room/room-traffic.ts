@@ -140,12 +140,13 @@ export class RoomTraffic {
 
     const { promise, resolve, reject } = Promise.withResolvers<Via>()
     const copies = this.#sendAhead(data, options, to)
-    if (copies?.size === 0) {
-      resolve('relay') // Nobody else is in the room.
-    }
-    for (const copy of copies?.values() ?? []) {
-      // It is for the outbox to decide what a failed copy of a room-wide message means.
-      copy.then(resolve, (error) => to !== undefined && reject(error))
+    if (copies !== undefined) {
+      // We cannot log the message yet, so it is safe only when every recipient has it. It is for
+      // the outbox to decide what a late or failed copy of a room-wide message means.
+      Promise.all(copies.values()).then(
+        ([via = 'relay']) => resolve(via),
+        (error) => to !== undefined && reject(error),
+      )
     }
 
     this.#earlySends.add(reject)

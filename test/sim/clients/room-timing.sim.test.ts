@@ -1,0 +1,38 @@
+// Tests rooms on a device that is slow to download code, or whose clock stops while it sleeps.
+
+import { afterEach, beforeAll, beforeEach, expect, it } from 'vitest'
+import { LinkScene } from './link-scene.ts'
+
+const DOWNLOAD_MS = 5_000
+
+let newScene: () => LinkScene
+let scene: LinkScene
+
+beforeAll(async () => {
+  newScene = await LinkScene.compile()
+})
+beforeEach(() => {
+  scene = newScene()
+})
+afterEach(() => expect(scene.problems).toEqual([]))
+
+async function joinWithSlowDownload() {
+  const tab = await scene.connect()
+  const download = new Promise<void>((resolve) => tab.page.after(DOWNLOAD_MS, resolve))
+  tab.page.downloads.set('traffic_parts_exports', download)
+  return scene.join(tab)
+}
+
+it('loses no message whose sender leaves as soon as its first send has resolved', async () => {
+  const [, bob] = await scene.pair()
+  const received: unknown[] = []
+  await scene.run(bob, () => bob.room.channel('chat').on('message', (text) => received.push(text)))
+
+  scene.faults.inject('cut', bob.page, 2 * DOWNLOAD_MS)
+  const eve = await joinWithSlowDownload()
+  await scene.run(eve, () => eve.room.channel('chat').send('hello'))
+  await scene.run(eve, () => eve.waypost.close())
+
+  await scene.until(() => received.length > 0)
+  expect(received).toEqual(['hello'])
+})
