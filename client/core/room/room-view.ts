@@ -369,8 +369,12 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
     } else if (state === 'connected') {
       this.#roles.entered()
       this.traffic.run(({ frames }) => frames.entered())
-      this.#dispatch({ kind: 'entered' })
-      this.#runner.dispatch({ kind: 'endOfTurn' }) // Our presence precedes our waiting messages.
+      if (this.#machine.isLarge) {
+        // All presence is sealed here, so the wait for it begins when we have the code to open it.
+        this.traffic.run(() => this.#enter())
+      } else {
+        this.#enter()
+      }
       this.traffic.setOnline(true)
     } else {
       this.#roles.interrupted()
@@ -388,6 +392,13 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   }
 
   // ---- the membership machine -------------------------------------------------------------------
+
+  #enter(): void {
+    if (this.#state === 'connected') {
+      this.#dispatch({ kind: 'entered' })
+      this.#runner.dispatch({ kind: 'endOfTurn' }) // Our presence precedes our waiting messages.
+    }
+  }
 
   #dispatch(input: MembershipInput<Arrival>): void {
     this.#runner.dispatch(input)

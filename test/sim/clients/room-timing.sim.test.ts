@@ -1,6 +1,7 @@
 // Tests rooms on a device that is slow to download code, or whose clock stops while it sleeps.
 
 import { afterEach, beforeAll, beforeEach, expect, it } from 'vitest'
+import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { LinkScene } from './link-scene.ts'
 
 const DOWNLOAD_MS = 5_000
@@ -35,4 +36,13 @@ it('loses no message whose sender leaves as soon as its first send has resolved'
 
   await scene.until(() => received.length > 0)
   expect(received).toEqual(['hello'])
+})
+
+it('lists the members of a large room when join() resolves, despite a slow download', async () => {
+  for (let joined = 0; joined < SMALL_ROOM_PEERS_MAX; joined++) {
+    await scene.join(await scene.connect())
+  }
+
+  const { room } = await joinWithSlowDownload()
+  expect(room.peers).toHaveLength(SMALL_ROOM_PEERS_MAX)
 })

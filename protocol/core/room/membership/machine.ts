@@ -500,7 +500,7 @@ export class MembershipMachine<Held>
 
   #receivePresence(member: Member, { version, presence, source }: ReceivedPresence): void {
     // The roster of a small room can be out of date, so `join()` prefers to hear from the member.
-    if (source === 'link' || this.#isLarge || !member.isReachable) {
+    if (source === 'link' || this.isLarge || !member.isReachable) {
       this.#heard(member)
       this.#awaited.delete(member)
     }
@@ -509,7 +509,7 @@ export class MembershipMachine<Held>
     if (
       source === 'link' &&
       member.ourPresence === 'unsent' &&
-      !this.#isLarge &&
+      !this.isLarge &&
       !member.departure
     ) {
       this.#presenceDue.add(member)
@@ -530,7 +530,7 @@ export class MembershipMachine<Held>
 
   // ---- our presence and unreliable broadcasts ---------------------------------------------------
 
-  get #isLarge(): boolean {
+  get isLarge(): boolean {
     return this.#count >= SMALL_ROOM_PEERS_MAX
   }
 
@@ -539,7 +539,7 @@ export class MembershipMachine<Held>
       return NEVER
     }
 
-    const isUrgent = this.#isLarge || this.#roster === 'needed'
+    const isUrgent = this.isLarge || this.#roster === 'needed'
     const intervalMs = isUrgent
       ? sharedIntervalMs(this.#count, this.#otherSenders)
       : SMALL_ROOM_PUBLISH_MS
@@ -547,7 +547,7 @@ export class MembershipMachine<Held>
   }
 
   #ownPresenceChanged(): void {
-    if (this.#isLarge) {
+    if (this.isLarge) {
       this.#roster = 'needed'
       return
     }
@@ -569,7 +569,7 @@ export class MembershipMachine<Held>
       this.#effects.push({ kind: 'publishPresence' })
     }
 
-    for (const member of this.#isLarge ? [] : this.#newMembers) {
+    for (const member of this.isLarge ? [] : this.#newMembers) {
       if (member.ourPresence === 'unsent') {
         this.#presenceDue.add(member)
       }
@@ -577,7 +577,7 @@ export class MembershipMachine<Held>
     this.#newMembers.clear()
 
     const change = this.#linkPacer.take(this.#nowMs)
-    if (change !== undefined && !this.#isLarge) {
+    if (change !== undefined && !this.isLarge) {
       this.#sendChange(change)
     }
 
@@ -619,7 +619,7 @@ export class MembershipMachine<Held>
   }
 
   #sendUnreliable(data: Uint8Array, otherSenders: number): void {
-    if (!this.#isLarge) {
+    if (!this.isLarge) {
       this.#effects.push({ kind: 'sendDatagrams', data })
       return
     }
