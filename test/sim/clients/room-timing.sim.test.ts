@@ -46,3 +46,12 @@ it('lists the members of a large room when join() resolves, despite a slow downl
   const { room } = await joinWithSlowDownload()
   expect(room.peers).toHaveLength(SMALL_ROOM_PEERS_MAX)
 })
+
+it('corrects room.now() after a sleep that the socket has survived', async () => {
+  const ada = await scene.join(await scene.connect())
+  ada.page.sleep(20_000, true)
+  await scene.wait(23_000)
+
+  const errorMs = await scene.run(ada, () => ada.room.now() - scene.world.nowMs)
+  expect(Math.abs(errorMs)).toBeLessThan(100)
+})

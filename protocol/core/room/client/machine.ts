@@ -169,6 +169,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   /** When the grace period of each reconnecting member ends, by its address. */
   readonly #graceEndsMs = new Map<number, number>()
   #graceSweptAtMs = Number.NEGATIVE_INFINITY
+  /** True if our clock may have stopped during a sleep. The answer to a sweep corrects it. */
+  #needsTime = false
   #nowMs = 0
   #receivedAtMs = Number.NEGATIVE_INFINITY
   #unreported = 0
@@ -302,6 +304,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         this.#socket.close()
         return this.#ended('left')
       default:
+        this.#needsTime ||= input.kind === 'networkChanged'
         return this.#socket.receive(input, nowMs)
     }
   }
@@ -395,7 +398,11 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
    * could not tell two pongs apart.
    */
   #sweep(socket: number): boolean {
-    if (!this.#isOurTurnToSweep() && !this.#window.awaitsPong) return false
+    if (!this.#isOurTurnToSweep() && !this.#window.awaitsPong && !this.#needsTime) {
+      return false
+    }
+
+    this.#needsTime = false
     this.#clock.pinged(this.#nowMs)
     this.#emit({ kind: 'sendMessage', socket, message: encode({ kind: 'sweep' }) })
     return true
