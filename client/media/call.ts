@@ -4,6 +4,10 @@
 //
 // Both sides may change their streams at any time. If two offers collide, the polite side rolls
 // back its own (W3C WebRTC, "perfect negotiation").
+//
+// A call can end on one side only, because a peer that has lost the edge leaves the room without
+// knowing it. The old connection cannot negotiate with a new one, so each side numbers its calls,
+// and starts again when it sees that the other has.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -52,8 +56,12 @@ export interface SharedStream {
 }
 
 interface Signal {
+  /** The number of the sender's call, and that of the receiver's once the sender knows it. */
+  readonly from: number
+  readonly to?: number | undefined
   readonly description?: RTCSessionDescriptionInit
   readonly candidate?: RTCIceCandidateInit
+  readonly needsIceRestart?: boolean
   /**
    * Accompanies a description, and lists the sender's streams. The metadata is CBOR in base64url.
    */
@@ -70,7 +78,11 @@ interface RemoteStream {
   isAnnounced: boolean
 }
 
+let lastCallNumber = 0
+
 export class Call {
+  readonly #number = ++lastCallNumber
+  #theirNumber: number | undefined
   readonly #endpoint: Endpoint
   readonly #host: FeatureHost
   readonly #isPolite: boolean
@@ -209,20 +221,40 @@ export class Call {
       this.#signal({ description: localDescription.toJSON(), streams: this.#ourStreams })
   }
 
-  #signal(signal: Signal): void {
+  #signal(content: Omit<Signal, 'from' | 'to'>): void {
+    const signal: Signal = { ...content, from: this.#number, to: this.#theirNumber }
     const bytes = utf8(withLowHostPriority(JSON.stringify(signal)))
     // `linkReturned` repeats a pending offer.
     this.#host.send(this.#endpoint, bytes).catch(() => {})
   }
 
-  receive(bytes: Uint8Array): void {
+  /** Returns `superseded` if the endpoint has begun a new call, which needs a new one of ours. */
+  receive(bytes: Uint8Array): 'handled' | 'superseded' {
+    const signal = decodeSignal(bytes)
+    if (signal === undefined) {
+      this.#host.dropped('malformed')
+      return 'handled'
+    }
+
+    if (signal.from > (this.#theirNumber ?? signal.from)) {
+      return 'superseded'
+    }
+
+    if (signal.to === undefined || signal.to === this.#number) {
+      this.#theirNumber ??= signal.from
+      this.#apply(signal)
+    } else {
+      this.#signal({}) // The endpoint is still talking to a call that we have ended.
+    }
+    return 'handled'
+  }
+
+  #apply({ description, candidate, needsIceRestart, streams = [] }: Signal): void {
     this.#do(
       async (pc) => {
-        const {
-          description,
-          candidate,
-          streams = [],
-        } = JSON.parse(new TextDecoder().decode(bytes)) as Signal
+        if (needsIceRestart && !this.#isPolite) {
+          return this.#restartIce(pc)
+        }
         if (candidate !== undefined) {
           // The candidate may belong to an offer that we ignored.
           return pc.addIceCandidate(candidate).catch(() => {})
@@ -289,18 +321,36 @@ export class Call {
   /** Restarts ICE to find a new path, unless the call is still connected. */
   reconnect(): void {
     this.#do(async (pc) => {
-      if (pc.connectionState === 'connected') return
-      pc.setConfiguration(await this.#host.links.rtcConfiguration())
-      pc.restartIce()
+      if (pc.connectionState !== 'connected') {
+        await this.#restartIce(pc)
+      }
     })
   }
 
   /**
+   * Both sides notice a broken path at once, so their offers would collide. After the rollback,
+   * Chromium can keep decoding video without passing it to the track. So only one side offers.
+   */
+  async #restartIce(pc: RTCPeerConnection): Promise<void> {
+    pc.setConfiguration(await this.#host.links.rtcConfiguration())
+    if (this.#isPolite) {
+      this.#signal({ needsIceRestart: true })
+    } else {
+      pc.restartIce()
+    }
+  }
+
+  /**
    * Repeats a pending offer after the link has recovered, because the offer or its answer may have
-   * been lost.
+   * been lost. The same goes for a request to restart ICE.
    */
   linkReturned(): void {
-    if (this.#pc?.signalingState === 'have-local-offer') this.#describe(this.#pc)
+    const pc = this.#pc
+    if (pc?.signalingState === 'have-local-offer') {
+      this.#describe(pc)
+    } else if (pc?.connectionState === 'disconnected' || pc?.connectionState === 'failed') {
+      this.reconnect()
+    }
   }
 
   close(): void {
@@ -320,6 +370,15 @@ export class Call {
         if (this.#pc !== undefined && !this.#isOver) await step(this.#pc)
       })
       .catch(failed)
+  }
+}
+
+function decodeSignal(bytes: Uint8Array): Signal | undefined {
+  try {
+    const signal = JSON.parse(new TextDecoder().decode(bytes)) as Signal
+    return Number.isSafeInteger(signal.from) ? signal : undefined
+  } catch {
+    return undefined // The caller counts the signal as malformed.
   }
 }
 

@@ -1,6 +1,8 @@
 // Decides which endpoints receive which media streams. There is one call for each pair of endpoints
 // that share a stream.
 
+import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
+import { FULL, take } from '../../protocol/core/base/token-bucket.ts'
 import { lacks } from '../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import {
@@ -8,6 +10,7 @@ import {
   belongsTo,
   type Endpoint,
   type FeatureHost,
+  nowMs,
   type To,
   watchNetwork,
 } from '../core/index.ts'
@@ -24,6 +27,9 @@ const EARLY_BYTES_MAX = 256_000
  * removes one.
  */
 const TRACK_CHECK_MS = 100
+/** How often a peer can make us begin its call again, which takes a new RTCPeerConnection. */
+const RESTART_RATE = { perSecond: 0.1, burst: 5 }
+const RESTARTING_PEERS_MAX = 256
 
 export class Calls {
   readonly #host: FeatureHost
@@ -36,6 +42,7 @@ export class Calls {
     readonly bytes: Uint8Array
     readonly atMs: number
   }[] = []
+  readonly #restartsPaidUntilMs = new BoundedMap<string, number>(RESTARTING_PEERS_MAX)
   readonly #stopWatching: () => void
 
   constructor(host: FeatureHost) {
@@ -73,7 +80,7 @@ export class Calls {
   }
 
   receive(from: Endpoint, bytes: Uint8Array): void {
-    if (this.#mayCall(from)) return this.#call(from).receive(bytes)
+    if (this.#mayCall(from)) return this.#deliver(from, bytes)
     while (this.#early[0] !== undefined && !isRecent(this.#early[0])) this.#early.shift()
     // Small signals count as 1 kB, which bounds their number too.
     const own = this.#early.filter((signal) => signal.from.id === from.id)
@@ -83,6 +90,23 @@ export class Calls {
     )
     if (size > EARLY_BYTES_MAX) this.#host.dropped('not-allowed')
     else this.#early.push({ from, bytes, atMs: performance.now() })
+  }
+
+  #deliver(from: Endpoint, bytes: Uint8Array): void {
+    const call = this.#call(from)
+    if (call.receive(bytes) !== 'superseded') {
+      return
+    }
+
+    const allowance = take(this.#restartsPaidUntilMs.get(from.id) ?? FULL, RESTART_RATE, 1, nowMs())
+    if (!allowance.ok) {
+      return this.#host.dropped('rate-limited')
+    }
+    this.#restartsPaidUntilMs.set(from.id, allowance.paidUntilMs)
+
+    this.#end(from.connectionId, call)
+    this.membersChanged()
+    this.receive(from, bytes)
   }
 
   /**
@@ -131,7 +155,7 @@ export class Calls {
       else call.announce()
     }
     for (const signal of this.#early.splice(0).filter(isRecent))
-      if (this.#mayCall(signal.from)) this.#call(signal.from).receive(signal.bytes)
+      if (this.#mayCall(signal.from)) this.#deliver(signal.from, signal.bytes)
       else this.#early.push(signal)
   }
 

@@ -224,7 +224,7 @@ describe('a call', () => {
       for (const { endpoint } of host.links.all) host.links.connect(endpoint)
       const pc = new RTCPeerConnection()
       pc.addTransceiver('audio')
-      const offer = JSON.stringify({ description: await pc.createOffer() })
+      const offer = JSON.stringify({ from: 1, description: await pc.createOffer() })
       await host.send(await linked, new TextEncoder().encode(offer))
     }, hidden)
     // The status exists as soon as the code for calls has loaded and received the offer.

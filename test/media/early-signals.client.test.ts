@@ -35,6 +35,7 @@ it("does not treat a stranger's signals as those of a member whose connection id
   const calls = new Calls({
     showStatus: vi.fn(),
     onPeer: vi.fn(),
+    dropped: vi.fn(),
     reportFailure: () => vi.fn(),
     self: { connectionId: 'ada' },
     links: { rtcConfiguration: () => new Promise(() => {}) },
