@@ -524,7 +524,7 @@ export class MembershipMachine<Held>
 
   #receivePresence(member: Member, { version, presence, source }: ReceivedPresence): void {
     // The roster of a small room can be out of date, so `join()` prefers to hear from the member.
-    if (source === 'link' || this.#isLarge || !member.isReachable) {
+    if (source === 'link' || this.isLarge || !member.isReachable) {
       this.#heard(member)
       this.#awaited.delete(member)
     }
@@ -533,7 +533,7 @@ export class MembershipMachine<Held>
     if (
       source === 'link' &&
       member.ourPresence === 'unsent' &&
-      !this.#isLarge &&
+      !this.isLarge &&
       !member.departure
     ) {
       this.#presenceDue.add(member)
@@ -554,7 +554,7 @@ export class MembershipMachine<Held>
 
   // ---- our presence and unreliable broadcasts ---------------------------------------------------
 
-  get #isLarge(): boolean {
+  get isLarge(): boolean {
     return this.#count >= SMALL_ROOM_PEERS_MAX
   }
 
@@ -563,7 +563,7 @@ export class MembershipMachine<Held>
       return NEVER
     }
 
-    const isUrgent = this.#isLarge || this.#roster === 'needed'
+    const isUrgent = this.isLarge || this.#roster === 'needed'
     const intervalMs = isUrgent
       ? sharedIntervalMs(this.#count, this.#otherSenders)
       : SMALL_ROOM_PUBLISH_MS
@@ -571,7 +571,7 @@ export class MembershipMachine<Held>
   }
 
   #ownPresenceChanged(): void {
-    if (this.#isLarge) {
+    if (this.isLarge) {
       this.#roster = 'needed'
       return
     }
@@ -593,7 +593,7 @@ export class MembershipMachine<Held>
       this.#effects.push({ kind: 'publishPresence' })
     }
 
-    for (const member of this.#isLarge ? [] : this.#newMembers) {
+    for (const member of this.isLarge ? [] : this.#newMembers) {
       if (member.ourPresence === 'unsent') {
         this.#presenceDue.add(member)
       }
@@ -601,7 +601,7 @@ export class MembershipMachine<Held>
     this.#newMembers.clear()
 
     const change = this.#linkPacer.take(this.#nowMs)
-    if (change !== undefined && !this.#isLarge) {
+    if (change !== undefined && !this.isLarge) {
       this.#sendChange(change)
     }
 
@@ -643,7 +643,7 @@ export class MembershipMachine<Held>
   }
 
   #sendUnreliable(data: Uint8Array, otherSenders: number): void {
-    if (!this.#isLarge) {
+    if (!this.isLarge) {
       this.#effects.push({ kind: 'sendDatagrams', data })
       return
     }
