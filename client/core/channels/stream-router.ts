@@ -118,6 +118,11 @@ export class Streams {
     return this.#links.get(link)?.size ?? 0
   }
 
+  /** Fails the streams of a link that stays open, but has dropped some of their data. */
+  abandoned(link: PeerLink): void {
+    this.#links.get(link)?.abandoned()
+  }
+
   /** Fails the link's streams. */
   linkEnded(link: PeerLink): void {
     const machine = this.#links.get(link)?.detach()

@@ -348,6 +348,10 @@ export class PeerLink implements Endpoint, ConnectableLink {
     return this.#link.isDirectAlive && !this.isClosed
   }
 
+  get awaitsVerdict(): boolean {
+    return this.#link.awaitsVerdict
+  }
+
   get readPosition(): ReadPosition | undefined {
     return this.#link.readPosition
   }

@@ -17,6 +17,7 @@ import { setDeadline } from '../base/deadline.ts'
 import { loadFailed } from '../base/lazy-code.ts'
 import type { Endpoint, RoomStatus } from '../base/types.ts'
 import { roomErrorOf } from '../edge/socket-error.ts'
+import type { PeerLink } from '../link/peer-link.ts'
 import {
   RoomConnection,
   type RoomConnectionOptions,
@@ -28,7 +29,9 @@ import type { Membership, RoomKeysOwner } from './room-keys-interface.ts'
 export interface RoomRegistry extends RoomKeysOwner {
   readonly allRooms: Set<ActiveRoom>
   readonly features: { checkUser(room: RoomConnection, member: KnownMember): void } | undefined
-  readonly streams: { closeRoom(room: string): Promise<void> } | undefined
+  readonly streams:
+    | { closeRoom(room: string): Promise<void>; abandoned(link: PeerLink): void }
+    | undefined
   /**
    * Called when we start leaving. From then on, joining the same name creates a new room. `leaving`
    * resolves when our last messages have been delivered.

@@ -29,8 +29,13 @@ import {
 } from '../../../protocol/core/room/password/machine.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import { subtleFor } from '../base/platform.ts'
+import type { PeerLink } from '../link/peer-link.ts'
 import { type RoomConnection, type RoomListener, wrongPasswordError } from './room-connection.ts'
 import type { Membership, RoomKeysOwner } from './room-keys-interface.ts'
+
+interface FilterOwner extends RoomKeysOwner {
+  readonly streams: { abandoned(link: PeerLink): void } | undefined
+}
 
 interface ProtectedRoom {
   readonly password: unknown
@@ -40,7 +45,7 @@ interface ProtectedRoom {
 }
 
 /** Adds the password's proof to our credentials, and then starts the connection. */
-export async function joinWithPassword(room: ProtectedRoom, owner: RoomKeysOwner): Promise<void> {
+export async function joinWithPassword(room: ProtectedRoom, owner: FilterOwner): Promise<void> {
   const { password, connection, membership } = room
   if (typeof password !== 'string' || password === '') {
     throw new TypeError('join: password must be a non-empty string')
@@ -71,7 +76,7 @@ class PasswordFilter implements RoomListener {
   /** Members that have our password, but whose connection id belongs to another peer's link. */
   readonly #unlinkable = new WeakSet<KnownMember>()
   readonly #room: ProtectedRoom
-  readonly #owner: RoomKeysOwner
+  readonly #owner: FilterOwner
   readonly #key: Uint8Array
   readonly #listener: RoomListener
   readonly #self: Presenter
@@ -80,7 +85,7 @@ class PasswordFilter implements RoomListener {
     this.#perform(effect),
   )
 
-  constructor(room: ProtectedRoom, owner: RoomKeysOwner, key: Uint8Array) {
+  constructor(room: ProtectedRoom, owner: FilterOwner, key: Uint8Array) {
     this.#room = room
     this.#owner = owner
     this.#key = key
@@ -150,8 +155,10 @@ class PasswordFilter implements RoomListener {
   departed(member: KnownMember, departure: Departure): void {
     if (this.proven.delete(member)) {
       // Otherwise what we have queued for it would be sent as soon as another room has the link.
-      if (!this.#machine.permitsLink(member.connectionId)) {
-        this.#owner.links.to(member)?.abandon()
+      const link = this.#owner.links.to(member)
+      if (link !== undefined && !this.#machine.permitsLink(member.connectionId)) {
+        link.abandon()
+        this.#owner.streams?.abandoned(link)
       }
       this.#listener.departed(member, departure)
     }

@@ -223,6 +223,11 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     return lanes && { epoch, lanes: perLane((lane) => lanes[lane]?.acknowledgement) }
   }
 
+  /** While this is true, `readPosition` omits a message that the host may still accept. */
+  get awaitsVerdict(): boolean {
+    return LANES.some((lane) => this.#receiving?.lanes[lane]?.awaitsVerdict)
+  }
+
   /** True while the peer responds on the direct path, even if messages currently take the relay. */
   get isDirectAlive(): boolean {
     return this.#isDirectAlive

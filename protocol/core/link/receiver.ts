@@ -91,6 +91,10 @@ export class ReceivingLane {
     }
   }
 
+  get awaitsVerdict(): boolean {
+    return this.#undecided.size > 0
+  }
+
   decide(seq: number, reason: Rejection | undefined): void {
     if (this.#undecided.delete(seq) && reason !== undefined) this.#rejected.push({ seq, reason })
   }

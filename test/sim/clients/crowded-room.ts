@@ -2,6 +2,7 @@
 // random schedules, this uses keys and signatures of their real sizes. Every member is relayed, has
 // an uplink of 5 Mbit/s, and is 5 to 72 ms away from the edge. Computation takes no time.
 
+import type { WaypostClient } from '../../../client/core/client.ts'
 import type { Room, Waypost } from '../../../client/index.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { slotOf } from '../../../protocol/core/wire/member-address.ts'
@@ -224,7 +225,8 @@ export class CrowdedRoom {
     const { name } = member.page
     member.waypost = await this.#product.connect('https://edge.test', { relayOnly: true })
     const room = await member.waypost.join<Cursor>('hall', { presence: { name, x: 0 } })
-    const active = this.#product.clientOf(member.waypost).rooms.get(room.name)
+    const { rooms } = this.#product.clientOf(member.waypost) as WaypostClient
+    const active = rooms.get(room.name)
     member.room = room
     member.slot = slotOf(active?.connection.machine.address ?? 0)
 

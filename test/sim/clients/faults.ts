@@ -127,7 +127,8 @@ export class Faults {
    * then. The log survives hibernation only in the sockets that are open at the time.
    */
   mayHaveGap(page: Page, sinceMs: number): boolean {
-    const hasHibernated = this.#hibernationsAtMs.some(
+    const hibernationsAtMs = [...this.#hibernationsAtMs, ...this.#edge.emptyHibernationsAtMs]
+    const hasHibernated = hibernationsAtMs.some(
       (atMs) => atMs >= sinceMs && this.affected([page], atMs, atMs),
     )
     const hasTimedOut = this.longOutagesOf(page).some(({ untilMs }) => untilMs >= sinceMs)

@@ -99,6 +99,26 @@ describe('a link', () => {
     expect(ada.room.peers[0]?.via).toBe('direct')
   })
 
+  it('does not end while a room holds one of its messages, which would then come twice', async () => {
+    const [ada, bob] = await scene.pair()
+    const received: unknown[] = []
+
+    // Ada cannot get back into the room, so she holds what Bob sends over their direct link.
+    scene.faults.inject('cut', ada.page, AFTER_GRACE_MS)
+    await scene.wait(100)
+    await scene.run(ada, () => ada.room.close())
+    await scene.run(ada, () => {
+      void ada.waypost.join(ada.room.name).then((room) => {
+        room.channel('chat').on('message', (text) => void received.push(text))
+      })
+    })
+    await scene.wait(DEPARTED_GRACE_MS - 2_000)
+    await scene.run(bob, () => bob.room.channel('chat').send('once', { to: ada.waypost.id }))
+
+    await scene.wait(5_000)
+    expect(received).toEqual(['once'])
+  })
+
   it('is replaced by one on which an accepted file resumes', async () => {
     const [ada, bob] = await scene.pair()
     const size = 500_000

@@ -153,6 +153,10 @@ class DurableObjectHost {
   hibernate(): void {
     if (this.#instance === undefined || this.#edge.realm.timers.size > 0) return
     this.#instance = undefined
+    if (this.sockets.size === 0) {
+      this.#edge.emptyHibernationsAtMs.push(this.#activeAtMs + HIBERNATE_AFTER_MS)
+    }
+
     this.#edge.stage.count('hibernations')
     this.#edge.stage.log?.('edge', `  ${this.#name.slice(0, 40)} has hibernated`)
   }
@@ -213,6 +217,8 @@ class DurableObjectHost {
 }
 
 export class Edge {
+  /** When objects hibernated without a socket whose attachment could have kept their state. */
+  readonly emptyHibernationsAtMs: number[] = []
   readonly stage: Stage
   readonly env: Record<string, unknown> = {
     PASS_SECRET: TEST_SECRET,
