@@ -100,8 +100,7 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
   readonly room = ''
   readonly extraSendOptions = ROUTER_OPTIONS
   readonly wantsReceipts: boolean
-  /** A closing client still needs the code for the last messages of its rooms. */
-  readonly trafficLoader = new TrafficLoader(() => this.#isClosed && this.allRooms.size === 0)
+  readonly trafficLoader: TrafficLoader = new TrafficLoader(this)
   updateCounter = 0
   readonly views = new Map<string, RoomView<Fields>>()
   readonly channels = new Channels<Contact>(this)

@@ -62,6 +62,8 @@ interface PendingSend {
   readonly reject: (error: unknown) => void
   /** The error from the most recent failed attempt to send the message over a link. */
   error?: WaypostError
+  /** The path of the most recent copy that a member has acknowledged. */
+  via?: Via
 }
 
 interface FormerRoom {
@@ -299,7 +301,11 @@ export class RoomDelivery {
       this.#dispatch({ kind: 'linkSettled', message, outcome })
     this.track(sending).then(
       (via) => {
-        pending?.resolve(via)
+        if (isRoomWide && pending !== undefined) {
+          pending.via = via // The outbox decides whether this copy is enough.
+        } else {
+          pending?.resolve(via)
+        }
         settled('delivered')
       },
       (error: WaypostError) => {
@@ -317,10 +323,9 @@ export class RoomDelivery {
   #settle(pending: PendingSend | undefined, outcome: SendOutcome): void {
     switch (outcome) {
       case 'member':
-        return // `#sendByLink` resolves the call, because it knows which path was used.
       case 'edge':
       case 'empty':
-        return pending?.resolve('relay')
+        return pending?.resolve(pending.via ?? 'relay')
       case 'queue-full':
         return pending?.reject(
           new WaypostError(
@@ -416,12 +421,12 @@ export class RoomDelivery {
 
   /**
    * Gives the log what members have not acknowledged yet. Resolves when every pending send has
-   * either been delivered or failed.
+   * either been delivered or failed. `isLate` is true if the call has waited for this code to load.
    */
-  async flush(): Promise<void> {
+  async flush(isLate: boolean): Promise<void> {
     await new Promise<void>((resolve) => {
       this.#onIdle = resolve
-      this.#dispatch({ kind: 'closing' })
+      this.#dispatch({ kind: 'closing', isLate })
     })
 
     while (this.#unfinished.size > 0 && !this.#hasEnded) {

@@ -9,7 +9,7 @@ import { HeadStart } from '../../../protocol/core/room/delivery/head-start.ts'
 import { withPosition } from '../../../protocol/core/room/delivery/messages.ts'
 import type { Via } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
-import { loadPersistently } from '../base/lazy-code.ts'
+import { loadFailed, loadPersistently } from '../base/lazy-code.ts'
 import { report } from '../base/listeners.ts'
 import type { ReceivedMessage } from '../channels/messages.ts'
 import { type LinkSendOptions, UNACKNOWLEDGED } from '../link/peer-link.ts'
@@ -21,6 +21,19 @@ import type { TrafficListener, TrafficParts } from './traffic-parts.ts'
 
 type Code = typeof import('./traffic-parts.ts')
 
+/**
+ * Rooms close after this many failed downloads, which take about a minute. Failures count only
+ * while the edge is reachable, because the others may just mean that the device is offline.
+ */
+const FAILURES_MAX = 30
+
+interface LoaderClient {
+  readonly isClosed: boolean
+  readonly allRooms: ReadonlySet<unknown>
+  readonly parts: FramesClient['parts']
+  readonly views: ReadonlyMap<string, { close(sending: undefined, error: WaypostError): unknown }>
+}
+
 /** One queue serves all rooms of a client, because a stay continues the numbers of the last one. */
 export class TrafficLoader {
   /** Undefined until the queued calls have run. */
@@ -28,10 +41,10 @@ export class TrafficLoader {
   /** True once we have left a room in which messages were numbered. */
   hasHistory = false
   #queued: ((code: Code) => void)[] = []
-  readonly #isClosed: () => boolean
+  readonly #client: LoaderClient
 
-  constructor(isClosed: () => boolean) {
-    this.#isClosed = isClosed
+  constructor(client: LoaderClient) {
+    this.#client = client
   }
 
   run(call: (code: Code) => void): void {
@@ -46,7 +59,21 @@ export class TrafficLoader {
   }
 
   async #load(): Promise<void> {
-    const code = await loadPersistently(() => import('./traffic-parts.ts'), this.#isClosed)
+    let failures = 0
+    const failed = (error: WaypostError) => {
+      if (this.#client.parts.edges.isOnline && ++failures > FAILURES_MAX) {
+        for (const view of this.#client.views.values()) {
+          view.close(undefined, error)
+        }
+      }
+      throw error
+    }
+
+    const code = await loadPersistently(
+      () => import('./traffic-parts.ts').catch(loadFailed).catch(failed),
+      // A closing client still needs the code for the last messages of its rooms.
+      () => this.#client.isClosed && this.#client.allRooms.size === 0,
+    )
     if (code !== undefined) {
       // A call that is added meanwhile is reached by this loop too.
       for (const call of this.#queued) {
@@ -208,7 +235,9 @@ export class RoomTraffic {
 
   /** Resolves when every pending send has either been delivered or failed. */
   flush(): Promise<void> {
-    return new Promise((resolve) => this.run(({ delivery }) => resolve(delivery.flush())))
+    return new Promise((resolve) =>
+      this.run(({ delivery }) => resolve(delivery.flush(this.isLoading))),
+    )
   }
 
   stopReceiving(): void {

@@ -55,3 +55,52 @@ it('corrects room.now() after a sleep that the socket has survived', async () =>
   const errorMs = await scene.run(ada, () => ada.room.now() - scene.world.nowMs)
   expect(Math.abs(errorMs)).toBeLessThan(100)
 })
+
+it.each([
+  { arrivesAfterMs: 200, outcome: 'sent', expected: ['hello'] },
+  { arrivesAfterMs: 990, outcome: 'closed', expected: [] },
+])('reports the fate of a send if the code arrives during close(): %o', async (example) => {
+  const [, bob] = await scene.pair()
+  const received: unknown[] = []
+  await scene.run(bob, () => bob.room.channel('chat').on('message', (text) => received.push(text)))
+  scene.faults.inject('cut', bob.page, 2 * DOWNLOAD_MS)
+
+  const tab = await scene.connect()
+  const download = Promise.withResolvers<void>()
+  tab.page.downloads.set('traffic_parts_exports', download.promise)
+  const eve = await scene.join(tab)
+
+  const outcome = await scene.run(eve, () => {
+    const sending = eve.room.channel('chat').send('hello')
+    void eve.waypost.close()
+    eve.page.after(example.arrivesAfterMs, download.resolve)
+    return sending.then(
+      () => 'sent',
+      (error) => error.code,
+    )
+  })
+
+  await scene.wait(30_000)
+  expect({ outcome, received }).toEqual({ outcome: example.outcome, received: example.expected })
+})
+
+it('closes a room whose code is gone, but not while the device is offline', async () => {
+  const tab = await scene.connect()
+  const download = Promise.reject(new Error('not found'))
+  download.catch(() => {}) // The client sees the failure when it asks for the code.
+  tab.page.downloads.set('traffic_parts_exports', download)
+  const { room } = await scene.join(tab)
+
+  scene.faults.inject('cut', tab.page, 120_000)
+  await scene.wait(120_000)
+  expect(room.state).not.toBe('closed')
+
+  await scene.wait(120_000)
+  expect(room.state).toBe('closed')
+  expect(room.error?.message).toContain('a part of the client did not load')
+
+  tab.page.downloads.clear()
+  const again = await scene.join(tab)
+  await scene.wait(5_000)
+  expect(again.room.state).toBe('connected')
+})

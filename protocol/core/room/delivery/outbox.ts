@@ -109,8 +109,11 @@ export type OutboxInput =
   | { readonly kind: 'appended'; readonly append: number }
   /** The edge has dropped something that we sent. */
   | { readonly kind: 'throttled' }
-  /** We are about to leave, so members cannot count on our links any longer. */
-  | { readonly kind: 'closing' }
+  /**
+   * We are about to leave, so members cannot count on our links any longer. `isLate` means that
+   * part of the room's last second has passed already.
+   */
+  | { readonly kind: 'closing'; readonly isLate?: boolean }
   | { readonly kind: 'wake' }
 
 /**
@@ -239,6 +242,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   readonly #appends = new Map<number, Append>()
   #appendBytes = 0
   #reportLossesAtMs = NEVER
+  /** False once the socket may close before another loss notice is sent. */
+  #canReportLoss = true
   #lastAppend = 0
   #serial = 0
   #isOnline = false
@@ -339,6 +344,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
         return this.#restartAppends(() => true)
       case 'closing':
         this.#reportLossesAtMs = this.#nowMs + CLOSING_PATIENCE_MS
+        this.#canReportLoss = !input.isLate
         for (const stream of this.#streams) {
           stream.dueThrough = stream.count
         }
@@ -555,7 +561,9 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   // ---- outcomes of link messages ----------------------------------------------------------------
 
   #linkSettled(sent: LinkMessage, outcome: LinkOutcome): void {
-    if (outcome === 'delivered') {
+    const stream = this.#stream(sent.stream)
+    const message = sent.isRoomWide ? stream.kept.get(sent.after + 1) : undefined
+    if (outcome === 'delivered' && (this.#canReportLoss || !othersMayLack(message, sent.member))) {
       this.#settle(sent.token, 'member')
     }
 
@@ -570,8 +578,6 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       member.knowsAlias ||= outcome === 'delivered' && !sent.isRoomWide
     }
 
-    const stream = this.#stream(sent.stream)
-    const message = sent.isRoomWide ? stream.kept.get(sent.after + 1) : undefined
     if (message === undefined) {
       return
     }
@@ -609,6 +615,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   #expire(): void {
     if (this.#reportLossesAtMs <= this.#nowMs) {
       this.#reportLossesAtMs = NEVER
+      this.#canReportLoss = false
       this.#reportLosses()
     }
 
@@ -803,6 +810,13 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
 function memberStream(member: Member, index: number): MemberStream {
   return member.streams[index] as MemberStream
+}
+
+function othersMayLack(message: Kept | undefined, member: string): boolean {
+  if (message === undefined) {
+    return false
+  }
+  return !message.isCopied || [...message.unanswered.keys()].some(({ id }) => id !== member)
 }
 
 function hasFailedCopy({ unanswered }: Kept): boolean {

@@ -11,7 +11,7 @@ import { withPosition } from '../../../../protocol/core/room/delivery/messages.t
 it('drops a datagram that claims a place in the order of reliable messages', () => {
   const events: string[] = []
   const client = {
-    trafficLoader: new TrafficLoader(() => true),
+    trafficLoader: new TrafficLoader({ isClosed: true, allRooms: new Set() } as never),
     dropped: (reason: string) => events.push(reason),
   }
   const listener = { deliver: () => events.push('delivered') }
