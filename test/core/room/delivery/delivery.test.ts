@@ -225,6 +225,15 @@ describe('a small room', () => {
     expect(room.member('m1').received).toEqual(['bye'])
   })
 
+  it('needs every member to confirm a send once it is too late to report a loss', () => {
+    const room = smallRoom()
+    room.hasKey = false
+    room.send('bye').ada({ kind: 'closing' }).after(CLOSING_PATIENCE_MS)
+
+    expect(room.passLink('m1').outcomes).toEqual([])
+    expect(room.passLink('bob').outcomes).toEqual(['member'])
+  })
+
   it('reports a lost first message to its recipients, but not to a newcomer', () => {
     const room = smallRoom().send('one').add('newcomer').failLink('m1', 'absent').append()
     room.readLog().readLog('newcomer').after(5_000)
