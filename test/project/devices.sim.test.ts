@@ -198,7 +198,8 @@ describe('a refused mailbox', () => {
     const ada = await open(laptop, { identity: 'ada' })
     ada.tab.page.intercept = async () => new FakeResponse('<h1>Not found</h1>', { status: 404 })
     laptop.goOnline()
-    await team.until(() => ada.mailState() === 'failed')
+    await team.advance(5 * MINUTE)
+    expect(ada.mailState()).toBe('connecting')
 
     ada.tab.page.intercept = undefined
 

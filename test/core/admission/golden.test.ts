@@ -139,6 +139,7 @@ it('every use of a signature has its own context string', () => {
     'waypost/1 pass',
     'waypost/1 handshake responder',
     'waypost/1 handshake initiator',
+    'waypost/1 room frame',
   ])
 })
 

@@ -179,6 +179,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   readonly #stuck = new Map<Stream<Message>, number>()
   #waitingBytes = 0
   #logGaps = 0
+  #gapAtMs = -NEVER
   #isOnline = false
   #nowMs = 0
   #effects: InboxEffect<Message>[] = []
@@ -190,7 +191,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   get wakeAtMs(): number | undefined {
     let next = NEVER
     for (const [stream, sinceMs] of this.#stuck) {
-      next = Math.min(next, sinceMs + this.#patienceMs(stream))
+      next = Math.min(next, sinceMs + this.#patienceMs(stream, sinceMs))
     }
     return next === NEVER ? undefined : next
   }
@@ -216,6 +217,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
         return this.#setOnline(input.isOnline)
       case 'logGap':
         this.#logGaps++
+        this.#gapAtMs = this.#nowMs
         return
       case 'removed':
         return this.#remove(input.sender, input.isBlocked)
@@ -433,11 +435,13 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   // ---- losses -----------------------------------------------------------------------------------
 
   /** Returns how long a stream waits for the message that holds it up. */
-  #patienceMs(stream: Stream<Message>): number {
+  #patienceMs(stream: Stream<Message>, sinceMs: number): number {
     const { head } = stream
     if (head?.source === 'awaited' && head.previous < stream.next) {
-      // A placeholder can stand for a message of many megabytes.
-      return head.message === undefined ? LINK_TTL_MS : LATE_WAIT_MS
+      // A placeholder can stand for a message of many megabytes. But around a gap, its sender may
+      // have seen us leave, and have dropped our copy.
+      const mayBeDropped = sinceMs < this.#gapAtMs + LATE_WAIT_MS
+      return head.message === undefined && !mayBeDropped ? LINK_TTL_MS : LATE_WAIT_MS
     }
 
     const hasLogMovedOn = head !== undefined && head.source !== 'link'
@@ -454,7 +458,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
 
   #expire(): void {
     for (const [stream, sinceMs] of [...this.#stuck]) {
-      if (sinceMs + this.#patienceMs(stream) <= this.#nowMs) {
+      if (sinceMs + this.#patienceMs(stream, sinceMs) <= this.#nowMs) {
         this.#stopWaiting(stream)
       }
     }
