@@ -28,7 +28,7 @@ const ENVELOPE_BYTES = 16_384
 /** The average message waits for this share of a month before it expires. */
 const WAITING_SHARE = 0.4
 /** What each sender stores for a device that does not answer, which is mostly its introduction. */
-const SESSION_BYTES = 14_000
+const SESSION_BYTES = 15_000
 const CONTACTS = 4
 
 export interface Month {
