@@ -2,10 +2,9 @@
 // the application uses a feature. The host of features, which it imports, is bundled with failover
 // and the proof of work, because the site may be down by the time that they are needed.
 
-import { openConnections } from './connections/index.ts'
 import type { WaypostClient } from './core/client.ts'
-import { hostOf } from './core/index.ts'
-import { openReports } from './monitoring/index.ts'
+import { hostOf, type Waypost } from './core/index.ts'
+import * as standbyFeatures from './standby-features.ts'
 
 /**
  * Starts the reports and the shaping of streams, which no call and no message asks for. A client
@@ -20,8 +19,9 @@ export function standBy(client: WaypostClient): void {
     parts.edges.events.add('outage', () => void client.loadFeatures())
   }
 
-  openConnections(api)
-  openReports(api)
+  for (const open of Object.values<(waypost: Waypost) => unknown>(standbyFeatures)) {
+    open(api)
+  }
 
   // An edge can also name users to a client without a token, and their keys must be checked.
   hostOf(api, 'standby').onPeer(({ access }) => {

@@ -186,6 +186,8 @@ export class SecureLink {
       case 'feed':
         return this.#tasks.feed(effect.task, effect.bytes)
       case 'end':
+        // A task can end without a result, and records may have been waiting for it.
+        queueMicrotask(() => this.#retryHeld())
         return this.#tasks.end(effect.task)
       case 'transmit':
         return state?.path.send('control', withFront(effect.bytes))

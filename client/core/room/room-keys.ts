@@ -2,6 +2,8 @@
 // in key-session.ts, which can start only when we have entered the room. Calls that come earlier
 // are queued, and keep their order.
 
+import type { Departure } from '../../../protocol/core/room/client/roster.ts'
+import { isGuest } from '../../../protocol/core/room/key/credentials.ts'
 import type { Continuity, FrameContent, OpenResult } from '../../../protocol/core/room/key/types.ts'
 import type { Endpoint } from '../base/types.ts'
 import { KeySession } from './key-session.ts'
@@ -41,9 +43,15 @@ export class RoomKeys {
     this.#run((session) => session?.update(member, placement))
   }
 
-  left(member: KeyMember, cause: 'left' | 'revoked'): void {
+  left(member: KeyMember, departure: Departure): void {
     const atMs = this.#port.moment().atMs
-    this.#run((session) => session?.left(member, cause === 'revoked', atMs))
+    const isRevoked = departure === 'revoked'
+
+    if (!isGuest(member)) {
+      this.#run((session) => session?.left(member, isRevoked, atMs))
+    } else if (isRevoked) {
+      this.outsiderRevoked() // It may still hold the key from an earlier stay.
+    }
   }
 
   outsiderRevoked(): void {

@@ -266,12 +266,8 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
 
   departed(endpoint: KnownMember, departure: Departure): void {
     this.#roles.departed(endpoint)
-    if (this.#holders.delete(endpoint)) {
-      const cause = departure === 'revoked' ? 'revoked' : 'left'
-      this.traffic.run(({ frames }) => frames.keys.left(endpoint, cause))
-    } else if (departure === 'revoked' && isGuest(endpoint)) {
-      // It may still hold the key from an earlier stay.
-      this.traffic.run(({ frames }) => frames.keys.outsiderRevoked())
+    if (this.#holders.delete(endpoint) || isGuest(endpoint)) {
+      this.traffic.run(({ frames }) => frames.keys.left(endpoint, departure))
     }
 
     this.#setBlocked(endpoint.connectionId, false)
