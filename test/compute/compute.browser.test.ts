@@ -36,7 +36,7 @@ it('runs one job from one task file on a page and a Node peer, whichever of them
   const room = await (await openClient(edge.url)).join(where.room)
   const worker = () => new Worker(new URL('./tasks.ts', import.meta.url), { execArgv: [] })
   const server = await openCompute(room, { worker, workers: 1 })
-  await allMet([page])
+  await expect.poll(() => page.evaluate(() => computing.compute.peers.length)).toBe(1)
   await expect.poll(() => server.peers.length).toBe(1)
 
   const inputs = Array<number>(12).fill(100)

@@ -184,8 +184,8 @@ it('a stream ends with an error when the peer’s page crashes', async () => {
       await openStream(alice, bob)
       const error = readError(alice)
       await bob.dies()
-      return [await error, (await alice.report()).links[0]?.streams]
+      return [await error, (await alice.report()).links]
     }),
   )
-  expect(ends).toEqual(WAYS.map(() => ['peer-unreachable', 0]))
+  expect(ends).toEqual(WAYS.map(() => ['peer-unreachable', []]))
 })
