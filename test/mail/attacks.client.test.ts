@@ -26,7 +26,7 @@ import {
   type MailboxSocket,
   storedEnvelopeOf,
 } from './hostile-edge.ts'
-import { attacker, idOf, said } from './hostile-peer.ts'
+import { attacker, idOf, said, saidInOrder } from './hostile-peer.ts'
 import { anIdentity, edge, opens } from './hostile-setup.ts'
 import { newEnvelope, newOwner } from './participants.ts'
 
@@ -148,7 +148,9 @@ describe('a client with a malicious mailbox', () => {
     bob.stopListening()
     const seals = await attacker(bob)
     const envelopes: HostileEnvelope[] = []
-    for (let n = 0; n < 160; n++) envelopes.push(await seals(said(n, 240 * KIB)))
+    for (let n = 0; n < 160; n++) envelopes.push(await seals(saidInOrder(n, 240 * KIB)))
+    // The junk below may displace an envelope, which then comes after later ones. One always does.
+    envelopes.push(...envelopes.splice(-12, 1))
     const full = Math.ceil(MAIL_INBOX_BYTES_MAX / (240 * KIB))
     const most = full + WINDOW_ENVELOPES * MAILBOX_HELD_WINDOWS
     expect(envelopes.length).toBeGreaterThan(most)

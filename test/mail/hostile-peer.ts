@@ -43,7 +43,13 @@ function encodedMessage(n: number, message: unknown): Uint8Array {
   return encodeCbor(['', 'mail', idOf(n), message], 'message')
 }
 
-export const said = (n: number, bytes = 0): Content => {
+/** Like an honest sender's message, this one names its predecessor, and so cannot overtake it. */
+export function saidInOrder(n: number, bytes: number): Content {
+  const predecessor = { number: n, expiresAtMs: Date.now() + 600_000 }
+  return said(n, bytes, n === 0 ? [] : [predecessor])
+}
+
+export const said = (n: number, bytes = 0, after: Heading['after'] = []): Content => {
   const data = encodedMessage(n, bytes === 0 ? `said ${n}` : new Uint8Array(bytes))
   const heading: Heading = {
     id: toBase64url(idOf(n)),
@@ -52,7 +58,7 @@ export const said = (n: number, bytes = 0): Content => {
     number: n + 1,
     oldest: 1,
     expiresAtMs: Date.now() + 60_000,
-    after: [],
+    after,
     ackKey: toBase64url(new Uint8Array(32)),
   }
   return {
