@@ -77,17 +77,6 @@ export function entryChanged(c: EdgeContext, userId: string, ids: readonly PeerI
   for (const key of [`user/${userId}`, ...ids]) copies.delete(`${c.get('network')}/${key}`)
 }
 
-/**
- * Refuses the user's tokens that are older than the caller's. Using the issuer's clock means that
- * clock skew cannot refuse new tokens.
- */
-export async function revokeTokens(c: EdgeContext): Promise<void> {
-  const userId = c.get('userId')
-  if (userId === undefined) return
-  await shardOf(c, userId).revokeTokens(userId, issuedAtMs(c))
-  entryChanged(c, userId)
-}
-
 export async function admitUser(
   c: EdgeContext,
   peer: Uint8Array,

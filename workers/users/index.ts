@@ -28,12 +28,12 @@ import {
   issuedAtMs,
   ownerOf,
   refusalOf,
-  revokeTokens,
   shardOf,
   type UserRefusal,
 } from './admission.ts'
+import { type Revocation, revokeAccess } from './revocation.ts'
 
-export { issuedAtMs, refusalOf }
+export { issuedAtMs, type Revocation, refusalOf, revokeAccess }
 
 const Device = s.object(
   {
@@ -230,8 +230,10 @@ async function enrolCaller(c: EdgeContext): Promise<Response> {
   const [devices, previousId] = [devicesOf(c), entry.previousIds.at(-1)]
   if (before?.id !== id) entryChanged(c, userId, [id, ...entry.previousIds])
   // A repeated request finishes a replacement that was interrupted here.
-  if (previousId !== undefined && (before?.id !== id || request.replaces === 'any'))
+  if (previousId !== undefined && (before?.id !== id || request.replaces === 'any')) {
+    await revokeAccess(c, { userId, reason: 'identity-replaced', beforeMs: entry.tokensFromMs })
     await devices?.retire(c, previousId)
+  }
   const refusal = await devices?.add(c, id, request.device)
   if (refusal !== undefined) return refuse(c, ...refusalOf(refusal))
   return c.json({ user: { userId, id, previousIds: entry.previousIds, note: entry.note } })
@@ -247,11 +249,15 @@ async function removeDevice(c: EdgeContext): Promise<Response> {
   const entry = userId === undefined ? undefined : await shardOf(c, userId).entry(userId)
   if (userId !== undefined && !isFresh(issuedAtMs(c), Date.now(), entry?.tokensFromMs))
     return refuse(c, ...refusalOf('token-stale'))
-  const wasListed = (await devices?.list(c, id))?.some((each) => each.id === device) ?? false
+  const listed = (await devices?.list(c, id))?.find((each) => each.id === device)
+  const wasListed = listed !== undefined
   // Adding the device has paid for its removal, so a thief cannot prevent that by using up the
   // user's budget.
   if (!wasListed) await pay(c, entryCost(0))
-  await revokeTokens(c)
+  if (userId !== undefined) {
+    const reason = c.req.query('isSelf') === '1' ? 'signed-out' : 'device-removed'
+    await revokeAccess(c, { userId, reason, beforeMs: issuedAtMs(c), loginId: listed?.loginId })
+  }
   await devices?.remove(c, id, device, 'device-removed')
   return c.json({ wasListed })
 }
