@@ -19,6 +19,7 @@ export { TunnelInbox } from '../durable-objects/core/tunnel-inbox.ts'
 export { DhtShard } from '../durable-objects/dht/index.ts'
 export { DocumentLog } from '../durable-objects/documents/index.ts'
 export { RelayMailbox } from '../durable-objects/mail/index.ts'
+export { BackendMember } from '../durable-objects/server/index.ts'
 export { TopicRelay } from '../durable-objects/topics/index.ts'
 
 EdgeObject.features.push(...Object.values<ObjectFeature>(objectFeatures))

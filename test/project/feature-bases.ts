@@ -18,6 +18,7 @@ export const BASES: Readonly<Record<string, readonly string[]>> = {
   private: ['mail'],
   /** `waypost/react` has hooks for these features, and imports each one when it is first used. */
   react: ['agreement', 'documents', 'topics', 'users'],
+  server: ['documents', 'mail', 'users'],
   topics: ['connections'],
 }
 

@@ -49,6 +49,10 @@ export const PAGES: Readonly<Record<string, { intro: string; first: string }>> =
     intro: `A public distributed hash table for content, signed names and peer announcements. ${guide('dht')}`,
     first: 'openDht Dht DhtCalls',
   },
+  'waypost/server': {
+    intro: `Lets your own server log users in, send messages and edit documents. ${guide('server')}`,
+    first: 'createBackend Backend',
+  },
   'waypost/token': {
     intro: `Creates access tokens and identity secrets. Import it only on your server. ${guide('access')}`,
     first: 'createToken createIdentitySecret',

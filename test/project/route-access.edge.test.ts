@@ -65,6 +65,7 @@ const POLICY = {
     'PUT /v1/drain',
     'DELETE /v1/drain',
   ],
+  server: ['POST /v1/server/jobs'],
   room: [
     'GET /v1/rooms/:room',
     'POST /v1/rooms/:room/lease',

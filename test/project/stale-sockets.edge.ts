@@ -2,6 +2,7 @@
 
 export {
   AgreementLog,
+  BackendMember,
   DhtShard,
   DocumentLog,
   PeerjsShard,

@@ -4,16 +4,19 @@
 // metrics, `REQUEST_CHECKS`, the in-flight limit, and the checks that its route declares. Only then
 // does the handler run. workers/README.md lists the errors of each stage.
 
+import { waitUntil } from 'cloudflare:workers'
 import { Hono, type MiddlewareHandler, type Next } from 'hono'
 import { requestId } from 'hono/request-id'
 import { routePath } from 'hono/route'
 import { TrieRouter } from 'hono/router/trie-router'
+import { LOCAL_EDGE, type LocalEdge } from '../../protocol/core/access/server.ts'
 import { noteAuthorizeHook } from '../../protocol/core/admission/fingerprint.ts'
 import { DEFAULT_NETWORK } from '../../protocol/core/base/names.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import { untilTomorrowMs } from '../../protocol/core/edge/budget/machine.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
 import { memoized, problemsIn } from '../../protocol/core/edge/settings/setting-types.ts'
+import { markLocal } from './access/local-requests.ts'
 import { checkAccess } from './access/route-access.ts'
 import { completeAudit } from './audit.ts'
 import type { Authorize, Edge, EdgeContext, EdgeFeature, Env, Exchange, Route } from './feature.ts'
@@ -126,8 +129,19 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
       return notifyFeatures({ request, response, env, context })
     },
   }
+  serveLocally(worker)
   warmUp(worker, features)
   return worker
+}
+
+/** Lets `waypost/server` and the backend's Durable Object call this edge without a network. */
+function serveLocally(worker: ReturnType<typeof createEdge>): void {
+  const context = { waitUntil } as ExecutionContext
+  const localEdge: LocalEdge<Request, Response> = (request, env, access) => {
+    markLocal(request, access)
+    return worker.fetch(request, env as Env, context)
+  }
+  Reflect.set(globalThis, LOCAL_EDGE, localEdge)
 }
 
 /** Answers the requests that no route has handled. */

@@ -28,6 +28,7 @@ const COMMON_ERRORS: Codes = {
   500: ['misconfigured', 'internal'],
   503: ['unavailable', 'overloaded'],
 }
+const SERVER_ERRORS: Codes = { 401: ['not-allowed'], 403: ['not-allowed'] }
 export const ADMIN_ERRORS: Codes = {
   401: ['admin-missing'],
   403: ['admin-wrong'],
@@ -46,6 +47,11 @@ const SECURITY = {
     scheme: 'bearer',
     description:
       'A pass from POST /v1/passes, or from a room or mailbox. On a closed edge, append a dot and the token in base64url. A closed edge requires it on all mail and DHT routes',
+  },
+  server: {
+    type: 'http',
+    scheme: 'bearer',
+    description: 'The current time, signed with TOKEN_SECRET. `waypost/server` creates it',
   },
   admin: {
     type: 'http',
@@ -152,6 +158,7 @@ function operationOf(at: string, tag: string, route: Route): Json {
 
 function describeAccess(access: Route['access']): { security: readonly Json[]; errors: Codes } {
   if (access === 'public') return { security: [], errors: {} }
+  if (access === 'server') return { security: [{ server: [] }], errors: SERVER_ERRORS }
   if (typeof access === 'string') return { security: [{ admin: [] }], errors: ADMIN_ERRORS }
   if ('compatRoom' in access) return { security: [], errors: COMPAT_ERRORS }
   // An empty security requirement means that the pass is optional.

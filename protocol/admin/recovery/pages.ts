@@ -11,6 +11,7 @@ import { parseServiceObjectName } from '../../core/edge/service-object.ts'
  */
 export const BACKED_UP: readonly string[] = [
   'AGREEMENT_LOGS',
+  'BACKENDS',
   'DOCUMENT_LOGS',
   'MAILBOXES',
   'SHARDS',

@@ -17,6 +17,7 @@ import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { GROUP_PREFIX } from '../../../protocol/core/room/origin.ts'
 import type { EdgeContext, LeaseStub, Route } from '../feature.ts'
 import * as s from '../schema.ts'
+import { localAccessOf } from './local-requests.ts'
 import { verifyToken } from './token.ts'
 
 export const ACCESS_MODES = ['open', 'token', 'hook'] as const
@@ -82,6 +83,12 @@ export async function allowedAccess(
   token: string | undefined,
   need: AccessNeed,
 ): Promise<Access | string> {
+  const local = localAccessOf(c.req.raw)
+  if (local !== undefined) {
+    c.set('access', local)
+    return local
+  }
+
   const signed = needsToken(c)
     ? (c.get('signed') ?? (await verifyToken(token, c.get('settings'))))
     : undefined

@@ -16,6 +16,7 @@ import { peerWaitMs } from '../middleware/rate-limit.ts'
 import { bearerOf, type HttpRefusal, refuse } from '../refusal.ts'
 import { accessMode, leaseFor, OPEN_EDGE } from './authorization.ts'
 import { admitCompatClient } from './compat-clients.ts'
+import { admitServer } from './server-credential.ts'
 import { TOKEN_REVOKED } from './token.ts'
 
 /**
@@ -26,6 +27,10 @@ export async function checkAccess(c: EdgeContext, route: Route): Promise<Respons
   const { access } = route
   if (access === 'public' || (access === 'viewerIfClosed' && accessMode(c) === 'open'))
     return undefined
+  if (access === 'server') {
+    const refusal = await admitServer(c)
+    return refusal && refuse(c, ...refusal)
+  }
   if (typeof access === 'string')
     return access !== 'admin' && isViewOpen(c) ? undefined : refuseUnlessAdmin(c)
   const refusal =

@@ -3,6 +3,7 @@
 
 import { REQUEST_BYTES_MAX } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import { isAllowed } from '../../../protocol/core/edge/settings/filter-lists.ts'
+import { localAccessOf } from '../access/local-requests.ts'
 import type { EdgeContext, Env } from '../feature.ts'
 import { refuse } from '../refusal.ts'
 import { cfOf } from '../region.ts'
@@ -21,6 +22,11 @@ export function checkRequest(c: EdgeContext): Response | undefined {
   const bytesMax = c.get('route')?.bytesMax ?? REQUEST_BYTES_MAX
   if (Number(declared) > bytesMax)
     return refuse(c, 413, 'too-large', `the body must have at most ${bytesMax} bytes`)
+
+  // The application's own server is in no country, and has no page.
+  if (localAccessOf(c.req.raw) !== undefined) {
+    return undefined
+  }
   return checkHost(c) ?? checkOrigin(c)
 }
 

@@ -1,0 +1,24 @@
+// `waypost/server`: what an application's own server does with its edge, in a Worker or in Node.
+//
+// Nothing here may import the client or its cryptography, because a Worker's request has only 10 ms
+// of CPU time on the Free plan. That work is done in a Durable Object, by the code in member/.
+
+import { type MemberCalls, memberCalls } from './member-calls.ts'
+import { type BackendOptions, Transport } from './transport.ts'
+
+export type { BackendOptions }
+
+/** Your server's access to its edge. */
+export interface Backend extends MemberCalls {}
+
+/**
+ * Returns your server's access to its edge. It opens nothing, so you can call it in each request.
+ *
+ * @example
+ * const backend = createBackend(env) // In the Worker that contains the edge
+ * const remote = createBackend(process.env, { edge: 'https://example.com/edge' }) // Anywhere else
+ */
+export function createBackend(env: object, options: BackendOptions = {}): Backend {
+  const transport = new Transport(env, options)
+  return { ...memberCalls(transport) }
+}

@@ -1,0 +1,151 @@
+// Carries the calls of `waypost/server` to the edge's routes under /v1/server. In the edge's own
+// Worker it calls the edge's handler directly, and anywhere else it uses HTTPS.
+
+import { TOKEN_SECRET_LENGTH_MIN } from '../../protocol/core/access/access.ts'
+import {
+  LOCAL_EDGE,
+  LOCAL_ORIGIN,
+  type LocalEdge,
+  serverCredentialText,
+} from '../../protocol/core/access/server.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { type ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
+import { DEFAULT_NETWORK, isNetworkName } from '../../protocol/core/base/names.ts'
+import {
+  encodeJob,
+  type JobInput,
+  type JobName,
+  type JobResult,
+  resultOf,
+} from '../../protocol/server/jobs.ts'
+
+/** The options of `createBackend`. */
+export interface BackendOptions {
+  /**
+   * The URL of the edge, such as `https://example.com/edge`. Leave it out in the Worker that
+   * contains the edge.
+   */
+  readonly edge?: string | undefined
+  /** The network that your pages connect to. Default: 'default'. */
+  readonly network?: string | undefined
+}
+
+/** Longer than any job may take, so that the caller gets the job's own error if there is one. */
+const ANSWER_TIMEOUT_MS = 90_000
+
+/** The edge's errors that are not a refusal, by status. */
+const CODES_BY_STATUS: Readonly<Record<number, ErrorCode>> = {
+  404: 'version-mismatch',
+  413: 'too-large',
+  429: 'rate-limited',
+}
+
+const utf8 = (text: string) => new TextEncoder().encode(text)
+
+export class Transport {
+  readonly network: string
+  readonly #env: object
+  readonly #edge: URL | undefined
+
+  constructor(env: object, { edge, network = DEFAULT_NETWORK }: BackendOptions) {
+    if (typeof env !== 'object' || env === null) {
+      throw new TypeError("createBackend: pass the Worker's `env`, or `process.env` in Node")
+    }
+    if (typeof network !== 'string' || !isNetworkName(network)) {
+      throw new RangeError(`createBackend: network is not well formed: ${JSON.stringify(network)}`)
+    }
+    if (edge !== undefined && !(URL.canParse(edge) && /^https?:/.test(edge))) {
+      throw new TypeError(`createBackend: edge must be a URL, not ${JSON.stringify(edge)}`)
+    }
+
+    this.network = network
+    this.#env = env
+    this.#edge = edge === undefined ? undefined : new URL(edge.replace(/\/?$/, '/'))
+  }
+
+  /** Posts JSON to `/v1/server/ROUTE`, and resolves to the JSON of the response. */
+  async call<Result>(route: string, body: object): Promise<Result> {
+    const response = await this.#post(route, 'application/json', JSON.stringify(body))
+    return response.json()
+  }
+
+  /** Has the backend's Durable Object do a job. */
+  async run<Name extends JobName>(name: Name, input: JobInput<Name>): Promise<JobResult<Name>> {
+    const job = encodeJob({ name, input })
+    const response = await this.#post('jobs', 'application/octet-stream', job)
+    return resultOf<Name>(new Uint8Array(await response.arrayBuffer()))
+  }
+
+  async #post(route: string, type: string, body: BodyInit): Promise<Response> {
+    const url = new URL(`v1/server/${route}`, this.#edge ?? LOCAL_ORIGIN)
+    url.searchParams.set('network', this.network)
+    const request = new Request(url, { method: 'POST', headers: { 'Content-Type': type }, body })
+
+    const response = await (this.#edge ? this.#sendRemotely(request) : this.#sendLocally(request))
+    if (!response.ok) {
+      throw await errorOf(response)
+    }
+    return response
+  }
+
+  #sendLocally(request: Request): Promise<Response> {
+    const localEdge: LocalEdge<Request, Response> | undefined = Reflect.get(globalThis, LOCAL_EDGE)
+    if (localEdge === undefined) {
+      throw new TypeError(
+        'createBackend: no edge runs here; pass its URL as `edge`, or call `edge()` at the top level of this Worker',
+      )
+    }
+    return localEdge(request, this.#env, {})
+  }
+
+  async #sendRemotely(request: Request): Promise<Response> {
+    request.headers.set('Authorization', `Bearer ${await this.#credential()}`)
+
+    try {
+      return await fetch(request, { signal: AbortSignal.timeout(ANSWER_TIMEOUT_MS) })
+    } catch (cause) {
+      throw new WaypostError('edge-unreachable', `${this.#edge} did not answer`, { cause })
+    }
+  }
+
+  async #credential(): Promise<string> {
+    const secret: unknown = Reflect.get(this.#env, 'TOKEN_SECRET')
+    if (typeof secret !== 'string' || secret.length < TOKEN_SECRET_LENGTH_MIN) {
+      throw new TypeError('createBackend: to call an edge by its URL, `env` needs its TOKEN_SECRET')
+    }
+
+    const signedAtMs = Date.now()
+    const algorithm = { name: 'HMAC', hash: 'SHA-256' }
+    const key = await crypto.subtle.importKey('raw', utf8(secret), algorithm, false, ['sign'])
+    const signature = await crypto.subtle.sign('HMAC', key, utf8(serverCredentialText(signedAtMs)))
+    return `${signedAtMs}.${toBase64url(new Uint8Array(signature))}`
+  }
+}
+
+interface EdgeError {
+  readonly code?: string
+  readonly message?: string
+  readonly retryAfterMs?: number
+}
+
+/** The edge words its messages as "what happened; advice". */
+async function errorOf(response: Response): Promise<Error> {
+  const { status } = response
+  const body: { error?: EdgeError } | null = await response.json().catch(() => null)
+  const {
+    code,
+    message = `the edge answered with status ${status}`,
+    retryAfterMs,
+  } = body?.error ?? {}
+  if (status === 400) {
+    return new TypeError(message)
+  }
+
+  const [problem = message, hint] = message.split(/; (.*)/s)
+  const isOutage = status >= 500 || code === undefined
+  const fallback = isOutage ? 'edge-unreachable' : (CODES_BY_STATUS[status] ?? 'not-allowed')
+  return new WaypostError(code === 'quota' ? code : fallback, problem, {
+    ...(hint !== undefined && { hint }),
+    ...(retryAfterMs !== undefined && { retryAfterMs }),
+  })
+}

@@ -1,0 +1,85 @@
+// The jobs that the backend's Durable Object does with its client. Both a job and its outcome are
+// encoded as CBOR, so the Worker passes them on without looking inside.
+
+import { decodeCbor, encodeCbor } from '../core/base/cbor.ts'
+import { type ErrorCode, WaypostError } from '../core/base/errors.ts'
+import { MIB } from '../core/base/units.ts'
+
+/** The input and the result of each job. client/server/member/jobs.ts implements them. */
+export interface Jobs {
+  /** Resolves to the backend's peer id. */
+  identify(input: Record<string, never>): string
+}
+
+export type JobName = keyof Jobs
+export type JobInput<Name extends JobName> = Parameters<Jobs[Name]>[0]
+export type JobResult<Name extends JobName> = ReturnType<Jobs[Name]>
+
+export interface Job<Name extends JobName = JobName> {
+  readonly name: Name
+  readonly input: JobInput<Name>
+}
+
+/** A larger job is refused with `too-large`. A Durable Object accepts calls of up to 32 MiB. */
+export const JOB_BYTES_MAX = 16 * MIB
+
+/** Errors are sent as values, because a call to a Durable Object keeps only their message. */
+type Outcome =
+  | { readonly kind: 'done'; readonly result: unknown }
+  | { readonly kind: 'misused'; readonly message: string }
+  | {
+      readonly kind: 'failed'
+      readonly code: ErrorCode
+      readonly message: string
+      readonly hint: string
+      readonly retryAfterMs: number | undefined
+    }
+
+export function encodeJob<Name extends JobName>(job: Job<Name>): Uint8Array<ArrayBuffer> {
+  return encodeCbor([job], job.name)
+}
+
+/** Jobs come only from the application's server and from the Worker, so they are trusted. */
+export function decodeJob(bytes: Uint8Array): Job {
+  return decodeCbor(bytes)[0] as Job
+}
+
+export function encodeResult(result: unknown): Uint8Array<ArrayBuffer> {
+  return encodeOutcome({ kind: 'done', result })
+}
+
+/** Encodes an error that the caller can act on. Any other error is a bug, and is thrown again. */
+export function encodeFailure(error: unknown): Uint8Array<ArrayBuffer> {
+  if (error instanceof WaypostError) {
+    const { code, message, hint, retryAfterMs } = error
+    return encodeOutcome({ kind: 'failed', code, message, hint, retryAfterMs })
+  }
+
+  if (error instanceof TypeError || error instanceof RangeError) {
+    return encodeOutcome({ kind: 'misused', message: error.message })
+  }
+
+  throw error
+}
+
+function encodeOutcome(outcome: Outcome): Uint8Array<ArrayBuffer> {
+  return encodeCbor([outcome], 'the outcome of a job')
+}
+
+/** Returns the result of a job, or throws its error. */
+export function resultOf<Name extends JobName>(bytes: Uint8Array): JobResult<Name> {
+  const outcome = decodeCbor(bytes)[0] as Outcome
+  switch (outcome.kind) {
+    case 'done':
+      return outcome.result as JobResult<Name>
+    case 'misused':
+      throw new TypeError(outcome.message)
+    case 'failed': {
+      const { code, message, hint, retryAfterMs } = outcome
+      throw new WaypostError(code, message, {
+        hint,
+        ...(retryAfterMs !== undefined && { retryAfterMs }),
+      })
+    }
+  }
+}

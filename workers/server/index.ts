@@ -1,0 +1,27 @@
+// The routes that `waypost/server` calls, from within this Worker or over HTTPS.
+
+import { JOB_BYTES_MAX } from '../../protocol/server/jobs.ts'
+import type { EdgeFeature, Routes } from '../core/feature.ts'
+import * as s from '../core/schema.ts'
+import { forwardJob } from './jobs.ts'
+
+const routes: Routes = {
+  'POST /v1/server/jobs': {
+    summary: "Have the backend's client do a job, such as sending a message",
+    access: 'server',
+    query: { network: s.networkName },
+    body: s.bytes('The job, in CBOR'),
+    bytesMax: JOB_BYTES_MAX,
+    responses: { 200: s.bytes("The job's result or error, in CBOR") },
+    async handler(c) {
+      const outcome = await forwardJob(c, c.get('bytes'))
+      return c.body(outcome, 200, { 'Content-Type': s.OCTETS })
+    },
+  },
+}
+
+export const server: EdgeFeature = {
+  name: 'server',
+  routes,
+  objects: { BACKENDS: 'BackendMember' },
+}
