@@ -7,7 +7,7 @@
 import { WaypostError } from '../protocol/core/base/errors.ts'
 import { orAborted, sleep } from '../protocol/core/base/promises.ts'
 import type { Agreement, AgreementOptions, openAgreement } from './agreement/index.ts'
-import type { ConnectOptions, Waypost } from './core/api.ts'
+import type { ConnectOptions, Room, Waypost } from './core/api.ts'
 import { loadFailed } from './core/base/lazy-code.ts'
 import { oncePer } from './core/base/once-per.ts'
 import type { DocumentOptions, ListedDocument, Member, SharedDocument } from './documents/index.ts'
@@ -105,9 +105,23 @@ export type DocumentDetails = Pick<SharedDocument, 'role' | 'synced' | 'saved'> 
   readonly members: Member[]
 }
 
-const DOCUMENTS: Kind<Waypost, string, DocumentOptions, SharedDocument, DocumentDetails> = {
-  open: async (waypost, name, options) =>
-    (await loadDocuments()).openDocument(waypost, name, options),
+type JoinedRoom = Pick<Room, 'name' | 'state'>
+type DocumentName = string | { readonly room: string }
+
+/** The name is `true` if the parent is a room, which has only one document. */
+const DOCUMENTS: Kind<
+  Waypost | JoinedRoom,
+  DocumentName | true,
+  DocumentOptions,
+  SharedDocument,
+  DocumentDetails
+> = {
+  async open(parent, name, options) {
+    const { openDocument } = await loadDocuments()
+    return name === true
+      ? openDocument(parent as JoinedRoom, options)
+      : openDocument(parent as Waypost, name, options)
+  },
   watch: (document, changed) =>
     (['state', 'status', 'members'] as const).map((event) => document.on(event, changed)),
   read: ({ state, error, role, synced, saved, members }) => ({
@@ -132,10 +146,33 @@ const DOCUMENTS: Kind<Waypost, string, DocumentOptions, SharedDocument, Document
  */
 export function useDocument(
   waypost: Pending<Waypost>,
-  nameOrUrl: string | null | undefined,
+  document: string | { readonly room: string } | null | undefined,
   options?: DocumentOptions,
+): [SharedDocument | undefined, HandleStatus & Partial<DocumentDetails>]
+/**
+ * Opens a room's document, once the room has been joined. To show this device's copy offline too,
+ * call `useDocument(waypost, { room: 'acme/board' })` instead.
+ *
+ * @example
+ * const [room] = useRoom(waypost, 'acme/board')
+ * const [board, { role }] = useDocument(room)
+ */
+export function useDocument(
+  room: Pending<Pick<Room, 'name' | 'state'>>,
+  options?: Omit<DocumentOptions, 'password'>,
+): [SharedDocument | undefined, HandleStatus & Partial<DocumentDetails>]
+export function useDocument(
+  parent: Pending<Waypost | JoinedRoom>,
+  ...rest: [(DocumentName | DocumentOptions | null | undefined)?, (DocumentOptions | undefined)?]
 ): [SharedDocument | undefined, HandleStatus & Partial<DocumentDetails>] {
-  return useHandle(DOCUMENTS, waypost, nameOrUrl, options)
+  const [second, third] = rest
+
+  // The parent may still be a promise, so the other arguments tell the two forms apart.
+  const hasOnlyOptions = typeof second === 'object' && second !== null && !('room' in second)
+  const isForRoom = rest.length === 0 || hasOnlyOptions
+  const name = isForRoom ? true : (second as DocumentName | null | undefined)
+  const options = isForRoom ? (second as DocumentOptions | undefined) : third
+  return useHandle(DOCUMENTS, parent, name, options)
 }
 
 // These keep their identity between renders, so that effects can depend on them.

@@ -6,7 +6,7 @@
 // downloaded before that, so other users cannot use up this device's storage or bandwidth.
 
 import * as Y from 'yjs'
-import { decodeCbor } from '../../protocol/core/base/cbor.ts'
+import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
@@ -25,6 +25,7 @@ import { inherit, isOwn } from './inheritance.ts'
 import type { DocumentAccess } from './membership.ts'
 import { type CatalogueNote, type OpenDocuments, reportUncaught } from './open-documents.ts'
 import type { Replica } from './replica.ts'
+import { roomAccess } from './room-document.ts'
 import { deleteShare, type ReceivedShare, ShareInbox } from './shares.ts'
 import type { SyncedDocument } from './synced-document.ts'
 
@@ -143,8 +144,8 @@ function listOf({ items, unopened }: Contents): ListedDocument[] {
   const shared = unopened.toReversed().map((share) => [share.document, share] as const)
   return [...shared, ...opened].map(([id, item]: readonly [string, Partial<CatalogueItem>]) => ({
     id,
-    url: formatUrl({ id: idOf(id) }),
-    name: item.name ?? item.invitedTo,
+    url: formatUrl({ id: idOf(id), room: item.room }),
+    name: item.name ?? item.invitedTo ?? item.room,
     sharedBy: item.sharedBy,
     bytes: item.bytes ?? 0,
     openedAt:
@@ -372,16 +373,39 @@ class Catalogue {
   }
 }
 
+/** Resolves to undefined if this device has no key, and the user may no longer get one. */
+async function listedAccess(
+  documents: OpenDocuments,
+  name: string,
+  { seed, room }: Partial<CatalogueItem> = {},
+): Promise<DocumentAccess | undefined> {
+  const { host } = documents
+  const id = idOf(name)
+  if (room === undefined) {
+    return seed ? sharedAccess(host, seed) : urlAccess(host, { id })
+  }
+
+  return roomAccess(documents, { name: room }, { id, seed }).catch((error) => {
+    if (error.code !== 'not-allowed') {
+      throw error
+    }
+    return undefined
+  })
+}
+
 /** Unless the result is `done`, the document is worth another attempt soon. */
 async function syncDocument(
   documents: OpenDocuments,
   name: string,
   item?: CatalogueItem,
 ): Promise<'done' | 'failed' | 'storage-failed'> {
-  const { host } = documents
-  const access = await (item?.seed
-    ? sharedAccess(host, item.seed)
-    : urlAccess(host, { id: idOf(name) }))
+  const access = await listedAccess(documents, name, item)
+  if (access === undefined) {
+    const date = encodeCbor([wallClockMs()], 'date')
+    await documents.host.storage.commit(new Map([[FOLDERS.checked + name, date]]))
+    return 'done'
+  }
+
   const replica = await documents.load(access, { doc: new Y.Doc(), schema: item?.schema ?? 0 })
   const inspect = async (document?: SyncedDocument) => ({
     isSaved: document?.synced && document.saved === 'edge',

@@ -64,6 +64,8 @@ export const FOLDERS = {
    * The seed of a password-protected document, so that its URL alone can open it on this device.
    */
   seed: 'seed/',
+  /** The id and the key of a room's document. This prefix is followed by the room's name. */
+  roomKey: 'roomKey/',
   /**
    * Notes waiting to be merged into the catalogue, one for each day on which the document was
    * opened.

@@ -8,6 +8,7 @@ import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import {
   deriveDocumentKey,
   memberKeys,
+  type PasswordScope,
   passwordSeed,
 } from '../../protocol/documents/crypto/keys.ts'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
@@ -24,11 +25,17 @@ export interface DocumentUrl {
   readonly seed?: Uint8Array
   /** The document's name, which an invitation carries for the guest's list. */
   readonly name?: string
+  /** The room, if it is a room's document. */
+  readonly room?: string | undefined
 }
 
 /** In a browser, the URL points to the current page. */
-export function formatUrl({ id, seed, name = '' }: DocumentUrl): string {
+export function formatUrl({ id, seed, name = '', room }: DocumentUrl): string {
   const page = globalThis.location?.href.split('#')[0] ?? ''
+  if (room !== undefined) {
+    return `${page}${MARK}${toBase64url(id)}.${toBase64url(utf8(room))}`
+  }
+
   return (
     page + MARK + toBase64url(seed ? concat([id, seed, utf8(name.slice(0, NAME_LENGTH_MAX))]) : id)
   )
@@ -40,8 +47,12 @@ export function parseUrl(text: string): DocumentUrl | undefined {
   const token = text.replace('#waypost%3D', MARK).split(MARK)[1]
   // Reject other URLs and fragments below, instead of opening an empty document with that name.
   if (token === undefined && !/^(#|https?:\/\/)/.test(text)) return undefined
-  const bytes = fromBase64url(token?.trim() ?? '')
-  if (bytes?.length === SIZES.hash) return { id: bytes }
+  const [first = '', second = ''] = token?.trim().split('.') ?? []
+  const bytes = fromBase64url(first)
+  if (bytes?.length === SIZES.hash) {
+    const room = new TextDecoder().decode(fromBase64url(second))
+    return room === '' ? { id: bytes } : { id: bytes, room }
+  }
   if (bytes === undefined || bytes.length < 2 * SIZES.hash)
     throw new WaypostError('invalid-url', 'the document URL is incomplete', {
       hint: `Ask for the whole URL, which ends in ${MARK} followed by a long code.`,
@@ -107,7 +118,7 @@ export async function sharedAccess(
  */
 export async function seedOfPassword(
   host: FeatureHost,
-  name: string,
+  name: PasswordScope,
   password: string,
 ): Promise<Uint8Array> {
   const { storage, suite, network } = host

@@ -1,41 +1,36 @@
 // `waypost/documents`: local-first Yjs documents that sync through an encrypted log at the edge.
 
-import * as Y from 'yjs'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { lazy } from '../../protocol/core/base/promises.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { isReservedName, isRoomName } from '../../protocol/core/base/names.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
-import type { Hash } from '../../protocol/core/crypto/suite.ts'
 import {
+  accessOf,
   type CallOptions,
   checkOptions,
   type FeatureHost,
   hostOf,
   loadFailed,
-  openHandle,
+  type Room,
   type Waypost,
   within,
 } from '../core/index.ts'
 import type { DocumentMover } from '../users/index.ts'
-import type {
-  DocumentEvents,
-  DocumentOptions,
-  ListedDocument,
-  ListListener,
-  SharedDocument,
-} from './api.ts'
+import type { DocumentOptions, ListedDocument, ListListener, SharedDocument } from './api.ts'
 import { syncInBackground } from './background-sync.ts'
 import { FOLDERS, SUCCESSOR } from './device-log.ts'
 import {
+  type DocumentUrl,
   parseUrl,
   privateAccess,
   seedOfPassword,
   sharedAccess,
   urlAccess,
 } from './document-access.ts'
-import { apiOf, type DocumentApi, reportLossOnClose, reportTo } from './document-handle.ts'
+import type { DocumentAccess } from './membership.ts'
 import { OpenDocuments } from './open-documents.ts'
+import { checkSettings, type FoundDocument, openFound } from './opening.ts'
 import { problemError } from './problems.ts'
-import { limitsOf, type SyncedDocument } from './synced-document.ts'
 
 export type {
   DocumentEvents,
@@ -57,7 +52,7 @@ const LIST_WAIT_MS = 3_000
 
 /**
  * Opens a document, and resolves with the content stored on this device. The call waits for the
- * edge only when you open a document by its URL for the first time.
+ * edge only the first time that you open a URL, or a room's document without a password.
  *
  * The document reconnects automatically. If the edge or your `token()` refuses the user, the handle
  * closes and `error` says why. Handles on the same document share one Y.Doc.
@@ -68,146 +63,132 @@ const LIST_WAIT_MS = 3_000
  * const notes = await openDocument(waypost, 'notes')
  * notes.doc.getText('body').insert(0, 'Works offline.')
  */
-export async function openDocument(
+export function openDocument(
   waypost: Waypost,
-  nameOrUrl: string,
+  document: string | { readonly room: string },
+  options?: DocumentOptions,
+): Promise<SharedDocument>
+/**
+ * Opens a room's document, which belongs to everyone who may enter the room. Its key comes from the
+ * room's password if there is one. Otherwise your server supplies it, and the user's token decides
+ * the role. The document stays open when you leave the room.
+ *
+ * Joining needs the edge. To open this device's copy offline, name the room instead:
+ * `openDocument(waypost, { room: 'acme/board' })`.
+ *
+ * @throws {WaypostError} `not-allowed` if the room has neither a password nor tokens.
+ * @example
+ * const board = await openDocument(await waypost.join('acme/board'))
+ * board.doc.getArray('cards').push(['Ship it'])
+ */
+export function openDocument(
+  room: Pick<Room, 'name' | 'state'>,
+  options?: Omit<DocumentOptions, 'password'>,
+): Promise<SharedDocument>
+export async function openDocument(
+  source: Waypost | Pick<Room, 'name' | 'state'>,
+  documentOrOptions?: string | { readonly room: string } | DocumentOptions,
   options: DocumentOptions = {},
 ): Promise<SharedDocument> {
-  const settings = checkArguments(nameOrUrl, options)
-  const host = hostOf(waypost, 'documents')
+  if (isRoom(source)) {
+    return openJoinedRoom(source, (documentOrOptions ?? {}) as DocumentOptions)
+  }
+
+  const target = targetOf(documentOrOptions)
+  const settings = checkSettings(options, target.url)
+  const host = hostOf(source, 'documents')
   host.edges.forgetRefusal()
-  const found = findAccess(host, nameOrUrl, settings)
-  const opened = await openHandle<DocumentEvents, SyncedDocument, DocumentApi>(host, {
-    title: 'the document',
-    key: found.then(({ access }) => toBase64url(access.id)),
-    events: ['status', 'members'],
-    limits: options,
-    settings: { version: settings.schema, doc: options.doc },
-    create: async (resource) => {
-      const documents = OpenDocuments.of(host)
-      await documents.releaseDoc(settings.doc)
-      const { access, replica, note, userIds } = await load(host, nameOrUrl, settings, await found)
-      resource.timeoutError = (timeoutMs) =>
-        limitsOf('openDocument', timeoutMs ? { timeoutMs } : {}, host, replica).late()
-      // If every caller has given up, this closes the replica again.
-      const document = await documents.connect(
-        access,
-        replica,
-        { signal: resource.closed, timeoutMs: Infinity },
-        note,
-      )
-      reportTo(resource, document, options.doc === undefined)
-      const name = settings.url ? undefined : nameOrUrl
-      const loadSharing = () => import('./sharing.ts').catch(loadFailed)
-      document.useSharing(
-        lazy(async () => (await loadSharing()).sharingOf(documents, document.id, name)),
-        userIds,
-      )
-      document.findName = async () =>
-        name ??
-        (await import('./catalogue.ts').catch(loadFailed)).listedName(documents, document.id, 0)
-      void documents.syncWithPeers(document)
-      note()
-      if (host.isPersistent) {
-        syncInBackground(documents)
-        persistAfterFirstEdit(settings.doc)
-      }
-      return document
-    },
-    api: async (document, handle) => {
-      const { invitation } = (await found).access
-      // The caller that opened the document first may have had no invitation to a higher role, or
-      // no initial content.
-      if (invitation && document.doc !== settings.doc) document.acceptInvitation(invitation)
-      if (
-        settings.initial &&
-        !settings.url &&
-        document.doc !== settings.doc &&
-        document.doc.store.clients.size === 0
-      )
-        Y.applyUpdate(document.doc, await initialUpdate(host.suite.hash, settings.initial))
-      return apiOf(OpenDocuments.of(host), document, handle)
-    },
-  })
-  return reportLossOnClose(OpenDocuments.of(host), opened)
+  return openFound(host, findAccess(host, target, settings.password), settings)
 }
 
-type Settings = ReturnType<typeof checkArguments>
+function isRoom(source: Waypost | Pick<Room, 'name' | 'state'>): source is Room {
+  return typeof (source as Room | undefined)?.state === 'string'
+}
 
-async function findAccess(host: FeatureHost, nameOrUrl: string, { url, password }: Settings) {
+function openJoinedRoom(room: Room, options: DocumentOptions): Promise<SharedDocument> {
+  if (typeof options !== 'object' || 'password' in options) {
+    throw new TypeError(
+      'openDocument: a room has one document, which takes no name. Pass its password to `join()`',
+    )
+  }
+
+  // A closed room has forgotten its password, so we would open another document.
+  const { waypost, name, password } = accessOf(room, 'openDocument')
+  if (room.state === 'closed') {
+    throw new WaypostError('closed', `the room '${name}' is closed`)
+  }
+
+  const withPassword = password === undefined ? options : { ...options, password }
+  return openDocument(waypost, { room: name }, withPassword)
+}
+
+/** What the application has asked to open. The URL of a room's document has a `room` too. */
+interface Target {
+  readonly name?: string
+  readonly url?: DocumentUrl
+  readonly room?: string | undefined
+}
+
+function targetOf(document: unknown): Target {
+  if (typeof document === 'string' && document !== '') {
+    const url = parseUrl(document)
+    return url === undefined ? { name: document } : { url, room: url.room }
+  }
+
+  const room = (document as Target | undefined)?.room
+  if (typeof room !== 'string' || !isRoomName(room) || isReservedName(room)) {
+    throw new TypeError(
+      "openDocument: expected a name or a URL, as a non-empty string, or { room } with a room's name",
+    )
+  }
+  return { room }
+}
+
+async function findAccess(
+  host: FeatureHost,
+  { name = '', url, room }: Target,
+  password: string | undefined,
+): Promise<FoundDocument> {
   const documents = OpenDocuments.of(host)
   await documents.erased
-  let seed = password === undefined ? undefined : await seedOfPassword(host, nameOrUrl, password)
-  if (url !== undefined && url.seed === undefined)
+
+  let seed: Uint8Array | undefined
+  if (password !== undefined) {
+    seed = await seedOfPassword(host, room === undefined ? name : { room }, password)
+  } else if (url !== undefined && url.seed === undefined) {
     seed = await host.storage.get(FOLDERS.seed + toBase64url(url.id))
-  if (seed) return { access: await sharedAccess(host, seed), seed }
-  if (url) return { access: await urlAccess(host, url), seed }
+  }
+
+  const origin = url ? { invitedTo: url.name ?? '' } : { name }
+  if (room !== undefined) {
+    const { roomAccess } = await import('./room-document.ts').catch(loadFailed)
+    const access = await roomAccess(documents, { name: room, password }, { id: url?.id, seed })
+    return { access, origin: { room, ...(seed && { seed }) } }
+  }
+  if (seed !== undefined) {
+    return { access: await sharedAccess(host, seed), origin: { ...origin, seed } }
+  }
+  return { access: await (url ? urlAccess(host, url) : ownAccess(documents, name)), origin }
+}
+
+async function ownAccess(documents: OpenDocuments, name: string): Promise<DocumentAccess> {
+  const { host } = documents
   const [own, isSuccessor] = await Promise.all([
-    privateAccess(host, `name ${nameOrUrl}`),
+    privateAccess(host, `name ${name}`),
     host.client.hasPredecessor() || host.storage.get(SUCCESSOR + host.self.id),
   ])
-  const access = isSuccessor
-    ? await (await import('./replacement.ts').catch(loadFailed)).inheritedAccess(
-        documents,
-        nameOrUrl,
-        own,
-      )
-    : own
+
+  let access = own
+  if (isSuccessor) {
+    const { inheritedAccess } = await import('./replacement.ts').catch(loadFailed)
+    access = await inheritedAccess(documents, name, own)
+  }
+
   const id = toBase64url(access.id)
-  if ((await host.storage.get(FOLDERS.deleted + id)) && !(await documents.hasCopy(id)))
+  if ((await host.storage.get(FOLDERS.deleted + id)) && !(await documents.hasCopy(id))) {
     throw problemError('deleted')
-  return { access, seed }
-}
-
-/** Loads a document from this device. The returned `note` function records it in the catalogue. */
-async function load(
-  host: FeatureHost,
-  nameOrUrl: string,
-  settings: Settings,
-  { access, seed }: Awaited<ReturnType<typeof findAccess>>,
-) {
-  const { url, doc, initial, schema, listed } = settings
-  const documents = OpenDocuments.of(host)
-  const first = initial && !url ? { initial: () => initialUpdate(host.suite.hash, initial) } : {}
-  const [replica, userIds] = await Promise.all([
-    documents.load(access, { doc, schema, ...first }),
-    host.storage.get(FOLDERS.userIds + toBase64url(access.id)),
-  ])
-  const item = {
-    schema,
-    openedAtMs: Date.now(),
-    ...(seed && { seed }),
-    ...(url ? { invitedTo: url.name ?? '' } : { name: nameOrUrl }),
   }
-  const note = () => {
-    const bytes = replica.device.rows.reduce((sum, { update }) => sum + update.length, 0)
-    if (
-      replica.membership.slot &&
-      !['removed', 'deleted', 'refused'].includes(replica.log.problem ?? '')
-    )
-      documents.note(access, {
-        ...item,
-        bytes,
-        isUnlisted: !listed,
-        isRemoved: false,
-        isDeleted: false,
-        isUnopened: false,
-      })
-  }
-  return { access, replica, note, userIds }
-}
-
-/**
- * Requests persistent storage. Without it, browsers may evict a site's data; Safari does so after
- * seven days.
- */
-function persistAfterFirstEdit(doc: Y.Doc): void {
-  doc.on('update', function onUpdate(_update, _origin, _doc, { local }) {
-    if (!local) return
-    doc.off('update', onUpdate)
-    // The browser is free to decline anyway.
-    globalThis.navigator?.storage?.persist?.().catch(() => {})
-  })
+  return access
 }
 
 /**
@@ -301,43 +282,3 @@ export async function dismissDocument(
  */
 export const moveDocuments: DocumentMover = async (waypost, next) =>
   (await import('./replacement.ts').catch(loadFailed)).moveAll(waypost, next)
-
-function checkArguments(nameOrUrl: string, options: DocumentOptions) {
-  const known = ['password', 'doc', 'initial', 'version', 'listed', 'timeoutMs', 'signal']
-  checkOptions('openDocument', options, known)
-  if (typeof nameOrUrl !== 'string' || nameOrUrl === '')
-    throw new TypeError('openDocument: expected a name or a URL, as a non-empty string')
-  const url = parseUrl(nameOrUrl)
-  const { password, doc = new Y.Doc(), initial, version: schema = 0, listed = true } = options
-  // Reject `password: undefined`, which would silently open a private document instead of the
-  // shared one.
-  if (
-    'password' in options &&
-    (typeof password !== 'string' || password === '' || url !== undefined)
-  )
-    throw new TypeError(
-      'openDocument: password must be a non-empty string, and cannot be combined with a URL',
-    )
-  if (!(doc instanceof Y.Doc))
-    throw new TypeError('openDocument: doc must be a Y.Doc. Is yjs installed twice?')
-  if (initial !== undefined && typeof initial !== 'function')
-    throw new TypeError('openDocument: initial must be a function')
-  if (!Number.isInteger(schema) || schema < 0 || schema > 0xffff)
-    throw new RangeError('openDocument: version must be a whole number from 0 to 65535')
-  if (typeof listed !== 'boolean') throw new TypeError('openDocument: listed must be a boolean')
-  return { url, password, doc, initial, schema, listed }
-}
-
-/**
- * Builds the initial content with a Yjs client id derived from the content's hash. All devices then
- * produce the same update, so the content is not duplicated.
- */
-async function initialUpdate(hash: Hash, initial: (doc: Y.Doc) => void): Promise<Uint8Array> {
-  const updateOf = (clientID: number) => {
-    const doc = Object.assign(new Y.Doc(), { clientID })
-    initial(doc)
-    return Y.encodeStateAsUpdate(doc)
-  }
-  const digest = await hash.sha256(updateOf(0))
-  return updateOf(new DataView(digest.buffer, digest.byteOffset).getUint32(0))
-}

@@ -47,6 +47,7 @@ export async function inherit(documents: OpenDocuments, { doc, device }: Replica
 }
 
 /** True for a document that the user opens by its name alone. */
-export function isOwn({ name, seed, sharedBy, isRemoved }: Partial<CatalogueNote>): boolean {
-  return name !== undefined && seed === undefined && sharedBy === undefined && !isRemoved
+export function isOwn({ name, seed, room, sharedBy, isRemoved }: Partial<CatalogueNote>): boolean {
+  const isShared = seed !== undefined || room !== undefined || sharedBy !== undefined
+  return name !== undefined && !isShared && !isRemoved
 }

@@ -7,6 +7,7 @@
 // Cryptography is asynchronous, so all of this runs as tasks in a single queue. A task that fails
 // ends the connection, and the next connection resumes from what the device has stored.
 
+import { backoffMs } from '../../protocol/core/base/backoff.ts'
 import { equalBytes, WireError } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { orAborted, SerialQueue } from '../../protocol/core/base/promises.ts'
@@ -32,7 +33,7 @@ import {
   type StoredVersion,
   SyncFailure,
 } from './log-content.ts'
-import type { Membership } from './membership.ts'
+import type { GroupAccess, Membership } from './membership.ts'
 import { type DocumentProblem, problemError } from './problems.ts'
 import { Coverage } from './updates.ts'
 
@@ -114,6 +115,8 @@ interface SyncRequest {
 class UnwantedCheckpoint extends Error {}
 
 const RESTART_MS = 1_000
+/** How many keys of a room's document we try in a row. Several rotations can follow each other. */
+const RENEWALS_MAX = 4
 /**
  * How long a client waits after the edge has refused its checkpoint, because merging is expensive.
  * Edits are stored meanwhile, and report the problem themselves once they no longer fit.
@@ -158,6 +161,8 @@ export class LogSync {
    * finally our own again.
    */
   #denials: (Denial | undefined)[] = []
+  /** How often we have asked for a room's key since the edge last accepted one. */
+  #renewals = 0
   #readProblem: DocumentProblem | undefined
   #writeProblem: DocumentProblem | undefined
   #checkpointRetryAtMs = 0
@@ -420,7 +425,11 @@ export class LogSync {
     if (this.#isGuest) return this.#join(connection, page)
     const takeOver = await membership.takeOver()
     if (takeOver !== undefined) return this.#takeOver(connection, page, takeOver)
+    if (membership.keys === undefined && membership.group !== undefined) {
+      return this.#renewGroup(connection, membership.group, page.version)
+    }
     if (membership.keys === undefined) throw new SyncFailure('removed')
+    this.#renewals = 0
     if (this.#content.hasVoidRows) {
       device.dropHarmful()
       device.restart()
@@ -485,6 +494,11 @@ export class LogSync {
   ): Promise<void> {
     const { membership } = this.#options
     this.#isCurrent = false
+    if (membership.group !== undefined) {
+      const hasWrongRole = DENIALS[payload[0] ?? 0] === 'wrong-role'
+      return this.#renewGroup(connection, membership.group, hasWrongRole ? undefined : version)
+    }
+
     if (version < membership.roster.version) await this.#uploadRoster(connection, version)
     else if (membership.invitation === undefined) {
       const { length } = membership.former
@@ -500,6 +514,48 @@ export class LogSync {
       // key and this client's own key.
       if (this.#isGuest) membership.invitation = undefined
       this.#isGuest = !this.#isGuest
+    }
+    connection.send(this.readFrame)
+  }
+
+  /**
+   * Gets the current key of a room's document, and reads on over the same socket. If the edge's
+   * roster is older than ours, it is the edge that is out of date.
+   */
+  async #renewGroup(
+    connection: LogConnection,
+    group: GroupAccess,
+    edgeVersion: number | undefined,
+  ): Promise<void> {
+    const { membership } = this.#options
+    this.#isCurrent = false
+    this.isSynced = false
+    this.#options.lost()
+    this.#options.changed()
+
+    const isEdgeBehind = edgeVersion !== undefined && edgeVersion < membership.roster.version
+    if (isEdgeBehind && membership.isWriter) {
+      await this.#uploadRoster(connection, edgeVersion)
+      return connection.send(this.readFrame)
+    }
+
+    this.#renewals += 1
+    try {
+      await membership.renewGroup(group)
+    } catch (error) {
+      if (!(error instanceof WaypostError)) {
+        throw error
+      }
+
+      connection.check()
+      const isPermanent = error.code === 'not-allowed' || error.code === 'identity-replaced'
+      const waitMs = backoffMs(this.#renewals - 1, RESTART_MS, DOCUMENT_RETRY_MS)
+      return this.#pause('refused', { error, isPermanent }, waitMs)
+    }
+
+    connection.check()
+    if (this.#renewals % RENEWALS_MAX === 0) {
+      return this.#pause('refused', deniedKeyRefusal())
     }
     connection.send(this.readFrame)
   }
@@ -685,13 +741,16 @@ export class LogSync {
     this.#lost()
   }
 
-  #pause(problem: DocumentProblem | undefined, refusal?: Refusal): void {
+  #pause(
+    problem: DocumentProblem | undefined,
+    refusal?: Refusal,
+    waitMs = problem === undefined ? RESTART_MS : DOCUMENT_RETRY_MS,
+  ): void {
     this.#readProblem = refusal?.error.code === 'quota' ? 'quota' : problem
     this.refusal = refusal
     this.#disconnect()
     if (refusal?.isPermanent) for (const { reject } of this.rosterTasks) reject(refusal.error)
     if (refusal?.isPermanent || problem === 'removed') return
-    const waitMs = problem === undefined ? RESTART_MS : DOCUMENT_RETRY_MS
     this.#setAlarm(this.#options.time.nowMs() + waitMs, () => this.connect())
   }
 
@@ -720,6 +779,12 @@ function missingKeysRefusal(): Refusal {
     },
   )
   return { error, isPermanent: false }
+}
+
+function deniedKeyRefusal(): Refusal {
+  const message = "the edge denies the key that the application's server has for this room"
+  const hint = 'After a restore from a backup, this ends when a writer opens the document.'
+  return { error: new WaypostError('unverified', message, { hint }), isPermanent: false }
 }
 
 function replacedRefusal(): Refusal {

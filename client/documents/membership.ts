@@ -22,6 +22,7 @@ import {
   type EntryKind,
   encodeLogEntry,
   encodeMemberRecord,
+  type GroupRole,
   type LogEntry,
   type MemberRecord,
   ROLES,
@@ -53,6 +54,16 @@ export interface DocumentAccess {
    * client takes its place.
    */
   readonly former?: readonly MemberKeys[]
+  /** Set for a room's document. */
+  readonly room?: { readonly name: string; readonly password?: string | undefined }
+  /** Set if `self` is the key of a group, which the application's server has supplied. */
+  readonly group?: GroupAccess
+}
+
+export interface GroupAccess {
+  readonly role: GroupRole
+  /** Asks the application's server for the current key, because the edge has denied this one. */
+  renew(): Promise<{ readonly self: MemberKeys; readonly group: GroupAccess }>
 }
 
 /**
@@ -66,7 +77,10 @@ export type PublishedIdentity = Omit<MemberRecord, 'accessHash'> & {
 export class Membership {
   readonly roster = new DocumentRoster()
   readonly signatures: EntrySignatures
-  readonly self: MemberKeys
+  /** In a room's document, this and `group` change with each rotation. */
+  self: MemberKeys
+  group: GroupAccess | undefined
+  readonly room: DocumentAccess['room']
   readonly former: readonly MemberKeys[]
   /** The invitation that this client can join with. Cleared once the edge has refused it. */
   invitation: MemberKeys | undefined
@@ -84,11 +98,13 @@ export class Membership {
 
   constructor(
     suite: Suite,
-    { id, self, invitation, former = [] }: DocumentAccess,
+    { id, self, invitation, former = [], room, group }: DocumentAccess,
     device: DeviceLog,
   ) {
     this.signatures = new EntrySignatures(suite, id, this.roster)
     this.self = self
+    this.group = group
+    this.room = room
     this.former = former
     this.invitation = invitation
     this.#suite = suite
@@ -99,12 +115,17 @@ export class Membership {
     return this.roster.find(this.self.id)
   }
 
+  /** A group's user keeps its role while it waits for the next key. */
+  get role(): DocumentRole | undefined {
+    return this.group?.role ?? this.slot?.role
+  }
+
   get isWriter(): boolean {
-    return (this.slot?.role ?? 'read') !== 'read'
+    return (this.role ?? 'read') !== 'read'
   }
 
   get isReader(): boolean {
-    return this.slot?.role === 'read'
+    return this.role === 'read'
   }
 
   get hasPassword(): boolean {
@@ -242,6 +263,19 @@ export class Membership {
   }
 
   /**
+   * Replaces the key of this client's group. The old keys are forgotten first, because a user whose
+   * access has ended may know them.
+   */
+  async renewGroup(group: GroupAccess): Promise<void> {
+    this.epochs = []
+    const next = await group.renew()
+
+    this.self = next.self
+    this.group = next.group
+    this.#opened = ''
+  }
+
+  /**
    * Signs an entry. A tab's edits form a hash chain, so its latest signature covers all of them.
    */
   async sign(
@@ -319,6 +353,24 @@ export class Membership {
     return this.sign('add', to.done(), { envelopes: [envelope] })
   }
 
+  async addGroup(keys: MemberKeys, role: GroupRole): Promise<LogEntry | undefined> {
+    if (this.roster.find(keys.id) !== undefined) {
+      return undefined
+    }
+
+    const record = await memberRecord(this.#suite, keys)
+    const envelope = await this.#adminKeys().envelopeFor({ ...record, role }, this.#lastHash)
+
+    const to = new Writer().u8(ROLES.indexOf(role)).bytes(encodeMemberRecord(record))
+    to.bytes(await this.#suite.hash.sha256(envelope))
+    return this.sign('group', to.done(), { envelopes: [envelope] })
+  }
+
+  async removeGroups(nowMs: number): Promise<LogEntry | undefined> {
+    const groups = this.roster.active.filter(({ isGroup }) => isGroup)
+    return groups.length > 0 ? this.#rotate(groups, nowMs) : undefined
+  }
+
   async join(): Promise<LogEntry | undefined> {
     const { invitation, roster, slot } = this
     const offered = invitation && roster.find(invitation.id)
@@ -387,16 +439,21 @@ export class Membership {
     const target = id && roster.follow(id)[0]
     if (id ? target === undefined : !roster.needsNewKeys || this.slot?.role !== 'admin')
       return undefined
+    return this.#rotate(target ? [target] : [], nowMs)
+  }
+
+  async #rotate(removed: readonly RosterSlot[], nowMs: number): Promise<LogEntry> {
+    const { roster } = this
     const old = this.#adminKeys()
     const { active } = roster
-    const members = roster.members.filter((slot) => slot !== target).map(({ number }) => number)
+    const members = roster.members.filter((slot) => !removed.includes(slot)).map(({ number }) => number)
     // An admin knows the keys of the invitations that it created, so removing the admin also
     // cancels those invitations.
     const isValid = ({ invitation }: RosterSlot) =>
       !invitation ||
       (members.includes(invitation.by) &&
         nowMs < invitation.atSeconds * 1_000 + INVITATION_LIFETIME_MS)
-    const staying = active.filter((slot) => slot !== target && isValid(slot))
+    const staying = active.filter((slot) => !removed.includes(slot) && isValid(slot))
     const ended = active.filter((slot) => !staying.includes(slot))
     // Entries that would damage a Y.Doc are left off the list of retained entries, so that devices
     // that join later ignore them too.

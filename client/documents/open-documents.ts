@@ -34,12 +34,12 @@ const TEMPORARY: readonly SocketEnd[] = ['room-full', 'superseded', 'pass-refuse
 
 function openLogSocket(
   edge: EdgeAccess,
-  id: string,
+  path: string,
   scope: string | undefined,
   listener: SocketListener,
 ): LogSocket {
   const socket = edge.createSocket({
-    path: `v1/documents/${id}`,
+    path,
     scope,
     subprotocols: (pass) => [
       SUBPROTOCOL,
@@ -80,6 +80,8 @@ export interface CatalogueNote {
   readonly invitedTo?: string
   /** Set for a password-protected document. */
   readonly seed?: Uint8Array
+  /** Set for a room's document. */
+  readonly room?: string
   readonly schema: number
   readonly bytes: number
   readonly openedAtMs: number
@@ -124,6 +126,11 @@ export class OpenDocuments {
     })
     host.onMessage((from, bytes) => {
       for (const { links } of this.#open.values()) links?.receive(from, bytes)
+    })
+    host.rooms.onMembersChange(() => {
+      for (const { links } of this.#open.values()) {
+        links?.roomMembersChanged()
+      }
     })
     host.onClose(() => this.#closeAll())
     // Flush when the page is hidden, because it may never run again.
@@ -302,7 +309,10 @@ export class OpenDocuments {
   ): Promise<Replica> {
     const { suite, storage, dropped } = this.host
     const name = toBase64url(access.id)
-    const scope = access.creation?.salt === CATALOGUE_SALT ? undefined : DOCUMENT_SCOPE + name
+    const room = access.room?.name
+    const isCatalogue = access.creation?.salt === CATALOGUE_SALT
+    const scope = room ?? (isCatalogue ? undefined : DOCUMENT_SCOPE + name)
+    const query = room === undefined ? '' : `?${new URLSearchParams({ room })}`
     const ports = {
       suite,
       storage: { ...storage, commit: (changes: Changes) => this.#commitWithNotes(changes) },
@@ -312,7 +322,7 @@ export class OpenDocuments {
       random: Math.random,
       freeStorage: () => this.#freeStorage(name),
       connect: (listener: SocketListener) =>
-        openLogSocket(this.edge, name, scope, intercept(listener)),
+        openLogSocket(this.edge, `v1/documents/${name}${query}`, scope, intercept(listener)),
       failed: reportUncaught,
     }
     return Replica.open(ports, access, options)
@@ -367,7 +377,12 @@ export class OpenDocuments {
       this.host.signal.throwIfAborted()
       limits?.signal?.throwIfAborted()
       replica.log.connect()
-      if (replica.membership.slot === undefined) await join(document, access, limits)
+      // A device that has a copy of a room's document can open it with an outdated key too.
+      const { group, roster, slot } = replica.membership
+      const isNew = group === undefined ? slot === undefined : roster.version === 0
+      if (isNew) {
+        await join(document, access, limits)
+      }
     } catch (error) {
       await document.close()
       throw error

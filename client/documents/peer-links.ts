@@ -3,9 +3,9 @@
 // A link only proves a peer's id. Everything else we know about the peer comes from the members'
 // room (member-room.ts). The room's name is derived from the document's key, so a peer that joins
 // the room of a password-protected document must know the password. A closed edge also reports each
-// peer's rights in that room.
+// peer's rights in that room. A room's document uses the application's room for this.
 
-import { concat, equalBytes } from '../../protocol/core/base/bytes.ts'
+import { concat, equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { deriveDocumentKey } from '../../protocol/documents/crypto/keys.ts'
@@ -31,6 +31,10 @@ export class PeerLinks {
   /** Resolves to undefined if this client does not have the document's key. */
   static async open(host: FeatureHost, replica: Replica): Promise<PeerLinks | undefined> {
     await replica.log.idle
+    if (replica.membership.room !== undefined) {
+      return new PeerLinks(host, replica, await host.suite.hash.sha256(utf8(replica.id)))
+    }
+
     const firstKey = replica.membership.epochs[0]?.readKey
     return (
       firstKey &&
@@ -72,9 +76,41 @@ export class PeerLinks {
     }
     this.#peers.set(endpoint.connectionId, peer)
     this.#replica.peers.add(peer)
+    this.roomMembersChanged()
+  }
+
+  /** Follows the linked members of the application's room, if this is that room's document. */
+  roomMembersChanged(): void {
+    if (this.#replica.membership.room === undefined) {
+      return
+    }
+
+    const linked = this.#roomMembers.filter(({ connectionId }) => this.#peers.has(connectionId))
+    for (const member of this.#members.values()) {
+      if (!linked.some(({ connectionId }) => connectionId === member.connectionId)) {
+        this.#memberChanged(member, false)
+      }
+    }
+    for (const member of linked) {
+      if (!this.#members.has(member.connectionId)) {
+        this.#memberChanged(member, true)
+      }
+    }
+  }
+
+  /** Members who do not know the document's password could use our messages to test guesses. */
+  get #roomMembers(): readonly Endpoint[] {
+    const { room } = this.#replica.membership
+    const joined = room && this.#host.rooms.get(room.name)
+    return joined !== undefined && joined.password === room?.password ? joined.members : []
   }
 
   #deniedTo({ id, connectionId }: Endpoint): number | undefined {
+    if (this.#replica.membership.room !== undefined) {
+      const current = this.#roomMembers.find((each) => each.connectionId === connectionId)
+      return current?.id === id ? (current.access?.denied ?? 0) : undefined
+    }
+
     const member = this.#members.get(connectionId)
     if (member?.id === id) return member.access?.denied ?? 0
     // Send nothing to peers outside the members' room, because any message would let them test
@@ -104,7 +140,11 @@ export class PeerLinks {
 
   /** Joins the members' room once another client has the document open. */
   joinRoomIfShared(): void {
-    if (this.#replica.others === 0 || !this.#host.links.canConnect) return
+    const { others, membership } = this.#replica
+    if (others === 0 || membership.room !== undefined || !this.#host.links.canConnect) {
+      return
+    }
+
     this.#leaveRoom ??= import('./member-room.ts')
       .then((code) =>
         code.joinMemberRoom(

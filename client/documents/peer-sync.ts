@@ -7,12 +7,17 @@
 // update requires a writer's role and the `send` right, and awareness requires the `presence`
 // right. A roster entry requires the same rights as it would at the edge. Nothing is sent to a peer
 // whose rights are not known (peer-links.ts decides that).
+//
+// The roster of a room's document lists groups instead of peers, so it cannot tell who is a writer.
+// There, an update is sealed like a live edit, which proves that its sender has the write key.
 
 import * as Y from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
+import type { EpochKeys } from '../../protocol/documents/crypto/keys.ts'
 import { encodeLogEntry, type LogEntry, needsSendRight } from '../../protocol/documents/entry.ts'
 import { INVITATION_LIFETIME_MS } from '../../protocol/documents/limits.ts'
 import type { Membership } from './membership.ts'
@@ -49,6 +54,8 @@ export interface PeerSyncOptions {
 type Message =
   | { kind: 'hello' | 'answer'; version: number; isOffline: boolean; stateVector: Uint8Array }
   | { kind: 'update' | 'awareness'; epoch: number; roster: Uint8Array[]; sealed: Uint8Array }
+
+type Use = 'peer' | 'awareness'
 
 interface PeerState {
   /**
@@ -127,7 +134,7 @@ export class PeerSync {
 
   /** Rejects with a WireError if the message is malformed. */
   async receive(peer: SyncPeer, bytes: Uint8Array): Promise<void> {
-    const { doc, membership, presence } = this.#options
+    const { doc, presence } = this.#options
     const state = this.#peers.get(peer)
     if (state === undefined || this.#roleOf(peer) === undefined) return
     const message = decodeCbor(bytes)[0] as Message
@@ -146,12 +153,30 @@ export class PeerSync {
     if (message.roster.length > 0)
       await this.#options.addRoster(message.roster, (entry) => this.#mayBring(peer, entry))
     const use = message.kind === 'update' ? 'peer' : 'awareness'
-    const content = await membership.epochs[message.epoch]?.open(use, message.sealed)
+    const content = await this.#open(use, message.epoch, message.sealed)
     if (content === undefined) return
     if ((peer.denied() ?? ~0) & (use === 'peer' ? DENIED.send : DENIED.presence)) return
     if (use === 'peer' && (this.#roleOf(peer) ?? 'read') !== 'read')
       this.#options.apply(content, peer)
     if (use === 'awareness' && this.#receivers.includes(peer)) presence.receive(peer.name, content)
+  }
+
+  async #open(use: Use, epoch: number, sealed: Uint8Array): Promise<Uint8Array | undefined> {
+    const { group, epochs, keys } = this.#options.membership
+    if (group === undefined) {
+      return epochs[epoch]?.open(use, sealed)
+    }
+
+    // Only the current keys count, because they are the sender's only proof of membership.
+    return use === 'peer' ? keys?.openLive(sealed) : keys?.open(use, sealed)
+  }
+
+  async #seal(use: Use, keys: EpochKeys, content: Uint8Array): Promise<Uint8Array> {
+    const { group, hasReaders } = this.#options.membership
+    if (group === undefined || use === 'awareness') {
+      return keys.seal(use, content)
+    }
+    return group.role === 'write' ? keys.sealLive(content, hasReaders) : NO_BYTES
   }
 
   #mayBring(peer: SyncPeer, entry: LogEntry): boolean {
@@ -173,15 +198,15 @@ export class PeerSync {
   }
 
   /**
-   * Peers that open a document with its password are not listed in the roster. Knowing the key is
+   * The users of a password or of a group are not listed in the roster. Knowing the key is
    * their proof of membership. An invitation has no role until it is used, or its holder could link
    * with the invitation's key, and so take part unlisted and after the expiry.
    */
   #roleOf({ name, id, denied }: SyncPeer) {
     if (denied() === undefined || (this.#isSuspended && name !== '')) return undefined
-    const { hasPassword, roster } = this.#options.membership
+    const { hasPassword, group, roster } = this.#options.membership
     const slot = roster.find(id)
-    return hasPassword ? 'write' : slot?.invitation ? undefined : slot?.role
+    return hasPassword || group ? 'write' : slot?.invitation ? undefined : slot?.role
   }
 
   /**
@@ -209,7 +234,7 @@ export class PeerSync {
     const { epoch } = roster
     const state = this.#peers.get(peer)
     if (keys === undefined || state === undefined || this.#roleOf(peer) === undefined) return
-    const sealed = await keys.seal(kind === 'update' ? 'peer' : kind, content)
+    const sealed = await this.#seal(kind === 'update' ? 'peer' : kind, keys, content)
     this.#post(peer, {
       kind,
       epoch,

@@ -34,7 +34,7 @@ export async function moveAll(waypost: Waypost, next: OpenIdentity) {
   // Anyone can send the user a share, so shares are moved last, when they can no longer use up the
   // quota that the other documents need.
   const queue = [...items]
-    .filter(([, { seed }]) => seed === undefined)
+    .filter(([, { seed, room }]) => seed === undefined && room === undefined)
     .map(([name, { schema, isUnopened = false }]) => ({ name, schema, isUnopened }))
     .concat(unopened.map(({ document }) => ({ name: document, schema: 0, isUnopened: true })))
     .sort((a, b) => Number(b.isUnopened) - Number(a.isUnopened))

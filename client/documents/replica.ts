@@ -169,6 +169,11 @@ export class Replica {
     this.#restore(updates)
   }
 
+  /** The room whose document this is. */
+  get room(): string | undefined {
+    return this.membership.room?.name
+  }
+
   /** The number of other clients that are connected to this document at the edge. */
   get others(): number {
     return this.#appends.others

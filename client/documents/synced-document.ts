@@ -111,7 +111,7 @@ export class SyncedDocument {
     this.id = replica.id
     this.doc = replica.doc
     this.awareness = replica.presence.awareness
-    this.url = formatUrl({ id })
+    this.url = formatUrl({ id, room: replica.room })
     this.#host = host
     this.#id = id
     this.#replica = replica
@@ -120,7 +120,7 @@ export class SyncedDocument {
   }
 
   get role(): Role | undefined {
-    return this.#hasLostAccess ? undefined : this.#replica.membership.slot?.role
+    return this.#hasLostAccess ? undefined : this.#replica.membership.role
   }
 
   get #hasLostAccess(): boolean {
@@ -431,9 +431,9 @@ export class SyncedDocument {
   }
 
   #list(): Member[] {
-    const { roster, hasPassword } = this.#replica.membership
+    const { roster, hasPassword, room } = this.#replica.membership
     // A removed member cannot read the entry that removed it, so its list is out of date.
-    return (hasPassword || this.#hasLostAccess ? [] : roster.members).map(({ id, role }) => ({
+    return (hasPassword || room || this.#hasLostAccess ? [] : roster.members).map(({ id, role }) => ({
       id: peerIdText(id),
       userId: this.#userIds.get(peerIdText(id)),
       role,
@@ -480,6 +480,7 @@ export class SyncedDocument {
   }
 
   async #add(who: Person, role: Role, limits: CallOptions): Promise<void> {
+    this.#requireMemberList('add')
     checkChoice('add: role', role, ROLES)
     const { membership } = this.#replica
     const add = async (identity: PublishedIdentity, previousIds: readonly string[]) => {
@@ -508,6 +509,7 @@ export class SyncedDocument {
   }
 
   async #invite(role: Role, options?: CallOptions): Promise<string> {
+    this.#requireMemberList('invite')
     checkChoice('invite: role', role, ROLES)
     const { suite } = this.#host
     const seed = suite.random(32)
@@ -522,6 +524,7 @@ export class SyncedDocument {
   }
 
   async #remove(who: Person, limits: CallOptions): Promise<void> {
+    this.#requireMemberList('remove')
     const { membership } = this.#replica
     const { suite, self } = this.#host
     const seed = typeof who === 'string' ? parseUrl(who)?.seed : undefined
@@ -559,12 +562,28 @@ export class SyncedDocument {
       .catch(this.#host.reportFailure('withdrawing a share'))
   }
 
-  async #change(what: string, build: RosterTask['build'], options?: CallOptions): Promise<void> {
-    const { log, membership } = this.#replica
-    if (membership.hasPassword)
+  #requireMemberList(what: string): void {
+    const { room, hasPassword } = this.#replica.membership
+    if (room !== undefined) {
+      throw new TypeError(
+        `${what}: a room's document has no admins or member list. It belongs to everyone who may enter the room`,
+      )
+    }
+    if (hasPassword) {
       throw new TypeError(
         `${what}: a password-protected document has no members. Open it without a password`,
       )
+    }
+  }
+
+  async #change(what: string, build: RosterTask['build'], options?: CallOptions): Promise<void> {
+    this.#requireMemberList(what)
+    return this.changeRoster(what, build, options)
+  }
+
+  /** Appends the entries that `build` returns, until it has none left and the edge has them all. */
+  async changeRoster(what: string, build: RosterTask['build'], options?: CallOptions) {
+    const { log } = this.#replica
     if (this.role === undefined)
       throw new WaypostError('not-allowed', `${what}: this client is not a member`, {
         hint: 'Ask an admin for a new invitation.',

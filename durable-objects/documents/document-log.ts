@@ -5,6 +5,7 @@
 // Cloudflare's output gate holds back messages until earlier writes are durable, so any entry that
 // a client receives has been stored.
 
+import type { Lease } from '../../protocol/core/access/lease.ts'
 import { encode } from '../../protocol/core/base/basic-codecs.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
@@ -46,9 +47,9 @@ const DOCUMENT_FRAME_BYTES_MAX = 640 * KIB
 /**
  * Maximum number of sockets per document, which limits the fan-out of live frames. At the limit, an
  * unauthenticated socket is closed with `edge-busy` to make room. If there is none, the member with
- * the most sockets loses one.
+ * the most sockets loses one. A full room and the application's server fit together.
  */
-const DOCUMENT_SOCKETS_MAX = 1_000
+const DOCUMENT_SOCKETS_MAX = 1_024
 /**
  * The object restarts if its sockets have this many unread bytes in total. An individual slow
  * socket is closed much earlier.
@@ -101,6 +102,13 @@ export class DocumentLog extends SocketObject<LogSettings> {
   /** Answers GET /health. */
   probe(): number {
     return this.#server.log.head.seq
+  }
+
+  override renewLease(id: string, lease: Lease): void {
+    const changed = this.sockets.renew(id, lease)
+    if (changed !== undefined) {
+      this.#server.reviewRole(changed)
+    }
   }
 
   mayShare(admin: Uint8Array, member: Uint8Array): boolean {

@@ -158,6 +158,14 @@ export class LogServer {
     this.#endPresence(client)
   }
 
+  /** Call this when a client's rights have changed. */
+  reviewRole(client: LogClient): void {
+    const slot = this.#memberOf(client)
+    if (slot !== undefined && hasWrongRole(client, slot)) {
+      this.#deny(client, 'wrong-role')
+    }
+  }
+
   /**
    * Finds the member or invitation that an access key belongs to, or the slot that an admin has
    * added for the caller's peer id.
@@ -242,6 +250,10 @@ export class LogServer {
     const { record } = client
     if (!this.clients.has(client)) return
     if (typeof slot !== 'object') return this.#deny(client, slot)
+    if (hasWrongRole(client, slot)) {
+      return this.#deny(client, 'wrong-role')
+    }
+
     const page = this.#page(request, slot)
     const isMember = this.#hasContentFor(slot)
     record.slot = slot.number
@@ -589,6 +601,15 @@ export class LogServer {
     if (slot?.invitation === undefined) return false
     return this.#options.nowMs() > this.log.storedAtMs(slot.since) + INVITATION_LIFETIME_MS
   }
+}
+
+/**
+ * In a room's document, the role follows the token. A client opens it with a stored key, so this is
+ * how it learns that it must ask for another.
+ */
+function hasWrongRole(client: LogClient, { isGroup, role }: RosterSlot): boolean {
+  const maySend = (client.denied() & DENIED.send) === 0
+  return isGroup === true && maySend !== (role === 'write')
 }
 
 /**

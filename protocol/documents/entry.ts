@@ -18,6 +18,7 @@ const KINDS = [
   'add',
   'replace',
   'delete',
+  'group',
 ] as const
 export const ROLES = ['read', 'write', 'admin'] as const
 /**
@@ -30,6 +31,8 @@ export const KEY_ENVELOPE_BYTES = SIZES.kemCiphertext + 2 * SIZES.aeadKey + SIZE
 
 export type EntryKind = (typeof KINDS)[number]
 export type DocumentRole = (typeof ROLES)[number]
+/** A group is a slot that many users share, so it can never be an admin. */
+export type GroupRole = Exclude<DocumentRole, 'admin'>
 
 const CONTENT = t.prefixed(
   FORMAT,
@@ -90,7 +93,9 @@ export function encodedSize(entry: Pick<LogEntry, 'signature' | 'envelopes' | 'c
  * admin made both, and `next` contains the other's hash.
  */
 export function isCoveredBy(entry: LogEntry, next: LogEntry): boolean {
-  const areByAdmin = [entry, next].every(({ kind }) => ['invite', 'add', 'remove'].includes(kind))
+  const areByAdmin = [entry, next].every(({ kind }) =>
+    ['invite', 'add', 'remove', 'group'].includes(kind),
+  )
   return areByAdmin && next.signer === entry.signer && equalBytes(next.previous, entry.hash)
 }
 
@@ -177,4 +182,4 @@ export const readRole = t.oneOf(...ROLES).read
  * only rotates the keys, because its author could lock the others out with useless envelopes.
  */
 export const needsSendRight = ({ kind }: Pick<EntryFields, 'kind'>): boolean =>
-  ['create', 'invite', 'add', 'remove', 'delete'].includes(kind)
+  ['create', 'invite', 'add', 'remove', 'delete', 'group'].includes(kind)

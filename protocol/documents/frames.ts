@@ -47,10 +47,10 @@ const TYPES = {
 } as const
 
 /**
- * Why the edge has denied a key: it is not in the roster, its slot has ended, or its membership has
- * moved to another key.
+ * Why the edge has denied a key: it is not in the roster, its slot has ended, its membership has
+ * moved to another key, or it belongs to a group whose role is not the one in the user's token.
  */
-export const DENIALS = ['unknown', 'removed', 'replaced'] as const
+export const DENIALS = ['unknown', 'removed', 'replaced', 'wrong-role'] as const
 export type Denial = (typeof DENIALS)[number]
 
 export const RESULTS = [

@@ -51,6 +51,8 @@ export interface RosterSlot extends MemberRecord {
    * by its pass instead of an access key.
    */
   readonly isAdded?: boolean
+  /** True if everyone who has this role in a room's document shares the slot. */
+  readonly isGroup?: boolean
   /** True if this slot replaced one with a higher role. */
   readonly isDemoted?: boolean
   /**
@@ -118,6 +120,11 @@ export class DocumentRoster {
    */
   get isDeleted(): boolean {
     return this.entries.at(-1)?.kind === 'delete'
+  }
+
+  /** True for a room's document. Its creator stays the only admin, and adds only groups. */
+  get hasGroups(): boolean {
+    return this.entries[1]?.kind === 'group'
   }
 
   /** The slots of the current members and of the unused invitations. */
@@ -303,12 +310,21 @@ export class DocumentRoster {
     // The roster of a password-protected document never changes, because all its users share a
     // single slot.
     if (signer.number === 0 && signer.role !== 'admin') return undefined
+    // Otherwise any one of a group's users could lock out the others.
+    if (signer.isGroup) {
+      return undefined
+    }
+    if (this.hasGroups && (kind === 'invite' || kind === 'add')) {
+      return undefined
+    }
+
     if (kind === 'leave') return { ended: [signer] }
     if (kind === 'replace') return this.#replace(signer, from)
     if (signer.role !== 'admin') return undefined
     if (kind === 'delete') return {}
     if (kind === 'invite') return this.#invite(signer, from)
     if (kind === 'add') return this.#add(signer, from)
+    if (kind === 'group') return this.#group(from)
     return kind === 'remove' ? this.#remove(signer, from) : undefined
   }
 
@@ -338,6 +354,24 @@ export class DocumentRoster {
     const isDemoted = before !== undefined && ROLES.indexOf(added.role) < ROLES.indexOf(before.role)
     const proof = from.bytes(from.remaining > 0 ? SIZES.signature : 0)
     return { added: { ...added, isAdded: true, isDemoted }, ended: before ? [before] : [], proof }
+  }
+
+  /**
+   * Nobody but the admin vouches for a group's keys. In a document with a member list, it could
+   * therefore pass off its own key as another member's, so groups and members never mix.
+   */
+  #group(from: Reader): RosterChange | undefined {
+    const added = {
+      role: readRole(from),
+      ...readMemberRecord(from),
+      envelope: this.#envelope(from),
+      isGroup: true,
+    }
+
+    const hasMemberList = this.version > 1 && !this.hasGroups
+    const isTaken = this.active.some(({ role }) => role === added.role)
+    const isFull = this.slots.length >= 2 * INVITATIONS_MAX
+    return hasMemberList || isTaken || isFull || this.find(added.id) ? undefined : { added }
   }
 
   /** A member may join again to get a higher role. */

@@ -4,6 +4,7 @@
 import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { isReservedName } from '../../protocol/core/base/names.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
@@ -37,6 +38,9 @@ const path = {
   id: s.described("The document's id", s.base64urlOf(SIZES.hash)),
 }
 const query = { network: s.networkName }
+const roomOfDocument = s.optional(
+  s.described("The room's name, if this is a room's document", s.roomName),
+)
 const share = {
   path: { ...path, peer: s.peerId },
   query,
@@ -54,7 +58,7 @@ export const documents: EdgeFeature = {
       description:
         'The pass and the first frame are subprotocols: see protocol/documents/README.md.',
       path,
-      query,
+      query: { ...query, room: roomOfDocument },
       handler: openLog,
       objectOf: logOf,
     }),
@@ -76,8 +80,23 @@ export const documents: EdgeFeature = {
   },
 }
 
+/**
+ * Returns the room whose document the request concerns. Only routes that declare the parameter have
+ * validated it, and check the user's access against it.
+ */
+export function roomOf(c: EdgeContext): string | undefined {
+  const room = c.get('route')?.query?.room === undefined ? undefined : c.req.query('room')
+  return room === undefined || isReservedName(room) ? undefined : room
+}
+
+/**
+ * The room is part of the object's name, so a room's document cannot be reached with access to
+ * another room, or to its id.
+ */
 function logOf(c: EdgeContext, id = c.req.param('id')): LogStub {
-  return (c.env as Bindings).DOCUMENT_LOGS.getByName(`${c.get('network')}/${id}`)
+  const room = roomOf(c)
+  const name = room === undefined ? id : `${id}/${room}`
+  return (c.env as Bindings).DOCUMENT_LOGS.getByName(`${c.get('network')}/${name}`)
 }
 
 async function catalogueIdOf(peer: Uint8Array): Promise<string> {
@@ -86,6 +105,11 @@ async function catalogueIdOf(peer: Uint8Array): Promise<string> {
 
 /** Every user may open their own catalogue, so it needs no scope. */
 async function scopeOf(c: EdgeContext, peer: Uint8Array): Promise<string | undefined> {
+  const room = roomOf(c)
+  if (room !== undefined) {
+    return room
+  }
+
   return c.req.param('id') === (await catalogueIdOf(peer))
     ? undefined
     : DOCUMENT_SCOPE + c.req.param('id')

@@ -171,7 +171,7 @@ export class EntrySignatures {
     if (!(await isKeyOf(hash, added.id, added.signingKey))) return undefined
     if (entry.kind === 'create')
       return equalBytes(await documentId(hash, added.id, proof), this.#id) ? change : undefined
-    if (entry.kind === 'invite') return change
+    if (entry.kind === 'invite' || entry.kind === 'group') return change
     if (entry.kind === 'add') return (await this.#ownsSealingKey(added, proof)) ? change : undefined
     const message = proofMessage(entry, entry.body.subarray(0, -proof.length))
     return (await signatures.verify(added.signingKey, proofContext(entry.kind), message, proof))

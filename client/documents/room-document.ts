@@ -1,0 +1,117 @@
+// Finds the id and the keys of a room's document. They come from the room's password if it has one,
+// and otherwise from the application's server, which room-admin.ts implements.
+
+import { equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
+import { fromBase64url } from '../../protocol/core/base/encoding.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
+import { SIZES } from '../../protocol/core/crypto/suite.ts'
+import { memberKeys } from '../../protocol/documents/crypto/keys.ts'
+import {
+  GROUP_ROLES,
+  type RoomKey,
+  type RoomKeyRequest,
+} from '../../protocol/documents/room-key.ts'
+import { edgeErrorOf, responseError } from '../core/index.ts'
+import { FOLDERS } from './device-log.ts'
+import { sharedAccess } from './document-access.ts'
+import type { DocumentAccess, GroupAccess } from './membership.ts'
+import type { OpenDocuments } from './open-documents.ts'
+
+interface Known {
+  /** The id in the document's URL. */
+  readonly id?: Uint8Array | undefined
+  /** The seed of the room's password. */
+  readonly seed?: Uint8Array | undefined
+}
+
+const bytesOf = (text: string) => fromBase64url(text) ?? NO_BYTES
+const parseJson = (text: string): unknown => unlessThrown(() => JSON.parse(text))
+
+/** Needs the edge only if the room has no password, and this device has no key yet. */
+export async function roomAccess(
+  documents: OpenDocuments,
+  room: NonNullable<DocumentAccess['room']>,
+  { id, seed }: Known,
+): Promise<DocumentAccess> {
+  if (seed !== undefined) {
+    return { ...(await sharedAccess(documents.host, seed)), room }
+  }
+
+  const key = (await storedKey(documents, room.name)) ?? (await fetchKey(documents, room.name, {}))
+  if (id !== undefined && !equalBytes(id, bytesOf(key.id))) {
+    throw new WaypostError('not-allowed', `this device has no key for that document of the room`, {
+      hint: "Open it with the room's password.",
+    })
+  }
+  return { id: bytesOf(key.id), room, ...(await groupOf(documents, room.name, key)) }
+}
+
+async function groupOf(
+  documents: OpenDocuments,
+  room: string,
+  { id, seed, role, generation }: RoomKey,
+): ReturnType<GroupAccess['renew']> {
+  const renew = async () => {
+    const next = await fetchKey(documents, room, { denied: { role, generation } })
+    if (next.id !== id) {
+      throw new WaypostError(
+        'identity-replaced',
+        "the application's server has a new identity, so the room has a new document",
+        { hint: 'Open it again, and pass this `doc` to keep the content.' },
+      )
+    }
+    return groupOf(documents, room, next)
+  }
+
+  return { self: await memberKeys(documents.host.suite, bytesOf(seed)), group: { role, renew } }
+}
+
+async function storedKey({ host }: OpenDocuments, room: string): Promise<RoomKey | undefined> {
+  const stored = await host.storage.get(keyRow(room))
+  return stored && parseKey(new TextDecoder().decode(stored))
+}
+
+async function fetchKey(
+  { host, edge }: OpenDocuments,
+  room: string,
+  request: RoomKeyRequest,
+): Promise<RoomKey> {
+  const path = `v1/rooms/${encodeURIComponent(room)}/document`
+  const response = await edge.fetch(path, { method: 'POST', room, body: JSON.stringify(request) })
+  const text = await response.text().catch(() => '') // A truncated body is reported below.
+
+  if (edgeErrorOf(parseJson(text)).code === 'open-edge') {
+    throw new WaypostError(
+      'not-allowed',
+      `the room '${room}' has no document, because it has neither a password nor tokens`,
+      { hint: 'Join it with a `password`, or add logins to your app.' },
+    )
+  }
+  if (!response.ok) {
+    throw responseError(edge.url, response.status, text)
+  }
+
+  const key = parseKey(text)
+  if (key === undefined) {
+    throw new WaypostError('edge-unreachable', "the edge's answer is not the key of a document")
+  }
+
+  // Without the stored key, the next page load has to ask again.
+  await host.storage
+    .commit(new Map([[keyRow(room), utf8(text)]]))
+    .catch(host.reportFailure("storing a room's key"))
+  return key
+}
+
+const keyRow = (room: string) => FOLDERS.roomKey + encodeURIComponent(room)
+
+function parseKey(text: string): RoomKey | undefined {
+  const key = parseJson(text) as RoomKey | undefined
+  const isValid =
+    [key?.id, key?.seed, key?.generation].every(
+      (value) => typeof value === 'string' && bytesOf(value).length === SIZES.hash,
+    ) && GROUP_ROLES.some((role) => role === key?.role)
+  return isValid ? key : undefined
+}
