@@ -446,7 +446,9 @@ export class Membership {
     const { roster } = this
     const old = this.#adminKeys()
     const { active } = roster
-    const members = roster.members.filter((slot) => !removed.includes(slot)).map(({ number }) => number)
+    const members = roster.members
+      .filter((slot) => !removed.includes(slot))
+      .map(({ number }) => number)
     // An admin knows the keys of the invitations that it created, so removing the admin also
     // cancels those invitations.
     const isValid = ({ invitation }: RosterSlot) =>

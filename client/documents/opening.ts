@@ -86,7 +86,7 @@ export async function openFound(
 
       const { name } = origin
       const loadSharing = () => import('./sharing.ts').catch(loadFailed)
-      document.useSharing(
+      document.enableSharing(
         lazy(async () => (await loadSharing()).sharingOf(documents, document.id, name)),
         userIds,
       )

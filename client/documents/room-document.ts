@@ -105,7 +105,7 @@ async function fetchKey(
   return key
 }
 
-const keyRow = (room: string) => FOLDERS.roomKey + encodeURIComponent(room)
+const keyRow = (room: string) => `${FOLDERS.roomKey}of ${encodeURIComponent(room)}`
 
 function parseKey(text: string): RoomKey | undefined {
   const key = parseJson(text) as RoomKey | undefined

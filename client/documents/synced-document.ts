@@ -202,7 +202,7 @@ export class SyncedDocument {
    * Enables the member functions that need the user directory. A document that only syncs in the
    * background does without them.
    */
-  useSharing(load: () => Promise<Sharing>, storedUserIds?: Uint8Array): void {
+  enableSharing(load: () => Promise<Sharing>, storedUserIds?: Uint8Array): void {
     for (const [id, userId] of (storedUserIds ? decodeCbor(storedUserIds) : []) as [
       string,
       string,
@@ -433,11 +433,13 @@ export class SyncedDocument {
   #list(): Member[] {
     const { roster, hasPassword, room } = this.#replica.membership
     // A removed member cannot read the entry that removed it, so its list is out of date.
-    return (hasPassword || room || this.#hasLostAccess ? [] : roster.members).map(({ id, role }) => ({
-      id: peerIdText(id),
-      userId: this.#userIds.get(peerIdText(id)),
-      role,
-    }))
+    return (hasPassword || room || this.#hasLostAccess ? [] : roster.members).map(
+      ({ id, role }) => ({
+        id: peerIdText(id),
+        userId: this.#userIds.get(peerIdText(id)),
+        role,
+      }),
+    )
   }
 
   /** The directory, if this client's edge can have one. */

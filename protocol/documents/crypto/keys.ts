@@ -40,7 +40,12 @@ export function deriveDocumentKey(
 /** A document's name, or the room whose document it is. */
 export type PasswordScope = string | { readonly room: string }
 
-export function passwordSeed(subtle: Subtle, network: string, name: PasswordScope, password: string) {
+export function passwordSeed(
+  subtle: Subtle,
+  network: string,
+  name: PasswordScope,
+  password: string,
+) {
   const salt = utf8(`waypost/1 document password${JSON.stringify([network, name])}`)
   return passphraseKey(subtle, password, salt)
 }
