@@ -1,0 +1,39 @@
+// The messages between `connect(edge, { auth })` and `backend.authorize()`. A page posts a request
+// as JSON, and gets a grant, status 204 after signing out, or an error status with a `LoginRefusal`.
+
+import type { Access } from './access.ts'
+
+export const LOGIN_ACTIONS = ['connect', 'replace', 'sign-out', 'sign-out-everywhere'] as const
+
+export interface LoginRequest {
+  readonly action: (typeof LOGIN_ACTIONS)[number]
+  /**
+   * The user whom the page believes to be logged in. If it is wrong, the handler changes nothing,
+   * sends no secret, and answers with a grant for the real user.
+   */
+  readonly userId?: string | undefined
+  /** True if the device needs the identity secret. With `replace`, that is the next one. */
+  readonly wantsSecret?: boolean | undefined
+}
+
+export interface LoginGrant extends Pick<Access, 'rooms' | 'documents'> {
+  readonly userId: string
+  readonly token: string
+  /** The peer id of the user's current identity. It is absent until the user has enrolled. */
+  readonly id?: string | undefined
+  /** False if the application does not pass `loggedInAt`, so that this login cannot be ended. */
+  readonly isRevocable: boolean
+  /** Absent unless it was requested, and the server has an IDENTITY_SECRET. */
+  readonly secret?: string | undefined
+  /** The secrets of earlier replacements that were never finished. */
+  readonly abandonedSecrets?: readonly string[] | undefined
+}
+
+/** The body of a response with status 403. */
+export interface LoginRefusal {
+  readonly message: string
+  readonly hint: string
+}
+
+/** The hint of every call that fails because the application's logins cannot be ended. */
+export const NEEDS_LOGIN_TIME = 'Pass `loggedInAt` to `backend.authorize()`.'

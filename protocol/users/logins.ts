@@ -1,0 +1,153 @@
+// Decides which of a user's logins have ended, and which version of the identity secret a login may
+// have. Decision 85 explains the design.
+//
+// A login is a session of the application, and is identified by the time at which it began.
+//
+// Invariants
+// 1. A login that has ended never comes back.
+// 2. Until a version of the secret is current, only one live login knows it.
+// 3. When a version becomes current, all logins from before its replacement began have ended, except
+//    for the one that made the replacement.
+
+import { HOUR_MS, MINUTE_MS } from '../core/base/units.ts'
+
+/** Only a login of at most this age can begin to replace the user's identity. */
+export const LOGIN_RECENT_MS = 10 * MINUTE_MS
+
+/** How long a login has to finish its replacement, which moves all of the user's documents. */
+export const REPLACEMENT_MS = HOUR_MS
+
+/**
+ * How many ended logins are listed. When the oldest one is dropped, all logins that began before it
+ * end too.
+ */
+export const ENDED_LOGINS_MAX = 256
+
+/** How many abandoned replacements the next one can take documents back from. */
+export const ABANDONED_MAX = 16
+
+export interface Logins {
+  /** Logins that began at or before this time have ended, except for `sparedMs`. */
+  readonly endedUntilMs: number
+  /** The login that ended all others by beginning a replacement. */
+  readonly sparedMs?: number | undefined
+  /** The later logins that have ended, oldest first. */
+  readonly endedMs: readonly number[]
+  /** True if the application did not say when the user's last seen login began. */
+  readonly isUntracked: boolean
+  /** The version of the secret from which the user's current identity is derived. */
+  readonly version: number
+  /** The last replacement that has begun but not finished. */
+  readonly replacement?: Replacement | undefined
+}
+
+export interface Replacement {
+  readonly loggedInAtMs: number
+  readonly beganAtMs: number
+  readonly version: number
+}
+
+export const NO_LOGINS: Logins = { endedUntilMs: 0, endedMs: [], isUntracked: false, version: 1 }
+
+export function hasEnded(logins: Logins, loggedInAtMs: number): boolean {
+  const isTooOld = loggedInAtMs <= logins.endedUntilMs && loggedInAtMs !== logins.sparedMs
+  return isTooOld || logins.endedMs.includes(loggedInAtMs)
+}
+
+/** Like the other changes, this returns the same object if nothing needs to be stored. */
+export function endLogin(logins: Logins, loggedInAtMs: number): Logins {
+  if (hasEnded(logins, loggedInAtMs)) {
+    return logins
+  }
+
+  if (loggedInAtMs === logins.sparedMs) {
+    return endLogin({ ...logins, sparedMs: undefined }, loggedInAtMs)
+  }
+
+  const endedMs = [...logins.endedMs, loggedInAtMs].sort((one, other) => one - other)
+  const droppedMs = endedMs.length > ENDED_LOGINS_MAX ? endedMs.shift() : undefined
+  return { ...logins, endedMs, endedUntilMs: droppedMs ?? logins.endedUntilMs }
+}
+
+export function endAllLogins(logins: Logins, nowMs: number): Logins {
+  const endedUntilMs = Math.max(logins.endedUntilMs, nowMs)
+  const endedMs = logins.endedMs.filter((each) => each > endedUntilMs)
+  return { ...logins, endedUntilMs, endedMs, sparedMs: undefined }
+}
+
+/** True if this login has begun a replacement, and may still finish it. */
+export function isReplacing(logins: Logins, loggedInAtMs: number | undefined, nowMs: number) {
+  const { replacement } = logins
+  return (
+    replacement !== undefined &&
+    replacement.loggedInAtMs === loggedInAtMs &&
+    nowMs - replacement.beganAtMs <= REPLACEMENT_MS
+  )
+}
+
+/**
+ * Ends all other logins, and reserves a version for this one. The version is one that no other
+ * login has seen, because a thief with a recent login may have begun a replacement first.
+ */
+function beginReplacement(logins: Logins, loggedInAtMs: number, nowMs: number): Logins {
+  const version = (logins.replacement ?? logins).version + 1
+  return {
+    ...endAllLogins(logins, nowMs),
+    sparedMs: loggedInAtMs,
+    replacement: { loggedInAtMs, beganAtMs: nowMs, version },
+  }
+}
+
+/** Called when the directory accepts a new identity from this login. */
+export function finishReplacement(logins: Logins, loggedInAtMs: number | undefined): Logins {
+  const { replacement } = logins
+  if (replacement === undefined || replacement.loggedInAtMs !== loggedInAtMs) {
+    return logins
+  }
+
+  return { ...logins, version: replacement.version, replacement: undefined }
+}
+
+/** Returns the versions to which unfinished replacements may have moved documents. */
+export function abandonedVersions({ version, replacement }: Logins): number[] {
+  const nextVersion = replacement?.version ?? version
+  const count = Math.min(nextVersion - version - 1, ABANDONED_MAX)
+  return Array.from({ length: Math.max(count, 0) }, (_, index) => version + 1 + index)
+}
+
+/** A page has reached the login handler. */
+export interface Visit {
+  /** Undefined if the application does not say when its logins begin. */
+  readonly loggedInAtMs?: number | undefined
+  readonly wantsReplacement: boolean
+  /** The time by the application's clock, which also dates its logins and tokens. */
+  readonly nowMs: number
+}
+
+/** `untracked` means that the visit cannot be decided without `loggedInAtMs`. */
+export type VisitRefusal = 'ended' | 'not-recent' | 'untracked'
+
+/** Returns the user's logins after a visit, or the reason why the visit is refused. */
+export function admitVisit(logins: Logins, visit: Visit): Logins | VisitRefusal {
+  const { loggedInAtMs, wantsReplacement, nowMs } = visit
+
+  if (loggedInAtMs === undefined) {
+    // This could be any login, including one that has ended.
+    if (wantsReplacement || logins.endedUntilMs > 0 || logins.endedMs.length > 0) {
+      return 'untracked'
+    }
+    return logins.isUntracked ? logins : { ...logins, isUntracked: true }
+  }
+
+  if (hasEnded(logins, loggedInAtMs)) {
+    return 'ended'
+  }
+
+  const tracked = logins.isUntracked ? { ...logins, isUntracked: false } : logins
+  if (!wantsReplacement || isReplacing(tracked, loggedInAtMs, nowMs)) {
+    return tracked
+  }
+
+  const isRecent = nowMs - loggedInAtMs <= LOGIN_RECENT_MS
+  return isRecent ? beginReplacement(tracked, loggedInAtMs, nowMs) : 'not-recent'
+}
