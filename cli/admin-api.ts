@@ -2,7 +2,7 @@
 
 import { existsSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { createToken } from '../client/token.ts'
+import { createToken } from '../client/create-token.ts'
 import { quotaProblemOfResponse } from '../protocol/core/edge/budget/quota.ts'
 import { CommandError } from './command-error.ts'
 import { DEV_VARS, readDevVars } from './dev-vars.ts'

@@ -25,7 +25,7 @@ const WITHOUT_CONNECT = /\/base\/(errors|version)\.ts$/
  */
 const CRYPTOGRAPHY = /\/crypto\/(noble|hybrid-kem|suite-selector)\.ts$/
 /**
- * Servers import this module through `waypost/token`, and should not have to load the client with
+ * Servers import this module through `waypost/server`, and should not have to load the client with
  * it.
  */
 const TOKEN_RULES = /\/access\/access\.ts$/

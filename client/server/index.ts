@@ -6,6 +6,7 @@
 import { type MemberCalls, memberCalls } from './member-calls.ts'
 import { type BackendOptions, Transport } from './transport.ts'
 
+export { type Access, createIdentitySecret, createToken } from '../create-token.ts'
 export type { BackendOptions }
 
 /** Your server's access to its edge. */

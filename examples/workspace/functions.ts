@@ -8,7 +8,7 @@
 // `npx waypost wrangler secret put NAME --name my-app`.
 import { Hono } from 'hono'
 import { deleteCookie, getCookie, setCookie } from 'hono/cookie'
-import { createIdentitySecret, createToken } from 'waypost/token'
+import { createIdentitySecret, createToken } from 'waypost/server'
 import { type Login, TEAM } from './team.ts'
 
 interface Env {

@@ -14,7 +14,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { type Meters, startEdge, type TestEdge } from '../../cli/test-edge.ts'
 import type { Waypost } from '../../client/index.ts'
 import { connect as connectDirectly } from '../../client/node.ts'
-import { createToken } from '../../client/token.ts'
+import { createToken } from '../../client/server/index.ts'
 import { installClock, jump } from '../../test/support/jumping-clock.ts'
 import { connect as connectByRelay } from '../../test/support/relay-client.ts'
 

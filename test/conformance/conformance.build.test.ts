@@ -266,7 +266,7 @@ for (const { platform, partner } of PAIRS)
       await ada.disablePush()
     })
 
-    it('waypost/token and waypost/users sign in to a closed edge, and find the other user', async () => {
+    it('waypost/server and waypost/users sign in to a closed edge, and find the other user', async () => {
       onTestFinished(reconnect)
       await both((peer) => peer.close())
       const users = { ada: unique('user'), bob: unique('user') }

@@ -2,7 +2,7 @@
 
 import { afterAll, afterEach, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { connect, type Waypost } from '../../client/index.ts'
-import { createToken } from '../../client/token.ts'
+import { createToken } from '../../client/server/index.ts'
 import { Narrator } from '../../scripts/demo/narrator.ts'
 import { startTourServer } from '../../scripts/demo/tour-server.ts'
 import { read } from '../project/repository-files.ts'

@@ -2,7 +2,7 @@
 // commands.
 
 import type { ConnectOptions, Waypost } from '../../client/index.ts'
-import { createIdentitySecret, createToken } from '../../client/token.ts'
+import { createIdentitySecret, createToken } from '../../client/server/index.ts'
 import { type DirectLinkState, directLinks } from './direct-links.ts'
 import type { ClientName, Event } from './events.ts'
 import { Workload, type WorkloadOptions } from './workload.ts'

@@ -47,7 +47,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
       ),
       'workers/core/admin-token.ts',
       'workers/core/admission.ts authenticateRequest authenticate',
-      'client/token.ts',
+      'client/create-token.ts',
     ],
     tests: ['test/core/access/{rules,create-token}.test.ts', 'test/core/access/*.worker.test.ts'],
   },

@@ -4,7 +4,7 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { requestEdge } from '../../client/private/directory.ts'
 import { openPrivateRoutes } from '../../client/private/index.ts'
-import { createToken } from '../../client/token.ts'
+import { createToken } from '../../client/server/index.ts'
 import { codeOf, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 

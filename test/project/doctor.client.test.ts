@@ -2,7 +2,7 @@
 
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { doctor, type Venue } from '../../cli/doctor.ts'
-import { createToken } from '../../client/token.ts'
+import { createToken } from '../../client/server/index.ts'
 import { freePort, LocalEdge } from '../support/local-edge.ts'
 import { needs } from '../support/requirements.ts'
 import { type Mapping, StunServer } from '../support/stun-server.ts'

@@ -53,10 +53,6 @@ export const PAGES: Readonly<Record<string, { intro: string; first: string }>> =
     intro: `Lets your own server log users in, send messages and edit documents. ${guide('server')}`,
     first: 'createBackend Backend',
   },
-  'waypost/token': {
-    intro: `Creates access tokens and identity secrets. Import it only on your server. ${guide('access')}`,
-    first: 'createToken createIdentitySecret',
-  },
   'waypost/edge': {
     intro: `Mounts the edge in your own Cloudflare Worker. ${guide('own-worker')}
 

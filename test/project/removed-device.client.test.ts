@@ -4,7 +4,7 @@
 import { expect, it, onTestFinished } from 'vitest'
 import { openDocument } from '../../client/documents/index.ts'
 import type { Waypost } from '../../client/index.ts'
-import { createToken } from '../../client/token.ts'
+import { createToken } from '../../client/server/index.ts'
 import { openTopic } from '../../client/topics/index.ts'
 import { removeDevice } from '../../client/users/api.ts'
 import { usersOf } from '../../client/users/index.ts'

@@ -5,7 +5,7 @@
 // must never be derived from `Route.access`.
 
 import { describe, expect, it } from 'vitest'
-import { type Access, createToken } from '../../client/token.ts'
+import { type Access, createToken } from '../../client/server/index.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'

@@ -4,7 +4,7 @@
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { openDocument } from '../../client/documents/index.ts'
-import { createIdentitySecret, createToken } from '../../client/token.ts'
+import { createIdentitySecret, createToken } from '../../client/server/index.ts'
 import { openTopic } from '../../client/topics/index.ts'
 import { listDevices, removeDevice } from '../../client/users/api.ts'
 import { bundleClient } from '../../scripts/client-bundle.ts'

@@ -8,7 +8,7 @@ import { renderToString } from 'react-dom/server'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { connect, type Waypost } from '../../client/index.ts'
 import * as hooks from '../../client/react.ts'
-import { createIdentitySecret } from '../../client/token.ts'
+import { createIdentitySecret } from '../../client/server/index.ts'
 
 function App({
   waypost,

@@ -1,6 +1,6 @@
 // Settings of a closed edge, and clients with tokens for it.
 
-import { type Access, createToken } from '../../client/token.ts'
+import { type Access, createToken } from '../../client/create-token.ts'
 
 export const TOKEN_SECRET = 'a secret of tests that no deployment has'
 /**

@@ -3,7 +3,7 @@
 
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
-import { type Access, createToken } from '../../client/token.ts'
+import { type Access, createToken } from '../../client/server/index.ts'
 import { TopicCodec } from '../../client/topics/codec.ts'
 import { RelaySocket } from '../../client/topics/subscription.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'

@@ -3,7 +3,7 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { Waypost, WaypostError } from '../../client/index.ts'
-import { createToken } from '../../client/token.ts'
+import { createToken } from '../../client/server/index.ts'
 import { listDevices, removeDevice } from '../../client/users/api.ts'
 import { usersOf } from '../../client/users/index.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'

@@ -1,5 +1,5 @@
 // The format of the secret from which an identity is derived. This file imports nothing, because
-// `waypost/token` uses it on servers.
+// `waypost/server` uses it on servers.
 
 export const IDENTITY_SECRET_BYTES = 32
 

@@ -3,7 +3,7 @@
 
 import { PartySocket } from 'partysocket'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { createToken } from '../../../client/token.ts'
+import { createToken } from '../../../client/server/index.ts'
 import { hostileFrames, slowReaders } from '../../support/compat/attacks.ts'
 import { type EdgeVars, LocalEdge } from '../../support/local-edge.ts'
 import { RawSocket } from '../../support/raw-socket.ts'

@@ -4,7 +4,7 @@
 import { abortAllDurableObjects, evictDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
-import { createToken } from '../../../client/token.ts'
+import { createToken } from '../../../client/server/index.ts'
 import type { PeerjsShard } from '../../../durable-objects/compat/peerjs/index.ts'
 import {
   PEERJS_RESERVED_MS,

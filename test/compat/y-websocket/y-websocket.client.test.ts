@@ -3,7 +3,7 @@
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { WebsocketProvider } from 'y-websocket'
 import { Doc, encodeStateAsUpdate } from 'yjs'
-import { createToken } from '../../../client/token.ts'
+import { createToken } from '../../../client/server/index.ts'
 import { awarenessFrame, syncFrame } from '../../../protocol/compat/y-websocket/frames.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { CLOSED, TOKEN_SECRET } from '../../support/tokens.ts'

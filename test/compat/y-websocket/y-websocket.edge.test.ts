@@ -4,7 +4,7 @@ import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from 'c
 import { env } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
 import { applyUpdate, Doc } from 'yjs'
-import { createToken } from '../../../client/token.ts'
+import { createToken } from '../../../client/server/index.ts'
 import {
   AWARENESS_QUERY,
   awarenessFrame,

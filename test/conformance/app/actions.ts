@@ -22,7 +22,7 @@ import {
 } from '../../../client/index.ts'
 import { disablePush, enablePush } from '../../../client/mail/push.ts'
 import { openPrivateRoutes, type PrivateRoutes } from '../../../client/private/index.ts'
-import { createIdentitySecret, createToken } from '../../../client/token.ts'
+import { createIdentitySecret, createToken } from '../../../client/server/index.ts'
 import { openTopic, type Topic } from '../../../client/topics/index.ts'
 import {
   createRecoveryPhrase,

@@ -1,9 +1,9 @@
-// Tests `waypost/token` against an independent JWT library and Node's own HMAC.
+// Tests `waypost/server` against an independent JWT library and Node's own HMAC.
 
 import { createHmac } from 'node:crypto'
 import { jwtVerify } from 'jose'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { createIdentitySecret, createToken } from '../../../client/token.ts'
+import { createIdentitySecret, createToken } from '../../../client/create-token.ts'
 import { TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
 import { IDENTITY_SECRET_PREFIX } from '../../../protocol/core/identity/secret-format.ts'
 

@@ -3,7 +3,7 @@
 
 import { Hono } from 'hono'
 import { describe, expect, it, vi } from 'vitest'
-import { type Access, createToken } from '../../../client/token.ts'
+import { type Access, createToken } from '../../../client/create-token.ts'
 import { TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'

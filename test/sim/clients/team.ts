@@ -10,6 +10,7 @@
 
 import type * as Y from 'yjs'
 import type { hostOf } from '../../../client/core/index.ts'
+import type * as Tokens from '../../../client/create-token.ts'
 import type { syncClosedDocuments } from '../../../client/documents/catalogue.ts'
 import type * as Documents from '../../../client/documents/index.ts'
 import type { OpenDocuments } from '../../../client/documents/open-documents.ts'
@@ -20,7 +21,6 @@ import type {
   Waypost,
   WaypostError,
 } from '../../../client/index.ts'
-import type * as Tokens from '../../../client/token.ts'
 import type * as Users from '../../../client/users/api.ts'
 import type { usersOf } from '../../../client/users/index.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
@@ -46,7 +46,7 @@ const ENTRY = `
   import * as features from './workers/features.ts'
   export { connect, identities } from './client/index.ts'
   export * from './client/documents/index.ts'
-  export * from './client/token.ts'
+  export * from './client/create-token.ts'
   export * from './client/users/api.ts'
   export { hostOf } from './client/core/index.ts'
   export { usersOf } from './client/users/index.ts'

@@ -2,7 +2,7 @@
 
 import { exports } from 'cloudflare:workers'
 import { expect, it, vi } from 'vitest'
-import { createToken } from '../../../client/token.ts'
+import { createToken } from '../../../client/create-token.ts'
 import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
 import { TOKEN_SECRET } from '../tokens.ts'
 import { administered, asAdmin } from './admin.ts'

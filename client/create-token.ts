@@ -1,5 +1,5 @@
-// `waypost/token`: creates tokens and identity secrets on an application's own server, in any
-// runtime with WebCrypto.
+// Creates tokens and identity secrets, in any runtime with WebCrypto. `waypost/server` exports both
+// functions. They are outside that feature, because the core's tests and the command need them too.
 
 import {
   type Access,
