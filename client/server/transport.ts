@@ -131,7 +131,7 @@ interface EdgeError {
 /** The edge words its messages as "what happened; advice". */
 async function errorOf(response: Response): Promise<Error> {
   const { status } = response
-  const body: { error?: EdgeError } | null = await response.json().catch(() => null)
+  const body = (await response.json().catch(() => null)) as { error?: EdgeError } | null
   const {
     code,
     message = `the edge answered with status ${status}`,
