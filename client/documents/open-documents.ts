@@ -252,7 +252,8 @@ export class OpenDocuments {
    */
   #discardsOf(name: string): BroadcastChannel | undefined {
     const { isPersistent, network, self } = this.host
-    return isPersistent
+    // The backend's Durable Object has no such channels, and no other tabs.
+    return isPersistent && typeof BroadcastChannel === 'function'
       ? new BroadcastChannel(`waypost discards ${network} ${self.id} ${name}`)
       : undefined
   }

@@ -1,7 +1,7 @@
 // Routes for shared documents: opening the socket to a document's log, and telling a user about a
 // document that they have been added to (protocol/documents/shares.ts).
 
-import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
+import { DOCUMENT_SCOPE, matches } from '../../protocol/core/access/access.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { isReservedName } from '../../protocol/core/base/names.ts'
@@ -34,6 +34,13 @@ interface Bindings extends Env {
   readonly DOCUMENT_LOGS: Namespace<LogStub>
 }
 
+declare module '../core/feature.ts' {
+  interface EdgeFeature {
+    /** Called when a user has been refused a room's document, whose key it may have. */
+    onRoomDenied?(c: EdgeContext, userId: string, room: string): Promise<void>
+  }
+}
+
 const path = {
   id: s.described("The document's id", s.base64urlOf(SIZES.hash)),
 }
@@ -60,6 +67,7 @@ export const documents: EdgeFeature = {
       path,
       query: { ...query, room: roomOfDocument },
       handler: openLog,
+      onDenied: (c) => reportRoomDenial(c, roomOf(c)),
       objectOf: logOf,
     }),
     'PUT /v1/documents/:id/shares/:peer': {
@@ -87,6 +95,17 @@ export const documents: EdgeFeature = {
 export function roomOf(c: EdgeContext): string | undefined {
   const room = c.get('route')?.query?.room === undefined ? undefined : c.req.query('room')
   return room === undefined || isReservedName(room) ? undefined : room
+}
+
+/** The refusal does not wait for the features. */
+export function reportRoomDenial(c: EdgeContext, room: string | undefined): void {
+  const { userId, networks } = c.get('access') ?? c.get('signed') ?? {}
+  if (userId === undefined || room === undefined || !matches(networks, c.get('network'))) {
+    return
+  }
+
+  const calls = c.get('features').map((feature) => feature.onRoomDenied?.(c, userId, room))
+  c.executionCtx.waitUntil(Promise.all(calls))
 }
 
 /**

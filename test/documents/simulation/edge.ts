@@ -52,6 +52,8 @@ export class SimulatedEdge {
   isDown = false
   /** The fraction of frames that the edge corrupts, drops or replaces with earlier ones. */
   lies = 0
+  /** The rights that a device's token lacks. */
+  deniedTo = (_device: string) => 0
   readonly #world: World
   readonly #suite: Suite
   readonly #id: Uint8Array
@@ -128,7 +130,7 @@ export class SimulatedEdge {
     }
     const client: LogClient = {
       record: { id: this.#id, address: ++this.#addresses },
-      denied: () => 0,
+      denied: () => this.deniedTo(device),
       send: (frame) => down(() => deliver(this.#tell(frame), received)),
       save: () => {},
       close: cut,
