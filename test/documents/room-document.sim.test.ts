@@ -206,7 +206,6 @@ it('sends a new device less than 500 kB of roster after a year of weekly rotatio
     sent.push(...log.rosterAfter(sent.length))
   }
   const bytes = sent.reduce((sum, entry) => sum + entry.length, 0)
-  console.log('ROSTER', bytes, log.rosterBytes, log.roster.version)
   expect(bytes).toBeLessThan(500_000)
   expect(read(await room.enter('erin', 'read'))).toHaveLength(52)
 })
