@@ -423,6 +423,11 @@ export interface Room<Presence extends object = Fields> extends Handle {
   readonly name: string
   /** All other peers in the room, with their presence. Each change produces a new array. */
   readonly peers: readonly Peer<Presence>[]
+  /**
+   * Your server, during the moment in which it visits the room for `backend.send()`. It can then
+   * read the room's messages like any member, but it is not in `peers` and never becomes the host.
+   */
+  readonly servers: readonly Peer<Presence>[]
   /** You, as the other peers see you. Each change produces a new object. */
   readonly self: RoomSelf<Presence>
   /**
@@ -534,6 +539,8 @@ export interface RoomEvents<Presence extends object> extends HandleEvents {
   leave(peer: Peer<Presence>): void
   /** A peer's `presence`, `state`, `via` or user changed. */
   update(peer: Peer<Presence>): void
+  /** Your server arrived or left, so `room.servers` has changed. */
+  server(server: Peer<Presence>): void
   /** Your own presence changed, through this handle or another one. */
   presence(presence: Partial<Presence>): void
   /**

@@ -60,10 +60,10 @@ export async function openParts(
   ])
   const isNode = (globalThis as { process?: { getBuiltinModule?: unknown } }).process
     ?.getBuiltinModule
-  const nodeSockets = isNode ? await import('./edge/node-web-socket.ts') : undefined
+  const sockets = isNode ? await import('./edge/node-web-socket.ts') : undefined
   const opened = manager
     ? await manager.openPersistentIdentity(choice as IdentityChoice, signal)
     : await newIdentity(suite)
   const client = { ...options, ...opened, suite, isPersistent, failures: new Failures() }
-  return { ...client, edges: new Edges(urls, { ...client, nodeSockets }) }
+  return { ...client, edges: new Edges(urls, { ...client, sockets }) }
 }

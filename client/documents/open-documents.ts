@@ -10,16 +10,7 @@ import type { SocketEnd } from '../../protocol/core/reconnecting-socket/reconnec
 import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
 import { parseDocumentFrame, READ_SUBPROTOCOL_PREFIX } from '../../protocol/documents/frames.ts'
-import {
-  type CallOptions,
-  type Changes,
-  type EdgeAccess,
-  type Endpoint,
-  type FeatureHost,
-  oncePer,
-  REAL_TIME,
-  wallClockMs,
-} from '../core/index.ts'
+import { type CallOptions, type Changes, type EdgeAccess, type Endpoint, type FeatureHost, oncePer, REAL_TIME, wallClockMs, openTabChannel } from '../core/index.ts'
 import { FOLDERS } from './device-log.ts'
 import type { LogSocket, SocketListener } from './log-sync.ts'
 import type { DocumentAccess } from './membership.ts'
@@ -254,7 +245,7 @@ export class OpenDocuments {
     const { isPersistent, network, self } = this.host
     // The backend's Durable Object has no such channels, and no other tabs.
     return isPersistent && typeof BroadcastChannel === 'function'
-      ? new BroadcastChannel(`waypost discards ${network} ${self.id} ${name}`)
+      ? openTabChannel(`waypost discards ${network} ${self.id} ${name}`)
       : undefined
   }
 

@@ -9,7 +9,7 @@ import { concat, equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { deriveDocumentKey } from '../../protocol/documents/crypto/keys.ts'
-import type { Endpoint, FeatureHost } from '../core/index.ts'
+import { type Endpoint, type FeatureHost, openTabChannel } from '../core/index.ts'
 import type { SyncPeer } from './peer-sync.ts'
 import type { Replica } from './replica.ts'
 
@@ -47,7 +47,8 @@ export class PeerLinks {
     this.#replica = replica
     this.#tag = tag
     if (!host.isPersistent) return
-    const tabs = new BroadcastChannel(`waypost documents ${host.self.id} ${toBase64url(tag)}`)
+    const tabs = openTabChannel(`waypost documents ${host.self.id} ${toBase64url(tag)}`)
+    if (tabs === undefined) return
     const peer = {
       name: '',
       id: host.self.bytes,

@@ -4,6 +4,7 @@
 // Three kinds of message are not mail, and take a link directly: those to a single tab, those to a
 // peer without a persistent identity, and those that are too large for a mailbox.
 
+import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import * as t from '../../protocol/core/base/codec.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -74,6 +75,12 @@ export class Calls {
 
   async send(routed: RoutedMessage, deadlineMs: number): Promise<Via> {
     const { id, userId } = addressOf(routed.to)
+    if (userId === SERVER_USER_ID) {
+      throw new WaypostError('not-allowed', "the application's server receives no mail", {
+        hint: 'Call your server over HTTP instead.',
+      })
+    }
+
     const opening = this.#open(routed, deadlineMs)
 
     // A user may turn out to be any peer, so a message to either waits for those to the other kind.

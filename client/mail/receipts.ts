@@ -33,6 +33,12 @@ export class Receipts {
     const { id, to, userId, channel } = message
     const receipt = { order: ++this.#lastOrder, atMs: dateMs(), id, to, userId, channel, state }
 
+    // The backend has no listeners, and needs a receipt only to fail a call that is still waiting.
+    if (this.#context.users.isBackend) {
+      journal.afterCommit(() => this.#context.announce({ kind: 'receipt', receipt, failure }))
+      return
+    }
+
     RECEIPTS.write(journal, String(receipt.order), receipt)
     journal.afterCommit(() => {
       this.#waiting.set(receipt.order, receipt)

@@ -16,7 +16,7 @@
 //    rejects the commits of earlier leaders. Mail always commits before it sends or acknowledges an
 //    envelope, so a former leader can do no harm.
 
-import { type Alarm, type FeatureHost, nowMs, type Storage, setAlarm } from '../core/index.ts'
+import { type Alarm, type FeatureHost, nowMs, openTabChannel, type Storage, setAlarm } from '../core/index.ts'
 import type { TabMessage } from './tab-messages.ts'
 
 export interface MailTabs {
@@ -76,7 +76,11 @@ function connectByBroadcast(
   device: Promise<string>,
   receive: (message: TabMessage) => void,
 ): MailTabs {
-  const channel = new BroadcastChannel(`waypost mail ${name}`)
+  const channel = openTabChannel(`waypost mail ${name}`)
+  if (channel === undefined) {
+    return { post() {}, drain: async () => {}, close: async () => {} }
+  }
+
   // A channel does not receive its own messages, so `drain` posts a marker from a second channel.
   // The marker arrives after everything that the other tabs have already posted.
   const echo = new BroadcastChannel(channel.name)

@@ -2,6 +2,7 @@
 // one promise, so the messages that wait for a lookup continue in their original order, and never
 // wait for the lookup of somebody else.
 
+import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
 import { backoffMs } from '../../protocol/core/base/backoff.ts'
 import { sleep, withDeadline } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -36,6 +37,11 @@ export class UserLookups {
 
   get own(): string | undefined {
     return this.#users.userId
+  }
+
+  /** True if this client is the application's server, which only sends. */
+  get isBackend(): boolean {
+    return this.own === SERVER_USER_ID
   }
 
   /**

@@ -1,14 +1,154 @@
-// The calls with which the application's server acts as a member of its network.
+// The calls with which the application's server acts as a member of its network. They check their
+// arguments here, and leave the work to the backend's Durable Object (member/).
 
+import type { Doc } from 'yjs'
+import { accessProblem } from '../../protocol/core/access/access.ts'
+import { USERS_PER_JOB_MAX } from '../../protocol/server/jobs.ts'
+import type { Contact } from '../core/index.ts'
 import type { Transport } from './transport.ts'
 
+/** The options of `backend.send()`. */
+export interface BackendSendOptions {
+  /** A user, who gets the message as mail, or a room, whose current members get it. */
+  readonly to: { readonly userId: string } | { readonly room: string }
+  /** How long mail waits for its user. Default: 7 days. */
+  readonly ttlMs?: number
+  /** Mail of priority `low` causes no push notification. Default: 'normal'. */
+  readonly priority?: 'critical' | 'high' | 'normal' | 'low'
+}
+
+/** What your server can do as a member of its network. */
 export interface MemberCalls {
-  /** Resolves to the backend's peer id, which stays the same across deploys. */
-  id(): Promise<string>
+  /**
+   * Resolves to the users who are connected to a room, each of them once. The room's members do not
+   * notice the call.
+   *
+   * @example
+   * const userIds = (await backend.online('acme/board')).map(({ userId }) => userId)
+   */
+  online(room: string): Promise<Contact[]>
+  /**
+   * Sends a message. A user gets it on `waypost.channel(channel)`, now or at the next login, which
+   * may be the first. The members of a room get it on `room.channel(channel)`. In both cases,
+   * `from.userId` is `SERVER_USER_ID`. The call resolves when the message is in the user's mailbox,
+   * or has been delivered to the room.
+   *
+   * @throws {WaypostError} `user-unknown` if the user has never logged in, and the edge has no
+   * IDENTITY_SECRET. After a `timeout`, mail is still delivered, so do not send it again.
+   * @example
+   * await backend.send('alerts', { text: 'The build failed' }, { to: { userId: 'bob' } })
+   * await backend.send('toasts', 'Deployed', { to: { room: 'acme/board' } })
+   */
+  send(channel: string, message: unknown, options: BackendSendOptions): Promise<{ id: string }>
+  /**
+   * Resolves to a copy of a room's document, with all edits that the edge has stored. Changing the
+   * copy has no effect.
+   *
+   * @example
+   * const cards = (await backend.readDocument('acme/board')).getArray('cards').toJSON()
+   */
+  readDocument(room: string): Promise<Doc>
+  /**
+   * Calls `edit` with a copy of a room's document, and resolves to its result once the edge has
+   * stored the changes. If `edit` throws, nothing is changed. Concurrent edits are merged like those
+   * of two users: none is lost, but neither sees the other, so this is not a transaction.
+   *
+   * @throws {WaypostError} the document's errors, such as `quota`. After a `timeout`, the changes
+   * may still be stored.
+   * @example
+   * await backend.editDocument('acme/board', (doc) => doc.getArray('cards').push([card]))
+   */
+  editDocument<Result>(room: string, edit: (doc: Doc) => Result): Promise<Awaited<Result>>
+  /**
+   * Makes users known before their first login, so that pages can already send them mail and add
+   * them to documents. Users who are known already are left as they are.
+   *
+   * @throws {WaypostError} `user-unknown` if the edge has no IDENTITY_SECRET.
+   * @example
+   * await backend.addUsers(team.map(({ id }) => id))
+   */
+  addUsers(userIds: readonly string[]): Promise<void>
 }
 
 export function memberCalls(transport: Transport): MemberCalls {
   return {
-    id: () => transport.run('identify', {}),
+    online: (room) => transport.call('online', { room }),
+    send: (channel, message, options) => send(transport, channel, message, options),
+    readDocument: (room) => readDocument(transport, room),
+    editDocument: (room, edit) => editDocument(transport, room, edit),
+    addUsers: (userIds) => addUsers(transport, userIds),
+  }
+}
+
+async function send(
+  transport: Transport,
+  channel: string,
+  message: unknown,
+  sendOptions: BackendSendOptions,
+): Promise<{ id: string }> {
+  const { to, ...options } = sendOptions ?? {}
+  const unknown = Object.keys(options).find((name) => name !== 'ttlMs' && name !== 'priority')
+  if (unknown !== undefined) {
+    throw new TypeError(`send: unknown option '${unknown}'; use to, ttlMs or priority`)
+  }
+
+  const { userId, room } = (to ?? {}) as { userId?: string; room?: string }
+  if (room !== undefined && userId === undefined) {
+    return { id: await transport.run('sendToRoom', { channel, message, room, options }) }
+  }
+  if (userId !== undefined && room === undefined) {
+    checkUserId('send', userId)
+    return { id: await transport.run('sendToUser', { channel, message, userId, options }) }
+  }
+  throw new TypeError('send: `to` must be either { userId } or { room }')
+}
+
+async function readDocument(transport: Transport, room: string): Promise<Doc> {
+  // A server that never touches a document should not have to evaluate Yjs.
+  const [Y, state] = await Promise.all([import('yjs'), transport.run('readDocument', { room })])
+  const doc = new Y.Doc()
+  Y.applyUpdate(doc, state)
+  return doc
+}
+
+async function editDocument<Result>(
+  transport: Transport,
+  room: string,
+  edit: (doc: Doc) => Result,
+): Promise<Awaited<Result>> {
+  if (typeof edit !== 'function') {
+    throw new TypeError('editDocument: pass a function that changes the document')
+  }
+
+  const doc = await readDocument(transport, room)
+  const updates: Uint8Array[] = []
+  doc.on('update', (update) => updates.push(update))
+  const result = await edit(doc)
+
+  if (updates.length > 0) {
+    const { mergeUpdates } = await import('yjs')
+    await transport.run('editDocument', { room, update: mergeUpdates(updates) })
+  }
+  return result
+}
+
+async function addUsers(transport: Transport, userIds: readonly string[]): Promise<void> {
+  if (!Array.isArray(userIds)) {
+    throw new TypeError('addUsers: pass a list of user ids')
+  }
+  for (const userId of userIds) {
+    checkUserId('addUsers', userId)
+  }
+
+  const distinct = [...new Set(userIds)]
+  for (let start = 0; start < distinct.length; start += USERS_PER_JOB_MAX) {
+    await transport.run('addUsers', { userIds: distinct.slice(start, start + USERS_PER_JOB_MAX) })
+  }
+}
+
+function checkUserId(call: string, userId: string): void {
+  const problem = userId ? accessProblem({ userId }) : 'a user id must not be empty'
+  if (problem !== undefined) {
+    throw new TypeError(`${call}: ${problem}`)
   }
 }

@@ -1,7 +1,7 @@
 // Carries the calls of `waypost/server` to the edge's routes under /v1/server. In the edge's own
 // Worker it calls the edge's handler directly, and anywhere else it uses HTTPS.
 
-import { TOKEN_SECRET_LENGTH_MIN } from '../../protocol/core/access/access.ts'
+import { type Access, TOKEN_SECRET_LENGTH_MIN } from '../../protocol/core/access/access.ts'
 import {
   LOCAL_EDGE,
   LOCAL_ORIGIN,
@@ -81,21 +81,12 @@ export class Transport {
     url.searchParams.set('network', this.network)
     const request = new Request(url, { method: 'POST', headers: { 'Content-Type': type }, body })
 
-    const response = await (this.#edge ? this.#sendRemotely(request) : this.#sendLocally(request))
+    const response =
+      this.#edge === undefined ? await fetchLocally(request, this.#env) : await this.#sendRemotely(request)
     if (!response.ok) {
       throw await errorOf(response)
     }
     return response
-  }
-
-  #sendLocally(request: Request): Promise<Response> {
-    const localEdge: LocalEdge<Request, Response> | undefined = Reflect.get(globalThis, LOCAL_EDGE)
-    if (localEdge === undefined) {
-      throw new TypeError(
-        'createBackend: no edge runs here; pass its URL as `edge`, or call `edge()` at the top level of this Worker',
-      )
-    }
-    return localEdge(request, this.#env, {})
   }
 
   async #sendRemotely(request: Request): Promise<Response> {
@@ -120,6 +111,17 @@ export class Transport {
     const signature = await crypto.subtle.sign('HMAC', key, utf8(serverCredentialText(signedAtMs)))
     return `${signedAtMs}.${toBase64url(new Uint8Array(signature))}`
   }
+}
+
+/** Calls the handler of the edge in this Worker. Routes for peers see a user with `access`. */
+export function fetchLocally(request: Request, env: object, access: Access = {}) {
+  const localEdge: LocalEdge<Request, Response> | undefined = Reflect.get(globalThis, LOCAL_EDGE)
+  if (localEdge === undefined) {
+    throw new TypeError(
+      'createBackend: no edge runs here; pass its URL as `edge`, or call `edge()` at the top level of this Worker',
+    )
+  }
+  return localEdge(request, env, access)
 }
 
 interface EdgeError {

@@ -29,10 +29,10 @@ export async function sealingKeysOf(host: FeatureHost, identity?: Identity) {
   return host.suite.kem.keyPair(await sealingSeedOf(host, identity))
 }
 
-/** Resolves to what this identity publishes, in base64url. */
-export async function publishedKeys(host: FeatureHost): Promise<string> {
-  const { key } = host.self
-  const { publicKey: sealingKey } = await sealingKeysOf(host)
+/** Resolves to what an identity publishes, in base64url. By default that is the client's own. */
+export async function publishedKeys(host: FeatureHost, identity?: Identity): Promise<string> {
+  const { key } = identity ?? host.self
+  const { publicKey: sealingKey } = await sealingKeysOf(host, identity)
   const signature = await key.sign(SEALING_KEY_CONTEXT, sealingKey)
   return toBase64url(t.encode(PUBLISHED_KEYS, { signingKey: key.publicKey, sealingKey, signature }))
 }

@@ -123,6 +123,18 @@ export class SignalingRoom extends SocketObject<Settings> {
     this.#receive({ kind: 'refused', endpoint })
   }
 
+  /** Lists the members that have a live socket, in the order in which they connected. */
+  connected(): { readonly peer: Uint8Array; readonly user: string }[] {
+    this.sockets.closeExpired()
+    const connections = this.#connections
+    const silentBeforeMs = Date.now() - configOf(this.env).presenceTimeoutMs
+
+    return [...connections.all()]
+      .filter((each) => Math.max(each.activeAtMs, connections.lastPingMs(each)) >= silentBeforeMs)
+      .sort((one, other) => one.connectedAtMs - other.connectedAtMs)
+      .map((each) => ({ peer: each.peer, user: connections.leaseOf(each)?.user ?? '{}' }))
+  }
+
   #banWhere(isBanned: BanTest, refusal: Refusal): void {
     for (const member of [...this.#connections.all()]) {
       if (isBanned(member.peer, this.#connections.leaseOf(member))) {

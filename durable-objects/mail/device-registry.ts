@@ -53,6 +53,14 @@ export class DeviceRegistry {
     return admission
   }
 
+  /** Makes an identity that has never had a device look like one whose devices have signed out. */
+  markSignedOut(): void {
+    const { roster } = this
+    if (roster.devices.length === 0) {
+      this.#kv.put(ROSTER_KEY, { ...roster, removedAtMs: 0 })
+    }
+  }
+
   markCleared(id: string): void {
     const { roster } = this
     this.#kv.put(ROSTER_KEY, { ...roster, unclearedIds: unclearedExcept(roster, id) })

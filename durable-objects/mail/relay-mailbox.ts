@@ -389,6 +389,12 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     return isPaid ? this.#registry.admit(request) : preview
   }
 
+  /** Opens the mailbox of a user who has never logged in, so that mail can wait in it. */
+  async prepareForFirstDevice(): Promise<void> {
+    await this.#open(undefined)
+    this.#registry.markSignedOut()
+  }
+
   removeDevice(removal: DeviceRemoval): number {
     return this.#owner.opened ? this.#registry.remove(removal) : -1
   }

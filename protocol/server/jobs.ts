@@ -3,13 +3,28 @@
 
 import { decodeCbor, encodeCbor } from '../core/base/cbor.ts'
 import { type ErrorCode, WaypostError } from '../core/base/errors.ts'
+import type { Priority } from '../core/base/priority-queue.ts'
 import { MIB } from '../core/base/units.ts'
 
 /** The input and the result of each job. client/server/member/jobs.ts implements them. */
 export interface Jobs {
-  /** Resolves to the backend's peer id. */
-  identify(input: Record<string, never>): string
+  addUsers(input: { readonly userIds: readonly string[] }): undefined
+  /** Resolves to the whole state of the room's document, as a Yjs update. */
+  readDocument(input: { readonly room: string }): Uint8Array
+  editDocument(input: { readonly room: string; readonly update: Uint8Array }): undefined
+  /** Both of these resolve to the message's id. */
+  sendToUser(input: Message & { readonly userId: string }): string
+  sendToRoom(input: Message & { readonly room: string }): string
 }
+
+interface Message {
+  readonly channel: string
+  readonly message: unknown
+  readonly options: { readonly ttlMs?: number; readonly priority?: Priority }
+}
+
+/** Adding a user takes about five calls to other objects, of which a request may make 1,000. */
+export const USERS_PER_JOB_MAX = 100
 
 export type JobName = keyof Jobs
 export type JobInput<Name extends JobName> = Parameters<Jobs[Name]>[0]

@@ -57,6 +57,7 @@ export interface MailboxStub extends LeaseStub {
   addDevice(request: DeviceRequest, payer: Payer): Promise<Admission>
   /** Returns the slot that the device had, or -1. */
   removeDevice(removal: DeviceRemoval): Promise<number>
+  prepareForFirstDevice(): Promise<void>
   announce(frame: Uint8Array): Promise<void>
   vacate(reason: 'device-removed' | 'identity-replaced' | 'superseded'): Promise<void>
   clearFor(enrolledAtMs: number): Promise<void>

@@ -109,6 +109,8 @@ export const devices: DeviceStore = {
     return admission.kind === 'refused' ? admission.reason : undefined
   },
 
+  prepare: (c, owner) => mailbox(c, owner).prepareForFirstDevice(),
+
   async remove(c, owner, device, reason) {
     const slot = await mailbox(c, owner).removeDevice({
       id: device,

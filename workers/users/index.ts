@@ -55,6 +55,8 @@ export interface DeviceStore {
   list(c: EdgeContext, owner: PeerId): Promise<readonly s.TypeOf<typeof Device>[]>
   /** Adds a device, unless it is listed already. Resolves to the reason if it is refused. */
   add(c: EdgeContext, owner: PeerId, device: string): Promise<UserRefusal | undefined>
+  /** Opens a mailbox in which mail waits for the first device of an identity that has none. */
+  prepare(c: EdgeContext, owner: PeerId): Promise<void>
   /** Removes a device, deletes its mail, and closes its mailbox's socket with `reason`. */
   remove(
     c: EdgeContext,
@@ -237,6 +239,26 @@ async function enrolCaller(c: EdgeContext): Promise<Response> {
   const refusal = await devices?.add(c, id, request.device)
   if (refusal !== undefined) return refuse(c, ...refusalOf(refusal))
   return c.json({ user: { userId, id, previousIds: entry.previousIds, note: entry.note } })
+}
+
+export async function isEnrolled(c: EdgeContext, userId: string): Promise<boolean> {
+  return (await shardOf(c, userId).entry(userId)) !== undefined
+}
+
+/**
+ * Enrols a user on behalf of the application's server. A user who has enrolled in the meantime
+ * stays as it is. The entry is written last, so that an interrupted call can be repeated.
+ */
+export async function enrolWithoutDevice(
+  c: EdgeContext,
+  { userId, id, keys }: { readonly userId: string; readonly id: PeerId; readonly keys: string },
+): Promise<void> {
+  await devicesOf(c)?.prepare(c, id)
+  await shardOf(c, id).claim(id, userId, keys)
+
+  const applicant = { userId, id, issuedAtMs: Date.now(), mayReplace: false }
+  await shardOf(c, userId).enrol(applicant, { device: id, replaces: [] })
+  entryChanged(c, userId, [id])
 }
 
 async function removeDevice(c: EdgeContext): Promise<Response> {

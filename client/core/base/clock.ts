@@ -175,6 +175,16 @@ export function watchClock(jumped: () => void): () => void {
   }
 }
 
+/**
+ * Keeps `watchClock` from ever starting its timer. Durable Objects share this module, but one of
+ * them may neither clear another's timer nor run its callbacks. They never sleep, either.
+ */
+export function disableClockWatch(): void {
+  clockWatchers.add(ignoreJump)
+}
+
+function ignoreJump(): void {}
+
 function checkClock(): void {
   const elapsedMs = nowMs() - checkedAtMs
   const wallElapsedMs = wallClockMs() - checkedAtWallMs

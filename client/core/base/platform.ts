@@ -13,6 +13,11 @@ export function isServer(): boolean {
   return typeof document === 'undefined' && process?.versions?.node !== undefined
 }
 
+/** Opens a channel to the other tabs. Returns undefined in a Durable Object, which has none. */
+export function openTabChannel(name: string): BroadcastChannel | undefined {
+  return typeof BroadcastChannel === 'undefined' ? undefined : new BroadcastChannel(name)
+}
+
 /**
  * Returns WebCrypto, or throws `unsupported`. `what` is the plural subject of the error message,
  * such as 'room passwords'.

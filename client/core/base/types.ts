@@ -1,5 +1,6 @@
 // Types that are shared within the client, including those of `status().report`.
 
+import { SERVER_USER_ID } from '../../../protocol/core/access/server-user.ts'
 import type { Share } from '../../../protocol/core/base/traffic.ts'
 import type { Algorithm, Backend } from '../../../protocol/core/crypto/suite.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
@@ -22,6 +23,11 @@ export interface Endpoint {
    * edge.
    */
   readonly access?: MemberAccess | undefined
+}
+
+/** True for the application's server, which rooms list apart from people. */
+export function isServerUser(user: Pick<Contact, 'userId'> | undefined): boolean {
+  return user?.userId === SERVER_USER_ID
 }
 
 export function contactOf({ id, access }: Endpoint): Contact {

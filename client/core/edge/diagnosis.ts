@@ -31,7 +31,9 @@ export async function diagnose(edge: Edge, wasAccepted: boolean, isSilent: boole
     return
   }
 
-  if (edge.tunnel === undefined && (await blocksWebSockets(edge))) {
+  // A client with its own `fetch` is inside the edge, where no proxy can be in the way.
+  const mayBeBlocked = edge.tunnel === undefined && edge.client.fetch === undefined
+  if (mayBeBlocked && (await blocksWebSockets(edge))) {
     const { TunnelTransport } = await import('./tunnel-transport.ts')
     edge.tunnel = new TunnelTransport(edge, {
       probe: () => answersWebSocket(edge),

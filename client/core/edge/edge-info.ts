@@ -34,8 +34,15 @@ export interface EdgeAddress {
     storage?: Storage
     readonly failures: Failures
     readonly closed?: AbortSignal
+    readonly fetch?: typeof fetch
   }
   address(path: string): URL
+}
+
+/** Sends a request to a path of the edge, without a pass. */
+export function fetchPath(edge: EdgeAddress, path: string, init: RequestInit): Promise<Response> {
+  const send = edge.client.fetch ?? fetch
+  return send(edge.address(path), init)
 }
 
 export interface EdgeInfo {

@@ -29,6 +29,8 @@ import type { Tokens } from './tokens.ts'
 import type { TunnelSocket } from './tunnel-socket.ts'
 import type { TunnelTransport } from './tunnel-transport.ts'
 
+export type EdgeSockets = typeof import('./node-web-socket.ts')
+
 export interface EdgeClient {
   readonly network: string
   readonly notDirect?: DeclineReason | undefined
@@ -37,8 +39,13 @@ export interface EdgeClient {
   storage?: Storage
   readonly failures: Failures
   readonly tokens?: Tokens | undefined
-  /** Set in Node, where closing a WebSocket on a dead connection needs a workaround. */
-  readonly nodeSockets?: typeof import('./node-web-socket.ts') | undefined
+  /**
+   * Set in Node, where closing a WebSocket on a dead connection needs a workaround, and in the
+   * backend's Durable Object, which calls its edge without a network.
+   */
+  readonly sockets?: EdgeSockets | undefined
+  /** Replaces the global `fetch` for requests to the edge. */
+  readonly fetch?: typeof fetch
   readonly passes?: PassStore | undefined
   /** Aborts when the client has closed. This cancels all requests to edges. */
   readonly closed?: AbortSignal
@@ -134,14 +141,14 @@ export class Edge {
 
   openWebSocket(url: URL, subprotocols?: string[]): WebSocket {
     return (
-      this.client.nodeSockets?.openWebSocket(url, subprotocols) ?? new WebSocket(url, subprotocols)
+      this.client.sockets?.openWebSocket(url, subprotocols) ?? new WebSocket(url, subprotocols)
     )
   }
 
   closeSocket(socket: WebSocket | TunnelSocket, code?: number): void {
-    const { nodeSockets } = this.client
-    if (nodeSockets === undefined) socket.close(code)
-    else nodeSockets.closeWebSocket(socket, code)
+    const { sockets } = this.client
+    if (sockets === undefined) socket.close(code)
+    else sockets.closeWebSocket(socket, code)
   }
 
   /**
@@ -224,7 +231,7 @@ export class Edge {
     // The response includes a ticket for reporting direct connection attempts, which is valid only
     // for this endpoint.
     address.searchParams.set('tab', identity.connectionId)
-    const answer = fetch(address, { signal: AbortSignal.any([signal, closed]) })
+    const answer = (this.client.fetch ?? fetch)(address, { signal: AbortSignal.any([signal, closed]) })
     answer.catch(() => {}) // It is awaited below, unless the download fails first.
     const { readEdgeInfo } = await import('./edge-info.ts').catch(loadFailed)
     try {

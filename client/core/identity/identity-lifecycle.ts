@@ -10,6 +10,7 @@
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { sleep, withDeadline } from '../../../protocol/core/base/promises.ts'
 import { nowMs } from '../base/clock.ts'
+import { openTabChannel } from '../base/platform.ts'
 import type { Database, Device } from './encrypted-storage.ts'
 import type { ManagedClient } from './identity.ts'
 import { type Changes, type Storage, storageBelow } from './storage.ts'
@@ -49,7 +50,7 @@ export async function leftovers(storage: Storage, id: string): Promise<Changes> 
 }
 
 const channelOf = (device: Device, name: string) =>
-  new BroadcastChannel(`waypost identity ${name} ${device.where}`)
+  openTabChannel(`waypost identity ${name} ${device.where}`)
 
 /**
  * Tells the identity's clients in all tabs (in Node: in this process) that it now has this id, or
@@ -57,22 +58,24 @@ const channelOf = (device: Device, name: string) =>
  */
 export function announce(device: Device, name: string, id?: string): void {
   const channel = channelOf(device, name)
-  channel.postMessage(id ?? '')
-  channel.close()
+  channel?.postMessage(id ?? '')
+  channel?.close()
 }
 
 /** Resolves to the reason why clients with this id must close. */
 export function watchEnd(device: Device, database: Database, name: string, id: string) {
   const channel = channelOf(device, name)
   // In Node, the channel must not keep the process alive.
-  ;(channel as { unref?: () => void }).unref?.()
+  ;(channel as { unref?: () => void } | undefined)?.unref?.()
   const ended = new Promise<WaypostError>((resolve) => {
-    channel.onmessage = ({ data }) => data !== id && resolve(data ? replaced() : signedOut())
+    if (channel !== undefined) {
+      channel.onmessage = ({ data }) => data !== id && resolve(data ? replaced() : signedOut())
+    }
     database.onEvicted = resolve
   })
 
   const stop = () => {
-    channel.close()
+    channel?.close()
     delete database.onEvicted
   }
   return { ended, stop }

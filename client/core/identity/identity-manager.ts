@@ -147,10 +147,11 @@ const successors = new WeakSet<object>()
 export async function openPersistentIdentity(
   chosen: IdentityChoice,
   signal = new AbortController().signal,
+  device?: Device,
 ): Promise<OpenIdentity> {
   if (successors.has(chosen as object)) return chosen as unknown as OpenIdentity
   const { name, passphrase, secret, directory } = checkChosen('connect: identity', chosen)
-  const place = { ...(await deviceFor(directory)), name, passphrase }
+  const place = { ...(await deviceFor(directory, device)), name, passphrase }
   const database = await place.device.open(name)
   try {
     const unlocked = await unlockOrCreate(place, database, secret, signal)
@@ -450,6 +451,7 @@ async function forget(directory: string | undefined, name: string): Promise<void
 
 async function deviceFor(
   directory: string | undefined,
+  hosted?: Device,
 ): Promise<{ device: Device; cryptography: StorageCrypto }> {
   checkDirectory('identities', directory)
   const subtle = subtleFor('identities')
@@ -458,7 +460,7 @@ async function deviceFor(
     throw new TypeError('identities: a browser has no directories; leave out the directory')
   if (isBrowser && (!indexedDB.databases || !globalThis.navigator?.locks))
     throw new WaypostError('unsupported', 'identities need indexedDB.databases and navigator.locks')
-  const device = isBrowser ? browserDevice : nodeDevice(subtle, directory)
+  const device = hosted ?? (isBrowser ? browserDevice : nodeDevice(subtle, directory))
   if (device === undefined)
     throw new WaypostError('unsupported', 'identities need IndexedDB or Node')
   return { device, cryptography: { subtle, suite: await openSuite() } }

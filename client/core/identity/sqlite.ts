@@ -161,10 +161,8 @@ class SqliteDatabase implements Database {
     return row && decodeIdentity(this.#subtle, row.bytes)
   }
 
-  async add({ id, locked, sealed, key }: StoredIdentity, overwrites = false): Promise<boolean> {
-    const raw = await this.#subtle.exportKey('raw', key)
-    if (!(raw instanceof ArrayBuffer)) throw new TypeError('a raw key must be bytes')
-    const bytes = concat([Uint8Array.of(locked ? 1 : 0), id, new Uint8Array(raw), sealed])
+  async add(identity: StoredIdentity, overwrites = false): Promise<boolean> {
+    const bytes = await encodeIdentity(this.#subtle, identity)
     const sql = `INSERT OR ${overwrites ? 'REPLACE' : 'IGNORE'} INTO rows VALUES (?, ?)`
     return attempt(
       'SQLite',
@@ -317,7 +315,16 @@ class SqliteDatabase implements Database {
   }
 }
 
-async function decodeIdentity(
+export async function encodeIdentity(
+  subtle: Subtle,
+  { id, locked, sealed, key }: StoredIdentity,
+): Promise<Uint8Array> {
+  const raw = await subtle.exportKey('raw', key)
+  if (!(raw instanceof ArrayBuffer)) throw new TypeError('a raw key must be bytes')
+  return concat([Uint8Array.of(locked ? 1 : 0), id, new Uint8Array(raw), sealed])
+}
+
+export async function decodeIdentity(
   subtle: Subtle,
   bytes: Uint8Array,
 ): Promise<StoredIdentity | 'damaged'> {

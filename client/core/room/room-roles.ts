@@ -4,6 +4,7 @@
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { type ElectionInput, HostElection } from '../../../protocol/core/room/host-election.ts'
 import type { RoomHost, RoomSelf } from '../api.ts'
+import { isServerUser } from '../base/types.ts'
 import type { Identity } from '../identity/identity.ts'
 import type { RoomConnection } from './room-connection.ts'
 
@@ -35,9 +36,11 @@ export class RoomRoles<Presence extends object> {
     return this.#self
   }
 
-  /** Called when a member arrives, loses its socket, or returns. */
-  update({ connectionId, connectedAtMs }: KnownMember): void {
-    this.#dispatch({ kind: 'member', member: connectionId, connectedAtMs })
+  /** Called when a member arrives, loses its socket, or returns. The server is never the host. */
+  update({ connectionId, connectedAtMs, access }: KnownMember): void {
+    if (!isServerUser(access)) {
+      this.#dispatch({ kind: 'member', member: connectionId, connectedAtMs })
+    }
   }
 
   departed({ connectionId }: KnownMember): void {

@@ -31,7 +31,7 @@ import { nowMs } from '../base/clock.ts'
 import { OpenHandle, Shared } from '../base/handles.ts'
 import { MachineRunner, oncePerMicrotask } from '../base/machine-runner.ts'
 import { checkOptions } from '../base/options.ts'
-import { addressOf, belongsTo, contactOf, type Endpoint } from '../base/types.ts'
+import { addressOf, belongsTo, contactOf, type Endpoint, isServerUser } from '../base/types.ts'
 import { Channels } from '../channels/channels.ts'
 import {
   type Arrival,
@@ -147,7 +147,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
     })
     this.#ready.promise.catch(() => {}) // The error is reported to each caller of `join()`.
     this.#setPresence(presence)
-    const events = ['join', 'leave', 'update', 'presence', 'host', 'missed', 'media'] as const
+    const events = ['join', 'leave', 'update', 'presence', 'host', 'missed', 'media', 'server'] as const
     this.shared = new Shared<RoomEvents<Presence>>(`the room '${this.room}'`, events, () =>
       this.close(),
     )
@@ -167,10 +167,11 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
     const room: Room<Presence> = handle.expose<Omit<Room<Presence>, keyof Handle>>({
       name: this.room,
       get peers() {
-        view.#peers ??= [...view.#members.values()]
-          .filter(({ isListed }) => isListed)
-          .map(({ peer }) => peer)
+        view.#peers ??= view.#listed(false)
         return handle.signal.aborted ? none : view.#peers
+      },
+      get servers() {
+        return view.#listed(true)
       },
       get self() {
         return view.#roles.self(view.#presence)
@@ -210,6 +211,12 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
       },
     })
     return room
+  }
+
+  #listed(areServers: boolean): Peer<Presence>[] {
+    return [...this.#members.values()]
+      .filter(({ isListed, peer }) => isListed && isServerUser(peer) === areServers)
+      .map(({ peer }) => peer)
   }
 
   // ---- what the room's connection reports -------------------------------------------------------
@@ -454,15 +461,11 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
           member.isListed = true
         }
 
-        this.#peers = undefined
-        this.shared.emit(effect.kind, member.peer)
-        return
+        return this.#announce(effect.kind, member.peer)
       }
       case 'leave':
         member.isListed = false
-        this.#peers = undefined
-        this.shared.emit('leave', member.peer)
-        return
+        return this.#announce('leave', member.peer)
       case 'silenced':
         return this.#afterFrames(member, ({ delivery }) =>
           delivery.forget(endpoint, this.#isHidden(endpoint)),
@@ -472,6 +475,11 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
       case 'sendPresence':
         return this.#sendPresence(effect.member, effect.as)
     }
+  }
+
+  #announce(change: 'join' | 'update' | 'leave', peer: Peer<Presence>): void {
+    this.#peers = undefined
+    this.shared.emit(isServerUser(peer) ? 'server' : change, peer)
   }
 
   /** Calls `next` when a departed member's last frames have been opened, unless it is back. */

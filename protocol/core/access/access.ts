@@ -1,6 +1,8 @@
 // Describes what an application allows a user to do, and checks requests against those permissions.
 // Both tokens and the `authorize` hook produce an `Access`.
 
+import { SERVER_USER_ID } from './server-user.ts'
+
 export const RIGHTS = ['join', 'send', 'presence', 'mail', 'dht'] as const
 export type Right = (typeof RIGHTS)[number]
 
@@ -121,6 +123,9 @@ export function accessProblem(value: unknown): string | undefined {
     if (isValid === undefined)
       return `unknown field '${name}'; use ${[...FIELDS.keys()].join(', ')}`
     if (raw !== undefined && !isValid(raw)) return `${name} must be ${expected}`
+  }
+  if ('userId' in value && value.userId === SERVER_USER_ID) {
+    return `the userId '${SERVER_USER_ID}' is reserved for the application's server`
   }
   if (new TextEncoder().encode(userJson(value)).length <= USER_BYTES_MAX) return undefined
   return `userId and claims must have at most ${USER_BYTES_MAX} bytes as JSON`

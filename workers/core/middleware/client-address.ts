@@ -7,6 +7,7 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { cachedHmacKeys, nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
+import { localAccessOf } from '../access/local-requests.ts'
 import type { Env } from '../feature.ts'
 import { settings } from '../settings/settings.ts'
 
@@ -16,9 +17,12 @@ const hash = nativeHash(subtle, cachedHmacKeys(subtle, 1))
 
 /**
  * Returns the address to rate limit, or undefined for local requests, such as those in development
- * and tests.
+ * and tests, and those of the application's server in this Worker.
  */
 export function limitedAddress(request: Request, env: Env): string | undefined {
+  if (localAccessOf(request) !== undefined) {
+    return undefined
+  }
   return addressOf(request) ?? (settings(env).RATE_LIMIT_LOCAL === 'on' ? 'local' : undefined)
 }
 

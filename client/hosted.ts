@@ -1,0 +1,73 @@
+// Opens a client inside a Durable Object, which has no device and no network of its own. It is the
+// counterpart of connect.ts for the backend (server/member/), and no page ever loads it.
+
+import { FEATURE_KEY_LABEL, identityFromRoot } from '../protocol/core/identity/root-key.ts'
+import type { IdentitySecret, Waypost } from './core/api.ts'
+import { disableClockWatch } from './core/base/clock.ts'
+import { Failures } from './core/base/failures.ts'
+import { WaypostClient } from './core/client.ts'
+import type { EdgeSockets } from './core/edge/edge.ts'
+import { Edges } from './core/edge/edges.ts'
+import { Tokens } from './core/edge/tokens.ts'
+import type { Device } from './core/identity/encrypted-storage.ts'
+import { type Identity, openSuite, withSession } from './core/identity/identity.ts'
+import { openPersistentIdentity } from './core/identity/identity-manager.ts'
+import { rootFromSecret } from './core/identity/identity-secret.ts'
+import { openFeatures, started } from './open-features.ts'
+
+export {
+  attempt,
+  type Database,
+  type Fence,
+  IDENTITY_ROW,
+  type StoredIdentity,
+} from './core/identity/encrypted-storage.ts'
+export { decodeIdentity, encodeIdentity } from './core/identity/sqlite.ts'
+export type { Device, EdgeSockets }
+
+export interface HostedOptions {
+  readonly edge: URL
+  readonly network: string
+  readonly device: Device
+  /** Called once, when the identity is created. Without it, the identity is random. */
+  readonly secret: IdentitySecret | undefined
+  readonly fetch: typeof fetch
+  readonly sockets: EdgeSockets
+}
+
+export async function connectHosted(options: HostedOptions): Promise<Waypost> {
+  const { edge, network, device, secret, fetch, sockets } = options
+  disableClockWatch()
+
+  const choice = { name: 'backend', ...(secret !== undefined && { secret }) }
+  const identity = await openPersistentIdentity(choice, undefined, device)
+  const parts = {
+    ...identity,
+    network,
+    suite: await openSuite(),
+    failures: new Failures(),
+    isPersistent: true,
+    notDirect: 'no-webrtc' as const,
+    iceServers: undefined,
+    joinTimeoutMs: undefined,
+    traceparent: undefined,
+    // The edge ignores the token of a local request. Having one makes the client enrol first.
+    tokens: new Tokens(() => 'local'),
+  }
+
+  const client = new WaypostClient(
+    { ...parts, edges: new Edges([edge], { ...parts, fetch, sockets }) },
+    // There is no other edge to fail over to, and no device to report on.
+    { openAll: openFeatures, standBy: async () => {} },
+  )
+  await started(client)
+  return client.api
+}
+
+/** Derives the identity that a device gets from this secret, without storing anything. */
+export async function identityFromSecret(secret: string): Promise<Identity> {
+  const suite = await openSuite()
+  const root = await rootFromSecret(suite.hash, () => secret)
+  const identity = await withSession(suite, await identityFromRoot(suite, root))
+  return { ...identity, featureKey: await suite.hash.hmac(root, FEATURE_KEY_LABEL) }
+}

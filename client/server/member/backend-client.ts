@@ -1,0 +1,115 @@
+// Does the jobs of the backend's Durable Object with the ordinary client.
+//
+// Concurrent jobs share one client, which is closed soon after the last of them. The object may be
+// stopped at any moment, so an alarm is pending whenever the client is open. Closing the client
+// moves that alarm to when it is really needed.
+
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { decodeJob, encodeFailure, encodeResult, type Job } from '../../../protocol/server/jobs.ts'
+import type { Member, MemberHost } from '../../../protocol/server/member.ts'
+import {
+  type MailSchedule,
+  NO_MAIL,
+  scheduleAfterClosing,
+  scheduleWhileOpen,
+} from '../../../protocol/server/schedule.ts'
+import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { wallClockMs } from '../../core/index.ts'
+import { IdlePool } from './idle-pool.ts'
+import { JOBS } from './jobs.ts'
+import { LaterJobs } from './later-jobs.ts'
+import type { MemberAccess } from './member-access.ts'
+import { Session } from './session.ts'
+
+/** Opening the client costs more than most jobs, so a burst of calls should share it. */
+const SESSION_IDLE_MS = 5_000
+
+const SCHEDULE_KEY = 'mail-schedule'
+
+export class BackendClient implements Member {
+  readonly #host: MemberHost
+  readonly #later: LaterJobs
+  readonly #access: MemberAccess
+  #schedule: MailSchedule
+
+  constructor(host: MemberHost) {
+    this.#host = host
+    this.#later = new LaterJobs(host.store)
+
+    const [stored] = host.store.read(SCHEDULE_KEY, `${SCHEDULE_KEY} `)
+    this.#schedule = stored === undefined ? NO_MAIL : (decodeCbor(stored.bytes)[0] as MailSchedule)
+
+    const sessions = new IdlePool<Session>({
+      idleMs: SESSION_IDLE_MS,
+      open: () => this.#open(),
+      isUsable: (session) => !session.isClosed,
+      close: (session) => this.#close(session),
+      onCloseFailed: logFailure('closing its client'),
+    })
+
+    this.#access = {
+      host,
+      withSession: (work) => sessions.use('', work),
+      runLater: (job, atMs) => {
+        this.#later.add(job, atMs)
+        this.#setAlarm()
+      },
+    }
+  }
+
+  run(bytes: Uint8Array): Promise<Uint8Array> {
+    return this.#do(decodeJob(bytes)).then(encodeResult, encodeFailure)
+  }
+
+  async resume(): Promise<void> {
+    const isMailDue = (this.#schedule.wakeAtMs ?? Infinity) <= wallClockMs()
+    if (isMailDue) {
+      this.#reschedule(scheduleWhileOpen(this.#schedule, wallClockMs()))
+    }
+
+    await this.#later.runDue((job) => this.#do(job), logFailure('doing a stored job'))
+    if (isMailDue) {
+      await this.#access
+        .withSession((session) => session.settleMail())
+        .catch(logFailure('sending its stored mail'))
+    }
+    this.#setAlarm()
+  }
+
+  async #do({ name, input }: Job): Promise<unknown> {
+    if (!Object.hasOwn(JOBS, name)) {
+      throw new WaypostError('version-mismatch', `the edge's backend has no job '${name}'`)
+    }
+
+    const implementation = JOBS[name] as (member: MemberAccess, input: unknown) => Promise<unknown>
+    return implementation(this.#access, input)
+  }
+
+  #open(): Promise<Session> {
+    this.#reschedule(scheduleWhileOpen(this.#schedule, wallClockMs()))
+    return Session.open(this.#host)
+  }
+
+  async #close(session: Session): Promise<void> {
+    const { backlog } = session
+    await session.close()
+    this.#reschedule(scheduleAfterClosing(this.#schedule, backlog, wallClockMs()))
+  }
+
+  #reschedule(schedule: MailSchedule): void {
+    this.#schedule = schedule
+    this.#host.store.write(new Map([[SCHEDULE_KEY, encodeCbor([schedule], 'the schedule')]]))
+    this.#setAlarm()
+  }
+
+  #setAlarm(): void {
+    const atMs = Math.min(this.#schedule.wakeAtMs ?? Infinity, this.#later.nextAtMs)
+    this.#host.setAlarm(atMs === Infinity ? undefined : atMs)
+  }
+}
+
+/** Work in the background has no caller, so its failures go to the Worker's log. */
+function logFailure(activity: string): (error: unknown) => void {
+  // biome-ignore lint/suspicious/noConsole: the log is where the operator looks
+  return (error) => console.error(`Waypost's backend failed while ${activity}:`, error)
+}

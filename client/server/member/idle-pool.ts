@@ -1,0 +1,89 @@
+// Shares open resources, such as rooms, between concurrent jobs, and closes each soon after its
+// last use. An object with an open socket is billed, and a room has to put up with one more member.
+
+interface Entry<Resource> {
+  readonly opening: Promise<Resource>
+  users: number
+  timer?: ReturnType<typeof setTimeout>
+}
+
+export interface PoolOptions<Resource> {
+  /** How long an unused resource stays open for the next job. */
+  readonly idleMs: number
+  open(key: string): Promise<Resource>
+  /** False for a resource that has ended by itself, and has to be opened again. */
+  isUsable(resource: Resource): boolean
+  close(resource: Resource): Promise<void>
+  onCloseFailed(error: unknown): void
+}
+
+export class IdlePool<Resource> {
+  readonly #options: PoolOptions<Resource>
+  readonly #entries = new Map<string, Entry<Resource>>()
+  readonly #closing = new Map<string, Promise<void>>()
+
+  constructor(options: PoolOptions<Resource>) {
+    this.#options = options
+  }
+
+  async use<Result>(key: string, work: (resource: Resource) => Promise<Result>): Promise<Result> {
+    let entry = this.#acquire(key)
+    try {
+      if (!this.#options.isUsable(await entry.opening)) {
+        this.#close(key, entry)
+        entry = this.#acquire(key)
+      }
+      return await work(await entry.opening)
+    } finally {
+      this.#release(key, entry)
+    }
+  }
+
+  /** Closes everything without waiting for it to become idle. */
+  async closeAll(): Promise<void> {
+    for (const [key, entry] of this.#entries) {
+      this.#close(key, entry)
+    }
+    await Promise.all(this.#closing.values())
+  }
+
+  #acquire(key: string): Entry<Resource> {
+    const entry = this.#entries.get(key) ?? { opening: this.#open(key), users: 0 }
+    this.#entries.set(key, entry)
+    entry.users++
+    clearTimeout(entry.timer)
+    return entry
+  }
+
+  /** A resource is never open twice, so this waits for its predecessor to close. */
+  async #open(key: string): Promise<Resource> {
+    await this.#closing.get(key)
+    try {
+      return await this.#options.open(key)
+    } catch (error) {
+      this.#entries.delete(key)
+      throw error
+    }
+  }
+
+  #release(key: string, entry: Entry<Resource>): void {
+    entry.users--
+    if (entry.users === 0 && this.#entries.get(key) === entry) {
+      entry.timer = setTimeout(() => this.#close(key, entry), this.#options.idleMs)
+    }
+  }
+
+  #close(key: string, entry: Entry<Resource>): void {
+    if (this.#entries.get(key) !== entry) {
+      return
+    }
+    this.#entries.delete(key)
+    clearTimeout(entry.timer)
+
+    const closing = entry.opening
+      .then(this.#options.close)
+      .catch(this.#options.onCloseFailed)
+      .finally(() => this.#closing.get(key) === closing && this.#closing.delete(key))
+    this.#closing.set(key, closing)
+  }
+}

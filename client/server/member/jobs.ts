@@ -1,0 +1,22 @@
+// The implementation of each job in protocol/server/jobs.ts.
+
+import type { JobInput, JobName, JobResult } from '../../../protocol/server/jobs.ts'
+import { editDocument, readDocument } from './documents.ts'
+import type { MemberAccess } from './member-access.ts'
+import { sendToRoom, sendToUser } from './messages.ts'
+import { addUsers } from './users.ts'
+
+type Implementations = {
+  readonly [Name in JobName]: (
+    member: MemberAccess,
+    input: JobInput<Name>,
+  ) => Promise<JobResult<Name>>
+}
+
+export const JOBS: Implementations = {
+  addUsers,
+  editDocument,
+  readDocument,
+  sendToRoom,
+  sendToUser,
+}

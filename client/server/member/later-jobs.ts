@@ -1,0 +1,69 @@
+// Stores the jobs that the alarm has to run, and repeats each until it has succeeded.
+
+import { equalBytes } from '../../../protocol/core/base/bytes.ts'
+import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import type { Job } from '../../../protocol/server/jobs.ts'
+import type { MemberStore } from '../../../protocol/server/member.ts'
+import { retryDelayMs } from '../../../protocol/server/schedule.ts'
+import { wallClockMs } from '../../core/index.ts'
+
+const PREFIX = 'later/'
+/** The first key after all those with the prefix. */
+const PREFIX_END = 'later0'
+
+interface LaterJob {
+  readonly job: Job
+  readonly dueAtMs: number
+  readonly attempts: number
+}
+
+const decode = (bytes: Uint8Array) => decodeCbor(bytes)[0] as LaterJob
+
+export class LaterJobs {
+  readonly #store: MemberStore
+
+  constructor(store: MemberStore) {
+    this.#store = store
+  }
+
+  /** Infinite if there is no job. */
+  get nextAtMs(): number {
+    return Math.min(...this.#all().map(({ dueAtMs }) => dueAtMs))
+  }
+
+  /** There is one entry for each name of a job, which keeps its earliest time. */
+  add(job: Job, atMs: number): void {
+    const known = this.#all().find((each) => each.job.name === job.name)
+    this.#write({ job, dueAtMs: Math.min(atMs, known?.dueAtMs ?? atMs), attempts: 0 })
+  }
+
+  async runDue(run: (job: Job) => Promise<unknown>, onFailure: (error: unknown) => void) {
+    const due = this.#all().filter(({ dueAtMs }) => dueAtMs <= wallClockMs())
+
+    for (const { job, attempts } of due) {
+      // The retry is stored first, because the object may be stopped during the job.
+      const dueAtMs = wallClockMs() + retryDelayMs(attempts)
+      const retry = this.#write({ job, dueAtMs, attempts: attempts + 1 })
+      await run(job).then(() => this.#deleteUnlessChanged(job, retry), onFailure)
+    }
+  }
+
+  /** A job that was added again while it ran has to run once more. */
+  #deleteUnlessChanged({ name }: Job, expected: Uint8Array): void {
+    const key = PREFIX + name
+    const [stored] = this.#store.read(key, `${key} `)
+    if (stored !== undefined && equalBytes(stored.bytes, expected)) {
+      this.#store.write(new Map([[key, undefined]]))
+    }
+  }
+
+  #all(): LaterJob[] {
+    return this.#store.read(PREFIX, PREFIX_END).map(({ bytes }) => decode(bytes))
+  }
+
+  #write(later: LaterJob): Uint8Array {
+    const bytes = encodeCbor([later], later.job.name)
+    this.#store.write(new Map([[PREFIX + later.job.name, bytes]]))
+    return bytes
+  }
+}

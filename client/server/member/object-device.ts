@@ -1,0 +1,96 @@
+// Stores the backend's identity in its Durable Object. As in Node, the key lies beside the data
+// that it encrypts. Cloudflare runs one instance of an object at a time, so locks and fences only
+// have to work within this instance.
+
+import { orAborted } from '../../../protocol/core/base/promises.ts'
+import type { MemberStore } from '../../../protocol/server/member.ts'
+import { type Changes, subtleFor } from '../../core/index.ts'
+import {
+  attempt,
+  type Database,
+  type Device,
+  decodeIdentity,
+  encodeIdentity,
+  type Fence,
+  IDENTITY_ROW,
+  type StoredIdentity,
+} from '../../hosted.ts'
+
+const PREFIX = 'device/'
+
+export function objectDevice(store: MemberStore): Device {
+  const unsupported = () => Promise.reject(new TypeError("the backend's identity is permanent"))
+  return {
+    where: "in the backend's Durable Object",
+    extractable: true,
+    open: async () => new ObjectDatabase(store),
+    names: unsupported,
+    erase: unsupported,
+  }
+}
+
+class ObjectDatabase implements Database {
+  readonly #store: MemberStore
+  readonly #subtle = subtleFor('identities')
+  /** The valid token of each fence. */
+  readonly #fences = new Map<string, string>()
+  /** For each lock, a promise that resolves when everyone who has asked for it so far is done. */
+  readonly #locks = new Map<string, Promise<unknown>>()
+
+  constructor(store: MemberStore) {
+    this.#store = store
+  }
+
+  async identity(): Promise<StoredIdentity | 'damaged' | undefined> {
+    const [row] = await this.read(IDENTITY_ROW, `${IDENTITY_ROW} `)
+    return row && decodeIdentity(this.#subtle, row.bytes)
+  }
+
+  async add(identity: StoredIdentity, overwrites = false): Promise<boolean> {
+    const bytes = await encodeIdentity(this.#subtle, identity)
+    if (!overwrites && (await this.identity()) !== undefined) {
+      return false
+    }
+    return this.write(new Map([[IDENTITY_ROW, bytes]]))
+  }
+
+  read(from: string, to: string, limit?: number) {
+    return attempt('SQLite', () =>
+      this.#store
+        .read(PREFIX + from, PREFIX + to, limit)
+        .map(({ key, bytes }) => ({ rowKey: key.slice(PREFIX.length), bytes })),
+    )
+  }
+
+  async write(changes: Changes, fence?: Fence): Promise<boolean> {
+    if (fence !== undefined && this.#fences.get(fence.name) !== fence.token) {
+      return false
+    }
+
+    const prefixed = new Map([...changes].map(([key, bytes]) => [PREFIX + key, bytes]))
+    await attempt('SQLite', () => this.#store.write(prefixed))
+    return true
+  }
+
+  async raise({ name, token }: Fence): Promise<void> {
+    this.#fences.set(name, token)
+  }
+
+  async lock(name: string, { signal }: { readonly signal: AbortSignal }): Promise<() => void> {
+    const earlier = this.#locks.get(name) ?? Promise.resolve()
+    const { promise: released, resolve: release } = Promise.withResolvers<void>()
+    const done = earlier.then(() => released)
+    this.#locks.set(name, done)
+    void done.then(() => this.#locks.get(name) === done && this.#locks.delete(name))
+
+    try {
+      await orAborted(earlier, signal)
+      return release
+    } catch (error) {
+      release()
+      throw error
+    }
+  }
+
+  close(): void {}
+}

@@ -1,0 +1,93 @@
+// One run of the backend's client, from the first job after a pause until the object is idle again.
+
+import { LOCAL_ORIGIN } from '../../../protocol/core/access/server.ts'
+import { sleep } from '../../../protocol/core/base/promises.ts'
+import type { MemberHost } from '../../../protocol/server/member.ts'
+import type { Backlog } from '../../../protocol/server/schedule.ts'
+import { hostOf, nowMs, type Room, type Storage, type Waypost } from '../../core/index.ts'
+import type { SharedDocument } from '../../documents/index.ts'
+import { openRoomDocumentAsAdmin } from '../../documents/room-admin.ts'
+import { connectHosted } from '../../hosted.ts'
+import { backendSecret } from './identities.ts'
+import { IdlePool } from './idle-pool.ts'
+import { localNetwork } from './local-network.ts'
+import { objectDevice } from './object-device.ts'
+
+/** Consecutive messages share one visit to a room, but its members hardly wait for the backend. */
+const ROOM_IDLE_MS = 1_000
+/** An edit reads the document first, and the application's callback runs in between. */
+const DOCUMENT_IDLE_MS = 5_000
+/** How long a wake-up waits for the outbox to empty, before it leaves the rest to the next one. */
+const MAIL_WAIT_MS = 20_000
+const MAIL_POLL_MS = 100
+
+export class Session {
+  readonly host: MemberHost
+  readonly waypost: Waypost
+  /** Durable storage for the jobs' own records. */
+  readonly storage: Storage
+  readonly rooms: IdlePool<Room>
+  /** The documents of rooms, by the name of the room. */
+  readonly documents: IdlePool<SharedDocument>
+  isClosed = false
+
+  static async open(host: MemberHost): Promise<Session> {
+    const waypost = await connectHosted({
+      ...localNetwork(host.env),
+      edge: new URL(LOCAL_ORIGIN),
+      network: host.network,
+      device: objectDevice(host.store),
+      secret: backendSecret(host),
+    })
+    return new Session(host, waypost)
+  }
+
+  private constructor(host: MemberHost, waypost: Waypost) {
+    const { storage, reportFailure } = hostOf(waypost, 'server')
+    this.host = host
+    this.waypost = waypost
+    this.storage = storage
+
+    this.rooms = new IdlePool<Room>({
+      idleMs: ROOM_IDLE_MS,
+      open: (name) => waypost.join(name),
+      isUsable: (room) => room.state !== 'closed',
+      close: (room) => room.close(),
+      onCloseFailed: reportFailure('leaving a room'),
+    })
+
+    this.documents = new IdlePool<SharedDocument>({
+      idleMs: DOCUMENT_IDLE_MS,
+      open: (room) => openRoomDocumentAsAdmin(waypost, room),
+      isUsable: (document) => document.state !== 'closed',
+      close: (document) => document.close(),
+      onCloseFailed: reportFailure('closing a document'),
+    })
+
+    waypost.on('close', () => {
+      this.isClosed = true
+    })
+  }
+
+  /** Until the mailbox is open, the client may not have read its stored outbox. */
+  get backlog(): Backlog {
+    const { mail } = this.waypost.status().report
+    if (mail?.state !== 'open' || mail.outbox > 0) {
+      return 'unsent'
+    }
+    return mail.unconfirmed > 0 ? 'unconfirmed' : 'none'
+  }
+
+  /** Waits, for a limited time, until the mailbox is open and the outbox is empty. */
+  async settleMail(): Promise<void> {
+    const endMs = nowMs() + MAIL_WAIT_MS
+    while (this.backlog === 'unsent' && !this.isClosed && nowMs() < endMs) {
+      await sleep(MAIL_POLL_MS)
+    }
+  }
+
+  async close(): Promise<void> {
+    await Promise.all([this.rooms.closeAll(), this.documents.closeAll()])
+    await this.waypost.close()
+  }
+}

@@ -1,0 +1,10 @@
+// Loads the client that runs in the backend's object. Only the first job evaluates that code, so
+// other isolates do not pay for it.
+//
+// This is the one import from client/ in this layer. It is plain JavaScript because the client is
+// checked against the DOM's types, and this layer against workerd's, which cannot be mixed.
+
+export async function loadMember(host) {
+  const { BackendClient } = await import('../../client/server/member/backend-client.ts')
+  return new BackendClient(host)
+}

@@ -1,0 +1,32 @@
+// The interface between the backend's Durable Object and the client that runs in it. The two are
+// compiled with different global types, so they know each other only through this file.
+
+/** What the Durable Object provides. */
+export interface MemberHost {
+  readonly network: string
+  /** The Worker's bindings and secrets. */
+  readonly env: { readonly IDENTITY_SECRET?: string | undefined }
+  readonly store: MemberStore
+  /** Sets the time of the next call of `Member.resume`, or cancels that call. */
+  setAlarm(atMs: number | undefined): void
+}
+
+/** The object's storage. No request leaves the object until earlier writes are durable. */
+export interface MemberStore {
+  /** Returns the entries from `from` (inclusive) to `to` (exclusive), in the order of their keys. */
+  read(from: string, to: string, limit?: number): readonly StoredEntry[]
+  /** Writes all entries atomically, and deletes those whose value is undefined. */
+  write(changes: ReadonlyMap<string, Uint8Array | undefined>): void
+}
+
+export interface StoredEntry {
+  readonly key: string
+  readonly bytes: Uint8Array
+}
+
+export interface Member {
+  /** Does an encoded job, and resolves to its encoded outcome. */
+  run(job: Uint8Array): Promise<Uint8Array>
+  /** Continues whatever earlier jobs have left unfinished. */
+  resume(): Promise<void>
+}

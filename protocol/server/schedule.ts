@@ -1,0 +1,54 @@
+// Decides when the backend's object has to wake up, although nobody calls it.
+
+import { DAY_MS, HOUR_MS } from '../core/base/units.ts'
+
+const FIRST_RETRY_MS = 15_000
+
+/** When the client has to be opened for the sake of its outbox. */
+export interface MailSchedule {
+  readonly wakeAtMs: number | undefined
+  /** How many wake-ups have been due since the outbox was last empty. */
+  readonly attempts: number
+}
+
+export const NO_MAIL: MailSchedule = { wakeAtMs: undefined, attempts: 0 }
+
+/**
+ * `unsent` means that a message may not have reached a mailbox, and `unconfirmed` that only its
+ * receipt is missing.
+ */
+export type Backlog = 'unsent' | 'unconfirmed' | 'none'
+
+export function retryDelayMs(attempts: number): number {
+  return Math.min(HOUR_MS, FIRST_RETRY_MS * 2 ** attempts)
+}
+
+/** An open client may store a message at any moment, and the object may be stopped just after. */
+export function scheduleWhileOpen(schedule: MailSchedule, nowMs: number): MailSchedule {
+  const dueAtMs = schedule.wakeAtMs ?? Infinity
+  if (dueAtMs <= nowMs) {
+    const attempts = schedule.attempts + 1
+    return { wakeAtMs: nowMs + retryDelayMs(attempts), attempts }
+  }
+
+  return { ...schedule, wakeAtMs: Math.min(dueAtMs, nowMs + retryDelayMs(schedule.attempts)) }
+}
+
+/**
+ * Receipts are collected daily. That also repeats mail for a device that has lost it, and erases
+ * what has expired.
+ */
+export function scheduleAfterClosing(
+  { attempts }: MailSchedule,
+  backlog: Backlog,
+  nowMs: number,
+): MailSchedule {
+  switch (backlog) {
+    case 'unsent':
+      return { wakeAtMs: nowMs + retryDelayMs(attempts), attempts }
+    case 'unconfirmed':
+      return { wakeAtMs: nowMs + DAY_MS, attempts: 0 }
+    case 'none':
+      return NO_MAIL
+  }
+}

@@ -1,0 +1,44 @@
+// The routes with which the backend's object enrols users who have never logged in.
+
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import { USERS_PER_JOB_MAX } from '../../protocol/server/jobs.ts'
+import { KEYS_LENGTH } from '../../protocol/users/directory.ts'
+import type { EdgeContext, Routes } from '../core/feature.ts'
+import * as s from '../core/schema.ts'
+import { enrolWithoutDevice, isEnrolled } from '../users/index.ts'
+
+const query = { network: s.networkName }
+const userId = s.text({ maxLength: 512 })
+const Users = s.object({ userIds: s.list(userId, { maxItems: USERS_PER_JOB_MAX }) })
+const NewUser = s.object({ userId, id: s.peerId, keys: s.text({ maxLength: KEYS_LENGTH }) })
+
+export const userRoutes: Routes = {
+  'POST /v1/server/users/unknown': {
+    summary: 'Find out which of these users are not in the directory',
+    access: 'server',
+    query,
+    body: s.json('The users', Users),
+    bytesMax: USERS_PER_JOB_MAX * 1_024,
+    responses: { 200: s.json('The ids of the unknown users', s.list(userId)) },
+    handler: listUnknown,
+  },
+  'POST /v1/server/users': {
+    summary: 'Enrol a user who has no device yet, unless the user is known already',
+    access: 'server',
+    query,
+    body: s.json("The user's identity, and its signed public keys", NewUser),
+    bytesMax: 2 * KEYS_LENGTH,
+    responses: { 200: s.json('The user is in the directory', s.object({})) },
+    async handler(c) {
+      const user = c.get('body') as s.TypeOf<typeof NewUser>
+      await enrolWithoutDevice(c, { ...user, id: user.id as PeerId })
+      return c.json({})
+    },
+  },
+}
+
+async function listUnknown(c: EdgeContext): Promise<Response> {
+  const { userIds } = c.get('body') as s.TypeOf<typeof Users>
+  const areEnrolled = await Promise.all(userIds.map((each) => isEnrolled(c, each)))
+  return c.json(userIds.filter((_, index) => !areEnrolled[index]))
+}
