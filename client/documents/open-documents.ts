@@ -10,7 +10,17 @@ import type { SocketEnd } from '../../protocol/core/reconnecting-socket/reconnec
 import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
 import { parseDocumentFrame, READ_SUBPROTOCOL_PREFIX } from '../../protocol/documents/frames.ts'
-import { type CallOptions, type Changes, type EdgeAccess, type Endpoint, type FeatureHost, oncePer, REAL_TIME, wallClockMs, openTabChannel } from '../core/index.ts'
+import {
+  type CallOptions,
+  type Changes,
+  type EdgeAccess,
+  type Endpoint,
+  type FeatureHost,
+  oncePer,
+  openTabChannel,
+  REAL_TIME,
+  wallClockMs,
+} from '../core/index.ts'
 import { FOLDERS } from './device-log.ts'
 import type { LogSocket, SocketListener } from './log-sync.ts'
 import type { DocumentAccess } from './membership.ts'

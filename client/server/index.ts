@@ -6,7 +6,9 @@
 import { type MemberCalls, memberCalls } from './member-calls.ts'
 import { type BackendOptions, Transport } from './transport.ts'
 
+export { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
 export { type Access, createIdentitySecret, createToken } from '../create-token.ts'
+export type { BackendSendOptions, OnlineUser } from './member-calls.ts'
 export type { BackendOptions }
 
 /** Your server's access to its edge. */

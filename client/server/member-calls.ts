@@ -4,8 +4,15 @@
 import type { Doc } from 'yjs'
 import { accessProblem } from '../../protocol/core/access/access.ts'
 import { USERS_PER_JOB_MAX } from '../../protocol/server/jobs.ts'
-import type { Contact } from '../core/index.ts'
 import type { Transport } from './transport.ts'
+
+/** Someone who is connected to a room. `userId` and `claims` are those that your server gave. */
+export interface OnlineUser {
+  /** The peer id. */
+  readonly id: string
+  readonly userId?: string
+  readonly claims?: Readonly<Record<string, unknown>>
+}
 
 /** The options of `backend.send()`. */
 export interface BackendSendOptions {
@@ -26,7 +33,7 @@ export interface MemberCalls {
    * @example
    * const userIds = (await backend.online('acme/board')).map(({ userId }) => userId)
    */
-  online(room: string): Promise<Contact[]>
+  online(room: string): Promise<OnlineUser[]>
   /**
    * Sends a message. A user gets it on `waypost.channel(channel)`, now or at the next login, which
    * may be the first. The members of a room get it on `room.channel(channel)`. In both cases,
@@ -53,8 +60,8 @@ export interface MemberCalls {
    * stored the changes. If `edit` throws, nothing is changed. Concurrent edits are merged like those
    * of two users: none is lost, but neither sees the other, so this is not a transaction.
    *
-   * @throws {WaypostError} the document's errors, such as `quota`. After a `timeout`, the changes
-   * may still be stored.
+   * @throws {WaypostError} the document's errors, such as `quota` or `timeout`. The backend may then
+   * still store the changes later.
    * @example
    * await backend.editDocument('acme/board', (doc) => doc.getArray('cards').push([card]))
    */

@@ -82,7 +82,9 @@ export class Transport {
     const request = new Request(url, { method: 'POST', headers: { 'Content-Type': type }, body })
 
     const response =
-      this.#edge === undefined ? await fetchLocally(request, this.#env) : await this.#sendRemotely(request)
+      this.#edge === undefined
+        ? await fetchLocally(request, this.#env)
+        : await this.#sendRemotely(request)
     if (!response.ok) {
       throw await errorOf(response)
     }

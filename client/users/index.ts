@@ -36,4 +36,10 @@ export function usersOf(waypost: Waypost): Users {
 }
 
 export { request } from './requests.ts'
-export { fetchKeys, publishedKeys, sealingKeysOf, sealingSeedOf, type UserKeys } from './sealing-key.ts'
+export {
+  fetchKeys,
+  publishedKeys,
+  sealingKeysOf,
+  sealingSeedOf,
+  type UserKeys,
+} from './sealing-key.ts'

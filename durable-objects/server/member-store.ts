@@ -30,7 +30,9 @@ export class ObjectStore implements MemberStore {
 
     const { kv } = this.#storage
     const range = { start: ENTRY_PREFIX + from, end: ENTRY_PREFIX + to }
-    const heads = [...kv.list<Head>(Number.isFinite(limit) ? { ...range, limit: Number(limit) } : range)]
+    const heads = [
+      ...kv.list<Head>(Number.isFinite(limit) ? { ...range, limit: Number(limit) } : range),
+    ]
 
     return heads.map(([storedKey, { first, partCount }]) => {
       const key = storedKey.slice(ENTRY_PREFIX.length)

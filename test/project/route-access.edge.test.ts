@@ -65,7 +65,12 @@ const POLICY = {
     'PUT /v1/drain',
     'DELETE /v1/drain',
   ],
-  server: ['POST /v1/server/jobs', 'POST /v1/server/online', 'POST /v1/server/users', 'POST /v1/server/users/unknown'],
+  server: [
+    'POST /v1/server/jobs',
+    'POST /v1/server/online',
+    'POST /v1/server/users',
+    'POST /v1/server/users/unknown',
+  ],
   room: [
     'GET /v1/rooms/:room',
     'POST /v1/rooms/:room/lease',

@@ -11,7 +11,7 @@ import { openClient } from './clients.ts'
 import type { NodeOptions } from './relay-client.ts'
 import { withAccess } from './tokens.ts'
 
-const IDENTITY_SECRET = 'another secret of tests, from which identities are derived'
+export const IDENTITY_SECRET = 'another secret of tests, from which identities are derived'
 const devices = mkdtempSync(join(tmpdir(), 'waypost-users-'))
 afterAll(() => rmSync(devices, { recursive: true, force: true }))
 

@@ -140,9 +140,7 @@ export class Edge {
   }
 
   openWebSocket(url: URL, subprotocols?: string[]): WebSocket {
-    return (
-      this.client.sockets?.openWebSocket(url, subprotocols) ?? new WebSocket(url, subprotocols)
-    )
+    return this.client.sockets?.openWebSocket(url, subprotocols) ?? new WebSocket(url, subprotocols)
   }
 
   closeSocket(socket: WebSocket | TunnelSocket, code?: number): void {
@@ -231,7 +229,9 @@ export class Edge {
     // The response includes a ticket for reporting direct connection attempts, which is valid only
     // for this endpoint.
     address.searchParams.set('tab', identity.connectionId)
-    const answer = (this.client.fetch ?? fetch)(address, { signal: AbortSignal.any([signal, closed]) })
+    const answer = (this.client.fetch ?? fetch)(address, {
+      signal: AbortSignal.any([signal, closed]),
+    })
     answer.catch(() => {}) // It is awaited below, unless the download fails first.
     const { readEdgeInfo } = await import('./edge-info.ts').catch(loadFailed)
     try {

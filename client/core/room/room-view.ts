@@ -147,7 +147,16 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
     })
     this.#ready.promise.catch(() => {}) // The error is reported to each caller of `join()`.
     this.#setPresence(presence)
-    const events = ['join', 'leave', 'update', 'presence', 'host', 'missed', 'media', 'server'] as const
+    const events = [
+      'join',
+      'leave',
+      'update',
+      'presence',
+      'host',
+      'missed',
+      'media',
+      'server',
+    ] as const
     this.shared = new Shared<RoomEvents<Presence>>(`the room '${this.room}'`, events, () =>
       this.close(),
     )

@@ -4,6 +4,7 @@
 // stopped at any moment, so an alarm is pending whenever the client is open. Closing the client
 // moves that alarm to when it is really needed.
 
+import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { decodeJob, encodeFailure, encodeResult, type Job } from '../../../protocol/server/jobs.ts'
 import type { Member, MemberHost } from '../../../protocol/server/member.ts'
@@ -13,7 +14,6 @@ import {
   scheduleAfterClosing,
   scheduleWhileOpen,
 } from '../../../protocol/server/schedule.ts'
-import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { wallClockMs } from '../../core/index.ts'
 import { IdlePool } from './idle-pool.ts'
 import { JOBS } from './jobs.ts'

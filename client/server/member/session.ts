@@ -8,6 +8,7 @@ import { hostOf, nowMs, type Room, type Storage, type Waypost } from '../../core
 import type { SharedDocument } from '../../documents/index.ts'
 import { openRoomDocumentAsAdmin } from '../../documents/room-admin.ts'
 import { connectHosted } from '../../hosted.ts'
+import type { MailStatus } from '../../mail/index.ts'
 import { backendSecret } from './identities.ts'
 import { IdlePool } from './idle-pool.ts'
 import { localNetwork } from './local-network.ts'
@@ -71,7 +72,7 @@ export class Session {
 
   /** Until the mailbox is open, the client may not have read its stored outbox. */
   get backlog(): Backlog {
-    const { mail } = this.waypost.status().report
+    const { mail }: { mail?: MailStatus } = this.waypost.status().report
     if (mail?.state !== 'open' || mail.outbox > 0) {
       return 'unsent'
     }

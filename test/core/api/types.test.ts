@@ -20,7 +20,7 @@ async function useTypes(waypost: Waypost): Promise<void> {
   expectTypeOf(room.on)
     .parameter(0)
     .toEqualTypeOf<
-      'join' | 'leave' | 'update' | 'presence' | 'host' | 'missed' | 'media' | 'state'
+      'join' | 'leave' | 'update' | 'presence' | 'server' | 'host' | 'missed' | 'media' | 'state'
     >()
 
   const cursors = room.channel<Cursor>('cursor')

@@ -1,0 +1,190 @@
+// Tests `waypost/server` from Node, against a real edge whose backend is killed and restarted.
+
+import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { openDocument } from '../../client/documents/index.ts'
+import type { Waypost } from '../../client/index.ts'
+import {
+  type Backend,
+  createBackend,
+  createToken,
+  SERVER_USER_ID,
+} from '../../client/server/index.ts'
+import { listDevices } from '../../client/users/api.ts'
+import { codeOf, newRoom, openClient } from '../support/clients.ts'
+import { LocalEdge } from '../support/local-edge.ts'
+import { CLOSED, TOKEN_SECRET, withAccess } from '../support/tokens.ts'
+import { IDENTITY_SECRET, newUser, openUser } from '../support/users.ts'
+
+let edge: LocalEdge
+let backend: Backend
+
+beforeAll(async () => {
+  edge = await LocalEdge.start({ vars: { ...CLOSED, IDENTITY_SECRET } })
+  backend = createBackend({ TOKEN_SECRET }, { edge: edge.url })
+})
+afterAll(() => edge.stop())
+
+function inboxOf(waypost: Waypost) {
+  const received: { message: unknown; from: string | undefined }[] = []
+  waypost.channel('alerts').on('message', (message, { from }) => {
+    received.push({ message, from: from.userId })
+  })
+  return received
+}
+
+const fromServer = (message: unknown) => ({ message, from: SERVER_USER_ID })
+
+describe('mail', () => {
+  it('reaches a user at the first login, and goes on reaching that device', async () => {
+    const bob = newUser('bob')
+    await backend.send('alerts', { at: new Date(5) }, { to: { userId: bob } })
+
+    const waypost = await openUser(edge.url, bob)
+    const inbox = inboxOf(waypost)
+    await backend.send('alerts', 'second', { to: { userId: bob } })
+
+    await expect.poll(() => inbox).toEqual([{ at: new Date(5) }, 'second'].map(fromServer))
+    expect(await listDevices(waypost)).toHaveLength(1)
+  })
+
+  it('survives more restarts than an identity has devices, and concurrent calls', async () => {
+    const bob = newUser('bob')
+    const first = await openUser(edge.url, bob)
+    await expect.poll(() => first.status().report).toMatchObject({ mail: { state: 'open' } })
+    await first.close()
+
+    const sent: string[] = []
+    for (let round = 0; round < 6; round++) {
+      const texts = ['a', 'b', 'c'].map((letter) => `${round}${letter}`)
+      await Promise.all(texts.map((text) => backend.send('alerts', text, { to: { userId: bob } })))
+      sent.push(...texts)
+      await edge.kill()
+      await edge.up()
+    }
+
+    const inbox = inboxOf(await openUser(edge.url, bob))
+    await expect.poll(() => inbox.map(({ message }) => message).sort()).toEqual(sent)
+  })
+
+  it('cannot be answered', async () => {
+    const ada = await openUser(edge.url, newUser('ada'))
+    const reply = ada.channel('alerts').send('thanks', { to: { userId: SERVER_USER_ID } })
+    expect(await codeOf(reply)).toBe('not-allowed')
+  })
+})
+
+describe('users who have never logged in', () => {
+  it('get mail and documents from a page, once the server has added them', async () => {
+    const bob = newUser('bob')
+    const ada = await openUser(edge.url, newUser('ada'))
+    const write = () =>
+      ada.channel('alerts').send('Hi', { to: { userId: bob }, keepForNextLogin: true })
+    expect(await codeOf(write())).toBe('user-unknown')
+
+    await backend.addUsers([bob, ada.userId as string])
+    await backend.addUsers([bob])
+    await write()
+    const notes = await openDocument(ada, 'notes')
+    notes.doc.getText().insert(0, 'welcome')
+    await notes.members.add({ userId: bob }, 'write')
+    await notes.sync()
+    await ada.close()
+
+    const waypost = await openUser(edge.url, bob)
+    const inbox = inboxOf(waypost)
+    const shared = await openDocument(waypost, notes.url)
+    await expect.poll(() => shared.doc.getText().toString()).toBe('welcome')
+    await expect.poll(() => inbox).toEqual([{ message: 'Hi', from: ada.userId }])
+  })
+})
+
+describe('rooms', () => {
+  it('online() lists each user once, and nobody notices it', async () => {
+    const name = newRoom()
+    expect(await backend.online(name)).toEqual([])
+
+    const ada = withAccess({ userId: 'ada', claims: { role: 'lead' } })
+    const room = await (await openClient(edge.url, ada)).join(name)
+    await (await openClient(edge.url, ada)).join(name)
+    await (await openClient(edge.url, withAccess({ userId: 'bob' }))).join(name)
+    const events: unknown[] = []
+    room.on('server', (server) => events.push(server))
+
+    expect(await backend.online(name)).toMatchObject([
+      { userId: 'ada', claims: { role: 'lead' } },
+      { userId: 'bob' },
+    ])
+    expect(events).toEqual([])
+  })
+
+  it('the server sends as a member that is listed apart, and then leaves', async () => {
+    const name = newRoom()
+    await backend.send('toasts', 'to nobody', { to: { room: name } })
+    const room = await (await openClient(edge.url, withAccess({ userId: 'ada' }))).join(name)
+    expect(room.host.isSelf).toBe(true)
+
+    const seen: unknown[] = []
+    room.on('join', () => seen.push('join'))
+    room.on('leave', () => seen.push('leave'))
+    room.channel('toasts').on('message', (message, { from }) => {
+      const servers = room.servers.map(({ userId }) => userId)
+      seen.push({ message, from: from.userId, peers: room.peers.length, servers })
+    })
+    await backend.send('toasts', 'deployed', { to: { room: name } })
+
+    await expect.poll(() => room.servers).toEqual([])
+    expect(seen).toEqual([{ ...fromServer('deployed'), peers: 0, servers: [SERVER_USER_ID] }])
+  })
+
+  it('sending to a room with a password fails', async () => {
+    const name = newRoom()
+    const ada = await openClient(edge.url, withAccess({ userId: 'ada' }))
+    await ada.join(name, { password: 'a password of this test' })
+
+    const sending = backend.send('toasts', 'deployed', { to: { room: name } })
+    expect(await codeOf(sending)).toBe('wrong-password')
+  })
+})
+
+describe("a room's document", () => {
+  it('keeps all concurrent edits, also across a kill', async () => {
+    const room = newRoom()
+    const push = (card: number) =>
+      backend.editDocument(room, (doc) => doc.getArray('cards').push([card]))
+
+    await Promise.all([1, 2, 3].map(push))
+    await edge.kill()
+    await edge.up()
+    await push(4)
+
+    const doc = await backend.readDocument(room)
+    expect(doc.getArray('cards').toArray().sort()).toEqual([1, 2, 3, 4])
+  })
+
+  it('is not changed by a callback that throws', async () => {
+    const room = newRoom()
+    const editing = backend.editDocument(room, (doc) => {
+      doc.getText().insert(0, 'half')
+      throw new Error('of the application')
+    })
+
+    await expect(editing).rejects.toThrow('of the application')
+    expect(await backend.editDocument(room, (doc) => doc.getText().length)).toBe(0)
+  })
+})
+
+describe('nobody else can act as the server', () => {
+  it("a wrong secret and a user's token are refused", async () => {
+    const stranger = createBackend({ TOKEN_SECRET: `not ${TOKEN_SECRET}` }, { edge: edge.url })
+    expect(await codeOf(stranger.online('lobby'))).toBe('not-allowed')
+
+    const headers = { Authorization: `Bearer ${await createToken(TOKEN_SECRET, {})}` }
+    const response = await fetch(`${edge.url}/v1/server/jobs`, { method: 'POST', headers })
+    expect(response.status).toBe(401)
+  })
+
+  it("no token can carry the server's user id", async () => {
+    const creating = createToken(TOKEN_SECRET, { userId: SERVER_USER_ID })
+    await expect(creating).rejects.toThrow('reserved')
+  })
+})
