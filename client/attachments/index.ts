@@ -1,0 +1,283 @@
+// Attachments: encrypted files that wait at the edge (docs/decisions/0088-attachments.md). This
+// code is loaded by the first call of `attachments` or `document.attach()`.
+
+import { ChunkCipher, END_OF_CHAIN } from '../../protocol/attachments/crypto/chunks.ts'
+import { chunkCount, sealedLength } from '../../protocol/attachments/layout.ts'
+import {
+  ATTACHMENT_BYTES_MAX,
+  ATTACHMENT_ID_BYTES,
+  ATTACHMENT_TTL_MAX_MS,
+  CHUNK_BYTES,
+  DOWNLOAD_BYTES_DEFAULT,
+  LABEL_LENGTH_MAX,
+} from '../../protocol/attachments/limits.ts'
+import { type ParsedReference, parseReference } from '../../protocol/attachments/reference.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { SIZES } from '../../protocol/core/crypto/suite.ts'
+import {
+  checkDuration,
+  checkOptions,
+  type FeatureHost,
+  hostOf,
+  type Waypost,
+  within,
+} from '../core/index.ts'
+import type {
+  Attachment,
+  AttachmentCallOptions,
+  AttachmentDownloadOptions,
+  AttachmentTransferOptions,
+  AttachmentUploadOptions,
+} from './api.ts'
+import { type AttachmentRequest, edgeOf, request } from './requests.ts'
+
+export type {
+  Attachment,
+  AttachmentCallOptions,
+  AttachmentDownloadOptions,
+  Attachments,
+  AttachmentTransferOptions,
+  AttachmentUploadOptions,
+} from './api.ts'
+
+/** The document that an attachment belongs to, as the feature `documents` provides it. */
+export interface OwningDocument {
+  readonly id: string
+  readonly room: string | undefined
+  /** Runs a request that needs a writer's access key. */
+  asWriter(signal: AbortSignal, send: (accessKey: Uint8Array) => Promise<unknown>): Promise<void>
+}
+
+const CALL_OPTIONS = ['timeoutMs', 'signal']
+const TRANSFER_OPTIONS = [...CALL_OPTIONS, 'onProgress']
+
+export async function upload(
+  waypost: Waypost,
+  file: Blob,
+  options: AttachmentUploadOptions = {},
+  document?: OwningDocument,
+): Promise<Attachment> {
+  const what = document ? 'attach' : 'upload'
+  checkOptions(what, options, document ? TRANSFER_OPTIONS : [...TRANSFER_OPTIONS, 'ttlMs'])
+  checkDuration(`${what}: ttlMs`, options.ttlMs, ATTACHMENT_TTL_MAX_MS)
+  checkFile(what, file)
+
+  const host = hostOf(waypost, 'attachments')
+  const { size } = file
+  const key = host.suite.random(SIZES.aeadKey)
+  const address = {
+    id: toBase64url(host.suite.random(ATTACHMENT_ID_BYTES)),
+    ...(document && { document: document.id }),
+    ...(document?.room !== undefined && { room: document.room }),
+  }
+  const query = {
+    size: `${size}`,
+    ...(options.ttlMs !== undefined && { ttlMs: `${Math.ceil(options.ttlMs)}` }),
+  }
+
+  const firstHash = await withinLimits(host, what, options, async (signal) => {
+    const cipher = await ChunkCipher.create(host.suite, key, size)
+    let nextHash = END_OF_CHAIN
+
+    for (let index = chunkCount(size) - 1; index >= 0; index--) {
+      const start = index * CHUNK_BYTES
+      const bytes = new Uint8Array(await file.slice(start, start + CHUNK_BYTES).arrayBuffer())
+      const { sealed, hash } = await cipher.seal(index, { bytes, nextHash })
+
+      const chunk = { index, length: sealed.length }
+      await change(host, { method: 'PUT', address, chunk, query, body: sealed, signal }, document)
+      nextHash = hash
+      options.onProgress?.(index === 0 ? 1 : (size - start) / size)
+    }
+    return nextHash
+  })
+
+  return {
+    name: ((file as Partial<File>).name ?? '').slice(0, LABEL_LENGTH_MAX),
+    type: file.type.slice(0, LABEL_LENGTH_MAX),
+    size,
+    ...address,
+    key: toBase64url(key),
+    hash: toBase64url(firstHash),
+  }
+}
+
+export async function download(
+  waypost: Waypost,
+  attachment: Attachment,
+  options: AttachmentDownloadOptions = {},
+): Promise<File> {
+  checkOptions('download', options, [...TRANSFER_OPTIONS, 'maxBytes'])
+  const { maxBytes = DOWNLOAD_BYTES_DEFAULT, onProgress } = options
+  if (typeof maxBytes !== 'number' || !(maxBytes >= 0)) {
+    throw new TypeError('download: maxBytes must be a number of bytes')
+  }
+
+  const reference = checkedReference(attachment)
+  if (reference.size > maxBytes) {
+    throw new WaypostError('too-large', `the attachment is larger than ${maxBytes} bytes`, {
+      hint: 'Raise `maxBytes`, or read it with `attachments.stream()`.',
+    })
+  }
+
+  const host = hostOf(waypost, 'attachments')
+  return withinLimits(host, 'download', options, async (signal) => {
+    const reader = await ChunkReader.open(host, reference, onProgress)
+    const parts: Blob[] = []
+    while (!reader.isDone) {
+      // A browser can move a Blob to its disk, which it cannot do with an array.
+      parts.push(new Blob([(await reader.next(signal)) as Uint8Array<ArrayBuffer>]))
+    }
+    return new File(parts, reference.name, { type: reference.type })
+  })
+}
+
+export async function stream(
+  waypost: Waypost,
+  attachment: Attachment,
+  options: AttachmentTransferOptions = {},
+): Promise<ReadableStream<Uint8Array>> {
+  checkOptions('stream', options, TRANSFER_OPTIONS)
+  const host = hostOf(waypost, 'attachments')
+  const reader = await ChunkReader.open(host, checkedReference(attachment), options.onProgress)
+
+  const cancelled = new AbortController()
+  const signal = AbortSignal.any([cancelled.signal, options.signal ?? cancelled.signal])
+  const limits = { ...options, signal }
+
+  return new ReadableStream({
+    async pull(controller) {
+      controller.enqueue(await withinLimits(host, 'stream', limits, (ended) => reader.next(ended)))
+      if (reader.isDone) {
+        controller.close()
+      }
+    },
+    cancel: () => cancelled.abort(),
+  })
+}
+
+export async function remove(
+  waypost: Waypost,
+  attachment: Attachment,
+  options: AttachmentCallOptions = {},
+  document?: OwningDocument,
+): Promise<void> {
+  const what = document ? 'detach' : 'delete'
+  checkOptions(what, options, CALL_OPTIONS)
+
+  const address = checkedReference(attachment)
+  if (address.document !== document?.id || address.room !== document?.room) {
+    const owner = document ? 'does not belong to this document' : 'belongs to a document'
+    throw new WaypostError('not-allowed', `${what}: the attachment ${owner}`, {
+      hint: 'Call `detach()` on its document, or `attachments.delete()` if it has none.',
+    })
+  }
+
+  const host = hostOf(waypost, 'attachments')
+  await withinLimits(host, what, options, (signal) =>
+    change(host, { method: 'DELETE', address, signal }, document),
+  )
+}
+
+/** Downloads the chunks of one attachment in order, and follows their hash chain. */
+class ChunkReader {
+  readonly #host: FeatureHost
+  readonly #reference: ParsedReference
+  readonly #cipher: ChunkCipher
+  readonly #onProgress: AttachmentTransferOptions['onProgress']
+  #index = 0
+  #hash: Uint8Array
+
+  static async open(
+    host: FeatureHost,
+    reference: ParsedReference,
+    onProgress: AttachmentTransferOptions['onProgress'],
+  ) {
+    const cipher = await ChunkCipher.create(host.suite, reference.key, reference.size)
+    return new ChunkReader(host, reference, cipher, onProgress)
+  }
+
+  constructor(
+    host: FeatureHost,
+    reference: ParsedReference,
+    cipher: ChunkCipher,
+    onProgress: AttachmentTransferOptions['onProgress'],
+  ) {
+    this.#host = host
+    this.#reference = reference
+    this.#cipher = cipher
+    this.#onProgress = onProgress
+    this.#hash = reference.hash
+  }
+
+  get isDone(): boolean {
+    return this.#index === chunkCount(this.#reference.size)
+  }
+
+  async next(signal: AbortSignal): Promise<Uint8Array> {
+    const address = this.#reference
+    const { size } = address
+    const index = this.#index
+    const chunk = { index, length: sealedLength(size, index) }
+
+    const sealed = await request(this.#host, { method: 'GET', address, chunk, signal })
+    const opened = await this.#cipher.open(index, { sealed, hash: this.#hash })
+    if (opened === undefined) {
+      const position = `${index + 1} of ${chunkCount(size)}`
+      throw new WaypostError('damaged', `chunk ${position} of the attachment is damaged`, {
+        hint: 'The stored file does not match its reference. Ask its sender to attach it again.',
+      })
+    }
+
+    this.#index += 1
+    this.#hash = opened.nextHash
+    this.#onProgress?.(this.isDone ? 1 : (this.#index * CHUNK_BYTES) / size)
+    return opened.bytes
+  }
+}
+
+async function change(host: FeatureHost, details: AttachmentRequest, document?: OwningDocument) {
+  if (document === undefined) {
+    await request(host, details)
+  } else {
+    await document.asWriter(details.signal, (accessKey) => request(host, { ...details, accessKey }))
+  }
+}
+
+function withinLimits<Result>(
+  host: FeatureHost,
+  what: string,
+  { timeoutMs = Infinity, signal }: AttachmentCallOptions,
+  work: (signal: AbortSignal) => Promise<Result>,
+): Promise<Result> {
+  const late = () => {
+    const cause = edgeOf(host).problem
+    const reason = cause === undefined ? '' : `: ${cause.message}`
+    const message = `${what} did not finish in ${timeoutMs} ms${reason}`
+    return new WaypostError('timeout', message, { cause })
+  }
+  return within(what, { timeoutMs, signal, closed: host.signal, late }, work)
+}
+
+function checkFile(what: string, file: Blob): void {
+  if (!(file instanceof Blob)) {
+    throw new TypeError(`${what}: expected a File or a Blob`)
+  }
+  if (file.size > ATTACHMENT_BYTES_MAX) {
+    throw new WaypostError('too-large', `the file is larger than ${ATTACHMENT_BYTES_MAX} bytes`, {
+      hint: 'Split it with `file.slice()`, or send it to a peer who is online with `sendFile`.',
+    })
+  }
+}
+
+/** An invalid reference is not a TypeError, because it usually comes from another user. */
+function checkedReference(attachment: unknown): ParsedReference {
+  const reference = parseReference(attachment)
+  if (reference === undefined) {
+    throw new WaypostError('damaged', 'this is not a valid reference to an attachment', {
+      hint: 'Pass the whole object that `attach()` or `attachments.upload()` has returned.',
+    })
+  }
+  return reference
+}

@@ -1,0 +1,137 @@
+// Sends the requests of attachments to the edge, and repeats them until an outage is over. Each
+// request carries one chunk, so a transfer continues with the chunk that was interrupted.
+
+import { CHUNK_OVERHEAD_BYTES } from '../../protocol/attachments/layout.ts'
+import { CHUNK_BYTES } from '../../protocol/attachments/limits.ts'
+import type { AttachmentAddress } from '../../protocol/attachments/reference.ts'
+import { ACCESS_KEY_HEADER } from '../../protocol/attachments/service.ts'
+import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
+import { backoffMs } from '../../protocol/core/base/backoff.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { parseJsonFields } from '../../protocol/core/base/json.ts'
+import { SerialQueue, sleep } from '../../protocol/core/base/promises.ts'
+import { readStream } from '../../protocol/core/base/read-stream.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import {
+  edgeErrorOf,
+  type FeatureHost,
+  oncePer,
+  refusalError,
+  responseError,
+} from '../core/index.ts'
+
+const RETRY_BASE_MS = 250
+const RETRY_MAX_MS = 10_000
+/**
+ * An edge that answers with an error this many times in a row, which takes about half a minute, is
+ * broken rather than out of reach. The call then rejects with that error.
+ */
+const ERROR_ANSWERS_MAX = 8
+/** Smaller chunks, such as thumbnails, mostly wait for the round trip, so they need no turn. */
+const SMALL_CHUNK_BYTES = CHUNK_BYTES / 8
+
+/**
+ * A client's large chunks take turns in each direction. On a slow link, a gallery's requests would
+ * otherwise share the bandwidth until all of them time out.
+ */
+const turnsOf = oncePer((_: FeatureHost) => ({ up: new SerialQueue(), down: new SerialQueue() }))
+
+export interface AttachmentRequest {
+  readonly method: 'GET' | 'PUT' | 'DELETE'
+  readonly address: AttachmentAddress
+  /** The chunk's index and its encrypted length. A deletion has no chunk. */
+  readonly chunk?: { readonly index: number; readonly length: number }
+  readonly query?: Readonly<Record<string, string>>
+  readonly body?: Uint8Array
+  readonly accessKey?: Uint8Array
+  readonly signal: AbortSignal
+}
+
+interface Answer {
+  readonly status: number
+  /** It is empty if the edge has sent more than any chunk can have. */
+  readonly body: Uint8Array
+}
+
+/** Resolves to the body of the edge's answer. Only the signal ends the wait for an outage. */
+export async function request(host: FeatureHost, details: AttachmentRequest): Promise<Uint8Array> {
+  let errorAnswers = 0
+
+  for (let retry = 0; ; retry++) {
+    const answer = await sendInTurn(host, details)
+    if (answer !== undefined && answer.status < 300) {
+      return answer.body
+    }
+
+    let delayMs = backoffMs(retry, RETRY_BASE_MS, RETRY_MAX_MS, Math.random)
+    if (answer !== undefined) {
+      const { error, retryAfterMs } = refusalIn(host, answer)
+      errorAnswers += 1
+      if (error.code !== 'edge-unreachable' || errorAnswers >= ERROR_ANSWERS_MAX) {
+        throw error
+      }
+      delayMs = Math.max(delayMs, Math.min(retryAfterMs, RETRY_MAX_MS))
+    }
+
+    await sleep(delayMs, details.signal)
+  }
+}
+
+function sendInTurn(host: FeatureHost, details: AttachmentRequest): Promise<Answer | undefined> {
+  if ((details.chunk?.length ?? 0) <= SMALL_CHUNK_BYTES) {
+    return send(host, details)
+  }
+
+  const { up, down } = turnsOf(host)
+  const turns = details.method === 'PUT' ? up : down
+  return turns.run(() => send(host, details))
+}
+
+/** Resolves to undefined if the edge is out of reach, or if its answer breaks off. */
+async function send(host: FeatureHost, details: AttachmentRequest): Promise<Answer | undefined> {
+  const { method, address, body, accessKey, signal } = details
+  signal.throwIfAborted()
+
+  try {
+    const response = await edgeOf(host).fetch(pathOf(details), {
+      method,
+      body: (body as Uint8Array<ArrayBuffer> | undefined) ?? null,
+      headers: accessKey === undefined ? {} : { [ACCESS_KEY_HEADER]: toBase64url(accessKey) },
+      withPass: true,
+      room: address.room ?? (address.document && DOCUMENT_SCOPE + address.document),
+      signal,
+    })
+    const bytes = await readStream(response.body, CHUNK_BYTES + CHUNK_OVERHEAD_BYTES)
+    return { status: response.status, body: bytes ?? NO_BYTES }
+  } catch (error) {
+    signal.throwIfAborted()
+    if (error instanceof WaypostError && error.code !== 'edge-unreachable') {
+      throw error
+    }
+    return undefined
+  }
+}
+
+/** Attachments stay at the application's first edge, because no other would have their chunks. */
+export function edgeOf(host: FeatureHost): FeatureHost['edge'] {
+  return host.edges.configured[0] ?? host.edge
+}
+
+function pathOf({ address, chunk, query }: AttachmentRequest): string {
+  const { id, document, room } = address
+  const folder = document === undefined ? 'v1' : `v1/documents/${document}`
+  const search = new URLSearchParams({ ...query, ...(room !== undefined && { room }) })
+  return `${folder}/attachments/${id}${chunk === undefined ? '' : `/${chunk.index}`}?${search}`
+}
+
+function refusalIn(host: FeatureHost, { status, body }: Answer) {
+  const text = new TextDecoder().decode(body)
+  const { code, message = '', retryAfterMs } = edgeErrorOf(parseJsonFields(text))
+
+  const hasOwnAdvice = code === 'not-found' || (code === 'quota' && status === 409)
+  const error = hasOwnAdvice
+    ? refusalError(code, message)
+    : responseError(edgeOf(host).url, status, text)
+  return { error, retryAfterMs }
+}

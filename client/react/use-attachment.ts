@@ -1,0 +1,91 @@
+// Downloads an attachment while a component is mounted, and owns its object URL.
+
+import { useCallback, useEffect, useState } from 'react'
+import { type Attachment, attachments, type Waypost } from '../index.ts'
+import type { HookError, Pending } from './types.ts'
+import { useResolved } from './values.ts'
+
+/** The second result of `useAttachment`. */
+export interface AttachmentStatus {
+  /** From 0 to 1. */
+  readonly progress: number
+  /** Why the download has failed. An outage is not a failure, and only pauses the download. */
+  readonly error: HookError | undefined
+  /** Starts the download again. */
+  retry(): void
+}
+
+interface Download {
+  readonly waypost: Waypost
+  readonly key: string
+  readonly url?: string
+  readonly progress?: number
+  readonly error?: HookError
+}
+
+/**
+ * Downloads an attachment, and returns an object URL for it. The URL is undefined until the whole
+ * file has arrived, and is released when the component unmounts. To download only on demand, pass
+ * undefined until then.
+ *
+ * @example
+ * const photo = useContent(notes, (doc) => doc.getMap<Attachment>('files').get('photo'))
+ * const [url, { progress, error }] = useAttachment(waypost, photo)
+ */
+export function useAttachment(
+  client: Pending<Waypost>,
+  attachment: Attachment | null | undefined,
+  { maxBytes }: { readonly maxBytes?: number } = {},
+): [string | undefined, AttachmentStatus] {
+  const [waypost, clientError] = useResolved(client)
+  const [download, setDownload] = useState<Download>()
+  const [attempt, setAttempt] = useState(0)
+  const retry = useCallback(() => setAttempt((count) => count + 1), [])
+  const key = attachment ? `${attempt} ${maxBytes} ${identityOf(attachment)}` : undefined
+
+  // biome-ignore lint/correctness/useExhaustiveDependencies: `key` stands for the attachment, which may be a new object in each render
+  useEffect(() => {
+    if (waypost === undefined || key === undefined || !attachment) {
+      return
+    }
+
+    const unmounted = new AbortController()
+    const { signal } = unmounted
+    const show = (fields: Partial<Download>) => {
+      if (!signal.aborted) {
+        setDownload({ waypost, key, ...fields })
+      }
+    }
+
+    let url: string | undefined
+    const onProgress = (progress: number) => show({ progress })
+    const options = { signal, onProgress, ...(maxBytes !== undefined && { maxBytes }) }
+    attachments.download(waypost, attachment, options).then(
+      (file) => {
+        if (!signal.aborted) {
+          url = URL.createObjectURL(file)
+          show({ url, progress: 1 })
+        }
+      },
+      (error) => show({ error }),
+    )
+
+    return () => {
+      unmounted.abort()
+      setDownload(undefined)
+      if (url !== undefined) {
+        URL.revokeObjectURL(url)
+      }
+    }
+  }, [waypost, key])
+
+  const isCurrent = download?.waypost === waypost && download?.key === key
+  const { url, progress = 0, error = clientError } = (isCurrent && download) || {}
+  return [url, { progress, error, retry }]
+}
+
+/** A hostile reference can hold values that cannot be printed, and must not break the render. */
+function identityOf({ id, key, hash, size, type, document, room }: Attachment): string {
+  const isPrintable = (field: unknown) => typeof field === 'string' || typeof field === 'number'
+  return JSON.stringify([id, key, hash, size, type, document, room].filter(isPrintable))
+}

@@ -1,0 +1,53 @@
+// The attachments that belong to a document. Their chunks are in objects of their own, so that a
+// large file never delays an edit. The document lists them only in order to delete them with it.
+
+import { attachmentAt } from '../../protocol/attachments/service.ts'
+import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
+
+const PREFIX = 'attachment/'
+/** Attachments that one alarm deletes, which keeps it within the Free plan's 50 subrequests. */
+const DELETE_BATCH = 40
+
+export class AttachmentList {
+  readonly #ctx: DurableObjectState
+  readonly #env: ServiceEnv
+
+  constructor(ctx: DurableObjectState, env: ServiceEnv) {
+    this.#ctx = ctx
+    this.#env = env
+  }
+
+  get isEmpty(): boolean {
+    return this.#firstIds(1).length === 0
+  }
+
+  /** Lists an attachment before it cancels its expiry, so that a crash cannot leave an orphan. */
+  adopt(id: string): Promise<boolean> {
+    const { kv } = this.#ctx.storage
+    if (kv.get(PREFIX + id) === undefined) {
+      kv.put(PREFIX + id, true)
+    }
+    return this.#attachment(id).keep()
+  }
+
+  async delete(id: string): Promise<void> {
+    await this.#attachment(id).delete()
+    this.#ctx.storage.kv.delete(PREFIX + id)
+  }
+
+  /** Deletes some of the attachments. Call it again until the list is empty. */
+  async deleteBatch(): Promise<void> {
+    for (const id of this.#firstIds(DELETE_BATCH)) {
+      await this.delete(id)
+    }
+  }
+
+  #firstIds(limit: number): string[] {
+    const entries = this.#ctx.storage.kv.list({ prefix: PREFIX, limit })
+    return Array.from(entries, ([key]) => key.slice(PREFIX.length))
+  }
+
+  #attachment(id: string) {
+    return attachmentAt(this.#env, this.#ctx.id.name ?? '', id)
+  }
+}

@@ -1,0 +1,27 @@
+// Limits of attachments, at the edge and in the client.
+
+import { DAY_MS, KIB, MIB } from '../core/base/units.ts'
+
+/**
+ * Each chunk is one request and one stored row. A request must finish within 20 seconds, so this
+ * size needs a link of about 0.2 Mbit/s, and a photo of 3 MB takes six requests.
+ */
+export const CHUNK_BYTES = 512 * KIB
+/**
+ * Maximum size of an attachment, whatever the budget. Each one is a Durable Object, which a backup
+ * restores in a single transaction. A larger file is rejected with `too-large`.
+ */
+export const ATTACHMENT_BYTES_MAX = 256 * MIB
+/** A download that returns a whole file refuses a larger one, unless it is given `maxBytes`. */
+export const DOWNLOAD_BYTES_DEFAULT = 64 * MIB
+
+/** The edge deletes an upload that has not finished within this time. */
+export const UPLOAD_LIFETIME_MS = DAY_MS
+/** How long an attachment without a document is kept, by default and at most. */
+export const ATTACHMENT_TTL_DEFAULT_MS = 7 * DAY_MS
+export const ATTACHMENT_TTL_MAX_MS = 30 * DAY_MS
+
+/** The id is random, and long enough that nobody can guess it. */
+export const ATTACHMENT_ID_BYTES = 16
+/** Longer file names and media types are shortened. */
+export const LABEL_LENGTH_MAX = 255

@@ -1,0 +1,87 @@
+// Validates the reference to an attachment. References come from other users, so every field is
+// hostile: the ids become parts of a URL, and the name and the type end up in the page.
+
+import { fromBase64url } from '../core/base/encoding.ts'
+import { jsonFields } from '../core/base/json.ts'
+import { isRoomName } from '../core/base/names.ts'
+import { SIZES } from '../core/crypto/suite.ts'
+import { ATTACHMENT_BYTES_MAX, ATTACHMENT_ID_BYTES, LABEL_LENGTH_MAX } from './limits.ts'
+
+/** Where the edge stores an attachment. */
+export interface AttachmentAddress {
+  readonly id: string
+  /** The id of the document that it belongs to, if any. */
+  readonly document?: string | undefined
+  /** The room that this document belongs to, if any. */
+  readonly room?: string | undefined
+}
+
+export interface ParsedReference extends AttachmentAddress {
+  readonly name: string
+  readonly type: string
+  readonly size: number
+  readonly key: Uint8Array
+  readonly hash: Uint8Array
+}
+
+/**
+ * The media types that a browser shows without running scripts in the page's origin. An object URL
+ * has that origin, so HTML or SVG from another user could read the page's keys.
+ */
+const INERT_TYPE =
+  /^(image\/(avif|bmp|gif|heic|heif|jpeg|png|webp)|(audio|video)\/[a-z\d.-]+|application\/pdf|text\/plain)$/
+
+/** Path separators, control characters, and the marks that can disguise a file's extension. */
+const UNSAFE_IN_NAME = /[/\\\p{Cc}\p{Bidi_Control}]/gu
+
+/** Returns undefined unless the value is a reference. The name and the type are made harmless. */
+export function parseReference(value: unknown): ParsedReference | undefined {
+  const { name, type, size, id, key, hash, document, room } = jsonFields(value)
+  if (typeof name !== 'string' || typeof type !== 'string' || !isSize(size)) {
+    return undefined
+  }
+
+  const keyBytes = bytesOf(key, SIZES.aeadKey)
+  const hashBytes = bytesOf(hash, SIZES.hash)
+  if (keyBytes === undefined || hashBytes === undefined || !isId(id, ATTACHMENT_ID_BYTES)) {
+    return undefined
+  }
+
+  const isDocumentValid = document === undefined || isId(document, SIZES.hash)
+  const isRoomValid = room === undefined || (typeof room === 'string' && isRoomName(room))
+  if (!isDocumentValid || !isRoomValid) {
+    return undefined
+  }
+
+  return {
+    name: name.slice(0, LABEL_LENGTH_MAX).replace(UNSAFE_IN_NAME, '_'),
+    type: inertType(type),
+    size,
+    id,
+    key: keyBytes,
+    hash: hashBytes,
+    document,
+    room: document === undefined ? undefined : room,
+  }
+}
+
+function inertType(type: string): string {
+  // Parameters are dropped, because a browser reads `image/png;,text/html` as HTML.
+  const [essence = ''] = type.slice(0, LABEL_LENGTH_MAX).toLowerCase().split(';')
+  return INERT_TYPE.test(essence) ? essence : 'application/octet-stream'
+}
+
+function isSize(size: unknown): size is number {
+  return (
+    typeof size === 'number' && Number.isInteger(size) && size >= 0 && size <= ATTACHMENT_BYTES_MAX
+  )
+}
+
+function isId(text: unknown, length: number): text is string {
+  return bytesOf(text, length) !== undefined
+}
+
+function bytesOf(text: unknown, length: number): Uint8Array | undefined {
+  const hasLength = typeof text === 'string' && text.length === Math.ceil((length * 4) / 3)
+  return hasLength ? fromBase64url(text) : undefined
+}

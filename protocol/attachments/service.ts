@@ -1,0 +1,56 @@
+// The interfaces of the two services behind attachments. Both run in `ServiceObject`, so the
+// feature needs no Durable Object class of its own.
+
+import type { Payer } from '../core/edge/budget/budget.ts'
+import type { Amount } from '../core/edge/budget/machine.ts'
+import { type ServiceEnv, serviceClient } from '../core/edge/service-object.ts'
+
+/** The header with which a member of a document shows its access key. */
+export const ACCESS_KEY_HEADER = 'Waypost-Key'
+
+export interface ChunkUpload {
+  readonly index: number
+  readonly sealed: Uint8Array
+  /** The size of the whole file. */
+  readonly size: number
+  /** How long the finished attachment is kept, unless `keep` is called. */
+  readonly ttlMs: number
+  /** The user id or peer id of the caller. */
+  readonly uploader: string
+  readonly payer: Payer
+}
+
+export type PutResult =
+  | { readonly kind: 'stored' }
+  /** The chunk does not continue an upload of this caller, perhaps because that has expired. */
+  | { readonly kind: 'unexpected' }
+  | { readonly kind: 'quota'; readonly problem: string }
+
+/** The service `attachment`, of which there is one object for each file. */
+export interface AttachmentService {
+  /** Takes the chunks from the last to the first. Repeating a chunk changes nothing. */
+  put(upload: ChunkUpload): Promise<PutResult>
+  /** Returns undefined unless the attachment is complete. */
+  read(index: number): Uint8Array | undefined
+  /** Cancels the expiry of a complete attachment. Returns false if there is none. */
+  keep(): boolean
+  /** Deletes the attachment. With `uploader`, resolves to false if someone else has uploaded it. */
+  delete(uploader?: string): Promise<boolean>
+}
+
+/** The service `attachment-budget`. Its calls can be repeated, so callers retry after a failure. */
+export interface AttachmentBudgetService {
+  /** Returns undefined if the cost was granted, and otherwise says which budget is too small. */
+  reserve(attachment: string, payer: Payer, cost: Amount): string | undefined
+  release(attachment: string): void
+  storedBytes(): number
+}
+
+/** `place` is the network, or the name of the document's object, which starts with the network. */
+export function attachmentAt(env: ServiceEnv, place: string, id: string) {
+  return serviceClient<AttachmentService>(env, 'attachment', `${place}/${id}`)
+}
+
+export function attachmentBudgetOf(env: ServiceEnv) {
+  return serviceClient<AttachmentBudgetService>(env, 'attachment-budget')
+}

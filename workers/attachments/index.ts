@@ -1,0 +1,183 @@
+// Routes for attachments that expire. Those of a document have routes of their own, which check
+// the document's rules and then use the handlers that this file exports.
+
+import {
+  ATTACHMENT_BUDGET_SCALE,
+  ATTACHMENTS_STORED_BYTES_MAX,
+} from '../../protocol/attachments/budget.ts'
+import {
+  CHUNK_OVERHEAD_BYTES,
+  chunkCount,
+  sealedLength,
+} from '../../protocol/attachments/layout.ts'
+import {
+  ATTACHMENT_BYTES_MAX,
+  ATTACHMENT_ID_BYTES,
+  ATTACHMENT_TTL_DEFAULT_MS,
+  ATTACHMENT_TTL_MAX_MS,
+  CHUNK_BYTES,
+} from '../../protocol/attachments/limits.ts'
+import { attachmentAt, attachmentBudgetOf } from '../../protocol/attachments/service.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { payerOf } from '../core/budget.ts'
+import type { EdgeContext, EdgeFeature, Env } from '../core/feature.ts'
+import type { MetricsPage } from '../core/metrics/prometheus.ts'
+import { refuse } from '../core/refusal.ts'
+import * as s from '../core/schema.ts'
+
+type Attachment = ReturnType<typeof attachmentAt>
+
+interface Bindings extends Env {
+  readonly ATTACHMENT_BUDGET_SCALE?: string | number
+}
+
+const attachmentPath = {
+  attachment: s.described("The attachment's id", s.base64urlOf(ATTACHMENT_ID_BYTES)),
+}
+const chunkPath = {
+  ...attachmentPath,
+  index: s.integer({ minimum: 0, maximum: chunkCount(ATTACHMENT_BYTES_MAX) - 1 }),
+}
+const done = { 204: { description: 'Done' } }
+
+/** The parts that the routes of both kinds of attachment have in common. */
+export const ATTACHMENT_ROUTES = {
+  put: {
+    description: 'Chunks are uploaded from the last to the first, and may be repeated.',
+    // Under load, files wait so that messages need not.
+    priority: 'low',
+    path: chunkPath,
+    query: {
+      network: s.networkName,
+      size: s.described(
+        'The size of the whole file in bytes',
+        s.integer({ minimum: 0, maximum: ATTACHMENT_BYTES_MAX, default: 0 }),
+      ),
+    },
+    body: s.bytes('The encrypted chunk'),
+    bytesMax: CHUNK_BYTES + CHUNK_OVERHEAD_BYTES,
+    responses: done,
+    errors: { 404: ['not-found'], 409: ['quota'] },
+  },
+  get: {
+    path: chunkPath,
+    query: { network: s.networkName },
+    responses: { 200: s.bytes('The encrypted chunk') },
+    errors: { 404: ['not-found'] },
+  },
+  delete: { path: attachmentPath, query: { network: s.networkName }, responses: done },
+} as const
+
+export const attachments: EdgeFeature = {
+  name: 'attachments',
+  settings: { ATTACHMENT_BUDGET_SCALE },
+  metrics,
+  routes: {
+    'PUT /v1/attachments/:attachment/:index': {
+      ...ATTACHMENT_ROUTES.put,
+      summary: 'Upload a chunk of an attachment that expires',
+      access: { right: 'mail' },
+      query: {
+        ...ATTACHMENT_ROUTES.put.query,
+        ttlMs: s.described(
+          'How long the attachment is kept',
+          s.integer({
+            minimum: 1,
+            maximum: ATTACHMENT_TTL_MAX_MS,
+            default: ATTACHMENT_TTL_DEFAULT_MS,
+          }),
+        ),
+      },
+      handler: putExpiringChunk,
+    },
+    'GET /v1/attachments/:attachment/:index': {
+      ...ATTACHMENT_ROUTES.get,
+      summary: 'Download a chunk of an attachment that expires',
+      access: {},
+      handler: (c) => readChunk(c, expiringOf(c)),
+    },
+    'DELETE /v1/attachments/:attachment': {
+      ...ATTACHMENT_ROUTES.delete,
+      summary: 'Delete an attachment before it expires, as its uploader',
+      access: { right: 'mail' },
+      errors: { 403: ['not-allowed'] },
+      handler: deleteExpiring,
+    },
+  },
+}
+
+/** Stores the chunk in the request's body. Resolves to a refusal, or to undefined on success. */
+export async function putChunk(
+  c: EdgeContext,
+  attachment: Attachment,
+  ttlMs: number,
+): Promise<Response | undefined> {
+  const index = Number(c.req.param('index'))
+  const size = Number(c.req.query('size') ?? 0)
+  const sealed = c.get('bytes')
+  if (index >= chunkCount(size) || sealed.length !== sealedLength(size, index)) {
+    return refuse(c, 400, 'malformed', 'a file of this size has no such chunk')
+  }
+
+  const payer = await payerOf(c)
+  const result = await attachment.put({ index, sealed, size, ttlMs, payer, uploader: callerOf(c) })
+  switch (result.kind) {
+    case 'stored':
+      return undefined
+    case 'unexpected':
+      return refuseLostUpload(c)
+    case 'quota':
+      // With status 429, a client would take this for the reason why its other requests are late.
+      return refuse(c, 409, 'quota', `${result.problem}; raise ATTACHMENT_BUDGET_SCALE at the edge`)
+  }
+}
+
+export function refuseLostUpload(c: EdgeContext): Response {
+  const advice = 'attach the file again, because an upload must finish within a day'
+  return refuse(c, 404, 'not-found', `the edge no longer has the start of this upload; ${advice}`)
+}
+
+export async function readChunk(c: EdgeContext, attachment: Attachment): Promise<Response> {
+  const sealed = await attachment.read(Number(c.req.param('index')))
+  if (sealed === undefined) {
+    const advice = 'ask its sender to attach the file again'
+    return refuse(c, 404, 'not-found', `the attachment has expired or was deleted; ${advice}`)
+  }
+
+  return c.body(sealed as Uint8Array<ArrayBuffer>, 200, { 'Content-Type': s.OCTETS })
+}
+
+function expiringOf(c: EdgeContext): Attachment {
+  return attachmentAt(c.env, c.get('network'), c.req.param('attachment') ?? '')
+}
+
+/** A user's attachments are theirs on every device, and under every identity. */
+function callerOf(c: EdgeContext): string {
+  const userId = c.get('userId')
+  return userId === undefined ? `peer ${peerIdText(c.get('pass').subject)}` : `user ${userId}`
+}
+
+async function putExpiringChunk(c: EdgeContext): Promise<Response> {
+  const ttlMs = Number(c.req.query('ttlMs') ?? ATTACHMENT_TTL_DEFAULT_MS)
+  return (await putChunk(c, expiringOf(c), ttlMs)) ?? c.body(null, 204)
+}
+
+async function deleteExpiring(c: EdgeContext): Promise<Response> {
+  if (await expiringOf(c).delete(callerOf(c))) {
+    return c.body(null, 204)
+  }
+  return refuse(c, 403, 'not-allowed', 'only its uploader can delete this attachment')
+}
+
+async function metrics(c: EdgeContext, page: MetricsPage): Promise<void> {
+  const { ATTACHMENT_BUDGET_SCALE: rawScale } = c.env as Bindings
+  const scale = ATTACHMENT_BUDGET_SCALE.read('ATTACHMENT_BUDGET_SCALE', rawScale)
+  const storedBytes = await attachmentBudgetOf(c.env).storedBytes()
+
+  page.gauge('waypost_attachment_bytes', 'Storage that the attachments of all networks take.', [
+    ['', storedBytes],
+  ])
+  page.gauge('waypost_attachment_limit_bytes', 'Storage that attachments may take.', [
+    ['', ATTACHMENTS_STORED_BYTES_MAX * scale],
+  ])
+}

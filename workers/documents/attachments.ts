@@ -1,0 +1,112 @@
+// Routes for the attachments of a document. Every request needs a token that may open the
+// document. Uploading and deleting also need the access key of a current writer, while for a
+// download the reference is enough, so that it also works in a message.
+
+import { UPLOAD_LIFETIME_MS } from '../../protocol/attachments/limits.ts'
+import { ACCESS_KEY_HEADER, attachmentAt } from '../../protocol/attachments/service.ts'
+import { fromBase64url } from '../../protocol/core/base/encoding.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import { SIZES } from '../../protocol/core/crypto/suite.ts'
+import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
+import { ATTACHMENT_ROUTES, putChunk, readChunk, refuseLostUpload } from '../attachments/index.ts'
+import type { EdgeContext, Route, Routes } from '../core/feature.ts'
+import { refuse } from '../core/refusal.ts'
+import * as s from '../core/schema.ts'
+
+/** The methods of a document's object that concern its attachments. */
+export interface AttachmentOwner {
+  isReadable(): Promise<boolean>
+  isWriter(accessKey: Uint8Array, peer: Uint8Array): Promise<boolean>
+  adoptAttachment(id: string): Promise<boolean>
+  deleteAttachment(id: string): Promise<void>
+}
+
+/** How the other routes of documents find a document, and check the token against it. */
+interface DocumentAddressing extends Required<Pick<Route, 'access' | 'path' | 'query'>> {
+  objectNameOf(c: EdgeContext): string
+  logOf(c: EdgeContext): AttachmentOwner
+}
+
+const headers = {
+  [ACCESS_KEY_HEADER]: s.described("A writer's access key", s.base64urlOf(SIZES.hash)),
+}
+
+export function attachmentRoutes(document: DocumentAddressing): Routes {
+  const { objectNameOf, logOf } = document
+  const { put, get, delete: remove } = ATTACHMENT_ROUTES
+
+  const attachmentOf = (c: EdgeContext) => attachmentAt(c.env, objectNameOf(c), idOf(c))
+  const inDocument = (route: Required<Pick<Route, 'path' | 'query'>>) => ({
+    access: document.access,
+    path: { ...document.path, ...route.path },
+    query: { ...document.query, ...route.query },
+  })
+
+  return {
+    'PUT /v1/documents/:id/attachments/:attachment/:index': {
+      ...put,
+      ...inDocument(put),
+      summary: "Upload a chunk of a document's attachment, as a writer",
+      headers,
+      errors: { ...put.errors, 403: ['not-allowed'] },
+      async handler(c) {
+        const refusal =
+          (await refuseUnlessWriter(c, logOf(c))) ??
+          (await putChunk(c, attachmentOf(c), UPLOAD_LIFETIME_MS))
+        if (refusal !== undefined) {
+          return refusal
+        }
+
+        const isComplete = Number(c.req.param('index')) === 0
+        if (isComplete && !(await logOf(c).adoptAttachment(idOf(c)))) {
+          return refuseLostUpload(c)
+        }
+        return c.body(null, 204)
+      },
+    },
+    'GET /v1/documents/:id/attachments/:attachment/:index': {
+      ...get,
+      ...inDocument(get),
+      summary: "Download a chunk of a document's attachment",
+      async handler(c) {
+        if (await logOf(c).isReadable()) {
+          return readChunk(c, attachmentOf(c))
+        }
+
+        const advice = 'its attachments are gone too, unless the deletion is undone'
+        return refuse(c, 404, 'not-found', `the attachment's document was deleted; ${advice}`)
+      },
+    },
+    'DELETE /v1/documents/:id/attachments/:attachment': {
+      ...remove,
+      ...inDocument(remove),
+      summary: "Delete a document's attachment, as a writer",
+      headers,
+      errors: { 403: ['not-allowed'] },
+      async handler(c) {
+        const refusal = await refuseUnlessWriter(c, logOf(c))
+        if (refusal !== undefined) {
+          return refusal
+        }
+
+        await logOf(c).deleteAttachment(idOf(c))
+        return c.body(null, 204)
+      },
+    },
+  }
+}
+
+function idOf(c: EdgeContext): string {
+  return c.req.param('attachment') ?? ''
+}
+
+async function refuseUnlessWriter(c: EdgeContext, log: AttachmentOwner) {
+  const maySend = ((c.get('lease')?.denied ?? 0) & DENIED.send) === 0
+  const accessKey = fromBase64url(c.req.header(ACCESS_KEY_HEADER) ?? '') ?? NO_BYTES
+  if (maySend && (await log.isWriter(accessKey, c.get('pass').subject))) {
+    return undefined
+  }
+
+  const advice = 'check `document.role`, and whether the token is read-only'
+  return refuse(c, 403, 'not-allowed', `only a writer can change a document's attachments; ${advice}`)
+}
