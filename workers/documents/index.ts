@@ -1,9 +1,10 @@
 // Routes for shared documents: opening the socket to a document's log, and telling a user about a
 // document that they have been added to (protocol/documents/shares.ts).
 
-import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
+import { DOCUMENT_SCOPE, matches } from '../../protocol/core/access/access.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { isReservedName } from '../../protocol/core/base/names.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
@@ -33,10 +34,20 @@ interface Bindings extends Env {
   readonly DOCUMENT_LOGS: Namespace<LogStub>
 }
 
+declare module '../core/feature.ts' {
+  interface EdgeFeature {
+    /** Called when a user has been refused a room's document, whose key it may have. */
+    onRoomDenied?(c: EdgeContext, userId: string, room: string): Promise<void>
+  }
+}
+
 const path = {
   id: s.described("The document's id", s.base64urlOf(SIZES.hash)),
 }
 const query = { network: s.networkName }
+const roomOfDocument = s.optional(
+  s.described("The room's name, if this is a room's document", s.roomName),
+)
 const share = {
   path: { ...path, peer: s.peerId },
   query,
@@ -54,8 +65,9 @@ export const documents: EdgeFeature = {
       description:
         'The pass and the first frame are subprotocols: see protocol/documents/README.md.',
       path,
-      query,
+      query: { ...query, room: roomOfDocument },
       handler: openLog,
+      onDenied: (c) => reportRoomDenial(c, roomOf(c)),
       objectOf: logOf,
     }),
     'PUT /v1/documents/:id/shares/:peer': {
@@ -76,8 +88,34 @@ export const documents: EdgeFeature = {
   },
 }
 
+/**
+ * Returns the room whose document the request concerns. Only routes that declare the parameter have
+ * validated it, and check the user's access against it.
+ */
+export function roomOf(c: EdgeContext): string | undefined {
+  const room = c.get('route')?.query?.room === undefined ? undefined : c.req.query('room')
+  return room === undefined || isReservedName(room) ? undefined : room
+}
+
+/** The refusal does not wait for the features. */
+export function reportRoomDenial(c: EdgeContext, room: string | undefined): void {
+  const { userId, networks } = c.get('access') ?? c.get('signed') ?? {}
+  if (userId === undefined || room === undefined || !matches(networks, c.get('network'))) {
+    return
+  }
+
+  const calls = c.get('features').map((feature) => feature.onRoomDenied?.(c, userId, room))
+  c.executionCtx.waitUntil(Promise.all(calls))
+}
+
+/**
+ * The room is part of the object's name, so a room's document cannot be reached with access to
+ * another room, or to its id.
+ */
 function logOf(c: EdgeContext, id = c.req.param('id')): LogStub {
-  return (c.env as Bindings).DOCUMENT_LOGS.getByName(`${c.get('network')}/${id}`)
+  const room = roomOf(c)
+  const name = room === undefined ? id : `${id}/${room}`
+  return (c.env as Bindings).DOCUMENT_LOGS.getByName(`${c.get('network')}/${name}`)
 }
 
 async function catalogueIdOf(peer: Uint8Array): Promise<string> {
@@ -86,6 +124,11 @@ async function catalogueIdOf(peer: Uint8Array): Promise<string> {
 
 /** Every user may open their own catalogue, so it needs no scope. */
 async function scopeOf(c: EdgeContext, peer: Uint8Array): Promise<string | undefined> {
+  const room = roomOf(c)
+  if (room !== undefined) {
+    return room
+  }
+
   return c.req.param('id') === (await catalogueIdOf(peer))
     ? undefined
     : DOCUMENT_SCOPE + c.req.param('id')
