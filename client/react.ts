@@ -27,11 +27,13 @@ import type { Topic, TopicOptions } from './topics/index.ts'
 import type { Device } from './users/api.ts'
 
 export {
+  type AttachmentStatus,
   type FileTransfer,
   type HandleStatus,
   type HookError,
   type ListStatus,
   type Pending,
+  useAttachment,
   useChannel,
   useHost,
   useListener,

@@ -83,12 +83,13 @@ const INTEGRATION = [
   // Access control and recovery from a theft.
   '**/{access,attacks,closed-edge}.client',
   'core/{access,admission,secure-link}/*.client',
-  'documents/{evasion,peer-rights,sharing,tokens}.client',
+  'documents/{attachments,evasion,peer-rights,sharing,tokens}.client',
   'project/{removed-device,stale-sockets}.client',
   'users/*.client',
 
   // Data that must survive outages and crashes.
   'admin/recovery/backup.client',
+  'attachments/attachments.client',
   'core/{api,identity}/*.client',
   'core/failover/failover.client',
   'dht/{content,dht}.client',

@@ -113,7 +113,7 @@ async function send(host: FeatureHost, details: AttachmentRequest): Promise<Answ
   }
 }
 
-/** Attachments stay at the application's first edge, because no other would have their chunks. */
+/** Like documents, attachments stay at the first edge, because no other would have them. */
 export function edgeOf(host: FeatureHost): FeatureHost['edge'] {
   return host.edges.configured[0] ?? host.edge
 }

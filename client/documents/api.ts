@@ -3,6 +3,11 @@
 import type { Awareness } from 'y-protocols/awareness'
 import type { Doc } from 'yjs'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
+import type {
+  Attachment,
+  AttachmentCallOptions,
+  AttachmentTransferOptions,
+} from '../attachments/index.ts'
 import type { CallOptions, Handle, HandleEvents, On } from '../core/index.ts'
 
 /**
@@ -80,6 +85,26 @@ export interface SharedDocument extends Handle {
    * await notes.sync()
    */
   sync(options?: CallOptions): Promise<void>
+  /**
+   * Encrypts a file and stores it at the edge, for as long as this document exists. Resolves to a
+   * small reference, which you put into `doc` or into a message. Others get the file with
+   * `attachments.download()`, and only when they ask for it.
+   *
+   * @throws {WaypostError} `read-only` or `not-allowed` unless this client may edit the document,
+   * `quota` if the budget of attachments cannot cover the file, or `too-large` above 256 MiB.
+   * @example
+   * notes.doc.getArray('photos').push([await notes.attach(file)])
+   */
+  attach(file: Blob, options?: AttachmentTransferOptions): Promise<Attachment>
+  /**
+   * Deletes one of this document's attachments at the edge, which cannot be undone. Any writer can
+   * do this. The edge cannot see references, so removing one from `doc` does not delete the file.
+   *
+   * @throws {WaypostError} `read-only` or `not-allowed` unless this client may edit the document.
+   * @example
+   * await notes.detach(await notes.attach(file))
+   */
+  detach(attachment: Attachment, options?: AttachmentCallOptions): Promise<void>
   /**
    * Closes this handle. The last handle first sends the unsaved edits. It waits for the edge for up
    * to a second if this device has stored them, and otherwise for up to ten.

@@ -6,7 +6,13 @@
 // after that call is lost, and is reported as an uncaught error.
 
 import type { Transaction } from 'yjs'
-import type { Handle, OpenHandle, Resource } from '../core/index.ts'
+import {
+  type Handle,
+  loadFailed,
+  type OpenHandle,
+  type Resource,
+  type Waypost,
+} from '../core/index.ts'
 import type { DocumentEvents, SharedDocument } from './api.ts'
 import { type OpenDocuments, reportUncaught } from './open-documents.ts'
 import type { SyncedDocument } from './synced-document.ts'
@@ -100,6 +106,7 @@ export function apiOf(
       { versionAt: document.versionAt.bind(document), restore: document.restore.bind(document) },
       { versionAt: 1, restore: 1 },
     ),
+    ...handle.guard(attachmentCalls(documents.host.waypost, document), { attach: 1, detach: 1 }),
     // This is not guarded, so that it shares the time that `close()` gives the last edits.
     async sync(options) {
       handle.signal.throwIfAborted()
@@ -116,4 +123,21 @@ export function apiOf(
   handle.own(document.on('status', () => handle.listeners.emit('status', api as SharedDocument)))
   handle.own(document.on('members', (members) => handle.listeners.emit('members', members)))
   return api
+}
+
+function attachmentCalls(
+  waypost: Waypost,
+  document: SyncedDocument,
+): Pick<SharedDocument, 'attach' | 'detach'> {
+  const load = () => import('./attachments.ts').catch(loadFailed)
+  return {
+    async attach(file, options) {
+      const { upload, ownerOf } = await load()
+      return upload(waypost, file, options, ownerOf(document))
+    },
+    async detach(attachment, options) {
+      const { remove, ownerOf } = await load()
+      return remove(waypost, attachment, options, ownerOf(document))
+    },
+  }
 }

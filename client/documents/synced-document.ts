@@ -123,6 +123,16 @@ export class SyncedDocument {
     return this.#hasLostAccess ? undefined : this.#replica.membership.role
   }
 
+  /** The room that this document belongs to, if any. */
+  get room(): string | undefined {
+    return this.#replica.room
+  }
+
+  /** Proves this member's role to the edge. A room's document changes it with each rotation. */
+  get accessKey(): Uint8Array {
+    return this.#replica.membership.self.accessKey
+  }
+
   get #hasLostAccess(): boolean {
     return this.problem === 'removed' || this.problem === 'deleted'
   }

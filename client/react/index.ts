@@ -21,6 +21,7 @@ import { type Kind, useHandle } from './use-handle.ts'
 import { useLatest, useResolved, useSelected } from './values.ts'
 
 export type { HandleStatus, HookError, ListStatus, Pending } from './types.ts'
+export { type AttachmentStatus, useAttachment } from './use-attachment.ts'
 export { type Follow, type Kind, useHandle, useList } from './use-handle.ts'
 export { type FileTransfer, useTransfers } from './use-transfers.ts'
 export { useSelected } from './values.ts'

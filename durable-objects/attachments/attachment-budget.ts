@@ -35,7 +35,11 @@ export class AttachmentBudget implements AttachmentBudgetService {
       return undefined
     }
 
-    const result = charge(this.#without(chargedBytes), { payer, cost, nowMs: Date.now() }, this.#scale)
+    const result = charge(
+      this.#without(chargedBytes),
+      { payer, cost, nowMs: Date.now() },
+      this.#scale,
+    )
     if (result.kind === 'refused') {
       return result.problem
     }

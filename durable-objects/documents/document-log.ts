@@ -10,7 +10,7 @@ import { encode } from '../../protocol/core/base/basic-codecs.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'
-import { KIB, MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
+import { HOUR_MS, KIB, MIB, NO_BYTES, SECOND_MS } from '../../protocol/core/base/units.ts'
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { RETENTION_DAYS_MAX } from '../../protocol/core/edge/budget/limits.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
@@ -37,6 +37,7 @@ import {
   type Upgrade,
 } from '../core/sockets.ts'
 import { deleteEverything, markStored } from '../core/storage-events.ts'
+import { AttachmentList } from './attachment-list.ts'
 import { type LogClient, LogServer, NEW_DOCUMENT_COST, type SocketRecord } from './log-server.ts'
 
 /**
@@ -67,6 +68,9 @@ const DOCUMENT_COST = { request: 4, append: 20, live: 1, perByte: 1 / (32 * KIB)
  */
 const DOCUMENT_SILENCE_MS = 30_000
 
+/** If attachments cannot be deleted with their document, we try again after this time. */
+const ATTACHMENTS_RETRY_MS = HOUR_MS
+
 const SETTINGS = { DOCUMENT_BYTES_MAX, DOCUMENT_CHECKPOINT_ENTRIES, DOCUMENT_IDLE_MS }
 
 interface LogSettings extends SocketSettings, ServiceEnv, RawValuesOf<typeof SETTINGS> {}
@@ -86,6 +90,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
     onClose: (_, client) => this.#server.remove(client),
   })
   readonly #budget = new Budget(this.env, Date.now)
+  readonly #attachments = new AttachmentList(this.ctx, this.env)
   #server = this.#load()
   /**
    * True if the last caller had no lease, which means the edge is open. Only an open edge deletes
@@ -109,6 +114,24 @@ export class DocumentLog extends SocketObject<LogSettings> {
     if (changed !== undefined) {
       this.#server.reviewRole(changed)
     }
+  }
+
+  isReadable(): boolean {
+    const { roster } = this.#server.log
+    return roster.version > 0 && !roster.isDeleted
+  }
+
+  isWriter(accessKey: Uint8Array, peer: Uint8Array): Promise<boolean> {
+    return this.#server.isWriter(accessKey, peer)
+  }
+
+  /** Resolves to false if the upload or the document has ceased to exist. */
+  async adoptAttachment(id: string): Promise<boolean> {
+    return this.isReadable() && this.#attachments.adopt(id)
+  }
+
+  deleteAttachment(id: string): Promise<void> {
+    return this.#attachments.delete(id)
   }
 
   mayShare(admin: Uint8Array, member: Uint8Array): boolean {
@@ -194,11 +217,22 @@ export class DocumentLog extends SocketObject<LogSettings> {
     const expiresAtMs = this.ctx.storage.kv.get<number>(EXPIRY)
     if (expiresAtMs === undefined || Date.now() < expiresAtMs)
       return this.#alarm.noLaterThan(expiresAtMs)
+    if (!this.#attachments.isEmpty) {
+      return this.#deleteAttachments()
+    }
+
     await this.ctx.blockConcurrencyWhile(async () => {
       for (const socket of this.sockets.all.keys()) this.sockets.close(socket, 'edge-busy')
       await deleteEverything(this.ctx.storage)
       this.#server = this.#load()
     })
+  }
+
+  /** Deletes one batch, and sets the alarm for the next. */
+  async #deleteAttachments(): Promise<void> {
+    this.#alarm.noLaterThan(Date.now() + ATTACHMENTS_RETRY_MS)
+    await this.#attachments.deleteBatch()
+    this.#alarm.noLaterThan(Date.now() + SECOND_MS)
   }
 
   get #idleMs(): number {

@@ -182,6 +182,12 @@ export class LogServer {
     )
   }
 
+  /** For requests that do not come over a socket. */
+  async isWriter(accessKey: Uint8Array, peer: Uint8Array): Promise<boolean> {
+    const slot = await this.slotOf(accessKey, peer)
+    return typeof slot === 'object' && this.#hasContentFor(slot) && slot.role !== 'read'
+  }
+
   #denialOf(ended: RosterSlot | undefined): Denial {
     if (ended === undefined) return 'unknown'
     return this.log.roster.successorOf(ended) ? 'replaced' : 'removed'

@@ -10,14 +10,14 @@ export const BASES: Readonly<Record<string, readonly string[]>> = {
   compute: ['connections', 'dht'],
   dag: ['agreement'],
   dht: ['connections'],
-  documents: ['connections', 'users'],
+  documents: ['attachments', 'connections', 'users'],
   mail: ['users'],
   monitoring: ['admin/blacklist', 'dht', 'mail'],
   node: ['connections', 'dht', 'documents', 'private', 'topics'],
   'peer-exchange': ['dht'],
   private: ['mail'],
   /** `waypost/react` has hooks for these features, and imports each one when it is first used. */
-  react: ['agreement', 'documents', 'topics', 'users'],
+  react: ['agreement', 'attachments', 'documents', 'topics', 'users'],
   server: ['documents', 'mail', 'users'],
   topics: ['connections'],
 }

@@ -23,7 +23,7 @@ export const PAGES: Readonly<Record<string, { intro: string; first: string }>> =
   waypost: {
     intro: 'The core API: clients, rooms, channels, files, media and identities.',
     first:
-      'connect Waypost Room RoomEvents Peer RoomChannel Channel ChannelEvents ConnectOptions identities Identities WaypostError',
+      'connect Waypost Room RoomEvents Peer RoomChannel Channel ChannelEvents ConnectOptions attachments Attachments Attachment identities Identities WaypostError',
   },
   'waypost/react': {
     intro: `React hooks for the client and its features. They need no provider. ${guide('react')}`,

@@ -79,10 +79,14 @@ const POLICY = {
     'POST /v1/documents/:id/lease',
     'PUT /v1/documents/:id/shares/:peer',
     'DELETE /v1/documents/:id/shares/:peer',
+    'PUT /v1/documents/:id/attachments/:attachment/:index',
+    'GET /v1/documents/:id/attachments/:attachment/:index',
+    'DELETE /v1/documents/:id/attachments/:attachment',
     'GET /v1/turn',
     'POST /v1/attempts',
   ],
   anyRight: [
+    'GET /v1/attachments/:attachment/:index',
     'GET /v1/users',
     'PUT /v1/users/me',
     'GET /v1/devices',
@@ -105,7 +109,13 @@ const POLICY = {
     'POST /v1/mailboxes/:id/messages',
     'GET /v1/private/hops',
   ],
-  mail: ['POST /v1/private/hops', 'POST /v1/private/mailbox', 'POST /v1/private/mailboxes/:id'],
+  mail: [
+    'PUT /v1/attachments/:attachment/:index',
+    'DELETE /v1/attachments/:attachment',
+    'POST /v1/private/hops',
+    'POST /v1/private/mailbox',
+    'POST /v1/private/mailboxes/:id',
+  ],
   dhtReader: [
     'GET /v1/dht/records/:key',
     'GET /v1/dht/peers/:target',
@@ -246,7 +256,15 @@ async function requestBy(
   const id = at.includes('documents') ? 'A'.repeat(43) : peerIdText(PEER)
   const keys = { key: id, target: id, cid: id, peer: peerIdText(PEER), name: id }
   return requestOf(at, {
-    path: { ...keys, id, room, ids: 'A'.repeat(22), server: 'chat' },
+    path: {
+      ...keys,
+      id,
+      room,
+      ids: 'A'.repeat(22),
+      server: 'chat',
+      attachment: 'A'.repeat(22),
+      index: '0',
+    },
     query: { id: 'ada', ...(token && { token }) },
     headers: { ...credentials, ...headers },
   })

@@ -108,5 +108,10 @@ async function refuseUnlessWriter(c: EdgeContext, log: AttachmentOwner) {
   }
 
   const advice = 'check `document.role`, and whether the token is read-only'
-  return refuse(c, 403, 'not-allowed', `only a writer can change a document's attachments; ${advice}`)
+  return refuse(
+    c,
+    403,
+    'not-allowed',
+    `only a writer can change a document's attachments; ${advice}`,
+  )
 }

@@ -23,8 +23,9 @@ import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub } from '../core
 import { refuse, refuseUpgrade } from '../core/refusal.ts'
 import { socketRequest, socketRoute } from '../core/routes/socket.ts'
 import * as s from '../core/schema.ts'
+import { type AttachmentOwner, attachmentRoutes } from './attachments.ts'
 
-interface LogStub extends RoomStub {
+interface LogStub extends RoomStub, AttachmentOwner {
   mayShare(admin: Uint8Array, member: Uint8Array): Promise<boolean>
   putShare(share: Share, payer: Payer): Promise<boolean>
   deleteShares(document: string, sender: string | true): Promise<void>
@@ -70,6 +71,13 @@ export const documents: EdgeFeature = {
       onDenied: (c) => reportRoomDenial(c, roomOf(c)),
       objectOf: logOf,
     }),
+    ...attachmentRoutes({
+      access: { right: 'join', scope: scopeOf },
+      path,
+      query: { ...query, room: roomOfDocument },
+      objectNameOf,
+      logOf,
+    }),
     'PUT /v1/documents/:id/shares/:peer': {
       ...share,
       summary: "Put a document into a member's list, as an admin of the document",
@@ -112,10 +120,14 @@ export function reportRoomDenial(c: EdgeContext, room: string | undefined): void
  * The room is part of the object's name, so a room's document cannot be reached with access to
  * another room, or to its id.
  */
-function logOf(c: EdgeContext, id = c.req.param('id')): LogStub {
+function objectNameOf(c: EdgeContext, id = c.req.param('id')): string {
   const room = roomOf(c)
   const name = room === undefined ? id : `${id}/${room}`
-  return (c.env as Bindings).DOCUMENT_LOGS.getByName(`${c.get('network')}/${name}`)
+  return `${c.get('network')}/${name}`
+}
+
+function logOf(c: EdgeContext, id?: string): LogStub {
+  return (c.env as Bindings).DOCUMENT_LOGS.getByName(objectNameOf(c, id))
 }
 
 async function catalogueIdOf(peer: Uint8Array): Promise<string> {

@@ -16,9 +16,14 @@ export const BACKED_UP: readonly string[] = [
   'MAILBOXES',
   'SHARDS',
   'Y_WEBSOCKET_ROOMS',
+  'attachment',
+  'attachment-budget',
   'blacklist',
   'users',
 ]
+
+/** These stores have a ledger of their own, so a restore does not charge them to the core's. */
+export const SEPARATELY_BUDGETED: readonly string[] = ['attachment']
 
 /** The maximum number of objects in one page of the catalog. */
 export const CATALOG_PAGE_MAX = 1_000

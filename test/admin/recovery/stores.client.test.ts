@@ -47,7 +47,7 @@ it('the backup catalog lists an object of every backed-up store after its first 
 
   doc.getText().insert(0, 'text')
   await hasMailbox(await openMailPeer(edge.url, { identity: 'bob', directory }))
-  await openDocument(ada, 'notes')
+  await (await openDocument(ada, 'notes')).attach(new Blob(['a photo']))
   await (await openDht(ada)).put(Uint8Array.of(1))
   await openAgreement(room, { members: [ada.id] })
   const body = JSON.stringify({ id: peerIdText(new Uint8Array(32)), reason: 'admin' })

@@ -9,6 +9,7 @@ import {
   OUTCOMES,
   PAGE_BYTES_MAX,
   type RecoveryRequest,
+  SEPARATELY_BUDGETED,
   type StoredObject,
   storeOf,
   TIME_TRAVEL_MS,
@@ -155,8 +156,10 @@ async function writePage(c: EdgeContext, send: Send): Promise<Response> {
   }
   const response = await change(c, send, { kind: 'write', ...write }, (state) => state === restore)
   const { outcome } = (await response.clone().json()) as { outcome: string }
-  if (outcome !== 'skipped')
+  const { binding = '', name = '' } = c.req.query()
+  if (outcome !== 'skipped' && !SEPARATELY_BUDGETED.includes(storeOf({ binding, name }))) {
     await serviceClient<BudgetService>(c.env, 'budget').restored(content.length)
+  }
   return response
 }
 

@@ -27,7 +27,8 @@ const COMMON_HEADERS = {
 
 const PREFLIGHT_HEADERS = {
   'Access-Control-Allow-Methods': METHODS.join(','),
-  'Access-Control-Allow-Headers': 'Authorization,Content-Type,If-None-Match,traceparent',
+  'Access-Control-Allow-Headers':
+    'Authorization,Content-Type,If-None-Match,Waypost-Key,traceparent',
   'Access-Control-Max-Age': '86400',
 }
 

@@ -31,9 +31,9 @@ export const PAYER_BUDGET = { rows: 6_000, bytes: 60 * MB } as const
 export const METRICS_ALLOWANCE_ROWS = 1_000
 /**
  * Maximum number of stored bytes, counting all data that has not expired yet. The rest of the
- * plan's storage is reserved for SQLite's overhead.
+ * plan's storage is reserved for SQLite's overhead, and for features with a budget of their own.
  */
-export const STORED_BYTES_MAX = 4_000 * MB
+export const STORED_BYTES_MAX = 3_000 * MB
 /**
  * Assumed lifetime of data without an expiry, because the ledger is not notified when such data is
  * deleted.

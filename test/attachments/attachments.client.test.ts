@@ -1,0 +1,167 @@
+// Attachments that expire, with real clients and the production-like edge.
+// test/documents/attachments.client.test.ts covers those that belong to a document.
+
+import { randomBytes } from 'node:crypto'
+import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest'
+import type { TestEdge } from '../../cli/test-edge.ts'
+import { attachments } from '../../client/index.ts'
+import { CHUNK_BYTES } from '../../protocol/attachments/limits.ts'
+import { DAY_MS, HOUR_MS } from '../../protocol/core/base/units.ts'
+import { codeOf, openClient } from '../support/clients.ts'
+import { startCloudEdge } from '../support/cloud-edge.ts'
+import { digestOf, storedBytesAt } from './helpers.ts'
+
+const photo = new File([randomBytes(2.5 * CHUNK_BYTES)], 'photo.jpg', { type: 'image/jpeg' })
+
+afterEach(() => vi.restoreAllMocks())
+
+describe('an attachment', () => {
+  let edge: TestEdge
+  beforeAll(async () => {
+    edge = await startCloudEdge({ cloud: { latencyMs: 0 } })
+  })
+  afterAll(() => edge.close())
+
+  it.each([0, 1, CHUNK_BYTES, CHUNK_BYTES + 1])(
+    'of %i bytes arrives after its sender has left',
+    async (size) => {
+      const [ada, bob] = [await openClient(edge.url), await openClient(edge.url)]
+      const file = new File([randomBytes(size)], 'photo.jpg', { type: 'image/jpeg' })
+      const message = JSON.stringify(await attachments.upload(ada, file))
+      await ada.close()
+      await edge.evict()
+
+      const copy = await attachments.download(bob, JSON.parse(message))
+
+      expect(message.length).toBeLessThan(200)
+      expect([copy.name, copy.type]).toEqual(['photo.jpg', 'image/jpeg'])
+      expect(await digestOf(copy.stream())).toBe(await digestOf(file.stream()))
+    },
+  )
+
+  it('resumes in both directions after an outage, without repeating a chunk', async () => {
+    const ada = await openClient(edge.url)
+    const realFetch = fetch
+    vi.spyOn(globalThis, 'fetch').mockImplementation((...args) =>
+      realFetch(...args).catch((error) => {
+        edge.setOnline(ada, true)
+        throw error
+      }),
+    )
+    const progress: number[] = []
+    const onProgress = (fraction: number) => {
+      progress.push(fraction)
+      edge.setOnline(ada, false)
+    }
+    await edge.resetMeters()
+
+    const attachment = await attachments.upload(ada, photo, { onProgress })
+    const copy = await attachments.download(ada, attachment, { onProgress })
+
+    const chunks = (await edge.requests())
+      .filter(({ path }) => path.includes('/attachments/'))
+      .map(({ method, path }) => `${method} ${path.split('?')[0]?.at(-1)}`)
+    expect(chunks).toEqual(['PUT 2', 'PUT 1', 'PUT 0', 'GET 0', 'GET 1', 'GET 2'])
+    expect(progress).toEqual([0.2, 0.6, 1, 0.4, 0.8, 1])
+    expect(await digestOf(copy.stream())).toBe(await digestOf(photo.stream()))
+  })
+
+  it('is stored and charged once if the answers to its uploads get lost', async () => {
+    const ada = await openClient(edge.url)
+    const before = await storedBytesAt(edge)
+    const realFetch = fetch
+    const answered = new Set<string>()
+    vi.spyOn(globalThis, 'fetch').mockImplementation(async (url, init) => {
+      const response = await realFetch(url, init)
+      if (init?.method === 'PUT' && !answered.has(`${url}`)) {
+        answered.add(`${url}`)
+        throw new TypeError('the connection was reset')
+      }
+      return response
+    })
+
+    const attachment = await attachments.upload(ada, photo)
+
+    expect((await attachments.download(ada, attachment)).size).toBe(photo.size)
+    expect((await storedBytesAt(edge)) - before).toBeLessThan(1.1 * photo.size)
+  })
+
+  it('reports a damaged chunk, and passes none of its bytes on', async () => {
+    const ada = await openClient(edge.url)
+    const attachment = await attachments.upload(ada, photo)
+    const realFetch = fetch
+    vi.spyOn(globalThis, 'fetch').mockImplementation(async (url, init) => {
+      const response = await realFetch(url, init)
+      const isDamaged = `${url}`.includes(`${attachment.id}/1`)
+      return isDamaged ? new Response((await response.bytes()).fill(0, 100, 132)) : response
+    })
+
+    const reader = (await attachments.stream(ada, attachment)).getReader()
+
+    expect((await reader.read()).value?.length).toBe(CHUNK_BYTES)
+    await expect(reader.read()).rejects.toMatchObject({
+      code: 'damaged',
+      message: 'chunk 2 of 3 of the attachment is damaged',
+    })
+  })
+
+  it('is harmless even if its reference is hostile', async () => {
+    const ada = await openClient(edge.url)
+    const page = await attachments.upload(ada, new Blob(['<script>'], { type: 'text/html' }))
+    const downloadOf = (change: object) => codeOf(attachments.download(ada, { ...page, ...change }))
+
+    expect((await attachments.download(ada, page)).type).toBe('application/octet-stream')
+    expect(await downloadOf({ size: 200_000_000 })).toBe('too-large')
+    expect(await downloadOf({ size: 1 })).toBe('damaged')
+    expect(await downloadOf({ id: '../users' })).toBe('damaged')
+  })
+
+  it('can be deleted only by its uploader, which frees its storage', async () => {
+    const [ada, bob] = [await openClient(edge.url), await openClient(edge.url)]
+    const before = await storedBytesAt(edge)
+    const attachment = await attachments.upload(ada, photo)
+
+    expect(await codeOf(attachments.delete(bob, attachment))).toBe('not-allowed')
+    await attachments.delete(ada, attachment)
+
+    expect(await codeOf(attachments.download(bob, attachment))).toBe('not-found')
+    expect(await storedBytesAt(edge)).toBe(before)
+  })
+
+  it('says what to raise if it exceeds the budget, before more than one chunk is sent', async () => {
+    const ada = await openClient(edge.url)
+    const onProgress = vi.fn()
+    const video = new Blob(Array.from({ length: 40 }, () => photo))
+
+    await expect(attachments.upload(ada, video, { onProgress })).rejects.toMatchObject({
+      code: 'quota',
+      hint: 'Raise ATTACHMENT_BUDGET_SCALE at the edge',
+    })
+    expect(onProgress).not.toHaveBeenCalled()
+  })
+
+  it('gives up during an outage if it has a timeout', async () => {
+    const ada = await openClient(edge.url)
+    edge.setOnline(ada, false)
+
+    expect(await codeOf(attachments.upload(ada, photo, { timeoutMs: 100 }))).toBe('timeout')
+  })
+})
+
+it('deletes an abandoned upload after a day, and a finished one when it expires', async () => {
+  await using edge = await startCloudEdge({ cloud: { latencyMs: 0 } })
+  const ada = await openClient(edge.url)
+  await attachments.upload(ada, photo, { ttlMs: 2 * DAY_MS })
+  const bytesOfOne = await storedBytesAt(edge)
+
+  const abandoned = new AbortController()
+  const options = { signal: abandoned.signal, onProgress: () => abandoned.abort() }
+  expect(await codeOf(attachments.upload(ada, photo, options))).toBe('aborted')
+  expect(await storedBytesAt(edge)).toBe(2 * bytesOfOne)
+  await ada.close()
+
+  await edge.advance(DAY_MS + HOUR_MS)
+  await expect.poll(() => storedBytesAt(edge)).toBe(bytesOfOne)
+  await edge.advance(DAY_MS)
+  await expect.poll(() => storedBytesAt(edge)).toBe(0)
+})

@@ -1,0 +1,142 @@
+// The attachments of a document: who may change them, and how long they last.
+
+import { randomBytes, randomUUID } from 'node:crypto'
+import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import type { TestEdge } from '../../cli/test-edge.ts'
+import { remove, upload } from '../../client/attachments/index.ts'
+import { openDocument, type SharedDocument } from '../../client/documents/index.ts'
+import { type Attachment, attachments, type Waypost } from '../../client/index.ts'
+import type { Access } from '../../client/server/index.ts'
+import { CHUNK_BYTES } from '../../protocol/attachments/limits.ts'
+import { DAY_MS } from '../../protocol/core/base/units.ts'
+import { digestOf, storedBytesAt } from '../attachments/helpers.ts'
+import { codeOf, openClient } from '../support/clients.ts'
+import { startCloudEdge } from '../support/cloud-edge.ts'
+import { TOKEN_SECRET, withAccess } from '../support/tokens.ts'
+import { accessOf, body } from './helpers.ts'
+
+const photo = new File([randomBytes(1.5 * CHUNK_BYTES)], 'photo.jpg', { type: 'image/jpeg' })
+const cloud = { latencyMs: 0 }
+
+async function expectPhoto(waypost: Waypost, attachment: Attachment) {
+  const copy = await attachments.download(waypost, attachment)
+  expect(await digestOf(copy.stream())).toBe(await digestOf(photo.stream()))
+}
+
+describe('on a closed edge', () => {
+  let edge: TestEdge
+  beforeAll(async () => {
+    edge = await startCloudEdge({ cloud, vars: { TOKEN_SECRET } })
+  })
+  afterAll(() => edge.close())
+
+  const client = (access: Access = {}) => openClient(edge.url, withAccess(access))
+
+  /** Tries to upload and to delete as a modified client would, without its own checks. */
+  async function attack(waypost: Waypost, { id, url }: SharedDocument, target: Attachment) {
+    const { accessKey } = (await accessOf(waypost, url)).self
+    const document: Parameters<typeof upload>[3] = {
+      id,
+      room: undefined,
+      asWriter: async (_, send) => {
+        await send(accessKey)
+      },
+    }
+    return [
+      await codeOf(upload(waypost, photo, {}, document)),
+      await codeOf(remove(waypost, target, {}, document)),
+    ]
+  }
+
+  it('a new document takes an attachment at once, which another writer can delete', async () => {
+    const [ada, bob] = [await client(), await client()]
+    const notes = await openDocument(ada, 'notes')
+    notes.doc.getMap().set('photo', await notes.attach(photo))
+    await notes.sync()
+
+    const bobsNotes = await openDocument(bob, await notes.members.invite('write'))
+    await bobsNotes.sync()
+    const attachment = bobsNotes.doc.getMap().get('photo') as Attachment
+    await expectPhoto(bob, attachment)
+
+    await bobsNotes.detach(attachment)
+    expect(await codeOf(attachments.download(ada, attachment))).toBe('not-found')
+  })
+
+  it('everyone with the password of a document can attach, unless the token is read-only', async () => {
+    const password = randomUUID()
+    const [ada, bob] = [await client(), await client({ readOnly: ['*'] })]
+    const attachment = await (await openDocument(ada, 'board', { password })).attach(photo)
+    const board = await openDocument(bob, 'board', { password })
+
+    await expectPhoto(bob, attachment)
+    expect(await codeOf(board.attach(photo))).toBe('not-allowed')
+    expect(await codeOf(board.detach(attachment))).toBe('not-allowed')
+  })
+
+  it('a stranger, a reader and a removed member can neither upload nor delete', async () => {
+    const [ada, bob] = [await client(), await client()]
+    const notes = await openDocument(ada, 'notes')
+    const attachment = await notes.attach(photo)
+    const refused = ['not-allowed', 'not-allowed']
+    expect(await attack(bob, notes, attachment)).toEqual(refused)
+
+    const bobsNotes = await openDocument(bob, await notes.members.invite('read'))
+    expect(await codeOf(bobsNotes.attach(photo))).toBe('read-only')
+    expect(await attack(bob, notes, attachment)).toEqual(refused)
+
+    await notes.sync()
+    await notes.members.add(bob.id, 'write')
+    expect(await attack(bob, notes, await notes.attach(photo))).toEqual(['none', 'none'])
+
+    await notes.members.remove(bob.id)
+    expect(await attack(bob, notes, attachment)).toEqual(refused)
+    await expectPhoto(ada, attachment)
+  })
+
+  it('a token that may not open the document gets nothing, even with the reference', async () => {
+    const [ada, eve] = [await client(), await client({ documents: [] })]
+    const attachment = await (await openDocument(ada, 'notes')).attach(photo)
+    const { document: _, ...disguised } = attachment
+
+    expect(await codeOf(attachments.download(eve, attachment))).toBe('not-allowed')
+    expect(await codeOf(attachments.download(eve, disguised))).toBe('not-found')
+  })
+})
+
+it('text can still be saved when photos have used up their budget', async () => {
+  await using edge = await startCloudEdge({ cloud })
+  const ada = await openClient(edge.url)
+  const notes = await openDocument(ada, 'notes')
+
+  // An upload is charged in full with its first chunk, so we need not send the rest.
+  const startUpload = () => {
+    const started = new AbortController()
+    const options = { signal: started.signal, onProgress: () => started.abort() }
+    return codeOf(notes.attach(new Blob([new Uint8Array(24_900_000)]), options))
+  }
+  expect([await startUpload(), await startUpload()]).toEqual(['aborted', 'aborted'])
+  expect(await codeOf(notes.attach(photo))).toBe('quota')
+
+  // This edit and the photos would not fit into one budget of 60 MB.
+  body(notes).insert(0, randomBytes(8_000_000).toString('base64'))
+  await notes.sync()
+  expect([notes.saved, notes.error, ada.status().error]).toEqual(['edge', undefined, undefined])
+})
+
+it('attachments last as long as their document, and go when an open edge deletes it as unused', async () => {
+  await using edge = await startCloudEdge({ cloud, vars: { DOCUMENT_IDLE_MS: 40 * DAY_MS } })
+  const ada = await openClient(edge.url)
+  const notes = await openDocument(ada, 'notes')
+  for (let count = 0; count < 45; count++) {
+    await notes.attach(new Blob(['a thumbnail']))
+  }
+  const storedBytes = await storedBytesAt(edge)
+  await ada.close()
+
+  await edge.advance(39 * DAY_MS)
+  expect(await storedBytesAt(edge)).toBe(storedBytes)
+
+  await edge.advance(2 * DAY_MS)
+  await expect.poll(() => storedBytesAt(edge)).toBe(0)
+})
