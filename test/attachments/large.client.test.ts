@@ -1,7 +1,7 @@
 // Streams 100 MB up and down, and measures how much of it the client holds in memory.
 
 import { randomBytes } from 'node:crypto'
-import { createReadStream, openAsBlob } from 'node:fs'
+import { openAsBlob } from 'node:fs'
 import { appendFile, mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -50,6 +50,6 @@ it('streams 100 MB in both directions without holding it in memory', async () =>
 
   const { workerRequests, objectRequests, rowsWritten } = await edge.meters()
   console.log({ peakMb: peak / MB, workerRequests, objectRequests, rowsWritten })
-  expect(digest).toBe(await digestOf(ReadableStream.from(createReadStream(path))))
+  expect(digest).toBe(await digestOf((await openAsBlob(path)).stream()))
   expect(peak).toBeLessThan(20 * MB)
 }, 240_000)

@@ -110,7 +110,14 @@ function Login({ edge, name = '' }: Props) {
   return button(`${isOnline} ${error?.code}`, retry)
 }
 
-const COMPONENTS = { Notes, Board, News, Owner, Failing, Account, Devices, Login }
+/** `name` is the attachment as JSON, so each render passes a new object to the hook. */
+function Photo({ edge, name = 'null' }: Props) {
+  const [url, { progress, error }] = hooks.useAttachment(clientFor(edge), JSON.parse(name))
+  Object.assign(globalThis, url && { photoUrl: url })
+  return button(`${url?.slice(0, 5)} ${progress} ${error?.code}`, () => {})
+}
+
+const COMPONENTS = { Photo, Notes, Board, News, Owner, Failing, Account, Devices, Login }
 
 /** Renders a component `count` times. */
 export function render(component: keyof typeof COMPONENTS, props: Props, count = 1): void {

@@ -4,6 +4,7 @@
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { openDocument } from '../../client/documents/index.ts'
+import { attachments } from '../../client/index.ts'
 import { createIdentitySecret, createToken } from '../../client/server/index.ts'
 import { openTopic } from '../../client/topics/index.ts'
 import { listDevices, removeDevice } from '../../client/users/api.ts'
@@ -59,6 +60,23 @@ describe('a component', () => {
     await expect.poll(() => openSockets).toBe(1)
     await page.evaluate('app.root.unmount()')
     await expect.poll(() => openSockets).toBe(0)
+  })
+
+  it("shows a document's attachment under an object URL, and releases that afterwards", async () => {
+    const { page, render, shows } = await open()
+    const ada = await openClient(edge.url)
+    const photo = await (await openDocument(ada, 'album')).attach(new Blob(['a photo']))
+    const deleted = await attachments.upload(ada, new Blob(['another']))
+    await attachments.delete(ada, deleted)
+    const readUrl = () => page.evaluate("fetch(photoUrl).then((r) => r.text(), () => 'released')")
+
+    await render('Photo', JSON.stringify(photo))
+    await shows('blob: 1 undefined')
+    expect(await readUrl()).toBe('a photo')
+
+    await render('Photo', JSON.stringify(deleted))
+    await shows('undefined 0 not-found')
+    expect(await readUrl()).toBe('released')
   })
 
   it("shares cursors only while it is a member, and gets a copy without a reader's edits when promoted", async () => {
