@@ -73,7 +73,6 @@ export class ChunkCipher {
 }
 
 function nonceOf(index: number): Uint8Array {
-  const nonce = new Uint8Array(SIZES.nonce)
-  new DataView(nonce.buffer).setUint32(SIZES.nonce - 4, index)
-  return nonce
+  const counter = encode(u32, index)
+  return concat([new Uint8Array(SIZES.nonce - counter.length), counter])
 }
